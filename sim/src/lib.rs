@@ -5,12 +5,12 @@
 //!
 //! There are four scenarios:
 //!
-//! - [`scenario`]: a node serves its clients over a bad network while devices crash.
+//! - [`single_node`]: a node serves its clients over a bad network while devices crash.
 //! - [`recovery`]: a node recovers from its checkpoints after device crashes and power failures.
 //! - [`cluster`]: the control planes of several nodes must agree through crashes and partitions.
 //! - [`nodes`]: whole nodes take over each other's devices.
 //!
-//! Start with [`scenario::run`], which runs a seed and reports the violations. Then read [`scenario::check`], which
+//! Start with [`single_node::run`], which runs a seed and reports the violations. Then read [`single_node::check`], which
 //! finds them, and [`network::Net`], [`devices::SimDevices`] and [`disk::SimDisk`], which make up the simulated world.
 
 // The code that `#[ringhold::actor]` generates names this crate.
@@ -20,10 +20,11 @@ pub mod cluster;
 pub mod crypto;
 pub mod devices;
 pub mod disk;
+pub mod driver;
 pub mod network;
 pub mod nodes;
 pub mod observed;
 pub mod random;
 pub mod recovery;
-pub mod scenario;
+pub mod single_node;
 pub mod trace;

@@ -9,10 +9,10 @@ use std::time::{Duration, Instant};
 
 use clap::error::ErrorKind;
 use clap::{CommandFactory, Parser, ValueEnum};
+use ringhold_sim::driver::Report;
 use ringhold_sim::nodes::plan::Bias;
-use ringhold_sim::scenario::Report;
 use ringhold_sim::trace::say;
-use ringhold_sim::{cluster, nodes, recovery, scenario};
+use ringhold_sim::{cluster, nodes, recovery, single_node};
 use rustix::time::{ClockId, clock_gettime};
 use serde_json::{Map, Value, json};
 
@@ -72,25 +72,15 @@ impl Scenario {
     fn run(self, seed: u64, print: bool, bias: Option<Bias>) -> Report<Figures> {
         match self {
             Scenario::Node => {
-                let report = scenario::run(seed, scenario::Options { print, plant: None });
-                let figures = report.figures.named().to_vec();
-                report.with(figures)
+                single_node::run(seed, single_node::Options { print, plant: None }).map(single_node::Figures::named)
             }
             Scenario::Recovery => {
-                let report = recovery::run(seed, recovery::Options { print, plant: None });
-                let figures = report.figures.named().to_vec();
-                report.with(figures)
+                recovery::run(seed, recovery::Options { print, plant: None }).map(recovery::Figures::named)
             }
-            Scenario::Cluster => {
-                let report = cluster::run(seed, cluster::Options { print, plant: None, situation: None });
-                let figures = report.figures.named().to_vec();
-                report.with(figures)
-            }
-            Scenario::Nodes => {
-                let report = nodes::run(seed, nodes::Options { print, plant: None, bias, stop_early: false });
-                let figures = report.figures.named().into_iter().chain(report.figures.disks.named()).collect();
-                report.with(figures)
-            }
+            Scenario::Cluster => cluster::run(seed, cluster::Options { print, plant: None, situation: None })
+                .map(cluster::Figures::named),
+            Scenario::Nodes => nodes::run(seed, nodes::Options { print, plant: None, bias, stop_early: false })
+                .map(|figures| [figures.named(), figures.disks.named()].concat()),
         }
     }
 

@@ -28,8 +28,8 @@ use self::plan::{Plan, STAYS, Situation};
 use self::site::Site;
 use self::wires::Wires;
 use crate::disk::SimDisk;
+use crate::driver::{Report, counters, in_runtime};
 use crate::network::{Net, Weather};
-use crate::scenario::{Report, in_runtime};
 use crate::trace::Trace;
 
 /// The options for running a seed.
@@ -68,56 +68,31 @@ pub enum Plant {
     Leases(Failpoint),
 }
 
-/// The counters of a run, which show how much it exercised.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Figures {
-    pub operations: u64,
-    pub unknown: u64,
-    pub entries: u64,
-    pub terms: u64,
-    pub calls: u64,
-    pub messages_lost: u64,
-    pub power_failures: u64,
-    pub writes_lost: u64,
-    pub writes_torn: u64,
-    pub snapshots: u64,
-    pub joined: u64,
-    pub left: u64,
-    pub wiped: u64,
-    pub paused: u64,
-    /// Nodes that shut down gracefully and whose notice the others received.
-    pub ended: u64,
-    /// Devices that failed over to another node.
-    pub failovers: u64,
-    /// The longest time for which a dead node's device had no holder, in the final check.
-    pub failover_ms: u64,
-    pub failover_of_leader_ms: u64,
-    pub undecided: u64,
-}
-
-impl Figures {
-    pub fn named(&self) -> [(&'static str, u64); 19] {
-        [
-            ("operations", self.operations),
-            ("unknown", self.unknown),
-            ("entries", self.entries),
-            ("terms", self.terms),
-            ("calls", self.calls),
-            ("messages_lost", self.messages_lost),
-            ("power_failures", self.power_failures),
-            ("writes_lost", self.writes_lost),
-            ("writes_torn", self.writes_torn),
-            ("snapshots", self.snapshots),
-            ("joined", self.joined),
-            ("left", self.left),
-            ("wiped", self.wiped),
-            ("paused", self.paused),
-            ("ended", self.ended),
-            ("failovers", self.failovers),
-            ("failover_ms", self.failover_ms),
-            ("failover_of_leader_ms", self.failover_of_leader_ms),
-            ("undecided", self.undecided),
-        ]
+counters! {
+    /// The counters of a run, which show how much it exercised.
+    pub struct Figures {
+        pub operations: u64,
+        pub unknown: u64,
+        pub entries: u64,
+        pub terms: u64,
+        pub calls: u64,
+        pub messages_lost: u64,
+        pub power_failures: u64,
+        pub writes_lost: u64,
+        pub writes_torn: u64,
+        pub snapshots: u64,
+        pub joined: u64,
+        pub left: u64,
+        pub wiped: u64,
+        pub paused: u64,
+        /// Nodes that shut down gracefully and whose notice the others received.
+        pub ended: u64,
+        /// Devices that failed over to another node.
+        pub failovers: u64,
+        /// The longest time for which a dead node's device had no holder, in the final check.
+        pub failover_ms: u64,
+        pub failover_of_leader_ms: u64,
+        pub undecided: u64,
     }
 }
 
@@ -173,7 +148,7 @@ async fn simulate(seed: u64, options: Options) -> Report<Figures> {
         world.violation(format!("it had not ended after {} s of simulated time", RUN_BUDGET.as_secs()));
     }
     let (figures, violations) = (*world.figures.lock(), std::mem::take(&mut world.nodes.lock().violations));
-    Report { seed, violations, hash: trace.hash(), events: trace.events(), simulated: trace.elapsed(), figures }
+    Report::new(seed, &trace, violations, figures)
 }
 
 pub struct World {

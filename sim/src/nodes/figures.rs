@@ -1,113 +1,66 @@
 //! The counters of a run.
 
-/// The counters of a run, which show how much it exercised.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Figures {
-    pub answers: u64,
-    pub reconnects: u64,
-    pub power_failures: u64,
-    pub stops: u64,
-    pub cuts: u64,
-    /// How often a node was paused, and how often all nodes lost power at once.
-    pub pauses: u64,
-    pub full_stops: u64,
-    /// How often a node's network was slowed, and how often half of the nodes could not reach the others.
-    pub slowed: u64,
-    pub splits: u64,
-    /// Nodes that joined later, and nodes that were removed.
-    pub joined: u64,
-    pub left: u64,
-    /// Nodes that were declared dead while they were alive.
-    pub given_up: u64,
-    /// Devices that failed over to another node.
-    pub failovers: u64,
-    pub device_restarts: u64,
-    /// How often shards moved between devices, how many of these moves were between nodes, and how many were cancelled.
-    pub migrations: u64,
-    pub migrations_between: u64,
-    pub migrations_called_off: u64,
-    pub writes_lost: u64,
-    pub datagrams: u64,
-    /// Tables that were compared with the model, how many of these were partial, and snapshots or reads that failed.
-    pub tables: u64,
-    pub tables_partial: u64,
-    pub tables_failed: u64,
-    /// Rows that feeds reported.
-    pub changes: u64,
-    /// Imports and deletions that were acknowledged.
-    pub edits: u64,
-    /// The longest wait for all replies, among the clients that started after a node had died permanently.
-    pub failover_ms: u64,
-    pub disks: DiskFigures,
-}
+use crate::driver::counters;
 
-impl Figures {
-    /// Returns all counters except `disks`.
-    pub fn named(&self) -> [(&'static str, u64); 25] {
-        [
-            ("answers", self.answers),
-            ("reconnects", self.reconnects),
-            ("power_failures", self.power_failures),
-            ("stops", self.stops),
-            ("cuts", self.cuts),
-            ("pauses", self.pauses),
-            ("full_stops", self.full_stops),
-            ("slowed", self.slowed),
-            ("splits", self.splits),
-            ("joined", self.joined),
-            ("left", self.left),
-            ("given_up", self.given_up),
-            ("failovers", self.failovers),
-            ("device_restarts", self.device_restarts),
-            ("migrations", self.migrations),
-            ("between_nodes", self.migrations_between),
-            ("called_off", self.migrations_called_off),
-            ("writes_lost", self.writes_lost),
-            ("datagrams", self.datagrams),
-            ("tables", self.tables),
-            ("tables_partial", self.tables_partial),
-            ("tables_failed", self.tables_failed),
-            ("changes", self.changes),
-            ("edits", self.edits),
-            ("failover_ms", self.failover_ms),
-        ]
+counters! {
+    /// The counters of a run, which show how much it exercised.
+    pub struct Figures {
+        pub answers: u64,
+        pub reconnects: u64,
+        pub power_failures: u64,
+        pub stops: u64,
+        pub cuts: u64,
+        /// How often a node was paused, and how often all nodes lost power at once.
+        pub pauses: u64,
+        pub full_stops: u64,
+        /// How often a node's network was slowed, and how often half of the nodes could not reach the others.
+        pub slowed: u64,
+        pub splits: u64,
+        /// Nodes that joined later, and nodes that were removed.
+        pub joined: u64,
+        pub left: u64,
+        /// Nodes that were declared dead while they were alive.
+        pub given_up: u64,
+        /// Devices that failed over to another node.
+        pub failovers: u64,
+        pub device_restarts: u64,
+        /// How often shards moved between devices, how many of these moves were between nodes, and how many were cancelled.
+        pub migrations: u64,
+        pub between_nodes: u64,
+        pub called_off: u64,
+        pub writes_lost: u64,
+        pub datagrams: u64,
+        /// Tables that were compared with the model, how many of these were partial, and snapshots or reads that failed.
+        pub tables: u64,
+        pub tables_partial: u64,
+        pub tables_failed: u64,
+        /// Rows that feeds reported.
+        pub changes: u64,
+        /// Imports and deletions that were acknowledged.
+        pub edits: u64,
+        /// The longest wait for all replies, among the clients that started after a node had died permanently.
+        pub failover_ms: u64,
+        ..disks: DiskFigures,
     }
 }
 
-/// Counts of disk faults. Faults that changed nothing are not counted.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct DiskFigures {
-    pub bit_flips: u64,
-    pub truncations: u64,
-    pub synced_writes_lost: u64,
-    /// Rollbacks of the checkpoints alone, and of whole disks.
-    pub store_rollbacks: u64,
-    pub disk_rollbacks: u64,
-    /// How often two disks were damaged at once.
-    pub second_disks: u64,
-    /// Copies that lost their newest state, on the device's own node and on its replicas.
-    pub owners_damaged: u64,
-    pub replicas_damaged: u64,
-    /// Nodes that stopped because their Raft log was damaged, and rejoined with an empty disk.
-    pub replaced: u64,
-    pub hangs: u64,
-    pub step_downs: u64,
-}
-
-impl DiskFigures {
-    pub fn named(&self) -> [(&'static str, u64); 11] {
-        [
-            ("bit_flips", self.bit_flips),
-            ("truncations", self.truncations),
-            ("synced_writes_lost", self.synced_writes_lost),
-            ("store_rollbacks", self.store_rollbacks),
-            ("disk_rollbacks", self.disk_rollbacks),
-            ("second_disks", self.second_disks),
-            ("owners_damaged", self.owners_damaged),
-            ("replicas_damaged", self.replicas_damaged),
-            ("replaced", self.replaced),
-            ("hangs", self.hangs),
-            ("step_downs", self.step_downs),
-        ]
+counters! {
+    /// Counts of disk faults. Faults that changed nothing are not counted.
+    pub struct DiskFigures {
+        pub bit_flips: u64,
+        pub truncations: u64,
+        pub synced_writes_lost: u64,
+        /// Rollbacks of the checkpoints alone, and of whole disks.
+        pub store_rollbacks: u64,
+        pub disk_rollbacks: u64,
+        /// How often two disks were damaged at once.
+        pub second_disks: u64,
+        /// Copies that lost their newest state, on the device's own node and on its replicas.
+        pub owners_damaged: u64,
+        pub replicas_damaged: u64,
+        /// Nodes that stopped because their Raft log was damaged, and rejoined with an empty disk.
+        pub replaced: u64,
+        pub hangs: u64,
+        pub step_downs: u64,
     }
 }

@@ -35,6 +35,7 @@ pub use self::figures::{DiskFigures, Figures};
 use self::plan::{Bias, Mishap, Plan};
 use self::site::{Order, Running, Site};
 use self::tables::Tables;
+use crate::driver::{Report, in_runtime};
 use crate::network::{Machine, Net};
 use crate::observed::{self, PlantedFault};
 use crate::random::{Random, Stream};
@@ -43,9 +44,8 @@ use crate::recovery::check::{self, Evidence};
 use crate::recovery::clients::{self, Driver, Log, connect, look};
 use crate::recovery::plan::{self as doing, DELAY_MAX, Operation};
 use crate::recovery::story::Moments;
-use crate::scenario::check::ClientOutcome;
-use crate::scenario::plan::PORT;
-use crate::scenario::{Report, in_runtime};
+use crate::single_node::check::ClientOutcome;
+use crate::single_node::plan::PORT;
 use crate::trace::Trace;
 
 /// The options for running a seed.
@@ -163,7 +163,7 @@ async fn simulate(seed: u64, options: Options) -> Report<Figures> {
     drop(keeping);
     observed::take();
     let (figures, violations) = (*world.figures.lock(), std::mem::take(&mut *world.violations.lock()));
-    Report { seed, violations, hash: trace.hash(), events: trace.events(), simulated: trace.elapsed(), figures }
+    Report::new(seed, &trace, violations, figures)
 }
 
 pub struct World {
@@ -410,9 +410,9 @@ impl World {
         let moved = client.request(request, ADMIN_PATIENCE).await;
         let mut figures = self.figures.lock();
         match &moved {
-            Ok(Response::Cluster(_)) if between => figures.migrations_between += 1,
+            Ok(Response::Cluster(_)) if between => figures.between_nodes += 1,
             Ok(_) => figures.migrations += 1,
-            Err(_) => figures.migrations_called_off += 1,
+            Err(_) => figures.called_off += 1,
         }
         self.trace.event(format_args!("that came to {:?}", moved.map_err(|e| e.to_string())));
     }

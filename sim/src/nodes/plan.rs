@@ -17,7 +17,7 @@ use crate::disk::Fault;
 use crate::network::Weather;
 use crate::random::{Random, Stream};
 use crate::recovery::plan::{Client, Moves, SHARED, postpone_hangs};
-use crate::scenario::plan::{PORT, mishaps};
+use crate::single_node::plan::{PORT, mishaps};
 
 /// All parameters that are chosen before a run begins.
 #[derive(Clone, Debug)]

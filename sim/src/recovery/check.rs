@@ -18,7 +18,7 @@ use super::plan::{Answered, Does, OWN, Operation};
 use super::story::{Moments, Seen};
 use crate::cluster::linear::Verdict;
 use crate::observed::Run;
-use crate::scenario::check::ClientOutcome;
+use crate::single_node::check::ClientOutcome;
 
 /// Everything that was observed in a run.
 pub struct Evidence {

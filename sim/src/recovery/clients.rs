@@ -23,8 +23,8 @@ use super::plan::{self, Answered, OWN, Operation, SHARED, operation};
 use super::story::Moments;
 use crate::observed::Observed;
 use crate::random::Random;
-use crate::scenario::check::ClientOutcome;
-use crate::scenario::{ask_node, said};
+use crate::single_node::check::ClientOutcome;
+use crate::single_node::{ask_node, said};
 use crate::trace::Trace;
 
 /// The maximum number of attempts to inspect an actor whose shard is moving.

@@ -36,11 +36,12 @@ use self::plan::{DELAY_MAX, Failure, Operation, Plan};
 use self::story::Moments;
 use crate::devices::SimDevices;
 use crate::disk::{Handle, SimDisk};
+use crate::driver::{Report, counters, in_runtime};
 use crate::network::{Machine, Net};
 use crate::observed;
 use crate::random::{Random, Stream};
-use crate::scenario::check::ClientOutcome;
-use crate::scenario::{NODE_ID, Report, ask_node, in_runtime};
+use crate::single_node::check::ClientOutcome;
+use crate::single_node::{NODE_ID, ask_node};
 use crate::trace::Trace;
 
 /// The options for running a seed.
@@ -65,41 +66,23 @@ pub enum Plant {
     LooksBack,
 }
 
-/// The counters of a run, which show how much it exercised.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Figures {
-    pub answers: u64,
-    pub device_restarts: u64,
-    /// Hosts that started on a different backend from their predecessor's.
-    pub device_moves: u64,
-    pub power_failures: u64,
-    pub syncs: u64,
-    pub writes_lost: u64,
-    pub writes_torn: u64,
-    pub writes_without_room: u64,
-    pub reconnects: u64,
-    pub clock_jumps: u64,
-    /// How often shards moved from one device to another. The next field counts aborted moves.
-    pub migrations: u64,
-    pub migrations_called_off: u64,
-}
-
-impl Figures {
-    pub fn named(&self) -> [(&'static str, u64); 12] {
-        [
-            ("answers", self.answers),
-            ("device_restarts", self.device_restarts),
-            ("device_moves", self.device_moves),
-            ("power_failures", self.power_failures),
-            ("syncs", self.syncs),
-            ("writes_lost", self.writes_lost),
-            ("writes_torn", self.writes_torn),
-            ("no_room_on_disk", self.writes_without_room),
-            ("reconnects", self.reconnects),
-            ("clock_jumps", self.clock_jumps),
-            ("migrations", self.migrations),
-            ("migrations_called_off", self.migrations_called_off),
-        ]
+counters! {
+    /// The counters of a run, which show how much it exercised.
+    pub struct Figures {
+        pub answers: u64,
+        pub device_restarts: u64,
+        /// Hosts that started on a different backend from their predecessor's.
+        pub device_moves: u64,
+        pub power_failures: u64,
+        pub syncs: u64,
+        pub writes_lost: u64,
+        pub writes_torn: u64,
+        pub no_room_on_disk: u64,
+        pub reconnects: u64,
+        pub clock_jumps: u64,
+        /// How often shards moved from one device to another. The next field counts aborted moves.
+        pub migrations: u64,
+        pub migrations_called_off: u64,
     }
 }
 
@@ -149,14 +132,7 @@ async fn simulate(seed: u64, options: Options) -> Report<Figures> {
         world.violations.push(format!("it had not ended after {} s of simulated time", RUN_BUDGET.as_secs()));
     }
     observed::take();
-    Report {
-        seed,
-        violations: world.violations,
-        hash: trace.hash(),
-        events: trace.events(),
-        simulated: trace.elapsed(),
-        figures: world.figures,
-    }
+    Report::new(seed, &trace, world.violations, world.figures)
 }
 
 struct World {
@@ -242,7 +218,7 @@ impl World {
         let disk = site.disk.figures();
         self.figures.syncs = disk.syncs;
         (self.figures.writes_lost, self.figures.writes_torn) = (disk.lost, disk.torn);
-        self.figures.writes_without_room = disk.full;
+        self.figures.no_room_on_disk = disk.full;
         self.violations.extend(site.disk.violations());
     }
 

@@ -14,7 +14,7 @@ use crate::devices::{self, Mishap};
 use crate::disk;
 use crate::network::Weather;
 use crate::random::{Random, Stream};
-use crate::scenario::plan::{PORT, mishaps};
+use crate::single_node::plan::{PORT, mishaps};
 
 /// All parameters that are chosen before a run begins.
 #[derive(Clone, Debug)]

@@ -1,27 +1,21 @@
 //! Tests that whole clusters lose no data to damaged or hung disks, and that the simulator detects such losses.
 
-use std::collections::BTreeMap;
-
 use ringhold_node::runtime::failpoint::Failpoint;
 use ringhold_sim::nodes::disks::Damage;
 use ringhold_sim::nodes::plan::{Bias, DAMAGES_PER_SEED};
 use ringhold_sim::nodes::{Options, Plant, run};
 
+use crate::checks::{assert_exercised, assert_passes};
 use crate::nodes::assert_every_seed_notices;
 
 #[test]
 #[ignore = "takes minutes: cargo test --workspace --test scenarios -- --ignored"]
 fn every_kind_of_damage_at_every_moment_loses_nothing() {
-    let mut sum: BTreeMap<&str, u64> = BTreeMap::new();
-    for seed in 0..Damage::count().div_ceil(DAMAGES_PER_SEED) {
-        let report = run(seed, Options { bias: Some(Bias::Damage), ..Options::default() });
-        assert!(report.violations.is_empty(), "seed {seed}: {:#?}", report.violations);
-        report.figures.disks.named().into_iter().for_each(|(name, figure)| *sum.entry(name).or_default() += figure);
-    }
+    let options = Options { bias: Some(Bias::Damage), ..Options::default() };
+    let seeds = 0..Damage::count().div_ceil(DAMAGES_PER_SEED);
+    let counters = seeds.flat_map(|seed| assert_passes(run(seed, options)).disks.named());
     // Disks hang in other tests, and `Bias::Snapshots` makes sure that a node is replaced.
-    for (name, figure) in sum.into_iter().filter(|(name, _)| !matches!(*name, "hangs" | "step_downs" | "replaced")) {
-        assert!(figure > 0, "no seed had any {name}");
-    }
+    assert_exercised(counters.filter(|(name, _)| !matches!(*name, "hangs" | "step_downs" | "replaced")));
 }
 
 #[test]
@@ -45,9 +39,8 @@ fn a_node_that_keeps_its_devices_on_a_hung_disk_is_noticed() {
 #[test]
 #[ignore = "takes minutes: cargo test --workspace --test scenarios -- --ignored"]
 fn a_leader_with_a_rolled_back_log_stops_and_is_replaced() {
-    let report = run(0, Options { bias: Some(Bias::Snapshots), ..Options::default() });
-    assert!(report.violations.is_empty(), "{:#?}", report.violations);
-    assert_eq!(report.figures.disks.replaced, 1);
+    let figures = assert_passes(run(0, Options { bias: Some(Bias::Snapshots), ..Options::default() }));
+    assert_eq!(figures.disks.replaced, 1);
 }
 
 /// The ways in which the checks report a lost message.

@@ -2,9 +2,10 @@
 //!
 //! To run the tests that take minutes: `cargo test --workspace --test scenarios -- --ignored`
 
+mod checks;
 mod cluster;
 mod disks;
-mod node;
 mod nodes;
 mod peers;
 mod recovery;
+mod single_node;

@@ -1,14 +1,13 @@
 //! Tests the whole-cluster scenario: seeds are reproducible and pass, and planted faults are detected.
 
-use std::collections::BTreeMap;
-use std::process::Command;
-
 use ringhold_cluster::balancer::Failpoint as AboutBalance;
 use ringhold_cluster::control::failpoint::Failpoint as AboutLeases;
 use ringhold_node::runtime::failpoint::Failpoint;
+use ringhold_sim::driver::Report;
 use ringhold_sim::nodes::plan::Bias;
 use ringhold_sim::nodes::{Figures, Options, Plant, run};
-use ringhold_sim::scenario::Report;
+
+use crate::checks::{assert_exercised, assert_passes, assert_reproducible};
 
 fn plain(seed: u64) -> Report<Figures> {
     run(seed, Options::default())
@@ -16,16 +15,7 @@ fn plain(seed: u64) -> Report<Figures> {
 
 #[test]
 fn the_same_seed_gives_the_same_trace_here_and_in_another_process() {
-    let bin = env!("CARGO_BIN_EXE_ringhold-sim");
-    for seed in [1, 3] {
-        let (here, again) = (plain(seed), plain(seed));
-        assert_eq!((here.hash, here.events), (again.hash, again.events));
-        let output = Command::new(bin).args(["--scenario", "nodes", "--seed", &seed.to_string()]).output();
-        let output = String::from_utf8(output.expect("the simulator starts").stdout).expect("it prints text");
-        let wanted = format!("seed {seed}: trace {:016x}, {} events", here.hash, here.events);
-        assert!(output.contains(&wanted), "wanted `{wanted}` in:\n{output}");
-    }
-    assert_ne!(plain(1).hash, plain(2).hash);
+    assert_reproducible("nodes", &[1, 2, 3], plain);
 }
 
 #[test]
@@ -51,23 +41,14 @@ fn a_client_is_told_that_all_is_done_only_once_it_is_and_a_node_that_looks_only_
 
 #[test]
 fn tables_and_changes_agree_with_the_model_while_shards_move_and_nodes_fail() {
-    let Report { violations, figures, .. } = run(0, Options { bias: Some(Bias::Tables), ..Options::default() });
-    assert!(violations.is_empty(), "{violations:#?}");
+    let figures = assert_passes(run(0, Options { bias: Some(Bias::Tables), ..Options::default() }));
     assert!(figures.tables > 0 && figures.changes > 0 && figures.edits > 0, "{figures:?}");
 }
 
 #[test]
 #[ignore = "takes minutes: cargo test --workspace --test scenarios -- --ignored"]
 fn a_fixed_set_of_seeds_passes_and_exercises_everything() {
-    let mut sum: BTreeMap<&str, u64> = BTreeMap::new();
-    for seed in 0..12 {
-        let report = plain(seed);
-        assert!(report.violations.is_empty(), "seed {seed}: {:#?}", report.violations);
-        report.figures.named().into_iter().for_each(|(name, figure)| *sum.entry(name).or_default() += figure);
-    }
-    for (name, figure) in sum {
-        assert!(figure > 0, "no seed had any {name}");
-    }
+    assert_exercised((0..12).flat_map(|seed| assert_passes(plain(seed)).named()));
 }
 
 /// Seeds that once failed:
@@ -106,8 +87,7 @@ fn seeds_that_once_failed_pass() {
         13, 17, 92, 109, 122, 298, 1148, 1227, 1920, 10226, 11677, 50013, 80160, 200391, 200601, 200721, 300381,
         1797849781,
     ] {
-        let report = plain(seed);
-        assert!(report.violations.is_empty(), "seed {seed}: {:#?}", report.violations);
+        assert_passes(plain(seed));
     }
 }
 
@@ -147,8 +127,7 @@ fn planted_mistakes_are_noticed() {
 pub fn assert_every_seed_notices(plant: Plant, bias: Bias, expected: &[&str]) {
     for seed in 0..2 {
         let of = |plant| run(seed, Options { plant, bias: Some(bias), stop_early: true, ..Options::default() });
-        let right = of(None);
-        assert!(right.violations.is_empty(), "seed {seed}: {:#?}", right.violations);
+        assert_passes(of(None));
         let wrong = of(Some(plant)).violations;
         let noticed = wrong.iter().any(|violation| expected.iter().any(|text| violation.contains(text)));
         assert!(noticed, "seed {seed} did not notice {plant:?}: {wrong:#?}");

@@ -15,11 +15,7 @@ use std::process::ExitCode;
 use clap::Parser;
 use ringhold::Registry;
 
-// The paths by which `cluster::durable` imports the harness.
-use cluster::{actors, postgres};
-use harness as machine;
-use harness as report;
-use harness::{Failure, percentile};
+use harness::Failure;
 
 /// Names the running benchmark. Child processes inherit the variable, and so know that they are children.
 const RUNNING: &str = "RINGHOLD_BENCH_RUNNING";

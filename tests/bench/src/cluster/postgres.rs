@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 
 use rustix::process::{Signal, geteuid};
 
-pub use crate::harness::process::Process;
+use crate::harness::process::Process;
 use crate::harness::{Failure, PATIENCE};
 
 /// Where Debian has a directory for each major version.

@@ -1,6 +1,5 @@
 //! A node in this process, for the measurements that control its device directly.
 
-use std::path::Path;
 use std::sync::Arc;
 
 use ringhold::client::{Client, Options};
@@ -15,7 +14,7 @@ use crate::harness::{Failure, with_types};
 pub struct LocalNode {
     pub node: Node,
     pub client: Client,
-    pub directory: tempfile::TempDir,
+    _directory: tempfile::TempDir,
 }
 
 impl LocalNode {
@@ -28,12 +27,9 @@ impl LocalNode {
         config.devices.0[0].workers = Some(1);
         change(&mut config);
         let node = Node::start(&config, crate::registry(), Environment::real(&config)?).await?;
-        let client = connect(&node, directory.path()).await?;
-        Ok(LocalNode { node, client, directory })
-    }
-
-    pub async fn another_client(&self) -> Result<Client, Failure> {
-        connect(&self.node, self.directory.path()).await
+        let options = Options::from_data_dir(node.address().to_string(), directory.path())?;
+        let client = Client::connect(with_types(options)).await?;
+        Ok(LocalNode { node, client, _directory: directory })
     }
 
     pub fn device(&self) -> &Arc<Device> {
@@ -45,8 +41,4 @@ impl LocalNode {
         self.node.drain().await;
         Ok(())
     }
-}
-
-async fn connect(node: &Node, data: &Path) -> Result<Client, Failure> {
-    Ok(Client::connect(with_types(Options::from_data_dir(node.address().to_string(), data)?)).await?)
 }

@@ -2,7 +2,6 @@
 
 mod actors;
 mod growth;
-mod latency;
 mod local;
 mod pause;
 mod restart;
@@ -36,8 +35,6 @@ enum Section {
     Pause,
     /// Messages per second with checkpoints off, every second and every 10 ms.
     Throughput,
-    /// An ask of a committed type, compared with an fsync.
-    Latency,
     /// From SIGKILL to the first answer.
     Restart,
     /// The cost of a message with checkpoints, by the number of actors.
@@ -56,7 +53,6 @@ pub async fn run(arguments: &Arguments) -> Result<(), Failure> {
         let outcome = match section {
             Section::Pause => pause::run(quick, &mut report).await,
             Section::Throughput => throughput::run(quick, &mut report).await,
-            Section::Latency => latency::run(quick, &mut report).await,
             Section::Restart => restart::run(quick, &mut report).await,
             Section::Growth => growth::run(quick, &mut report).await,
         };

@@ -9,7 +9,7 @@ use super::results::{Goal, Results};
 use super::systems::System::{self, *};
 use super::systems::{Samples, Systems};
 use super::{disk, nodes};
-use crate::Failure;
+use crate::harness::Failure;
 
 /// The cases, in the order in which they run.
 #[derive(Clone, Copy, PartialEq, Eq, ValueEnum)]

@@ -12,7 +12,7 @@ use rustix::fs::{major, minor, syncfs};
 
 use super::load::{Load, Sample};
 use super::systems::Bank;
-use crate::Failure;
+use crate::harness::Failure;
 
 const FILE_BYTES: u64 = 1 << 20;
 const PAGE_BYTES: usize = 4_096;

@@ -2,7 +2,7 @@
 
 use std::cell::Cell;
 
-use crate::Failure;
+use crate::harness::Failure;
 
 /// The skew of transfers. Among a million accounts, the first is chosen 12 % of the time.
 pub const ZIPF_EXPONENT: f64 = 1.1;

@@ -7,7 +7,7 @@ use tokio::task::{JoinSet, LocalSet};
 use tokio::time::sleep_until;
 
 use super::ledger::Ledger;
-use crate::{Failure, percentile};
+use crate::harness::{Failure, percentile};
 
 /// The interval between the deposits of [`Load::Paced`].
 const PACE_INTERVAL: Duration = Duration::from_millis(1);

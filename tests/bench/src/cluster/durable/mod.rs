@@ -18,8 +18,7 @@ use std::time::Duration;
 
 use clap::{Args, ValueEnum};
 
-use crate::Failure;
-use crate::report::Report;
+use crate::harness::{Failure, Report};
 use cases::Case;
 use results::Results;
 use systems::Systems;

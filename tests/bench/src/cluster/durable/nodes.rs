@@ -15,9 +15,8 @@ use tokio::task::JoinSet;
 use super::ledger::Ledger;
 use super::load::{self, Caller, Load, Sample, on_this_thread};
 use super::systems::{Bank, Started};
-use crate::Failure;
-use crate::actors::wallet::{self, Message};
-use crate::machine::{Cluster, PATIENCE, Settings, ask};
+use crate::cluster::actors::wallet::{self, Message};
+use crate::harness::{Cluster, Failure, PATIENCE, Settings, ask};
 
 /// Long enough that a saturated machine causes no failover.
 const LEASE: Duration = Duration::from_secs(5);

@@ -7,8 +7,8 @@ use super::Plan;
 use super::ledger::ZIPF_EXPONENT;
 use super::load::{Load, Sample};
 use super::systems::{Bank, Started};
-use crate::Failure;
-use crate::postgres::{Server, VERSIONS, installed};
+use crate::cluster::postgres::{Server, VERSIONS, installed};
+use crate::harness::Failure;
 
 const SETTINGS: &[&str] = &["shared_buffers=512MB", "max_wal_size=4GB", "synchronous_commit=on", "jit=off"];
 /// The number of connections that send batches, and the deposits in a batch.

@@ -14,9 +14,8 @@ use super::ledger::Ledger;
 use super::load::{self, Caller, Load, Sample, on_this_thread};
 use super::resp::{Connection, key_name};
 use super::systems::{Bank, Started};
-use crate::Failure;
-use crate::machine::PATIENCE;
-use crate::postgres::Process;
+use crate::harness::process::Process;
+use crate::harness::{Failure, PATIENCE};
 
 const PROGRAM: &str = "redis-server";
 /// The number of connections that send batches.

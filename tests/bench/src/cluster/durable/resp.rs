@@ -4,7 +4,7 @@ use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::TcpStream;
 
 use super::load::Caller;
-use crate::Failure;
+use crate::harness::Failure;
 
 /// All keys have this many digits.
 const KEY_DIGITS: usize = 7;

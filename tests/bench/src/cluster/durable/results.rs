@@ -3,7 +3,7 @@
 use serde_json::{Map, Value, json};
 
 use super::load::Sample;
-use crate::report::{Report, grouped};
+use crate::harness::{Report, grouped};
 
 /// A bound on the ratio of Ringhold's result to a reference.
 #[derive(Clone, Copy)]

@@ -11,8 +11,7 @@ use super::nodes::Nodes;
 use super::postgres::Postgres;
 use super::redis::Redis;
 use super::results::Results;
-use crate::Failure;
-use crate::machine::Cluster;
+use crate::harness::{Cluster, Failure};
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum System {

@@ -5,10 +5,8 @@ pub mod check;
 pub mod model;
 pub mod plan;
 
-use std::cell::RefCell;
 use std::collections::BTreeSet;
 use std::future::poll_fn;
-use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::Poll;
@@ -32,9 +30,10 @@ use self::actors::{ledger, sequencer};
 use self::check::{ClientOutcome, Evidence};
 use self::plan::{DELAY_MAX, Operation, Plan, SEQUENCERS, SendMode, operation};
 use crate::devices::SimDevices;
+use crate::driver::{Report, counters, in_runtime};
 use crate::network::{Machine, Net};
 use crate::observed::{self, Observed, PlantedFault};
-use crate::random::{Random, Stream, seed_secrets};
+use crate::random::{Random, Stream};
 use crate::trace::Trace;
 
 /// The options for running a seed.
@@ -63,60 +62,16 @@ pub enum Plant {
     Report,
 }
 
-/// The result of a seed.
-#[derive(Clone, Debug)]
-pub struct Report<F = Figures> {
-    pub seed: u64,
-    /// The guarantees that were violated, if any.
-    pub violations: Vec<String>,
-    /// The hash of the trace, and how many events it has.
-    pub hash: u64,
-    pub events: u64,
-    pub simulated: Duration,
-    pub figures: F,
-}
-
-impl<F> Report<F> {
-    /// Returns the same report with other counters.
-    pub fn with<G>(self, figures: G) -> Report<G> {
-        let Report { seed, violations, hash, events, simulated, .. } = self;
-        Report { seed, violations, hash, events, simulated, figures }
-    }
-}
-
-/// The counters of a run, which show how much it exercised.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Figures {
-    pub handled: u64,
-    pub restarts: u64,
-    pub spilled: u64,
-    pub dead_letters: u64,
-    pub reported_lost: u64,
-    pub reconnects: u64,
-    pub datagrams: u64,
-}
-
-impl Figures {
-    pub fn add(&mut self, other: &Figures) {
-        self.handled += other.handled;
-        self.restarts += other.restarts;
-        self.spilled += other.spilled;
-        self.dead_letters += other.dead_letters;
-        self.reported_lost += other.reported_lost;
-        self.reconnects += other.reconnects;
-        self.datagrams += other.datagrams;
-    }
-
-    pub fn named(&self) -> [(&'static str, u64); 7] {
-        [
-            ("handled", self.handled),
-            ("restarts", self.restarts),
-            ("spilled", self.spilled),
-            ("dead_letters", self.dead_letters),
-            ("reported_lost", self.reported_lost),
-            ("reconnects", self.reconnects),
-            ("datagrams", self.datagrams),
-        ]
+counters! {
+    /// The counters of a run, which show how much it exercised.
+    pub struct Figures {
+        pub handled: u64,
+        pub restarts: u64,
+        pub spilled: u64,
+        pub dead_letters: u64,
+        pub reported_lost: u64,
+        pub reconnects: u64,
+        pub datagrams: u64,
     }
 }
 
@@ -127,63 +82,12 @@ const SETTLE_BUDGET: Duration = Duration::from_secs(30);
 /// A whole run must end within this simulated time.
 const RUN_BUDGET: Duration = Duration::from_secs(1_800);
 
-thread_local! {
-    static PANICS: RefCell<Option<Vec<String>>> = const { RefCell::new(None) };
-}
-
-/// Installs a hook, once per process, that collects panics on simulation threads for their reports instead of printing
-/// them.
-fn watch_panics() {
-    static ONCE: std::sync::Once = std::sync::Once::new();
-    ONCE.call_once(|| {
-        let before = std::panic::take_hook();
-        std::panic::set_hook(Box::new(move |info| {
-            let kept = PANICS.with(|panics| match &mut *panics.borrow_mut() {
-                Some(panics) => {
-                    panics.push(info.to_string().replace('\n', ": "));
-                    true
-                }
-                None => false,
-            });
-            if !kept {
-                before(info);
-            }
-        }));
-    });
-}
-
 /// Runs one seed. Any panic during the run counts as a violation.
-pub fn run(seed: u64, options: Options) -> Report {
+pub fn run(seed: u64, options: Options) -> Report<Figures> {
     in_runtime(seed, simulate(seed, options))
 }
 
-/// Runs a simulation on its own runtime, in which the seed determines every choice.
-pub(crate) fn in_runtime<F: Default>(seed: u64, simulation: impl Future<Output = Report<F>>) -> Report<F> {
-    watch_panics();
-    PANICS.with(|panics| *panics.borrow_mut() = Some(Vec::new()));
-    let result = catch_unwind(AssertUnwindSafe(|| {
-        let mut builder = tokio::runtime::Builder::new_current_thread();
-        builder.enable_time().start_paused(true);
-        #[cfg(tokio_unstable)]
-        builder.rng_seed(tokio::runtime::RngSeed::from_bytes(&seed.to_le_bytes()));
-        let runtime = builder.build().expect("a runtime of timers alone needs nothing of the system");
-        seed_secrets(seed);
-        runtime.block_on(simulation)
-    }));
-    let panics = PANICS.with(|panics| panics.borrow_mut().take()).unwrap_or_default();
-    let mut report = result.unwrap_or_else(|_| Report {
-        seed,
-        violations: Vec::new(),
-        hash: 0,
-        events: 0,
-        simulated: Duration::ZERO,
-        figures: F::default(),
-    });
-    report.violations.extend(panics);
-    report
-}
-
-async fn simulate(seed: u64, options: Options) -> Report {
+async fn simulate(seed: u64, options: Options) -> Report<Figures> {
     let trace = Trace::new(options.print);
     let _logs = trace.take_logs();
     let plan = Plan::new(seed);
@@ -202,14 +106,7 @@ async fn simulate(seed: u64, options: Options) -> Report {
             Figures::default()
         }
     };
-    Report {
-        seed,
-        violations: world.violations,
-        hash: trace.hash(),
-        events: trace.events(),
-        simulated: trace.elapsed(),
-        figures,
-    }
+    Report::new(seed, &trace, world.violations, figures)
 }
 
 /// Runs jobs immediately, because they never wait for a disk.
