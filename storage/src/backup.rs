@@ -50,7 +50,7 @@ pub fn restore(
         match Item::from_bytes(content)? {
             Item::Piece(piece) => match replica.take(term, piece)? {
                 Taken::Some | Taken::Whole => Ok(()),
-                Taken::Not { .. } => Err(damaged("a piece is not what comes next")),
+                Taken::Not { .. } => Err(damaged("a piece is out of order")),
             },
             Item::Adoption { number, last, bytes } => {
                 adopting.extend(bytes);

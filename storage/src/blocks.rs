@@ -81,22 +81,22 @@ pub struct Checked {
 /// write, which [`Reopening`] does automatically.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    #[error("no space is left on the disk of {}: free some, and it goes on; what is committed there is whole", .0.display())]
+    #[error("no space is left on the disk of {}: free some space, and writing resumes; committed data is intact", .0.display())]
     DiskFull(PathBuf),
-    #[error("{} is in use by another process: stop it, or use another folder", .0.display())]
+    #[error("{} is in use by another process: stop it, or use another directory", .0.display())]
     InUse(PathBuf),
     #[error(
-        "{} is damaged ({what}): where it can still be opened, `ringhold storage verify` says what is lost and \
+        "{} is damaged ({what}): if it can still be opened, `ringhold storage verify` reports the lost data and \
          `ringhold storage export` saves the rest; then move it away",
         path.display()
     )]
     Damaged { path: PathBuf, what: String },
-    #[error("could not {doing} {}: {what}. Its files are whole", path.display())]
+    #[error("could not {doing} {}: {what}. Its files are intact", path.display())]
     Shortage { doing: &'static str, path: PathBuf, what: Shortage },
     #[error("could not {doing} {}: {source}", path.display())]
     Io { doing: &'static str, path: PathBuf, source: io::Error },
     /// An fsync failed. The writes since the previous one may be lost, even if later fsyncs succeed.
-    #[error("could not sync {}: {source}. What was written since the last sync may be lost", path.display())]
+    #[error("could not sync {}: {source}. Writes since the last sync may be lost", path.display())]
     NotSynced { path: PathBuf, source: io::Error },
     /// The file that is being written is no longer at its path, so the next start would not find it.
     #[error(

@@ -53,9 +53,9 @@ pub enum Error {
     Checkpoints(#[from] checkpoints::Error),
     #[error(transparent)]
     Io(#[from] io::Error),
-    #[error("it is no export of Ringhold's")]
+    #[error("it is not a Ringhold export")]
     Foreign,
-    #[error("it has format {0}, and this build of Ringhold reads {FORMAT}: use the Ringhold that wrote it")]
+    #[error("it has format {0}, and this build of Ringhold reads {FORMAT}: use the release that wrote it")]
     OtherFormat(u32),
     #[error("it is damaged: {0}; export it again, or take an older file")]
     Damaged(String),
@@ -197,7 +197,7 @@ fn read(from: &mut impl Read, each: &mut dyn FnMut(Event<'_>) -> Result<(), Erro
     }
     let (bytes, crc) = head.split_at(HEAD_BYTES - 4);
     if crc32fast::hash(bytes).to_le_bytes() != crc {
-        return Err(damaged("its head has another checksum"));
+        return Err(damaged("its header has a wrong checksum"));
     }
     let node_id = Uuid::from_slice(&head[16..32]).expect("sixteen bytes");
     let whole = head[32..36] == [0; 4];
@@ -214,7 +214,7 @@ fn read(from: &mut impl Read, each: &mut dyn FnMut(Event<'_>) -> Result<(), Erro
             }
             (ENDS, Some((begun, about))) => {
                 let about = About::from_bytes(begun.at_us, begun.ring_pairs, about);
-                each(Event::Ends(about.ok_or_else(|| damaged("what is known about a checkpoint cannot be read"))?))?;
+                each(Event::Ends(about.ok_or_else(|| damaged("a checkpoint's metadata cannot be read"))?))?;
                 (open, ended) = (None, ended + 1);
             }
             (FILE_ENDS, None) if ended == count => break,
@@ -222,12 +222,12 @@ fn read(from: &mut impl Read, each: &mut dyn FnMut(Event<'_>) -> Result<(), Erro
             (part, Some(_)) if part < FILE_ENDS => {
                 each(Event::Part(Part::of(part).expect("it is not about it"), &content))?;
             }
-            (holds, _) => return Err(damaged(&format!("frame {} holds {holds:#x} where it cannot", number - 1))),
+            (holds, _) => return Err(damaged(&format!("frame {} has the unexpected kind {holds:#x}", number - 1))),
         }
     }
     match from.read(&mut [0])? {
         0 => Ok((node_id, whole)),
-        _ => Err(damaged("it goes on behind its end")),
+        _ => Err(damaged("it has trailing data")),
     }
 }
 
@@ -250,7 +250,7 @@ fn read_frame(from: &mut impl Read, number: u64, content: &mut Vec<u8>) -> Resul
     content.resize(len, 0);
     from.read_exact(content).map_err(cut_short)?;
     if checksum(number, &head[4..], content) != crc {
-        return Err(damaged(&format!("frame {number} has another checksum")));
+        return Err(damaged(&format!("frame {number} has a wrong checksum")));
     }
     Ok(holds)
 }
@@ -278,7 +278,7 @@ fn checksum(number: u64, head: &[u8], content: &[u8]) -> u32 {
 }
 
 fn cut_short(error: io::Error) -> Error {
-    if error.kind() == io::ErrorKind::UnexpectedEof { damaged("it is cut short") } else { error.into() }
+    if error.kind() == io::ErrorKind::UnexpectedEof { damaged("it is truncated") } else { error.into() }
 }
 
 fn damaged(what: &str) -> Error {

@@ -60,27 +60,29 @@ pub struct DataFolder {
 /// Why a data directory cannot be used. Nothing in it was changed.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    #[error("the data folder {} is a file, not a folder: move it away, or choose another folder", .0.display())]
+    #[error("the data directory {} is a file, not a directory: move it away, or choose another directory", .0.display())]
     NotAFolder(PathBuf),
     #[error(
-        "the folder {} is not empty and holds no VERSION file, so it is no data folder of Ringhold: choose another, or an empty one",
+        "the directory {} is not empty and has no VERSION file, so it is not a Ringhold data directory: choose \
+         another, or an empty one",
         .0.display()
     )]
     NotOurs(PathBuf),
     #[error(
-        "the data folder {} has format version {found}, and this build of Ringhold reads {VERSION}: {}",
+        "the data directory {} has format version {found}, and this build of Ringhold reads {VERSION}: {}",
         path.display(),
-        if *found > VERSION { "use the newer Ringhold that wrote it, or another folder" }
-        else { "convert it with the Ringhold that wrote it, or use another folder" }
+        if *found > VERSION { "use the newer Ringhold that wrote it, or another directory" }
+        else { "convert it with the Ringhold that wrote it, or use another directory" }
     )]
     OtherVersion { path: PathBuf, found: u32 },
     #[error(
-        "{} is damaged: it holds {found:?}, not {expected}: restore the folder from a backup, or use another folder",
+        "{} is damaged: it holds {found:?}, not {expected}: restore the directory from a backup, or use another \
+         directory",
         path.display()
     )]
     Damaged { path: PathBuf, found: String, expected: &'static str },
     #[error(
-        "the data folder {} is in use by {}: stop it, or use another folder (`--data-dir`)",
+        "the data directory {} is in use by {}: stop it, or use another directory (`--data-dir`)",
         path.display(),
         holder.as_deref().unwrap_or("another process")
     )]
@@ -90,20 +92,23 @@ pub enum Error {
         holder: Option<String>,
     },
     #[error(
-        "the data folder {} cannot be locked ({source}). Its lock keeps two nodes from using it at the same time, so a node does not run without one. On NFS, mount the folder with version 4, or with version 3 and `rpc.statd` running on this machine and the server; or use a folder on a local disk (`--data-dir`)",
+        "the data directory {} cannot be locked ({source}). Its lock keeps two nodes from using it at the same time, \
+         so a node does not run without one. On NFS, mount the directory with version 4, or with version 3 and \
+         `rpc.statd` running on this machine and the server; or use a directory on a local disk (`--data-dir`)",
         path.display()
     )]
     NoLock { path: PathBuf, source: io::Error },
     #[error("no permission to {doing} {}: it must belong to the user that runs the node (id {}), and be writable", path.display(), user())]
     NoPermission { doing: &'static str, path: PathBuf },
-    #[error("the file system of {} is mounted read-only: choose a folder on another", .0.display())]
+    #[error("the file system of {} is mounted read-only: choose a directory on another file system", .0.display())]
     ReadOnly(PathBuf),
     #[error(
-        "no space is left on the disk of {}: could not write {PROBE_BYTES} bytes to {}; free some, or use a folder on another disk",
+        "no space is left on the disk of {}: could not write {PROBE_BYTES} bytes to {}; free some, or use a directory \
+         on another disk",
         folder(path).display(), path.display()
     )]
     DiskFull { path: PathBuf },
-    #[error("could not {doing} {}: {what}. Its files are whole", path.display())]
+    #[error("could not {doing} {}: {what}. Its files are intact", path.display())]
     Shortage { doing: &'static str, path: PathBuf, what: Shortage },
     #[error("could not {doing} {}: {source}", path.display())]
     Io { doing: &'static str, path: PathBuf, source: io::Error },

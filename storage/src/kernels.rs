@@ -91,8 +91,9 @@ impl Kernels {
         match fs::read(&path) {
             Ok(file) => match content(file, recipe) {
                 Ok(code) => return Ok(Kernel { code, cached: true, notes }),
-                Err(why) => notes
-                    .push(format!("the compiled kernel {} {why}: it is not used, but compiled anew", path.display())),
+                Err(why) => {
+                    notes.push(format!("the compiled kernel {} {why}: it will be compiled again", path.display()))
+                }
             },
             Err(e) if e.kind() == ErrorKind::NotFound => {}
             Err(e) => notes.push(format!("the compiled kernel {} cannot be read: {e}", path.display())),
@@ -152,12 +153,12 @@ impl Kernels {
 /// Verifies that a file is the one that was cached for the recipe, and returns its content.
 fn content(mut file: Vec<u8>, recipe: &Recipe) -> Result<Vec<u8>, &'static str> {
     if file.len() < HEAD_BYTES || !file.starts_with(MAGIC) {
-        return Err("is cut short, or no file of Ringhold");
+        return Err("is truncated, or is not a Ringhold file");
     }
     let code = file.split_off(HEAD_BYTES);
     let (key, hashed) = file[MAGIC.len()..].split_at(HASH_BYTES);
     if key != recipe.digest().as_ref() {
-        return Err("is of another program");
+        return Err("belongs to another program");
     }
     if hashed != hash(&code).as_ref() {
         return Err("is damaged");
@@ -271,7 +272,7 @@ mod tests {
             let kernel = compiler.get(&kernels, &RECIPE);
             assert_eq!((&kernel.code, kernel.cached, compiler.0.get()), (&good, false, before + 1), "case {n}");
             assert!(
-                kernel.notes.len() == 1 && kernel.notes[0].contains("compiled anew"),
+                kernel.notes.len() == 1 && kernel.notes[0].contains("will be compiled again"),
                 "case {n}: {:?}",
                 kernel.notes
             );

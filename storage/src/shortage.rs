@@ -61,8 +61,9 @@ impl fmt::Display for Shortage {
                 let group = group_limit(Path::new("/sys/fs/cgroup"), &fs::read_to_string("/proc/self/cgroup").unwrap_or_default());
                 write!(
                     f,
-                    "the system starts no more threads for this process. Raise the limit of its user ({} for all of the user's processes: \
-                     `ulimit -u`, or `LimitNPROC` of the systemd unit) or of its container or unit ({}: `--pids-limit`, `TasksMax`)",
+                    "cannot start more threads in this process. Raise the limit of its user ({} for all of the user's \
+                     processes: `ulimit -u`, or `LimitNPROC` of the systemd unit) or of its container or unit ({}: \
+                     `--pids-limit`, `TasksMax`)",
                     limit(Resource::Nproc),
                     group.map_or("no limit".into(), |limit| limit.to_string())
                 )

@@ -129,7 +129,7 @@ async fn a_node_without_the_task_that_carries_its_messages_fails_and_says_why() 
     ours.flush().await.unwrap();
     let why = timeout(PATIENCE, node.failed()).await.expect("it fails");
     let carries = "the task that carries the messages of device `cpu0`";
-    assert_eq!(why, format!("{carries} has panicked (the letters are on fire), which is a bug of Ringhold"));
+    assert_eq!(why, format!("{carries} has panicked (the letters are on fire), which is a bug in Ringhold"));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -284,7 +284,7 @@ async fn what_cannot_move_is_refused_and_says_why() {
     assert_eq!(refused(&[0], "cpu7").await, "there is no device `cpu7`: the node has cpu0, cpu1");
     assert_eq!(refused(&[1], "cpu1").await, "device 1 (`cpu1`) already owns shard 1");
     let mixed = refused(&[0, 1], "cpu1").await;
-    assert!(mixed.contains("move those of one device at a time"), "{mixed}");
+    assert!(mixed.contains("move the shards of one device at a time"), "{mixed}");
     node.drain().await;
     let mut setup = setup(&authority, &[Cpu, Cpu]);
     setup.checkpoints = None;

@@ -333,14 +333,14 @@ async fn a_full_disk_makes_committed_answers_wait_until_there_is_room() {
     node.stop();
 }
 
-/// Starts a node on `place/data`. If it waits for a good copy of its device, accepts the loss as an operator would. Returns the
+/// Starts a node on `place/data`. If it waits for a good replica of its device, accepts the loss as an operator would. Returns the
 /// result of the start, and whether a loss was accepted.
 fn start_accepting_loss(place: &Path) -> (Result<Node, String>, bool) {
     let data = place.join("data");
     std::thread::scope(|scope| {
         let starting = scope.spawn(|| Node::try_start(place, &data, CONFIG));
         let waits = testkit::until("the node to start, exit or wait", || {
-            let waits = fs::read_to_string(place.join("log")).is_ok_and(|log| log.contains("a good copy of device"));
+            let waits = fs::read_to_string(place.join("log")).is_ok_and(|log| log.contains("a good replica of device"));
             (waits || starting.is_finished()).then_some(waits)
         });
         if waits {

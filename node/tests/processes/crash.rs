@@ -168,7 +168,9 @@ async fn nothing_is_lost_though_a_host_of_a_ring_kernel_is_killed_while_its_shar
             // The node may only now notice that the host was killed in the previous round, or the next host may still
             // be starting.
             let said = format!("{done:?}");
-            if round % 2 == 1 || !(said.contains("does not run now") || said.contains("host ended meanwhile")) {
+            if round % 2 == 1
+                || !(said.contains("is not running") || said.contains("host exited during the checkpoint"))
+            {
                 break done;
             }
             tokio::time::sleep(Duration::from_millis(20)).await;

@@ -147,7 +147,7 @@ fn a_gpu_that_does_not_answer_ends_its_host_before_a_kernel_runs() {
     let began = Instant::now();
     let asked =
         "cuda:0 (Fake H100, PCI 0000:3b:00.0) was asked how much of its memory is free and has not answered for 20 s";
-    while !machine.log().contains("the GPU does not answer; its log says to what") {
+    while !machine.log().contains("the GPU does not answer; its log has the unanswered call") {
         assert!(child.try_wait().unwrap().is_none(), "the node lives on: {}", machine.log());
         assert!(began.elapsed() < PATIENCE, "{}", machine.log());
         std::thread::sleep(Duration::from_millis(20));
@@ -197,7 +197,7 @@ fn a_stalled_kernel_is_asked_to_leave_and_its_host_is_killed_only_if_it_does_not
         let log = machine.log();
         assert_eq!(log.matches("killing the device host").count(), usize::from(!goes_on), "{log}");
         // In both cases a new host starts from the last checkpoint.
-        assert_eq!(log.matches("does again what came after it").count(), restarts as usize, "{log}");
+        assert_eq!(log.matches("replays the later messages").count(), restarts as usize, "{log}");
         restarted(restarts);
     }
     // A node that shuts down while its kernel is busy also makes the kernel exit, after the last checkpoint.

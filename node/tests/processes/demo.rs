@@ -208,7 +208,7 @@ fn a_demo_whose_device_is_killed_ends_equal_to_the_reference() {
     let found = json(&stdout);
     assert_eq!(found["matches_reference"], true, "{found}");
     assert_eq!((&found["lost"], &found["duplicated"]), (&0.into(), &0.into()), "{found}");
-    assert!(said.contains("killed by signal 9") && said.contains("another begins with checkpoint"), "{said}");
+    assert!(said.contains("killed by signal 9") && said.contains("a new host starts from checkpoint"), "{said}");
 }
 
 /// The processes that a process's threads started.

@@ -315,7 +315,7 @@ async fn that_two_nodes_have_certificates_of_different_authorities_is_logged_by_
     }
     until("the one that was asked has noticed", || b.counted("refused_certificate") > 1).await;
     assert_eq!(log.lines_with(&["WARN", &b.address(), "certificates of different authorities"]), 1);
-    let parts = ["WARN", "address=127.0.0.1:", "was not let in", "another authority signed it"];
+    let parts = ["WARN", "address=127.0.0.1:", "refused a connection", "another authority signed it"];
     assert_eq!(log.lines_with(&parts), 1, "{}", log.text());
 }
 

@@ -40,9 +40,7 @@ pub enum Error {
     Io(#[from] io::Error),
     #[error("not a file of a Ringhold backup")]
     Foreign,
-    #[error(
-        "the file has format {0}, and this build of Ringhold reads {FORMAT}: use the Ringhold that made the backup"
-    )]
+    #[error("the file has format {0}, and this build of Ringhold reads {FORMAT}: use the release that made the backup")]
     OtherFormat(u32),
     #[error("the file is damaged: {0}; take another backup")]
     Damaged(String),
@@ -114,7 +112,7 @@ pub fn read(from: &mut impl Read, of: u32, each: &mut dyn FnMut(&[u8]) -> Result
         return Err(Error::OtherFormat(field(8)));
     }
     if crc32fast::hash(&head[..16]) != field(16) {
-        return Err(damaged("its head has another checksum"));
+        return Err(damaged("its header has a wrong checksum"));
     }
     if field(12) != of {
         return Err(damaged("it belongs to another device"));
@@ -136,7 +134,7 @@ pub fn read(from: &mut impl Read, of: u32, each: &mut dyn FnMut(&[u8]) -> Result
             summed.read(&mut content[start..])?;
         }
         if checksum(number, length, &content).to_le_bytes() != crc {
-            return Err(damaged(&format!("frame {number} has another checksum")));
+            return Err(damaged(&format!("frame {number} has a wrong checksum")));
         }
         if content.is_empty() {
             break;
@@ -169,7 +167,7 @@ struct Summed<'a, R> {
 impl<R: Read> Summed<'_, R> {
     fn read(&mut self, bytes: &mut [u8]) -> Result<(), Error> {
         self.from.read_exact(bytes).map_err(|error| match error.kind() {
-            io::ErrorKind::UnexpectedEof => damaged("it is cut short"),
+            io::ErrorKind::UnexpectedEof => damaged("it is truncated"),
             _ => error.into(),
         })?;
         self.sum.bytes += bytes.len() as u64;

@@ -130,7 +130,7 @@ impl Sled {
             Err(panic) => {
                 return Err(match Shortage::in_panic(&*panic) {
                     Some(what) => Error::Shortage { doing: "open", path: path.into(), what },
-                    None => damaged(path, "sled panicked over it".into()),
+                    None => damaged(path, "sled panicked while accessing it".into()),
                 });
             }
         };
@@ -307,7 +307,7 @@ fn sled_at(doing: &'static str, path: &Path) -> impl FnOnce(sled::Error) -> Erro
     let path = path.to_path_buf();
     move |error| match error {
         sled::Error::Io(source) => io_at(doing, &path)(source),
-        sled::Error::Corruption { .. } => damaged(&path, "sled found a checksum that is wrong".into()),
+        sled::Error::Corruption { .. } => damaged(&path, "sled found a wrong checksum".into()),
         other => damaged(&path, other.to_string()),
     }
 }

@@ -10,35 +10,41 @@ use crate::blocks;
 pub enum Error {
     #[error(transparent)]
     Blocks(#[from] blocks::Error),
-    #[error("the disk failed while the checkpoint was written, and has been opened anew since")]
+    #[error("the disk failed while the checkpoint was being written, and the store has been reopened since")]
     Reopened,
     #[error(
-        "the checkpoints have format {found}, and this build of Ringhold reads {FORMAT}: use the Ringhold that wrote them"
+        "the checkpoints have format {found}, and this build of Ringhold reads {FORMAT}: use the release that wrote \
+         them"
     )]
     OtherFormat { found: u32 },
-    #[error("the folder of the checkpoints holds something else: {0}; move it away")]
+    #[error("the checkpoint directory contains unrecognized data: {0}; move it away")]
     Foreign(String),
     #[error(transparent)]
     Damaged(#[from] Damage),
-    #[error("no checkpoint {epoch} of `{device}` is kept: `ringhold storage list` shows those that are")]
+    #[error("no checkpoint {epoch} of `{device}` is kept: `ringhold storage list` shows the available checkpoints")]
     Unknown { device: String, epoch: u64 },
-    #[error("checkpoint {epoch} of `{device}` is none after {newest}: epochs grow")]
+    #[error("cannot write checkpoint {epoch} of `{device}`: its epoch must be greater than {newest}")]
     Stale { device: String, epoch: u64, newest: u64 },
-    #[error("checkpoint {epoch} of `{device}` cannot tell changes since {base} ({why}): take a full one")]
+    #[error("cannot base checkpoint {epoch} of `{device}` on checkpoint {base} ({why}): take a full checkpoint")]
     Base { device: String, epoch: u64, base: u64, why: String },
-    #[error("`{0}` is no name of a device: it has 1 to {DEVICE_NAME_BYTES_MAX} bytes, none of them zero")]
+    #[error("invalid device name `{0}`: a name has 1 to {DEVICE_NAME_BYTES_MAX} bytes, none of them zero")]
     Device(String),
-    #[error("{part} of checkpoint {epoch} of `{device}` is given what is no record: {source}")]
+    #[error("invalid record for {part} of checkpoint {epoch} of `{device}`: {source}")]
     Records { device: String, epoch: u64, part: Part, source: checkpoint::Error },
-    #[error("what was sent of a checkpoint is none: its pieces {0}")]
+    #[error("received an invalid checkpoint: its pieces {0}")]
     Piece(String),
-    #[error("`{name}` takes nothing of term {term}: its device is in term {heard} by now, and another node may run it")]
+    #[error(
+        "`{name}` rejects writes of term {term}: its device is in term {heard} by now, and another node may run it"
+    )]
     OlderTerm { name: String, term: u64, heard: u64 },
-    #[error("the term that `{name}` has heard of last {what}: have its copy made anew")]
+    #[error("the stored term of `{name}` {what}: the replica must be rebuilt")]
     Term { name: String, what: String },
     #[error("checkpoint {epoch} of `{device}` has more than {PARTS_MAX} parts")]
     Parts { device: String, epoch: u64 },
-    #[error("checkpoint {epoch} of `{device}` holds actors that this binary runs otherwise: {}", list(mismatches))]
+    #[error(
+        "checkpoint {epoch} of `{device}` contains actor types that do not match this binary: {}",
+        list(mismatches)
+    )]
     Types { device: String, epoch: u64, mismatches: Vec<Mismatch> },
 }
 

@@ -26,7 +26,7 @@ impl fmt::Display for Mismatch {
         let Mismatch { name, kept, built, differences, advice } = self;
         match built {
             Some(built) => {
-                write!(f, "`{name}` has the layout {kept:016x} there and {built:016x} here")?;
+                write!(f, "`{name}` has the layout {kept:016x} in the checkpoint and {built:016x} in this binary")?;
                 if !differences.is_empty() {
                     write!(f, " ({})", differences.join(", "))?;
                 }

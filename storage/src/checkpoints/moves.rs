@@ -74,7 +74,7 @@ impl Store {
         for key in keys(&*self.blocks, &prefix(device)) {
             let key = key?;
             let number = key[prefix(device).len()..].first_chunk().map(|number| u64::from_be_bytes(*number));
-            let number = number.ok_or_else(|| Error::Foreign("a key that is none".into()))?;
+            let number = number.ok_or_else(|| Error::Foreign("an invalid key".into()))?;
             if numbers.last() != Some(&number) {
                 numbers.push(number);
             }
@@ -87,7 +87,7 @@ impl Store {
         let damage = |what: String| Damage {
             device: device.into(),
             epoch: 0,
-            what: format!("what moved to it with number {number} {what}"),
+            what: format!("its adoption number {number} {what}"),
         };
         let head = key(device, number, HEAD);
         let Some(value) = self.blocks.get(&head)? else { return Ok(None) };

@@ -87,7 +87,7 @@ fn read_manifests(blocks: &dyn Blocks, logged: &mut BTreeMap<String, Logged>) ->
     let mut found = Vec::new();
     for key in keys(blocks, b"m") {
         let key = key?;
-        let (device, epoch) = manifest_of(&key).ok_or_else(|| Error::Foreign("a key that is none".into()))?;
+        let (device, epoch) = manifest_of(&key).ok_or_else(|| Error::Foreign("an invalid key".into()))?;
         let read = read_manifest(blocks, &device, epoch, &key);
         if let Some(logged) = logged.get_mut(&device).filter(|logged| logged.contains_key(&epoch)) {
             let is_torn =
@@ -148,13 +148,13 @@ fn check_format(blocks: &dyn Blocks) -> Result<u32, Error> {
             blocks.sync()?;
             return Ok(FORMAT);
         }
-        None => return Err(Error::Foreign("it says no format".into())),
+        None => return Err(Error::Foreign("it has no format number".into())),
     };
     let held = unseal(FORMAT_KEY, &found).map_err(|what| Error::Foreign(format!("its format {what}")))?;
     match held.try_into().map(u32::from_le_bytes) {
         Ok(found @ 1..=FORMAT) => Ok(found),
         Ok(found) => Err(Error::OtherFormat { found }),
-        Err(_) => Err(Error::Foreign("its format is no number".into())),
+        Err(_) => Err(Error::Foreign("its format number is invalid".into())),
     }
 }
 
@@ -163,7 +163,7 @@ fn read_manifest(blocks: &dyn Blocks, device: &str, epoch: u64, key: &[u8]) -> R
     let manifest = Manifest::from_value(device, epoch, &value.ok_or("its manifest is missing")?)
         .map_err(|what| if what.starts_with("its") { what } else { format!("its manifest {what}") })?;
     match manifest.base {
-        Some(base) if base >= epoch => Err(format!("its base, {base}, is not before it")),
+        Some(base) if base >= epoch => Err(format!("its base, {base}, is not an earlier checkpoint")),
         _ => Ok(manifest),
     }
 }

@@ -47,7 +47,7 @@ impl Item {
     /// # Errors
     /// If the bytes do not come from [`Item::to_bytes`].
     pub fn from_bytes(bytes: &[u8]) -> Result<Item, Error> {
-        let bad = || Error::Piece("are none of a backup".into());
+        let bad = || Error::Piece("do not belong to a backup".into());
         match bytes.split_first().ok_or_else(bad)? {
             (&PIECE, piece) => Piece::from_bytes(piece).map(Item::Piece),
             (&ADOPTION, rest) => {
@@ -121,7 +121,7 @@ impl Checkpoints {
                     done += piece.parts.iter().map(|(_, bytes)| bytes.len() as u64).sum::<u64>();
                     progress(done);
                     if let Taken::Not { .. } = replica.take(term, piece)? {
-                        return Err(Error::Piece("do not follow what the copy has".into()));
+                        return Err(Error::Piece("do not follow the replica's newest checkpoint".into()));
                     }
                 }
             }
@@ -184,7 +184,7 @@ impl Following {
     /// # Errors
     /// If the item is out of order.
     pub fn take(&mut self, item: &Item) -> Result<(), Error> {
-        let other = || Error::Piece("are not in their order, or some are missing".into());
+        let other = || Error::Piece("are out of order, or some are missing".into());
         let piece = match item {
             Item::Adoption { last, .. } if self.open.is_none() => {
                 self.adopting = !last;
@@ -210,7 +210,7 @@ impl Following {
             return Err(other());
         }
         let about = About::from_bytes(mark.at_us, piece.ring_pairs, &std::mem::take(&mut self.about));
-        self.types.extend(about.ok_or_else(|| Error::Piece("say nothing about a checkpoint".into()))?.types);
+        self.types.extend(about.ok_or_else(|| Error::Piece("contain no checkpoint metadata".into()))?.types);
         self.newest = Some(mark);
         Ok(())
     }
@@ -222,7 +222,7 @@ impl Following {
     pub fn end(self) -> Result<(Option<Mark>, Vec<Type>), Error> {
         match self.open.is_none() && !self.adopting {
             true => Ok((self.newest, self.types)),
-            false => Err(Error::Piece("end before the last".into())),
+            false => Err(Error::Piece("end before the last piece".into())),
         }
     }
 }

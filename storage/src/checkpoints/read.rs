@@ -21,7 +21,7 @@ pub enum States {
 impl Store {
     pub(super) fn chunk(&self, manifest: &Manifest, part: PartInfo, number: u32) -> Result<Vec<u8>, Error> {
         let damage = |what: String| {
-            let part = Part::of(part.number).map_or("what is known about it".into(), |part| part.to_string());
+            let part = Part::of(part.number).map_or("its metadata".into(), |part| part.to_string());
             let what = format!("chunk {number} of {part} {what}");
             Damage { device: manifest.device.clone(), epoch: manifest.epoch, what }
         };
@@ -101,7 +101,7 @@ impl Store {
             })?;
         }
         About::from_bytes(manifest.at_us, manifest.ring_pairs, &bytes).ok_or_else(|| {
-            let what = "what is known about it cannot be read".into();
+            let what = "its metadata cannot be read".into();
             Damage { device: manifest.device.clone(), epoch: manifest.epoch, what }.into()
         })
     }

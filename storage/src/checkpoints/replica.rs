@@ -435,10 +435,10 @@ impl Replica {
             return Ok(Taken::Some);
         }
         if arriving.bytes != piece.bytes {
-            return Err(Error::Piece(format!("are {} bytes together and not {}", arriving.bytes, piece.bytes)));
+            return Err(Error::Piece(format!("total {} bytes instead of {}", arriving.bytes, piece.bytes)));
         }
         let about = About::from_bytes(piece.mark.at_us, piece.ring_pairs, &arriving.about);
-        arriving.draft.commit(about.ok_or_else(|| Error::Piece("say nothing about the checkpoint".into()))?)?;
+        arriving.draft.commit(about.ok_or_else(|| Error::Piece("contain no checkpoint metadata".into()))?)?;
         self.newest = Some(piece.mark);
         Ok(Taken::Whole)
     }

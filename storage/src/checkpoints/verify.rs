@@ -50,8 +50,8 @@ impl Found {
                     found.epoch
                 )
             }
-            (Some(found), _) => format!("What is left is checkpoint {}.", found.epoch),
-            (None, _) => "No whole checkpoint is left: the actors start anew.".into(),
+            (Some(found), _) => format!("The newest intact checkpoint is {}.", found.epoch),
+            (None, _) => "No intact checkpoint is left: the actors start without a state.".into(),
         });
         Some(cost.join(" "))
     }

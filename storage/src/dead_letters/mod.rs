@@ -145,14 +145,15 @@ pub trait DeadLetters: Send + Sync {
 pub enum Error {
     #[error("the dead letters in {} could not be {doing}: {source}", path.display())]
     Store { doing: &'static str, path: PathBuf, source: sled::Error },
-    #[error("the dead letters in {} could not be {doing}: {what}. Its files are whole", path.display())]
+    #[error("the dead letters in {} could not be {doing}: {what}. Its files are intact", path.display())]
     Shortage { doing: &'static str, path: PathBuf, what: Shortage },
-    #[error("the dead letters in {} hold an entry that is none: {what}; move the folder away to go on without them", path.display())]
+    #[error("the dead letters in {} contain an invalid entry: {what}; move the directory away to continue without them", path.display())]
     Damaged { path: PathBuf, what: String },
     #[error("a dead letter of {0} bytes is over the limit of {LETTER_BYTES_MAX}")]
     TooLarge(usize),
     #[error(
-        "the disk of {} takes no dead letters ({why}), and no more of them fit into memory: {lost} could not be kept. Free some space",
+        "cannot write dead letters to the disk of {} ({why}), and no more of them fit into memory: {lost} could not \
+         be kept. Free some space",
         path.display()
     )]
     NoRoom { path: PathBuf, why: String, lost: u64 },

@@ -231,7 +231,7 @@ impl DeadLetters for Store {
         if lost == 0 {
             return Ok(());
         }
-        let why = why.unwrap_or_else(|| "it is slower than they come".into());
+        let why = why.unwrap_or_else(|| "it cannot keep up with new dead letters".into());
         Err(Error::NoRoom { path: shared.path.clone(), why, lost })
     }
 
@@ -323,7 +323,7 @@ fn open(path: &Path) -> Result<sled::Db, Error> {
         Ok(opened) => opened.map_err(store("opened", path)),
         Err(panic) => Err(match Shortage::in_panic(&*panic) {
             Some(what) => Error::Shortage { doing: "opened", path: path.into(), what },
-            None => damaged(path, "sled panicked over it".into()),
+            None => damaged(path, "sled panicked while accessing it".into()),
         }),
     }
 }

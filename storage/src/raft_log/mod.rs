@@ -96,34 +96,34 @@ pub enum Error {
     #[error(transparent)]
     Blocks(#[from] blocks::Error),
     #[error(
-        "the node's control data in {} is damaged ({what}): what this node has promised its cluster is not known any more, so \
-         it must not take part as the same member. Remove the node from the cluster, and let it join anew with an empty data \
-         folder; nothing is lost by that as long as a majority of the cluster's voters is well",
+        "the node's control data in {} is damaged ({what}): this node's Raft votes and log are unknown, so it must \
+         not take part as the same member. Remove the node from the cluster, and let it join again with an empty data \
+         directory; nothing is lost as long as a quorum of the cluster's voters is healthy",
         place.display()
     )]
     Damaged { place: PathBuf, what: String },
     #[error(
-        "the node's control data in {} has format {found}, and this build of Ringhold reads {FORMAT}: use the Ringhold that \
-         wrote it",
+        "the node's control data in {} has format {found}, and this build of Ringhold reads {FORMAT}: use the release \
+         that wrote it",
         place.display()
     )]
     OtherFormat { place: PathBuf, found: u32 },
-    #[error("the folder of the node's control data, {}, holds something else; move it away", .0.display())]
+    #[error("the directory of the node's control data, {}, contains unrecognized data; move it away", .0.display())]
     Foreign(PathBuf),
     #[error(
-        "an earlier write of the node's control data in {} has failed: the log has to be opened anew before it is written to",
+        "an earlier write of the node's control data in {} has failed: the log must be reopened before the next write",
         .0.display()
     )]
     Failed(PathBuf),
     #[error(
-        "a sync of the node's control data in {} has failed: what the node has promised its cluster may not be on the disk, whatever later \
-         syncs say. Check the disk, and start the node again: it then reads what there is",
+        "a sync of the node's control data in {} has failed: the node's Raft votes and log may not be on the disk, \
+         even if later syncs succeed. Check the disk, and restart the node",
         .0.display()
     )]
     NotSynced(PathBuf),
     #[error("{what} of {bytes} bytes is larger than {most}")]
     TooLarge { what: &'static str, bytes: usize, most: usize },
-    #[error("entries from {first} on do not follow a log that ends before {end}")]
+    #[error("entries starting at {first} do not follow a log that ends before {end}")]
     Gap { first: u64, end: u64 },
 }
 

@@ -82,7 +82,7 @@ fn a_file_that_is_not_whole_is_refused_and_named() {
             (12.., error @ Error::Damaged(_)) => {
                 // Only a wrong length is detected later.
                 let text = error.to_string();
-                assert!(text.contains("checksum") || text.contains("cut short") || text.contains("too long"), "{text}");
+                assert!(text.contains("checksum") || text.contains("truncated") || text.contains("too long"), "{text}");
             }
             (at, error) => panic!("{at}: {error:?}"),
         }

@@ -339,7 +339,12 @@ fn types_that_this_binary_runs_otherwise_are_refused_by_name_once_there_are_acto
     assert_eq!(commit(2, None, 1, NAME, None), Ok(()));
     assert_eq!(commit(3, Some(2), 1, "gone", None), Ok(()));
     let text = commit(4, None, 1, NAME, Some(TypeId::of(NAME))).unwrap_err();
-    assert!(text.contains(&format!("`{NAME}` has the layout 0000000000000001 there and {built:016x} here")), "{text}");
+    assert!(
+        text.contains(&format!(
+            "`{NAME}` has the layout 0000000000000001 in the checkpoint and {built:016x} in this binary"
+        )),
+        "{text}"
+    );
     let text = commit(5, Some(4), 2, "gone", Some(TypeId::of("gone"))).unwrap_err();
     // The types in the rest of the chain are checked too.
     assert!(text.contains("`gone` (layout 0000000000000002) is not in this binary") && text.contains(NAME), "{text}");

@@ -44,7 +44,7 @@ fn an_adoption_is_whole_or_not_there_and_goes_when_it_is_forgotten() {
     value[77] ^= 1;
     disk.put(&chunk, &value).unwrap();
     let error = open(&disk).adoptions_after("cpu", 0).unwrap_err().to_string();
-    assert!(error.contains("what moved to it with number 4 has the checksum"), "{error}");
+    assert!(error.contains("its adoption number 4 has the checksum"), "{error}");
 }
 
 #[test]

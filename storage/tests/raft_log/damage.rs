@@ -80,9 +80,12 @@ fn damage_says_what_to_do() {
     let mut values = disk().values();
     values.remove(&[b"e".as_slice(), &4u64.to_be_bytes(), &[0; 4]].concat());
     let told = open(&Disk::with(values)).err().unwrap().to_string();
-    for part in
-        ["/data/control", "entry 4", "Remove the node from the cluster", "let it join anew with an empty data folder"]
-    {
+    for part in [
+        "/data/control",
+        "entry 4",
+        "Remove the node from the cluster",
+        "let it join again with an empty data directory",
+    ] {
         assert!(told.contains(part), "{told}");
     }
 }

@@ -61,7 +61,7 @@ impl Audit {
     fn add(&self, line: String) {
         let Some(lines) = &self.lines else { return };
         if lines.try_send(line).is_err() {
-            tracing::error!("a line of the audit log is lost: {WAITING_MAX} lines already wait for the disk");
+            tracing::error!("dropped a line of the audit log: {WAITING_MAX} lines are already waiting for the disk");
         }
     }
 }
@@ -238,7 +238,7 @@ impl Change {
 impl Drop for Change {
     fn drop(&mut self) {
         if !self.is_over {
-            self.write(json!({"outcome": "unknown", "why": "the client was gone before the answer"}));
+            self.write(json!({"outcome": "unknown", "why": "the client disconnected before the reply"}));
         }
     }
 }

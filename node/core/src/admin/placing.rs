@@ -192,7 +192,7 @@ impl Admin {
                 plans
             }
             Err(why) => {
-                let plan = Err(format!("no majority of the voters agrees, and without one no shards move: {why}"));
+                let plan = Err(format!("cannot move shards without a quorum of the voters: {why}"));
                 vec![NodePlan { node: own, plan }]
             }
         }
@@ -259,7 +259,7 @@ impl Admin {
 fn source_node(state: &State, shards: &[Range<u32>]) -> Result<NodeNumber, Failed> {
     let count = state.shards.len() as u32;
     if shards.is_empty() || shards.iter().any(|range| range.is_empty() || range.end > count) {
-        let why = format!("shards are numbered from 0 to {}: name some of these", count - 1);
+        let why = format!("shards are numbered from 0 to {}: choose shards in this range", count - 1);
         return Err(Failed::new(Code::InvalidRequest, why));
     }
     let owner = |shard: u32| Some(state.devices.get(&state.shards[shard as usize].owner?)?.node);

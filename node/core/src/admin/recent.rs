@@ -26,7 +26,10 @@ impl Admin {
         for (&number, member) in state.nodes.iter().filter(|(n, _)| request.all_nodes && **n != cluster.number()) {
             let (node, cluster) = (member.name.clone(), cluster.clone());
             if member.versions.1 < RECENT_SINCE {
-                silent.push(SilentNode { node, why: "it runs an earlier release, which keeps none of this".into() });
+                silent.push(SilentNode {
+                    node,
+                    why: "it runs an earlier release, which does not record recent activity".into(),
+                });
                 continue;
             }
             asked.spawn(async move {

@@ -46,8 +46,8 @@ impl Admin {
                 return Err(unchanged(
                     Code::NoQuorum,
                     format!(
-                        "without this node, the others would have no majority, because these vote and are silent: {}. Start them, or remove \
-                     them first",
+                        "the other nodes would have no quorum without this node, because these voters do not answer: \
+                     {}. Start them, or remove them first",
                         silent.join(", ")
                     ),
                 ));

@@ -52,7 +52,7 @@ impl Admin {
         if name == DEFAULT_TENANT {
             return Err(kept(Failed::new(
                 Code::InvalidRequest,
-                "it is every client whose certificate names no other tenant",
+                "it is the default for clients whose certificate names no tenant",
             )));
         }
         let cluster = ClusterAdmin(&self.router.cluster);
@@ -130,7 +130,7 @@ impl Admin {
             all.shards.iter().cloned().flatten().map(|shard| shard as usize).filter(|shard| *shard < SHARDS).collect();
         if counted.len() < before.shards.len() {
             let lacking = before.shards.len() - counted.len();
-            return unknown(format!("{lacking} shards are moving or on devices that do not run"));
+            return unknown(format!("{lacking} shards are moving or on devices that are not running"));
         }
         // Actors that move from a device that is counted late to one that is counted early are in neither count.
         if self.agreed().await?.shards != before.shards {

@@ -74,7 +74,7 @@ impl Checker {
                 self.problem(
                     &format!("devices[{index}].name"),
                     quoted(&name),
-                    "a name that does not begin with `replica/`: copies of other nodes' devices have such names",
+                    "a name that does not begin with `replica/`: that prefix is reserved for replicas",
                     "give it another name",
                 );
             }
@@ -145,7 +145,7 @@ impl Checker {
 
     /// Checks that the node will be able to create its data directory at startup.
     fn data_dir(&mut self, path: &Path) {
-        const RULE: &str = "a folder that the node can write to, or create";
+        const RULE: &str = "a directory that the node can write to, or create";
         let mut place = path;
         let metadata = loop {
             match std::fs::metadata(if place.as_os_str().is_empty() { Path::new(".") } else { place }) {
@@ -154,17 +154,17 @@ impl Checker {
                     place = place.parent().expect("just seen");
                 }
                 Err(error) => {
-                    let fix = format!("choose another folder: {} cannot be reached ({error})", place.display());
+                    let fix = format!("choose another directory: {} cannot be reached ({error})", place.display());
                     return self.problem("node.data_dir", quoted(&path.display().to_string()), RULE, fix);
                 }
             }
         };
         let place = if place.as_os_str().is_empty() { Path::new(".") } else { place };
         let fix = if !metadata.is_dir() {
-            format!("choose another folder: {} is a file", place.display())
+            format!("choose another directory: {} is a file", place.display())
         } else if let Err(error) = rustix::fs::access(place, Access::WRITE_OK | Access::EXEC_OK) {
             let user = rustix::process::geteuid().as_raw();
-            format!("choose another folder, or let user {user} write to {} ({error})", place.display())
+            format!("choose another directory, or let user {user} write to {} ({error})", place.display())
         } else {
             return;
         };
@@ -191,7 +191,7 @@ impl Checker {
                 None if any => self.problem(
                     field,
                     "",
-                    "set, because others of [tls] are",
+                    "set, because other fields of [tls] are set",
                     "set ca_file, certificate_file and key_file, or none of them",
                 ),
                 None => {}

@@ -23,7 +23,7 @@ impl Device {
             "name",
             &mut self.name,
             Optional(Name, "cpu0"),
-            "For people; unique. Unset: its kind and number, such as cpu0.",
+            "A unique name for display. Unset: its kind and number, such as cpu0.",
         );
         v.field(
             "workers",
@@ -49,9 +49,8 @@ impl Device {
             "cores",
             &mut self.cores,
             CoresRule,
-            "The processor cores that the device's threads run on, and so the memory that they take first. auto: on a \
-             machine with several NUMA nodes, those of one; of a GPU's, the one that it is next to. off: all that the \
-             node may use.",
+            "The processor cores that the device's threads run on, which also decides their preferred memory. auto: \
+             the cores of one NUMA node, for a GPU the nearest one. off: all cores that the node may use.",
         );
         v.field(
             "host",
@@ -64,9 +63,9 @@ impl Device {
             "fallback",
             &mut self.fallback,
             Choice(&[("auto", Fallback::Auto), ("cpu", Fallback::Cpu), ("none", Fallback::None)]),
-            "What a device fails over to, from its last checkpoint, if its GPU fails for good; it moves back once that \
-             GPU is available again. auto: a GPU that no device uses, then the CPU. cpu: the CPU. none: the device \
-             fails.",
+            "The backend that a device fails over to, from its last checkpoint, if its GPU fails permanently. The \
+             device moves back once that GPU is available again. auto: an unused GPU, then the CPU. cpu: the CPU. \
+             none: the device fails.",
         );
     }
 }
@@ -76,7 +75,7 @@ impl Config {
     pub(super) fn visit<V: Visitor>(&mut self, v: &mut V) {
         let node = &mut self.node;
         v.section("node", "The node itself.");
-        v.field("name", &mut node.name, Optional(Name, "node-1"), "For people. Unset: the host's name.");
+        v.field("name", &mut node.name, Optional(Name, "node-1"), "A name for display. Unset: the host's name.");
         v.field(
             "cluster",
             &mut node.cluster,
@@ -87,9 +86,9 @@ impl Config {
             "data_dir",
             &mut node.data_dir,
             PathTo,
-            "Everything that the node stores: checkpoints of its devices, copies of other nodes' checkpoints, what the \
-             cluster has agreed on, dead letters, its id and certificates. Created if it does not exist. Relative \
-             paths start at the folder in which the node is started.",
+            "The directory for everything that the node stores: checkpoints, replicas of other nodes' checkpoints, \
+             the cluster state, dead letters, its id and certificates. Created if it does not exist. Relative paths \
+             start at the node's working directory.",
         );
         v.field(
             "listen",
@@ -115,9 +114,9 @@ impl Config {
             "join",
             &mut node.join,
             HostPorts,
-            "Nodes of the cluster to join; a few that can be reached are enough. Once the node belongs to a cluster it \
-             knows the others by itself, and looks here too for those that have moved. Empty: a node without a cluster \
-             founds one.",
+            "Nodes of the cluster to join; a few reachable ones are enough. A member learns the other nodes' \
+             addresses automatically, and also uses this list to find nodes that have moved. Empty: a node without a \
+             cluster founds one.",
         );
         v.field(
             "lease",
@@ -132,9 +131,9 @@ impl Config {
             "drain_timeout",
             &mut node.drain_timeout,
             Span::new(0, 3_600_000),
-            "On SIGTERM or SIGINT the node accepts nothing new and answers what it was asked, for at most this long. \
-             Its actors continue from a last checkpoint; if checkpoints are off, the node first finishes what they \
-             have to do.",
+            "On SIGTERM or SIGINT the node rejects new messages and answers pending asks, for at most this long. Its \
+             actors resume from a final checkpoint; if checkpoints are off, the node first lets them finish their \
+             work.",
         );
 
         let tls = &mut self.tls;
@@ -179,7 +178,7 @@ impl Config {
              memory.",
         );
         v.field("ingress_slots", &mut queues.ingress_slots, slots, "Messages on their way into the device.");
-        v.field("egress_slots", &mut queues.egress_slots, slots, "Messages on their way out of it.");
+        v.field("egress_slots", &mut queues.egress_slots, slots, "Messages on their way out of the device.");
         v.field(
             "inbox_slots",
             &mut queues.inbox_slots,
@@ -244,8 +243,8 @@ impl Config {
             "batch_delay",
             &mut queues.batch_delay,
             Span::new(0, 1_000),
-            "How long what a device sends to clients and other devices may wait for more, to leave in fewer and larger \
-             batches. 0ms: a batch is what has come while the one before it left.",
+            "How long a device's outgoing messages may wait, so that they leave in fewer and larger batches. 0ms: a \
+             batch contains the messages that arrived while the previous batch was being sent.",
         );
 
         v.section("actors", "Settings for all actors.");
@@ -261,7 +260,7 @@ impl Config {
             "committed",
             &mut self.actors.committed,
             Names,
-            "The actor types of grade `committed`: their replies, and what they send to other devices, go out only \
+            "The actor types of grade `committed`: their replies, and their messages to other devices, are sent only \
              once a checkpoint with everything that led to them is on disk. All others are `fast`. The same on all \
              nodes of a cluster.",
         );
@@ -270,8 +269,8 @@ impl Config {
             "shared",
             &mut self.actors.shared,
             Names,
-            "The actor types of which all tenants of the cluster have the same actors. Of all others each has its own: see \
-             docs/tenants.md. The same on all nodes of a cluster.",
+            "The actor types whose actors are shared by all tenants. Each tenant has separate actors of all other \
+             types: see docs/tenants.md. The same on all nodes of a cluster.",
         );
 
         v.field(
@@ -285,7 +284,7 @@ impl Config {
         let checkpoints = &mut self.checkpoints;
         v.section(
             "checkpoints",
-            "What a device resumes from when its process ends, and a node when it starts: see docs/recovery.md.",
+            "Checkpoints restore a device's actors after a crash or a restart: see docs/recovery.md.",
         );
         v.field(
             "enabled",
@@ -298,8 +297,8 @@ impl Config {
             "interval",
             &mut checkpoints.interval,
             Span::new(1, 3_600_000),
-            "The time between checkpoints while anything happens. What a `fast` type did since the last checkpoint is \
-             lost with the node.",
+            "The time between checkpoints of an active device. If the node fails, a `fast` type loses its changes \
+             since the last checkpoint.",
         );
         v.field(
             "committed_interval",
@@ -333,7 +332,7 @@ impl Config {
             "How fast a scrub reads from the disk at most.",
         );
 
-        v.section("limits", "What clients may use of the node.");
+        v.section("limits", "Limits on the node's resources.");
         v.field("sessions", &mut self.limits.sessions, Range::new(1, 1_024), "Clients connected at a time.");
 
         v.field(
@@ -395,7 +394,7 @@ impl Config {
             "traced_one_in",
             &mut self.telemetry.traced_one_in,
             Range::new(0, 1_000_000_000),
-            "Of the messages from clients that are in no trace themselves, one in so many begins one. 0: none.",
+            "Starts a trace for one in this many untraced client messages. 0: none.",
         );
 
         let supervision = &mut self.supervision;

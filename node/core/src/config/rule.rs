@@ -475,7 +475,8 @@ pub fn in_home(path: &Path, written: impl Fn(&str) -> String) -> Option<String> 
     let meant = home.map_or("the whole path".into(), |home| written(&home.join(rest)));
     let as_it_is = written(&Path::new(".").join(path));
     Some(format!(
-        "write {meant}, for only a shell takes `~` for the home folder; or {as_it_is} for a folder of that name"
+        "write {meant}, because only a shell expands `~` to the home directory; or {as_it_is} for a directory of that \
+         name"
     ))
 }
 

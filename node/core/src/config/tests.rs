@@ -312,7 +312,7 @@ fn a_path_in_the_home_folder_is_refused_with_what_to_write() {
     let found = problems("[node]\ndata_dir = \"~/data\"\n[tls]\nca_file = \"~/ca.pem\"\n");
     assert!(found[0].starts_with("2 | node.data_dir | \"~/data\" | a path | write "), "{found:#?}");
     assert!(
-        found[0].contains(home.join("data").to_str().unwrap()) && found[0].contains("\"./~/data\" for a folder"),
+        found[0].contains(home.join("data").to_str().unwrap()) && found[0].contains("\"./~/data\" for a directory"),
         "{found:#?}"
     );
     assert!(found.iter().any(|found| found.starts_with("4 | tls.ca_file | \"~/ca.pem\" | a path |")), "{found:#?}");
@@ -364,7 +364,7 @@ fn what_would_keep_a_node_from_starting_is_found_before() {
     assert_eq!(fields, expected, "{invalid}");
     let fixes = invalid.to_string();
     for fix in [
-        "no data folder of Ringhold",
+        "not a Ringhold data directory",
         "write 0.0.0.0",
         "write 256",
         "for \"acount\", write \"account\"",
@@ -387,12 +387,15 @@ fn files_and_folders_are_checked_on_this_machine() {
         problems(&format!("[node]\ndata_dir = \"{file}/data\"\n[tls]\nca_file = \"{file}\"\nkey_file = \"/none\"\n"));
     assert_eq!(found.len(), 4, "{found:#?}");
     assert!(found[0].starts_with("2 | node.data_dir |") && found[0].contains("write to, or create"), "{found:#?}");
-    assert!(found[1].starts_with("3 | tls.certificate_file |  | set, because others of [tls] are"), "{found:#?}");
+    assert!(
+        found[1].starts_with("3 | tls.certificate_file |  | set, because other fields of [tls] are set"),
+        "{found:#?}"
+    );
     assert!(found[2].starts_with("4 | tls.ca_file |") && found[2].contains("convert it to PEM"), "{found:#?}");
     assert!(found[3].starts_with("5 | tls.key_file |") && found[3].contains("No such file"), "{found:#?}");
     // Even root cannot write here.
     let found = problems("[node]\ndata_dir = \"/proc/none/data\"\n");
-    assert!(found.is_empty() || found[0].contains("choose another folder"), "{found:#?}");
+    assert!(found.is_empty() || found[0].contains("choose another directory"), "{found:#?}");
 }
 
 #[test]

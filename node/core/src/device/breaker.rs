@@ -141,7 +141,7 @@ impl Breakers {
         // The flag stays set until the backend is in use again, so a failed retry needs an operator once more.
         breaker.untrusted |= untrusted;
         let why = match &breaker.first {
-            Some(first) if first != why => format!("{first}; tried since: {why}"),
+            Some(first) if first != why => format!("{first}; latest retry: {why}"),
             _ => breaker.first.insert(why.into()).clone(),
         };
         breaker.state = State::Open { why, until: (!breaker.untrusted).then(|| now + pause) };
@@ -280,7 +280,7 @@ mod tests {
         breakers.trial_failed(0, at(14), Remedy::Restart, "it was not ready", 0.0);
         assert_eq!(
             breakers.state(0),
-            &State::Open { why: "Xid 79; tried since: it was not ready".into(), until: None }
+            &State::Open { why: "Xid 79; latest retry: it was not ready".into(), until: None }
         );
         assert_eq!(breakers.trial(at(1_000_000)), None);
     }

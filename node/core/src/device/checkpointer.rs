@@ -99,7 +99,7 @@ pub(crate) struct Checkpointer {
 /// The reason why a checkpoint failed.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    #[error("the device's host ended meanwhile")]
+    #[error("the device's host exited during the checkpoint")]
     HostEnded,
     #[error(transparent)]
     Store(#[from] checkpoints::Error),
@@ -110,8 +110,8 @@ pub enum Error {
     #[error("a checkpoint of device `{device}` cannot be restored: {why}")]
     Part { device: String, why: &'static str },
     #[error(
-        "{what} of type `{name}` was made by version {version} of the type, and cannot become the present one: {why}. Nothing was \
-         changed: correct the conversion, or start the release that ran before"
+        "{what} of type `{name}` was made by version {version} of the type, and cannot be converted to the current \
+         version: {why}. Nothing was changed: correct the conversion, or start the release that ran before"
     )]
     NotConverted { name: String, what: String, version: u32, why: Box<NotConverted> },
 }
@@ -344,7 +344,7 @@ impl Device {
             gateway.covered_from(from) >= gateway.lanes.taken(from) && !gateway.journal.unnumbered.has_decided()
         };
         if !has_all && let Err(why) = checkpointer.checkpoint(self, outlet, None).await {
-            tracing::debug!(device = self.name, "no checkpoint before shards move: {why}");
+            tracing::debug!(device = self.name, "cannot make a checkpoint before shards move: {why}");
         }
         self.gateway.lock().journal.unnumbered.defer(id, shards);
     }

@@ -241,7 +241,7 @@ fn probe() -> Probed {
     let none = |why: String| Probed { no_gpus: Some(why), ..Probed::default() };
     let probed = match ask().map(|text| serde_json::from_str::<Probed>(&text)) {
         Ok(Ok(probed)) => probed,
-        Ok(Err(_)) => none("the process that looks for GPUs gave an invalid answer".into()),
+        Ok(Err(_)) => none("the GPU probe process gave an invalid answer".into()),
         Err(why) => none(why),
     };
     for (number, gpu) in probed.gpus.iter().enumerate() {
@@ -271,7 +271,7 @@ fn gpus_in(system: &Path) -> u32 {
 
 fn ask() -> Result<String, String> {
     let limit = PROBE_LIMIT + PROBE_LIMIT_OF_GPU * gpus_in(Path::new(topology::SYSTEM));
-    let failed = |e: std::io::Error| format!("the process that looks for GPUs cannot be run: {e}");
+    let failed = |e: std::io::Error| format!("cannot run the GPU probe process: {e}");
     let mut child = Command::new(own_program().map_err(failed)?)
         .arg(PROBE)
         .stdin(Stdio::null())
@@ -292,7 +292,7 @@ fn ask() -> Result<String, String> {
     }
     let status = child.wait().map_err(failed)?;
     if !status.success() {
-        return Err(format!("the process that looked for GPUs ended with {status}: the driver may be broken"));
+        return Err(format!("the GPU probe process ended with {status}: the driver may be broken"));
     }
     read.join().expect("reading does not panic").map_err(failed)
 }
@@ -398,7 +398,7 @@ pub fn serve(
             let stop = if since.elapsed() > LAST_WORK_LIMIT { STOP_AT_ONCE } else { 1 };
             segment.node().stop.store(stop, Ordering::Release);
             if since.elapsed() > LAST_WORK_LIMIT + LEAVE_LIMIT {
-                return Err(Failed::new(ExitReason::Failed, "the node is gone, and the kernel does not end"));
+                return Err(Failed::new(ExitReason::Failed, "the node has exited, but the kernel does not stop"));
             }
         }
     }
@@ -480,7 +480,7 @@ fn code(
     let no_kernel = |message: String| Failed::new(ExitReason::NoKernel, message);
     let program = launch::program(registry, segment.shape(), plan).map_err(|e| no_kernel(e.to_string()))?;
     let architecture = needs::architecture(gpu.capability, &compiler.toolchain().architectures)
-        .ok_or_else(|| no_kernel(format!("the compiler makes no code for compute capability {}", gpu.capability)))?;
+        .ok_or_else(|| no_kernel(format!("the compiler does not support compute capability {}", gpu.capability)))?;
     let recipe = Recipe {
         source: program.text(),
         options: &options(architecture),

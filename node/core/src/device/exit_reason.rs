@@ -190,7 +190,7 @@ fn meaning(code: i32) -> &'static str {
         717 => "an access to the wrong address space",
         718 => "a jump to an illegal address",
         719 => "a failure that the driver does not explain",
-        _ => "an error after which nothing works in its process",
+        _ => "an error that makes CUDA unusable in its process",
     }
 }
 
@@ -205,12 +205,12 @@ impl fmt::Display for ExitReason {
             ExitReason::Usage => write!(f, "was not started by a node"),
             ExitReason::Driver(_) => write!(f, "the GPU's driver failed; its log says in which call"),
             ExitReason::LaunchRefused => write!(f, "the GPU cannot run the kernel; its log says what it lacks"),
-            ExitReason::OutOfMemory => write!(f, "the GPU's memory is not enough; its log says what was asked for"),
+            ExitReason::OutOfMemory => write!(f, "the GPU has too little memory; its log has the requested size"),
             ExitReason::NoKernel => write!(f, "there is no kernel for the GPU; its log has the compiler's output"),
             ExitReason::NoKernelEver => {
                 write!(f, "the compiler refuses the device's program for the GPU; its log has the compiler's output")
             }
-            ExitReason::NoAnswer => write!(f, "the GPU does not answer; its log says to what"),
+            ExitReason::NoAnswer => write!(f, "the GPU does not answer; its log has the unanswered call"),
             ExitReason::Sticky(0) => write!(f, "the kernel ended in {}; its log has the code", meaning(0)),
             ExitReason::Sticky(code) => write!(f, "the kernel ended in {} (CUDA error {code})", meaning(*code)),
             ExitReason::Xid(0) => write!(f, "the GPU cannot be trusted; its log says what the GPU reported"),

@@ -107,7 +107,7 @@ fn class_of_recovery(number: u32, asked: Result<Recovery, nvml::Error>) -> Class
         }
         Ok(Recovery::OfLinks | Recovery::Nothing) => Class::Transient,
         Err(why) => {
-            info!("it is not known which recovery of cuda:{number} the driver asks for: {why}");
+            info!("cannot query the recovery action that the driver requests for cuda:{number}: {why}");
             Class::Transient
         }
     }

@@ -65,7 +65,8 @@ impl Device {
         if !made {
             tracing::error!(
                 device = self.name,
-                "no last checkpoint within the time limit ({why}): what was done since the previous one is lost, or done again"
+                "no last checkpoint within the time limit ({why}): work since the previous checkpoint is lost or \
+                 repeated"
             );
         }
         made

@@ -174,7 +174,7 @@ pub const LEAVE_TIMEOUT: Duration = Duration::from_secs(1);
 pub enum Error {
     #[error("device `{0}`: {1}")]
     Segment(String, segment::Error),
-    #[error("device `{0}`: cannot make its bells: {1}")]
+    #[error("device `{0}`: cannot create its wake-up descriptors: {1}")]
     Bells(String, std::io::Error),
     #[error("device `{name}` cannot have GPU {gpu}: {why}")]
     Gpu { name: String, gpu: u32, why: String },
@@ -341,7 +341,7 @@ impl Device {
         });
         if lines > LINES_AT_ONCE {
             let left_out = lines - LINES_AT_ONCE;
-            tracing::warn!(device = self.name, left_out, "handlers log more lines than the node takes");
+            tracing::warn!(device = self.name, left_out, "handlers log lines faster than the node can read them");
         }
         if !tracer.is_on() {
             return;
@@ -397,7 +397,7 @@ impl Device {
             return Err(Failed::new(
                 Code::Unavailable,
                 format!(
-                    "device `{name}` does not run on {serving} now: try again once `ringhold status` says that it runs"
+                    "device `{name}` is not running on {serving}: try again once `ringhold status` shows it as running"
                 ),
             ));
         }

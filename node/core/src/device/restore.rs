@@ -200,8 +200,8 @@ pub(super) fn restore_gateway(
         tracing::warn!(
             device,
             ahead_s,
-            "the timestamps in the device's checkpoint are ahead of this machine's clock, because a clock of the cluster was: they \
-             begin from the present time again"
+            "the timestamps in the device's checkpoint are ahead of this machine's clock, because a clock in the \
+             cluster was ahead: timestamps restart from the current time"
         );
     }
     let durable = gateway.adoptions.durable();

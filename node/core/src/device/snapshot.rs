@@ -57,7 +57,7 @@ impl Device {
     /// Returns the reason why the device currently cannot commit, if one is known.
     pub(crate) fn commits_nothing(&self) -> Option<String> {
         let failed = || Some(format!("its checkpoints are failing: {}", self.checkpointing.figures()?.failed?));
-        self.given_up().map(|why| format!("it was given up: {why}")).or_else(failed)
+        self.given_up().map(|why| format!("it was declared dead: {why}")).or_else(failed)
     }
 
     /// Pins the last committed checkpoint. Returns `None` if it lacks shards that have just arrived.

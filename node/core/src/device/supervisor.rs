@@ -107,7 +107,7 @@ impl fmt::Display for Remedy {
         f.write_str(match self {
             Remedy::Restart => "starting another",
             Remedy::RestartLater => "starting another later",
-            Remedy::Quarantine => "starting another; what this one ran is not run again",
+            Remedy::Quarantine => "starting another; the messages that this host ran are not replayed",
             Remedy::GiveUp => "the device is given up",
             Remedy::Move => "continuing on another backend",
         })

@@ -20,7 +20,7 @@ pub struct DeviceTable {
 
 /// The device table is full: the node has run the maximum number of devices since it started.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("the node has had {DEVICES_MAX} devices since it was started, and can run no other: start it again")]
+#[error("cannot start another device: the node has run {DEVICES_MAX} devices since it started. Restart the node")]
 pub struct TableFull;
 
 impl DeviceTable {

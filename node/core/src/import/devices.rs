@@ -40,7 +40,7 @@ impl Edits {
             }
             let part = timeout_at(until, self.in_turn(device.clone(), type_id, work.clone(), left)).await;
             let Ok(part) = part else {
-                let why = format!("it has not finished within {} s, and may still do so", EDIT_WORK_LIMIT.as_secs());
+                let why = format!("it has not finished within {} s, and may still finish", EDIT_WORK_LIMIT.as_secs());
                 merge(&mut whole, failed(EditFailure::Refused(self.about(&device, why))));
                 break;
             };
@@ -61,8 +61,7 @@ impl Edits {
         shards: ShardSet,
     ) -> Result<EditOutcome, EditFailure> {
         if !device.checkpointing.is_on() {
-            let why =
-                "it makes no checkpoints, and actors are imported and deleted through those: set checkpoints.enabled";
+            let why = "it makes no checkpoints, which are required to import or delete actors: set checkpoints.enabled";
             return Err(EditFailure::Refused(self.about(&device, why)));
         }
         let mut turn = self.turn.clone().lock_owned().await;
@@ -101,7 +100,7 @@ impl Edits {
             let holds = self.router.cluster.lease().is_none_or(|lease| lease.holds());
             holds
                 .then_some(())
-                .ok_or_else(|| not_now(&"the node does not hold its lease, and another may own its actors by now"))
+                .ok_or_else(|| not_now(&"the node does not hold its lease, and another node may own its actors by now"))
         };
         has_lease()?;
         if self.is_draining() {

@@ -139,7 +139,10 @@ impl RowBatch {
         let state = match self.layout.former.map(|index| &actor.formers[index]) {
             None => Cow::Borrowed(row.state),
             Some(former) => Cow::Owned(former.state(row.state).map_err(|why| {
-                invalid(format!("its state of version {} cannot become the present one: {why}", former.version))
+                invalid(format!(
+                    "its state of version {} cannot be converted to the current version: {why}",
+                    former.version
+                ))
             })?),
         };
         match actor.schema.state.accepts(&state) {

@@ -102,7 +102,7 @@ impl Staging {
         let take = |of, units| {
             let room = self.room.lock().entry((id.origin, of)).or_insert_with(|| Semaphore::new(units).into()).clone();
             let taken = room.try_acquire_many_owned(bytes.div_ceil(UNIT_BYTES) as u32);
-            taken.map_err(|_| NotStaged::NotNow("other imports take all the memory that there is for them".into()))
+            taken.map_err(|_| NotStaged::NotNow("other imports are using all the memory reserved for imports".into()))
         };
         let rows = StagedRows { _room: [take(Some(tenant), TENANT_UNITS)?, take(None, UNITS)?], bytes: vec![0; bytes] };
         let has = vec![false; bytes.div_ceil(id.origin.piece_bytes())];
@@ -151,5 +151,5 @@ impl Staging {
 }
 
 fn lost() -> NotStaged {
-    NotStaged::NotNow("the node does not have all the rows that were sent before".into())
+    NotStaged::NotNow("the node is missing some of the rows that were sent earlier".into())
 }

@@ -239,13 +239,13 @@ impl Cluster {
         if let Some(left_out) = self.unreached.admit(member.id) {
             tracing::warn!(
                 left_out,
-                "node `{name}` wants to join, and is not admitted as long as this node does not reach it at {address}, the address \
-                 that it names: {why}. Correct `node.advertise` or `node.listen` there, or let UDP through"
+                "cannot admit node `{name}`: this node does not reach it at its advertised address {address}: {why}. \
+                 Correct `node.advertise` or `node.listen` there, or let UDP through"
             );
         }
         Some(NotJoined::NotNow(format!(
-            "it does not reach this node at {address}, the address that this node names ({why}). Other nodes must reach it there: \
-             correct `node.advertise` or `node.listen`, or let UDP through"
+            "it does not reach this node at the advertised address {address} ({why}). Other nodes must be able to \
+             reach that address: correct `node.advertise` or `node.listen`, or let UDP through"
         )))
     }
 
@@ -254,11 +254,12 @@ impl Cluster {
         let waits = self.known.lock().belongs.is_none() && !self.options.join.is_empty();
         NotJoined::NotNow(match waits {
             true => format!(
-                "it belongs to no cluster yet, and waits to be admitted itself, by {}. New nodes that only join each other wait for \
-                 ever: start one of them without `node.join` and `--join`, and it founds the cluster",
+                "it belongs to no cluster yet, and is itself waiting to be admitted by {}. New nodes that only join \
+                 each other wait forever: start one of them without `node.join` and `--join`, so that it founds the \
+                 cluster",
                 self.options.join.join(" or ")
             ),
-            false => "it is starting itself".into(),
+            false => "it is still starting".into(),
         })
     }
 

@@ -94,7 +94,7 @@ impl Cluster {
         let answered = tokio::select! {
             biased;
             answered = self.call_member(&state, node, &message, within) => answered,
-            () = self.is_given_up(node) => return Err(format!("node `{}` was given up in the meantime", member.name)),
+            () = self.is_given_up(node) => return Err(format!("node `{}` was declared dead in the meantime", member.name)),
         };
         match answered {
             Ok(Reply::MigrationResponse(answer)) => answer.map_err(|why| format!("node `{}`: {why}", member.name)),
@@ -112,7 +112,7 @@ impl Cluster {
         let answered = tokio::select! {
             biased;
             answered = self.call_member(&state, node, &message, within) => answered,
-            () = self.is_given_up(node) => return Err(format!("node `{}` was given up in the meantime", member.name)),
+            () = self.is_given_up(node) => return Err(format!("node `{}` was declared dead in the meantime", member.name)),
         };
         match answered {
             Ok(Reply::Response(response)) => Ok(*response),

@@ -79,7 +79,7 @@ impl Compactor {
             }
         };
         if let Err(e) = self.store.compact(&self.name, &mut progress) {
-            tracing::error!(device = self.name, "the checkpoints could not be compacted: {e}");
+            tracing::error!(device = self.name, "cannot compact the checkpoints: {e}");
         }
     }
 }

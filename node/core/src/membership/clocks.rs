@@ -90,8 +90,8 @@ impl Cluster {
             waits_for.set(format!("it waits for the clocks to agree: {differs}"));
             if first.is_none() {
                 tracing::error!(
-                    "{differs}. The node does not start with that, because the timestamps of all nodes would follow the clock that is \
-                     ahead: set the wrong one"
+                    "{differs}. The node does not start, because the timestamps of all nodes would follow the clock \
+                     that is ahead: correct the wrong clock"
                 );
                 first = Some(differs);
             }
@@ -108,7 +108,7 @@ impl Cluster {
             let differs = self.compare_clocks().await.err();
             let before = std::mem::replace(&mut *self.clock.lock(), differs.clone());
             match (&differs, before) {
-                (Some(differs), None) => tracing::warn!("{differs}: docs/runbooks/clock-drift.md says what to do"),
+                (Some(differs), None) => tracing::warn!("{differs}: see docs/runbooks/clock-drift.md"),
                 (None, Some(_)) => tracing::info!("this machine's clock agrees with those of the other nodes again"),
                 _ => {}
             }

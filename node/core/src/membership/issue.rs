@@ -189,15 +189,18 @@ impl Cluster {
             return Ok(KeyStays::Here);
         }
         let by_hand = format!(
-            "node `{}` has the only copy of the authority's key, without which no node can join and no certificate can be renewed. Copy \
-             `tls/ca.key` from its data folder to that of a node that stays, and try again",
+            "node `{}` has the only copy of the authority's key, without which no node can join and no certificate \
+             can be renewed. Copy `tls/ca.key` from its data directory to the data directory of a remaining node, and \
+             try again",
             member.name
         );
         if own == leaving {
             return self.heir(state).await.map(KeyStays::With).ok_or(by_hand);
         }
         if member.versions.1 < HANDED_OVER_SINCE {
-            return Err(format!("{by_hand}. It runs an earlier release, which does not hand the key over by itself"));
+            return Err(format!(
+                "{by_hand}. It runs an earlier release, which does not hand the key over automatically"
+            ));
         }
         let kept = match self.call_member(state, leaving, &Message::Issue(Issue::Key), ISSUE_LIMIT).await {
             Ok(Reply::Issued(Ok(Issued::Key(Secret(key))))) => {
@@ -266,8 +269,8 @@ impl Cluster {
                 silent.join(", ")
             ),
             (true, true) => {
-                "No other node has the key either: where the authority is Ringhold's own, its last holder is gone. \
-                             `docs/certificates.md` says how to go on with a new authority"
+                "No other node has the key either: if Ringhold created the authority, the last node with its key is \
+                             gone. See `docs/certificates.md` to continue with a new authority"
                     .into()
             }
         };

@@ -229,7 +229,7 @@ impl Cluster {
                 Ok(()) => tracing::info!("the cluster knows that the node has stopped"),
                 Err(why) => {
                     tracing::info!(
-                        "its devices start on other nodes that have copies, once its lease has expired: {why}"
+                        "its devices start on other nodes that have replicas, once its lease has expired: {why}"
                     );
                 }
             }

@@ -61,7 +61,8 @@ impl Spread {
         let mut reasons = Vec::new();
         if let Some(away) = self.away.filter(|_| lasts(self.away_since, AWAY_FOR)) {
             reasons.push(format!(
-                "the actors of {away} shards cannot be reached: their node is silent, and no other has a complete copy of them"
+                "the actors of {away} shards cannot be reached: their node is silent, and no other node has a \
+                 complete replica"
             ));
         }
         if let Some(share) = self.share_of(own).filter(|_| lasts(self.uneven_since, UNEVEN_FOR)) {

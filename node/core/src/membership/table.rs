@@ -44,7 +44,7 @@ impl Cluster {
                 Ok(Err(refused)) if !may_be => return Err(NotMoved(refused.to_string())),
                 Err(control::Error::Unknown { why, .. }) => {
                     tracing::warn!(
-                        "it is unknown whether shards have moved until a majority of the voters answers: {why}"
+                        "it is unknown whether shards have moved until a quorum of the voters answers: {why}"
                     );
                     may_be = true;
                 }

@@ -59,7 +59,7 @@ impl DeadLetterSink {
             let before = self.lost.fetch_add(lost, SeqCst);
             // Log only each time the count doubles: there may be many.
             if before == 0 || (before + lost).ilog2() > before.ilog2() {
-                tracing::error!(lost = before + lost, "dead letters could not be kept, only counted: {e}");
+                tracing::error!(lost = before + lost, "cannot store dead letters, so they are only counted: {e}");
             }
         }
     }

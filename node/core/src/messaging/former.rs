@@ -131,7 +131,7 @@ impl FormerTypes {
         let (mut header, payload) = match converted {
             Ok(payload) => (header.without_reason(), payload),
             Err(why) => {
-                tracing::warn!("a client cannot be given a reply that it could read: {why}");
+                tracing::warn!("cannot convert a reply to a layout that the client can read: {why}");
                 (header.with_kind(Kind::Error).with_reason(Reason::Malformed), Vec::new())
             }
         };

@@ -143,7 +143,7 @@ fn text(level: Level) -> Option<&'static str> {
     Some(match level {
         Level::Nothing => return None,
         Level::Sessions => "new sessions are refused",
-        Level::Creation => "new sessions, and messages that would make actors, are refused",
+        Level::Creation => "new sessions, and messages that would create actors, are refused",
         Level::Tells => "new sessions, and tells from outside, are refused",
         Level::Asks => "everything from outside is refused",
     })

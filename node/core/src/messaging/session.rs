@@ -202,8 +202,8 @@ impl Session {
                     address = %self.address,
                     left_out,
                     ahead_s = (heard.us() - now.us()) / 1_000_000,
-                    "a client reports an answer from this node's future: its messages are stamped with this node's time. \
-                     Check the clocks of the cluster's machines"
+                    "a client reports a timestamp that is ahead of this node's clock: its messages are stamped with \
+                     this node's time. Check the clocks of the cluster's machines"
                 );
             }
         })

@@ -126,7 +126,8 @@ impl ShedPolicy {
             }
             if short(&self.down, name) {
                 let percent = percent(device.waiting, device.room);
-                let why = format!("device `{name}` does not run, and what waits for it takes {percent} % of its room");
+                let why =
+                    format!("device `{name}` is not running, and its waiting messages fill {percent} % of its buffer");
                 found.push(Pressure { percent, why });
             }
         }
@@ -227,7 +228,7 @@ mod tests {
         assert_eq!(shed.step(at(6_999), &signals(&down)).0, Level::Nothing);
         let (level, pressure) = shed.step(at(7_000), &signals(&down));
         assert_eq!(level, Level::Creation);
-        assert!(pressure.why.contains("`cpu0` does not run") && pressure.why.contains("85 %"), "{}", pressure.why);
+        assert!(pressure.why.contains("`cpu0` is not running") && pressure.why.contains("85 %"), "{}", pressure.why);
         assert_eq!(shed.step(at(7_100), &signals(&up)).0, Level::Nothing);
         // A new outage is timed from its own start.
         assert_eq!(shed.step(at(9_000), &signals(&down)).0, Level::Nothing);

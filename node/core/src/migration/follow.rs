@@ -165,7 +165,7 @@ impl Migrator {
         }
         self.router.moving.held.lock().begin(*id, shards.clone());
         let until = Instant::now() + HOLD_LIMIT;
-        let late = || format!("what it sent to node {leader} has not arrived in {} s", HOLD_LIMIT.as_secs());
+        let late = || format!("messages sent to node {leader} have not arrived within {} s", HOLD_LIMIT.as_secs());
         self.arrived_at((*leader, *run), || (Instant::now() >= until).then(late)).await?;
         Ok(adoption)
     }

@@ -35,7 +35,10 @@ impl Migrator {
         };
         let (ended, sent) = tokio::join!(biased; ended, timeout(limit, self.sent_all()));
         if sent.is_err() {
-            tracing::error!("the node ends before everything that its actors sent has arrived: {}", self.on_its_way());
+            tracing::error!(
+                "the node is exiting before all messages from its actors have arrived: {}",
+                self.on_its_way()
+            );
         }
         ended && sent.is_ok()
     }

@@ -71,7 +71,7 @@ impl Migrator {
         let node = state.devices.get(&to).ok_or_else(|| Error::Node(format!("there is no device {to}")))?.node;
         let members = state.nodes.get(&node).zip(state.nodes.get(&cluster.number()));
         if let Some(name) = members.and_then(|(there, here)| there.cannot_go_on_from(here)) {
-            return Err(Error::Node(format!("node {node} does not go on from this node's version of `{name}`")));
+            return Err(Error::Node(format!("node {node} cannot convert from this node's version of `{name}`")));
         }
         cluster.can_move_shards().await.map_err(Error::Table)?;
         [Some(&source), here.as_ref()].into_iter().flatten().try_for_each(|device| movable(device))?;
@@ -266,7 +266,7 @@ impl Move<'_> {
                 true => {
                     Some(format!("messages sent to node {node} have not arrived within {} s", HOLD_LIMIT.as_secs()))
                 }
-                false => Some(format!("node {node} was given up in the meantime")),
+                false => Some(format!("node {node} was declared dead in the meantime")),
             };
             self.migrator.arrived_at((node, run), gives_up).await.map_err(Error::Node)?;
         }

@@ -107,7 +107,7 @@ pub enum Error {
     NoDevice(String, String),
     #[error("no shards are named: name at least one")]
     NoShards,
-    #[error("shard {0} is device `{1}`'s and shard {2} is `{3}`'s: move those of one device at a time")]
+    #[error("shard {0} belongs to device `{1}` and shard {2} to `{3}`: move the shards of one device at a time")]
     NotOfOne(usize, String, usize, String),
     #[error("no device of this node owns shard {0}")]
     Elsewhere(usize),
@@ -118,7 +118,8 @@ pub enum Error {
     )]
     NoCheckpoints,
     #[error(
-        "device `{0}` does not run now: its shards stay where they are; try again once `ringhold status` says it runs"
+        "device `{0}` is not running: its shards stay where they are; try again once `ringhold status` shows it as \
+         running"
     )]
     NotRunning(String),
     #[error(

@@ -107,7 +107,7 @@ impl DeviceAdopter {
         comparisons: &mut BTreeMap<DeviceNumber, Comparison>,
     ) -> Result<(), String> {
         let closed = self.cluster.close_copy(number, state.devices[&number].term).await;
-        closed.map_err(|why| format!("its copy of device {number} to be writable: {why}"))?;
+        closed.map_err(|why| format!("its replica of device {number} to be writable: {why}"))?;
         Comparison::of(comparisons, state, number).repair(&self.cluster, state).await
     }
 
@@ -131,7 +131,8 @@ impl DeviceAdopter {
             // abort none of them.
             copying = self.tasks.upgrade().and_then(|tasks| made.copy(&tasks));
             let (device, name) = (&made.device, &given.about.name);
-            let say = |why| tracing::warn!(device = name, "the device waits for copies of its first state: {why}");
+            let say =
+                |why| tracing::warn!(device = name, "the device waits for its initial state to be replicated: {why}");
             let committed = device.checkpointing.wait_for_replicas(say).await;
             committed.map_err(|e| device::Error::Checkpoint(name.clone(), e))?;
             Ok::<_, node::Error>(made)

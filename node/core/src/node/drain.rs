@@ -69,7 +69,7 @@ impl Node {
             self.cluster.end(nothing_runs).await;
             self.server.close().await;
             if let Err(e) = self.storage.dead_letters.flush() {
-                tracing::error!("the dead letters could not be flushed: {e}");
+                tracing::error!("cannot flush the dead letters: {e}");
             }
             Drained {
                 complete: drained.complete && finished && in_order,

@@ -127,8 +127,9 @@ impl Storage {
             false => {
                 if folder.checkpoints_path().exists() {
                     tracing::warn!(
-                        "checkpoints are off (checkpoints.enabled): actors start without a state, and what they do is lost when the \
-                         node stops. The checkpoints in the data folder are kept, and used once they are on again"
+                        "checkpoints are off (checkpoints.enabled): actors start without a state, and their changes \
+                         are lost when the node stops. The checkpoints in the data directory are kept, and used once \
+                         checkpoints are on again"
                     );
                 }
                 None

@@ -73,19 +73,19 @@ pub enum Error {
     #[error(transparent)]
     Cluster(#[from] membership::Error),
     #[error(
-        "the data folder has checkpoints of device `{0}`, but no device has that name, so its actors would be missing. \
-         Start with the same devices as before: \
-         a [[devices]] table takes the `name` of its checkpoints. Or run `ringhold storage export`, and use another folder"
+        "the data directory has checkpoints of device `{0}`, but no device has that name, so its actors would be \
+         missing. Start with the same devices as before: a [[devices]] table takes the `name` of its checkpoints. Or \
+         run `ringhold storage export`, and use another directory"
     )]
     LeftOut(String),
     #[error("{}, and this binary has no such actor type: it has {known}", unknown.join(", "))]
     NoSuchType { unknown: Vec<String>, known: String },
     #[error(
-        "the node has to join a cluster, but has no certificate of its authority: give it a token \
-         (`ringhold cluster token` at one of the cluster's nodes, then `--token`), \
-         or certificates of that authority (`tls` in its configuration). If it was a member, its data folder is not there: check \
-         `node.data_dir` and whether the disk is mounted. If the data is lost, the node comes back as a new one: remove the old one \
-         first (`ringhold node remove NAME` at another node)"
+        "the node has to join a cluster, but has no certificate of its authority: give it a token (`ringhold cluster \
+         token` at one of the cluster's nodes, then `--token`), or certificates of that authority (`tls` in its \
+         configuration). If it was a member, its data directory is missing: check `node.data_dir` and whether the \
+         disk is mounted. If the data is lost, the node comes back as a new one: remove the old one first (`ringhold \
+         node remove NAME` at another node)"
     )]
     NoCertificates,
     #[error(transparent)]
@@ -99,8 +99,8 @@ pub enum Error {
     #[error(transparent)]
     TooLarge(#[from] registry::TooLarge),
     #[error(
-        "actor type `{0}` is run by {1} threads an actor, and actors.threads_per_actor allows {2}: raise it, or write \
-         fewer in the type's attribute"
+        "actor type `{0}` needs {1} threads per actor, but actors.threads_per_actor allows {2}: raise the limit, or \
+         lower the number in the type's attribute"
     )]
     TooManyThreads(String, u32, u32),
     #[error("the devices were not all up after {0} s; the log says what each waited for")]
@@ -115,7 +115,8 @@ pub enum Error {
     #[error("cannot serve health at {listen} ({source}): choose another address for health.listen, or leave it out")]
     Health { listen: std::net::SocketAddr, source: std::io::Error },
     #[error(
-        "when the node started, {0}. The clocks agree by now: start it again, so that its timestamps begin from the right time"
+        "when the node started, {0}. The clocks agree now: start it again, so that its timestamps begin from the \
+         right time"
     )]
     Clock(#[from] ClockDiffers),
     #[error("{0}")]

@@ -89,7 +89,7 @@ fn threads(config: &Config, registry: &Registry) -> Option<Problem> {
     let most = config.actors.threads_per_actor;
     let widest = registry.types().iter().max_by_key(|actor| actor.schema.threads_per_actor)?;
     let (name, threads) = (&widest.schema.name, widest.schema.threads_per_actor);
-    let rule = format!("at least {threads}: actor type `{name}` is run by {threads} threads an actor");
+    let rule = format!("at least {threads}: actor type `{name}` needs {threads} threads per actor");
     (threads > most).then(|| problem("actors.threads_per_actor", most, rule, format!("write {threads}")))
 }
 
@@ -136,7 +136,7 @@ fn data_dir(config: &Config) -> Option<Problem> {
             Some(problem(
                 "node.data_dir",
                 value,
-                "a data folder of this release, an empty one or a new one",
+                "a data directory of this release, an empty one or a new one",
                 error.to_string(),
             ))
         }

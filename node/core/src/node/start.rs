@@ -148,16 +148,13 @@ impl Node {
             // The clocks must agree before any device creates a timestamp.
             cluster.agree_on_time(waits_for).await?;
             for device in cluster.devices_lost()? {
-                tracing::warn!(device, "the actors that this device had are another device's by now: it starts empty");
+                tracing::warn!(device, "this device's actors now belong to another device: it starts empty");
                 if let Some(store) = &storage.checkpoints {
                     store.forget_device(&device)?;
                 }
             }
             for device in gone {
-                tracing::info!(
-                    device,
-                    "the configuration has this device no longer: it had nothing left, and is forgotten"
-                );
+                tracing::info!(device, "removed an empty device that is no longer in the configuration");
                 if let Some(store) = &storage.checkpoints {
                     store.forget_device(&device)?;
                 }
@@ -214,7 +211,9 @@ impl Node {
             if let Some(store) = &storage.checkpoints
                 && let Err(why) = store.keep_schemas(&router.registry)
             {
-                tracing::warn!("a later release cannot say how actor types have changed since this one: {why}");
+                tracing::warn!(
+                    "cannot record the actor types, so a later release cannot report how they changed: {why}"
+                );
             }
             let (migrator, moving) = Migrator::new(router.clone(), storage.checkpoints.is_some());
             let snapshots = Snapshots::new(router.clone(), migrator.clone(), storage.jobs.clone());
@@ -246,7 +245,7 @@ impl Node {
                         server.waits_for(format!("it waits for {what} (`{}`): {why}", device.name));
                     };
                     if let Err(e) = device.checkpointing.wait_for_replicas(say).await {
-                        tracing::error!(device = device.name, "the first state of the device is not replicated: {e}");
+                        tracing::error!(device = device.name, "cannot replicate the device's initial state: {e}");
                     }
                     device.release_taken_over(&*router);
                 }
@@ -292,8 +291,8 @@ impl Node {
             }
             let recent = admin.recent.clone();
             let shedding = load_shedder::run(router.clone(), memory_max, move || recent.look());
-            tasks.spawn("sheds load of the node, and records its recent past", shedding);
-            tasks.spawn("tells whether the node lives", pulse.beat(storage.jobs.clone()));
+            tasks.spawn("sheds load and records the node's recent activity", shedding);
+            tasks.spawn("reports whether the node is live", pulse.beat(storage.jobs.clone()));
             tasks.spawn("carries messages to other nodes", lanes::run(router.clone()));
             tasks.spawn("moves shards", moving);
             tasks.spawn("balances the cluster while the node leads it", admin.clone().balance());

@@ -27,11 +27,11 @@ const DRAIN_LIMIT: Duration = Duration::from_millis(500);
 /// Why a node cannot do its work.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Unfit {
-    #[error("the disk has taken no checkpoint of device `{device}` for {} s", since.as_secs())]
+    #[error("the disk has accepted no checkpoint of device `{device}` for {} s", since.as_secs())]
     Disk { device: String, since: Duration },
     /// The node cannot take part in consensus, for example because its disk is full. Migrating shards stay paused here
     /// until it can.
-    #[error("the node has taken no part in what its cluster agrees on for {} s ({why})", since.as_secs())]
+    #[error("the node has not taken part in consensus for {} s ({why})", since.as_secs())]
     Interrupted { why: String, since: Duration },
     #[error("{0}")]
     Certificate(String),

@@ -56,7 +56,7 @@ impl Tables {
         Asked { since, wanted, from_now, unmatched }: Asked,
     ) -> Result<ChangesReader, NoPage> {
         let device = self.router.routes.present().find(|device| device.number == named.number);
-        let device = device.ok_or_else(|| NoPage::Unavailable("the device does not run there now".into()))?;
+        let device = device.ok_or_else(|| NoPage::Unavailable("the device is not running on that node".into()))?;
         if !device.checkpointing.is_on() {
             let why = named.lacking(Vec::new(), compat::NO_CHECKPOINTS.into());
             return Err(NoPage::refused(Code::NoCheckpoints, format!("cannot read the changes of {why}")));

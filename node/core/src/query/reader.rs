@@ -71,7 +71,7 @@ impl Reader {
             last => last.as_ref().map_or(0, |(last, _)| last + 1),
         };
         let Some(mut pages) = self.pages.take_if(|_| number == next) else {
-            return Err(NoPage::refused(Code::InvalidRequest, format!("page {number} is not the next")));
+            return Err(NoPage::refused(Code::InvalidRequest, format!("page {number} was requested out of order")));
         };
         let mut page = Page::default();
         let read = pages.fill(&mut page).map(|has_more| {

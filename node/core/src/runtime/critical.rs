@@ -42,7 +42,7 @@ impl NodeFailure {
     /// Runs a task, and fails the node if the task panics.
     pub async fn watch(&self, name: String, task: impl Future<Output = ()>) {
         if let Err(why) = caught(task).await {
-            self.fail(format!("the task that {name} has panicked ({why}), which is a bug of Ringhold"));
+            self.fail(format!("the task that {name} has panicked ({why}), which is a bug in Ringhold"));
         }
     }
 
@@ -146,7 +146,7 @@ mod tests {
             .await
             .expect("the panic goes no further");
         }
-        let why = "the task that fails as 1 has panicked (number 1), which is a bug of Ringhold";
+        let why = "the task that fails as 1 has panicked (number 1), which is a bug in Ringhold";
         assert_eq!(tokio::time::timeout(Duration::from_secs(10), early).await.unwrap().unwrap(), why);
         assert_eq!(failure.failed().await, why);
     }

@@ -50,8 +50,9 @@ fn warn(identity: &Identity, now_s: u64, warned_s: &mut Option<u64>) {
         let certificate = identity.files.own.as_ref().map(|(certificate, _)| certificate.display().to_string());
         tracing::warn!(
             certificate,
-            "the node's certificate expires at {}, and no connection can be made with it then: `ringhold cluster certificate --role node` \
-             renews it while the node runs. One from an authority of your own is renewed there: the node reads the file again",
+            "the node's certificate expires at {}, and no connection can be made with it then: `ringhold cluster \
+             certificate --role node` renews it while the node runs. If you use your own authority, renew it there: \
+             the node reloads the file",
             utc(expires_s)
         );
     }

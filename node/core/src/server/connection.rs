@@ -90,9 +90,9 @@ fn refused_handshake(lost: &Lost, from: SocketAddr, shared: &Shared) {
     };
     match counters.lines.certificates.admit(from.ip()) {
         Some(left_out) => {
-            tracing::warn!(address = %from, left_out, "a client or another node was not let in: {why}. {help}");
+            tracing::warn!(address = %from, left_out, "refused a connection from a client or another node: {why}. {help}");
         }
-        None => tracing::debug!(address = %from, "a client or another node was not let in: {why}"),
+        None => tracing::debug!(address = %from, "refused a connection from a client or another node: {why}"),
     }
 }
 
@@ -139,7 +139,7 @@ async fn greet(connection: Connection, is_control: bool, shared: &Arc<Shared>) {
     };
     let greeted = match timeout(wire::GREETING_DEADLINE, greeting).await {
         Ok(greeted) => greeted,
-        Err(_) => Err(too_slow("no hello came in time", counters)),
+        Err(_) => Err(too_slow("timed out waiting for the hello", counters)),
     };
     match greeted {
         Ok(First::Client(greeted)) => {
@@ -327,7 +327,7 @@ async fn serve(
                     let why = e.try_into_panic().map_or_else(|e| e.to_string(), |panic| panic_text(&*panic));
                     if let Some(left_out) = shared.counters.lines.panics.admit(connection.remote_address().ip()) {
                         let session = session.number();
-                        tracing::error!(session, left_out, "serving a client panicked ({why}): a bug of Ringhold");
+                        tracing::error!(session, left_out, "serving a client panicked ({why}): this is a bug in Ringhold");
                     }
                     return Err(Some(Fault::new(Close::Internal, "the node failed to serve the client: see the node's log")));
                 }
@@ -351,16 +351,16 @@ async fn stream(
     let counters = &shared.counters;
     let kind = match timeout(wire::GREETING_DEADLINE, preamble(&mut recv, counters)).await {
         Ok(preamble) => preamble?.kind,
-        Err(_) => return Err(too_slow("a stream's preamble did not come in time", counters)),
+        Err(_) => return Err(too_slow("timed out waiting for a stream's preamble", counters)),
     };
     match kind {
         StreamKind::Control => {
             let greeted = timeout(wire::GREETING_DEADLINE, Greeted::receive(send, recv, counters)).await;
-            greeted.map_err(|_| too_slow("no hello came in time", counters))?.map(Some)
+            greeted.map_err(|_| too_slow("timed out waiting for the hello", counters))?.map(Some)
         }
         StreamKind::Peer | StreamKind::PeerRequest | StreamKind::PeerLane | StreamKind::Enrol => {
             bump(&counters.bad_preambles);
-            Err(Some(Fault::new(Close::Preamble, "a stream that only nodes open")))
+            Err(Some(Fault::new(Close::Preamble, "only nodes may open this kind of stream")))
         }
         StreamKind::Request => request(send, recv, &session, &shared).await.map(|()| None),
         StreamKind::Lane if !session.take_lane() => {

@@ -188,7 +188,8 @@ impl Server {
             let accepted = async move {
                 while let Err(why) = caught(accept(port.clone(), state.clone(), &data_runtime)).await {
                     tracing::error!(
-                        "accepting a client panicked ({why}); others are accepted. This is a bug of Ringhold"
+                        "accepting a client panicked ({why}); other clients are still accepted. This is a bug in \
+                         Ringhold"
                     );
                 }
             };

@@ -41,7 +41,7 @@ pub(super) async fn request(
     let request: Request =
         match timeout(wire::GREETING_DEADLINE, wire::receive(&mut recv, wire::REQUEST_BYTES_MAX)).await {
             Ok(request) => request.map_err(|e| control_fault(&e, counters))?,
-            Err(_) => return Err(too_slow("a request did not come in time", counters)),
+            Err(_) => return Err(too_slow("timed out waiting for a request", counters)),
         };
     bump(&counters.requests);
     let _open = session.open_request(&shared.progress);

@@ -237,7 +237,7 @@ fn no_argument_takes_a_tilde_for_a_folder() {
         &["storage", "import", "~/x"],
     ];
     for args in commands {
-        run(folder.path(), args).ends(2).says("only a shell takes `~` for the home folder");
+        run(folder.path(), args).ends(2).says("only a shell expands `~` to the home directory");
     }
 }
 

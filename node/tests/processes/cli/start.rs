@@ -246,7 +246,7 @@ fn a_killed_device_host_is_replaced_and_goes_on_from_where_it_was() {
     assert_ne!(restarted["pid"].as_i64(), Some(pid));
     let balance = node.json(&["actor", "ask", "account", "alice", "Read"]);
     assert_eq!(balance, json!({"Balance": {"cents": 5}}));
-    assert!(node.log().contains("another begins with checkpoint"), "{}", node.log());
+    assert!(node.log().contains("a new host starts from checkpoint"), "{}", node.log());
     assert!(node.run(&["status"]).stdout.contains("killed by signal 9"));
     let checkpoints = restarted["checkpoints"].clone();
     assert_eq!(checkpoints["recoveries"], 1, "{checkpoints}");
@@ -289,12 +289,12 @@ fn a_folder_that_cannot_be_used_is_refused_with_the_reason() {
     fs::write(folder.join("file"), "").unwrap();
     // The configuration check reports the problems that it can detect before anything starts.
     refuses(folder, &["--data-dir", "file"], 2, &["node.data_dir", "is a file"]);
-    refuses(folder, &["--data-dir=~/data"], 2, &["only a shell takes `~` for the home folder", "./~/data"]);
+    refuses(folder, &["--data-dir=~/data"], 2, &["only a shell expands `~` to the home directory", "./~/data"]);
     assert!(!folder.join("~").exists());
 
     fs::create_dir(folder.join("foreign")).unwrap();
     fs::write(folder.join("foreign/thesis.tex"), "").unwrap();
-    refuses(folder, &["--data-dir", "foreign"], 1, &["no data folder of Ringhold"]);
+    refuses(folder, &["--data-dir", "foreign"], 1, &["not a Ringhold data directory"]);
 
     fs::create_dir(folder.join("newer")).unwrap();
     fs::write(folder.join("newer/VERSION"), "99\n").unwrap();
@@ -364,5 +364,5 @@ fn a_node_whose_types_ask_for_more_threads_than_allowed_does_not_start() {
     fs::write(folder.path().join("node.toml"), "[actors]\nthreads_per_actor = 32\n").unwrap();
     let ran = run(folder.path(), &["node", "start", "--config", "node.toml", "--listen", "127.0.0.1:0"]);
     assert_eq!(ran.code, 1, "{}", ran.stderr);
-    assert!(ran.stderr.contains("actor type `rod` is run by 256 threads"), "{}", ran.stderr);
+    assert!(ran.stderr.contains("actor type `rod` needs 256 threads"), "{}", ran.stderr);
 }

@@ -223,7 +223,9 @@ fn damage_is_named_with_what_it_costs_and_the_exit_code_says_so() {
     assert!(ran.stderr.contains("warning: cpu0: checkpoint 2 of `cpu0` is damaged"), "{}", ran.stderr);
 
     damage(&scratch.path("ringhold-data"), 1);
-    scratch.run(&["show", "cpu0"]).fails(1, &["every checkpoint of `cpu0` is damaged", "the actors start anew"]);
+    scratch
+        .run(&["show", "cpu0"])
+        .fails(1, &["every checkpoint of `cpu0` is damaged", "the actors start without a state"]);
     let value = scratch.json(1, &["verify"]);
     let said = value["checkpoints"][0]["damage"].as_str().unwrap();
     assert!(said.contains("chunk 0 of") && said.contains("checksum"), "{value}");
@@ -347,7 +349,7 @@ fn a_store_for_which_there_are_too_few_threads_is_not_called_damaged() {
     for limit in (1..20).rev() {
         let Some(ran) = as_user(&scratch, limit, &["list"]) else { return };
         assert!(!ran.stderr.contains("is damaged") && !ran.stderr.contains("move it"), "{limit}: {}", ran.stderr);
-        if ran.stderr.contains("starts no more threads") {
+        if ran.stderr.contains("cannot start more threads") {
             refused += 1;
             ran.fails(1, &["ulimit -u", "TasksMax"]);
         }
@@ -382,7 +384,7 @@ fn a_file_that_is_damaged_or_of_another_node_changes_nothing() {
     bytes[middle] ^= 1;
     fs::write(scratch.path("damaged"), &bytes).unwrap();
     let before = scratch.json(0, &["list"])["checkpoints"].clone();
-    scratch.run(&["import", "damaged", "--yes"]).fails(1, &["cannot import damaged", "has another checksum"]);
+    scratch.run(&["import", "damaged", "--yes"]).fails(1, &["cannot import damaged", "has a wrong checksum"]);
     assert_eq!(scratch.json(0, &["list"])["checkpoints"], before);
     // A failed import does not create a data directory either.
     scratch.run(&["import", "damaged", "--data-dir", "new"]).fails(1, &["damaged"]);

@@ -56,7 +56,7 @@ fn a_node_that_waits_for_others_lives_and_says_so_from_the_first_moment() {
         .stderr(Stdio::null())
         .spawn()
         .unwrap();
-    let waits = "it waits for one of the nodes that it is to join";
+    let waits = "it waits for one of the nodes in `node.join`";
     let told = systemd.hears(&format!("STATUS=starting: {waits}"));
     assert!(told.starts_with("WATCHDOG=1\n") && !told.contains("READY=1"), "{told}");
 

@@ -64,7 +64,7 @@ fn a_node_with_a_wrong_address_is_not_let_in_until_it_is_corrected() {
     let mut b = place.command("b", &[&join[..], &["--token", token.to_str().unwrap()]].concat());
     let mut b = b.stdout(Stdio::null()).stderr(std::fs::File::create(&log).unwrap()).spawn().unwrap();
     says(&log, &["does not reach this node at", &wrong, "`node.advertise`"]);
-    says(&a.log, &["`b` wants to join", &wrong, "`node.advertise`"]);
+    says(&a.log, &["cannot admit node `b`", &wrong, "`node.advertise`"]);
     b.kill().unwrap();
     b.wait().unwrap();
     place.config("b", "");

@@ -110,7 +110,7 @@ fn a_node_that_takes_over_with_a_rolled_back_replica_fetches_what_it_lacks() {
     let (b, c) = (place.start_waiting("b"), place.start("c", &[]));
     assert_eq!(add_at(&c), 31, "{}", b.log());
     let owner = c.json(&["cluster", "status"])["devices"][0]["node"].clone();
-    assert!(owner == 3 || b.log().contains("was repaired from that of node `c`"), "{}", b.log());
+    assert!(owner == 3 || b.log().contains("was repaired from node `c`"), "{}", b.log());
 }
 
 #[test]

@@ -50,12 +50,12 @@ fn what_is_committed_is_on_another_node_which_is_waited_for_until_the_cluster_ha
     a.until_ready("says what it waits for", |code, said| {
         code != 0
             && said.contains("node 2 (`b`) does not have the newest checkpoint yet")
-            && said.contains("has not agreed to go on without it")
+            && said.contains("has not agreed to continue without it")
     });
     let answered = asking.try_wait().unwrap();
     assert!(answered.is_none_or(|status| !status.success()), "it is not committed");
     let c = place.start("c", &[]);
-    let single = "not ready\ndevice `cpu0` has its checkpoints on 1 of the 2 nodes that should have them: node `b` does not have";
+    let single = "not ready\ndevice `cpu0` has its checkpoints on 1 of the 2 nodes that should have them: node `b` has not caught up";
     a.until_ready("commits again, and lacks nothing but a copy", |code, said| {
         code == 1 && said.starts_with(single) && said.lines().filter(|line| !line.starts_with("warning: ")).count() == 2
     });
@@ -193,7 +193,7 @@ fn a_node_whose_own_checkpoints_are_gone_waits_for_one_that_has_them_which_goes_
     std::fs::rename(place.folder("a").join("checkpoints"), place.folder("damaged")).unwrap();
     let a = place.start_waiting("a");
     a.until_ready("what it waits for is said", |code, stdout| {
-        code == 1 && stdout.contains("a good copy of device 0 (`cpu0`): there is no checkpoint of it here")
+        code == 1 && stdout.contains("a good replica of device 0 (`cpu0`): this node has no checkpoint of the device")
     });
     let b = place.start("b", &[]);
     let patient = [&add[..], &["--deadline", "20s"]].concat();

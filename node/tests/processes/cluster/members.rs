@@ -166,7 +166,7 @@ fn who_does_not_belong_is_refused_and_told_why() {
     // A data directory that already belongs to a cluster.
     place.start("own", &[]).stop();
     let error = place.refused("own", &["--join", &a.address]);
-    assert!(error.contains("belongs to cluster") && error.contains("empty data folder"), "{error}");
+    assert!(error.contains("belongs to cluster") && error.contains("empty data directory"), "{error}");
 
     // Replicas.
     let error = a.fails(&["cluster", "settings", "replication_factor=1"]);

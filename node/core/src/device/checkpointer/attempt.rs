@@ -298,7 +298,7 @@ impl Checkpointer {
         if adopted > adopted_before {
             let (store, name) = (self.options.store.clone(), self.stored_as.clone());
             if let Err(e) = self.run(move || store.forget_adoptions(&name, adopted)).await {
-                tracing::warn!(device = device.name, "adoptions that a checkpoint contains could not be deleted: {e}");
+                tracing::warn!(device = device.name, "cannot delete adoptions that a checkpoint already contains: {e}");
             }
         }
         *self.refused.lock() = None;

@@ -30,7 +30,7 @@ use room::Room;
 /// Why a device has not carried out an edit.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum EditError {
-    #[error("it does not run now")]
+    #[error("it is not running")]
     NotRunning,
     #[error("shards are moving")]
     ShardsMove,

@@ -89,7 +89,7 @@ impl Scrubber {
         let (state, own) = (self.cluster.state(), self.cluster.number());
         match replica_of(name).filter(|device| state.devices.get(device).is_none_or(|device| device.node != own)) {
             Some(device) => self.repair_replica(device, findings).await,
-            None => Err("the device does not run".into()),
+            None => Err("the device is not running".into()),
         }
     }
 

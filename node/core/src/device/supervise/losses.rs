@@ -58,8 +58,8 @@ impl Supervision {
             for condemned in device.gateway.lock().strike(&loss.in_hand_now, device.network.wall_us(), &how) {
                 tracing::error!(
                     device = device.name,
-                    "a message to {} ended its worker twice: it is put aside, and not run again; see \
-                     `ringhold deadletter list --reason poison`",
+                    "a message to {} crashed its worker twice: it is set aside and will not run again; see `ringhold \
+                     deadletter list --reason poison`",
                     device.name_of(&condemned.actor),
                 );
             }
@@ -69,7 +69,8 @@ impl Supervision {
             device = device.name,
             epoch,
             at_ms = now.as_millis(),
-            "device host is gone ({how}){}; another begins with checkpoint {epoch} and does again what came after it; {remedy}",
+            "device host is gone ({how}){}; a new host starts from checkpoint {epoch} and replays the later messages; \
+             {remedy}",
             device.describe(&loss.hands),
         );
     }

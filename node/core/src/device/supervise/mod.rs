@@ -307,7 +307,8 @@ impl Supervision {
                             device = device.name,
                             pauses = clock.pauses,
                             error_us = clock.mapping.error_ns / 1_000,
-                            "the clock of the device ran wrong: its actors were paused until it was known again"
+                            "the device's clock was wrong: its actors were paused until the clock was synchronized \
+                             again"
                         );
                     }
                     self.clock_pauses = clock.pauses;
@@ -372,10 +373,7 @@ impl Supervision {
                 None
             }
             Effect::Unstuck => {
-                tracing::info!(
-                    device = device.name,
-                    "the device continues: the handler that it was stuck in has returned"
-                );
+                tracing::info!(device = device.name, "the device continues: the stuck handler has returned");
                 None
             }
             Effect::Lost(over) => {

@@ -112,7 +112,7 @@ impl Joining<'_> {
                     *self.asked.lock() = Some(Instant::now());
                     return Ok(waits);
                 }
-                Ok(Ok(_)) => failed.push((address, "it is of another cluster".into())),
+                Ok(Ok(_)) => failed.push((address, "it belongs to another cluster".into())),
                 Ok(Err(why)) => failed.push((address, why.to_string())),
                 Err(why) => failed.push((address, why.to_string())),
             }

@@ -85,7 +85,7 @@ impl Joining<'_> {
                 let (device, to) = (&state.devices[number].about.name, &state.nodes[to].name);
                 tracing::warn!(
                     device,
-                    "node `{to}` has a complete copy, and this node has not: the device fails over to it"
+                    "node `{to}` has a complete replica, and this node does not: the device fails over to that node"
                 );
             }
             // The previous incarnation must have exited, because this one uses the same data directory.
@@ -116,7 +116,8 @@ impl Joining<'_> {
                     found.insert(number, best);
                 }
                 Ok(best) => waits.push(format!(
-                    "node `{}` to be upgraded: it has the best copy of device {number}, but older versions of actor types",
+                    "node `{}` to be upgraded: it has the best replica of device {number}, but older versions of \
+                     actor types",
                     state.nodes[&best].name
                 )),
                 Err(why) => waits.push(why),

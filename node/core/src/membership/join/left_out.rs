@@ -48,19 +48,17 @@ impl Joining<'_> {
             }
             let needed = |why: &str| Error::StillNeeded { name: name.clone(), why: why.into() };
             if sends_to.iter().any(|to| state.devices.contains_key(to)) {
-                return Err(needed("it has sent messages to other devices, which may not have them yet"));
+                return Err(needed("it has sent messages that other devices may not have received yet"));
             }
             if self.options.sends_to.contains(&number) {
-                return Err(needed(
-                    "other devices of the node have sent it messages, and do not know yet that it had them",
-                ));
+                return Err(needed("other devices of the node have sent it messages that it has not acknowledged yet"));
             }
             let until = Instant::now() + FINISH_LIMIT;
             while let Err(why) = self.is_owed_nothing(&state, own, number).await {
                 if Instant::now() >= until {
                     return Err(needed(&why));
                 }
-                self.say(&format!("to go on without its device `{name}`: {why}"));
+                self.say(&format!("to continue without its device `{name}`: {why}"));
                 sleep(PAUSE).await;
             }
         }

@@ -51,10 +51,11 @@ pub enum Error {
     #[error(transparent)]
     Control(#[from] control::Error),
     #[error(
-        "the data folder's record of its cluster cannot be read ({0}): restore the folder from a backup, or join with an empty one"
+        "cannot read the cluster record in the data directory ({0}): restore the directory from a backup, or join \
+         with an empty one"
     )]
     Record(String),
-    #[error("the replicas of other nodes' devices cannot be read: {0}")]
+    #[error("cannot read the replicas of other nodes' devices: {0}")]
     Replicator(#[from] ringhold_storage::checkpoints::Error),
     #[error("the cluster does not admit this node: {0}")]
     Refused(#[from] Refused),
@@ -67,13 +68,14 @@ pub enum Error {
     #[error("no cluster could be joined in {} s: {}", JOIN_LIMIT.as_secs(), each(.0))]
     Unreachable(Vec<(String, String)>),
     #[error(
-        "the data folder already belongs to cluster `{name}`, which this node founded and which has no other member: to keep using it, \
-         leave `node.join` out until another node has joined it; to join another cluster, start with an empty data folder (`--data-dir`)"
+        "the data directory already belongs to cluster `{name}`, which this node founded and which has no other \
+         member: to keep using it, leave `node.join` out until another node has joined it; to join another cluster, \
+         start with an empty data directory (`--data-dir`)"
     )]
     FoundedOwn { name: String },
-    #[error("the data folder already belongs to cluster `{name}` ({id}): use an empty one for another cluster")]
+    #[error("the data directory already belongs to cluster `{name}` ({id}): use an empty one for another cluster")]
     MembershipRecord { name: String, id: String },
-    #[error("node {number} was removed from cluster `{name}`: to join again, start it with an empty data folder")]
+    #[error("node {number} was removed from cluster `{name}`: to join again, start it with an empty data directory")]
     Removed { number: u32, name: String },
     #[error(
         "the configuration lacks device `{name}`, which is still needed, though it owns no shards: {why}. Start the node with the devices as \
@@ -81,8 +83,8 @@ pub enum Error {
     )]
     StillNeeded { name: String, why: String },
     #[error(
-        "another process is already running as this node (id {id}), at {address}: stop it. If the data folder was copied, only one of the two may be \
-         used: start the other with an empty one"
+        "another process is already running as this node (id {id}), at {address}: stop it. If the data directory was \
+         copied, only one of the two may be used: start the other with an empty one"
     )]
     Duplicate { id: String, address: String },
 }
@@ -101,18 +103,18 @@ pub(super) async fn start(cluster: &Cluster, port: u16, waits_for: &WaitsFor) ->
         Some(belongs) => belongs,
         None if options.join.is_empty() => found_as(&options.log, &options.node.cluster, &*options.network)?,
         None => {
-            waits_for.set("it waits for one of the nodes that it is to join");
+            waits_for.set("it waits for one of the nodes in `node.join`");
             joining.join().await?
         }
     };
     if belongs.cluster_name != options.node.cluster {
         let (name, configured) = (&belongs.cluster_name, &options.node.cluster);
         tracing::warn!(
-            "the node belongs to cluster `{name}`, and its configuration says `{configured}` (node.cluster): the cluster keeps its name. Other nodes \
-             join only with that one"
+            "the node belongs to cluster `{name}`, and its configuration says `{configured}` (node.cluster): the \
+             cluster keeps its name, and other nodes must use that name to join"
         );
     }
-    waits_for.set("it waits for a majority of the cluster's nodes");
+    waits_for.set("it waits for a quorum of the cluster's nodes");
     cluster.known.lock().belongs = Some(belongs.clone());
     let control = Control::start(control::Options {
         number: belongs.number.into(),

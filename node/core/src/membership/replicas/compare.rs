@@ -124,7 +124,7 @@ impl Comparison {
                 epoch_here = epoch(&position),
                 epoch_there = epoch(&self.answers[&best]),
                 damage = position.damage,
-                "this node's copy of the device is behind that of node `{best_name}`, and is not used"
+                "this node's replica of the device is behind the replica on node `{best_name}`, and is not used"
             );
         }
         if let Some(data_dir) = cluster.options.data_dir.clone() {
@@ -146,7 +146,7 @@ impl Comparison {
         self.own = None;
         self.answers.remove(&best);
         let (device, term, name) = (self.device, self.term, &state.nodes[&best].name);
-        let failed = |why: String| format!("the copy of device {device} to be fetched from node `{name}`: {why}");
+        let failed = |why: String| format!("the replica of device {device} to be fetched from node `{name}`: {why}");
         let mut fetching = held.begin_fetch(device, term).await.map_err(|why| failed(why.to_string()))?;
         let has = fetching.has();
         for item in 0.. {
@@ -161,7 +161,7 @@ impl Comparison {
             fetching = taken.await.map_err(|why| failed(why.to_string()))?;
         }
         on(&*cluster.options.jobs, move || fetching.finish()).await.map_err(|why| failed(why.to_string()))?;
-        tracing::warn!(device, "this node's copy of the device was repaired from that of node `{name}`");
+        tracing::warn!(device, "this node's replica of the device was repaired from node `{name}`");
         Ok(())
     }
 
@@ -200,7 +200,8 @@ impl Comparison {
             Some(held) => held.own_position(state, self.device).await,
             None => Ok(Position::at(None)),
         };
-        let position = position.map_err(|why| format!("its copy of device {} to be readable: {why}", self.device))?;
+        let position =
+            position.map_err(|why| format!("its replica of device {} to be readable: {why}", self.device))?;
         Ok(self.own.insert(position).clone())
     }
 
@@ -217,18 +218,18 @@ impl Comparison {
         let (own, number, name) = (cluster.number(), self.device, &state.devices[&self.device].about.name);
         let mut reasons = vec![match (&position.damage, position.mark()) {
             (Some(damage), Some(mark)) => {
-                format!("the copy here is intact only up to checkpoint {}: {damage}", mark.epoch)
+                format!("the local replica is intact only up to checkpoint {}: {damage}", mark.epoch)
             }
-            (Some(damage), None) => format!("the copy here has no intact checkpoint: {damage}"),
-            (None, Some(_)) => "the copy here must be compared with another, because the node has restarted".into(),
-            (None, None) => "there is no checkpoint of it here".into(),
+            (Some(damage), None) => format!("the local replica has no intact checkpoint: {damage}"),
+            (None, Some(_)) => "the local replica must be compared with another, because the node has restarted".into(),
+            (None, None) => "this node has no checkpoint of the device".into(),
         }];
         let node = |number: &NodeNumber| state.nodes.get(number).map_or("?", |member| member.name.as_str());
         reasons.extend(silent.iter().map(|(other, why)| format!("node `{}` does not answer ({why})", node(other))));
         let damaged = self.answers.iter().filter_map(|(other, answer)| Some((node(other), answer.damage.as_ref()?)));
-        reasons.extend(damaged.map(|(other, damage)| format!("the copy on node `{other}` is damaged ({damage})")));
+        reasons.extend(damaged.map(|(other, damage)| format!("the replica on node `{other}` is damaged ({damage})")));
         if others.is_empty() {
-            reasons.push("no other node has an in-sync copy".into());
+            reasons.push("no other node has an in-sync replica".into());
         }
         let reasons = reasons.join("; ");
         let data_dir = cluster.options.data_dir.clone();
@@ -242,8 +243,9 @@ impl Comparison {
         }
         let remedy = if silent.is_empty() { "Restore a backup" } else { "Start the nodes that do not answer" };
         Err(format!(
-            "a good copy of device {number} (`{name}`): {reasons}. {remedy}, or run `ringhold storage accept-loss {number}` on this \
-             node's machine to continue from the best copy that is left, which may lack committed data"
+            "a good replica of device {number} (`{name}`): {reasons}. {remedy}, or run `ringhold storage accept-loss \
+             {number}` on this node's machine to continue from the best remaining replica, which may lack committed \
+             data"
         ))
     }
 

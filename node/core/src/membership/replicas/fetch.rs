@@ -32,7 +32,7 @@ impl Fetching {
         match Item::from_bytes(item)? {
             Item::Piece(piece) => {
                 if let Taken::Not { .. } = self.replica.take(self.term, piece)? {
-                    return Err(Error::Piece("do not follow what the copy has".into()));
+                    return Err(Error::Piece("do not follow the replica's newest checkpoint".into()));
                 }
             }
             Item::Adoption { number, bytes, .. } => match self.adoptions.last_mut() {

@@ -61,7 +61,7 @@ pub struct Replicator {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum NotReplicated {
     /// The device has to make a full checkpoint.
-    #[error("the checkpoints to replicate cannot be read: {0}")]
+    #[error("cannot read the checkpoints to replicate: {0}")]
     Unreadable(String),
     /// The device was retired, so its data need not be kept.
     #[error("the device was retired")]
@@ -122,7 +122,7 @@ impl Replicator {
                 false => alone.or_else(|| Some(Instant::now())),
             };
             if self.ending.load(SeqCst) && alone.is_some_and(|since| since.elapsed() >= ALONE_LIMIT) {
-                let quorum = "; and no majority of the nodes answers to agree to go on without it";
+                let quorum = "; and there is no quorum to agree to continue without it";
                 return Err(NotReplicated::Alone(why + if has_majority { "" } else { quorum }));
             }
             if began.elapsed() >= SAY_AFTER && why != said {
@@ -197,7 +197,7 @@ impl Replicator {
                 let (has, needs) = (device.in_sync.len(), self.min_copies(&state));
                 // A new device has nothing that could be lost.
                 let is_short = has < needs && (newest.is_some() || known.adoptions > 0);
-                is_short.then(|| format!("it needs {needs} in-sync copies (min_copies), and has {has}"))
+                is_short.then(|| format!("it needs {needs} in-sync replicas (min_copies), and has {has}"))
             })
     }
 
@@ -302,7 +302,7 @@ impl Replicator {
                 biased;
                 now = self.given_up(node, times) => {
                     (times, is_gone) = (now, true);
-                    Err(CopyError::There { why: "it did not answer, and was given up".into(), answered: None })
+                    Err(CopyError::There { why: "it did not answer, and was declared dead".into(), answered: None })
                 }
                 () = self.until_spare(node), if is_kept => {
                     Err(CopyError::There { why: "it does not answer, and another replica is in sync now".into(), answered: None })
@@ -357,7 +357,8 @@ impl Replicator {
                         match self.leave(&state, node).await {
                             Ok(()) => out_until = Some(Instant::now() + OUT_MIN),
                             Err(not) => self.update(node, |copy| {
-                                copy.why = format!("{why}; and the cluster has not agreed to go on without it: {not}");
+                                copy.why =
+                                    format!("{why}; and the cluster has not agreed to continue without it: {not}");
                             }),
                         }
                     }

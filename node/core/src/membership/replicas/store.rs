@@ -244,8 +244,10 @@ impl ReplicaStore {
                     store.forget_replica(device)
                 });
                 match forgotten.await {
-                    Ok(()) => tracing::info!(device, "deleted a replica that is not wanted here any more"),
-                    Err(why) => tracing::warn!(device, "a replica that is not wanted here cannot be deleted: {why}"),
+                    Ok(()) => tracing::info!(device, "deleted a replica that is no longer assigned to this node"),
+                    Err(why) => {
+                        tracing::warn!(device, "cannot delete a replica that is no longer assigned to this node: {why}")
+                    }
                 }
             }
         }
@@ -305,7 +307,7 @@ impl IncomingCheckpoint {
                             *has_no_adoptions = !store.has_adoptions(&name)?;
                         }
                     }
-                    Taken::Not { .. } => tracing::debug!(device, "a piece of a checkpoint is not the next one"),
+                    Taken::Not { .. } => tracing::debug!(device, "a piece of a checkpoint arrived out of order"),
                     Taken::Some => {}
                 }
                 Ok(taken.into())

@@ -154,7 +154,7 @@ impl LaneSender {
                 lane.out.lock().traces = version >= PACKED_SINCE;
                 self.resume(node.incarnation, &header, body)
             }
-            None => return Err("it takes no messages now".into()),
+            None => return Err("it is not accepting messages".into()),
         }
         .map_err(|e| e.to_string())?;
         self.waiting.0.clear();

@@ -26,8 +26,8 @@ fn lacks(state: &State, device: &Device) -> Option<String> {
     let behind = device.replicas.iter().filter(|replica| !device.in_sync.contains(replica));
     let behind: Vec<String> = behind.map(|replica| format!("`{}`", node(replica))).collect();
     let where_from = match behind.is_empty() {
-        true => "no other node has been chosen for a copy yet".into(),
-        false => format!("node {} does not have everything yet", behind.join(", ")),
+        true => "no other node has been chosen for a replica yet".into(),
+        false => format!("node {} has not caught up yet", behind.join(", ")),
     };
     Some(format!(
         "device `{name}` has its checkpoints on {has} of the {wanted} nodes that should have them: {where_from}"
@@ -79,10 +79,10 @@ mod tests {
     #[test]
     fn the_devices_node_says_so_until_another_has_everything() {
         let mut state = cluster(&["a", "b", "c"]);
-        let nobody = "device `cpu-a` has its checkpoints on 1 of the 2 nodes that should have them: no other node has been chosen for a copy yet";
+        let nobody = "device `cpu-a` has its checkpoints on 1 of the 2 nodes that should have them: no other node has been chosen for a replica yet";
         assert_eq!(missing(&state, 1), [nobody]);
         state.apply(Command::Replicate { device: 0, replicas: vec![2] }).unwrap();
-        let behind = "device `cpu-a` has its checkpoints on 1 of the 2 nodes that should have them: node `b` does not have everything yet";
+        let behind = "device `cpu-a` has its checkpoints on 1 of the 2 nodes that should have them: node `b` has not caught up yet";
         assert_eq!(missing(&state, 1), [behind]);
         assert!((2..=3).all(|node| missing(&state, node).is_empty()), "only the device's node reports it");
         in_sync(&mut state, 2, true);

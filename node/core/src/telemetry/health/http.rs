@@ -99,7 +99,7 @@ impl Http {
 async fn accept(listener: TcpListener, reports: Arc<Reports>) {
     let listener = match tokio::net::TcpListener::from_std(listener) {
         Ok(listener) => listener,
-        Err(e) => return tracing::error!("health is not served over HTTP: {e}"),
+        Err(e) => return tracing::error!("cannot serve health over HTTP: {e}"),
     };
     let slots = Arc::new(Semaphore::new(CONNECTIONS_MAX));
     loop {
@@ -109,7 +109,7 @@ async fn accept(listener: TcpListener, reports: Arc<Reports>) {
                 let reports = reports.clone();
                 tokio::spawn(async move {
                     if let Err(why) = caught(serve(stream, reports)).await {
-                        tracing::error!("serving a health request panicked ({why}): a bug of Ringhold");
+                        tracing::error!("serving a health request panicked ({why}): this is a bug in Ringhold");
                     }
                     drop(slot);
                 });

@@ -109,7 +109,7 @@ fn judge(facts: &Facts) -> Health {
     against.extend(facts.shedding.clone());
     against.extend(facts.copies_missing.iter().cloned());
     let interrupted = facts.interrupted.iter();
-    against.extend(interrupted.map(|why| format!("the node takes no part in what its cluster agrees on: {why}")));
+    against.extend(interrupted.map(|why| format!("the node cannot take part in consensus: {why}")));
     against.extend(facts.certificate_expired.clone());
     let ok = against.is_empty();
     // These problems are reported, but the node is still ready.
@@ -135,7 +135,7 @@ fn weakness(status: &DeviceStatus, memory: Option<u64>) -> Option<String> {
         }
     }
     let full = memory.filter(|percent| *percent >= MEMORY_PERCENT_MAX)?;
-    Some(format!("its actors take {full} % of the memory that it has for them"))
+    Some(format!("its actors use {full} % of its memory for actors"))
 }
 
 fn device(status: &DeviceStatus, memory: Option<u64>) -> DeviceHealth {
@@ -293,7 +293,7 @@ mod tests {
             (Facts { certificate_expired: Some("it has expired".into()), ..well() }, "it has expired"),
             (
                 Facts { interrupted: Some("the disk is full".into()), ..well() },
-                "the node takes no part in what its cluster agrees on: the disk is full",
+                "the node cannot take part in consensus: the disk is full",
             ),
         ] {
             let health = judge(&facts);
@@ -359,7 +359,7 @@ mod tests {
         assert_eq!(of(error(9_000_000), 89).devices[0].verdict, DeviceVerdict::Well);
         for (health, why) in [
             (of(error(25_000_000), 0), "its time may be off by 25 ms"),
-            (of(error(0), 93), "its actors take 93 % of the memory that it has for them"),
+            (of(error(0), 93), "its actors use 93 % of its memory for actors"),
             (of(ClockStatus { paused: true, ..error(0) }, 0), "its actors are paused"),
         ] {
             assert_eq!(health.devices[0].verdict, DeviceVerdict::Degraded);

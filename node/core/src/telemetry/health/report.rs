@@ -107,8 +107,8 @@ mod tests {
         let reports = Reports::default();
         let ready = || reports.report().health.ready;
         assert_eq!(ready(), Verdict { ok: false, reasons: vec!["the node is starting".into()] });
-        reports.waits_for.clone().set("it waits for a majority of the cluster's nodes");
-        let why = "the node is starting: it waits for a majority of the cluster's nodes";
+        reports.waits_for.clone().set("it waits for a quorum of the cluster's nodes");
+        let why = "the node is starting: it waits for a quorum of the cluster's nodes";
         assert_eq!(ready(), Verdict { ok: false, reasons: vec![why.into()] });
         assert!(reports.report().health.live.ok && !reports.report().serving.ok);
     }

@@ -121,7 +121,7 @@ impl Service {
             Phase::Starts if waits_for.is_empty() => "starting".into(),
             Phase::Starts => format!("starting: {waits_for}"),
             Phase::Serves => "serving clients".into(),
-            Phase::Drains(_) => "draining: nothing new is taken".into(),
+            Phase::Drains(_) => "draining: new messages are rejected".into(),
         };
         if self.status != status {
             self.status = status;
@@ -152,7 +152,7 @@ mod tests {
         assert_eq!(told(&mut service, 60, &Phase::Serves, true, ""), ["WATCHDOG=1"]);
         let drains = Phase::Drains(Duration::from_secs(30));
         let stops =
-            ["WATCHDOG=1", "STOPPING=1", "EXTEND_TIMEOUT_USEC=45000000", "STATUS=draining: nothing new is taken"];
+            ["WATCHDOG=1", "STOPPING=1", "EXTEND_TIMEOUT_USEC=45000000", "STATUS=draining: new messages are rejected"];
         assert_eq!(told(&mut service, 61, &drains, true, ""), stops);
         assert_eq!(told(&mut service, 62, &drains, true, ""), ["WATCHDOG=1"]);
     }
@@ -160,7 +160,7 @@ mod tests {
     #[test]
     fn a_node_that_waits_for_others_holds_up_no_command_that_starts_it() {
         let mut service = Service::default();
-        let waits_for = "it waits for a majority of the cluster's nodes";
+        let waits_for = "it waits for a quorum of the cluster's nodes";
         let status = format!("STATUS=starting: {waits_for}");
         assert_eq!(told(&mut service, 9, &Phase::Starts, true, waits_for), ["WATCHDOG=1", &status]);
         assert_eq!(told(&mut service, 10, &Phase::Starts, true, waits_for), ["WATCHDOG=1", "READY=1"]);

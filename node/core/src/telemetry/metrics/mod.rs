@@ -246,7 +246,7 @@ const fn seconds<T: ?Sized>(name: &'static str, help: &'static str, read: fn(&T)
 
 const NODE: &[Metric<Snapshot>] = &[
     gauge("live", None, "Whether the node should be left running", |s| flag(s.health.health.live.ok)),
-    gauge("ready", None, "Whether the node serves clients and no copy of its checkpoints is missing", |s| {
+    gauge("ready", None, "Whether the node serves clients and no replica of its checkpoints is missing", |s| {
         flag(s.health.health.ready.ok)
     }),
     gauge("serving", None, "Whether the node serves clients", |s| flag(s.health.serving.ok)),
@@ -260,18 +260,23 @@ const NODE: &[Metric<Snapshot>] = &[
     }),
     gauge("dead_letters_kept", None, "Dead letters that are kept now", |s| count(s.status.dead_letters_kept)),
     counter("dead_letters", "Dead letters since the node started", |s| count(s.status.dead_letters)),
-    counter("dead_letters_lost", "Of those, dead letters that could not be kept", |s| {
+    counter("dead_letters_lost", "Dead letters since the node started that could not be stored", |s| {
         count(s.status.dead_letters_lost)
     }),
-    gauge("load_shedding_level", None, "What is refused for lack of resources, from 0 (nothing) to 4 (asks)", |s| {
-        count(match s.status.shedding.level {
-            ShedLevel::Nothing => 0,
-            ShedLevel::Sessions => 1,
-            ShedLevel::Creation => 2,
-            ShedLevel::Tells => 3,
-            ShedLevel::Asks => 4,
-        })
-    }),
+    gauge(
+        "load_shedding_level",
+        None,
+        "Load shedding level, from 0 (nothing is refused) to 4 (asks are refused)",
+        |s| {
+            count(match s.status.shedding.level {
+                ShedLevel::Nothing => 0,
+                ShedLevel::Sessions => 1,
+                ShedLevel::Creation => 2,
+                ShedLevel::Tells => 3,
+                ShedLevel::Asks => 4,
+            })
+        },
+    ),
     gauge("load_pressure_ratio", None, "Use of the scarcest resource: 1 means that it is exhausted", |s| {
         Some(s.status.shedding.pressure_percent as f64 / 100.0)
     }),
@@ -284,7 +289,7 @@ const NODE: &[Metric<Snapshot>] = &[
     gauge("copies_missing", None, "Devices whose checkpoints are on fewer nodes than they should be", |s| {
         count(s.cluster.copies_missing as u64)
     }),
-    gauge("cluster_term", None, "Grows with each election of a leader", |s| count(s.cluster.term)),
+    gauge("cluster_term", None, "The Raft term, which grows with each leader election", |s| count(s.cluster.term)),
     counter("cluster_shard_moves", "Changes of a shard's owner", |s| count(s.cluster.shard_moves)),
     gauge("shards_share_ratio", None, "The node's shards in relation to its share: 1 is even", |s| {
         s.cluster.shards_ratio
@@ -292,22 +297,24 @@ const NODE: &[Metric<Snapshot>] = &[
     gauge("shards_unreachable", None, "Shards of silent nodes, as the leader knows", |s| {
         s.cluster.shards_away.map(f64::from)
     }),
-    gauge("rebalance_auto", None, "Whether shards move by themselves, as the leader knows", |s| {
+    gauge("rebalance_auto", None, "Whether automatic rebalancing is enabled, as the leader knows", |s| {
         s.cluster.rebalance.and_then(|rebalance| flag(rebalance.is_auto))
     }),
-    gauge("rebalance_waiting", None, "Whether something keeps shards from moving by themselves", |s| {
+    gauge("rebalance_waiting", None, "Whether automatic rebalancing is blocked", |s| {
         s.cluster.rebalance.and_then(|rebalance| flag(rebalance.waits))
     }),
-    gauge("rebalance_planned_shards", None, "Shards that move by themselves, now and next", |s| {
+    gauge("rebalance_planned_shards", None, "Shards that rebalancing is moving or has planned to move", |s| {
         s.cluster.rebalance.map(|rebalance| f64::from(rebalance.planned))
     }),
     gauge("rebalance_failing_moves", None, "Moves that have failed and are tried again", |s| {
         s.cluster.rebalance.map(|rebalance| rebalance.failing as f64)
     }),
     counter("device_takeovers", "Devices that the node took over from others", |s| count(s.cluster.takeovers)),
-    counter("causality_violations", "Answers stamped earlier than something that the client had seen", |s| {
-        count(s.times.acausal)
-    }),
+    counter(
+        "causality_violations",
+        "Answers with a timestamp earlier than one that the client had already seen",
+        |s| count(s.times.acausal),
+    ),
     counter("trace_spans", "Spans of traces that were exported", |s| count(s.traces.spans)),
     counter("trace_spans_dropped", "Spans of traces that were lost", |s| count(s.traces.dropped)),
     counter("metric_points_rejected", "Points of metrics that the OpenTelemetry collector has rejected", |s| {
@@ -331,7 +338,7 @@ const DEVICE: &[Metric<DeviceStatus>] = &[
     counter("messages_spilled", "Messages that had to wait on a spill list", |d| count(d.spilled)),
     gauge("spill_messages", None, "Messages on spill lists now", |d| count(d.spilled_now)),
     gauge("inbox_used_slots", None, "Messages in the device's queues", |d| count(d.inbox_used)),
-    gauge("inbox_slots", None, "Room in the device's queues", |d| count(d.inbox_slots)),
+    gauge("inbox_slots", None, "Capacity of the device's queues", |d| count(d.inbox_slots)),
     gauge("timers", None, "Timers that have not fired", |d| count(d.timers)),
     gauge("workers", None, "Workers of the device", |d| count(d.workers.len() as u64)),
     gauge("workers_busy", None, "Workers that are handling messages", |d| {
@@ -372,15 +379,13 @@ const DEVICE: &[Metric<DeviceStatus>] = &[
 ];
 
 const FIGURES: &[Metric<DeviceFigures>] = &[
-    seconds("worker_busy", "Time in which the device's workers had something to do", |d| {
-        Some(d.totals.busy_ns as f64 / 1e9)
-    }),
+    seconds("worker_busy", "Time in which the device's workers were busy", |d| Some(d.totals.busy_ns as f64 / 1e9)),
     counter("worker_throttles", "How often a worker took no messages from outside, because its queue was full", |d| {
         count(d.totals.throttles)
     }),
     Metric {
         name: "queue_window",
-        help: "New messages that may wait at a worker of the device, at the least",
+        help: "The smallest window of the device's workers: how many new messages may wait at a worker",
         unit: None,
         kind: MetricType::Gauge,
         read: |d| d.window.and_then(count),
@@ -398,22 +403,22 @@ const FIGURES: &[Metric<DeviceFigures>] = &[
     worst("logical_clock_ahead", Some(Unit::Seconds), "How far a worker's timestamps are ahead of the time", |d| {
         Some(d.ahead_us as f64 / 1e6)
     }),
-    gauge("device_uptime", Some(Unit::Seconds), "How long the device's present host has run", |d| {
+    gauge("device_uptime", Some(Unit::Seconds), "Uptime of the device's current host", |d| {
         Some(d.uptime.as_secs_f64())
     }),
-    worst("device_start_duration", Some(Unit::Seconds), "How long the device's present host took to start", |d| {
+    worst("device_start_duration", Some(Unit::Seconds), "How long the device's current host took to start", |d| {
         Some(d.start.as_secs_f64())
     }),
     gauge("device_memory_limit", Some(Unit::Bytes), "Memory that the device has for actors, if it has its own", |d| {
         (d.memory.1 > 0).then_some(d.memory.1 as f64)
     }),
-    worst("device_memory_ratio", None, "Share of that memory which is used", |d| {
+    worst("device_memory_ratio", None, "Used share of the device's memory for actors", |d| {
         (d.memory.1 > 0).then(|| d.memory.0 as f64 / d.memory.1 as f64)
     }),
     worst(
         "device_memory_fragmentation_ratio",
         None,
-        "Share of the memory that the device's actors take which no actor uses any more",
+        "Share of the actors' allocated memory that is no longer in use",
         |d| (d.memory.0 > 0).then(|| d.free_bytes as f64 / d.memory.0 as f64),
     ),
     counter("clock_samples", "How often the device's clock was compared with the host's", |d| count(d.clock?.0)),
@@ -484,22 +489,22 @@ pub fn families(snapshot: &Snapshot) -> Vec<Family> {
     };
     all.push(histogram(
         "message_wait",
-        "How long messages waited, from when they were sent or came to the node until their handler began; one in a while is \
-         timed and counts for those since the last one",
+        "How long messages waited, from being sent or arriving at the node until their handler began; sampled, and \
+         weighted by the messages since the previous sample",
         of_devices(|device| device.timings.waits),
     ));
     all.push(histogram(
         "handler_duration",
-        "How long handlers ran, of the same messages",
+        "How long handlers ran, for the sampled messages",
         of_devices(|d| d.timings.handlers),
     ));
     let of_node = |counts| vec![(Labels::new(), Value::Histogram(Box::new(counts)))];
-    let help =
-        "How long clients' asks took, from their arrival at the node to the answer; of each client one at a time";
+    let help = "How long clients' asks took, from their arrival at the node to the answer; one ask per client is timed at a \
+         time";
     all.push(histogram("ask_duration", help, of_node(times.asks)));
     let help = "How long the node took to pass a batch of clients' messages on to its devices";
     all.push(histogram("enqueue_duration", help, of_node(times.enqueue)));
-    let help = "How long the node took to pass on a batch of what a device has sent";
+    let help = "How long the node took to forward a batch of a device's outgoing messages";
     all.push(histogram("dequeue_duration", help, of_node(times.dequeue)));
 
     let named = |label: &'static str, name: &str| vec![(label, name.to_string())];
@@ -510,12 +515,12 @@ pub fn families(snapshot: &Snapshot) -> Vec<Family> {
         ("tell", shedding.tells),
         ("ask", shedding.asks),
     ];
-    let shed = counter::<()>("load_refused", "What was refused for lack of resources", |()| None);
+    let shed = counter::<()>("load_refused", "Requests refused for lack of resources", |()| None);
     all.push(shed.family(refused.map(|(what, value)| (named("what", what), count(value)))));
     let not_handled = counter::<()>("messages_not_handled", "Messages that no actor handled", |()| None);
     let reasons = snapshot.unhandled.iter().map(|(reason, value)| (named("reason", &name_of(*reason)), count(*value)));
     all.push(not_handled.family(reasons));
-    let hosts = counter::<()>("device_host_starts", "Device hosts started, by what made it necessary", |()| None);
+    let hosts = counter::<()>("device_host_starts", "Device hosts started, by cause", |()| None);
     all.push(hosts.family(snapshot.starts.iter().map(|(reason, value)| (named("reason", reason), count(*value)))));
     let transport = counter::<()>("transport_events", "Events of the transport", |()| None);
     all.push(transport.family(status.transport.iter().map(|c| (named("event", &c.name), count(c.value)))));

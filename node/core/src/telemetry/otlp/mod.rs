@@ -181,7 +181,7 @@ impl<'a> Outcomes<'a> {
                 let is_partial = *rejected > 0 || !why.is_empty();
                 if is_partial && self.said.is_none_or(|said| said.elapsed() >= SAY_EVERY) {
                     self.said = Some(Instant::now());
-                    tracing::warn!(rejected, "the collector at {to} does not take all {what}: {why}");
+                    tracing::warn!(rejected, "the collector at {to} does not accept all {what}: {why}");
                 }
             }
             Outcome::Postponed { why, .. } | Outcome::Unknown { why } if !failed => {

@@ -106,7 +106,7 @@ impl<F: Fn(&str) -> Option<String>> Variables<F> {
             _ => {
                 self.ignore(
                     &all("CLIENT_CERTIFICATE"),
-                    "a client's certificate needs its key in OTEL_EXPORTER_OTLP_CLIENT_KEY, and the other way round",
+                    "a client certificate and its key (OTEL_EXPORTER_OTLP_CLIENT_KEY) must be set together",
                 );
                 None
             }

@@ -127,7 +127,7 @@ impl Replicator {
                     }
                     // The replica has lost data, or a piece arrived late: restart from the replica's position.
                     Ok(ReplicaResponse::Has(_)) => {
-                        let why = "it rejected a piece, and is asked again what it has".into();
+                        let why = "it rejected a piece, so its position is queried again".into();
                         return Err(CopyError::There { why, answered: *answered });
                     }
                     Ok(_) => return Err(CopyError::There { why: "unexpected response".into(), answered: *answered }),
@@ -171,7 +171,7 @@ impl Replicator {
                 match self.ask(node, ReplicaRequest::Adoption { number, total, from, bytes }).await.map_err(failed)? {
                     ReplicaResponse::Whole => break,
                     ReplicaResponse::Some => from = next,
-                    _ => return Err(failed("it rejected an adoption, and is asked again".into())),
+                    _ => return Err(failed("it rejected an adoption, so its position is queried again".into())),
                 }
             }
         }
@@ -179,7 +179,7 @@ impl Replicator {
         if compares && !is_confirmed {
             let confirm = ReplicaRequest::Confirm(has.map(|mark| (mark.epoch, mark.at_us)));
             if self.ask(node, confirm).await.map_err(failed)? != ReplicaResponse::Whole {
-                return Err(failed("its newest checkpoint has changed, and it is asked again".into()));
+                return Err(failed("its newest checkpoint has changed, so its position is queried again".into()));
             }
         }
         self.update(node, |copy| copy.adopted = Some(adoptions));

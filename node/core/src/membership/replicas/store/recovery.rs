@@ -175,7 +175,7 @@ impl ReplicaStore {
                     pinned
                 }
                 Some((pinned, next)) if next == item => pinned,
-                _ => return Err(Error::Piece("were not asked for in their order".into())),
+                _ => return Err(Error::Piece("were requested out of order".into())),
             };
             let bytes = pinned.next(ITEM_BYTES)?.map(|item| item.to_bytes());
             arriving.fetched = bytes.is_some().then_some((pinned, item + 1));
