@@ -79,6 +79,8 @@ pub(super) struct Stored {
     pub(super) manifest: Option<Arc<Manifest>>,
     /// A description of the checkpoint's known damage.
     pub(super) damage: Option<String>,
+    /// Whether the damage is in a checkpoint that this one depends on, which `damage` then names.
+    inherited: bool,
 }
 
 /// The chunks of a removed checkpoint.
@@ -96,8 +98,8 @@ impl Catalog {
         let mut devices: BTreeMap<String, Device> = BTreeMap::new();
         for (device, epoch, read) in found {
             let stored = match read {
-                Ok(manifest) => Stored { manifest: Some(Arc::new(manifest)), damage: None },
-                Err(what) => Stored { manifest: None, damage: Some(what) },
+                Ok(manifest) => Stored { manifest: Some(Arc::new(manifest)), damage: None, inherited: false },
+                Err(what) => Stored { manifest: None, damage: Some(what), inherited: false },
             };
             let device = devices.entry(device).or_insert_with(|| Device { unpruned: true, ..Device::default() });
             device.epochs.insert(epoch, stored);
@@ -157,7 +159,7 @@ impl Catalog {
     /// Returns a checkpoint's manifest, unless the checkpoint or one of its bases is known to be damaged.
     pub(super) fn manifest(&self, device: &str, epoch: u64) -> Result<&Arc<Manifest>, Error> {
         match self.stored(device, epoch) {
-            Some(Stored { manifest: Some(manifest), damage: None }) => Ok(manifest),
+            Some(Stored { manifest: Some(manifest), damage: None, .. }) => Ok(manifest),
             Some(Stored { damage, .. }) => {
                 let what = damage.clone().expect("an unreadable checkpoint is damaged");
                 Err(Damage { device: device.into(), epoch, what }.into())
@@ -312,7 +314,7 @@ impl Catalog {
         for epoch in over.keys() {
             device.epochs.remove(epoch);
         }
-        let stored = Stored { manifest: Some(manifest.clone()), damage: None };
+        let stored = Stored { manifest: Some(manifest.clone()), damage: None, inherited: false };
         let old = device.epochs.insert(manifest.epoch, stored);
         self.clear_pending(manifest);
         self.set_failed(&manifest.device, manifest.epoch, false);
@@ -325,6 +327,7 @@ impl Catalog {
         let Some(device) = self.devices.get_mut(&damage.device) else { return };
         if let Some(entry) = device.epochs.get_mut(&damage.epoch) {
             entry.damage = Some(damage.what.clone());
+            entry.inherited = false;
             device.spread_damage();
             device.changed();
         }
@@ -380,7 +383,7 @@ impl Device {
 
     /// Marks checkpoints that depend on damaged or missing ones as damaged too.
     fn spread_damage(&mut self) {
-        const DEPENDS: &str = "it stands on checkpoint";
+        const DEPENDS: &str = "it depends on checkpoint";
         let mut damaged: HashMap<u64, String> = HashMap::new();
         let all: FxHashSet<u64> = self.epochs.keys().copied().collect();
         // Bases come before the checkpoints that depend on them.
@@ -391,13 +394,15 @@ impl Device {
                 None => (!all.contains(&base)).then(|| format!("{DEPENDS} {base}, which is missing")),
             });
             if entry.damage.is_none() {
+                entry.inherited = below.is_some();
                 entry.damage = below;
             }
             // Report only the root cause, because a chain may contain many thousands of checkpoints.
-            let cause = entry.damage.as_ref().map(|what| match what.starts_with(DEPENDS) {
-                true => what.clone(),
-                false => format!("{DEPENDS} {epoch}: {what}"),
-            });
+            let inherited = entry.inherited;
+            let cause = entry
+                .damage
+                .as_ref()
+                .map(|what| if inherited { what.clone() } else { format!("{DEPENDS} {epoch}: {what}") });
             damaged.extend(cause.map(|cause| (*epoch, cause)));
         }
     }

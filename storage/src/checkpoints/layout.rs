@@ -189,7 +189,8 @@ impl Manifest {
     }
 
     pub(super) fn from_value(device: &str, epoch: u64, value: &[u8]) -> Result<Manifest, String> {
-        let mut from = Reader(unseal(&manifest_key(device, epoch), value)?);
+        let held = unseal(&manifest_key(device, epoch), value).map_err(|what| format!("its manifest {what}"))?;
+        let mut from = Reader(held);
         let short = || "its manifest is cut short".to_string();
         let format = from.u32().ok_or_else(short)?;
         if format != MANIFEST_FORMAT {

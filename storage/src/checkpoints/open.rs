@@ -160,8 +160,7 @@ fn check_format(blocks: &dyn Blocks) -> Result<u32, Error> {
 
 fn read_manifest(blocks: &dyn Blocks, device: &str, epoch: u64, key: &[u8]) -> Result<Manifest, String> {
     let value = blocks.get(key).map_err(|error| format!("its manifest cannot be read: {error}"))?;
-    let manifest = Manifest::from_value(device, epoch, &value.ok_or("its manifest is missing")?)
-        .map_err(|what| if what.starts_with("its") { what } else { format!("its manifest {what}") })?;
+    let manifest = Manifest::from_value(device, epoch, &value.ok_or("its manifest is missing")?)?;
     match manifest.base {
         Some(base) if base >= epoch => Err(format!("its base, {base}, is not an earlier checkpoint")),
         _ => Ok(manifest),

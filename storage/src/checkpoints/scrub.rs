@@ -143,7 +143,7 @@ impl Checkpoints {
     /// Begins a check of the current checkpoints of a device or replica.
     pub fn check_chain(&self, name: &str) -> ChainCheck {
         let (mut remaining, mut findings) = (Vec::new(), Findings { name: name.into(), ..Findings::default() });
-        for (epoch, Stored { manifest, damage }) in hold(&self.0.catalog).checkpoints(name) {
+        for (epoch, Stored { manifest, damage, .. }) in hold(&self.0.catalog).checkpoints(name) {
             match damage.clone() {
                 None => remaining.extend(manifest.clone()),
                 Some(what) => {

@@ -99,7 +99,7 @@ impl Checkpoints {
         let catalog = hold(&self.0.catalog);
         let mut looked = Vec::new();
         for device in catalog.devices() {
-            looked.extend(catalog.checkpoints(device).map(|(epoch, Stored { manifest, damage })| {
+            looked.extend(catalog.checkpoints(device).map(|(epoch, Stored { manifest, damage, .. })| {
                 let damage = damage.clone().map(|what| Damage { device: device.clone(), epoch: *epoch, what });
                 Looked { device: device.clone(), epoch: *epoch, manifest: manifest.clone(), damage }
             }));
