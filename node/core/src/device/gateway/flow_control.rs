@@ -7,10 +7,11 @@
 //! other clients. So a client that sends expensive messages waits for them, and other clients do not. A worker whose
 //! own queue is past these marks has the same effect.
 //!
-//! The window is at most `queues.target_delay`, and adapts to the device's throughput about every tenth of a second. If
-//! even the shortest queue of the interval was longer than the device consumes within that delay, the window shrinks to
-//! that amount. Otherwise it grows by an eighth. A window that is too large adds latency and gains nothing. A window
-//! that is too small would leave the device idle.
+//! The window starts at `queues.target_delay` for each message that the ring pair can handle at once, and adapts to the
+//! device's throughput about every tenth of a second. The target is the cost that the device consumes within that
+//! delay. If even the shortest queue of the interval was longer, the window is set to the target. Otherwise it grows by
+//! an eighth, and at least to the target. It stays between 1/256 of its initial size and the larger of that size and
+//! the target. A window that is too large adds latency and gains nothing. One that is too small leaves the device idle.
 //!
 //! A queue that stays above the low-water mark for `queues.refuse_after` refuses new messages immediately.
 
