@@ -20,7 +20,7 @@ use tokio::time::Instant;
 use crate::admin::Admin;
 use crate::admin::audit::{Audit, By, Change};
 use crate::config::{self, Config};
-use crate::device::host::{Planned, workers};
+use crate::device::host::{Devices, Planned, workers};
 use crate::device::scrub::Scrubber;
 use crate::device::{Outlet, emptied};
 use crate::membership::shards::Shards;
@@ -38,7 +38,7 @@ use crate::telemetry::health::report::Reporter;
 use crate::telemetry::{health, metrics};
 
 use super::adopt::DeviceAdopter;
-use super::factory::{self, ByType, DeviceFactory, start_timeout};
+use super::factory::{self, ByType, DeviceFactory, NewDevice, start_timeout};
 use super::inlet::PeerInlet;
 use super::returning_devices::as_they_were;
 use super::{Environment, Error, Node, Storage, export};
@@ -64,25 +64,10 @@ impl Node {
         mut reporter: Reporter,
     ) -> BoxFuture<'_, Result<Node, Error>> {
         Box::pin(async move {
-            if registry.types().is_empty() {
-                return Err(Error::NoActorTypes);
-            }
-            let most = config.actors.threads_per_actor;
-            if let Some(wide) = registry.types().iter().find(|t| t.schema.threads_per_actor > most) {
-                let threads = wide.schema.threads_per_actor;
-                return Err(Error::TooManyThreads(wide.schema.name.clone(), threads, most));
-            }
-            registry.check_slots(config.queues.slot_bytes)?;
-            warn_of_large_replies(&registry, config.queues.slot_bytes);
+            check_actor_types(config, &registry)?;
             let Environment { network, devices: makers, storage } = environment;
-            let mut planned = makers.plan(&config.devices)?;
-            if let Some(devices) =
-                storage.checkpoints.as_ref().and_then(|s| as_they_were(&config.devices, &planned, &s.devices()))
-            {
-                planned = makers.plan(&devices)?;
-            }
-            let decided = config::Devices(planned.iter().map(|planned| planned.device.clone()).collect());
-            let config = &Config { devices: decided, ..config.clone() };
+            let (config, planned) = plan_devices(config, &*makers, &storage)?;
+            let config = &config;
             let by_type = by_type(config, &registry)?;
             if storage.checkpoints.is_none() && !by_type.committed.is_empty() {
                 tracing::warn!(
@@ -90,131 +75,31 @@ impl Node {
                      anything is on the disk"
                 );
             }
-            let (mut left_out, mut sends_to) = (Vec::new(), BTreeSet::new());
-            if let Some(store) = &storage.checkpoints {
-                let keeps = |name: &String| (0..config.devices.0.len()).any(|index| config.device_name(index) == *name);
-                let (kept, gone): (Vec<_>, Vec<_>) = store.devices().into_iter().partition(keeps);
-                for name in gone {
-                    if !membership::has_run(&storage.control, &name)? {
-                        return Err(Error::LeftOut(name));
-                    }
-                    left_out.push(LeftOut { sends_to: emptied::sends_to(store, &name)?, name });
-                }
-                for name in kept.iter().filter(|_| !left_out.is_empty()) {
-                    sends_to.extend(emptied::sends_to(store, name)?);
-                }
-                // Check the actor types before the cluster learns of this start. Otherwise it would assume that this
-                // node's stored state is compatible with the types that the node announces.
-                for device in store.devices() {
-                    let newest = store.manifests().into_iter().filter(|manifest| manifest.device == device);
-                    if let Some(manifest) = newest.max_by_key(|manifest| manifest.epoch)
-                        && let Err(why @ ringhold_storage::checkpoints::Error::Types { .. }) =
-                            store.check_types(&device, manifest.epoch, &registry)
-                    {
-                        return Err(why.into());
-                    }
-                }
-            }
-            // Bind the port first: if it is taken, nothing has happened yet.
+            let (left_out, sends_to) = check_checkpoints(config, &registry, &storage)?;
             let gone: Vec<String> = left_out.iter().map(|device| device.name.clone()).collect();
             let cluster = member(config, &planned, &registry, &storage, &network, (left_out, sends_to));
-            let sessions = Arc::new(Sessions::default());
-            let options = server::Options {
-                listen: config.node.listen,
-                identity: storage.identity.clone(),
-                network: network.clone(),
-                sessions_max: config.limits.sessions as usize,
-                peers: Some(cluster.peers().clone()),
-                waits_for: reporter.reports().waits_for.clone(),
-            };
-            until_free(&*network, config.node.listen).await;
-            let server = Server::listen(options, sessions.clone())?;
-            if let Some(folder) = &storage.folder {
-                let audit = Arc::new(Audit::open(folder.path()));
-                server.audit_to(audit.clone());
-                let (audit, network) = (Arc::downgrade(&audit), network.clone());
-                cluster.record_issued(move |issued| {
-                    let by =
-                        By::Node { subject: &issued.subject, serial: issued.serial.as_deref(), from: &issued.from };
-                    let what = json!({"Issue": issued.what});
-                    let mut change = Change::begin(audit.upgrade(), network.wall_us(), &by, what);
-                    change.add("issued", issued.issued);
-                    change.end(Ok(()));
-                });
-            }
+            // Bind the port first: if it is taken, nothing has happened yet.
+            let server = listen(config, &storage, &network, &cluster, &reporter).await?;
             let tasks = Arc::new(CriticalTasks::default());
-            let (listens, waits_for) = (server.address(), &reporter.reports().waits_for);
-            let numbers = cluster.start(address(config, listens), listens.port(), waits_for).await?;
-            // The clocks must agree before any device creates a timestamp.
-            cluster.agree_on_time(waits_for).await?;
-            for device in cluster.devices_lost()? {
-                tracing::warn!(device, "this device's actors now belong to another device: it starts empty");
-                if let Some(store) = &storage.checkpoints {
-                    store.forget_device(&device)?;
-                }
-            }
-            for device in gone {
-                tracing::info!(device, "removed an empty device that is no longer in the configuration");
-                if let Some(store) = &storage.checkpoints {
-                    store.forget_device(&device)?;
-                }
-            }
-            // A node with checkpoints turned off still has its old ones, and must know which devices they belong to
-            // when it uses them again. So it leaves the record unchanged.
-            if storage.checkpoints.is_some() {
-                cluster.keep_devices()?;
-            }
+            let numbers = join_cluster(config, &storage, &cluster, &server, &reporter, gone).await?;
             // From here on the other nodes know that this one is available, however long its devices take.
-            tasks.spawn("maintains the cluster membership", cluster.clone().run());
-            tasks.spawn("compares the clocks of the nodes", cluster.clone().follow_clocks());
-            if config.tls.certificate_file.is_none() && storage.identity.is_followed() {
-                tasks.spawn("renews the node's certificate", cluster.clone().renew_certificate());
-            }
-            tasks.spawn("closes the sessions of clients that may no longer have them", {
-                let sessions = sessions.clone();
-                cluster.clone().end_changed(move |state| {
-                    sessions.end_changed(|serial| state.has_revoked(serial), |name| state.tenant_number(name))
-                })
-            });
-            let mut made = Vec::new();
+            spawn_membership_tasks(config, &storage, &cluster, server.sessions(), &tasks);
+
             let shards = Arc::new(Shards::new(&cluster.state().shards, numbers.clone()));
             let maker = Arc::new(DeviceFactory {
                 config: config.clone(),
                 makers,
-                registry: registry.clone(),
+                registry,
                 network: network.clone(),
                 by_type,
                 checkpoints: storage.checkpoints.clone(),
                 jobs: storage.jobs.clone(),
-                shards: shards.clone(),
-                cluster: cluster.clone(),
-            });
-            for (index, planned) in planned.iter().enumerate() {
-                let name = config.device_name(index);
-                let about = factory::About { kept_as: name.clone(), name, index: index as u16, number: numbers[index] };
-                made.push(maker.make(about, planned)?);
-            }
-            let router = Router::new(Parts {
-                name: name(config, &storage.node_id),
-                registry,
-                slot_bytes: config.queues.slot_bytes,
-                shared_types: maker.by_type.shared.clone(),
-                devices: made.iter().map(|made| made.device.clone()).collect(),
                 shards,
-                sessions: sessions.clone(),
-                letters: storage.dead_letters.clone(),
-                network: network.clone(),
                 cluster: cluster.clone(),
             });
+            let made = make_devices(&maker, &planned, &numbers)?;
+            let router = new_router(&maker, &storage, &made, server.sessions());
             let pulse = reporter.reports().pulse.clone();
-            // A full disk must not prevent the node from serving. The stored schemas only improve an error message.
-            if let Some(store) = &storage.checkpoints
-                && let Err(why) = store.keep_schemas(&router.registry)
-            {
-                tracing::warn!(
-                    "cannot record the actor types, so a later release cannot report how they changed: {why}"
-                );
-            }
             let (migrator, moving) = Migrator::new(router.clone(), storage.checkpoints.is_some());
             let snapshots = Snapshots::new(router.clone(), migrator.clone(), storage.jobs.clone());
             let admin =
@@ -228,7 +113,6 @@ impl Node {
                 pulse: pulse.clone(),
             });
             router.follow();
-            let outlet: Arc<dyn Outlet> = router.clone();
             made.iter().for_each(|made| drop(made.copy(&tasks)));
             let adopter = DeviceAdopter {
                 router: Arc::downgrade(&router),
@@ -236,87 +120,15 @@ impl Node {
                 maker: maker.clone(),
                 tasks: Arc::downgrade(&tasks),
             };
-            let begun = async {
-                // A device's initial state may not be committed yet, and must not be visible until it is.
-                for device in router.devices().iter() {
-                    let say = |why: String| {
-                        let what = "the first state of a device to be replicated";
-                        tracing::warn!(device = device.name, "the node waits for {what}: {why}");
-                        server.waits_for(format!("it waits for {what} (`{}`): {why}", device.name));
-                    };
-                    if let Err(e) = device.checkpointing.wait_for_replicas(say).await {
-                        tracing::error!(device = device.name, "cannot replicate the device's initial state: {e}");
-                    }
-                    device.release_taken_over(&*router);
-                }
-                // Start the devices that were assigned to the node before this start.
-                adopter.start_assigned().await;
-            };
             tokio::select! {
                 biased;
                 why = cluster.dismissed() => return Err(why.into()),
-                () = begun => {}
+                () = prepare_devices(&router, &server, &adopter) => {}
             }
-            let requests: Arc<dyn Requests> = admin.clone();
-            cluster.open(&requests, &inlet);
-            let services = Services {
-                ingress: router.clone(),
-                ledger: router.ledger.clone(),
-                requests,
-                catalog: router.catalog.clone(),
-                shedder: router.shedder.clone(),
-                lease: cluster.lease(),
-            };
-            server.open(services, router.ledger.remembered());
-            let start_timeout =
-                config.devices.0.iter().map(|device| start_timeout(device.kind)).max().unwrap_or_default();
+
+            open_server(&server, &router, &admin, &inlet);
             // Do this before the devices start, so that health reports their progress.
-            let (looked_at, beats) = (router.clone(), pulse.clone());
-            let read = reader(&router, &admin, &pulse);
-            reporter.opened(Box::new(move || health::node::report(&looked_at, &beats)), read.clone());
-            let telemetry = export::start(config, &router, read);
-            if telemetry.is_some() || router.registry.types().iter().any(|actor| !actor.log_lines.is_empty()) {
-                tasks.spawn("follows traced messages", traces::follow(router.clone()));
-            }
-            let memory_max = match config.limits.memory_bytes {
-                Some(bytes) => Some(Limit { bytes, set_by: SetBy::Configuration }),
-                None => maker.makers.memory_limit(),
-            };
-            if let Some(Limit { bytes, set_by: SetBy::Cgroup }) = memory_max {
-                tracing::info!(
-                    bytes,
-                    "the node's container or systemd unit limits its memory: the node sheds load from 80 % of that on. \
-                     `limits.memory_bytes` sets another limit"
-                );
-            }
-            let recent = admin.recent.clone();
-            let shedding = load_shedder::run(router.clone(), memory_max, move || recent.look());
-            tasks.spawn("sheds load and records the node's recent activity", shedding);
-            tasks.spawn("reports whether the node is live", pulse.beat(storage.jobs.clone()));
-            tasks.spawn("carries messages to other nodes", lanes::run(router.clone()));
-            tasks.spawn("moves shards", moving);
-            tasks.spawn("balances the cluster while the node leads it", admin.clone().balance());
-            tasks.spawn("drops the dead letters of removed tenants", admin.clone().drop_letters_of_removed());
-            tasks.spawn("retires stand-in devices that are no longer needed", migrator.clone().retire_stand_ins());
-            tasks.spawn("starts the devices that the cluster assigns to the node", adopter.run());
-            for made in made {
-                maker.run(made, &outlet, &tasks);
-            }
-            if let Some(store) = storage.checkpoints.clone() {
-                let routes = router.routes.clone();
-                let scrubber = Scrubber {
-                    interval: config.checkpoints.scrub_interval,
-                    bytes_per_second: config.checkpoints.scrub_bytes_per_second,
-                    store,
-                    raft_log: storage.control.files(),
-                    jobs: storage.jobs.clone(),
-                    cluster: cluster.clone(),
-                    devices: Box::new(move || routes.present().cloned().collect()),
-                    outlet: outlet.clone(),
-                    report: router.scrubs.clone(),
-                };
-                tasks.spawn("scrubs the stored data", scrubber.run());
-            }
+            let telemetry = start_telemetry(config, &router, &admin, &mut reporter, &tasks);
             let node = Node {
                 server,
                 router,
@@ -330,11 +142,71 @@ impl Node {
                 _telemetry: telemetry,
                 drain_timeout: config.node.drain_timeout,
             };
+            node.spawn_tasks(&maker, moving, adopter);
+            node.run_devices(&maker, made);
+            let start_timeout =
+                config.devices.0.iter().map(|device| start_timeout(device.kind)).max().unwrap_or_default();
             // Allow time for one restart of a host that does not come up. If the second host fails too, the start
             // fails.
             node.wait_until_up(start_timeout * 2 + Duration::from_secs(1)).await?;
             Ok(node)
         })
+    }
+
+    /// Spawns the background tasks that serve the whole node. `moving` is the migrator's task.
+    fn spawn_tasks(
+        &self,
+        maker: &DeviceFactory,
+        moving: impl Future<Output = ()> + Send + 'static,
+        adopter: DeviceAdopter,
+    ) {
+        let Node { router, migrator, admin, tasks, reporter, storage, .. } = self;
+        let pulse = reporter.reports().pulse.clone();
+        let memory_max = match maker.config.limits.memory_bytes {
+            Some(bytes) => Some(Limit { bytes, set_by: SetBy::Configuration }),
+            None => maker.makers.memory_limit(),
+        };
+        if let Some(Limit { bytes, set_by: SetBy::Cgroup }) = memory_max {
+            tracing::info!(
+                bytes,
+                "the node's container or systemd unit limits its memory: the node sheds load from 80 % of that on. \
+                 `limits.memory_bytes` sets another limit"
+            );
+        }
+        let recent = admin.recent.clone();
+        let shedding = load_shedder::run(router.clone(), memory_max, move || recent.look());
+        tasks.spawn("sheds load and records the node's recent activity", shedding);
+        tasks.spawn("reports whether the node is live", pulse.beat(storage.jobs.clone()));
+        tasks.spawn("carries messages to other nodes", lanes::run(router.clone()));
+        tasks.spawn("moves shards", moving);
+        tasks.spawn("balances the cluster while the node leads it", admin.clone().balance());
+        tasks.spawn("drops the dead letters of removed tenants", admin.clone().drop_letters_of_removed());
+        tasks.spawn("retires stand-in devices that are no longer needed", migrator.clone().retire_stand_ins());
+        tasks.spawn("starts the devices that the cluster assigns to the node", adopter.run());
+    }
+
+    /// Starts the devices, and the scrubber that verifies their stored data.
+    fn run_devices(&self, maker: &DeviceFactory, made: Vec<NewDevice>) {
+        let Node { router, tasks, cluster, storage, .. } = self;
+        let outlet: Arc<dyn Outlet> = router.clone();
+        for made in made {
+            maker.run(made, &outlet, tasks);
+        }
+        if let Some(store) = storage.checkpoints.clone() {
+            let routes = router.routes.clone();
+            let scrubber = Scrubber {
+                interval: maker.config.checkpoints.scrub_interval,
+                bytes_per_second: maker.config.checkpoints.scrub_bytes_per_second,
+                store,
+                raft_log: storage.control.files(),
+                jobs: storage.jobs.clone(),
+                cluster: cluster.clone(),
+                devices: Box::new(move || routes.present().cloned().collect()),
+                outlet: outlet.clone(),
+                report: router.scrubs.clone(),
+            };
+            tasks.spawn("scrubs the stored data", scrubber.run());
+        }
     }
 
     fn wait_until_up(&self, limit: Duration) -> BoxFuture<'_, Result<(), Error>> {
@@ -362,6 +234,244 @@ impl Node {
             Ok(())
         })
     }
+}
+
+/// Checks that the node can run the registered actor types with this configuration.
+fn check_actor_types(config: &Config, registry: &Registry) -> Result<(), Error> {
+    if registry.types().is_empty() {
+        return Err(Error::NoActorTypes);
+    }
+    let most = config.actors.threads_per_actor;
+    if let Some(wide) = registry.types().iter().find(|t| t.schema.threads_per_actor > most) {
+        let threads = wide.schema.threads_per_actor;
+        return Err(Error::TooManyThreads(wide.schema.name.clone(), threads, most));
+    }
+    registry.check_slots(config.queues.slot_bytes)?;
+    warn_of_large_replies(registry, config.queues.slot_bytes);
+    Ok(())
+}
+
+/// Decides which devices the node runs. Returns the configuration with exactly these devices, and their plans.
+fn plan_devices(config: &Config, makers: &dyn Devices, storage: &Storage) -> Result<(Config, Vec<Planned>), Error> {
+    let mut planned = makers.plan(&config.devices)?;
+    if let Some(devices) =
+        storage.checkpoints.as_ref().and_then(|s| as_they_were(&config.devices, &planned, &s.devices()))
+    {
+        planned = makers.plan(&devices)?;
+    }
+    let decided = config::Devices(planned.iter().map(|planned| planned.device.clone()).collect());
+    Ok((Config { devices: decided, ..config.clone() }, planned))
+}
+
+/// Checks the stored checkpoints against the configured devices and the actor types. Returns the stored devices that
+/// the configuration leaves out and, if there are any, the devices to which the remaining ones send messages.
+fn check_checkpoints(
+    config: &Config,
+    registry: &Registry,
+    storage: &Storage,
+) -> Result<(Vec<LeftOut>, BTreeSet<u16>), Error> {
+    let (mut left_out, mut sends_to) = (Vec::new(), BTreeSet::new());
+    if let Some(store) = &storage.checkpoints {
+        let keeps = |name: &String| (0..config.devices.0.len()).any(|index| config.device_name(index) == *name);
+        let (kept, gone): (Vec<_>, Vec<_>) = store.devices().into_iter().partition(keeps);
+        for name in gone {
+            if !membership::has_run(&storage.control, &name)? {
+                return Err(Error::LeftOut(name));
+            }
+            left_out.push(LeftOut { sends_to: emptied::sends_to(store, &name)?, name });
+        }
+        for name in kept.iter().filter(|_| !left_out.is_empty()) {
+            sends_to.extend(emptied::sends_to(store, name)?);
+        }
+        // Check the actor types before the cluster learns of this start. Otherwise it would assume that this
+        // node's stored state is compatible with the types that the node announces.
+        for device in store.devices() {
+            let newest = store.manifests().into_iter().filter(|manifest| manifest.device == device);
+            if let Some(manifest) = newest.max_by_key(|manifest| manifest.epoch)
+                && let Err(why @ ringhold_storage::checkpoints::Error::Types { .. }) =
+                    store.check_types(&device, manifest.epoch, registry)
+            {
+                return Err(why.into());
+            }
+        }
+    }
+    Ok((left_out, sends_to))
+}
+
+/// Binds the node's port, and opens the audit log. Clients are not served before [`open_server`].
+async fn listen(
+    config: &Config,
+    storage: &Storage,
+    network: &Arc<dyn Network>,
+    cluster: &Arc<Cluster>,
+    reporter: &Reporter,
+) -> Result<Server, Error> {
+    let options = server::Options {
+        listen: config.node.listen,
+        identity: storage.identity.clone(),
+        network: network.clone(),
+        sessions_max: config.limits.sessions as usize,
+        peers: Some(cluster.peers().clone()),
+        waits_for: reporter.reports().waits_for.clone(),
+    };
+    until_free(&**network, config.node.listen).await;
+    let server = Server::listen(options, Arc::new(Sessions::default()))?;
+    if let Some(folder) = &storage.folder {
+        let audit = Arc::new(Audit::open(folder.path()));
+        server.audit_to(audit.clone());
+        let (audit, network) = (Arc::downgrade(&audit), network.clone());
+        cluster.record_issued(move |issued| {
+            let by = By::Node { subject: &issued.subject, serial: issued.serial.as_deref(), from: &issued.from };
+            let what = json!({"Issue": issued.what});
+            let mut change = Change::begin(audit.upgrade(), network.wall_us(), &by, what);
+            change.add("issued", issued.issued);
+            change.end(Ok(()));
+        });
+    }
+    Ok(server)
+}
+
+/// Founds or joins the cluster, and deletes the checkpoints of devices that the node no longer has, including the
+/// `gone` ones that the configuration leaves out. Returns the numbers of the node's devices.
+async fn join_cluster(
+    config: &Config,
+    storage: &Storage,
+    cluster: &Arc<Cluster>,
+    server: &Server,
+    reporter: &Reporter,
+    gone: Vec<String>,
+) -> Result<Vec<u16>, Error> {
+    let (listens, waits_for) = (server.address(), &reporter.reports().waits_for);
+    let numbers = cluster.start(address(config, listens), listens.port(), waits_for).await?;
+    // The clocks must agree before any device creates a timestamp.
+    cluster.agree_on_time(waits_for).await?;
+    for device in cluster.devices_lost()? {
+        tracing::warn!(device, "this device's actors now belong to another device: it starts empty");
+        if let Some(store) = &storage.checkpoints {
+            store.forget_device(&device)?;
+        }
+    }
+    for device in gone {
+        tracing::info!(device, "removed an empty device that is no longer in the configuration");
+        if let Some(store) = &storage.checkpoints {
+            store.forget_device(&device)?;
+        }
+    }
+    // A node with checkpoints turned off still has its old ones, and must know which devices they belong to
+    // when it uses them again. So it leaves the record unchanged.
+    if storage.checkpoints.is_some() {
+        cluster.keep_devices()?;
+    }
+    Ok(numbers)
+}
+
+/// Spawns the tasks that keep the node in its cluster.
+fn spawn_membership_tasks(
+    config: &Config,
+    storage: &Storage,
+    cluster: &Arc<Cluster>,
+    sessions: &Arc<Sessions>,
+    tasks: &CriticalTasks,
+) {
+    tasks.spawn("maintains the cluster membership", cluster.clone().run());
+    tasks.spawn("compares the clocks of the nodes", cluster.clone().follow_clocks());
+    if config.tls.certificate_file.is_none() && storage.identity.is_followed() {
+        tasks.spawn("renews the node's certificate", cluster.clone().renew_certificate());
+    }
+    tasks.spawn("closes the sessions of clients that may no longer have them", {
+        let sessions = sessions.clone();
+        cluster.clone().end_changed(move |state| {
+            sessions.end_changed(|serial| state.has_revoked(serial), |name| state.tenant_number(name))
+        })
+    });
+}
+
+/// Creates the configured devices, without starting them.
+fn make_devices(maker: &DeviceFactory, planned: &[Planned], numbers: &[u16]) -> Result<Vec<NewDevice>, Error> {
+    let mut made = Vec::new();
+    for (index, planned) in planned.iter().enumerate() {
+        let name = maker.config.device_name(index);
+        let about = factory::About { kept_as: name.clone(), name, index: index as u16, number: numbers[index] };
+        made.push(maker.make(about, planned)?);
+    }
+    Ok(made)
+}
+
+/// Creates the router for the devices, and stores the schemas of its actor types.
+fn new_router(maker: &DeviceFactory, storage: &Storage, made: &[NewDevice], sessions: &Arc<Sessions>) -> Arc<Router> {
+    let DeviceFactory { config, registry, network, shards, cluster, .. } = maker;
+    let router = Router::new(Parts {
+        name: name(config, &storage.node_id),
+        registry: registry.clone(),
+        slot_bytes: config.queues.slot_bytes,
+        shared_types: maker.by_type.shared.clone(),
+        devices: made.iter().map(|made| made.device.clone()).collect(),
+        shards: shards.clone(),
+        sessions: sessions.clone(),
+        letters: storage.dead_letters.clone(),
+        network: network.clone(),
+        cluster: cluster.clone(),
+    });
+    // A full disk must not prevent the node from serving. The stored schemas only improve an error message.
+    if let Some(store) = &storage.checkpoints
+        && let Err(why) = store.keep_schemas(&router.registry)
+    {
+        tracing::warn!("cannot record the actor types, so a later release cannot report how they changed: {why}");
+    }
+    router
+}
+
+/// Waits until the initial states of the devices are replicated, then starts the devices adopted from other nodes.
+async fn prepare_devices(router: &Arc<Router>, server: &Server, adopter: &DeviceAdopter) {
+    // A device's initial state may not be committed yet, and must not be visible until it is.
+    for device in router.devices().iter() {
+        let say = |why: String| {
+            let what = "the first state of a device to be replicated";
+            tracing::warn!(device = device.name, "the node waits for {what}: {why}");
+            server.waits_for(format!("it waits for {what} (`{}`): {why}", device.name));
+        };
+        if let Err(e) = device.checkpointing.wait_for_replicas(say).await {
+            tracing::error!(device = device.name, "cannot replicate the device's initial state: {e}");
+        }
+        device.release_taken_over(&**router);
+    }
+    // Start the devices that were assigned to the node before this start.
+    adopter.start_assigned().await;
+}
+
+/// Starts to serve other nodes and clients.
+fn open_server(server: &Server, router: &Arc<Router>, admin: &Arc<Admin>, inlet: &Arc<dyn Inlet>) {
+    let cluster = &router.cluster;
+    let requests: Arc<dyn Requests> = admin.clone();
+    cluster.open(&requests, inlet);
+    let services = Services {
+        ingress: router.clone(),
+        ledger: router.ledger.clone(),
+        requests,
+        catalog: router.catalog.clone(),
+        shedder: router.shedder.clone(),
+        lease: cluster.lease(),
+    };
+    server.open(services, router.ledger.remembered());
+}
+
+/// Starts to report the node's health, metrics and traces. Returns the OpenTelemetry exporter, if one is configured.
+fn start_telemetry(
+    config: &Config,
+    router: &Arc<Router>,
+    admin: &Arc<Admin>,
+    reporter: &mut Reporter,
+    tasks: &CriticalTasks,
+) -> Option<export::Exporter> {
+    let pulse = reporter.reports().pulse.clone();
+    let (looked_at, beats) = (router.clone(), pulse.clone());
+    let read = reader(router, admin, &pulse);
+    reporter.opened(Box::new(move || health::node::report(&looked_at, &beats)), read.clone());
+    let telemetry = export::start(config, router, read);
+    if telemetry.is_some() || router.registry.types().iter().any(|actor| !actor.log_lines.is_empty()) {
+        tasks.spawn("follows traced messages", traces::follow(router.clone()));
+    }
+    telemetry
 }
 
 /// Returns a function that reads the node's metrics.

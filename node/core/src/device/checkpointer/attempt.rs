@@ -1,17 +1,18 @@
 //! One attempt at a checkpoint: cuts the device, collects and stores the cut, and releases the output held for it.
 
 use std::collections::VecDeque;
+use std::sync::Arc;
 use std::sync::atomic::Ordering::SeqCst;
 use std::time::Duration;
 
 use parking_lot::Mutex;
 use ringhold_kernels::checkpoint::{self, Cut, Record, Splitter};
-use ringhold_storage::checkpoints::{self, About, Draft, Part, Type};
+use ringhold_storage::checkpoints::{self, About, Draft, Manifest, Part, Type};
 use ringhold_wire::network::BoxFuture;
 use tokio::time::{Instant, sleep};
 
 use super::{Checkpointer, Error};
-use crate::device::gateway::Outcome;
+use crate::device::gateway::{Noted, Outcome};
 use crate::device::switch::{Carried, Leaving, LeavingPart, Switch};
 use crate::device::{Device, Outlet};
 use crate::membership::shards::ShardSet;
@@ -93,8 +94,72 @@ impl Checkpointer {
         device: &Device,
         outlet: &dyn Outlet,
         mut switch: Option<&mut Switch>,
-        mut at_cut: Option<BoxFuture<'_, ()>>,
+        at_cut: Option<BoxFuture<'_, ()>>,
     ) -> Result<(), Error> {
+        let mut attempt = self.request_cut(device, switch.as_deref_mut())?;
+        let draft = self.collect_cut(device, &mut attempt, switch.is_some(), at_cut).await?;
+        let mut opened = false;
+        if let Some(switch) = &mut switch {
+            switch.done = true;
+            switch.left = attempt.parts.iter_mut().map(|part| std::mem::take(&mut part.left)).collect();
+            // Do this before anything that may wait for the disk.
+            opened = switch.opens;
+            switch.opened = opened.then(Instant::now);
+            if switch.returns {
+                // The next checkpoint is a full one.
+                return Ok(());
+            }
+        }
+        if draft.is_err() && opened {
+            device.gateway.lock().open_shards();
+            outlet.room();
+        }
+        let draft = draft?;
+        let mut out = Outcome::default();
+        let part = attempt.close_cut(device, outlet, switch.as_deref(), opened, &mut out)?;
+        let about = About {
+            at_us: device.network.steady_us(),
+            types: device.registry.types().iter().map(Type::from).collect(),
+            ring_pairs: attempt.parts.len() as u32,
+            node: attempt.adopted.to_le_bytes().into(),
+        };
+        let committed = self.commit_draft(draft, part, about).await;
+        let written = attempt.began.elapsed();
+        let (committed, manifest) = match committed {
+            Ok(manifest) => (self.copied().await, Some(manifest)),
+            Err(why) => (Err(why.into()), None),
+        };
+        {
+            // Update the metric before releasing the replies that have waited for this checkpoint.
+            let (mut figures, took) = (self.figures.lock(), attempt.began.elapsed());
+            figures.longest = figures.longest.max((took, took - written));
+        }
+        let adopted_before = {
+            let mut gateway = device.gateway.lock();
+            let before = gateway.adoptions.durable();
+            self.releasing.store(committed.is_ok(), SeqCst);
+            match &committed {
+                Ok(()) => gateway.commit(&mut out),
+                Err(_) => gateway.give_back(),
+            }
+            gateway.let_in();
+            before
+        };
+        if committed.is_err() {
+            self.sweep(manifest).await;
+            return committed;
+        }
+        outlet.carry(device, &mut out);
+        self.releasing.store(false, SeqCst);
+        outlet.committed(device);
+        outlet.room();
+        self.record_success(device, &attempt, adopted_before).await;
+        self.sweep(manifest).await;
+        Ok(())
+    }
+
+    /// Asks the device's workers for a cut, and for the `switch` if they can make it.
+    fn request_cut(&self, device: &Device, mut switch: Option<&mut Switch>) -> Result<Attempt, Error> {
         let began = Instant::now();
         // If the workers cannot switch shards, the leaving shards are extracted from a full cut.
         let switches = device.serving.lock().switches;
@@ -102,7 +167,7 @@ impl Checkpointer {
         let whole = *self.whole_next.lock() || self.stale.load(SeqCst) || (leaving.is_some() && !switches);
         let may_amend = self.options.copies.as_ref().is_none_or(|copies| copies.all_read_amendments());
         let cut_us = device.network.steady_us();
-        let (epoch, base, ring_pairs, mut down) = {
+        let (epoch, base, ring_pairs, down) = {
             let mut gateway = device.gateway.lock();
             if !gateway.has_host() || !gateway.link().is_running() {
                 return Err(Error::HostEnded);
@@ -128,9 +193,34 @@ impl Checkpointer {
             gateway.clients().begin_checkpoint((may_amend && !whole).then_some(base));
             (epoch, (!whole).then_some(base), gateway.link().ring_pairs(), down)
         };
-        let mut parts: Vec<Collecting> = (0..ring_pairs).map(|_| Collecting::default()).collect();
+        let parts = (0..ring_pairs).map(|_| Collecting::default()).collect();
+        Ok(Attempt {
+            began,
+            cut_us,
+            epoch,
+            base,
+            leaving,
+            down,
+            parts,
+            bytes: 0,
+            noted: None,
+            adopted: 0,
+            pause: Duration::ZERO,
+        })
+    }
+
+    /// Collects the cut into a draft. If the store fails while the device `is_switching` shards, the rest of the cut is
+    /// still collected, and the store's error is returned as the inner result.
+    async fn collect_cut(
+        &self,
+        device: &Device,
+        attempt: &mut Attempt,
+        is_switching: bool,
+        mut at_cut: Option<BoxFuture<'_, ()>>,
+    ) -> Result<Result<Draft, checkpoints::Error>, Error> {
+        let (epoch, base) = (attempt.epoch, attempt.base);
+        let Attempt { leaving, down, parts, bytes, noted, .. } = attempt;
         let mut draft = self.options.store.begin(&self.stored_as, epoch, base);
-        let (mut bytes, mut noted) = (0u64, None);
         let awaiting = Awaiting(&self.awaited);
         while parts.iter().any(|part| !part.whole) {
             {
@@ -147,18 +237,18 @@ impl Checkpointer {
                     part.whole = gateway.link().collect_cut(ring_pair, epoch, &mut part.bytes, COLLECT_BYTES);
                 }
                 // Do not note the cut early when shards move: messages that arrive for them meanwhile must move too.
-                if noted.is_none() && switch.is_none() && parts.iter().any(|part| !part.bytes.is_empty()) {
-                    noted = Some(gateway.note_cut());
+                if noted.is_none() && !is_switching && parts.iter().any(|part| !part.bytes.is_empty()) {
+                    *noted = Some(gateway.note_cut());
                 }
             }
             let collected: usize = parts.iter().map(|part| part.bytes.len()).sum();
             if collected == 0 {
-                awaiting.more_than(bytes);
-                let look_every = if down.iter().all(Vec::is_empty) { LOOK_EVERY } else { Duration::from_millis(1) };
+                awaiting.more_than(*bytes);
+                let interval = if down.iter().all(Vec::is_empty) { LOOK_EVERY } else { Duration::from_millis(1) };
                 tokio::select! {
                     biased;
                     () = self.staged.notified() => {}
-                    () = sleep(look_every) => {}
+                    () = sleep(interval) => {}
                 }
                 continue;
             }
@@ -166,9 +256,9 @@ impl Checkpointer {
             if let Some(at_cut) = at_cut.take() {
                 at_cut.await;
             }
-            bytes += collected as u64;
-            for part in &mut parts {
-                part.look(leaving.as_ref().map(|leaving| &leaving.shards))?;
+            *bytes += collected as u64;
+            for part in parts.iter_mut() {
+                part.scan(leaving.as_ref().map(|leaving| &leaving.shards))?;
             }
             let mut taken: Vec<Vec<u8>> = parts.iter_mut().map(|part| std::mem::take(&mut part.bytes)).collect();
             draft = match draft {
@@ -184,71 +274,30 @@ impl Checkpointer {
                 }
                 // The state of the leaving shards exists nowhere else, so collect the whole cut even though its
                 // checkpoint has failed.
-                Err(e) if switch.is_some() => Err(e),
+                Err(e) if is_switching => Err(e),
                 Err(e) => return Err(e.into()),
             };
         }
         // The end of a cut may be reported after its last bytes, which leaves `awaited` set.
         drop(awaiting);
         *self.open.lock() = None;
-        let mut opened = false;
-        if let Some(switch) = &mut switch {
-            switch.done = true;
-            switch.left = parts.iter_mut().map(|part| std::mem::take(&mut part.left)).collect();
-            // Do this before anything that may wait for the disk.
-            opened = switch.opens;
-            switch.opened = opened.then(Instant::now);
-            if switch.returns {
-                // The next checkpoint is a full one.
-                return Ok(());
-            }
-        }
-        if draft.is_err() && opened {
-            device.gateway.lock().open_shards();
-            outlet.room();
-        }
-        let mut draft = draft?;
-        let cuts: Vec<Cut> = parts.iter().map(|part| part.cut.expect("a whole part ends with its cut")).collect();
-        let (mut out, mut part) = (Outcome::default(), Vec::new());
-        let (adopted, pause) = {
-            // Hold the pump, so that output from before the cut is delivered after the output that the pump has already
-            // collected.
-            let _carry = device.pump.hold();
-            let mut gateway = device.gateway.lock();
-            if !gateway.has_host() {
-                return Err(Error::HostEnded);
-            }
-            gateway.close_cut(&cuts, noted, &mut part, &mut out);
-            if let (Some(Leaving { shards, adoption, carried }), Some(switch)) = (leaving, &switch) {
-                // If the receiver is gone, the migration was cancelled.
-                let _ = carried.send(Carried::new(adoption, cut_us, &shards, &switch.left, &gateway.write_leaving()));
-            }
-            let adopted = gateway.journal.closing_adopted();
-            if opened {
-                gateway.open_shards();
-            }
-            let pause = Duration::from_nanos(gateway.link().pause_ns());
-            drop(gateway);
-            outlet.carry(device, &mut out);
-            (adopted, pause)
-        };
-        if opened {
-            outlet.room();
-        }
-        bytes += part.len() as u64;
-        let about = About {
-            at_us: device.network.steady_us(),
-            types: device.registry.types().iter().map(Type::from).collect(),
-            ring_pairs: ring_pairs as u32,
-            node: adopted.to_le_bytes().into(),
-        };
+        Ok(draft)
+    }
+
+    /// Appends the node's `part` to the draft, and makes the checkpoint durable on this node.
+    async fn commit_draft(
+        &self,
+        mut draft: Draft,
+        part: Vec<u8>,
+        about: About,
+    ) -> Result<Arc<Manifest>, checkpoints::Error> {
         let is_quick = draft.is_quick(part.len());
         let finish = move || {
             draft.append(Part::Node, &part)?;
             draft.finish(about)
         };
         let finished = if is_quick { finish() } else { self.run(finish).await };
-        let committed = match finished {
+        match finished {
             Ok(written) => {
                 // After a failure another one is likely, so do not send replicas a checkpoint that may never become
                 // durable here.
@@ -260,36 +309,12 @@ impl Checkpointer {
                 self.run(move || written.commit()).await
             }
             Err(why) => Err(why),
-        };
-        let written = began.elapsed();
-        let (committed, manifest) = match committed {
-            Ok(manifest) => (self.copied().await, Some(manifest)),
-            Err(why) => (Err(why.into()), None),
-        };
-        {
-            // Update the metric before releasing the replies that have waited for this checkpoint.
-            let (mut figures, took) = (self.figures.lock(), began.elapsed());
-            figures.longest = figures.longest.max((took, took - written));
         }
-        let adopted_before = {
-            let mut gateway = device.gateway.lock();
-            let before = gateway.adoptions.durable();
-            self.releasing.store(committed.is_ok(), SeqCst);
-            match &committed {
-                Ok(()) => gateway.commit(&mut out),
-                Err(_) => gateway.give_back(),
-            }
-            gateway.let_in();
-            before
-        };
-        if committed.is_err() {
-            self.sweep(manifest).await;
-            return committed;
-        }
-        outlet.carry(device, &mut out);
-        self.releasing.store(false, SeqCst);
-        outlet.committed(device);
-        outlet.room();
+    }
+
+    /// Deletes the adoptions that a committed checkpoint contains, and updates the checkpointer's state and metrics.
+    async fn record_success(&self, device: &Device, attempt: &Attempt, adopted_before: u64) {
+        let Attempt { began, epoch, base, bytes, adopted, pause, .. } = *attempt;
         let took = began.elapsed();
         *self.whole_next.lock() = false;
         if base.is_none() {
@@ -302,14 +327,74 @@ impl Checkpointer {
             }
         }
         *self.refused.lock() = None;
+        let mut figures = self.figures.lock();
+        figures.count += 1;
+        (figures.epoch, figures.bytes, figures.pause) = (epoch, bytes, pause);
+        (figures.at, figures.took, figures.failed) = (Some(Instant::now()), took, None);
+    }
+}
+
+/// The state of one attempt at a checkpoint.
+struct Attempt {
+    began: Instant,
+    /// The time at which the cut was requested.
+    cut_us: u64,
+    epoch: u64,
+    /// The checkpoint that this one is an increment of. `None` for a full checkpoint.
+    base: Option<u64>,
+    leaving: Option<Leaving>,
+    /// For each ring pair, the data of arriving shards that the workers have not received yet.
+    down: VecDeque<Vec<u8>>,
+    parts: Vec<Collecting>,
+    /// The size of the checkpoint so far.
+    bytes: u64,
+    noted: Option<Noted>,
+    /// The number of the last adoption that the checkpoint contains. Set when the cut is closed.
+    adopted: u64,
+    /// How long the cut paused the device. Set when the cut is closed.
+    pause: Duration,
+}
+
+impl Attempt {
+    /// Closes the cut in the gateway, and delivers the output from before the cut. Returns the node's part of the
+    /// checkpoint.
+    fn close_cut(
+        &mut self,
+        device: &Device,
+        outlet: &dyn Outlet,
+        switch: Option<&Switch>,
+        opened: bool,
+        out: &mut Outcome,
+    ) -> Result<Vec<u8>, Error> {
+        let cuts: Vec<Cut> = self.parts.iter().map(|part| part.cut.expect("a whole part ends with its cut")).collect();
+        let mut part = Vec::new();
         {
-            let mut figures = self.figures.lock();
-            figures.count += 1;
-            (figures.epoch, figures.bytes, figures.pause) = (epoch, bytes, pause);
-            (figures.at, figures.took, figures.failed) = (Some(Instant::now()), took, None);
+            // Hold the pump, so that output from before the cut is delivered after the output that the pump has already
+            // collected.
+            let _carry = device.pump.hold();
+            let mut gateway = device.gateway.lock();
+            if !gateway.has_host() {
+                return Err(Error::HostEnded);
+            }
+            gateway.close_cut(&cuts, self.noted.take(), &mut part, out);
+            if let (Some(Leaving { shards, adoption, carried }), Some(switch)) = (self.leaving.take(), switch) {
+                // If the receiver is gone, the migration was cancelled.
+                let _ =
+                    carried.send(Carried::new(adoption, self.cut_us, &shards, &switch.left, &gateway.write_leaving()));
+            }
+            self.adopted = gateway.journal.closing_adopted();
+            if opened {
+                gateway.open_shards();
+            }
+            self.pause = Duration::from_nanos(gateway.link().pause_ns());
+            drop(gateway);
+            outlet.carry(device, out);
         }
-        self.sweep(manifest).await;
-        Ok(())
+        if opened {
+            outlet.room();
+        }
+        self.bytes += part.len() as u64;
+        Ok(part)
     }
 }
 
@@ -345,7 +430,7 @@ struct Collecting {
 }
 
 impl Collecting {
-    fn look(&mut self, leaving: Option<&ShardSet>) -> Result<(), checkpoint::Error> {
+    fn scan(&mut self, leaving: Option<&ShardSet>) -> Result<(), checkpoint::Error> {
         let Collecting { cut, left, .. } = self;
         self.splitter.feed(&self.bytes, |record, bytes| {
             if let Record::Cut(found) = record {
