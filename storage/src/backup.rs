@@ -4,11 +4,52 @@
 //! in the form in which it is sent to a replica. The device's adoptions follow. Unlike an [`export`](crate::export),
 //! which requires a stopped node, a backup can be taken while the device runs, and includes adoptions.
 
-use std::io::Read;
+use std::io::{self, Read};
 
-pub use ringhold_backup::{AGREED, Error, FORMAT, Sum, Writer, crc32, read, read_agreed};
+pub use ringhold_backup::{AGREED, FORMAT, Sum, Writer, crc32};
 
 use crate::checkpoints::{self, Checkpoints, Following, Item, Mark, Replica, Taken, Type, replica_name};
+
+/// Why a file cannot be read or restored.
+#[derive(Debug, thiserror::Error)]
+pub enum Error {
+    /// The checkpoints in the file are invalid, or cannot be stored.
+    #[error(transparent)]
+    Checkpoints(#[from] checkpoints::Error),
+    /// Reading the file failed.
+    #[error(transparent)]
+    Io(#[from] io::Error),
+    /// The file is not part of a backup.
+    #[error("{}", ringhold_backup::Error::Foreign)]
+    Foreign,
+    /// The file has a format that this build does not read.
+    #[error("{}", ringhold_backup::Error::OtherFormat(*.0))]
+    OtherFormat(u32),
+    /// The file is damaged.
+    #[error("{}", ringhold_backup::Error::Damaged(.0.clone()))]
+    Damaged(String),
+}
+
+impl From<ringhold_backup::Error> for Error {
+    fn from(error: ringhold_backup::Error) -> Error {
+        match error {
+            ringhold_backup::Error::Io(error) => Error::Io(error),
+            ringhold_backup::Error::Foreign => Error::Foreign,
+            ringhold_backup::Error::OtherFormat(found) => Error::OtherFormat(found),
+            ringhold_backup::Error::Damaged(what) => Error::Damaged(what),
+        }
+    }
+}
+
+/// Reads and checks a whole file, and passes its frames to `each`. `of` is a device's number, or [`AGREED`].
+pub fn read(from: &mut impl Read, of: u32, each: &mut dyn FnMut(&[u8]) -> Result<(), Error>) -> Result<Sum, Error> {
+    ringhold_backup::read(from, of, each)
+}
+
+/// Reads and checks the file of the cluster's agreed state, and returns that state.
+pub fn read_agreed(from: &mut impl Read) -> Result<(Sum, Vec<u8>), Error> {
+    Ok(ringhold_backup::read_agreed(from)?)
+}
 
 /// The contents of a device's file.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -62,12 +103,6 @@ pub fn restore(
         }
     })?;
     Ok(())
-}
-
-impl From<checkpoints::Error> for Error {
-    fn from(error: checkpoints::Error) -> Error {
-        Error::Content(Box::new(error))
-    }
 }
 
 /// Reports an invalid item as damage to the file.

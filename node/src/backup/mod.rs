@@ -59,6 +59,9 @@ pub async fn fetch(
 pub enum Error {
     #[error(transparent)]
     Client(#[from] client::Error),
+    /// No longer returned: an unexpected response is now a [`client::Error::Protocol`]. Kept for existing programs.
+    #[error("unexpected response from the node: use a client of its release")]
+    Answer,
     #[error("{}", client::admin::backup::Error::NotEmpty(.0.clone()))]
     NotEmpty(PathBuf),
     #[error("cannot {what} {}: {source}", path.display())]

@@ -33,9 +33,6 @@ const READ_STEP_BYTES: usize = 1 << 20;
 /// What can go wrong with a file.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// The content of a frame could not be processed.
-    #[error(transparent)]
-    Content(Box<dyn std::error::Error + Send + Sync>),
     #[error(transparent)]
     Io(#[from] io::Error),
     #[error("not a file of a Ringhold backup")]
@@ -99,23 +96,27 @@ impl<W: Write> Writer<W> {
 }
 
 /// Reads and checks a whole file, and passes its frames to `each`. `of` is a device's number, or [`AGREED`].
-pub fn read(from: &mut impl Read, of: u32, each: &mut dyn FnMut(&[u8]) -> Result<(), Error>) -> Result<Sum, Error> {
+pub fn read<E: From<Error>>(
+    from: &mut impl Read,
+    of: u32,
+    each: &mut dyn FnMut(&[u8]) -> Result<(), E>,
+) -> Result<Sum, E> {
     let mut summed = Summed { from, sum: Sum::default(), hasher: crc32fast::Hasher::new() };
     let mut head = [0; HEAD_BYTES];
     summed.read(&mut head)?;
     let field = |at: usize| u32::from_le_bytes(head[at..at + 4].try_into().expect("four bytes"));
     if !head.starts_with(MAGIC) {
-        return Err(Error::Foreign);
+        return Err(Error::Foreign.into());
     }
     // The format is checked first, because nothing else is known about another format.
     if field(8) != FORMAT {
-        return Err(Error::OtherFormat(field(8)));
+        return Err(Error::OtherFormat(field(8)).into());
     }
     if crc32fast::hash(&head[..16]) != field(16) {
-        return Err(damaged("its header has a wrong checksum"));
+        return Err(damaged("its header has a wrong checksum").into());
     }
     if field(12) != of {
-        return Err(damaged("it belongs to another device"));
+        return Err(damaged("it belongs to another device").into());
     }
     let mut content = Vec::new();
     for number in 0.. {
@@ -124,7 +125,7 @@ pub fn read(from: &mut impl Read, of: u32, each: &mut dyn FnMut(&[u8]) -> Result
         let (crc, length) = head.split_at(4);
         let bytes = u32::from_le_bytes(length.try_into().expect("four bytes")) as usize;
         if bytes > CONTENT_BYTES_MAX {
-            return Err(damaged(&format!("frame {number} is too long")));
+            return Err(damaged(&format!("frame {number} is too long")).into());
         }
         content.clear();
         // The length is not verified yet, so the buffer grows only as bytes arrive.
@@ -134,23 +135,23 @@ pub fn read(from: &mut impl Read, of: u32, each: &mut dyn FnMut(&[u8]) -> Result
             summed.read(&mut content[start..])?;
         }
         if checksum(number, length, &content).to_le_bytes() != crc {
-            return Err(damaged(&format!("frame {number} has a wrong checksum")));
+            return Err(damaged(&format!("frame {number} has a wrong checksum")).into());
         }
         if content.is_empty() {
             break;
         }
         each(&content)?;
     }
-    match summed.from.read(&mut [0])? {
+    match summed.from.read(&mut [0]).map_err(Error::Io)? {
         0 => Ok(Sum { crc32: summed.hasher.finalize(), ..summed.sum }),
-        _ => Err(damaged("it has trailing data")),
+        _ => Err(damaged("it has trailing data").into()),
     }
 }
 
 /// Reads and checks the file of the cluster's agreed state, and returns that state.
 pub fn read_agreed(from: &mut impl Read) -> Result<(Sum, Vec<u8>), Error> {
     let mut agreed = Vec::new();
-    let sum = read(from, AGREED, &mut |content| {
+    let sum = read::<Error>(from, AGREED, &mut |content| {
         agreed.extend(content);
         Ok(())
     })?;
