@@ -40,7 +40,7 @@ pub struct Recipe<'a> {
 /// The cache directory for compiled kernels.
 #[derive(Clone, Debug)]
 pub struct Kernels {
-    folder: PathBuf,
+    directory: PathBuf,
 }
 
 /// Machine code, and how it was obtained.
@@ -76,9 +76,9 @@ impl Recipe<'_> {
 }
 
 impl Kernels {
-    /// Creates a cache in `folder`, which need not exist.
-    pub fn new(folder: impl Into<PathBuf>) -> Kernels {
-        Kernels { folder: folder.into() }
+    /// Creates a cache in `directory`, which need not exist.
+    pub fn new(directory: impl Into<PathBuf>) -> Kernels {
+        Kernels { directory: directory.into() }
     }
 
     /// Returns the recipe's machine code from the cache, or builds it with `make` and caches it.
@@ -86,7 +86,7 @@ impl Kernels {
     /// # Errors
     /// Only if `make` fails.
     pub fn get<E>(&self, recipe: &Recipe, make: impl FnOnce() -> Result<Vec<u8>, E>) -> Result<Kernel, E> {
-        let path = self.folder.join(recipe.key()).with_extension(SUFFIX);
+        let path = self.directory.join(recipe.key()).with_extension(SUFFIX);
         let mut notes = Vec::new();
         match fs::read(&path) {
             Ok(file) => match content(file, recipe) {
@@ -102,7 +102,7 @@ impl Kernels {
         if let Err(e) = self.write_entry(&path, recipe, &code) {
             notes.push(format!(
                 "the compiled kernel cannot be kept in {} ({e}): it is compiled again at every start",
-                self.folder.display()
+                self.directory.display()
             ));
         }
         Ok(Kernel { code, cached: false, notes })
@@ -110,7 +110,7 @@ impl Kernels {
 
     /// Saves the compiler's log for the recipe, for users to read. Replaces any earlier log.
     pub fn keep_log(&self, recipe: &Recipe, log: &str) -> io::Result<PathBuf> {
-        let path = self.folder.join(recipe.key()).with_extension("log");
+        let path = self.directory.join(recipe.key()).with_extension("log");
         self.replace(&path, &[log.as_bytes()])?;
         Ok(path)
     }
@@ -123,17 +123,17 @@ impl Kernels {
     /// Replaces a file atomically: after a crash, it has either the old or the new content. Several processes may do
     /// this concurrently.
     fn replace(&self, path: &Path, parts: &[&[u8]]) -> io::Result<()> {
-        DirBuilder::new().recursive(true).mode(0o700).create(&self.folder)?;
-        let mut file = tempfile::Builder::new().prefix(UNFINISHED).tempfile_in(&self.folder)?;
+        DirBuilder::new().recursive(true).mode(0o700).create(&self.directory)?;
+        let mut file = tempfile::Builder::new().prefix(UNFINISHED).tempfile_in(&self.directory)?;
         parts.iter().try_for_each(|part| file.write_all(part))?;
         file.as_file().sync_all()?;
         file.persist(path).map_err(|e| e.error)?;
-        File::open(&self.folder)?.sync_all()
+        File::open(&self.directory)?.sync_all()
     }
 
     fn forget_the_oldest(&self) -> io::Result<()> {
         let mut kept: Vec<(SystemTime, PathBuf)> = Vec::new();
-        for entry in fs::read_dir(&self.folder)? {
+        for entry in fs::read_dir(&self.directory)? {
             let path = entry?.path();
             let name = path.file_name().unwrap_or_default().to_string_lossy();
             if name.ends_with(SUFFIX) || name.ends_with("log") || name.starts_with(UNFINISHED) {
@@ -198,28 +198,28 @@ mod tests {
         }
     }
 
-    fn folder() -> (tempfile::TempDir, Kernels) {
-        let folder = tempfile::tempdir().unwrap();
-        let kernels = Kernels::new(folder.path().join("kernels"));
-        (folder, kernels)
+    fn directory() -> (tempfile::TempDir, Kernels) {
+        let directory = tempfile::tempdir().unwrap();
+        let kernels = Kernels::new(directory.path().join("kernels"));
+        (directory, kernels)
     }
 
     fn file(kernels: &Kernels) -> PathBuf {
-        kernels.folder.join(RECIPE.key()).with_extension(SUFFIX)
+        kernels.directory.join(RECIPE.key()).with_extension(SUFFIX)
     }
 
     #[test]
     fn a_program_is_compiled_once() {
-        let (_folder, kernels) = folder();
+        let (_directory, kernels) = directory();
         let compiler = Fake::default();
         let first = compiler.get(&kernels, &RECIPE);
         assert_eq!(first, Kernel { code: b"code of kernel for 90".to_vec(), cached: false, notes: vec![] });
-        let again = compiler.get(&Kernels::new(&kernels.folder), &RECIPE);
+        let again = compiler.get(&Kernels::new(&kernels.directory), &RECIPE);
         assert_eq!(again, Kernel { cached: true, ..first });
         assert_eq!(compiler.0.get(), 1);
-        assert_eq!(fs::metadata(&kernels.folder).unwrap().permissions().mode() & 0o777, 0o700);
+        assert_eq!(fs::metadata(&kernels.directory).unwrap().permissions().mode() & 0o777, 0o700);
         assert_eq!(fs::metadata(file(&kernels)).unwrap().permissions().mode() & 0o777, 0o600);
-        assert_eq!(fs::read_dir(&kernels.folder).unwrap().count(), 1, "nothing is left of the writing");
+        assert_eq!(fs::read_dir(&kernels.directory).unwrap().count(), 1, "nothing is left of the writing");
     }
 
     #[test]
@@ -244,13 +244,13 @@ mod tests {
 
     #[test]
     fn a_file_that_is_not_what_was_kept_is_replaced_and_said_to_be() {
-        let (_folder, kernels) = folder();
+        let (_directory, kernels) = directory();
         let compiler = Fake::default();
         let good = compiler.get(&kernels, &RECIPE).code;
         let sound = fs::read(file(&kernels)).unwrap();
         let other = Recipe { architecture: 80, ..RECIPE };
         compiler.get(&kernels, &other);
-        let foreign = fs::read(kernels.folder.join(other.key()).with_extension(SUFFIX)).unwrap();
+        let foreign = fs::read(kernels.directory.join(other.key()).with_extension(SUFFIX)).unwrap();
         let mut damaged = Vec::new();
         for at in [0, 8, 40, 72, sound.len() - 1] {
             let mut bytes = sound.clone();
@@ -283,11 +283,11 @@ mod tests {
 
     #[test]
     fn a_folder_that_cannot_be_used_costs_only_the_cache() {
-        let (folder, _) = folder();
+        let (directory, _) = directory();
         let compiler = Fake::default();
         // A file in place of the directory also blocks root, which ignores permissions.
-        let blocked = Kernels::new(folder.path().join("blocked"));
-        fs::write(&blocked.folder, "").unwrap();
+        let blocked = Kernels::new(directory.path().join("blocked"));
+        fs::write(&blocked.directory, "").unwrap();
         for _ in 0..2 {
             let kernel = compiler.get(&blocked, &RECIPE);
             assert_eq!((kernel.code.as_slice(), kernel.cached), (b"code of kernel for 90".as_slice(), false));
@@ -299,27 +299,27 @@ mod tests {
 
     #[test]
     fn a_compiler_that_fails_leaves_nothing_but_its_log() {
-        let (_folder, kernels) = folder();
+        let (_directory, kernels) = directory();
         assert_eq!(kernels.get(&RECIPE, || Err("no")), Err("no"));
         let log = kernels.keep_log(&RECIPE, "line 3: error").unwrap();
         assert_eq!(fs::read_to_string(&log).unwrap(), "line 3: error");
-        assert_eq!(fs::read_dir(&kernels.folder).unwrap().count(), 1);
+        assert_eq!(fs::read_dir(&kernels.directory).unwrap().count(), 1);
         assert!(!Fake::default().get(&kernels, &RECIPE).cached);
     }
 
     #[test]
     fn the_oldest_are_forgotten() {
-        let (_folder, kernels) = folder();
+        let (_directory, kernels) = directory();
         let compiler = Fake::default();
         let recipe = |architecture| Recipe { architecture, ..RECIPE };
         let count = KEPT_MAX as u32 + 5;
         for architecture in 0..count {
             compiler.get(&kernels, &recipe(architecture));
-            let kept = kernels.folder.join(recipe(architecture).key()).with_extension(SUFFIX);
+            let kept = kernels.directory.join(recipe(architecture).key()).with_extension(SUFFIX);
             let at = SystemTime::UNIX_EPOCH + std::time::Duration::from_secs(architecture.into());
             File::options().write(true).open(kept).unwrap().set_modified(at).unwrap();
         }
-        let kept = fs::read_dir(&kernels.folder).unwrap().count();
+        let kept = fs::read_dir(&kernels.directory).unwrap().count();
         assert_eq!(kept, KEPT_MAX);
         assert!(compiler.get(&kernels, &recipe(count - 1)).cached);
         assert!(!compiler.get(&kernels, &recipe(0)).cached);

@@ -12,7 +12,7 @@ use rustix::fs::{Dir, FileType, Mode, OFlags, fstat, openat};
 /// A guard for a process that runs as root. When dropped, it transfers root's files in a directory to the directory's
 /// owner.
 pub struct Handover {
-    folder: PathBuf,
+    directory: PathBuf,
     user: u32,
     group: u32,
 }
@@ -20,14 +20,14 @@ pub struct Handover {
 impl Handover {
     /// Records the owner of a directory, or of its nearest ancestor if it does not exist yet. Returns `None` if there
     /// is nothing to transfer, because the process does not run as root or root owns the directory.
-    pub fn to_owner_of(folder: &Path) -> Option<Handover> {
+    pub fn to_owner_of(directory: &Path) -> Option<Handover> {
         if !rustix::process::geteuid().is_root() {
             return None;
         }
-        let absolute = std::path::absolute(folder).ok()?;
-        let around = absolute.ancestors().find_map(|folder| fs::metadata(folder).ok())?;
+        let absolute = std::path::absolute(directory).ok()?;
+        let around = absolute.ancestors().find_map(|directory| fs::metadata(directory).ok())?;
         let (user, group) = (around.uid(), around.gid());
-        (user != 0).then_some(Handover { folder: absolute, user, group })
+        (user != 0).then_some(Handover { directory: absolute, user, group })
     }
 
     /// Transfers all files and directories that root owns. Symbolic links are neither followed nor changed. Files with
@@ -58,7 +58,7 @@ impl Handover {
 impl Drop for Handover {
     fn drop(&mut self) {
         // If this fails, the node later reports which file it cannot open.
-        let _ = File::open(&self.folder).and_then(|folder| self.hand_over(&folder));
+        let _ = File::open(&self.directory).and_then(|directory| self.hand_over(&directory));
     }
 }
 
@@ -75,36 +75,36 @@ mod tests {
     #[test]
     fn what_root_leaves_in_a_folder_is_its_owners_and_nothing_outside_is_touched() {
         let scratch = tempfile::tempdir().unwrap();
-        let (folder, outside) = (scratch.path().join("data"), scratch.path().join("outside"));
-        fs::create_dir(&folder).unwrap();
+        let (directory, outside) = (scratch.path().join("data"), scratch.path().join("outside"));
+        fs::create_dir(&directory).unwrap();
         if !rustix::process::geteuid().is_root() {
-            assert!(Handover::to_owner_of(&folder).is_none());
+            assert!(Handover::to_owner_of(&directory).is_none());
             return skipped("only root can create files for another user");
         }
-        assert!(Handover::to_owner_of(&folder).is_none(), "it is root's");
-        chown(&folder, Some(USER), Some(USER)).unwrap();
+        assert!(Handover::to_owner_of(&directory).is_none(), "it is root's");
+        chown(&directory, Some(USER), Some(USER)).unwrap();
         let of = |path: &Path| fs::symlink_metadata(path).map(|about| (about.uid(), about.gid())).unwrap();
         {
-            let _handover = Handover::to_owner_of(&folder).unwrap();
-            fs::create_dir(folder.join("control")).unwrap();
-            fs::write(folder.join("control/db"), "").unwrap();
+            let _handover = Handover::to_owner_of(&directory).unwrap();
+            fs::create_dir(directory.join("control")).unwrap();
+            fs::write(directory.join("control/db"), "").unwrap();
             fs::write(&outside, "").unwrap();
-            symlink(&outside, folder.join("link")).unwrap();
-            fs::hard_link(&outside, folder.join("second-name")).unwrap();
+            symlink(&outside, directory.join("link")).unwrap();
+            fs::hard_link(&outside, directory.join("second-name")).unwrap();
         }
         assert_eq!(
-            [&folder, &folder.join("control"), &folder.join("control/db")].map(|path| of(path)),
+            [&directory, &directory.join("control"), &directory.join("control/db")].map(|path| of(path)),
             [(USER, USER); 3]
         );
-        assert_eq!([of(&outside), of(&folder.join("link"))], [(0, 0); 2]);
+        assert_eq!([of(&outside), of(&directory.join("link"))], [(0, 0); 2]);
 
         // A directory that replaces this one, or is created in it, goes to the same owner.
-        let new = folder.join("new/data");
+        let new = directory.join("new/data");
         {
-            let _handover = [Handover::to_owner_of(&folder).unwrap(), Handover::to_owner_of(&new).unwrap()];
-            fs::remove_dir_all(&folder).unwrap();
+            let _handover = [Handover::to_owner_of(&directory).unwrap(), Handover::to_owner_of(&new).unwrap()];
+            fs::remove_dir_all(&directory).unwrap();
             fs::create_dir_all(&new).unwrap();
         }
-        assert_eq!([of(&folder), of(&new)], [(USER, USER); 2]);
+        assert_eq!([of(&directory), of(&new)], [(USER, USER); 2]);
     }
 }

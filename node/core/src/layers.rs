@@ -23,8 +23,8 @@ fn is_in_name(c: char) -> bool {
     c.is_alphanumeric() || c == '_'
 }
 
-fn sources(folder: &Path, into: &mut Vec<PathBuf>) {
-    for entry in fs::read_dir(folder).unwrap().map(|entry| entry.unwrap().path()) {
+fn sources(directory: &Path, into: &mut Vec<PathBuf>) {
+    for entry in fs::read_dir(directory).unwrap().map(|entry| entry.unwrap().path()) {
         match entry.is_dir() {
             true => sources(&entry, into),
             false => into.push(entry),
@@ -48,8 +48,8 @@ fn imported(root: &str) -> BTreeSet<&str> {
 }
 
 /// Returns a message for each use in this directory that violates the layers.
-fn violations(folder: &str, layers: &[Vec<&str>]) -> Vec<String> {
-    let source = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..").join(folder);
+fn violations(directory: &str, layers: &[Vec<&str>]) -> Vec<String> {
+    let source = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..").join(directory);
     let root = fs::read_to_string(source.join("lib.rs")).unwrap();
     let imported = imported(&root);
     let height = |name: &str| layers.iter().position(|layer| layer.contains(&name));
@@ -64,16 +64,16 @@ fn violations(folder: &str, layers: &[Vec<&str>]) -> Vec<String> {
         if parts.contains(&"tests") || own.is_none() && parts.len() == 1 {
             continue;
         }
-        let own =
-            own.unwrap_or_else(|| panic!("docs/internals/architecture.md does not list the layer of {folder}{shown}"));
+        let own = own
+            .unwrap_or_else(|| panic!("docs/internals/architecture.md does not list the layer of {directory}{shown}"));
         for name in used(&fs::read_to_string(&file).unwrap()) {
             match height(name) {
                 Some(other) if other > own => {
-                    wrong.push(format!("{folder}{shown} uses `{name}`, a layer above its own"))
+                    wrong.push(format!("{directory}{shown} uses `{name}`, a layer above its own"))
                 }
                 Some(_) => {}
                 None if imported.contains(name) => {}
-                None => wrong.push(format!("{folder}{shown} uses `crate::{name}`: name the layer that it is on")),
+                None => wrong.push(format!("{directory}{shown} uses `crate::{name}`: name the layer that it is on")),
             }
         }
     }
@@ -84,6 +84,7 @@ fn violations(folder: &str, layers: &[Vec<&str>]) -> Vec<String> {
 fn no_layer_uses_one_above_it() {
     let tables: Vec<_> = ARCHITECTURE.split("| layer of `").skip(1).filter_map(|table| table.split_once('`')).collect();
     assert!(!tables.is_empty(), "the page has tables of layers");
-    let wrong: Vec<String> = tables.iter().flat_map(|(folder, table)| violations(folder, &layers(table))).collect();
+    let wrong: Vec<String> =
+        tables.iter().flat_map(|(directory, table)| violations(directory, &layers(table))).collect();
     assert!(wrong.is_empty(), "{}", wrong.join("\n"));
 }

@@ -112,9 +112,13 @@ impl Sled {
     }
 
     fn open_sized(path: &Path, segment_bytes: usize) -> Result<Sled, Error> {
-        let folder = path.join("sled");
-        DirBuilder::new().recursive(true).mode(0o700).create(&folder).map_err(io_at("make the folder", &folder))?;
-        let config = sled::Config::new().path(&folder).segment_size(segment_bytes).cache_capacity(CACHE_BYTES);
+        let directory = path.join("sled");
+        DirBuilder::new()
+            .recursive(true)
+            .mode(0o700)
+            .create(&directory)
+            .map_err(io_at("make the directory", &directory))?;
+        let config = sled::Config::new().path(&directory).segment_size(segment_bytes).cache_capacity(CACHE_BYTES);
         // sled's own thread would sync the file twice a second, also when nothing has changed.
         let config = config.flush_every_ms(None);
         let opened = catch_unwind(AssertUnwindSafe(|| {
@@ -140,7 +144,7 @@ impl Sled {
             ),
             None => 0,
         };
-        let file = folder.join("db");
+        let file = directory.join("db");
         let log = Arc::new(Log {
             path: path.into(),
             file: File::open(&file).map_err(io_at("open", &file))?,
@@ -158,7 +162,7 @@ impl Sled {
         let witnessed = read_sync_count(&synced).map_err(io_at("read", &synced_path))?;
         // sled creates and renames files only when it opens.
         sync_tree(path).map_err(io_at("sync", path))?;
-        let baseline = Baseline::read(&folder, &log.file, segment_bytes).map_err(io_at("read", &folder))?;
+        let baseline = Baseline::read(&directory, &log.file, segment_bytes).map_err(io_at("read", &directory))?;
         let (fsync, wanted) = sync_channel::<()>(0);
         let synced_log = log.clone();
         let syncs_beside = move || wanted.iter().for_each(|()| _ = synced_log.fsync());

@@ -65,9 +65,9 @@ const WAITING_BYTES_MAX: usize = 64 << 20;
 /// The maximum number of letters per write.
 const BATCH_LETTERS: usize = 4_096;
 /// The interval between retries of a failed disk.
-const RETRY_EVERY: Duration = Duration::from_secs(1);
+const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 /// How long a flush waits for the disk.
-const FLUSH_LIMIT: Duration = Duration::from_secs(10);
+const FLUSH_TIMEOUT: Duration = Duration::from_secs(10);
 
 impl Store {
     /// Opens the queue, and creates it if it does not exist. If it holds more than `kept_max` letters, evicts the
@@ -118,7 +118,7 @@ impl Shared {
             if closing && !matches!(more, Ok(true)) {
                 return;
             }
-            not_before = more.is_err().then(|| Instant::now() + RETRY_EVERY);
+            not_before = more.is_err().then(|| Instant::now() + RETRY_INTERVAL);
         }
     }
 
@@ -293,7 +293,7 @@ impl DeadLetters for Store {
 
     fn flush(&self) -> Result<(), Error> {
         let shared = &*self.shared;
-        let until = Instant::now() + FLUSH_LIMIT;
+        let until = Instant::now() + FLUSH_TIMEOUT;
         let mut state = hold(&shared.state);
         while state.moved && state.failed.is_none() && Instant::now() < until {
             let left = until.saturating_duration_since(Instant::now());

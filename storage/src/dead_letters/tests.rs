@@ -171,9 +171,9 @@ fn a_full_disk_costs_no_letter_that_memory_can_keep() {
     let Some(disk) = SmallDisk::mount(&scratch.path().join("disk"), 4 << 10) else {
         return skipped("no tmpfs can be mounted here");
     };
-    let (folder, ballast) = (disk.0.join("letters"), disk.0.join("ballast"));
+    let (directory, ballast) = (disk.0.join("letters"), disk.0.join("ballast"));
     // Room in memory for about sixty of these letters.
-    let queue = Store::open_sized(&folder, 1_000, 600_000).unwrap();
+    let queue = Store::open_sized(&directory, 1_000, 600_000).unwrap();
     let big = |n: u64| DeadLetter { payload: vec![n as u8; 10_000], ..letter(n, Reason::Rejected) };
     queue.append(&(0..5).map(big).collect::<Vec<_>>()).unwrap();
     queue.flush().unwrap();
@@ -201,7 +201,7 @@ fn a_full_disk_costs_no_letter_that_memory_can_keep() {
     }
     queue.flush().unwrap();
     drop(queue);
-    let queue = Store::open(&folder, 1_000).unwrap();
+    let queue = Store::open(&directory, 1_000).unwrap();
     let kept = queue.list(&Filter::default(), 1_000).unwrap();
     assert_eq!((kept.numbers.len() as u64, queue.totals().lost), (appended, lost));
     assert!(kept.letters.iter().all(|(number, letter)| *letter == big(*number)));

@@ -31,16 +31,16 @@ use crate::device::Device;
 use crate::device::checkpointer;
 use crate::device::gateway::Admitted;
 use crate::messaging::own_asks::{Answer, OwnAsks};
-use crate::messaging::{OWN_SESSION, Router, SETTLE_EVERY};
+use crate::messaging::{OWN_SESSION, Router, SETTLE_INTERVAL};
 use crate::runtime::tracer::SpanKind;
 
 /// How long the node waits for an actor's answer.
-const ANSWER_LIMIT: Duration = Duration::from_secs(5);
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
 /// How many times an inspection starts over because the actor handled a message between two parts of its state.
 const INSPECT_TRIES: usize = 20;
 /// How long workers are sampled for the busiest actors, and at what interval.
 const WATCHED_FOR: Duration = Duration::from_millis(500);
-const WATCH_EVERY: Duration = Duration::from_millis(1);
+const WATCH_INTERVAL: Duration = Duration::from_millis(1);
 /// How many of the newest spans are also searched for busy actors.
 const TRACED_MAX: usize = 512;
 /// The time between the two counts of an actor's messages.
@@ -51,7 +51,7 @@ const COUNTED_OF_EACH: usize = 3;
 /// The first state version in which all nodes know [`Request::BusyOfTenants`].
 const TENANTS_NAMED_SINCE: u16 = 3;
 /// How long another node has to report its busiest actors.
-const BUSY_LIMIT: Duration = Duration::from_secs(3);
+const BUSY_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Asks the actors of a node. Clones share the router.
 #[derive(Clone)]
@@ -139,7 +139,7 @@ impl Actors {
         let (awaited, receive) = Awaited::new(&self.router.own_asks, segment);
         let header = Header::new(Kind::Inspect, id, client_id(OWN_SESSION, awaited.ticket), 4, self.router.now());
         let header = order.map_or(header, |order| header.with_reason(order));
-        let deadline = Instant::now() + ANSWER_LIMIT;
+        let deadline = Instant::now() + ANSWER_TIMEOUT;
         let mut letters = vec![];
         let device = loop {
             let (device, admitted) = {
@@ -152,14 +152,14 @@ impl Actors {
                 Admitted::Taken | Admitted::Answered(..) | Admitted::Unknown => break device,
                 Admitted::Refused(reason) => return Err(Failed::new(reason, reason.to_string())),
                 Admitted::Full if Instant::now() >= deadline => break device,
-                Admitted::Full => sleep(SETTLE_EVERY).await,
+                Admitted::Full => sleep(SETTLE_INTERVAL).await,
             }
         };
         self.router.settle_undelivered(&device.name, letters);
         let answer = timeout_at(deadline, receive).await;
         drop(awaited);
         let Ok(Ok((header, payload))) = answer else {
-            let text = format!("device `{}` did not answer within {} s", device.name, ANSWER_LIMIT.as_secs());
+            let text = format!("device `{}` did not answer within {} s", device.name, ANSWER_TIMEOUT.as_secs());
             return Err(Failed::new(Reason::DeadlineExceeded, text));
         };
         match header.reason() {
@@ -239,13 +239,13 @@ impl Actors {
                 let one = tokio::spawn(async move { device.checkpoint(&*router).await });
                 match one.await.unwrap_or_else(|ended| std::panic::resume_unwind(ended.into_panic())) {
                     // The next host replays the stop.
-                    Err(checkpointer::Error::HostEnded) => sleep(SETTLE_EVERY).await,
+                    Err(checkpointer::Error::HostEnded) => sleep(SETTLE_INTERVAL).await,
                     made => return made.map_err(|why| why.to_string()),
                 }
             }
         };
-        let late = |_| Err(format!("the checkpoint did not complete within {} s", ANSWER_LIMIT.as_secs()));
-        timeout(ANSWER_LIMIT, made).await.unwrap_or_else(late)
+        let late = |_| Err(format!("the checkpoint did not complete within {} s", ANSWER_TIMEOUT.as_secs()));
+        timeout(ANSWER_TIMEOUT, made).await.unwrap_or_else(late)
     }
 
     /// Returns the actors that handle the most messages, on this node or in its whole cluster.
@@ -261,7 +261,7 @@ impl Actors {
                 let (number, node, cluster) = (*number, member.name.clone(), cluster.clone());
                 let request = request.clone();
                 asked.spawn(async move {
-                    match peers::query(&cluster, number, request, BUSY_LIMIT).await {
+                    match peers::query(&cluster, number, request, BUSY_TIMEOUT).await {
                         Ok(Response::BusyOfTenants(busy)) => Ok(busy.actors),
                         Ok(Response::Busy(busy)) => Ok(busy.actors.into_iter().map(|actor| (actor, None)).collect()),
                         Ok(_) => Err(SilentNode { node, why: unexpected().text }),
@@ -335,7 +335,7 @@ impl Actors {
                     }
                 }
             }
-            sleep(WATCH_EVERY).await;
+            sleep(WATCH_INTERVAL).await;
         }
         seen
     }

@@ -29,7 +29,7 @@ const FILES_KEPT: u32 = 4;
 /// How many lines may wait to be written.
 const WAITING_MAX: usize = 1_024;
 /// How long a stopping node waits for the last lines.
-const END_LIMIT: Duration = Duration::from_secs(1);
+const END_TIMEOUT: Duration = Duration::from_secs(1);
 /// How often the log reports that lines cannot be written.
 const REPORT_INTERVAL: Duration = Duration::from_secs(60);
 
@@ -70,7 +70,7 @@ impl Audit {
 impl Drop for Audit {
     fn drop(&mut self) {
         if self.lines.take().is_some() {
-            let _ = self.ended.get_mut().recv_timeout(END_LIMIT);
+            let _ = self.ended.get_mut().recv_timeout(END_TIMEOUT);
         }
     }
 }
@@ -272,8 +272,8 @@ mod tests {
 
     #[test]
     fn a_change_is_one_line_whatever_its_client_says_and_whether_it_waits_for_the_outcome() {
-        let folder = tempfile::tempdir().unwrap();
-        let audit = Arc::new(Audit::open(folder.path()));
+        let directory = tempfile::tempdir().unwrap();
+        let audit = Arc::new(Audit::open(directory.path()));
         let grant = Grant { tenant: "shop".into(), role: Permission::Operate };
         let principal = Principal { subject: "alice".into(), grant, is_unnamed: false, serial: vec![0xab, 1] };
         let by = By::Client { principal: &principal, name: "x\n\u{9b}31m\"}", from: "10.0.0.1:5000".parse().unwrap() };
@@ -282,7 +282,7 @@ mod tests {
         begin("b").end(Err("it is the last one".into()));
         drop(begin("c"));
         drop(audit);
-        let path = folder.path().join(FILE);
+        let path = directory.path().join(FILE);
         assert!(!fs::read_to_string(&path).unwrap().contains('\u{9b}'));
         let lines = lines(&path);
         let first = json!({
@@ -296,8 +296,8 @@ mod tests {
 
     #[test]
     fn it_is_bounded_goes_on_after_a_crash_and_a_disk_that_is_full_costs_lines_only() {
-        let folder = tempfile::tempdir().unwrap();
-        let path = folder.path().join(FILE);
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join(FILE);
         fs::write(&path, "{\"cut\":").unwrap();
         let mut files = Files { path: path.clone(), open: None, lost: 0, reported: None };
         files.add("{}\n".into());
@@ -307,8 +307,10 @@ mod tests {
         assert_eq!(fs::read_to_string(&path).unwrap(), "{}\n", "a file that was deleted is made again");
         let line = "x".repeat((FILE_BYTES_MAX / 2) as usize) + "\n";
         (0..3 * FILES_KEPT).for_each(|_| files.add(line.clone()));
-        assert_eq!((fs::read_dir(folder.path()).unwrap().count(), files.lost), (1 + FILES_KEPT as usize, 0));
-        assert!(fs::read_dir(folder.path()).unwrap().all(|e| e.unwrap().metadata().unwrap().len() <= FILE_BYTES_MAX));
+        assert_eq!((fs::read_dir(directory.path()).unwrap().count(), files.lost), (1 + FILES_KEPT as usize, 0));
+        assert!(
+            fs::read_dir(directory.path()).unwrap().all(|e| e.unwrap().metadata().unwrap().len() <= FILE_BYTES_MAX)
+        );
 
         // Every write to this device fails for lack of space.
         let mut full = Files { path: "/dev/full".into(), open: None, lost: 0, reported: None };

@@ -21,7 +21,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// A node counts as silent once the leader has not heard from it for this long, or for its lease if that is longer.
 const SILENT: Duration = Duration::from_secs(2);
 /// How long the leader may take to report the balancer's state.
-const ANSWER_LIMIT: Duration = Duration::from_secs(1);
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(1);
 
 impl Admin {
     /// Polls the balancer and executes its decisions while this node is the leader. Never returns.
@@ -88,7 +88,7 @@ impl Admin {
         let asks = cluster.state().rebalance() == Rebalance::Auto;
         match leader.filter(|leader| asks && *leader != cluster.number()) {
             Some(leader) => {
-                match timeout(ANSWER_LIMIT, self.ask_other(cluster, leader, admin::Request::Balancing)).await {
+                match timeout(ANSWER_TIMEOUT, self.ask_other(cluster, leader, admin::Request::Balancing)).await {
                     Ok(answer) => answer,
                     Err(_) => {
                         Err(Failed::new(Code::Unavailable, format!("the leader, node {leader}, does not answer")))

@@ -21,11 +21,11 @@ use crate::membership::issue::{Issue, Issued};
 use crate::membership::protocol::{Message, Reply};
 
 /// How long it may take to agree on a change.
-const CHANGE_LIMIT: Duration = Duration::from_secs(3);
+const CHANGE_TIMEOUT: Duration = Duration::from_secs(3);
 /// How long it may take until other nodes take over the devices of a node that is permanently lost.
 const ABANDON_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long the leader may take to report which nodes it has heard from.
-const HEARD_LIMIT: Duration = Duration::from_secs(1);
+const HEARD_TIMEOUT: Duration = Duration::from_secs(1);
 /// The longest that reading the newest state may take.
 const STATUS_LIMIT_MAX: Duration = Duration::from_secs(10);
 /// The size of a certificate's serial number (RFC 5280 §4.1.2.2), with room for authorities that exceed it.
@@ -94,7 +94,7 @@ impl ClusterAdmin<'_> {
     }
 
     async fn abandon(&self, node: NodeNumber) -> Result<Response, Failed> {
-        self.0.control().abandon(node, CHANGE_LIMIT).await?;
+        self.0.control().abandon(node, CHANGE_TIMEOUT).await?;
         let owns = |state: &State| state.devices_of(node).any(|(device, _)| state.shards_of(device).next().is_some());
         let until = Instant::now() + ABANDON_TIMEOUT;
         loop {
@@ -113,7 +113,7 @@ impl ClusterAdmin<'_> {
     }
 
     pub(super) async fn change(&self, command: Command) -> Result<Response, Failed> {
-        match self.0.control().propose(command, CHANGE_LIMIT).await {
+        match self.0.control().propose(command, CHANGE_TIMEOUT).await {
             Ok(Ok(_)) => Ok(Response::Done),
             Ok(Err(refused)) => Err(refusal(&refused)),
             Err(why @ control::Error::Unknown { .. }) => Err(control_failure(&why)),
@@ -209,7 +209,7 @@ impl ClusterAdmin<'_> {
             return self.0.heard_here();
         }
         let Some(leader) = control.leader().map(|leader| leader as NodeNumber) else { return BTreeMap::new() };
-        match self.0.call_member(&state, leader, &Message::Heard, HEARD_LIMIT).await {
+        match self.0.call_member(&state, leader, &Message::Heard, HEARD_TIMEOUT).await {
             Ok(Reply::Heard(Some(heard))) => heard.into_iter().collect(),
             _ => BTreeMap::new(),
         }

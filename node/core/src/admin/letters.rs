@@ -19,10 +19,10 @@ use tokio::time::{Instant, sleep, timeout};
 
 use crate::device::gateway::Admitted;
 use crate::messaging::shed_policy::Level;
-use crate::messaging::{OWN_SESSION, Router, SETTLE_EVERY};
+use crate::messaging::{OWN_SESSION, Router, SETTLE_INTERVAL};
 
 /// How long the disk may take to answer.
-const DISK_LIMIT: Duration = Duration::from_secs(10);
+const DISK_TIMEOUT: Duration = Duration::from_secs(10);
 /// How many requests for dead letters may wait for the disk at a time.
 const READERS_MAX: usize = 4;
 /// How many letters are read at once, to be sent again or searched.
@@ -126,7 +126,7 @@ impl Letters {
                 Admitted::Taken | Admitted::Answered(..) | Admitted::Unknown => return Ok(()),
                 Admitted::Refused(reason) => return Err(reason),
                 Admitted::Full if Instant::now() >= deadline => return Err(Reason::DeadlineExceeded),
-                Admitted::Full => sleep(SETTLE_EVERY).await,
+                Admitted::Full => sleep(SETTLE_INTERVAL).await,
             }
         }
     }
@@ -174,13 +174,13 @@ impl Letters {
                 Code::Storage,
                 format!(
                     "the disk did not return the dead letters within {} s: see `ringhold health`",
-                    DISK_LIMIT.as_secs()
+                    DISK_TIMEOUT.as_secs()
                 ),
             )
         };
         // Held until the disk has answered, however long that takes: a disk that hangs must not tie up one thread per
         // request.
-        let reading = timeout(DISK_LIMIT, self.reading.clone().acquire_owned()).await.map_err(|_| late())?;
+        let reading = timeout(DISK_TIMEOUT, self.reading.clone().acquire_owned()).await.map_err(|_| late())?;
         let letters = self.router.letters.store().clone();
         let listed = Arc::new(Mutex::new(None));
         let to = listed.clone();
@@ -188,7 +188,7 @@ impl Letters {
             *to.lock() = Some(letters.list(&filter, limit));
             drop(reading);
         }));
-        timeout(DISK_LIMIT, job).await.map_err(|_| late())?;
+        timeout(DISK_TIMEOUT, job).await.map_err(|_| late())?;
         let listed = listed.lock().take().expect("the job was done");
         listed.map_err(|e: dead_letters::Error| Failed::new(Code::Storage, e.to_string()))
     }

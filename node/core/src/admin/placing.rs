@@ -23,9 +23,9 @@ use crate::membership::{Cluster, Purpose};
 use crate::migration;
 
 /// How long a node has to report its status.
-const STATUS_LIMIT: Duration = Duration::from_secs(1);
+const STATUS_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long a quorum may take to confirm the replicated state.
-const AGREED_LIMIT: Duration = Duration::from_secs(2);
+const AGREED_TIMEOUT: Duration = Duration::from_secs(2);
 
 impl Admin {
     /// Answers an operator's request about the cluster.
@@ -69,7 +69,7 @@ impl Admin {
             asked.spawn(async move {
                 let status = match here {
                     Some(status) => Ok(status),
-                    None => match peers::query(&cluster, node, Request::Status, STATUS_LIMIT).await {
+                    None => match peers::query(&cluster, node, Request::Status, STATUS_TIMEOUT).await {
                         Ok(Response::Status(status)) => Ok(status),
                         Ok(_) => Err(unexpected().text),
                         Err(failed) => Err(failed.text),
@@ -91,7 +91,7 @@ impl Admin {
             asked.spawn(async move {
                 let latencies = match here {
                     Some(latencies) => latencies,
-                    None => match peers::query(&cluster, node, Request::Latencies, STATUS_LIMIT).await {
+                    None => match peers::query(&cluster, node, Request::Latencies, STATUS_TIMEOUT).await {
                         Ok(Response::Latencies(latencies)) => latencies,
                         _ => return None,
                     },
@@ -114,7 +114,7 @@ impl Admin {
             asked.spawn(async move {
                 match here {
                     Some(uses) => Ok(uses),
-                    None => match peers::query(&cluster, node, Request::TenantUse, STATUS_LIMIT).await {
+                    None => match peers::query(&cluster, node, Request::TenantUse, STATUS_TIMEOUT).await {
                         Ok(Response::TenantUse(uses)) => Ok(uses),
                         _ => Err(node),
                     },
@@ -202,7 +202,7 @@ impl Admin {
     pub(super) async fn survey(&self, cluster: &Arc<Cluster>) -> Result<Survey, control::Error> {
         let own = cluster.number();
         // Read the newest state: another node may have led a move just now.
-        let state = cluster.control().read(AGREED_LIMIT).await?;
+        let state = cluster.control().read(AGREED_TIMEOUT).await?;
         // A node without devices can neither give nor take shards.
         let others: BTreeSet<NodeNumber> =
             state.devices.values().map(|device| device.node).filter(|node| *node != own).collect();
@@ -211,7 +211,7 @@ impl Admin {
             let cluster = cluster.clone();
             asked.spawn(async move {
                 let request = Request::Cluster(admin::Request::Loads);
-                let loads = match peers::query(&cluster, node, request, STATUS_LIMIT).await {
+                let loads = match peers::query(&cluster, node, request, STATUS_TIMEOUT).await {
                     Ok(Response::Cluster(admin::Response::Loads(loads))) => Ok(loads),
                     Ok(_) => Err(unexpected().text),
                     Err(failed) => Err(failed.text),

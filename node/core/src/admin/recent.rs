@@ -16,7 +16,7 @@ use crate::telemetry::recent::merge;
 /// The first state version whose nodes know [`Request::Recent`].
 const RECENT_SINCE: u16 = 3;
 /// How long another node has to answer.
-const ANSWER_LIMIT: Duration = Duration::from_secs(1);
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(1);
 
 impl Admin {
     pub(super) async fn recent(&self, request: recent::Request) -> recent::Response {
@@ -51,7 +51,7 @@ impl Admin {
 /// Asks another node for its own part.
 async fn ask(cluster: Arc<Cluster>, node: NodeNumber, request: recent::Request) -> Result<Found, Failed> {
     let request = Request::Recent(recent::Request { all_nodes: false, ..request });
-    match peers::query(&cluster, node, request, ANSWER_LIMIT).await? {
+    match peers::query(&cluster, node, request, ANSWER_TIMEOUT).await? {
         Response::Recent(response) => Ok(response.found),
         _ => Err(peers::unexpected()),
     }

@@ -16,7 +16,7 @@ use crate::membership::Cluster;
 use crate::membership::issue::KeyStays;
 
 /// How long a quorum may take to confirm the replicated state.
-const AGREED_LIMIT: Duration = Duration::from_secs(2);
+const AGREED_TIMEOUT: Duration = Duration::from_secs(2);
 /// The first version of the agreed state whose release takes the vote from a node before it removes the node.
 const VOTES_FIRST_SINCE: u16 = 3;
 /// A voter that the leader has not heard from for this long may be gone.
@@ -26,7 +26,7 @@ impl Admin {
     pub(super) async fn remove(&self, cluster: &Arc<Cluster>, node: NodeNumber) -> Result<admin::Response, Failed> {
         let unchanged = |code: Code, why: String| Failed::new(code, why).context("nothing was changed");
         let state =
-            cluster.control().read(AGREED_LIMIT).await.map_err(|why| unchanged(Code::NoQuorum, why.to_string()))?;
+            cluster.control().read(AGREED_TIMEOUT).await.map_err(|why| unchanged(Code::NoQuorum, why.to_string()))?;
         State::clone(&state).apply(Command::Remove { node }).map_err(|refused| refusal(&refused))?;
         self.migrator.finish_with(node).await.map_err(|why| Failed::new(Code::Unavailable, why))?;
         match cluster.keep_key(&state, node).await.map_err(|why| unchanged(Code::Conflict, why))? {

@@ -20,10 +20,10 @@ use super::{Admin, peers};
 use crate::membership::shards::ShardSet;
 
 /// How long a quorum may take to confirm the replicated state, and a node to return its count.
-const ANSWER_LIMIT: Duration = Duration::from_secs(2);
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long the devices have to adopt the quota.
-const ENFORCE_LIMIT: Duration = Duration::from_secs(3);
-const COUNT_EVERY: Duration = Duration::from_millis(50);
+const ENFORCE_TIMEOUT: Duration = Duration::from_secs(3);
+const COUNT_INTERVAL: Duration = Duration::from_millis(50);
 /// How long after a removal the dead letters are searched again: for messages that were under way, or after a failure of the disk.
 const SEARCH_AGAIN_AFTER: Duration = Duration::from_secs(10);
 
@@ -93,17 +93,17 @@ impl Admin {
 
     /// Waits until no device may create an actor of the tenant, and checks that it has none then.
     async fn stays_without_actors(&self, tenant: &Tenant) -> Result<(), Failed> {
-        let until = Instant::now() + ENFORCE_LIMIT;
+        let until = Instant::now() + ENFORCE_TIMEOUT;
         while self.has_no_actors(tenant).await?.may_create {
             if Instant::now() >= until {
-                let s = ENFORCE_LIMIT.as_secs();
+                let s = ENFORCE_TIMEOUT.as_secs();
                 let why = format!("not all devices have stopped creating its actors within {s} s: try again");
                 return Err(Failed::new(Code::Unavailable, why));
             }
-            sleep(COUNT_EVERY).await;
+            sleep(COUNT_INTERVAL).await;
         }
         // A worker may have read the former quota just before, and counted its new actor just after.
-        sleep(COUNT_EVERY).await;
+        sleep(COUNT_INTERVAL).await;
         self.has_no_actors(tenant).await.map(drop)
     }
 
@@ -147,7 +147,7 @@ impl Admin {
             let (cluster, node, name) = (cluster.clone(), *node, format!("`{}`", member.name));
             asked.spawn(async move {
                 let request = Request::Cluster(admin::Request::TenantCount { number });
-                match peers::query(&cluster, node, request, ANSWER_LIMIT).await {
+                match peers::query(&cluster, node, request, ANSWER_TIMEOUT).await {
                     Ok(Response::Cluster(admin::Response::TenantCount(count))) => Ok(count),
                     _ => Err(name),
                 }
@@ -205,7 +205,7 @@ impl Admin {
         self.router
             .cluster
             .control()
-            .read(ANSWER_LIMIT)
+            .read(ANSWER_TIMEOUT)
             .await
             .map_err(|why| Failed::new(Code::NoQuorum, why.to_string()))
     }

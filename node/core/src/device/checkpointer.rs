@@ -119,7 +119,7 @@ pub enum Error {
 /// The maximum pause after a slow checkpoint.
 const REST_MAX: Duration = Duration::from_secs(10);
 /// A disk job that takes longer than this is reported as unresponsive.
-const DISK_LIMIT: Duration = Duration::from_secs(30);
+const DISK_TIMEOUT: Duration = Duration::from_secs(30);
 /// The pause after a disk has failed.
 const FAILED_PAUSE: Duration = Duration::from_secs(1);
 
@@ -203,7 +203,7 @@ impl Checkpointer {
         // The job cannot be cancelled: its writes may still happen. So the delay is reported, and the device starts no
         // other job meanwhile.
         let began = Instant::now();
-        while timeout(DISK_LIMIT, &mut job).await.is_err() {
+        while timeout(DISK_TIMEOUT, &mut job).await.is_err() {
             let why = format!("the disk has not answered for {} s", began.elapsed().as_secs());
             tracing::error!("no checkpoint: {why}");
             self.figures.lock().failed = Some(why);

@@ -40,21 +40,21 @@ pub const PROBE: &str = "gpu-probe";
 
 /// The timeout for the driver to answer: a base, plus an amount for each GPU. Unless the driver is kept loaded
 /// (`nvidia-persistenced`), it initializes each GPU again, which takes 1 to 3 s.
-const PROBE_LIMIT: Duration = Duration::from_secs(20);
+const PROBE_TIMEOUT: Duration = Duration::from_secs(20);
 const PROBE_LIMIT_OF_GPU: Duration = Duration::from_secs(4);
 
 /// Blocks of a ring kernel that are not workers: one for control, and two for each of four ring pairs.
 const BLOCKS_BESIDE: u32 = 9;
 
 /// How long to wait for a GPU to report the cause of a driver error.
-const REPORT_LIMIT: Duration = Duration::from_millis(500);
+const REPORT_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// How long a kernel whose node has exited has to finish its work, and then to exit without finishing it.
-const LAST_WORK_LIMIT: Duration = Duration::from_secs(5);
-const LEAVE_LIMIT: Duration = Duration::from_secs(1);
+const LAST_WORK_TIMEOUT: Duration = Duration::from_secs(5);
+const LEAVE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The timeout for a GPU to answer a query, and the first small launches, before its kernel runs.
-const ANSWER_LIMIT: Duration = Duration::from_secs(20);
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// The probe's findings about this machine's GPUs.
 #[derive(Debug, Default, Deserialize)]
@@ -270,7 +270,7 @@ fn gpus_in(system: &Path) -> u32 {
 }
 
 fn ask() -> Result<String, String> {
-    let limit = PROBE_LIMIT + PROBE_LIMIT_OF_GPU * gpus_in(Path::new(topology::SYSTEM));
+    let limit = PROBE_TIMEOUT + PROBE_LIMIT_OF_GPU * gpus_in(Path::new(topology::SYSTEM));
     let failed = |e: std::io::Error| format!("cannot run the GPU probe process: {e}");
     let mut child = Command::new(own_program().map_err(failed)?)
         .arg(PROBE)
@@ -375,7 +375,7 @@ pub fn serve(
 
     let watch = GpuMonitor::start(&gpu, segment);
     // The driver's error for a lost GPU differs from call to call, so prefer the GPU's own report.
-    let explain = |error: launch::Error| watch.fatal(REPORT_LIMIT).map_or_else(|| error.into(), untrusted);
+    let explain = |error: launch::Error| watch.fatal(REPORT_TIMEOUT).map_or_else(|| error.into(), untrusted);
     // SAFETY: the code was compiled, now or earlier, for this segment's shape and this plan, as its hash confirms.
     let start = || unsafe { launch::Device::start(driver, &gpu, &code, &plan, segment, node) };
     let device =
@@ -395,9 +395,9 @@ pub fn serve(
         if node_gone.load(Ordering::Acquire) {
             let since = *alone.get_or_insert_with(Instant::now);
             // Only the node writes this word, and the node is gone.
-            let stop = if since.elapsed() > LAST_WORK_LIMIT { STOP_AT_ONCE } else { 1 };
+            let stop = if since.elapsed() > LAST_WORK_TIMEOUT { STOP_AT_ONCE } else { 1 };
             segment.node().stop.store(stop, Ordering::Release);
-            if since.elapsed() > LAST_WORK_LIMIT + LEAVE_LIMIT {
+            if since.elapsed() > LAST_WORK_TIMEOUT + LEAVE_TIMEOUT {
                 return Err(Failed::new(ExitReason::Failed, "the node has exited, but the kernel does not stop"));
             }
         }
@@ -418,15 +418,15 @@ fn untrusted(xid: Xid) -> Failed {
 /// can interrupt the call.
 fn answering<T>(gpu: &Gpu, question: &'static str, call: impl FnOnce() -> T) -> T {
     let name = format!("cuda:{} ({}, PCI {})", gpu.number, gpu.name, gpu.pci_bus_id);
-    within(ANSWER_LIMIT, call, move || {
+    within(ANSWER_TIMEOUT, call, move || {
         error!(
             "{name} was asked {question} and has not answered for {} s: look at it with `nvidia-smi`; if it does not answer \
              there either, reset it (`nvidia-smi --gpu-reset`), or restart the machine",
-            ANSWER_LIMIT.as_secs()
+            ANSWER_TIMEOUT.as_secs()
         );
         // The driver's exit handlers may also wait for that call, so abort if the exit hangs.
         std::thread::spawn(|| {
-            std::thread::sleep(LEAVE_LIMIT);
+            std::thread::sleep(LEAVE_TIMEOUT);
             std::process::abort()
         });
         logs::finish();

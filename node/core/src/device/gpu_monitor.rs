@@ -17,13 +17,13 @@ use super::exit_reason::ExitReason;
 use crate::runtime::logs;
 
 /// How long the thread waits for the next report before it checks whether to stop.
-const LOOK_EVERY: Duration = Duration::from_millis(100);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The interval at which the GPU's usage is read for the node's metrics.
-const USAGE_EVERY: Duration = Duration::from_secs(1);
+const USAGE_INTERVAL: Duration = Duration::from_secs(1);
 
 /// How long the process has to exit after a fatal report, before this thread terminates it.
-const END_LIMIT: Duration = Duration::from_secs(2);
+const END_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Watches a GPU until it is dropped.
 pub struct GpuMonitor {
@@ -56,11 +56,11 @@ impl GpuMonitor {
         std::thread::spawn(move || {
             let mut read: Option<Instant> = None;
             while !stopped.load(Relaxed) {
-                if read.is_none_or(|read| read.elapsed() >= USAGE_EVERY) {
+                if read.is_none_or(|read| read.elapsed() >= USAGE_INTERVAL) {
                     segment.gpu().write(&events.usage());
                     read = Some(Instant::now());
                 }
-                let xid = match events.wait(LOOK_EVERY) {
+                let xid = match events.wait(POLL_INTERVAL) {
                     Ok(Some(xid)) => {
                         segment.gpu().count_xid();
                         xid
@@ -78,7 +78,7 @@ impl GpuMonitor {
                         let _ = tell.send(xid);
                         drop(tell);
                         // A thread that is inside a driver call may never return from it.
-                        std::thread::sleep(END_LIMIT);
+                        std::thread::sleep(END_TIMEOUT);
                         logs::finish();
                         std::process::exit(ExitReason::Xid(xid.0).code().into());
                     }
@@ -119,8 +119,8 @@ impl Drop for GpuMonitor {
     fn drop(&mut self) {
         self.stop.store(true, Relaxed);
         let began = Instant::now();
-        while began.elapsed() < LOOK_EVERY * 4 {
-            if self.fatal.recv_timeout(LOOK_EVERY) == Err(RecvTimeoutError::Disconnected) {
+        while began.elapsed() < POLL_INTERVAL * 4 {
+            if self.fatal.recv_timeout(POLL_INTERVAL) == Err(RecvTimeoutError::Disconnected) {
                 return;
             }
         }

@@ -21,7 +21,7 @@ use crate::membership::NotReplicated;
 /// The delay before a failed last checkpoint is retried.
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
 /// The polling interval while the device has no host.
-const LOOK_EVERY: Duration = Duration::from_millis(2);
+const POLL_INTERVAL: Duration = Duration::from_millis(2);
 
 impl Device {
     /// Prepares for the node's shutdown. Workers now accept client asks even if their queues are long, because the
@@ -48,7 +48,7 @@ impl Device {
             // A permanently failed device has nothing newer than its last checkpoint.
             while self.given_up().is_none() {
                 if !self.is_running() {
-                    sleep(LOOK_EVERY).await;
+                    sleep(POLL_INTERVAL).await;
                     continue;
                 }
                 // Use a separate task, because a checkpoint that has begun must run to completion even after the

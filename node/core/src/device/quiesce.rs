@@ -30,7 +30,7 @@ use super::switch::Switch;
 use super::{Device, Outlet};
 
 /// The polling interval while waiting for the device to quiesce or resume.
-const LOOK_EVERY: Duration = Duration::from_millis(1);
+const POLL_INTERVAL: Duration = Duration::from_millis(1);
 
 /// The status text of a device that is quiesced for an edit.
 pub(crate) const QUIESCED_FOR_EDIT: &str = "it is quiesced while actors are imported or deleted";
@@ -182,7 +182,7 @@ impl Device {
     ) -> Result<(), Error> {
         // Wait for an automatic resumption to finish, because it uses the previous table.
         while self.quiescence.is_resuming() && !self.lifecycle.has_ended() {
-            sleep(LOOK_EVERY).await;
+            sleep(POLL_INTERVAL).await;
         }
         let parks = switch.owners.iter().any(|owner| owner == PARKED);
         match (self.is_quiesced(), parks) {
@@ -247,7 +247,7 @@ impl Device {
                     return Ok(());
                 }
             }
-            sleep(LOOK_EVERY).await;
+            sleep(POLL_INTERVAL).await;
         }
     }
 
@@ -261,7 +261,7 @@ impl Device {
         }
         self.quiescence.changed.notify_one();
         while self.is_quiesced() && !self.lifecycle.has_ended() {
-            sleep(LOOK_EVERY).await;
+            sleep(POLL_INTERVAL).await;
         }
     }
 

@@ -17,7 +17,7 @@ const GRAIN: Duration = Duration::from_millis(50);
 
 impl Rate {
     /// Records a sample of the counter.
-    pub fn look(&mut self, now: Duration, count: u64) {
+    pub fn sample(&mut self, now: Duration, count: u64) {
         if self.looks.back().is_none_or(|(at, _)| now >= *at + GRAIN) {
             self.looks.push_back((now, count));
         }
@@ -50,16 +50,16 @@ mod tests {
         let mut rate = Rate::default();
         assert_eq!(rate.per_second(ms(500), 7), 0, "nothing is known yet");
         for n in 0..50 {
-            rate.look(ms(n * 100), n * 20);
+            rate.sample(ms(n * 100), n * 20);
         }
         assert_eq!(rate.per_second(ms(4_950), 990), 200);
         // The rate triples here. Half a second later, the window covers each rate equally.
         for n in 1..=5 {
-            rate.look(ms(4_900 + n * 100), 980 + n * 60);
+            rate.sample(ms(4_900 + n * 100), 980 + n * 60);
         }
         assert_eq!(rate.per_second(ms(5_400), 1_280), 400);
         for n in 1..=11 {
-            rate.look(ms(5_400 + n * 100), 1_280);
+            rate.sample(ms(5_400 + n * 100), 1_280);
         }
         assert_eq!(rate.per_second(ms(6_500), 1_280), 0);
         assert!(rate.looks.len() <= 12, "{}", rate.looks.len());
@@ -68,7 +68,7 @@ mod tests {
     #[test]
     fn many_looks_at_once_are_few_and_one_look_is_no_rate() {
         let mut rate = Rate::default();
-        (0..1_000).for_each(|n| rate.look(Duration::from_micros(n), n));
+        (0..1_000).for_each(|n| rate.sample(Duration::from_micros(n), n));
         assert_eq!((rate.looks.len(), rate.per_second(ms(1), 1_000)), (1, 0));
         assert_eq!(rate.per_second(ms(2_000), 1_000), 500);
     }

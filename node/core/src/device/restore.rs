@@ -367,7 +367,7 @@ mod tests {
         let mut left = LeavingPart::default();
         let shards = [shard_of(arrives.key)].into_iter().collect();
         let first = pushed(queued, MessageKind::Tell, arrives, b"1");
-        left.look(&shards, &checkpoint::records(&first).next().unwrap().unwrap(), &first);
+        left.extract(&shards, &checkpoint::records(&first).next().unwrap().unwrap(), &first);
         let adoption = Carried::new(1, 0, &shards, &[left], &Left::default());
 
         let ring_pair_of = |record: &Record<'_>| match record {

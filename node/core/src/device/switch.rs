@@ -114,7 +114,7 @@ pub(crate) struct LeavingPart {
 
 impl LeavingPart {
     /// Adds a record if it belongs to a leaving shard.
-    pub fn look(&mut self, leaving: &ShardSet, record: &Record<'_>, bytes: &[u8]) {
+    pub fn extract(&mut self, leaving: &ShardSet, record: &Record<'_>, bytes: &[u8]) {
         match record {
             Record::Actor { id, .. } if leaving.has(id.key) => self.actors.extend_from_slice(bytes),
             Record::Queued { phase, header, .. } if leaving.has(header.to().key) => {

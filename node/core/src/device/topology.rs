@@ -17,8 +17,13 @@ pub const SYSTEM: &str = "/sys";
 /// Returns the location of the GPU with this PCI bus id, whose NVLinks end at `nvlinks`.
 pub fn of_gpu(system: &Path, pci_bus_id: &str, nvlinks: BTreeSet<String>) -> Place {
     let Some(address) = pci::address(pci_bus_id) else { return Place::default() };
-    let folder = system.join("bus/pci/devices").join(&address);
-    Place { numa_node: numa_node(system, &folder), pcie_switch: pcie_switch(&folder), pci: Some(address), nvlinks }
+    let directory = system.join("bus/pci/devices").join(&address);
+    Place {
+        numa_node: numa_node(system, &directory),
+        pcie_switch: pcie_switch(&directory),
+        pci: Some(address),
+        nvlinks,
+    }
 }
 
 /// Returns the location of threads that may run on these CPUs, given in Linux's list format (`0-3,8`). Threads whose
@@ -107,9 +112,9 @@ fn numa_node(system: &Path, device: &Path) -> Option<u32> {
 /// third, the root port. A GPU directly below a root port has one bridge above it, a GPU behind an old PCI bridge has
 /// two, and a GPU in a virtual machine often has none.
 fn pcie_switch(device: &Path) -> Option<String> {
-    let folder = device.canonicalize().ok()?;
-    let above = folder.ancestors().skip(1).map_while(|folder| {
-        let name = folder.file_name()?.to_str()?;
+    let directory = device.canonicalize().ok()?;
+    let above = directory.ancestors().skip(1).map_while(|directory| {
+        let name = directory.file_name()?.to_str()?;
         pci::address(name).filter(|address| address == name)
     });
     match &above.collect::<Vec<_>>()[..] {
@@ -122,12 +127,13 @@ fn pcie_switch(device: &Path) -> Option<String> {
 /// memory attached to a bus.
 fn nodes(system: &Path) -> Option<Vec<(u32, CoreList)>> {
     let mut nodes = Vec::new();
-    for folder in std::fs::read_dir(system.join("devices/system/node")).ok()? {
-        let folder = folder.ok()?;
-        let Some(number) = folder.file_name().to_str().and_then(|name| name.strip_prefix("node")?.parse().ok()) else {
+    for directory in std::fs::read_dir(system.join("devices/system/node")).ok()? {
+        let directory = directory.ok()?;
+        let Some(number) = directory.file_name().to_str().and_then(|name| name.strip_prefix("node")?.parse().ok())
+        else {
             continue;
         };
-        let cpus = CoreList::parse(&std::fs::read_to_string(folder.path().join("cpulist")).ok()?)?;
+        let cpus = CoreList::parse(&std::fs::read_to_string(directory.path().join("cpulist")).ok()?)?;
         if !cpus.is_empty() {
             nodes.push((number, cpus));
         }
@@ -168,11 +174,11 @@ mod tests {
 
         /// Adds a device in `devices/`, and the link that the system creates for each.
         fn device(self, path: &str, numa_node: &str) -> System {
-            let (folder, links) = (self.0.path().join("devices").join(path), self.0.path().join("bus/pci/devices"));
-            fs::create_dir_all(&folder).unwrap();
+            let (directory, links) = (self.0.path().join("devices").join(path), self.0.path().join("bus/pci/devices"));
+            fs::create_dir_all(&directory).unwrap();
             fs::create_dir_all(&links).unwrap();
-            fs::write(folder.join("numa_node"), format!("{numa_node}\n")).unwrap();
-            let link = links.join(folder.file_name().unwrap());
+            fs::write(directory.join("numa_node"), format!("{numa_node}\n")).unwrap();
+            let link = links.join(directory.file_name().unwrap());
             symlink(Path::new("../../../devices").join(path), link).unwrap();
             self
         }

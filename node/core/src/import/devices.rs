@@ -23,7 +23,7 @@ const REST_MAX: Duration = Duration::from_secs(60);
 /// Snapshots, backups and moves wait for an edit, also for one that changes nothing. The next edit leaves them a gap of the same length, up to this.
 const GAP_MAX: Duration = Duration::from_secs(2);
 /// How long an edit waits for a move of the device's shards, or for a backup to begin.
-const MOVES_LIMIT: Duration = Duration::from_secs(5);
+const MOVES_TIMEOUT: Duration = Duration::from_secs(5);
 /// How often an edit that waits for its device checks whether the node is stopping.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
@@ -95,7 +95,7 @@ impl Edits {
         let refused = |why: String| EditFailure::Refused(self.about(device, why));
         // In the order in which a move takes them.
         let still = async { (self.migrator.moves.read().await, device.moves_alone().await) };
-        let _still = timeout(MOVES_LIMIT, still).await.map_err(|_| not_now(&EditError::ShardsMove))?;
+        let _still = timeout(MOVES_TIMEOUT, still).await.map_err(|_| not_now(&EditError::ShardsMove))?;
         let has_lease = || {
             let holds = self.router.cluster.lease().is_none_or(|lease| lease.holds());
             holds

@@ -44,7 +44,7 @@ const EDITS_SINCE: u16 = 3;
 /// About how many copies of a batch a node has while it imports it.
 const BATCH_COPIES: u64 = 4;
 /// The longest that unavailable shards are retried, whatever a client asks for.
-const RETRY_LIMIT: Duration = Duration::from_secs(3_600);
+const RETRY_TIMEOUT: Duration = Duration::from_secs(3_600);
 
 /// Carries out edits. Clones share everything.
 #[derive(Clone)]
@@ -130,7 +130,7 @@ impl Edits {
             EditScope::Cluster { limit_ms } => {
                 let shards = self.shards_of(&work).await.map_err(NotStaged::invalid)?;
                 let outcome =
-                    self.spread(&request, &work, shards, Duration::from_millis(*limit_ms).min(RETRY_LIMIT)).await;
+                    self.spread(&request, &work, shards, Duration::from_millis(*limit_ms).min(RETRY_TIMEOUT)).await;
                 if matches!(outcome.failure, Some(EditFailure::NotNow(_))) {
                     check_running()?;
                 }

@@ -15,7 +15,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
 use tokio::time::{Instant, sleep_until};
 
 /// A batch is dropped if none of its pieces arrives for this long.
-const IDLE_LIMIT: Duration = Duration::from_secs(30);
+const IDLE_TIMEOUT: Duration = Duration::from_secs(30);
 /// Room is counted in units of this size, and each batch takes at least one.
 const UNIT_BYTES: usize = 16 << 20;
 /// One tenant has room for one batch of the largest size, and all together for two.
@@ -121,7 +121,7 @@ impl Staging {
         loop {
             let until = {
                 let mut batches = self.batches.lock();
-                match batches.get(&id).map(|batch| batch.touched + IDLE_LIMIT) {
+                match batches.get(&id).map(|batch| batch.touched + IDLE_TIMEOUT) {
                     Some(until) if until > Instant::now() => until,
                     _ => return drop(batches.remove(&id)),
                 }

@@ -24,13 +24,13 @@ use super::{Cluster, protocol};
 /// The error returned to other nodes once this node is stopping.
 const STOPPING: &str = "the node is stopping";
 /// The timeout for a member to answer at an address that a joining node claims.
-const ADDRESS_LIMIT: Duration = Duration::from_secs(1);
+const ADDRESS_TIMEOUT: Duration = Duration::from_secs(1);
 /// The timeout for a joining node to answer at its address.
-const REACH_LIMIT: Duration = Duration::from_millis(3_500);
+const REACH_TIMEOUT: Duration = Duration::from_millis(3_500);
 /// The timeout for the cluster to admit a node.
-pub(super) const JOIN_LIMIT: Duration = Duration::from_secs(4);
+pub(super) const JOIN_TIMEOUT: Duration = Duration::from_secs(4);
 /// The timeout for the cluster to record that a token was used.
-const TOKEN_LIMIT: Duration = Duration::from_secs(5);
+const TOKEN_TIMEOUT: Duration = Duration::from_secs(5);
 
 impl PeerService for Cluster {
     fn about(&self) -> PeerHello {
@@ -111,7 +111,7 @@ impl PeerService for Cluster {
             let control = self.control.get().ok_or("the node is starting")?;
             let now_s = self.now_s().into();
             let used = Command::UseToken { serial, expires_s: expires_us / 1_000_000 + 1, now_s };
-            match control.propose(used, TOKEN_LIMIT).await {
+            match control.propose(used, TOKEN_TIMEOUT).await {
                 Ok(Ok(_)) => Ok(()),
                 Ok(Err(refused)) => Err(refused.to_string()),
                 Err(why) => Err(why.to_string()),
@@ -219,7 +219,7 @@ impl Cluster {
         let others: Vec<(NodeNumber, [u8; 16])> = others.map(|(number, other)| (*number, other.id)).collect();
         for (other, id) in others {
             // Call this address rather than the member's current one, because two members may have swapped addresses.
-            let asked = call(&self.peers, &member.address, Some(id), &Message::Present, ADDRESS_LIMIT).await;
+            let asked = call(&self.peers, &member.address, Some(id), &Message::Present, ADDRESS_TIMEOUT).await;
             let is_there = match asked {
                 Ok(_) => true,
                 Err(CallError::Refused { refused: PeerRefused::Itself, .. }) => id == self.options.id,
@@ -235,7 +235,7 @@ impl Cluster {
     /// Returns a temporary refusal if a joining node is unreachable at its advertised address.
     async fn unreached(&self, member: &Member) -> Option<NotJoined> {
         let Member { address, name, .. } = member;
-        let why = call(&self.peers, address, Some(member.id), &Message::Present, REACH_LIMIT).await.err()?;
+        let why = call(&self.peers, address, Some(member.id), &Message::Present, REACH_TIMEOUT).await.err()?;
         if let Some(left_out) = self.unreached.admit(member.id) {
             tracing::warn!(
                 left_out,
@@ -271,7 +271,7 @@ impl Cluster {
     ) -> Result<Joined, NotJoined> {
         let not_now = |why: &str| NotJoined::NotNow(why.into());
         let control = self.control.get().ok_or_else(|| self.is_starting())?;
-        let state = control.read(JOIN_LIMIT).await.map_err(|e| not_now(&e.to_string()))?;
+        let state = control.read(JOIN_TIMEOUT).await.map_err(|e| not_now(&e.to_string()))?;
         let founded = state.cluster.as_ref().filter(|_| !state.nodes.is_empty());
         // Wait for the founder to be admitted, because the first member gets the founder's number.
         let cluster = founded.ok_or_else(|| not_now("its cluster is being founded"))?;
@@ -285,7 +285,7 @@ impl Cluster {
             return Err(unreached);
         }
         let admission = Admission { cluster: cluster.id, number: from.number, member, devices, fresh: true };
-        match control.propose(Command::Admit(admission), JOIN_LIMIT).await {
+        match control.propose(Command::Admit(admission), JOIN_TIMEOUT).await {
             Ok(Ok(Outcome::Admitted { node, .. })) => {
                 Ok(Joined { number: node, cluster: cluster.id, cluster_name: cluster.name.clone() })
             }

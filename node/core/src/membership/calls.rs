@@ -14,10 +14,10 @@ use super::{Cluster, protocol};
 
 /// The timeout for the node that owns an actor to answer. The actor's state may arrive in many parts, each of which
 /// waits for a commit. The client has its own deadline.
-const OWNER_LIMIT: Duration = Duration::from_secs(30);
+const OWNER_TIMEOUT: Duration = Duration::from_secs(30);
 /// Effectively no timeout. A migration continues even if no caller waits, and the call returns when the other node
 /// either completes the migration or fails.
-const MIGRATION_LIMIT: Duration = Duration::from_secs(30 * 86_400);
+const MIGRATION_TIMEOUT: Duration = Duration::from_secs(30 * 86_400);
 
 /// Calls the node at `address`. If `expect` is set, the node must have that id.
 pub(super) async fn call(
@@ -63,10 +63,10 @@ impl Cluster {
         };
         let (within, look) = match &request {
             Request::Cluster(ringhold_wire::wire::admin::Request::Migrate { .. }) => (
-                MIGRATION_LIMIT,
+                MIGRATION_TIMEOUT,
                 "The shards may have moved nevertheless: `ringhold cluster shards` says where they are",
             ),
-            _ => (OWNER_LIMIT, "`ringhold cluster status` shows unreachable nodes and unavailable shards"),
+            _ => (OWNER_TIMEOUT, "`ringhold cluster status` shows unreachable nodes and unavailable shards"),
         };
         // The audited requests are those that change something.
         let unanswered = if request.rule().is_audited { Code::OutcomeUnknown } else { Code::Unavailable };
@@ -108,7 +108,7 @@ impl Cluster {
         let state = self.state();
         let member = state.nodes.get(&node).ok_or_else(|| Refused::NoSuchNode(node).to_string())?;
         let (message, within) =
-            (Message::Request(Box::new(request)), ringhold_wire::wire::EDIT_WORK_LIMIT + OWNER_LIMIT);
+            (Message::Request(Box::new(request)), ringhold_wire::wire::EDIT_WORK_LIMIT + OWNER_TIMEOUT);
         let answered = tokio::select! {
             biased;
             answered = self.call_member(&state, node, &message, within) => answered,

@@ -17,13 +17,13 @@ use crate::runtime::signal::WaitsFor;
 /// takes months to drift this far.
 pub const APART_MAX: Duration = Duration::from_secs(300);
 /// The timeout for another node to report its time.
-const ASK_LIMIT: Duration = Duration::from_millis(500);
+const ASK_TIMEOUT: Duration = Duration::from_millis(500);
 /// The maximum number of other nodes to ask.
 const ASKED_MAX: usize = 7;
 /// The interval between comparisons while a starting node waits for the clocks to agree.
 const AGAIN: Duration = Duration::from_secs(1);
 /// The interval between comparisons on a running node.
-const LOOK_EVERY: Duration = Duration::from_secs(30);
+const POLL_INTERVAL: Duration = Duration::from_secs(30);
 
 /// This machine's clock differs from the clocks of most nodes that answered.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -61,7 +61,7 @@ impl Cluster {
             asked.spawn(async move {
                 let message = Message::Request(Box::new(Request::Status));
                 let before_us = network.wall_us();
-                let reply = call(&peers, &address, Some(member.id), &message, ASK_LIMIT).await;
+                let reply = call(&peers, &address, Some(member.id), &message, ASK_TIMEOUT).await;
                 let here_us = before_us / 2 + network.wall_us() / 2;
                 match reply {
                     Ok(Reply::Response(response)) => match *response {
@@ -104,7 +104,7 @@ impl Cluster {
     /// Compares the clocks periodically while the node runs, for the health report and the log.
     pub async fn follow_clocks(self: Arc<Cluster>) {
         loop {
-            sleep(LOOK_EVERY).await;
+            sleep(POLL_INTERVAL).await;
             let differs = self.compare_clocks().await.err();
             let before = std::mem::replace(&mut *self.clock.lock(), differs.clone());
             match (&differs, before) {

@@ -18,8 +18,8 @@ use crate::membership::calls::call;
 use crate::membership::protocol::{Message, Reply};
 
 /// The timeouts for another node to report whether it has the key, and to issue a certificate or token.
-const HAS_KEY_LIMIT: Duration = Duration::from_secs(1);
-const ISSUE_LIMIT: Duration = Duration::from_secs(2);
+const HAS_KEY_TIMEOUT: Duration = Duration::from_secs(1);
+const ISSUE_TIMEOUT: Duration = Duration::from_secs(2);
 /// The first version of the agreed state in which nodes answer [`Issue`]. In earlier releases, every node has the key.
 const ANSWERS_SINCE: u16 = 2;
 /// The first version of the agreed state in which nodes can hand over the authority's key.
@@ -202,7 +202,7 @@ impl Cluster {
                 "{by_hand}. It runs an earlier release, which does not hand the key over automatically"
             ));
         }
-        let kept = match self.call_member(state, leaving, &Message::Issue(Issue::Key), ISSUE_LIMIT).await {
+        let kept = match self.call_member(state, leaving, &Message::Issue(Issue::Key), ISSUE_TIMEOUT).await {
             Ok(Reply::Issued(Ok(Issued::Key(Secret(key))))) => {
                 tls::keep_key(&self.options.identity, &key, &*self.options.network).map_err(|why| why.to_string())
             }
@@ -222,7 +222,7 @@ impl Cluster {
     async fn heir(&self, state: &State) -> Option<NodeNumber> {
         let others = state.nodes.iter().filter(|(number, _)| **number != self.number());
         for (number, _) in others.filter(|(_, member)| member.versions.1 >= HANDED_OVER_SINCE) {
-            if self.call_member(state, *number, &Message::Present, HAS_KEY_LIMIT).await.is_ok() {
+            if self.call_member(state, *number, &Message::Present, HAS_KEY_TIMEOUT).await.is_ok() {
                 return Some(*number);
             }
         }
@@ -235,11 +235,11 @@ impl Cluster {
         let mut failed = Vec::new();
         for member in has_it {
             let asked = match (&wanted, answers(&member)) {
-                (_, true) => self.call(&member.address, &Message::Issue(wanted.clone()), ISSUE_LIMIT).await,
+                (_, true) => self.call(&member.address, &Message::Issue(wanted.clone()), ISSUE_TIMEOUT).await,
                 // Older releases issue tokens on request, but certificates only in exchange for a token.
                 (Issue::Token { valid_s, for_holder: false }, false) => {
                     let token = Request::Cluster(admin::Request::Token { valid_s: *valid_s });
-                    self.call(&member.address, &Message::Request(Box::new(token)), ISSUE_LIMIT).await
+                    self.call(&member.address, &Message::Request(Box::new(token)), ISSUE_TIMEOUT).await
                 }
                 (_, false) => {
                     failed.push(format!("node `{}` has it, but runs an older release: upgrade it first", member.name));
@@ -287,7 +287,8 @@ impl Cluster {
             let (peers, number, member) = (self.peers.clone(), *number, member.clone());
             asked.spawn(async move {
                 let has_it =
-                    call(&peers, &member.address, Some(member.id), &Message::Issue(Issue::HasKey), HAS_KEY_LIMIT).await;
+                    call(&peers, &member.address, Some(member.id), &Message::Issue(Issue::HasKey), HAS_KEY_TIMEOUT)
+                        .await;
                 (number, member, has_it)
             });
         }

@@ -181,7 +181,7 @@ struct MembershipRecord {
 }
 
 /// The timeout for the cluster to agree on retiring a device.
-const RETIRE_LIMIT: Duration = Duration::from_secs(3);
+const RETIRE_TIMEOUT: Duration = Duration::from_secs(3);
 impl Cluster {
     /// Returns when the node's certificate expires, in seconds since the Unix epoch.
     pub fn certificate_expires_s(&self) -> Option<u64> {
@@ -384,7 +384,7 @@ impl Cluster {
 
     /// Proposes to retire a device that this node runs in `term`.
     pub(crate) async fn retire(&self, device: DeviceNumber, term: u64) -> Result<(), String> {
-        match self.control().propose(Command::Retire { device, term }, RETIRE_LIMIT).await {
+        match self.control().propose(Command::Retire { device, term }, RETIRE_TIMEOUT).await {
             Ok(Ok(_)) => Ok(()),
             Ok(Err(refused)) => Err(refused.to_string()),
             Err(why) => Err(why.to_string()),

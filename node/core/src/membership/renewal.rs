@@ -13,7 +13,7 @@ use super::Cluster;
 use super::issue::{Issue, Issued};
 
 /// The interval between checks of whether the certificate is due for renewal.
-const LOOK_EVERY: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// A certificate is renewed at most this long before it expires.
 const BEFORE_MAX_S: u64 = 31 * 86_400;
 /// The maximum delay before a failed renewal is retried.
@@ -44,7 +44,7 @@ impl Cluster {
         let Some((certificate, _)) = identity.files.own.clone() else { return };
         let (mut again_s, mut said) = (0, String::new());
         loop {
-            sleep(LOOK_EVERY).await;
+            sleep(POLL_INTERVAL).await;
             let now_s = u64::from(self.now_s());
             let Some(expires_s) = identity.expires_s().filter(|_| now_s >= again_s) else { continue };
             // Use a blocking thread, so that an unresponsive disk does not block other tasks.

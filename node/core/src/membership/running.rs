@@ -17,13 +17,13 @@ use super::protocol::{Message, Reply};
 /// The interval at which connections to members' former addresses are closed.
 const FORGET_AGAIN: Duration = Duration::from_secs(30);
 /// The timeout for a stopping leader to hand over leadership.
-const HAND_OVER_LIMIT: Duration = Duration::from_secs(2);
+const HAND_OVER_TIMEOUT: Duration = Duration::from_secs(2);
 /// The timeout for a node to tell the cluster that it has stopped.
-const ENDED_LIMIT: Duration = Duration::from_millis(1_500);
+const ENDED_TIMEOUT: Duration = Duration::from_millis(1_500);
 /// The interval at which a node without a leader asks whether it is still a member.
-const LEFT_OUT_EVERY: Duration = Duration::from_secs(1);
+const LEFT_OUT_INTERVAL: Duration = Duration::from_secs(1);
 /// The timeout for the answer to that question.
-const LEFT_OUT_LIMIT: Duration = Duration::from_secs(1);
+const LEFT_OUT_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long to wait for another node to become leader before retrying the handover.
 const HAND_OVER_PAUSE: Duration = Duration::from_millis(500);
 /// How long connections stay open after their certificate is revoked.
@@ -89,7 +89,7 @@ impl Cluster {
             tracing::error!("the node's tasks have not run for {hung_s} s: it stops renewing its lease until they do");
             while misses.load(SeqCst) > 0 {
                 // Hand over leadership, because a leader never declares itself dead.
-                let _ = timeout(HAND_OVER_LIMIT, self.hand_over()).await;
+                let _ = timeout(HAND_OVER_TIMEOUT, self.hand_over()).await;
                 sleep(WATCHDOG_INTERVAL).await;
             }
         }
@@ -113,7 +113,7 @@ impl Cluster {
     async fn end_removed(&self) {
         loop {
             let state = self.state();
-            sleep(LEFT_OUT_EVERY).await;
+            sleep(LEFT_OUT_INTERVAL).await;
             self.peers.end_removed(|node| state.was_removed(node));
         }
     }
@@ -124,7 +124,7 @@ impl Cluster {
         let (control, own) = (self.control(), self.number());
         let mut turn = 0;
         loop {
-            sleep(LEFT_OUT_EVERY).await;
+            sleep(LEFT_OUT_INTERVAL).await;
             let state = self.state();
             let others: Vec<NodeNumber> = state.nodes.keys().copied().filter(|number| *number != own).collect();
             if control.leader().is_some() || others.is_empty() {
@@ -132,7 +132,7 @@ impl Cluster {
             }
             let other = others[turn % others.len()];
             turn += 1;
-            match self.call_member(&state, other, &Message::WasRemoved(own), LEFT_OUT_LIMIT).await {
+            match self.call_member(&state, other, &Message::WasRemoved(own), LEFT_OUT_TIMEOUT).await {
                 Ok(Reply::WasRemoved(true)) => return Dismissed::Removed,
                 Err(CallError::Refused { refused: PeerRefused::Removed { number, .. }, .. }) if number == own => {
                     return Dismissed::Removed;
@@ -192,10 +192,10 @@ impl Cluster {
         // handover.
         control.say_that_it_ends(self.this_start()).await;
         let leaves = self.state().nodes.get(&self.number()).is_some_and(|member| member.draining);
-        if leaves && let Ok(Err(why)) = timeout(HAND_OVER_LIMIT, control.maintain_voters()).await {
+        if leaves && let Ok(Err(why)) = timeout(HAND_OVER_TIMEOUT, control.maintain_voters()).await {
             tracing::debug!("the cluster has not agreed on a voter to replace this node: {why}");
         }
-        let _ = timeout(HAND_OVER_LIMIT, self.hand_over()).await;
+        let _ = timeout(HAND_OVER_TIMEOUT, self.hand_over()).await;
         control.say_that_it_ends(self.this_start()).await;
     }
 
@@ -217,12 +217,12 @@ impl Cluster {
         let control = self.control();
         self.over.store(true, SeqCst);
         let ending = async {
-            let _ = timeout(HAND_OVER_LIMIT, self.hand_over()).await;
+            let _ = timeout(HAND_OVER_TIMEOUT, self.hand_over()).await;
             if self.state().nodes.len() == 1 {
                 return;
             }
             let said = match nothing_runs {
-                true => control.ended(self.this_start(), ENDED_LIMIT).await.map_err(|why| why.to_string()),
+                true => control.ended(self.this_start(), ENDED_TIMEOUT).await.map_err(|why| why.to_string()),
                 false => Err("not all of its devices have shut down cleanly".into()),
             };
             match said {

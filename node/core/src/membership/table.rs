@@ -15,16 +15,16 @@ use crate::membership::shards::ShardSet;
 pub struct NotMoved(pub String);
 
 /// The timeout for one proposal, after which it is retried.
-const AGREE_LIMIT: Duration = Duration::from_secs(5);
+const AGREE_TIMEOUT: Duration = Duration::from_secs(5);
 /// The timeout for a quorum to answer.
-const READY_LIMIT: Duration = Duration::from_secs(2);
+const READY_TIMEOUT: Duration = Duration::from_secs(2);
 /// The pause before checking again whether a change with an unknown outcome was made.
 const LOOK_PAUSE: Duration = Duration::from_millis(100);
 
 impl Cluster {
     /// Checks whether the table can be changed now, as far as that can be known.
     pub(crate) async fn can_move_shards(&self) -> Result<(), NotMoved> {
-        self.control().read(READY_LIMIT).await.map(drop).map_err(|why| NotMoved(why.to_string()))
+        self.control().read(READY_TIMEOUT).await.map(drop).map_err(|why| NotMoved(why.to_string()))
     }
 
     /// Proposes the command that assigns these shards to a device. An error means that the shards have not moved and
@@ -39,7 +39,7 @@ impl Cluster {
         // A proposal with an unknown outcome may still be applied, so the move cannot be abandoned after one.
         let mut may_be = false;
         loop {
-            match control.propose(moved.clone(), AGREE_LIMIT).await {
+            match control.propose(moved.clone(), AGREE_TIMEOUT).await {
                 Ok(Ok(_)) => return Ok(()),
                 Ok(Err(refused)) if !may_be => return Err(NotMoved(refused.to_string())),
                 Err(control::Error::Unknown { why, .. }) => {
@@ -51,14 +51,14 @@ impl Cluster {
                 Err(why) if !may_be => return Err(NotMoved(why.to_string())),
                 Err(control::Error::Stopped(_)) => std::future::pending().await,
                 // The later proposal was refused, so the first one either was applied or never will be.
-                Ok(Err(refused)) => match control.read(AGREE_LIMIT).await {
+                Ok(Err(refused)) => match control.read(AGREE_TIMEOUT).await {
                     Ok(state) if has(&state, shards, to) => return Ok(()),
                     Ok(_) => return Err(NotMoved(refused.to_string())),
                     Err(_) => {}
                 },
                 Err(_) => {}
             }
-            match control.read(AGREE_LIMIT).await {
+            match control.read(AGREE_TIMEOUT).await {
                 Ok(state) if has(&state, shards, to) => return Ok(()),
                 _ => sleep(LOOK_PAUSE).await,
             }

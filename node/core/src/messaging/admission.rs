@@ -14,7 +14,7 @@ use super::ingress::{About, Home, Ingress};
 use super::load_shedder::LoadShedder;
 use super::session::Session;
 use super::shed_policy::Level;
-use super::{Router, SETTLE_EVERY};
+use super::{Router, SETTLE_INTERVAL};
 use crate::device::gateway::{Admitted, Sender};
 
 /// Identifies the client's message that a header belongs to.
@@ -185,7 +185,7 @@ impl Ingress for Router {
                 seen = self.cluster.changed(seen).await;
             }
             while self.moving.arriving.is_taking_over(self.shards(), &self.cluster) {
-                sleep(SETTLE_EVERY).await;
+                sleep(SETTLE_INTERVAL).await;
             }
         })
     }

@@ -15,7 +15,7 @@ use crate::device::table::DeviceTable;
 use crate::runtime::memory::{self, Limit};
 
 /// The interval at which the node measures its pressure.
-const LOOK_EVERY: Duration = Duration::from_millis(100);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The current shedding level, as decided by [`ShedPolicy`], and the counts of refusals.
 #[derive(Default)]
@@ -134,7 +134,7 @@ pub(crate) async fn run(router: Arc<Router>, memory_max: Option<Limit>, looked: 
         *router.shedder.now.lock() = pressure;
         router.shedder.level.store(level as u8, Relaxed);
         looked();
-        sleep(LOOK_EVERY).await;
+        sleep(POLL_INTERVAL).await;
     }
 }
 

@@ -94,7 +94,7 @@ pub(crate) struct BackupCounters {
 /// The session number of the node's own asks. It is never assigned to a client.
 pub(crate) const OWN_SESSION: u32 = 0;
 /// The polling interval while the node waits for messages to settle.
-pub(crate) const SETTLE_EVERY: Duration = Duration::from_millis(1);
+pub(crate) const SETTLE_INTERVAL: Duration = Duration::from_millis(1);
 
 /// The parts of a [`Router`].
 pub struct Parts {
@@ -251,7 +251,7 @@ impl Router {
                 let queued = self.devices().iter().map(|d| d.gateway.lock().queued()).sum();
                 return Settled { settled, queued, waited_ms: waited.as_millis() as u64 };
             }
-            tokio::time::sleep(SETTLE_EVERY).await;
+            tokio::time::sleep(SETTLE_INTERVAL).await;
         }
     }
 

@@ -10,13 +10,13 @@ use tokio::time::sleep;
 use super::Router;
 
 /// The interval at which the devices' trace events are read. A busy device keeps them for about this long.
-const TRACES_EVERY: Duration = Duration::from_millis(50);
+const TRACES_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Reads the devices' trace events and the handlers' log lines, for as long as the node runs.
 pub(crate) async fn follow(router: Arc<Router>) {
     loop {
         router.read_traces();
-        sleep(TRACES_EVERY).await;
+        sleep(TRACES_INTERVAL).await;
     }
 }
 

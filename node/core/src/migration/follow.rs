@@ -2,7 +2,7 @@
 //! and receives the shards if the target is a local device. [`crate::migration`] describes the steps.
 //!
 //! A follower learns the outcome from the agreed state, or by polling the leading node. If that node is unreachable for
-//! [`LOST_LIMIT`], a follower other than the target node releases its messages. Only in this case can its messages to
+//! [`LOST_TIMEOUT`], a follower other than the target node releases its messages. Only in this case can its messages to
 //! the shards arrive out of order.
 
 use std::sync::Arc;
@@ -15,8 +15,8 @@ use ringhold_kernels::outbox::{AWAY, PARKED};
 use tokio::sync::{OwnedMutexGuard, OwnedRwLockReadGuard, oneshot};
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
-use super::lead::HOLD_LIMIT;
-use super::{Migrator, POLL_EVERY, incarnation, movable, table_of, table_with, taken};
+use super::lead::HOLD_TIMEOUT;
+use super::{Migrator, POLL_INTERVAL, incarnation, movable, table_of, table_with, taken};
 use crate::device::former::Conversion;
 use crate::device::switch::{Carried, Switch};
 use crate::device::{Device, Outlet, stamps};
@@ -25,13 +25,13 @@ use crate::membership::{MigrationRequest, MigrationResponse, Stage, has};
 use crate::messaging::arrivals::Transfer;
 
 /// How long a node waits for a backup, or for the target's other moves, to finish.
-const BUSY_LIMIT: Duration = Duration::from_secs(1);
+const BUSY_TIMEOUT: Duration = Duration::from_secs(1);
 /// The interval at which a follower polls the leading node for the stage of the move.
-const LOOK_EVERY: Duration = Duration::from_millis(200);
+const LEADER_POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// How long the leading node may be unreachable before the target resumes its checkpoints.
-const SILENT_LIMIT: Duration = Duration::from_millis(500);
+const SILENT_TIMEOUT: Duration = Duration::from_millis(500);
 /// How long the leading node may be unreachable before a follower releases the held messages.
-const LOST_LIMIT: Duration = Duration::from_secs(10);
+const LOST_TIMEOUT: Duration = Duration::from_secs(10);
 const BUSY: &str = "it is busy with another migration or a backup: try again";
 /// The error with which a stopping node refuses shards.
 const STOPS: &str = "it is stopping, and accepts no shards";
@@ -74,7 +74,7 @@ impl Migrator {
             MigrationRequest::Carry { id, at, bytes, last } => self.receive_part(from, id, at, bytes, last).await,
             MigrationRequest::Arrive { id } => {
                 while self.router.moving.arriving.contains(id) {
-                    sleep(POLL_EVERY).await;
+                    sleep(POLL_INTERVAL).await;
                 }
                 Ok(MigrationResponse::Arrived)
             }
@@ -101,12 +101,12 @@ impl Migrator {
             return Err("it makes no checkpoints (checkpoints.enabled)".into());
         }
         // Use a timeout, so that two nodes that wait for each other cannot deadlock.
-        let alone = timeout(BUSY_LIMIT, async {
+        let alone = timeout(BUSY_TIMEOUT, async {
             // This node may not have learned yet that an earlier move of these shards was cancelled. The messages
             // deferred for that move would be delivered after the ones that the target's actors send once the shards
             // are here.
             while target.as_ref().is_some_and(|target| target.gateway.lock().journal.unnumbered.has_deferred(&shards)) {
-                sleep(POLL_EVERY).await;
+                sleep(POLL_INTERVAL).await;
             }
             let moves = self.moves.clone().read_owned().await;
             match &target {
@@ -133,12 +133,12 @@ impl Migrator {
         let Following { id, leader: (leader, run), shards, from, to, target, still, .. } = following;
         self.defer(*id, shards, *from, *to).await;
         // The source node may have restarted while `defer` waited for it. This node would then never learn the outcome.
-        let until = Instant::now() + BUSY_LIMIT;
+        let until = Instant::now() + BUSY_TIMEOUT;
         while incarnation(&self.router.cluster.state(), *leader) != Some(*run) {
             if Instant::now() >= until {
                 return Err(format!("node {leader} has restarted since it asked"));
             }
-            sleep(POLL_EVERY).await;
+            sleep(POLL_INTERVAL).await;
         }
         let mut adoption = 0;
         if let Some(target) = target {
@@ -164,8 +164,8 @@ impl Migrator {
             self.router.moving.arriving.begin(*id, shards.clone(), target.clone(), adoption);
         }
         self.router.moving.held.lock().begin(*id, shards.clone());
-        let until = Instant::now() + HOLD_LIMIT;
-        let late = || format!("messages sent to node {leader} have not arrived within {} s", HOLD_LIMIT.as_secs());
+        let until = Instant::now() + HOLD_TIMEOUT;
+        let late = || format!("messages sent to node {leader} have not arrived within {} s", HOLD_TIMEOUT.as_secs());
         self.arrived_at((*leader, *run), || (Instant::now() >= until).then(late)).await?;
         Ok(adoption)
     }
@@ -174,7 +174,7 @@ impl Migrator {
         let cluster = self.router.cluster.clone();
         let (leader, run) = following.leader;
         let mut reached = Instant::now();
-        let mut ask_at = Instant::now() + LOOK_EVERY;
+        let mut ask_at = Instant::now() + LEADER_POLL_INTERVAL;
         loop {
             let (seen, state) = (cluster.changes(), cluster.state());
             let Following { id, shards, from, to, .. } = &following;
@@ -191,18 +191,18 @@ impl Migrator {
                 _ = cluster.changed(seen) => continue,
                 () = sleep_until(ask_at) => {}
             }
-            let looked = cluster.ask_moving(leader, MigrationRequest::Look { id: *id }, LOOK_EVERY * 5).await;
-            ask_at = Instant::now() + LOOK_EVERY;
+            let looked = cluster.ask_moving(leader, MigrationRequest::Look { id: *id }, LEADER_POLL_INTERVAL * 5).await;
+            ask_at = Instant::now() + LEADER_POLL_INTERVAL;
             match looked {
                 Ok(MigrationResponse::Stage(Stage::CalledOff)) => return self.release_held(&following).await,
                 // This node is about to learn of the change.
                 Ok(MigrationResponse::Stage(Stage::UnderWay | Stage::Moved)) => reached = Instant::now(),
                 Ok(_) | Err(_) => {}
             }
-            if reached.elapsed() >= SILENT_LIMIT && following.still.take().is_some() {
+            if reached.elapsed() >= SILENT_TIMEOUT && following.still.take().is_some() {
                 tracing::warn!(node = leader, "the node that moves shards here cannot be reached");
             }
-            if reached.elapsed() >= LOST_LIMIT && following.target.is_none() {
+            if reached.elapsed() >= LOST_TIMEOUT && following.target.is_none() {
                 return self.release_held(&following).await;
             }
         }
@@ -258,7 +258,7 @@ impl Migrator {
             if !is_beginning {
                 break;
             }
-            sleep(POLL_EVERY).await;
+            sleep(POLL_INTERVAL).await;
         }
         for (envelope, header, payload) in others {
             self.router.send_elsewhere(envelope, &header, &payload, &mut letters);

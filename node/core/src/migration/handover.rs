@@ -7,7 +7,7 @@ use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
 use super::Migrator;
-use crate::messaging::SETTLE_EVERY;
+use crate::messaging::SETTLE_INTERVAL;
 
 impl Migrator {
     /// Returns whether the node's devices can resume from checkpoints, so that they need not drain before it shuts
@@ -64,7 +64,7 @@ impl Migrator {
     /// Waits until no message is in flight to a reachable node, or held for migrating shards.
     async fn sent_all(&self) {
         while self.router.moving.is_under_way() || !self.router.lanes.are_quiet() {
-            sleep(SETTLE_EVERY).await;
+            sleep(SETTLE_INTERVAL).await;
         }
     }
 }

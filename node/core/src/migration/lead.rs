@@ -14,7 +14,7 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
 
 use super::{
-    Error, Migrator, Moved, POLL_EVERY, REMEMBERED_MAX, incarnation, movable, others, table_of, table_with, taken,
+    Error, Migrator, Moved, POLL_INTERVAL, REMEMBERED_MAX, incarnation, movable, others, table_of, table_with, taken,
 };
 use crate::device::gateway::{DeviceGateway, Left, Outcome};
 use crate::device::switch::{Carried, LeavingPart, Switch};
@@ -24,11 +24,11 @@ use crate::membership::{Cluster, MigrationRequest, MigrationResponse, NotMoved, 
 use crate::messaging::Router;
 
 /// The timeout for the other nodes' in-flight messages to arrive.
-pub(super) const HOLD_LIMIT: Duration = Duration::from_secs(5);
+pub(super) const HOLD_TIMEOUT: Duration = Duration::from_secs(5);
 /// The timeout for the target node to store a part of the transfer, or to confirm that the shards are running.
-const CARRY_LIMIT: Duration = Duration::from_secs(30);
+const CARRY_TIMEOUT: Duration = Duration::from_secs(30);
 /// The timeout for the admitted asks to be handled.
-const HANDLED_LIMIT: Duration = Duration::from_secs(2);
+const HANDLED_TIMEOUT: Duration = Duration::from_secs(2);
 /// The maximum number of transferred bytes in one request.
 const PART_BYTES: usize = 8 << 20;
 const _: () = assert!(PART_BYTES < PEER_REQUEST_BYTES_MAX / 2);
@@ -257,14 +257,14 @@ impl Move<'_> {
             let mut held = self.router.moving.held.lock();
             self.source.gateway.lock().prepare_to_leave(&self.shards, held.take_from(&self.shards));
         }
-        let (until, state) = (Instant::now() + HOLD_LIMIT, self.cluster.state());
+        let (until, state) = (Instant::now() + HOLD_TIMEOUT, self.cluster.state());
         let runs = others(&state, self.cluster).filter_map(|node| Some((node, incarnation(&state, node)?)));
         let runs: BTreeMap<_, _> = runs.collect();
         for (&node, &run) in &runs {
             let gives_up = || match others(&self.cluster.state(), self.cluster).any(|other| other == node) {
                 true if Instant::now() < until => None,
                 true => {
-                    Some(format!("messages sent to node {node} have not arrived within {} s", HOLD_LIMIT.as_secs()))
+                    Some(format!("messages sent to node {node} have not arrived within {} s", HOLD_TIMEOUT.as_secs()))
                 }
                 false => Some(format!("node {node} was declared dead in the meantime")),
             };
@@ -322,13 +322,13 @@ impl Move<'_> {
         };
         self.closed = Some(Instant::now());
         taken(&self.source).await?;
-        let until = Instant::now() + HANDLED_LIMIT;
+        let until = Instant::now() + HANDLED_TIMEOUT;
         loop {
             self.source.gateway.lock().leave_out_handled(&mut asks);
             match asks.is_empty() {
                 true => return Ok(()),
                 false if Instant::now() >= until => return Err(Error::TooBusy(self.source.name.clone())),
-                false => sleep(POLL_EVERY).await,
+                false => sleep(POLL_INTERVAL).await,
             }
         }
     }
@@ -345,7 +345,7 @@ impl Move<'_> {
             let at = number * PART_BYTES;
             let last = at + part.len() == carried.0.len();
             let part = MigrationRequest::Carry { id: self.id, at: at as u64, bytes: part.into(), last };
-            self.cluster.ask_moving(self.node, part, CARRY_LIMIT).await.map_err(Error::Node)?;
+            self.cluster.ask_moving(self.node, part, CARRY_TIMEOUT).await.map_err(Error::Node)?;
         }
         Ok(Some(carried))
     }
@@ -419,7 +419,7 @@ impl Move<'_> {
         // If the target has failed over since, its former node cannot confirm anything.
         if router.node_of(self.to) == Some(self.node)
             && let Err(why) =
-                self.cluster.ask_moving(self.node, MigrationRequest::Arrive { id: self.id }, CARRY_LIMIT).await
+                self.cluster.ask_moving(self.node, MigrationRequest::Arrive { id: self.id }, CARRY_TIMEOUT).await
         {
             tracing::warn!(
                 node = self.node,
@@ -511,7 +511,7 @@ async fn hold_elsewhere(
     let mut holding = JoinSet::new();
     for node in others(state, cluster) {
         let (cluster, hold) = (cluster.clone(), hold.clone());
-        holding.spawn(async move { (node, cluster.ask_moving(node, hold, HOLD_LIMIT * 2).await) });
+        holding.spawn(async move { (node, cluster.ask_moving(node, hold, HOLD_TIMEOUT * 2).await) });
     }
     let mut adoptions = BTreeMap::new();
     while let Some(held) = holding.join_next().await {

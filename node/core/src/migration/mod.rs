@@ -66,9 +66,9 @@ use crate::membership::{Cluster, NotMoved, Stage};
 use crate::messaging::Router;
 
 /// The timeout for a device's workers to consume the admitted messages.
-const TAKEN_LIMIT: Duration = Duration::from_secs(2);
+const TAKEN_TIMEOUT: Duration = Duration::from_secs(2);
 /// The interval at which conditions are polled.
-const POLL_EVERY: Duration = Duration::from_millis(1);
+const POLL_INTERVAL: Duration = Duration::from_millis(1);
 /// The number of moves whose outcome a node remembers. The target of a cancelled move waits until it has learned the
 /// outcome.
 const REMEMBERED_MAX: usize = 1024;
@@ -124,7 +124,7 @@ pub enum Error {
     NotRunning(String),
     #[error(
         "device `{0}` is too busy: it did not accept its messages within {limit} s; the shards stay where they are",
-        limit = TAKEN_LIMIT.as_secs()
+        limit = TAKEN_TIMEOUT.as_secs()
     )]
     TooBusy(String),
     #[error("the checkpoint of device `{0}` failed ({1}): the shards stay where they are")]
@@ -201,7 +201,7 @@ impl Migrator {
             if let Some(why) = gives_up() {
                 return Err(why);
             }
-            sleep(POLL_EVERY).await;
+            sleep(POLL_INTERVAL).await;
         }
     }
 }
@@ -255,7 +255,7 @@ fn movable(device: &Device) -> Result<(), Error> {
 
 /// Waits until a device's workers have accepted everything admitted so far.
 async fn taken(device: &Device) -> Result<(), Error> {
-    let until = Instant::now() + TAKEN_LIMIT;
+    let until = Instant::now() + TAKEN_TIMEOUT;
     let mut taken = device.gateway.lock().queues.end();
     loop {
         movable(device)?;
@@ -265,6 +265,6 @@ async fn taken(device: &Device) -> Result<(), Error> {
         if Instant::now() >= until {
             return Err(Error::TooBusy(device.name.clone()));
         }
-        sleep(POLL_EVERY).await;
+        sleep(POLL_INTERVAL).await;
     }
 }

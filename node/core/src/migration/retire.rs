@@ -20,16 +20,16 @@ use crate::device::Device;
 use crate::membership::{Cluster, MigrationRequest, MigrationResponse};
 
 /// The interval between checks for empty stand-ins.
-const LOOK_EVERY: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// How long a device must have had no shards before it is retired, so that moving shards back and forth restarts no
 /// processes.
 const EMPTY_MIN: Duration = Duration::from_secs(5);
 /// The timeout for another node to report how many messages it retains.
-const ASK_LIMIT: Duration = Duration::from_secs(3);
+const ASK_TIMEOUT: Duration = Duration::from_secs(3);
 /// For the removal of a node: how long to wait for other nodes to release the messages that they retain for it, the
 /// timeout for one answer, and the polling interval. The total must be less than a command's timeout.
-const FINISH_LIMIT: Duration = Duration::from_secs(3);
-const FINISH_ASK_LIMIT: Duration = Duration::from_millis(1_500);
+const FINISH_TIMEOUT: Duration = Duration::from_secs(3);
+const FINISH_ASK_TIMEOUT: Duration = Duration::from_millis(1_500);
 const AGAIN_AFTER: Duration = Duration::from_millis(50);
 
 fn go(device: &Device) {
@@ -43,7 +43,7 @@ impl Migrator {
         let cluster = self.router.cluster.clone();
         let mut empty: BTreeMap<DeviceNumber, Instant> = BTreeMap::new();
         loop {
-            sleep(LOOK_EVERY).await;
+            sleep(POLL_INTERVAL).await;
             if self.router.draining.load(SeqCst) {
                 continue;
             }
@@ -82,7 +82,7 @@ impl Migrator {
         if self.router.routes.is_starting_devices() {
             return left("another device is about to start here");
         }
-        self.is_owed_nothing(device.number, None, ASK_LIMIT).await?;
+        self.is_owed_nothing(device.number, None, ASK_TIMEOUT).await?;
         // The device had no shards, so it should not have received any message in the meantime.
         if !device.has_nothing() {
             return left("it has received messages");
@@ -96,10 +96,10 @@ impl Migrator {
     /// # Errors
     /// If another node retains messages for too long, or does not answer.
     pub(crate) async fn finish_with(&self, node: NodeNumber) -> Result<(), String> {
-        let (state, until) = (self.router.cluster.state(), Instant::now() + FINISH_LIMIT);
+        let (state, until) = (self.router.cluster.state(), Instant::now() + FINISH_TIMEOUT);
         // Skip devices with shards: the cluster refuses to remove their node, with its own error.
         for (device, _) in state.devices_of(node).filter(|(device, _)| state.shards_of(*device).next().is_none()) {
-            while let Err(why) = self.is_owed_nothing(device, Some(node), FINISH_ASK_LIMIT).await {
+            while let Err(why) = self.is_owed_nothing(device, Some(node), FINISH_ASK_TIMEOUT).await {
                 if Instant::now() >= until {
                     return Err(format!(
                         "device {device} of node {node} is still needed: {why}. Try again. If the other node is gone for good as well, name \
@@ -151,7 +151,7 @@ impl Migrator {
                 cluster.changed(seen).await;
             }
         };
-        timeout(ASK_LIMIT, known).await.map_err(|_| "it is behind the cluster's log")?;
+        timeout(ASK_TIMEOUT, known).await.map_err(|_| "it is behind the cluster's log")?;
         self.router.follow();
         if self.router.routes.is_starting_devices() {
             return Err("a device is about to start there".into());

@@ -174,7 +174,7 @@ impl Node {
             );
         }
         let recent = admin.recent.clone();
-        let shedding = load_shedder::run(router.clone(), memory_max, move || recent.look());
+        let shedding = load_shedder::run(router.clone(), memory_max, move || recent.sample());
         tasks.spawn("sheds load and records the node's recent activity", shedding);
         tasks.spawn("reports whether the node is live", pulse.beat(storage.jobs.clone()));
         tasks.spawn("carries messages to other nodes", lanes::run(router.clone()));

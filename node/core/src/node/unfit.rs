@@ -13,7 +13,7 @@ use super::{Drained, Node};
 use crate::runtime::failpoint::Failpoint;
 
 /// The interval between checks of whether the node can do its work.
-const LOOK_EVERY: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// The timeout for another node to report that it could take over.
 const SUCCESSOR_TIMEOUT: Duration = Duration::from_secs(3);
 /// A disk counts as slow if it takes longer than this to sync a few bytes.
@@ -22,7 +22,7 @@ const SLOW_SYNC: Duration = Duration::from_secs(1);
 /// load.
 const SUCCESSOR_SPEEDUP: u32 = 4;
 /// The drain timeout for a node with a faulty disk. It is short, because pending asks cannot be committed on this node.
-const DRAIN_LIMIT: Duration = Duration::from_millis(500);
+const DRAIN_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// Why a node cannot do its work.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -68,7 +68,7 @@ impl Node {
     async fn probe_disk(&self, slow: &Mutex<Option<Slow>>) {
         let mut before = Vec::new();
         loop {
-            sleep(LOOK_EVERY).await;
+            sleep(POLL_INTERVAL).await;
             let busy = self.router.routes.present().filter(|device| device.checkpointing.is_busy());
             let busy: Vec<_> = busy.map(|device| (device.number, device.gateway.lock().journal.epoch())).collect();
             let log_waits = self.cluster.control().log_write_pending_for().is_some_and(|pending| pending >= SLOW_SYNC);
@@ -96,7 +96,7 @@ impl Node {
     /// Resolves once the disk has been slow for `patience`, and the successors have much faster disks.
     async fn slower_than_successors(&self, slow: &Mutex<Option<Slow>>, patience: Duration) -> Unfit {
         loop {
-            sleep(LOOK_EVERY).await;
+            sleep(POLL_INTERVAL).await;
             let found = *slow.lock();
             let Some(found) = found.filter(|found| found.since.elapsed() >= patience) else { continue };
             let sync_time = found.last_took.max(found.probe_began.elapsed());
@@ -116,7 +116,7 @@ impl Node {
     async fn failing(&self, patience: Duration) -> Unfit {
         let mut interrupted = None;
         loop {
-            sleep(LOOK_EVERY).await;
+            sleep(POLL_INTERVAL).await;
             interrupted = self.cluster.interrupted().map(|why| match interrupted.take() {
                 Some((since, _)) => (since, why),
                 None => (Instant::now(), why),
@@ -147,7 +147,7 @@ impl Node {
     /// Shuts the node down, so that other nodes take over its devices immediately.
     pub fn step_down(mut self, why: &Unfit) -> BoxFuture<'static, Drained> {
         if let Unfit::Disk { .. } | Unfit::SlowDisk { .. } | Unfit::Interrupted { .. } = why {
-            self.drain_timeout = DRAIN_LIMIT;
+            self.drain_timeout = DRAIN_TIMEOUT;
         }
         self.drain()
     }

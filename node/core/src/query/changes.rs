@@ -22,7 +22,7 @@ use super::selector::Selector;
 use crate::membership::shards::ShardSet;
 
 /// How long a request waits for a checkpoint in progress. After that, nothing is new.
-const CHECKPOINT_LIMIT: Duration = Duration::from_millis(200);
+const CHECKPOINT_TIMEOUT: Duration = Duration::from_millis(200);
 
 /// See [`Read::Changes`](ringhold_wire::wire::table::Read::Changes).
 pub(super) struct Asked {
@@ -73,7 +73,7 @@ impl Tables {
             position: since,
         };
         // Migrations hold this too, so the checkpoint and the shards belong together.
-        let Ok(one) = timeout(CHECKPOINT_LIMIT, device.checkpointing.hold()).await else {
+        let Ok(one) = timeout(CHECKPOINT_TIMEOUT, device.checkpointing.hold()).await else {
             return nothing_new(device, reader);
         };
         // The job owns the guard, so the device commits nothing during the job even if this request is cancelled.

@@ -37,8 +37,8 @@ use sessions::TableSessions;
 /// The first state version in which all nodes know tables.
 const TABLES_SINCE: u16 = 3;
 /// How long another node may take for a page of a table, which then fails, and for a page of changes, which is requested again.
-const PAGE_LIMIT: Duration = Duration::from_secs(20);
-const CHANGES_LIMIT: Duration = Duration::from_secs(4);
+const PAGE_TIMEOUT: Duration = Duration::from_secs(20);
+const CHANGES_TIMEOUT: Duration = Duration::from_secs(4);
 
 /// Answers requests for tables. Clones share their state.
 #[derive(Clone)]
@@ -81,8 +81,8 @@ impl Tables {
                     state.shard_counts().into_iter().map(|(number, shards)| (described(&state, number), shards > 0));
                 return Ok(Response::Devices(devices.collect()));
             }
-            Request::Read { device, read: Read::Changes { .. }, .. } => (device.node, CHANGES_LIMIT),
-            Request::Read { device: Device { node, .. }, .. } | Request::More { node, .. } => (*node, PAGE_LIMIT),
+            Request::Read { device, read: Read::Changes { .. }, .. } => (device.node, CHANGES_TIMEOUT),
+            Request::Read { device: Device { node, .. }, .. } | Request::More { node, .. } => (*node, PAGE_TIMEOUT),
         };
         match self.ask(node, TableRequest::Client(Box::new(request)), within).await {
             Ok(TableResponse::Client(answer)) => answer,
@@ -105,7 +105,7 @@ impl Tables {
         self.migrator.run_with_node(async move {
             let tell = |node: &NodeNumber| {
                 let (tables, node, request) = (tables.clone(), *node, TableRequest::Client(Box::new(request.clone())));
-                async move { drop(tables.ask(node, request, CHANGES_LIMIT).await) }
+                async move { drop(tables.ask(node, request, CHANGES_TIMEOUT).await) }
             };
             nodes.nodes.keys().map(tell).collect::<JoinSet<()>>().join_all().await;
         });

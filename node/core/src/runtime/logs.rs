@@ -25,7 +25,7 @@ use super::time::utc;
 /// How many lines may wait to be written.
 const WAITING_LINES_MAX: usize = 8_192;
 /// How long an exiting process waits for its log to be read.
-const END_LIMIT: Duration = Duration::from_secs(1);
+const END_TIMEOUT: Duration = Duration::from_secs(1);
 
 #[derive(Clone, Debug, PartialEq)]
 pub struct Log {
@@ -160,7 +160,7 @@ fn json_error(message: &str) -> String {
     format!("{line}\n")
 }
 
-/// Runs work that may block forever, and stops waiting for it after [`END_LIMIT`].
+/// Runs work that may block forever, and stops waiting for it after [`END_TIMEOUT`].
 fn within_limit(work: impl FnOnce() + Send + 'static) {
     let (done, waited) = channel();
     let work = Arc::new(Mutex::new(Some(work)));
@@ -171,7 +171,7 @@ fn within_limit(work: impl FnOnce() + Send + 'static) {
         let _ = done.send(());
     };
     match std::thread::Builder::new().spawn(run) {
-        Ok(_) => drop(waited.recv_timeout(END_LIMIT)),
+        Ok(_) => drop(waited.recv_timeout(END_TIMEOUT)),
         // No thread can be spawned, which may be the very error to report. Run the work on this thread.
         Err(_) => work.lock().take().into_iter().for_each(|work| work()),
     }

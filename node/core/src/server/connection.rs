@@ -25,9 +25,9 @@ use crate::messaging::session::Session;
 use crate::runtime::critical::panic_text;
 
 /// How long a client waits for a node that is not open yet.
-const OPENING_LIMIT: Duration = Duration::from_secs(2);
+const OPENING_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long a client waits at most until the node's map of shards is as new as its own.
-const TABLE_LIMIT: Duration = Duration::from_secs(1);
+const TABLE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Counts a handshake as in progress until this is dropped, even if its task is aborted.
 pub(super) struct UnderWay(Arc<Shared>);
@@ -196,10 +196,10 @@ async fn client(
             return None;
         }
     };
-    let opened = timeout(OPENING_LIMIT, shared.opened.wait()).await.is_ok();
+    let opened = timeout(OPENING_TIMEOUT, shared.opened.wait()).await.is_ok();
     if opened {
         // Do not wait long for a table that will not come, such as that of another cluster at this address.
-        let _ = timeout(TABLE_LIMIT, shared.services().ingress.knows(hello.lane.table)).await;
+        let _ = timeout(TABLE_TIMEOUT, shared.services().ingress.knows(hello.lane.table)).await;
     }
     let admitted = match opened {
         true => {

@@ -23,7 +23,7 @@ use crate::messaging::session::Session;
 /// How many admin requests, of all sessions, may wait for something at a time.
 pub(super) const WAITING_REQUESTS_MAX: usize = 64;
 /// How long another request waits for its turn.
-const REQUEST_TURN_LIMIT: Duration = Duration::from_secs(2);
+const REQUEST_TURN_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long a client may take to read the answer to a request.
 const RESPONSE_DEADLINE: Duration = Duration::from_secs(60);
 /// How much of a table's page is written before other tasks get their turn.
@@ -78,7 +78,7 @@ pub(super) async fn request(
         Request::Table(wire::table::Request::Keep { .. } | wire::table::Request::Close { .. }) => {
             shared.services().requests.request(request).await
         }
-        request => match timeout(REQUEST_TURN_LIMIT, turns(&request, session, shared).acquire()).await {
+        request => match timeout(REQUEST_TURN_TIMEOUT, turns(&request, session, shared).acquire()).await {
             Ok(_turn) => shared.services().requests.request(request).await,
             Err(_) => Response::Failed(wire::Failed::new(
                 Code::Overloaded,

@@ -20,7 +20,7 @@ use crate::membership::shards::ShardSet;
 /// The number of bytes of a cut that are collected at a time from each ring pair.
 const COLLECT_BYTES: usize = 1 << 20;
 /// The interval at which a cut is polled even without a notification, because a doorbell may be missed.
-const LOOK_EVERY: Duration = Duration::from_millis(5);
+const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 impl Checkpointer {
     /// Takes a checkpoint, at which the device may `switch` to other shards. The caller must hold
@@ -244,7 +244,7 @@ impl Checkpointer {
             let collected: usize = parts.iter().map(|part| part.bytes.len()).sum();
             if collected == 0 {
                 awaiting.more_than(*bytes);
-                let interval = if down.iter().all(Vec::is_empty) { LOOK_EVERY } else { Duration::from_millis(1) };
+                let interval = if down.iter().all(Vec::is_empty) { POLL_INTERVAL } else { Duration::from_millis(1) };
                 tokio::select! {
                     biased;
                     () = self.staged.notified() => {}
@@ -437,7 +437,7 @@ impl Collecting {
                 *cut = Some(found);
             }
             if let Some(leaving) = leaving {
-                left.look(leaving, &record, bytes);
+                left.extract(leaving, &record, bytes);
             }
             Ok(())
         })

@@ -147,9 +147,9 @@ fn a_gpu_that_fails_is_followed_by_one_that_no_device_is_on_and_then_by_the_cpu(
 fn devices_get_the_cores_that_they_are_near_to_or_that_were_asked_for() {
     let system = tempfile::tempdir().unwrap();
     for (node, cores) in [(0, "0-7"), (1, "8-15")] {
-        let folder = system.path().join(format!("devices/system/node/node{node}"));
-        std::fs::create_dir_all(&folder).unwrap();
-        std::fs::write(folder.join("cpulist"), cores).unwrap();
+        let directory = system.path().join(format!("devices/system/node/node{node}"));
+        std::fs::create_dir_all(&directory).unwrap();
+        std::fs::write(directory.join("cpulist"), cores).unwrap();
     }
     let near =
         |node| ProbedGpu { place: placement::Place { numa_node: Some(node), ..Default::default() }, ..usable(132) };

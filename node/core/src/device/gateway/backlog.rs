@@ -37,7 +37,7 @@ impl Backlog {
 
     /// Returns the cost of the consumed messages and of the queued ones. `pushed` and `taken` are the ring's counters.
     /// Uncounted messages are assumed to cost as much as counted ones.
-    pub fn look(&mut self, pushed: u64, taken: u64) -> (u64, u64) {
+    pub fn sample(&mut self, pushed: u64, taken: u64) -> (u64, u64) {
         if pushed < self.end.messages {
             // The ring has been replaced.
             *self = Backlog::default();
@@ -66,19 +66,19 @@ mod tests {
     #[test]
     fn it_knows_what_waits_though_not_every_message_was_counted() {
         let mut backlog = Backlog::default();
-        assert_eq!(backlog.look(0, 0), (0, 0));
+        assert_eq!(backlog.sample(0, 0), (0, 0));
         (0..1_000).for_each(|_| backlog.add(1_000));
-        assert_eq!(backlog.look(1_000, 0), (0, 1_000_000));
+        assert_eq!(backlog.sample(1_000, 0), (0, 1_000_000));
         // A few expensive messages, followed by half as many uncounted ones.
         (0..100).for_each(|_| backlog.add(100_000));
-        let (taken, waits) = backlog.look(1_100, 500);
+        let (taken, waits) = backlog.sample(1_100, 500);
         assert_eq!((taken, waits), (500_000, 10_500_000));
-        assert_eq!(backlog.look(1_100, 1_000), (1_000_000, 10_000_000));
-        let (_, waits) = backlog.look(1_150, 1_000);
+        assert_eq!(backlog.sample(1_100, 1_000), (1_000_000, 10_000_000));
+        let (_, waits) = backlog.sample(1_150, 1_000);
         assert!((13_000_000..=15_000_000).contains(&waits), "{waits}");
-        let (_, waits) = backlog.look(1_150, 1_150);
+        let (_, waits) = backlog.sample(1_150, 1_150);
         assert_eq!(waits, 0);
         assert!(backlog.marks.len() <= 2);
-        assert_eq!(backlog.look(3, 1), (LEAST_NS, 2 * LEAST_NS), "another ring");
+        assert_eq!(backlog.sample(3, 1), (LEAST_NS, 2 * LEAST_NS), "another ring");
     }
 }

@@ -240,7 +240,7 @@ impl RingPair {
 
     /// Adapts the window if the interval has ended. Returns the cost of the queued messages.
     fn adapt(&mut self, now: Instant, queue: &RingPairQueue, policy: &Policy) -> u64 {
-        let (taken, mut waiting) = self.backlog.look(queue.pushed, queue.taken);
+        let (taken, mut waiting) = self.backlog.sample(queue.pushed, queue.taken);
         let in_ring = queue.pushed - queue.taken;
         let mean = waiting.checked_div(in_ring).unwrap_or(LEAST_NS).max(LEAST_NS);
         // The remaining messages are in the workers' own queues.

@@ -62,8 +62,8 @@ impl Backend {
 }
 
 /// The intervals for polling a running device's heartbeats, and for checking whether a starting device is up.
-const BEAT_EVERY: Duration = Duration::from_millis(100);
-const UP_EVERY: Duration = Duration::from_millis(2);
+const HEARTBEAT_INTERVAL: Duration = Duration::from_millis(100);
+const STARTUP_POLL_INTERVAL: Duration = Duration::from_millis(2);
 
 /// An event that the supervision task reacts to.
 enum HostEvent {
@@ -124,7 +124,7 @@ impl Device {
             backends,
             breakers,
             supervisor,
-            observed: ObservedTime::new(BEAT_EVERY, Duration::ZERO),
+            observed: ObservedTime::new(HEARTBEAT_INTERVAL, Duration::ZERO),
             trial: None,
             next: None,
             recovering: None,
@@ -236,9 +236,9 @@ impl Supervision {
         }
         let pause = match (self.supervisor.state(), &self.trial) {
             (State::Running { .. } | State::Stuck { .. } | State::Quiescence | State::GivenUp { .. }, None) => {
-                BEAT_EVERY
+                HEARTBEAT_INTERVAL
             }
-            _ => UP_EVERY,
+            _ => STARTUP_POLL_INTERVAL,
         };
         let current = self.breakers.current();
         let over = match &self.trial {
@@ -300,7 +300,7 @@ impl Supervision {
                 Event::Restoring
             }
             State::Running { .. } | State::Stuck { .. } if gateway.link().is_running() => {
-                device.rate.lock().look(device.origin.elapsed(), gateway.totals().finished);
+                device.rate.lock().sample(device.origin.elapsed(), gateway.totals().finished);
                 if let Some(clock) = gateway.link().segment().clock().read().filter(|clock| !clock.paused) {
                     if clock.pauses > self.clock_pauses {
                         tracing::warn!(

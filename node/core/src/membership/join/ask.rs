@@ -9,12 +9,12 @@ use super::super::MembershipRecord;
 use super::super::calls::call;
 use super::super::protocol::{Join, Joined, Message, NotJoined, Reply};
 use super::record::{joined_through, keep, keep_joined_through};
-use super::{ATTEMPT_LIMIT, Error, JOIN_LIMIT, Joining, PAUSE, SAY_EVERY, each};
+use super::{ATTEMPT_TIMEOUT, Error, JOIN_TIMEOUT, Joining, LOG_INTERVAL, PAUSE, each};
 
 impl Joining<'_> {
     /// Joins the cluster of one of the nodes in the configuration.
     pub(super) async fn join(&self) -> Result<MembershipRecord, Error> {
-        let deadline = Instant::now() + JOIN_LIMIT;
+        let deadline = Instant::now() + JOIN_TIMEOUT;
         loop {
             let (mut failed, mut strangers) = (Vec::new(), Vec::new());
             let mut present = self.present_at(&self.options.join);
@@ -67,7 +67,7 @@ impl Joining<'_> {
         for address in addresses.iter().cloned() {
             let peers = self.cluster.peers.clone();
             present.spawn(async move {
-                let reached = call(&peers, &address, None, &Message::Present, ATTEMPT_LIMIT).await;
+                let reached = call(&peers, &address, None, &Message::Present, ATTEMPT_TIMEOUT).await;
                 (address, reached.map(|_| ()))
             });
         }
@@ -77,7 +77,7 @@ impl Joining<'_> {
     async fn ask_to_join(&self, address: &str) -> Result<Result<Joined, NotJoined>, CallError> {
         let cluster_name = self.options.node.cluster.clone();
         let join = Join { cluster_name, member: self.member(), devices: self.options.devices.clone() };
-        match self.cluster.call(address, &Message::Join(Box::new(join)), ATTEMPT_LIMIT).await {
+        match self.cluster.call(address, &Message::Join(Box::new(join)), ATTEMPT_TIMEOUT).await {
             Ok(Reply::Joined(joined)) => Ok(joined),
             Ok(_) => Ok(Err(NotJoined::NotNow("unexpected response".into()))),
             Err(why) => Err(why),
@@ -95,7 +95,7 @@ impl Joining<'_> {
             "for the cluster's log, which no other node has sent to it at {own}. Can all other nodes reach this address (UDP)? If not, \
              correct `node.advertise` or `node.listen`, and start it again"
         );
-        if self.asked.lock().is_some_and(|asked| asked.elapsed() < SAY_EVERY) {
+        if self.asked.lock().is_some_and(|asked| asked.elapsed() < LOG_INTERVAL) {
             return Ok(waits);
         }
         let mut addresses = self.options.join.clone();

@@ -12,9 +12,9 @@ use super::record::had_devices;
 use super::{Error, Joining, PAUSE};
 
 /// The timeout for another node to report how many messages it retains for a device.
-const ASK_LIMIT: Duration = Duration::from_secs(3);
+const ASK_TIMEOUT: Duration = Duration::from_secs(3);
 /// How long to wait for other nodes to release the messages that they retain for a removed device.
-const FINISH_LIMIT: Duration = Duration::from_secs(10);
+const FINISH_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// A device that has checkpoints on this node, but is no longer configured.
 pub struct LeftOut {
@@ -53,7 +53,7 @@ impl Joining<'_> {
             if self.options.sends_to.contains(&number) {
                 return Err(needed("other devices of the node have sent it messages that it has not acknowledged yet"));
             }
-            let until = Instant::now() + FINISH_LIMIT;
+            let until = Instant::now() + FINISH_TIMEOUT;
             while let Err(why) = self.is_owed_nothing(&state, own, number).await {
                 if Instant::now() >= until {
                     return Err(needed(&why));
@@ -73,7 +73,7 @@ impl Joining<'_> {
             others.filter(|node| state.devices_of(*node).next().is_some() && self.cluster.has_taken_part(state, *node))
         {
             let asked = Message::MigrationRequest(MigrationRequest::Keeps { device, version });
-            match self.cluster.call_member(state, node, &asked, ASK_LIMIT).await {
+            match self.cluster.call_member(state, node, &asked, ASK_TIMEOUT).await {
                 Ok(Reply::MigrationResponse(Ok(MigrationResponse::Keeps { messages: 0 }))) => {}
                 Ok(Reply::MigrationResponse(Ok(MigrationResponse::Keeps { messages }))) => {
                     return Err(format!("node {node} retains {messages} messages for it"));

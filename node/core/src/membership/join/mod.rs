@@ -28,18 +28,18 @@ pub use record::{StoppedMember, found, restore, stopped_member};
 use record::{begins_with, found_as, record};
 
 /// How long a node keeps trying to join. The nodes that it contacts may still be starting.
-const JOIN_LIMIT: Duration = Duration::from_secs(60);
+const JOIN_TIMEOUT: Duration = Duration::from_secs(60);
 /// The timeout for one attempt with one node.
-const ATTEMPT_LIMIT: Duration = Duration::from_secs(5);
+const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(5);
 /// The pause between two attempts.
 const PAUSE: Duration = Duration::from_millis(250);
 /// The timeout for another process to report that it has this node's id.
-const PRESENT_LIMIT: Duration = Duration::from_secs(1);
+const PRESENT_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long a node waits for the log before it asks whether it is still a member.
-const LOG_LIMIT: Duration = Duration::from_secs(2);
+const LOG_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long a node waits before it first logs the reason for the wait, and the interval between repeats.
 const SAY_AFTER: Duration = Duration::from_secs(1);
-const SAY_EVERY: Duration = Duration::from_secs(5);
+const LOG_INTERVAL: Duration = Duration::from_secs(5);
 /// The advice for a node that cannot find the other members.
 const MOVED: &str = ". If they have other addresses now, name one of them in `node.join`, and start this node again";
 
@@ -65,7 +65,7 @@ pub enum Error {
     Stranger(CallError),
     #[error("node {address} refuses this one: {why}")]
     Unwanted { address: String, why: PeerRefused },
-    #[error("no cluster could be joined in {} s: {}", JOIN_LIMIT.as_secs(), each(.0))]
+    #[error("no cluster could be joined in {} s: {}", JOIN_TIMEOUT.as_secs(), each(.0))]
     Unreachable(Vec<(String, String)>),
     #[error(
         "the data directory already belongs to cluster `{name}`, which this node founded and which has no other \
@@ -220,7 +220,7 @@ impl Joining<'_> {
                 self.compare_copies().await?;
                 self.let_devices_go().await?;
                 self.admit(belongs).await?;
-            } else if since.elapsed() > LOG_LIMIT {
+            } else if since.elapsed() > LOG_TIMEOUT {
                 self.refuse_where_refused(&state).await?;
                 if control.members().addresses.is_empty() {
                     waits = self.ask_for_log(belongs).await?;
@@ -234,7 +234,7 @@ impl Joining<'_> {
     /// Reads the current agreed state of the cluster.
     async fn read(&self) -> Result<Arc<State>, Error> {
         loop {
-            match self.cluster.control().read(ATTEMPT_LIMIT).await {
+            match self.cluster.control().read(ATTEMPT_TIMEOUT).await {
                 Ok(state) => return Ok(state),
                 Err(why @ control::Error::Stopped(_)) => return Err(why.into()),
                 Err(why) => {
@@ -258,7 +258,7 @@ impl Joining<'_> {
         let others: BTreeSet<&String> = others.chain(voters).collect();
         let (mut answered, mut unwanted) = (false, None);
         for address in others.into_iter().chain(&self.options.join) {
-            let (address, refused) = match self.cluster.call(address, &Message::Present, PRESENT_LIMIT).await {
+            let (address, refused) = match self.cluster.call(address, &Message::Present, PRESENT_TIMEOUT).await {
                 Err(CallError::Refused { address, refused }) => (address, refused),
                 asked => {
                     answered |= asked.is_ok();
@@ -310,7 +310,7 @@ impl Joining<'_> {
     /// Retries a proposal until it is decided. Without a quorum, the node waits.
     async fn propose(&self, command: Command, what_for: &str) -> Result<Outcome, Error> {
         loop {
-            match self.cluster.control().propose(command.clone(), ATTEMPT_LIMIT).await {
+            match self.cluster.control().propose(command.clone(), ATTEMPT_TIMEOUT).await {
                 Ok(applied) => return Ok(applied?),
                 Err(why @ (control::Error::Stopped(_) | control::Error::TooLarge { .. })) => return Err(why.into()),
                 Err(why) => {
@@ -329,7 +329,7 @@ impl Joining<'_> {
         // No other process can listen at this node's own address.
         let own = self.cluster.address();
         let Some((_, member)) = state.by_id(&self.options.id).filter(|(_, m)| m.address != own) else { return Ok(()) };
-        let there = self.cluster.call(&member.address, &Message::Present, PRESENT_LIMIT).await;
+        let there = self.cluster.call(&member.address, &Message::Present, PRESENT_TIMEOUT).await;
         match there {
             Err(CallError::Refused { refused: PeerRefused::SameIdentity { .. }, .. }) => {
                 Err(Error::Duplicate { id: id_text(&self.options.id), address: member.address.clone() })
@@ -377,7 +377,7 @@ impl Joining<'_> {
         let mut said = self.said.lock();
         let next = *said.get_or_insert_with(|| Instant::now() + SAY_AFTER);
         if Instant::now() >= next {
-            *said = Some(Instant::now() + SAY_EVERY);
+            *said = Some(Instant::now() + LOG_INTERVAL);
             tracing::warn!("the node waits {what}");
         }
     }

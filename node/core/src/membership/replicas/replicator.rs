@@ -26,14 +26,14 @@ use send::CopyError;
 /// A replica that has not responded for this long is removed from the in-sync set.
 const SILENT_MAX: Duration = Duration::from_secs(2);
 /// The timeout for a proposal to change the in-sync set. After the timeout, the proposal is retried.
-const AGREE_LIMIT: Duration = Duration::from_secs(3);
+const AGREE_TIMEOUT: Duration = Duration::from_secs(3);
 /// The pauses between attempts.
 const BACKOFF: Backoff = Backoff { first: Duration::from_millis(20), longest: Duration::from_millis(500) };
 /// A removed replica stays out of sync for at least this long, so that an intermittently slow disk does not delay
 /// commits again and again.
 const OUT_MIN: Duration = Duration::from_secs(2);
 /// How long a node that is stopping waits for replicas while it has no lease, or there is no leader.
-const ALONE_LIMIT: Duration = Duration::from_secs(1);
+const ALONE_TIMEOUT: Duration = Duration::from_secs(1);
 /// A commit that has waited this long reports the reason.
 const SAY_AFTER: Duration = Duration::from_millis(500);
 
@@ -121,7 +121,7 @@ impl Replicator {
                 true => None,
                 false => alone.or_else(|| Some(Instant::now())),
             };
-            if self.ending.load(SeqCst) && alone.is_some_and(|since| since.elapsed() >= ALONE_LIMIT) {
+            if self.ending.load(SeqCst) && alone.is_some_and(|since| since.elapsed() >= ALONE_TIMEOUT) {
                 let quorum = "; and there is no quorum to agree to continue without it";
                 return Err(NotReplicated::Alone(why + if has_majority { "" } else { quorum }));
             }
@@ -449,7 +449,7 @@ impl Replicator {
     async fn propose(&self, device: &Device, node: NodeNumber, in_sync: bool) -> Result<(), String> {
         let Device { term, changes, .. } = *device;
         let command = Command::InSync { device: self.device, term, changes, node, in_sync };
-        match self.cluster.control().propose(command, AGREE_LIMIT).await {
+        match self.cluster.control().propose(command, AGREE_TIMEOUT).await {
             Ok(Ok(_)) => {
                 self.told(changes).await;
                 Ok(())
@@ -468,7 +468,7 @@ impl Replicator {
                 seen = control.changed(seen).await;
             }
         };
-        let _ = timeout(AGREE_LIMIT, told).await;
+        let _ = timeout(AGREE_TIMEOUT, told).await;
     }
 
     fn update(&self, node: NodeNumber, change: impl FnOnce(&mut ReplicaState)) {

@@ -19,9 +19,9 @@ use super::{ReplicaRequest, ReplicaResponse};
 use crate::membership::chain::{self, Compactor};
 
 /// The interval at which a node checks for replicas that are no longer assigned to it.
-const LOOK_EVERY: Duration = Duration::from_secs(30);
+const POLL_INTERVAL: Duration = Duration::from_secs(30);
 /// The timeout for a quorum read of the agreed state.
-const READ_LIMIT: Duration = Duration::from_secs(5);
+const READ_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The replicas that this node stores for other nodes' devices.
 pub struct ReplicaStore {
@@ -216,7 +216,7 @@ impl ReplicaStore {
             let store = self.store.clone();
             if let Err(why) = on(&*self.jobs, move || store.upgrade_format()).await {
                 tracing::warn!("cannot upgrade the format of the checkpoints: {why}");
-                sleep(LOOK_EVERY).await;
+                sleep(POLL_INTERVAL).await;
             }
         }
     }
@@ -224,7 +224,7 @@ impl ReplicaStore {
     /// Periodically deletes replicas that are no longer assigned to this node. Runs for as long as the node does.
     pub async fn forget_unwanted(&self, control: &Control) {
         loop {
-            sleep(LOOK_EVERY).await;
+            sleep(POLL_INTERVAL).await;
             // Count the requests before reading the state, so that the state is at least as new as every counted
             // request.
             let held: Vec<_> = self.store.replicas().into_iter().map(|device| (device, self.copy(device))).collect();
@@ -232,7 +232,7 @@ impl ReplicaStore {
             if held.is_empty() {
                 continue;
             }
-            let Ok(state) = control.read(READ_LIMIT).await else { continue };
+            let Ok(state) = control.read(READ_TIMEOUT).await else { continue };
             let unwanted = held.into_iter().zip(heard).filter(|((device, _), _)| !wants(&state, control, *device));
             for ((device, copy), heard) in unwanted {
                 let (mut arriving, store) = (copy.arriving.clone().lock_owned().await, self.store.clone());

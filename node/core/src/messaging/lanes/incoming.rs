@@ -14,7 +14,7 @@ use tokio::time::{Instant, sleep};
 
 use super::super::Router;
 use super::super::former::FormerTypes;
-use super::{BEGIN_LIMIT, IncomingLane, LOOK_EVERY, WAITING_MAX};
+use super::{BEGIN_TIMEOUT, IncomingLane, POLL_INTERVAL, WAITING_MAX};
 use crate::device::gateway::Undelivered;
 use crate::device::stamps;
 
@@ -33,7 +33,7 @@ pub(crate) async fn receive(router: &Router, node: NodeNumber, stream: LaneStrea
     let former = loop {
         match router.former_types_of(node, stream.node.incarnation) {
             Some(former) => break former,
-            None if since.elapsed() < BEGIN_LIMIT => sleep(LOOK_EVERY).await,
+            None if since.elapsed() < BEGIN_TIMEOUT => sleep(POLL_INTERVAL).await,
             // The other node will open a new stream.
             None => return Ok(()),
         }
@@ -149,10 +149,10 @@ impl LaneReceiver<'_> {
                 Ok(Some((header, body))) => {
                     let since = Instant::now();
                     loop {
-                        let patience = since.elapsed() < BEGIN_LIMIT;
+                        let patience = since.elapsed() < BEGIN_TIMEOUT;
                         match self.take_batch(&header, body, patience, &mut plain) {
                             Ok(Batch::Taken) => break self.tell.notify_one(),
-                            Ok(Batch::Waits) => sleep(LOOK_EVERY).await,
+                            Ok(Batch::Waits) => sleep(POLL_INTERVAL).await,
                             Ok(Batch::Over) => return Ok(()),
                             Err(e) => return Err(Fault::new(Close::Frame, e.to_string())),
                         }
@@ -163,7 +163,7 @@ impl LaneReceiver<'_> {
             }
             // If a device cannot keep up, stop reading. The other node retains its unacknowledged messages.
             while self.router.devices().iter().any(|device| device.gateway.lock().queues.undroppable() > WAITING_MAX) {
-                sleep(LOOK_EVERY).await;
+                sleep(POLL_INTERVAL).await;
             }
         }
     }

@@ -51,10 +51,10 @@ pub const UNREACHABLE_LIMIT: Duration = Duration::from_secs(30);
 /// How many messages may wait at one gateway before this node stops reading from other nodes.
 const WAITING_MAX: usize = 65_536;
 /// The polling interval of a waiting reader.
-const LOOK_EVERY: Duration = Duration::from_millis(1);
+const POLL_INTERVAL: Duration = Duration::from_millis(1);
 /// How long a batch waits for the device that its messages are numbered for. Nodes do not all learn at the same time
 /// where a device starts.
-const BEGIN_LIMIT: Duration = Duration::from_secs(5);
+const BEGIN_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The lanes between this node and others.
 #[derive(Default)]

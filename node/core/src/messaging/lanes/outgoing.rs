@@ -21,7 +21,7 @@ use crate::device::Outlet;
 use crate::device::gateway::Undelivered;
 
 /// The timeout from requesting a stream until the other node reports which messages it has received.
-const OPEN_LIMIT: Duration = Duration::from_secs(5);
+const OPEN_TIMEOUT: Duration = Duration::from_secs(5);
 /// The delay before a stream is reopened. Connections have their own, longer backoff.
 const REOPEN_PAUSE: Duration = Duration::from_millis(20);
 /// The granularity with which a lane tracks how long its messages have waited.
@@ -145,10 +145,10 @@ impl LaneSender {
         let state = self.router.cluster.state();
         let member = state.nodes.get(&lane.node).ok_or("it was removed from the cluster")?;
         let address = self.router.cluster.control().address_of(lane.node.into(), &member.address);
-        let opened = self.router.cluster.peers().open_lane(&address, member.id, OPEN_LIMIT).await;
+        let opened = self.router.cluster.peers().open_lane(&address, member.id, OPEN_TIMEOUT).await;
         let LaneStream { node, version, writer, mut reader } = opened.map_err(|e| e.to_string())?;
         let former = self.router.former_types_of(lane.node, node.incarnation).ok_or("it has just started")?;
-        let first = timeout(OPEN_LIMIT, reader.next()).await.map_err(|_| "it did not report what it has received")?;
+        let first = timeout(OPEN_TIMEOUT, reader.next()).await.map_err(|_| "it did not report what it has received")?;
         match first.map_err(|e| e.to_string())? {
             Some((header, body)) => {
                 lane.out.lock().traces = version >= PACKED_SINCE;
@@ -188,7 +188,7 @@ impl LaneSender {
             }
         }
         drop((out, nodes));
-        self.router.look_for_room(lane);
+        self.router.check_room(lane);
         Ok(())
     }
 
@@ -214,7 +214,7 @@ impl LaneSender {
             let marks = DeviceMark::read(body).map_err(|e| e.to_string())?;
             lane.out.lock().acked(header.mark).map_err(|e| e.to_string())?;
             self.cover(&marks);
-            self.router.look_for_room(lane);
+            self.router.check_room(lane);
         }
         Err("it ended the stream".into())
     }
@@ -222,7 +222,7 @@ impl LaneSender {
 
 impl Router {
     /// Wakes the clients that wait for room if a lane is within its bound again.
-    fn look_for_room(&self, lane: &OutgoingLane) {
+    fn check_room(&self, lane: &OutgoingLane) {
         if self.lanes.end_crowding(lane) {
             Outlet::room(self);
         }
@@ -236,7 +236,7 @@ impl Router {
             given_up.push((*envelope, *header, payload.to_vec()));
         };
         lane.out.lock().give_up(until, letter);
-        self.look_for_room(lane);
+        self.check_room(lane);
         if given_up.is_empty() {
             return;
         }

@@ -35,13 +35,13 @@ const CONNECTIONS_MAX: usize = 16;
 const HEAD_BYTES_MAX: usize = 8 << 10;
 const HEADERS_MAX: usize = 32;
 /// The timeout for reading a request's headers.
-const HEAD_LIMIT: Duration = Duration::from_secs(3);
+const HEAD_TIMEOUT: Duration = Duration::from_secs(3);
 /// The timeout for a whole request, including the response.
-const REQUEST_LIMIT: Duration = Duration::from_secs(10);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 /// The timeout for the node to report its health.
-const LOOK_LIMIT: Duration = Duration::from_secs(2);
+const REPORT_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long to wait at shutdown for the port to become free.
-const END_LIMIT: Duration = Duration::from_secs(1);
+const END_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The paths that are served.
 const PATHS: [&str; 5] = ["/live", "/ready", "/serving", "/devices", "/metrics"];
@@ -58,7 +58,7 @@ pub struct Http {
 impl Drop for Http {
     fn drop(&mut self) {
         self.stop = None;
-        let _ = self.listens.get_mut().recv_timeout(END_LIMIT);
+        let _ = self.listens.get_mut().recv_timeout(END_TIMEOUT);
     }
 }
 
@@ -127,14 +127,14 @@ async fn serve(stream: TcpStream, reports: Arc<Reports>) {
     });
     let connection = http1::Builder::new()
         .timer(TokioTimer::new())
-        .header_read_timeout(HEAD_LIMIT)
+        .header_read_timeout(HEAD_TIMEOUT)
         .max_buf_size(HEAD_BYTES_MAX)
         .max_headers(HEADERS_MAX)
         // An idle keep-alive connection would occupy a slot that other clients need.
         .keep_alive(false)
         .serve_connection(TokioIo::new(stream), answer);
     // Ignore errors. A bad request is the client's problem, and the client has been sent an error response.
-    let _ = timeout(REQUEST_LIMIT, connection).await;
+    let _ = timeout(REQUEST_TIMEOUT, connection).await;
 }
 
 async fn answer(request: &Request<Incoming>, reports: &Arc<Reports>) -> Response<Full<Bytes>> {
@@ -156,7 +156,7 @@ async fn answer(request: &Request<Incoming>, reports: &Arc<Reports>) -> Response
     }
     if path == "/metrics" {
         let read = reports.clone();
-        let read = timeout(LOOK_LIMIT, tokio::task::spawn_blocking(move || read.metrics())).await;
+        let read = timeout(REPORT_TIMEOUT, tokio::task::spawn_blocking(move || read.metrics())).await;
         let accepts = request.headers().get(ACCEPT).and_then(|accepts| accepts.to_str().ok());
         let error = match read {
             Ok(Ok(Some(snapshot))) => {
@@ -172,8 +172,8 @@ async fn answer(request: &Request<Incoming>, reports: &Arc<Reports>) -> Response
     }
     let looking = reports.clone();
     let look = tokio::task::spawn_blocking(move || looking.report());
-    let Ok(Ok(Report { health, serving })) = timeout(LOOK_LIMIT, look).await else {
-        let reasons = vec![format!("the node did not report its health within {} s", LOOK_LIMIT.as_secs())];
+    let Ok(Ok(Report { health, serving })) = timeout(REPORT_TIMEOUT, look).await else {
+        let reasons = vec![format!("the node did not report its health within {} s", REPORT_TIMEOUT.as_secs())];
         return response(StatusCode::SERVICE_UNAVAILABLE, &verdict(&path[1..], &Verdict { ok: false, reasons }));
     };
     match path {

@@ -53,9 +53,9 @@ pub struct Facts {
 }
 
 /// Tasks that have not run for this long count as hung.
-const LOOP_LIMIT: Duration = Duration::from_secs(10);
+const LOOP_TIMEOUT: Duration = Duration::from_secs(10);
 /// A disk that has not responded for this long counts as hung.
-const STORAGE_LIMIT: Duration = Duration::from_secs(30);
+const STORAGE_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// A device counts as degraded above this clock error or this memory usage. A GPU's clock error is normally a few
 /// microseconds.
@@ -65,10 +65,10 @@ const MEMORY_PERCENT_MAX: u64 = 90;
 /// Decides whether the node is live. A node that is not live should be killed and restarted.
 pub fn live(loop_age: Duration, storage_age: Duration) -> Verdict {
     let mut reasons = Vec::new();
-    if loop_age >= LOOP_LIMIT {
+    if loop_age >= LOOP_TIMEOUT {
         reasons.push(format!("the node's tasks have not run for {} s", loop_age.as_secs()));
     }
-    if storage_age >= STORAGE_LIMIT {
+    if storage_age >= STORAGE_TIMEOUT {
         reasons.push(format!("the storage threads have not answered for {} s", storage_age.as_secs()));
     }
     Verdict { ok: reasons.is_empty(), reasons }
@@ -177,7 +177,7 @@ pub struct Pulse {
     storage_ms: AtomicU64,
 }
 
-const BEAT_EVERY: Duration = Duration::from_secs(1);
+const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(1);
 
 impl Default for Pulse {
     fn default() -> Pulse {
@@ -218,9 +218,9 @@ impl Pulse {
                 () = running => {
                     job = None;
                     self.storage_ms.store(self.now_ms(), Relaxed);
-                    tokio::time::sleep(BEAT_EVERY).await;
+                    tokio::time::sleep(HEARTBEAT_INTERVAL).await;
                 }
-                () = tokio::time::sleep(BEAT_EVERY) => {}
+                () = tokio::time::sleep(HEARTBEAT_INTERVAL) => {}
             }
         }
     }
@@ -270,8 +270,8 @@ mod tests {
     #[test]
     fn a_node_whose_tasks_or_disk_stand_still_is_neither() {
         for (facts, why) in [
-            (Facts { loop_age: LOOP_LIMIT, ..well() }, "the node's tasks have not run for 10 s"),
-            (Facts { storage_age: STORAGE_LIMIT, ..well() }, "the storage threads have not answered for 30 s"),
+            (Facts { loop_age: LOOP_TIMEOUT, ..well() }, "the node's tasks have not run for 10 s"),
+            (Facts { storage_age: STORAGE_TIMEOUT, ..well() }, "the storage threads have not answered for 30 s"),
         ] {
             let health = judge(&facts);
             let no = Verdict { ok: false, reasons: vec![why.into()] };

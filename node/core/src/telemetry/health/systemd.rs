@@ -22,9 +22,9 @@ use super::report::Reports;
 /// The maximum time that `systemctl start` waits for a node to be up.
 const START_PATIENCE: Duration = Duration::from_secs(10);
 /// The interval between watchdog notifications, unless systemd requires a shorter one.
-const BEAT_EVERY: Duration = Duration::from_secs(1);
+const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(1);
 /// How long a node needs to exit once it has drained.
-const END_LIMIT: Duration = Duration::from_secs(15);
+const END_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// The phase of a node's life cycle.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -71,7 +71,7 @@ impl ServiceManager {
 
 fn run(reports: &Reports, phases: &Receiver<Phase>) {
     let (began, mut service, mut phase) = (Instant::now(), Service::default(), Phase::Starts);
-    let every = watchdog_enabled().map_or(BEAT_EVERY, |limit| BEAT_EVERY.min(limit / 4));
+    let every = watchdog_enabled().map_or(HEARTBEAT_INTERVAL, |limit| HEARTBEAT_INTERVAL.min(limit / 4));
     let mut failed = false;
     loop {
         let news = service.step(began.elapsed(), &phase, &reports.pulse.live(), reports.waits_for.text());
@@ -112,7 +112,7 @@ impl Service {
         if let Phase::Drains(limit) = phase
             && self.phase != *phase
         {
-            let limit_us = u32::try_from((*limit + END_LIMIT).as_micros()).unwrap_or(u32::MAX);
+            let limit_us = u32::try_from((*limit + END_TIMEOUT).as_micros()).unwrap_or(u32::MAX);
             news.extend([NotifyState::Stopping, NotifyState::ExtendTimeoutUsec(limit_us)]);
         }
         self.phase.clone_from(phase);

@@ -33,14 +33,14 @@ use settings::Settings;
 use spans::Spans;
 
 /// The interval between span exports, and the maximum number of spans in one request.
-const SPANS_EVERY: Duration = Duration::from_secs(1);
+const SPANS_INTERVAL: Duration = Duration::from_secs(1);
 const SPANS_MAX: usize = 512;
 /// The backoff for resending metrics, unless the collector asks for a different delay.
 const RETRY: Backoff = Backoff { first: Duration::from_secs(1), longest: Duration::from_secs(30) };
 /// How long a stopping node waits for the last export.
-const END_LIMIT: Duration = Duration::from_secs(2);
+const END_TIMEOUT: Duration = Duration::from_secs(2);
 /// The minimum interval between warnings that a collector accepts only part of the data.
-const SAY_EVERY: Duration = Duration::from_secs(600);
+const LOG_INTERVAL: Duration = Duration::from_secs(600);
 
 /// Exports telemetry until it is dropped.
 pub struct Otlp {
@@ -91,7 +91,7 @@ impl Drop for Otlp {
     /// Waits briefly for the last export.
     fn drop(&mut self) {
         self.stop.send_replace(true);
-        let _ = self.ended.lock().recv_timeout(END_LIMIT);
+        let _ = self.ended.lock().recv_timeout(END_TIMEOUT);
     }
 }
 
@@ -179,7 +179,7 @@ impl<'a> Outcomes<'a> {
                     tracing::info!("{what} arrive at {to} again");
                 }
                 let is_partial = *rejected > 0 || !why.is_empty();
-                if is_partial && self.said.is_none_or(|said| said.elapsed() >= SAY_EVERY) {
+                if is_partial && self.said.is_none_or(|said| said.elapsed() >= LOG_INTERVAL) {
                     self.said = Some(Instant::now());
                     tracing::warn!(rejected, "the collector at {to} does not accept all {what}: {why}");
                 }
@@ -224,7 +224,7 @@ async fn send_spans(to: &Spans, observed: &Observed, mut stopped: watch::Receive
         if last {
             return;
         }
-        let _ = timeout(SPANS_EVERY, stopped.changed()).await;
+        let _ = timeout(SPANS_INTERVAL, stopped.changed()).await;
     }
 }
 
@@ -232,7 +232,7 @@ async fn send_spans(to: &Spans, observed: &Observed, mut stopped: watch::Receive
 /// once the node is stopping.
 async fn waits(until: Instant, stopped: &mut watch::Receiver<bool>, ends: &mut Option<Instant>) -> bool {
     if ends.is_none() && timeout_at(until, stopped.changed()).await.is_ok() {
-        *ends = Some(Instant::now() + END_LIMIT);
+        *ends = Some(Instant::now() + END_TIMEOUT);
     }
     let is_in_time = ends.is_none_or(|ends| until < ends);
     if is_in_time {
@@ -263,7 +263,7 @@ async fn send_metrics(
     let (mut ends, mut failures) = (None, 0);
     loop {
         if failures == 0 && timeout(interval, stopped.changed()).await.is_ok() {
-            ends = Some(Instant::now() + END_LIMIT);
+            ends = Some(Instant::now() + END_TIMEOUT);
         }
         let Some(snapshot) = read().await else {
             if ends.is_some() {

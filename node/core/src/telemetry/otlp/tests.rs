@@ -141,9 +141,9 @@ async fn spans_that_a_collector_rejects_are_counted_as_lost() {
 
 #[tokio::test]
 async fn a_collector_may_want_a_clients_certificate_and_gets_headers_and_gzip() {
-    let folder = tempfile::tempdir().unwrap();
+    let directory = tempfile::tempdir().unwrap();
     let made = rcgen::generate_simple_self_signed(["localhost".to_string()]).unwrap();
-    let [pem, key] = ["own.pem", "own.key"].map(|name| folder.path().join(name).to_str().unwrap().to_string());
+    let [pem, key] = ["own.pem", "own.key"].map(|name| directory.path().join(name).to_str().unwrap().to_string());
     std::fs::write(&pem, made.cert.pem()).unwrap();
     std::fs::write(&key, made.signing_key.serialize_pem()).unwrap();
 

@@ -56,7 +56,7 @@ impl Incidents {
     }
 
     /// Samples the node, and records its current problems and the events since the last sample.
-    pub fn look(&mut self, router: &Router, now: Instant) {
+    pub fn sample(&mut self, router: &Router, now: Instant) {
         (self.before, self.now) = (self.now, now);
         if now - self.before >= LATE {
             self.lasts("The node's process was paused, or short of processor time");
@@ -76,11 +76,11 @@ impl Incidents {
         }
         self.restarts.resize(router.devices().len(), 0);
         for device in router.routes.present() {
-            self.look_at_device(&device.name, usize::from(device.index), device.condition());
+            self.sample_device(&device.name, usize::from(device.index), device.condition());
         }
     }
 
-    fn look_at_device(&mut self, name: &str, index: usize, condition: Condition) {
+    fn sample_device(&mut self, name: &str, index: usize, condition: Condition) {
         let Condition { state, restarts, is_moving, busiest, checkpoint: (took, copying), checkpoint_failed } =
             condition;
         if self.restarts.get_mut(index).is_some_and(|before| std::mem::replace(before, restarts) < restarts) {
@@ -175,7 +175,7 @@ mod tests {
                 checkpoint: if tick == 70 { (TICK * 12, TICK * 9) } else { (LONG / 2, Duration::ZERO) },
                 checkpoint_failed: None,
             };
-            incidents.look_at_device("cpu0", 0, condition);
+            incidents.sample_device("cpu0", 0, condition);
         }
         let during = |from, until| -> Vec<_> {
             let notes = incidents.during(start + TICK * from, start + TICK * until);

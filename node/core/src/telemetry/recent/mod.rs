@@ -45,7 +45,7 @@ impl Recent {
     }
 
     /// Records the events since the last call. Called ten times a second, and never waits.
-    pub fn look(&self) {
+    pub fn sample(&self) {
         let router = &*self.router;
         let now_us = router.network.wall_us();
         self.history.lock().advance(now_us, || totals(router));
@@ -63,7 +63,7 @@ impl Recent {
         let asks = slowest.take();
         let (now, steady_us) = (Instant::now(), router.network.steady_us());
         let (mut incidents, mut slow) = (self.incidents.lock(), self.slow.lock());
-        incidents.look(router, now);
+        incidents.sample(router, now);
         for ask in asks.into_iter().filter(|ask| router.registry.get(ask.actor.type_id).is_some()) {
             let (ago_us, device) = ((now - ask.came).as_micros() as u64, router.routes.device_of(ask.actor));
             let kept = Kept {
