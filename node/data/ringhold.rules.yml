@@ -56,7 +56,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.instance }} does not answer"
-          description: "The node is down or still starting. Its log, and /ready on its health address, say why."
+          description: "The node is down or still starting. Check its log, and /ready on its health address."
           runbook: docs/health.md
 
       - alert: RingholdNoLeader
@@ -65,7 +65,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "The cluster has no leader"
-          description: "Fewer than half of the voters reach each other. Actors stop once their nodes' leases expire."
+          description: "No quorum of the voters can reach each other. Actors stop once their nodes' leases expire."
           runbook: docs/cluster.md
 
       - alert: RingholdActorsUnreachable
@@ -74,7 +74,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "The actors of {{ $value }} shards cannot be reached"
-          description: "Their node is silent, and no other has a complete copy of them. Start it: `ringhold cluster status` shows which it is."
+          description: "Their node is down, and no other node has an in-sync replica. Find the node with `ringhold cluster status`, and start it."
           runbook: docs/cluster.md#a-node-that-is-gone-for-good
 
       - alert: RingholdUnevenShards
@@ -83,7 +83,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} has {{ $value | humanize }} times its share of the shards"
-          description: "It does more than the others. `ringhold cluster status` says why nothing moves; `ringhold cluster rebalance` spreads the shards."
+          description: "This node has more load than the others. `ringhold cluster status` shows why no shards move; `ringhold cluster rebalance` spreads the shards."
           runbook: docs/placement.md
 
       - alert: RingholdDeviceDown
@@ -91,8 +91,8 @@ groups:
         for: 1m
         labels: {severity: critical}
         annotations:
-          summary: "Device {{ $labels.device }} of {{ $labels.instance }} does not run"
-          description: "`ringhold health devices` says why."
+          summary: "Device {{ $labels.device }} of {{ $labels.instance }} is not running"
+          description: "`ringhold health devices` shows the cause."
           runbook: docs/runbooks/ring-kernel-hung-or-crashed.md
 
       - alert: RingholdDeviceRestarts
@@ -100,7 +100,7 @@ groups:
         expr: increase(ringhold_device_host_restarts_total[1h]) > 1.5
         labels: {severity: warning}
         annotations:
-          summary: "Device {{ $labels.device }} of {{ $labels.instance }} restarts again and again"
+          summary: "Device {{ $labels.device }} of {{ $labels.instance }} restarts repeatedly"
           description: "Its host was replaced {{ $value | humanize }} times within an hour."
           runbook: docs/runbooks/ring-kernel-hung-or-crashed.md
 
@@ -109,8 +109,8 @@ groups:
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: "Checkpoints of {{ $value }} devices of {{ $labels.instance }} lack a copy"
-          description: "If this node dies now, what its actors have done may be lost. `ringhold health` says which node lacks the copy."
+          summary: "Checkpoints of {{ $value }} devices of {{ $labels.instance }} lack a replica"
+          description: "If this node dies now, recent changes to its actors may be lost. `ringhold health` shows which replica is behind."
           runbook: docs/health.md#missing-replicas
 
       - alert: RingholdQueueFull
@@ -119,7 +119,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "Clients fill the queues of device {{ $labels.device }} of {{ $labels.instance }}, and are slowed down"
-          description: "They send more than it handles. `ringhold actor busy` shows which actors have the most to do."
+          description: "Clients send messages faster than the device handles them. `ringhold actor busy` shows the busiest actors."
           runbook: docs/runbooks/high-message-latency.md
 
       - alert: RingholdSlowAnswers
@@ -127,8 +127,8 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "One in a hundred asks at {{ $labels.instance }} takes longer than {{ $value | humanizeDuration }}"
-          description: "Set the limit to what your clients need. `ringhold top` shows full queues, `ringhold actor busy` busy actors."
+          summary: "The p99 latency of asks at {{ $labels.instance }} is {{ $value | humanizeDuration }}"
+          description: "Adjust the threshold to your clients' needs. `ringhold top` shows full queues, `ringhold actor busy` busy actors."
           runbook: docs/runbooks/high-message-latency.md
 
       - alert: RingholdNoAnswers
@@ -138,7 +138,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "{{ $value }} asks at {{ $labels.instance }} wait, and none is answered"
-          description: "Actors may keep a queue so full that nothing from clients gets in. `ringhold actor busy` shows the busiest."
+          description: "Messages between actors may fill a queue and block those from clients. `ringhold actor busy` shows the busiest."
           runbook: docs/runbooks/high-message-latency.md
 
       - alert: RingholdHighMessageLatency
@@ -146,8 +146,8 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "One in a hundred messages to device {{ $labels.device }} of {{ $labels.instance }} waits longer than {{ $value | humanizeDuration }}"
-          description: "Set the limit to what your actors need. `ringhold actor busy` shows which actors have the most to do."
+          summary: "The p99 queueing time on device {{ $labels.device }} of {{ $labels.instance }} is {{ $value | humanizeDuration }}"
+          description: "Adjust the threshold to your actors' needs. `ringhold actor busy` shows the busiest actors."
           runbook: docs/runbooks/high-message-latency.md
 
       - alert: RingholdDeviceMemoryFull
@@ -164,8 +164,8 @@ groups:
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $value | humanizePercentage }} of the memory that the actors of device {{ $labels.device }} of {{ $labels.instance }} take is unused"
-          description: "Actors have stopped, and what they left is not given back: that takes checkpoints."
+          summary: "{{ $value | humanizePercentage }} of the actor memory on device {{ $labels.device }} of {{ $labels.instance }} is unused"
+          description: "The memory of stopped actors has not been released. Releasing it requires checkpoints."
           runbook: docs/runbooks/device-memory-grows.md
 
       - alert: RingholdLoadShedding
@@ -174,7 +174,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} refuses load"
-          description: "It is short of memory or capacity; `ringhold status` says of what."
+          description: "The node is short of memory or capacity; `ringhold status` shows which."
           runbook: docs/overload.md
 
       - alert: RingholdCheckpointFailing
@@ -183,7 +183,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "Device {{ $labels.device }} of {{ $labels.instance }} cannot store checkpoints"
-          description: "Answers of `committed` actors wait. The disk may be full; `ringhold status` says why."
+          description: "Replies of `committed` actors are delayed. The disk may be full; `ringhold status` shows the cause."
           runbook: docs/recovery.md
 
       - alert: RingholdDataDamaged
@@ -192,7 +192,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.instance }} has damaged data that is not repaired"
-          description: "A restart of the node may lose this copy. `ringhold health cluster` says why the repair waits."
+          description: "A restart of the node may lose this replica. `ringhold health cluster` shows why the repair waits."
           runbook: docs/scrubbing.md#when-damage-is-reported
 
       - alert: RingholdDiskDamagesData
@@ -225,7 +225,7 @@ groups:
         expr: increase(ringhold_clock_pauses_total[1h]) > 1.5
         labels: {severity: warning}
         annotations:
-          summary: "Device {{ $labels.device }} of {{ $labels.instance }} pauses again and again because its time is wrong"
+          summary: "Device {{ $labels.device }} of {{ $labels.instance }} pauses repeatedly because its time is wrong"
           description: "The host's clock is being corrected too fast, or the GPU's does not run evenly."
           runbook: docs/runbooks/clock-drift.md
 
@@ -251,7 +251,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "The certificate of {{ $labels.instance }} expires in {{ $value | humanizeDuration }}"
-          description: "Other nodes refuse it from then on. `ringhold cluster certificate --role node` renews it while the node runs."
+          description: "Other nodes refuse an expired certificate. `ringhold cluster certificate --role node` renews it while the node runs."
           runbook: docs/certificates.md
 
       # The timestamp is 0 until the first backup, so a schedule that has never worked fires too.
@@ -271,8 +271,8 @@ groups:
         for: 15m
         labels: {severity: info}
         annotations:
-          summary: "{{ $labels.instance }} loses spans of traces"
-          description: "The collector may be away or slow: see the node's log. If it is not, trace fewer messages (`traced_one_in`)."
+          summary: "{{ $labels.instance }} is dropping trace spans"
+          description: "The collector may be down or slow: see the node's log. Otherwise, trace fewer messages (`traced_one_in`)."
           runbook: docs/traces.md
 
       - alert: RingholdDeadLetters

@@ -12,10 +12,10 @@
 //! - A failed move is retried with exponential back-off, and does not block other moves.
 //! - A node that keeps failing waits longer each time before it receives shards ([`backoff`]).
 
+mod benefit;
 mod flapping;
 mod share;
 mod trouble;
-mod worth;
 
 #[cfg(test)]
 mod tests;
@@ -28,11 +28,11 @@ pub use ringhold_wire::wire::admin::{Balancing, FailedMove, NodeShare};
 use crate::failpoint;
 use crate::placement::{Move, Plan, View};
 use crate::state::{DeviceNumber, NodeNumber, Rebalance, State, ranges};
+use benefit::Benefit;
 use flapping::Flapping;
 pub use flapping::backoff;
 pub use share::shares;
 pub use trouble::{Seen, Trouble};
-use worth::Worth;
 
 crate::failpoints! {
     /// The fault that the simulator injects into the balancer: see [`mod@crate::failpoint`].
@@ -50,7 +50,7 @@ const LASTS: Duration = Duration::from_secs(300);
 const PAUSE: Duration = Duration::from_secs(1);
 const RING_PAUSE: Duration = Duration::from_secs(10);
 /// The interval between plans while there is nothing to move.
-const PLAN_EVERY: Duration = Duration::from_secs(10);
+const PLAN_INTERVAL: Duration = Duration::from_secs(10);
 /// The initial and the maximum back-off before a failed move is retried.
 const RETRY_MIN: Duration = Duration::from_secs(5);
 const RETRY_MAX: Duration = Duration::from_secs(300);
@@ -72,7 +72,7 @@ pub enum Next {
 #[derive(Debug, Default)]
 pub struct Balancer {
     watch: trouble::Watch,
-    worth: Worth,
+    benefit: Benefit,
     planned: VecDeque<Move>,
     moving: Option<Move>,
     /// The earliest time for the next plan or move.
@@ -131,26 +131,26 @@ impl Balancer {
     /// Queues the worthwhile moves of a plan that was computed from `state` and `view`. `mute` lists the nodes that did
     /// not answer the query for their devices' status.
     pub fn consider(&mut self, now: Duration, state: &State, view: &View, mute: &[NodeNumber], plan: Plan) {
-        self.next = now + PLAN_EVERY;
+        self.next = now + PLAN_INTERVAL;
         if !self.watch.all_take_part(now, state, view, mute, LASTS) {
             return self.next = now + PAUSE;
         }
         self.failed.retain(|(from, to), _| state.devices.contains_key(from) && state.devices.contains_key(to));
         let waits = |each: &Move| self.failed.get(&(each.from, each.to)).is_some_and(|failed| now < failed.again);
-        let worth = self.worth.moves(now, state, &plan);
+        let worthwhile = self.benefit.moves(now, state, &plan);
         let flaps = |each: &Move| {
             let (from, to) = (state.devices.get(&each.from)?.node, state.devices.get(&each.to)?.node);
             // Never delay a drain: an operator is waiting for it.
             let is_urgent = state.nodes.get(&from).is_some_and(|member| member.draining);
             (from != to && !is_urgent && self.flapping.holds_back(now, to).is_some()).then_some(to)
         };
-        self.held_back = worth.iter().find_map(flaps);
-        let pieces = worth
+        self.held_back = worthwhile.iter().find_map(flaps);
+        let pieces = worthwhile
             .into_iter()
             .filter(|each| !waits(each) && flaps(each).is_none())
             .flat_map(|each| pieces(state, view, each));
         self.planned = pieces.collect();
-        failpoint!(Failpoint::NeverRests => self.planned = worth::restless(state));
+        failpoint!(Failpoint::NeverRests => self.planned = benefit::restless(state));
         if !self.planned.is_empty() {
             self.next = now;
         }
@@ -162,7 +162,7 @@ impl Balancer {
         // Do not mistake the balancer's own move for an operator's.
         self.watch.accept(state);
         let between = (each.from, each.to);
-        let is_ring = worth::is_ring(state, each.from) || worth::is_ring(state, each.to);
+        let is_ring = benefit::is_ring(state, each.from) || benefit::is_ring(state, each.to);
         self.next = now + if is_ring { RING_PAUSE } else { PAUSE };
         match result {
             Ok(shards) => {
@@ -215,7 +215,7 @@ fn lease(state: &State) -> Duration {
 
 /// Splits a move so that no shard waits for long, unless each piece would pause a ring kernel.
 fn pieces(state: &State, view: &View, each: Move) -> Vec<Move> {
-    if worth::is_ring(state, each.from) || worth::is_ring(state, each.to) {
+    if benefit::is_ring(state, each.from) || benefit::is_ring(state, each.to) {
         return vec![each];
     }
     let used = view.devices.get(&each.from).and_then(|device| device.memory_used_bytes).unwrap_or(0);

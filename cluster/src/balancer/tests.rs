@@ -216,7 +216,7 @@ fn a_draining_node_is_emptied_and_one_that_stays_away_is_done_without() {
     world.pass(LASTS.as_secs() - 5);
     assert_eq!(world.log.len(), moves, "it may come back");
     let waits = world.balancer.report(world.now, &world.state).waits;
-    assert_eq!(waits.as_deref(), Some("node 3 is not heard from"));
+    assert_eq!(waits.as_deref(), Some("node 3 is not responding"));
     world.pass(60);
     assert_eq!(world.counts(), [128, 0, 128], "the devices of the third run elsewhere");
 }

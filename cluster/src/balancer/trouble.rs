@@ -43,11 +43,11 @@ impl fmt::Display for Trouble {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Trouble::Leads => f.write_str("the leader has just been elected"),
-            Trouble::Silent(node) => write!(f, "node {node} is not heard from"),
+            Trouble::Silent(node) => write!(f, "node {node} is not responding"),
             Trouble::Stops(node) => write!(f, "node {node} is stopping"),
-            Trouble::Changed(node) => write!(f, "node {node} has just started, or was given up or removed"),
-            Trouble::Mute(node) => write!(f, "node {node} does not say how its devices are"),
-            Trouble::Behind(device) => write!(f, "the checkpoints of device {device} lack a copy"),
+            Trouble::Changed(node) => write!(f, "node {node} has just started, or was declared dead or removed"),
+            Trouble::Mute(node) => write!(f, "node {node} does not report the state of its devices"),
+            Trouble::Behind(device) => write!(f, "the checkpoints of device {device} lack a replica"),
             Trouble::Fails(device) => write!(f, "device {device} does not run, or makes no checkpoints"),
             Trouble::BacksUp => f.write_str("a backup is being made"),
             Trouble::Moves => f.write_str("shards are being moved by an operator"),

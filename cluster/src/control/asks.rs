@@ -15,7 +15,7 @@ use super::{Control, Error};
 use crate::state::{Command, Outcome, Refused, State};
 
 /// The timeout for requesting the read index from one leader, unless the election timeout is longer.
-const READ_LIMIT: Duration = Duration::from_millis(500);
+const READ_TIMEOUT: Duration = Duration::from_millis(500);
 
 impl Control {
     /// Sends a command to the leader and returns its outcome.
@@ -70,7 +70,7 @@ impl Control {
                 }
                 let seen = self.0.consensus.changes().count();
                 // Do not wait for a dead leader until the deadline: a new leader may be elected before then.
-                let once = left.min(READ_LIMIT.max(self.0.timing.election_min));
+                let once = left.min(READ_TIMEOUT.max(self.0.timing.election_min));
                 let index = match self.find_leader(once).await {
                     Some(leader) if leader == self.0.number => self.0.consensus.read_index_here(once).await?,
                     Some(leader) => match self.ask_leader(leader, &Request::ReadIndex { within: once }, once).await {

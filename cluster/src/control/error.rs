@@ -11,8 +11,8 @@ pub enum Error {
     #[error("the log of the control plane cannot be used: {0}")]
     Log(io::Error),
     #[error(
-        "the control data in this node's data folder is that of node {found}, and it was started as node {number}: give it its own \
-         data folder, or an empty one to join as a new node"
+        "this node was started as node {number}, but the control data in its data directory belongs to node {found}: give it its \
+         own data directory, or an empty one to join as a new node"
     )]
     OtherNumber { number: u64, found: u64 },
     #[error("the timing of the control plane is invalid: {0}")]
@@ -34,7 +34,7 @@ pub enum Error {
     #[error("the control plane of this node has stopped: {0}")]
     Stopped(String),
     /// The request may be retried.
-    #[error("this node takes no part in what its cluster agrees on until this has passed: {0}")]
+    #[error("this node has left the consensus until this problem is resolved: {0}")]
     Interrupted(String),
     #[error("{}", not_leader(*.0))]
     NotLeader(Option<u64>),
@@ -45,8 +45,8 @@ pub enum Error {
     #[error("node {found} answers at {address}, not node {number}: the address of one of the two is wrong")]
     OtherNode { number: u64, address: String, found: u64 },
     #[error(
-        "node {number} at {address} has lost its control data, or has another data folder than before: what it had promised the \
-         cluster is lost. Remove node {number}, and let it join again with an empty data folder"
+        "node {number} at {address} has lost its control data, or has a different data directory than before: its votes and log \
+         entries are lost. Remove node {number}, and let it join again with an empty data directory"
     )]
     OtherLog { number: u64, address: String },
     #[error(

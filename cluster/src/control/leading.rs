@@ -130,7 +130,7 @@ impl Leading {
     }
 
     /// Records whether there is a leader now.
-    fn look(&self, metrics: &RaftMetrics<Types>) {
+    fn record(&self, metrics: &RaftMetrics<Types>) {
         let mut missed = self.missed.lock();
         if self.leader(metrics).is_some() {
             *missed = None;
@@ -172,7 +172,7 @@ pub(super) async fn watch(
     while !matches!(timeout(leading.timing.election_min, metrics.changed()).await, Ok(Err(_))) {
         let now = {
             let metrics = metrics.borrow_and_update();
-            leading.look(&metrics);
+            leading.record(&metrics);
             Some(about(&metrics))
         };
         if now != last {

@@ -81,9 +81,9 @@ impl LeaseManager {
     }
 
     /// Records that a leader's message has arrived. Drop the returned guard before acknowledging the message.
-    pub fn hears(&self) -> Hearing<'_> {
+    pub fn hears(&self) -> LeaderMessage<'_> {
         self.halves.lock().voter.hears();
-        Hearing { lease_manager: self, acknowledged: true }
+        LeaderMessage { lease_manager: self, acknowledged: true }
     }
 
     /// Returns whether the vote that this node has just cast may be used to elect a leader.
@@ -137,7 +137,7 @@ impl LeaseManager {
                     }
                     Renewal::NotNow => (again, is_again) = (Instant::now() + self.timing.heartbeat, true),
                     Renewal::GivenUp { times } => {
-                        tracing::warn!("the node was given up {times} times, and knew of only {given_up}");
+                        tracing::warn!("the node was declared dead {times} times, and knew of only {given_up}");
                         self.lease.show(0);
                         return Dismissed::GivenUp;
                     }
@@ -440,7 +440,7 @@ impl LeaseManager {
         }
         let shards: usize = devices.keys().map(|device| state.shards_of(*device).count()).sum();
         tracing::info!(
-            "node {node} has shut down in good order: {} of its {} devices, with {shards} shards, move to other nodes",
+            "node {node} has shut down cleanly: {} of its {} devices, with {shards} shards, move to other nodes",
             devices.len(),
             state.devices_of(node).count()
         );
@@ -449,20 +449,20 @@ impl LeaseManager {
 }
 
 /// A guard that exists while a leader's message is being processed.
-pub(super) struct Hearing<'a> {
+pub(super) struct LeaderMessage<'a> {
     lease_manager: &'a LeaseManager,
     /// True unless the message is refused.
     acknowledged: bool,
 }
 
-impl Hearing<'_> {
+impl LeaderMessage<'_> {
     /// Records that the message is not acknowledged.
     pub fn refuses(&mut self) {
         self.acknowledged = false;
     }
 }
 
-impl Drop for Hearing<'_> {
+impl Drop for LeaderMessage<'_> {
     fn drop(&mut self) {
         let mut halves = self.lease_manager.halves.lock();
         halves.voter.heard(self.lease_manager.now_us(), self.acknowledged);

@@ -98,11 +98,11 @@ impl Control {
             match self.propose_here(command.clone(), self.0.timing.append).await {
                 Ok(applied) => {
                     if let Err(refused) = applied.0 {
-                        tracing::warn!("node {node} was not given up: {refused}");
+                        tracing::warn!("node {node} was not declared dead: {refused}");
                     }
                     break;
                 }
-                Err(why) => tracing::debug!("it is not known yet whether node {node} was given up: {why}"),
+                Err(why) => tracing::debug!("it is not known yet whether node {node} was declared dead: {why}"),
             }
             sleep(self.0.timing.heartbeat).await;
         }

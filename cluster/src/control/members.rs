@@ -130,12 +130,12 @@ impl Control {
                 if let Some(since) = leads_since
                     && let Err(why) = self.maintain_members(since.elapsed()).await
                 {
-                    tracing::debug!("the members could not be updated, and this is retried: {why}");
+                    tracing::debug!("cannot update the members, and will retry: {why}");
                 }
                 if let Some(since) = leads_since
                     && let Err(why) = self.maintain_replicas(since.elapsed()).await
                 {
-                    tracing::debug!("the replicas could not be updated, and this is retried: {why}");
+                    tracing::debug!("cannot update the replicas, and will retry: {why}");
                 }
             }
         })
@@ -198,7 +198,7 @@ impl Control {
             return Ok(Leads::This);
         }
         if !voters::follow(&candidates, &voters) {
-            return Err(Error::Change("too few of the nodes that are to vote answer, and have all of the log".into()));
+            return Err(Error::Change("too few of the future voters are reachable and have the whole log".into()));
         }
         if !voters.contains(&self.number()) && self.hand_over_to(&voters).await? {
             return Ok(Leads::Another);
@@ -249,16 +249,14 @@ impl Control {
             return Ok(leaving);
         }
         let began = Instant::now();
-        let mut why = "no other node serves, answers, and has all of the log".to_owned();
+        let mut why = "no other node is serving, reachable and has the whole log".to_owned();
         loop {
             let members = self.members();
             if !members.voters.contains(&number) && !members.changing {
                 return Ok(leaving);
             }
             if began.elapsed() >= within {
-                return Err(Error::Change(format!(
-                    "node {node} still votes, and could not be relieved of that: {why}"
-                )));
+                return Err(Error::Change(format!("cannot remove node {node} from the voters: {why}")));
             }
             // Give the live members time to respond.
             sleep(self.0.timing.heartbeat * 2).await;

@@ -69,19 +69,19 @@ impl fmt::Debug for Lease {
 pub enum Dismissed {
     /// The node was declared dead while it was silent, and its devices may be running elsewhere.
     #[error(
-        "the node was silent for longer than its lease, and its cluster has given it up: other nodes have taken over its \
-         devices. It drops them, and rejoins with devices that have no actors yet"
+        "the node was silent for longer than its lease, and its cluster has declared it dead: other nodes have taken over \
+         its devices. The node drops them, and rejoins with devices that have no actors yet"
     )]
     GivenUp,
     /// The node is no longer a member of the cluster.
     #[error(
-        "the node was removed from its cluster, and ends. To join again it needs an empty data folder and another token"
+        "the node was removed from its cluster, and exits. To join again it needs an empty data directory and another token"
     )]
     Removed,
     /// Another process, started later from a copy of the data directory, has taken this node's place.
     #[error(
-        "another process runs as this node, with a copy of its data folder, and has taken over its devices: this one \
-         shuts down. From now on, use only the other process's folder"
+        "another process runs as this node, with a copy of its data directory, and has taken over its devices: this one \
+         shuts down. From now on, use only the other process's directory"
     )]
     Replaced,
     /// `cluster recover` has replaced the node's cluster. The text names the new cluster and the remedy.

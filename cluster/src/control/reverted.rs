@@ -126,7 +126,7 @@ impl Verification {
         {
             tracing::error!(
                 left_out,
-                "node {node} has come back with an older copy of its data folder, or its disk has lost data: {what}. It is \
+                "node {node} has come back with an older copy of its data directory, or its disk has lost data: {what}. It is \
                  told to stop"
             );
         }
@@ -257,9 +257,9 @@ pub(super) async fn verify_alone(control: Weak<Inner>, promises: Promises) {
 
 fn reverted(node: u64, by: u64, what: &str) -> String {
     format!(
-        "the data folder of node {node} is older than what the node has promised its cluster, according to node {by}: {what}. \
-         The folder was restored from an older copy, or its disk has lost data. Use the newer folder if you have it. Otherwise \
-         remove the node (`ringhold node remove {node}`), and let it join as a new one with an empty data folder"
+        "the data directory of node {node} is older than what the node has promised its cluster, according to node {by}: {what}. \
+         The directory was restored from an older copy, or its disk has lost data. Use the newer directory if you have it. Otherwise \
+         remove the node (`ringhold node remove {node}`), and let it join as a new one with an empty data directory"
     )
 }
 

@@ -306,10 +306,7 @@ impl Consensus {
                 let now = self.halt.lock().clone();
                 let is_new = !matches!(now, Some(Halt::Passing(before)) if before == *why);
                 if is_new && let Some(left_out) = lines.admit(()) {
-                    tracing::error!(
-                        left_out,
-                        "the node takes no part in what its cluster agrees on until this has passed: {why}"
-                    );
+                    tracing::error!(left_out, "the node has left the consensus until this problem is resolved: {why}");
                 }
                 true
             }
@@ -371,7 +368,7 @@ async fn end_of(mut metrics: impl WatchReceiver<Watched, RaftMetrics<Types>>) ->
         match &metrics.borrow_watched().running_state {
             Err(Fatal::Stopped) => return None,
             Err(fatal) => return Some(fatal.to_string()),
-            Ok(()) if is_gone => return Some("one of its tasks has panicked: a bug of Ringhold".into()),
+            Ok(()) if is_gone => return Some("one of its tasks has panicked: this is a bug in Ringhold".into()),
             Ok(()) => {}
         }
     }

@@ -93,8 +93,8 @@ impl Control {
             {
                 tracing::warn!(
                     left_out,
-                    "this node, the leader, does not reach node {number} at {address}, the address that it names ({why}), and nor may \
-                     others. If it runs, correct `node.advertise` in its configuration and start it again, or let UDP through"
+                    "this node, the leader, does not reach node {number} at {address}, its advertised address ({why}), and other nodes \
+                     may not either. If it is running, correct `node.advertise` in its configuration and start it again, or let UDP through"
                 );
             }
         }

@@ -109,9 +109,9 @@ pub enum EnrolRefused {
          the release that the cluster runs"
     )]
     Version { new_min: u16, new_max: u16, node_min: u16, node_max: u16 },
-    #[error("the certificate that was shown is not a join token's. Have a node of the cluster make a token")]
+    #[error("the presented certificate is not a join token's. Create a token with `ringhold cluster token`")]
     NotAToken,
-    #[error("the join token has expired. Have a node of the cluster make another")]
+    #[error("the join token has expired. Create another with `ringhold cluster token`")]
     Expired,
     #[error("the join token was not accepted: {0}")]
     NotAccepted(String),
@@ -128,8 +128,8 @@ pub enum EnrolRefused {
     Stopping,
     /// All times are in seconds since the Unix epoch. `now_s` is the responding node's clock.
     #[error(
-        "the join token is valid from {} to {}, and the clock of the node that was asked says {}. Have a node of \
-         the cluster make another",
+        "the join token is valid from {} to {}, and the clock of the node that was asked says {}. Create another \
+         with `ringhold cluster token`",
         utc(*.not_before_s), utc(*.not_after_s), utc(*.now_s)
     )]
     OutOfTime { now_s: u64, not_before_s: u64, not_after_s: u64 },
@@ -162,7 +162,7 @@ pub enum Error {
     Tls(#[from] tls::Error),
     #[error(
         "{} has certificates of another authority than the token's: the node belongs to another cluster. Use another \
-         data folder",
+         data directory",
         folder.display()
     )]
     AnotherAuthority { folder: PathBuf },
@@ -182,7 +182,7 @@ pub enum Error {
     Unreachable { tried: Vec<String> },
     #[error(
         "the connection to the node at {address} was lost after the request ({why}). The token may already be used: if it \
-         is refused now, have another made"
+         is refused now, create another"
     )]
     Lost { address: String, why: String },
     #[error("the node at {address} answered with unusable certificates: {why}")]

@@ -73,25 +73,25 @@ pub enum PeerRefused {
     )]
     Version { caller_min: u16, caller_max: u16, node_min: u16, node_max: u16 },
     #[error(
-        "the certificate that was shown is not a node's: it does not bear the name `{NODE_NAME}`. Have the node show \
+        "the presented certificate is not a node's: it does not contain the name `{NODE_NAME}`. Configure \
          one that was issued for a node (`node.pem`, not `client.pem`)"
     )]
     Certificate,
     #[error(
-        "the node belongs to cluster {} and was met by one of cluster {}: check the address, and whether a data folder \
-         of another cluster is used. If the cluster was recovered without one of the two, that one joins with an empty data folder", cluster(.node, .node_name), cluster(.caller, .caller_name)
+        "the node belongs to cluster {} and was contacted by a node of cluster {}: check the address, and whether a data directory \
+         of another cluster is used. If the cluster was recovered without one of the two, that one joins with an empty data directory", cluster(.node, .node_name), cluster(.caller, .caller_name)
     )]
     Cluster { caller: [u8; 16], caller_name: String, node: [u8; 16], node_name: String },
     #[error("the node has connected to itself at this address. Leave out its own address")]
     Itself,
     #[error(
-        "two nodes run with one identity, {}: one is `{}` at {}, the other `{}` at {}. One data folder was copied to \
-         where another node runs, or is used twice: stop one of them, and give it an empty data folder to join with",
+        "two nodes run with one identity, {}: one is `{}` at {}, the other `{}` at {}. One data directory was copied to \
+         where another node runs, or is used twice: stop one of them, and give it an empty data directory to join with",
         id(&.there.id), .there.name, .there.address, .here.name, .here.address
     )]
     SameIdentity { there: Box<PeerName>, here: Box<PeerName> },
     #[error(
-        "node {} was expected at this address, and `{}` is there, node {}. Its address has changed, or its data folder \
+        "node {} was expected at this address, and `{}` is there, node {}. Its address has changed, or its data directory \
          was replaced: check the cluster's nodes", id(.expected), .found.name, id(&.found.id)
     )]
     AnotherNode { expected: [u8; 16], found: Box<PeerName> },

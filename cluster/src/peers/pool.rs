@@ -344,7 +344,7 @@ async fn connect(inner: &Arc<Inner>, traffic: Traffic, address: &str) -> Result<
             // A refusal is more informative than a missing response.
             Ok(Err(error)) if !matches!(failed, CallError::Refused { .. }) => failed = error,
             Ok(Err(_)) => {}
-            Err(e) => failed = unreachable(format!("connecting panicked ({e}): a bug of Ringhold")),
+            Err(e) => failed = unreachable(format!("connecting panicked ({e}): this is a bug in Ringhold")),
         }
     }
     Err(failed)

@@ -137,7 +137,7 @@ async fn streams(
                 Err(e) => {
                     if let Some(left_out) = counters.lines.panics.admit(connection.remote_address().ip()) {
                         let node = &peer.node.name;
-                        tracing::error!(node, left_out, "answering another node panicked ({e}): a bug of Ringhold");
+                        tracing::error!(node, left_out, "answering another node panicked ({e}): this is a bug in Ringhold");
                     }
                     return Err(Some(Fault::new(Close::Internal, "the node failed to answer: see its log")));
                 }

@@ -134,9 +134,9 @@ impl State {
             let device = self.devices.get(number).ok_or(Refused::NoSuchDevice(*number))?;
             let why = match () {
                 () if device.node != node => format!("node {} runs it", device.node),
-                () if *to == node => "that is the node that was given up".into(),
+                () if *to == node => "that node was declared dead".into(),
                 () if !self.nodes.contains_key(to) => "there is no such node".into(),
-                () if !loses && !device.in_sync.contains(to) => "that node does not have everything of it".into(),
+                () if !loses && !device.in_sync.contains(to) => "that node has no in-sync replica of it".into(),
                 () if let Some(name) = self.nodes[to].cannot_go_on_from(&self.nodes[&node]) => {
                     format!("that node has another version of `{name}`")
                 }

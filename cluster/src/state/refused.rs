@@ -13,19 +13,19 @@ pub enum Refused {
     #[error("the cluster is not founded yet: start its first node, and try again")]
     NotFounded,
     #[error(
-        "the node's data folder belongs to cluster {wanted}, and this is cluster `{name}` ({actual}): give it the addresses of its own \
-         cluster, or start it with an empty data folder"
+        "the node's data directory belongs to cluster {wanted}, and this is cluster `{name}` ({actual}): give it the addresses of its own \
+         cluster, or start it with an empty data directory"
     )]
     OtherCluster { wanted: String, actual: String, name: String },
     #[error("there is no node {0}: `ringhold cluster nodes` lists them")]
     NoSuchNode(NodeNumber),
     #[error("there is no device {0}: `ringhold cluster devices` lists them")]
     NoSuchDevice(DeviceNumber),
-    #[error("node {0} was removed from the cluster: to join again, start it with an empty data folder")]
+    #[error("node {0} was removed from the cluster: to join again, start it with an empty data directory")]
     Removed(NodeNumber),
     #[error(
         "node {other} has the name `{name}` already: give this one another (`node.name` in its configuration). If node {other} was this \
-         machine before it lost its data folder, remove it first (`ringhold node remove {other}` at another node)"
+         machine before it lost its data directory, remove it first (`ringhold node remove {other}` at another node)"
     )]
     NameTaken { name: String, other: NodeNumber },
     #[error(
@@ -36,7 +36,7 @@ pub enum Refused {
     #[error("{}", layouts(.0))]
     Layout(Vec<Layout>),
     #[error(
-        "the node can go on from versions {} to {} of the cluster's state, and the cluster is at version {version}: use the release \
+        "the node supports versions {} to {} of the cluster's state, and the cluster is at version {version}: use the release \
          that the others run", .versions.0, .versions.1
     )]
     Version { version: u16, versions: (u16, u16) },
@@ -49,17 +49,17 @@ pub enum Refused {
     TooMany { what: String, count: u64, most: u64 },
     #[error("{what} must have 1 to {NAME_BYTES_MAX} bytes, not {bytes}")]
     BadName { what: String, bytes: u64 },
-    #[error("two devices of the node are called `{0}`: each needs a name of its own")]
+    #[error("two devices of the node are called `{0}`: each needs a unique name")]
     SameDevice(String),
     #[error(
         "node {node} still owns {shards} shards: drain it (`ringhold node drain`), and have them moved away (`ringhold cluster rebalance`). \
-         If it is gone for good with the only copy of them, a backup alone brings them back (`ringhold cluster restore`), and \
-         `--lose-shards` goes on without them"
+         If it is permanently lost with their only replica, only a backup can restore them (`ringhold cluster restore`); \
+         `--lose-shards` continues without them"
     )]
     StillOwns { node: NodeNumber, shards: u32 },
     #[error(
-        "node {0} is alive, or has just died. In the one case have its shards moved away (`ringhold node drain`, `ringhold cluster \
-         rebalance`), in the other try again in a moment"
+        "node {0} is alive, or has just died. If it is alive, move its shards away (`ringhold node drain`, `ringhold cluster \
+         rebalance`). Otherwise try again in a moment"
     )]
     Lives(NodeNumber),
     #[error("node {0} is the last one: a cluster has at least one")]
@@ -72,19 +72,19 @@ pub enum Refused {
     NoSuchShards { shards: String, last: u32 },
     #[error("device {to} belongs to node {node}, which is draining: nothing is moved there")]
     ToDraining { to: DeviceNumber, node: NodeNumber },
-    #[error("device {device} cannot have its copies on nodes {}: {why}", numbers(replicas))]
+    #[error("device {device} cannot have its replicas on nodes {}: {why}", numbers(replicas))]
     BadReplicas { device: DeviceNumber, replicas: Vec<NodeNumber>, why: String },
     #[error("device {device} is in term {now}, and the request is from term {term}: another node may run it by now")]
     OtherTerm { device: DeviceNumber, term: u64, now: u64 },
     #[error("the replicas of device {device} have changed in the meantime: read them again")]
     Changed { device: DeviceNumber },
-    #[error("node {node} is no replica of device {device}")]
+    #[error("node {node} is not a replica of device {device}")]
     NotReplica { device: DeviceNumber, node: NodeNumber },
     #[error("device {device} cannot start on node {node}: {why}")]
     CannotBegin { device: DeviceNumber, node: NodeNumber, why: String },
     #[error("device {device} cannot be removed: {why}")]
     CannotRetire { device: DeviceNumber, why: String },
-    #[error("node {node} was given up {now} times, and the request is from when that number was {times}")]
+    #[error("node {node} was declared dead {now} times, and the request is from when that number was {times}")]
     GivenUp { node: NodeNumber, times: u64, now: u64 },
     #[error("{}", InvalidSetting::Unknown(.0.clone()))]
     NoSuchSetting(String),
@@ -111,8 +111,8 @@ pub enum Refused {
     #[error("{0}")]
     BadTenant(String),
     #[error(
-        "device {to} belongs to node {node}, whose version of actor type `{name}` does not go on from the one that its actors have: bring \
-         that node up to date first"
+        "device {to} belongs to node {node}, whose version of actor type `{name}` cannot convert the state that its actors have: upgrade \
+         that node first"
     )]
     OlderType { name: String, to: DeviceNumber, node: NodeNumber },
 }
@@ -135,7 +135,7 @@ fn grades(here: &[String], there: &[String], other: NodeNumber) -> String {
     let here = here.iter().map(|name| format!("`{name}` is `committed` here and `fast` on node {other}"));
     let there = there.iter().map(|name| format!("`{name}` is `fast` here and `committed` on node {other}"));
     format!(
-        "actors would lose or gain a promise with the node that runs them: {}. Name the same types on all nodes (`actors.committed` in \
+        "the durability of actors would depend on the node that runs them: {}. Name the same types on all nodes (`actors.committed` in \
          their configuration)",
         here.chain(there).collect::<Vec<_>>().join("; ")
     )
@@ -148,8 +148,8 @@ fn layouts(all: &[Layout]) -> String {
         .collect();
     format!(
         "the node was built with other actor types than the cluster has: {}. Build all nodes from the same actor modules (a change \
-         to a state, a message or a reply changes the layout), or say in the module what it looked like before (`pub mod v1`), \
-         and convert there what has not kept its name (`pub fn state(old: State) -> super::State`)",
+         to a state, a message or a reply changes the layout), or declare the previous version in the module (`pub mod v1`), \
+         and convert renamed fields there (`pub fn state(old: State) -> super::State`)",
         each.join("; ")
     )
 }

@@ -14,11 +14,11 @@ const ENCODED_AS: u16 = 3;
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Unreadable {
     #[error(
-        "what the cluster had agreed on has version {0}, and this build of Ringhold reads {VERSION_MIN} to {VERSION}: use the \
+        "the cluster's state has version {0}, and this build of Ringhold reads {VERSION_MIN} to {VERSION}: use the \
          release that wrote it"
     )]
     OtherVersion(u16),
-    #[error("what the cluster had agreed on cannot be read: {0}")]
+    #[error("cannot read the cluster's state: {0}")]
     Bad(String),
 }
 

@@ -417,10 +417,10 @@ fn the_devices_of_a_node_that_is_given_up_begin_where_everything_of_them_is() {
     let give_up = |times, to| Command::GiveUp { node: 1, times, devices: BTreeMap::from([(0, to)]) };
     let before = state.clone();
     for (command, why) in [
-        (give_up(0, 3), "that node does not have everything of it"),
-        (give_up(0, 1), "that is the node that was given up"),
+        (give_up(0, 3), "that node has no in-sync replica of it"),
+        (give_up(0, 1), "that node was declared dead"),
         (give_up(0, 9), "there is no such node"),
-        (give_up(1, 2), "was given up 0 times"),
+        (give_up(1, 2), "was declared dead 0 times"),
         (Command::GiveUp { node: 1, times: 0, devices: BTreeMap::from([(1, 3)]) }, "node 2 runs it"),
         (Command::GiveUp { node: 8, times: 0, devices: BTreeMap::new() }, "there is no node 8"),
     ] {

@@ -117,7 +117,10 @@ async fn the_removal_of_a_node_whose_vote_no_other_can_take_ends_in_time() {
     world.crash(nodes.remove(1)).await;
     sleep(Duration::from_secs(1)).await;
     let removed = timeout(SOON * 2, nodes[0].propose(Command::Remove { node: 1 }, SOON)).await.expect("it ends");
-    assert!(matches!(&removed, Err(Error::Change(why)) if why.contains("still votes")), "{removed:?}");
+    assert!(
+        matches!(&removed, Err(Error::Change(why)) if why.contains("cannot remove node 1 from the voters")),
+        "{removed:?}"
+    );
     proposed(&nodes[0], token(1)).await.unwrap();
 }
 

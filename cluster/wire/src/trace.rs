@@ -39,7 +39,7 @@ pub struct Traceparent {
 
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "`{0}` is no W3C traceparent: it must look like 00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01, with a trace and a \
+    "`{0}` is not a W3C traceparent: it must look like 00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01, with a trace and a \
      parent that are not zero"
 )]
 pub struct BadTraceparent(String);

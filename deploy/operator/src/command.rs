@@ -22,14 +22,14 @@ pub struct Ringhold {
 
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    #[error("{} cannot be run: {why}. Name the program with --ringhold", program.display())]
+    #[error("cannot run {}: {why}. Name the program with --ringhold", program.display())]
     Run { program: PathBuf, why: io::Error },
     /// The command failed. The message is human-readable.
     #[error("{message}")]
     Failed { code: i32, message: String },
-    #[error("`ringhold {command}` did not end within {} s", LIMIT.as_secs())]
+    #[error("`ringhold {command}` did not finish within {} s", LIMIT.as_secs())]
     TooSlow { command: String },
-    #[error("`ringhold {command}` has printed something unexpected: {text}")]
+    #[error("`ringhold {command}` printed unexpected output: {text}")]
     Unexpected { command: String, text: String },
 }
 

@@ -36,7 +36,7 @@ use resource::RingholdCluster;
 #[derive(Parser)]
 #[command(version)]
 struct Cli {
-    /// The `ringhold` program, of the release of the nodes or the next
+    /// The `ringhold` program, from the nodes' release or the next one
     #[arg(long, default_value = "ringhold")]
     ringhold: PathBuf,
 
@@ -66,9 +66,7 @@ async fn main() -> ExitCode {
     let client = match Client::try_default().await {
         Ok(client) => client,
         Err(why) => {
-            eprintln!(
-                "error: there is no cluster of Kubernetes to work in: {why}. Run this in a pod, or set KUBECONFIG"
-            );
+            eprintln!("error: cannot find a Kubernetes cluster: {why}. Run this in a pod, or set KUBECONFIG");
             return ExitCode::FAILURE;
         }
     };

@@ -108,7 +108,7 @@ impl Observed {
                 };
             }
             _ => {
-                let what = "several disks are lost. Bring their volumes back, or delete the claims of those that are gone for good";
+                let what = "several disks are lost. Restore their volumes, or delete the claims of the volumes that are permanently lost";
                 return Step::Stuck(what.into());
             }
         }
@@ -125,7 +125,7 @@ impl Observed {
             return Step::Restart { ordinal: pod.ordinal, member: None };
         }
         let Some(members) = &self.members else {
-            return Step::Wait("the nodes to agree: no majority of them answers yet".into());
+            return Step::Wait("a quorum of the nodes to answer".into());
         };
         let member = |ordinal: u32| {
             let at = members.iter().filter(|member| member.ordinal == Some(ordinal));
@@ -141,7 +141,7 @@ impl Observed {
             return match gone.shards {
                 0 => Step::Forget { member: gone.number },
                 shards => Step::Stuck(format!(
-                    "node {number} is gone with the only copy of {shards} shards. Restore a backup, or go on without their actors' \
+                    "node {number} is gone with the only replica of {shards} shards. Restore a backup, or continue without their actors' \
                      state: kubectl exec POD -- ringhold node remove {number} --lose-shards --yes --tls /etc/ringhold/tls",
                     number = gone.number
                 )),
@@ -151,7 +151,7 @@ impl Observed {
         if let Some(leaves) =
             members.iter().find(|member| member.ordinal.is_some_and(|ordinal| ordinal >= self.replicas))
         {
-            return Step::Wait(format!("node {} to end", leaves.number));
+            return Step::Wait(format!("node {} to exit", leaves.number));
         }
         if self.replicas > self.wanted {
             let ordinal = self.replicas - 1;

@@ -54,18 +54,18 @@ pub enum Error {
     File(#[from] std::io::Error),
     #[error("spec.config: {0}")]
     Config(#[from] toml::ser::Error),
-    #[error("the secret {secret} is gone, and with it the key that renews certificates. Restore it")]
+    #[error("the secret {secret} is missing. It contains the key that renews certificates: restore it")]
     AuthorityLost { secret: String },
     #[error(
-        "there is a {kind} `{name}` that is not this cluster's. Delete it, or give the cluster another name. What a deleted cluster of \
-         this name had goes by itself"
+        "the {kind} `{name}` does not belong to this cluster. Delete it, or give the cluster another name. The objects of a deleted \
+         cluster with this name are removed automatically"
     )]
     NotOurs { kind: String, name: String },
     #[error(
-        "`{name}` cannot be a cluster's name: take at most {NAME_MAX} lower-case letters, digits and dashes, the first a letter"
+        "`{name}` cannot be a cluster's name: use at most {NAME_MAX} lower-case letters, digits and dashes, starting with a letter"
     )]
     Name { name: String },
-    #[error("spec.storage cannot be changed: set it back to what the disks were made with")]
+    #[error("spec.storage cannot be changed: restore the value with which the disks were created")]
     Storage,
 }
 
@@ -140,8 +140,8 @@ pub async fn reconcile(cluster: Arc<RingholdCluster>, context: Arc<Context>) -> 
     let mut status = cluster.status.clone().unwrap_or_default();
     let outcome = round.advance(&mut status).await;
     let (state, summary, pause) = match &outcome {
-        Ok(Step::Settled) => (State::Settled, "all nodes run as wanted".into(), SETTLED),
-        Ok(Step::Wait(what)) => (State::Busy, format!("waits for {what}"), BUSY),
+        Ok(Step::Settled) => (State::Settled, "all nodes match the spec".into(), SETTLED),
+        Ok(Step::Wait(what)) => (State::Busy, format!("waiting for {what}"), BUSY),
         Ok(Step::Stuck(why)) => (State::Failed("NeedsDecision"), why.clone(), FAILED),
         Ok(step) => (State::Busy, round.names.tells(step), BUSY),
         Err(why) if why.is_users() => (State::Failed("InvalidConfiguration"), why.to_string(), FAILED),
@@ -202,14 +202,14 @@ impl Names {
     /// Describes a step for the resource's status.
     fn tells(&self, step: &Step) -> String {
         match step {
-            Step::Resize(count) => format!("changes the number of pods to {count}"),
-            Step::ReplaceDisk(ordinal) => format!("replaces the lost disk of {}", self.pod(*ordinal)),
-            Step::DeleteDisk(ordinal) => format!("deletes the disk of {}", self.pod(*ordinal)),
-            Step::Shrink { ordinal, .. } => format!("removes {}", self.pod(*ordinal)),
-            Step::Restart { ordinal, .. } => format!("restarts {}", self.pod(*ordinal)),
-            Step::Undrain { ordinal, .. } => format!("gives {} shards again", self.pod(*ordinal)),
-            Step::Forget { member } => format!("removes node {member}, which is gone, from the cluster"),
-            Step::Rebalance => "spreads the shards over all nodes".into(),
+            Step::Resize(count) => format!("changing the number of pods to {count}"),
+            Step::ReplaceDisk(ordinal) => format!("replacing the lost disk of {}", self.pod(*ordinal)),
+            Step::DeleteDisk(ordinal) => format!("deleting the disk of {}", self.pod(*ordinal)),
+            Step::Shrink { ordinal, .. } => format!("removing {}", self.pod(*ordinal)),
+            Step::Restart { ordinal, .. } => format!("restarting {}", self.pod(*ordinal)),
+            Step::Undrain { ordinal, .. } => format!("letting {} receive shards again", self.pod(*ordinal)),
+            Step::Forget { member } => format!("removing the lost node {member} from the cluster"),
+            Step::Rebalance => "rebalancing the shards".into(),
             Step::Wait(what) | Step::Stuck(what) => what.clone(),
             Step::Settled => String::new(),
         }
@@ -312,7 +312,7 @@ impl Round<'_> {
                     return Ok(Step::Wait(format!("{left} shards to leave {}", names.pod(*ordinal))));
                 }
                 if !self.can_vote_without(*member).await? {
-                    return Ok(Step::Wait(format!("a majority of the voters without {}", names.pod(*ordinal))));
+                    return Ok(Step::Wait(format!("a quorum without {}", names.pod(*ordinal))));
                 }
                 self.apply(set(*ordinal)).await?;
             }

@@ -8,7 +8,7 @@ use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-/// A cluster of Ringhold nodes, each a pod with a disk of its own.
+/// A cluster of Ringhold nodes, each a pod with a dedicated disk.
 // The two columns of the same type are intentional.
 #[allow(clippy::duplicated_attributes)]
 #[derive(CustomResource, Clone, Debug, Deserialize, Serialize, JsonSchema)]
@@ -31,7 +31,7 @@ use serde_json::Value;
 )]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct Spec {
-    /// How many nodes there are. With three or more, the cluster survives the loss of one.
+    /// The number of nodes. With three or more, the cluster survives the loss of one.
     #[serde(default = "three")]
     #[schemars(range(min = 1, max = 100))]
     pub nodes: u32,
@@ -39,7 +39,7 @@ pub struct Spec {
     /// The container image of the nodes.
     pub image: String,
 
-    /// The GPUs that each node needs. Without this, nodes run their actors on processors.
+    /// The GPUs that each node needs. Without this, nodes run their actors on CPUs.
     pub gpus: Option<Gpus>,
 
     /// The disk of each node. It cannot be changed later.
@@ -47,7 +47,7 @@ pub struct Spec {
     pub storage: Storage,
 
     /// Sections of the nodes' configuration, as in ringhold.toml: queues, checkpoints, telemetry, supervision, actors, limits, log and
-    /// others. The operator adds what it decides itself: addresses, certificates and the data folder.
+    /// others. The operator sets the addresses, the certificates and the data directory.
     #[serde(default)]
     #[schemars(schema_with = "any_object")]
     pub config: BTreeMap<String, Value>,
@@ -56,7 +56,7 @@ pub struct Spec {
     #[serde(default)]
     pub tenants: Vec<Tenant>,
 
-    /// Metadata and spec for the pods, added to what the operator writes: labels, annotations, resources, tolerations, sidecars and so
+    /// Metadata and spec for the pods, merged into the operator's template: labels, annotations, resources, tolerations, sidecars and so
     /// on. Containers, volumes and variables with the same name are merged. The node's container is named `ringhold`.
     #[serde(default)]
     #[schemars(schema_with = "any_object")]
@@ -75,17 +75,17 @@ fn any_object(_: &mut SchemaGenerator) -> Schema {
 #[derive(Clone, Debug, Deserialize, Serialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct Gpus {
-    /// How many each node has.
+    /// The number of GPUs per node.
     #[serde(default = "one")]
     #[schemars(range(min = 1, max = 16))]
     pub per_node: u32,
 
-    /// The least compute capability, such as "8.0".
+    /// The minimum compute capability, such as "8.0".
     #[serde(default = "least_capability")]
     #[schemars(regex(pattern = r"^[0-9]{1,3}\.[0-9]$"))]
     pub min_capability: String,
 
-    /// The least memory of a GPU, in MiB.
+    /// The minimum memory of a GPU, in MiB.
     pub min_memory_mib: Option<u32>,
 }
 
@@ -101,11 +101,11 @@ fn least_capability() -> String {
 #[derive(Clone, Debug, Deserialize, Serialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct Storage {
-    /// Its size, such as "10Gi".
+    /// The size of the disk, such as "10Gi".
     #[serde(default = "ten_gib")]
     pub size: String,
 
-    /// Its storage class; unset: the default one.
+    /// The storage class. If unset, the default class is used.
     pub class: Option<String>,
 }
 
@@ -119,38 +119,38 @@ impl Default for Storage {
     }
 }
 
-/// A tenant and its quotas; a quota that is not set is no limit.
+/// A tenant and its quotas. A quota that is not set is unlimited.
 #[derive(Clone, Debug, Deserialize, Serialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct Tenant {
-    /// Its name: lower-case letters, digits and dashes.
+    /// The tenant's name: lower-case letters, digits and dashes.
     #[schemars(length(max = 40), regex(pattern = "^[a-z0-9]([-a-z0-9]*[a-z0-9])?$"))]
     pub name: String,
-    /// How many actors it may have.
+    /// The maximum number of the tenant's actors.
     #[schemars(range(min = 0))]
     pub actors: Option<i64>,
-    /// How much memory its actors may take.
+    /// The maximum memory of the tenant's actors.
     #[schemars(range(min = 0))]
     pub memory_bytes: Option<i64>,
-    /// How many messages its clients may send in a second.
+    /// The maximum number of messages per second from the tenant's clients.
     #[schemars(range(min = 0))]
     pub messages_per_second: Option<i64>,
 }
 
-/// What the operator reports.
+/// The state of the cluster, as the operator observed it.
 #[derive(Clone, Debug, Default, PartialEq, Deserialize, Serialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Status {
-    /// The cluster's id, once it was founded.
+    /// The cluster's id, once the cluster has been created.
     pub id: Option<String>,
-    /// How many pods there are, and how many of them are ready.
+    /// The number of pods, and how many of them are ready.
     #[serde(default)]
     pub nodes: u32,
     #[serde(default)]
     pub ready: u32,
-    /// Selects the pods.
+    /// The label selector of the pods.
     pub selector: Option<String>,
-    /// What the operator does or waits for.
+    /// The operator's current step, or the condition that it is waiting for.
     pub summary: Option<String>,
     /// The pods whose nodes are drained, to be restarted or removed.
     #[serde(default)]

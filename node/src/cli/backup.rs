@@ -89,9 +89,9 @@ fn restore_copy(
     output.result(value, || {
         format!(
             "cluster `{}` ({}) in {data_dir} starts from the backup of cluster `{}` ({}) at {} UTC: {}\n\
-             `ringhold node start` with this folder runs its first node, which has all of them; `ringhold cluster token` \
-             then makes tokens for other nodes to join. They get their shares by themselves, with `rebalance=manual` by `ringhold \
-             cluster rebalance`\n",
+             `ringhold node start` with this directory runs its first node, which has all of them; `ringhold cluster token` \
+             then makes tokens for other nodes to join. They receive shards automatically, or with `rebalance=manual` through \
+             `ringhold cluster rebalance`\n",
             restored.name,
             restored.cluster,
             contents.cluster.name,

@@ -43,7 +43,7 @@ pub fn run(globals: &Globals, output: Output) -> Result<u8, Failure> {
             Ok(devices) if machine.is_some() => text.push_str(&format!("\n{}", devices_text(devices))),
             Ok(devices) => text.push_str(&devices_text(devices)),
             Err(failure) if failure.code == exit::UNREACHABLE => {
-                text.push_str("\nno node of this folder runs here: `ringhold node start` starts one\n");
+                text.push_str("\nno node is running with this data directory: `ringhold node start` starts one\n");
             }
             Err(failure) => text.push_str(&format!("\nits node did not report its devices: {}\n", failure.message)),
         }

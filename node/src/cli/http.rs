@@ -58,7 +58,7 @@ pub fn run(options: &Options, globals: &Globals, registry: Registry, output: Out
                 Listen::Tcp(_) => (String::new(), format!("The console is at {url}/\n")),
                 Listen::Unix(path) => (format!("--unix-socket {path:?} "), String::new()),
             };
-            format!("listening at {address}; Ctrl-C ends it. Try: curl {socket}{url}/actors\n{console}")
+            format!("listening at {address}; Ctrl-C stops it. Try: curl {socket}{url}/actors\n{console}")
         });
         tokio::select! {
             never = gateway.serve() => match never {},

@@ -38,7 +38,7 @@ pub fn of_export(
     let copies = store.replicas();
     match member {
         Ok(Some(member)) => lacks.extend(of_shards(&member.known.state, &numbers(member), &copies)),
-        _ if !copies.is_empty() => lacks.push(format!("copies of {}", counted(copies.len() as u64, "other device"))),
+        _ if !copies.is_empty() => lacks.push(format!("replicas of {}", counted(copies.len() as u64, "other device"))),
         Err(why) if chosen.len() > 1 => lacks.push(format!("which device has which shards, if any have moved ({why})")),
         _ => {}
     }
@@ -58,8 +58,8 @@ fn of_shards(state: &State, own: &[DeviceNumber], copies: &[DeviceNumber]) -> Ve
     if others > 0 {
         let held = copies.iter().filter(|device| state.shards_of(**device).next().is_some()).count();
         let held = match held {
-            0 => "no copies of them are here".into(),
-            held => format!("the folder has copies of {}", counted(held as u64, "such device")),
+            0 => "no replicas of them are here".into(),
+            held => format!("the directory contains replicas of {}", counted(held as u64, "such device")),
         };
         lacks.push(format!("the actors in {}, which other devices own; {held}", counted(others as u64, "shard")));
     }
@@ -109,7 +109,7 @@ pub fn of_import(
 /// Explains why a directory that contains only replicas is not exported.
 pub fn only_copies(copies: u64) -> String {
     format!(
-        "there is nothing to export but copies of {}, which an export leaves out. {REMEDY}",
+        "there is nothing to export but replicas of {}, which an export leaves out. {REMEDY}",
         counted(copies, "other device")
     )
 }

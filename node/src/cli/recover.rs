@@ -67,17 +67,17 @@ pub fn recover(
     });
     output.result(value, || {
         let mut text = format!(
-            "cluster `{name}` ({}) goes on in {data_dir}: start its first node, now node {}, with `ringhold node start`\n",
+            "cluster `{name}` ({}) continues in {data_dir}: start its first node, now node {}, with `ringhold node start`\n",
             recovered.cluster, recovered.node
         );
         text.push_str(match has_authority {
             true => {
-                "`ringhold cluster token` then makes tokens for other nodes, which join with empty data folders. They get their shares by \
-                 themselves, with `rebalance=manual` by `ringhold cluster rebalance`\n"
+                "`ringhold cluster token` then makes tokens for other nodes, which join with empty data directories. They receive shards \
+                 automatically, or with `rebalance=manual` through `ringhold cluster rebalance`\n"
             }
             false => {
-                "The key of the cluster's authority (ca.key) is lost: clients go on, but no node can join before the cluster has a new authority. \
-                 docs/certificates.md says how\n"
+                "The key of the cluster's authority (ca.key) is lost: clients keep working, but no node can join before the cluster has a new authority. \
+                 See docs/certificates.md\n"
             }
         });
         text
@@ -171,13 +171,11 @@ fn missing(remains: &Remains) -> Vec<String> {
         let shards = counted(device.shards.into(), "shard");
         match &device.copy {
             None => Some(format!(
-                "all actors in the {shards} of {of}, of which there is no copy here. They begin again without a state."
+                "all actors in the {shards} of {of}, which has no replica here. They restart with their initial state."
             )),
-            Some(copy) if let Some(damage) = &copy.damage => {
-                Some(format!("some of what was committed on {of}: {damage}"))
-            }
+            Some(copy) if let Some(damage) = &copy.damage => Some(format!("some committed changes on {of}: {damage}")),
             Some(copy) if !copy.complete => Some(format!(
-                "what was committed last on {of}, whose copy here was not in sync{}.",
+                "the last committed changes on {of}, whose replica here was not in sync{}.",
                 copy.checkpoint.map_or(String::new(), |(_, at_us)| format!(": it is of {} UTC", utc(at_us)))
             )),
             Some(_) => None,

@@ -47,8 +47,8 @@ pub fn check(globals: &Globals, registry: &Registry, output: Output) -> Result<u
             let changes = converted.iter().map(|(name, from, to)| format!("`{name}`: version {from} becomes {to}\n"));
             let changes = changes.collect::<String>();
             match &problems[..] {
-                [] => format!("{changes}this binary goes on with all that the node has\n"),
-                _ => format!("{changes}this binary would refuse to go on:\n\n{}\n", problems.join("\n\n")),
+                [] => format!("{changes}this binary is compatible with the node and its data\n"),
+                _ => format!("{changes}this binary is not compatible with the node:\n\n{}\n", problems.join("\n\n")),
             }
         });
         Ok(if problems.is_empty() { exit::OK } else { exit::REFUSED })

@@ -36,7 +36,7 @@ impl fmt::Display for Recovery {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let done = match self.blow {
             Blow::Kill => "killed the host of device",
-            Blow::KillInCheckpoint => "killed, while a checkpoint was being made, the host of device",
+            Blow::KillInCheckpoint => "during a checkpoint, killed the host of device",
             Blow::Hang => "hung the host of device",
         };
         write!(f, "chaos: {done} `{}`: it ran again after {} ms", self.device, self.took.as_millis())
@@ -46,7 +46,7 @@ impl fmt::Display for Recovery {
 /// Why a fault could not be injected, or a device did not recover.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    #[error("the host of device `{0}` cannot be sent a signal: {1}")]
+    #[error("cannot send a signal to the host of device `{0}`: {1}")]
     Signal(String, rustix::io::Errno),
     #[error("device `{device}` did not run again within {} s", LIMIT.as_secs())]
     NotBack { device: String },
@@ -62,8 +62,8 @@ pub struct Chaos {
 /// How long a device may take to recover.
 const LIMIT: Duration = Duration::from_secs(30);
 /// How long to wait for a checkpoint. An idle device makes none.
-const CHECKPOINT_LIMIT: Duration = Duration::from_secs(3);
-const LOOK_EVERY: Duration = Duration::from_millis(1);
+const CHECKPOINT_TIMEOUT: Duration = Duration::from_secs(3);
+const POLL_INTERVAL: Duration = Duration::from_millis(1);
 /// The faults, which happen in random order.
 const BLOWS: [Blow; 5] = [Blow::Kill, Blow::Kill, Blow::KillInCheckpoint, Blow::Hang, Blow::Hang];
 
@@ -101,10 +101,10 @@ async fn strike(device: Arc<Device>, mut blow: Blow) -> Result<Recovery, Error> 
     if blow == Blow::KillInCheckpoint {
         let begun = async {
             while !device.checkpointing.is_busy() {
-                sleep(LOOK_EVERY).await;
+                sleep(POLL_INTERVAL).await;
             }
         };
-        if timeout(CHECKPOINT_LIMIT, begun).await.is_err() {
+        if timeout(CHECKPOINT_TIMEOUT, begun).await.is_err() {
             blow = Blow::Kill;
         }
     }
@@ -126,7 +126,7 @@ async fn runs(device: &Device, old: Option<Pid>) -> Result<Pid, Error> {
             {
                 return pid;
             }
-            sleep(LOOK_EVERY).await;
+            sleep(POLL_INTERVAL).await;
         }
     };
     timeout(LIMIT, running).await.map_err(|_| Error::NotBack { device: device.name.clone() })

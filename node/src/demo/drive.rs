@@ -106,9 +106,9 @@ pub enum Error {
 }
 
 /// How long the actors may take to finish after the last flight was sent.
-const SETTLE_LIMIT: Duration = Duration::from_secs(60);
+const SETTLE_TIMEOUT: Duration = Duration::from_secs(60);
 /// The timeout of each request about devices.
-const REQUEST_LIMIT: Duration = Duration::from_secs(30);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
 /// The number of flights between two progress updates.
 const PROGRESS_STEP: u64 = 512;
@@ -220,21 +220,21 @@ fn survived(
 /// Waits until no messages are left: none in flight to a node, queued in a node, or in flight between nodes.
 async fn settle(client: &Client, nodes: &[Arc<Watched>]) -> Result<(), Error> {
     client.flush().await?;
-    let deadline = Instant::now() + SETTLE_LIMIT;
+    let deadline = Instant::now() + SETTLE_TIMEOUT;
     let mut last = None;
     loop {
         let left = deadline.saturating_duration_since(Instant::now());
         let request = Request::Settle { timeout_ms: left.as_millis() as u64 };
         let mut queued = 0;
         for node in nodes.iter().filter(|node| !node.is_gone()) {
-            match node.request(request.clone(), left + REQUEST_LIMIT).await? {
+            match node.request(request.clone(), left + REQUEST_TIMEOUT).await? {
                 Response::Settled(settled) if settled.settled => {}
                 Response::Settled(settled) => queued += settled.queued.max(1),
                 _ => return Err(Error::Strange { asked: "a request to settle" }),
             }
         }
         if queued > 0 {
-            return Err(Error::Unsettled { queued, waited: SETTLE_LIMIT });
+            return Err(Error::Unsettled { queued, waited: SETTLE_TIMEOUT });
         }
         // Each node was idle when it was asked, but not necessarily all at the same time. If no node has handled a
         // message between two such rounds, no node has sent one to another node either.
@@ -260,7 +260,7 @@ async fn read_back(client: &Client) -> Result<States, TableError> {
             Ok(states)
         };
         match read.await {
-            Err(_) if began.elapsed() < SETTLE_LIMIT => tokio::time::sleep(RETRY_PAUSE).await,
+            Err(_) if began.elapsed() < SETTLE_TIMEOUT => tokio::time::sleep(RETRY_PAUSE).await,
             read => return read,
         }
     }
@@ -278,7 +278,7 @@ async fn states_of<A: Actor>(snapshot: &Snapshot) -> Result<BTreeMap<Key, A::Sta
 async fn devices(nodes: &[Arc<Watched>]) -> Result<Vec<DeviceStatus>, Error> {
     let mut all = Vec::new();
     for node in nodes.iter().filter(|node| !node.is_gone()) {
-        match node.request(Request::Devices, REQUEST_LIMIT).await? {
+        match node.request(Request::Devices, REQUEST_TIMEOUT).await? {
             Response::Devices(devices) => all.extend(devices),
             _ => return Err(Error::Strange { asked: "a request for its devices" }),
         }

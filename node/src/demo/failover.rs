@@ -28,9 +28,9 @@ const LIMIT: Duration = Duration::from_secs(60);
 pub enum Error {
     #[error(transparent)]
     Nodes(#[from] nodes::Error),
-    #[error("the client that asks the shards of the node that is killed did not connect: {0}")]
+    #[error("cannot connect the client that measures the failover: {0}")]
     Connect(Box<client::Error>),
-    #[error("node `{name}` cannot be killed: {why}")]
+    #[error("cannot kill node `{name}`: {why}")]
     Kill { name: &'static str, why: io::Error },
     #[error("shard {shard} of node `{name}` did not answer {when}: {why}")]
     Silent { shard: usize, name: &'static str, when: &'static str, why: Box<AskError> },

@@ -47,23 +47,23 @@ pub const NO_TAIL: Key = match Key::name("NOTAIL") {
 /// Why a file of flights cannot be read.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
-    #[error("the flights are cut short: {what} needs {wanted} bytes, and {left} are left")]
+    #[error("the flights are truncated: {what} needs {wanted} bytes, and {left} are left")]
     Short { what: &'static str, wanted: usize, left: usize },
     #[error("this is not a file of flights: it starts with {0:02x?}, not with `RHFLIGHT`")]
     Magic([u8; 8]),
     #[error("the flights are of format version {0}; this build reads version {VERSION}")]
     Version(u32),
-    #[error("the flights claim a body of {0} bytes; the most that is read is {BODY_BYTES_MAX}")]
+    #[error("the flights claim a body of {0} bytes; the limit is {BODY_BYTES_MAX}")]
     TooLarge(u64),
-    #[error("the flights cannot be decompressed: {0}")]
+    #[error("cannot decompress the flights: {0}")]
     Compression(String),
-    #[error("the flights decompress to {found} bytes, and the header promises {promised}")]
+    #[error("the flights decompress to {found} bytes, but the header specifies {promised}")]
     Length { promised: u64, found: u64 },
-    #[error("the flights are damaged: their checksum is {found:016x}, and the header promises {promised:016x}")]
+    #[error("the flights are damaged: their checksum is {found:016x}, but the header specifies {promised:016x}")]
     Checksum { promised: u64, found: u64 },
     #[error("{what} number {index} is not a name in ASCII")]
     Name { what: &'static str, index: usize },
-    #[error("flight {flight}: {what} is {value}, and the most it can be is {max}")]
+    #[error("flight {flight}: {what} is {value}, but the maximum is {max}")]
     Range { flight: usize, what: &'static str, value: u64, max: u64 },
     #[error("flight {0} was not cancelled, and yet has no tail number")]
     TailMissing(usize),

@@ -35,11 +35,11 @@ use crate::shipped::flights::{aircraft, airport, carrier};
 pub const NAMES: [&str; 3] = ["a", "b", "c"];
 
 /// How long a node may take to report its address.
-const UP_LIMIT: Duration = Duration::from_secs(60);
+const START_TIMEOUT: Duration = Duration::from_secs(60);
 /// How long the nodes may take to form a cluster, distribute the shards and replicate each other's checkpoints.
-const READY_LIMIT: Duration = Duration::from_secs(60);
-const LOOK_EVERY: Duration = Duration::from_millis(20);
-const REQUEST_LIMIT: Duration = Duration::from_secs(10);
+const READY_TIMEOUT: Duration = Duration::from_secs(60);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 /// Each node needs two cores, and so does the client. With fewer cores, a node may well be silent for longer than the
 /// default lease.
 const CORES: usize = 2 * (NAMES.len() + 1);
@@ -47,7 +47,7 @@ const LEASE: Duration = Duration::from_millis(700);
 /// Short, because the nodes are never restarted and their unfinished work does not matter.
 const DRAIN_TIMEOUT: Duration = Duration::from_millis(500);
 /// The time between SIGTERM and SIGKILL.
-const STOP_LIMIT: Duration = Duration::from_secs(10);
+const STOP_TIMEOUT: Duration = Duration::from_secs(10);
 const TOKEN_VALID_S: u64 = 600;
 /// The number of lines of a node's log that an error includes.
 const LOG_LINES: usize = 8;
@@ -55,13 +55,13 @@ const LOG_LINES: usize = 8;
 /// Why the cluster did not start, or failed later.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    #[error("node `{name}` cannot be started: {why}")]
+    #[error("cannot start node `{name}`: {why}")]
     Start { name: &'static str, why: io::Error },
     #[error("node `{name}` did not come up: {why}")]
     NotUp { name: &'static str, why: String },
-    #[error("node `{name}` ended by itself ({status})")]
+    #[error("node `{name}` exited unexpectedly ({status})")]
     Ended { name: &'static str, status: ExitStatus },
-    #[error("the nodes were not ready within {} s: {missing}", READY_LIMIT.as_secs())]
+    #[error("the nodes were not ready within {} s: {missing}", READY_TIMEOUT.as_secs())]
     NotReady { missing: String },
     #[error("the demo cannot manage its nodes: {0}")]
     Identity(#[from] tls::Error),
@@ -131,7 +131,7 @@ impl Nodes {
         }
         let status = ready(first, &founder).await?;
         for ((name, process), address) in self.processes.iter().zip(addresses) {
-            let gone = || Error::NotUp { name, why: "it has already ended".into() };
+            let gone = || Error::NotUp { name, why: "it has already exited".into() };
             let pid = process.id().and_then(|pid| Pid::from_raw(pid as i32)).ok_or_else(gone)?;
             let number = status.nodes.iter().find(|node| node.name == *name).ok_or_else(gone)?.number;
             let watched = Arc::new(self.watch(name, &address).await?);
@@ -163,7 +163,7 @@ impl Nodes {
                     _ => {}
                 }
             }
-            sleep(LOOK_EVERY).await;
+            sleep(POLL_INTERVAL).await;
         }
     }
 
@@ -202,7 +202,7 @@ impl Nodes {
             // A node that has already exited needs no signal.
             let _ = kill_process(pid, Signal::TERM);
         }
-        let deadline = Instant::now() + STOP_LIMIT;
+        let deadline = Instant::now() + STOP_TIMEOUT;
         for (_, mut process) in self.processes {
             if timeout_at(deadline, process.wait()).await.is_err() {
                 // This also waits for the process, so that nothing writes to the directory any more.
@@ -293,14 +293,14 @@ pub fn this_binary(log: &Path) -> io::Result<Command> {
 pub async fn listening(process: &mut Child) -> Result<String, String> {
     let stdout: ChildStdout = process.stdout.take().expect("it is piped, and taken once");
     let mut line = String::new();
-    match timeout(UP_LIMIT, BufReader::new(stdout).read_line(&mut line)).await {
-        Err(_) => return Err(format!("it said nothing for {} s", UP_LIMIT.as_secs())),
+    match timeout(START_TIMEOUT, BufReader::new(stdout).read_line(&mut line)).await {
+        Err(_) => return Err(format!("it printed nothing for {} s", START_TIMEOUT.as_secs())),
         Ok(read) => read.map_err(|why| why.to_string())?,
     };
     let said: Value = serde_json::from_str(&line).unwrap_or_default();
     match said["listening"].as_str() {
         Some(address) => Ok(address.into()),
-        None => Err(said["error"]["message"].as_str().unwrap_or("it does not say why").into()),
+        None => Err(said["error"]["message"].as_str().unwrap_or("it reported no reason").into()),
     }
 }
 
@@ -324,7 +324,7 @@ fn config(name: &str, data_dir: PathBuf, device: DeviceKind) -> Config {
 
 /// Waits until all nodes vote, have shards, and have their devices' checkpoints replicated.
 async fn ready(name: &'static str, founder: &Watched) -> Result<admin::Status, Error> {
-    let deadline = Instant::now() + READY_LIMIT;
+    let deadline = Instant::now() + READY_TIMEOUT;
     loop {
         let status = status(name, founder).await?;
         let Some(missing) = missing(&status) else { return Ok(status) };
@@ -334,11 +334,11 @@ async fn ready(name: &'static str, founder: &Watched) -> Result<admin::Status, E
         match missing {
             // A move is cancelled if a node is slow to answer, and the next plan contains it again.
             Missing::Shards => match share(name, founder).await {
-                Err(why) if Instant::now() + LOOK_EVERY >= deadline => return Err(why),
-                Err(_) => sleep(LOOK_EVERY).await,
+                Err(why) if Instant::now() + POLL_INTERVAL >= deadline => return Err(why),
+                Err(_) => sleep(POLL_INTERVAL).await,
                 Ok(()) => {}
             },
-            Missing::Voters(_) | Missing::Copy(_) => sleep(LOOK_EVERY).await,
+            Missing::Voters(_) | Missing::Copy(_) => sleep(POLL_INTERVAL).await,
         }
     }
 }
@@ -358,7 +358,7 @@ impl fmt::Display for Missing {
         match self {
             Missing::Voters(voters) => write!(f, "{voters} of {} vote", NAMES.len()),
             Missing::Shards => f.write_str("not all devices have shards"),
-            Missing::Copy(node) => write!(f, "no other node has a copy of what node {node} has"),
+            Missing::Copy(node) => write!(f, "no other node has a replica of the devices of node {node}"),
         }
     }
 }
@@ -388,7 +388,7 @@ async fn share(name: &'static str, founder: &Watched) -> Result<(), Error> {
 }
 
 async fn status(name: &'static str, node: &Watched) -> Result<admin::Status, Error> {
-    let request = admin::Request::Status { within_ms: REQUEST_LIMIT.as_millis() as u64 / 2 };
+    let request = admin::Request::Status { within_ms: REQUEST_TIMEOUT.as_millis() as u64 / 2 };
     match ask(name, node, request).await? {
         admin::Response::Status(status) => Ok(*status),
         _ => Err(Error::Strange { name }),
@@ -396,7 +396,7 @@ async fn status(name: &'static str, node: &Watched) -> Result<admin::Status, Err
 }
 
 async fn ask(name: &'static str, node: &Watched, request: admin::Request) -> Result<admin::Response, Error> {
-    match node.request(Request::Cluster(request), REQUEST_LIMIT).await {
+    match node.request(Request::Cluster(request), REQUEST_TIMEOUT).await {
         Ok(Response::Cluster(answer)) => Ok(answer),
         Ok(_) => Err(Error::Strange { name }),
         Err(why) => Err(Error::Client { name, why: Box::new(why) }),

@@ -20,7 +20,7 @@ use crate::shipped::counter;
 /// The default number of flights per second: high enough to be visible, and low enough for any machine.
 const RATE: u32 = 1_000;
 /// The client sends an ask after this many flights, so that there are reply latencies to measure.
-const ASK_EVERY: u64 = 10;
+const FLIGHTS_PER_ASK: u64 = 10;
 /// A long lease. The nodes share the machine with a browser and other programs, and must not declare each other dead
 /// because of that load.
 pub const LEASE: Duration = Duration::from_secs(5);
@@ -98,12 +98,12 @@ pub async fn start(folder: &Path, observed: Observed<'_>) -> io::Result<Observer
         .spawn()
         .ok();
     let mut said = String::new();
-    let _ = writeln!(said, "the nodes run, and flights go through them until you press Ctrl-C\n");
+    let _ = writeln!(said, "the nodes are running, and receive flights until you press Ctrl-C\n");
     let _ = writeln!(said, "  console      http://{console_address}");
     for (index, node) in observed.processes.iter().enumerate() {
         let pid = node.pid.as_raw_nonzero();
         let how = if index == 0 {
-            format!("; `kill -9 {pid}` ends it, and the others take over its shards")
+            format!("; `kill -9 {pid}` kills it, and the others take over its shards")
         } else {
             String::new()
         };
@@ -133,8 +133,8 @@ pub async fn start(folder: &Path, observed: Observed<'_>) -> io::Result<Observer
 
 /// Tells the user that a node has exited.
 pub fn gone(name: &str, status: ExitStatus, log: &Path) {
-    let (log, then) = (log.display(), "The flights go on for as long as two of the nodes run");
-    let _ = writeln!(io::stderr(), "node {name} has ended ({status}); its log is {log}. {then}");
+    let (log, then) = (log.display(), "The demo continues as long as two nodes are running");
+    let _ = writeln!(io::stderr(), "node {name} has exited ({status}); its log is {log}. {then}");
 }
 
 /// Streams the flights in an endless loop.
@@ -145,7 +145,7 @@ pub async fn stream(client: &Client, flights: &[Flight], rate: Option<u32>) -> R
         for (aircraft, message) in feed::messages(flights) {
             client.tell(aircraft, message).await?;
             sent += 1;
-            if sent.is_multiple_of(ASK_EVERY) {
+            if sent.is_multiple_of(FLIGHTS_PER_ASK) {
                 // The flights do not wait for this ask. A missing reply shows up in the metrics.
                 let (client, key) = (client.clone(), sent % 100);
                 tokio::spawn(async move { client.ask(key, counter::Message::Add { amount: 1 }).await });

@@ -228,12 +228,12 @@ impl Run<'_> {
             line("failover", format!("{} ms until all its {shards} shards answered again", took.as_millis()));
         }
         if check.passed() {
-            text += "Every actor's state is what a plain sequential computation of the same flights gives.\n";
+            text += "Every actor's state matches a sequential computation of the same flights.\n";
         } else {
-            text += "The actors do NOT agree with a plain sequential computation of the same flights.\n";
+            text += "The actors do NOT agree with a sequential computation of the same flights.\n";
         }
         if self.found.aircraft.contains_key(&NO_TAIL) {
-            text += "(Cancelled flights that no aircraft is recorded for are counted at the aircraft NOTAIL.)\n";
+            text += "(Cancelled flights without a recorded aircraft are counted under the aircraft NOTAIL.)\n";
         }
         text
     }

@@ -31,30 +31,30 @@ use crate::shipped::flights::{aircraft, airport, carrier};
 /// The options of the demo.
 #[derive(clap::Args, Clone, Debug, Default)]
 pub struct Options {
-    /// 3: nodes of a cluster, each a process of its own, one of which is killed half-way; 1: a single one
-    /// [default: 3; 1 with --chaos, and with a --device other than cpu]
+    /// 3 runs a cluster with one process per node, and kills a node halfway; 1 runs a single node
+    /// [default: 3, or 1 with --chaos or a --device other than cpu]
     #[arg(long, value_name = "COUNT", value_parser = node_count)]
     pub nodes: Option<usize>,
 
-    /// Take only this many of the flights: the year's first
+    /// Send only this many flights, from the start of the year
     #[arg(long, value_name = "COUNT", value_parser = clap::value_parser!(u32).range(1..))]
     pub flights: Option<u32>,
 
-    /// Send at most this many flights a second, to have time to watch
+    /// Send at most this many flights per second, so that you can watch
     #[arg(long, value_name = "PER_SECOND", value_parser = clap::value_parser!(u32).range(1..))]
     pub rate: Option<u32>,
 
-    /// While the flights stream, kill and hang the one node's device hosts at random moments; every state is still
+    /// Run a single node, and kill or hang its device hosts at random moments; every actor's state is still
     /// checked
     #[arg(long)]
     pub chaos: bool,
 
-    /// Keep flights going until Ctrl-C, with the console and metrics for Prometheus: to look at the nodes
+    /// Keep sending flights until Ctrl-C, and serve the console and Prometheus metrics
     #[arg(long, conflicts_with = "chaos")]
     pub observe: bool,
 
-    /// What runs the actors: cpu; or, with one node, auto (a GPU, else the CPU), cuda, or emulated (a GPU's ring kernel
-    /// run by threads; needs a C++ compiler, and is slow). With --observe it is for the first of several nodes
+    /// The kind of device: cpu, or on a single node auto (a GPU if there is one), cuda or emulated (the GPU kernel
+    /// on CPU threads; slow, and needs a C++ compiler). With --observe, it applies to the cluster's first node
     #[arg(long, value_name = "KIND", value_parser = device_kind)]
     pub device: Option<DeviceKind>,
 }
@@ -106,15 +106,15 @@ pub struct Report {
 /// Why the demo failed to produce a report.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    #[error("the demo's flights cannot be read: {0}")]
+    #[error("cannot read the demo's flights: {0}")]
     Flights(#[from] flights::Error),
     #[error("this binary does not have the demo's actor type `{0}`: register the types of `ringhold::shipped`")]
     NotRegistered(&'static str),
-    #[error("{0} is for one node: say --nodes 1, or leave --nodes out")]
+    #[error("{0} requires a single node: pass --nodes 1, or omit --nodes")]
     OneNode(&'static str),
-    #[error("the demo could not make a folder for its nodes: {0}")]
+    #[error("cannot create a directory for the demo's nodes: {0}")]
     Folder(io::Error),
-    #[error("the demo could not start: {0}")]
+    #[error("cannot start the demo: {0}")]
     Start(io::Error),
     #[error("the demo's node did not start: {0}")]
     Node(#[from] node::Error),
@@ -122,7 +122,7 @@ pub enum Error {
     Identity(#[from] tls::Error),
     #[error("the demo's client did not connect: {0}")]
     Connect(client::Error),
-    #[error("the flights did not get through: {0}")]
+    #[error("cannot send the flights: {0}")]
     Drive(#[from] drive::Error),
     #[error("no chaos: {0}")]
     Chaos(#[from] chaos::Error),
@@ -132,7 +132,7 @@ pub enum Error {
     Failover(#[from] failover::Error),
     #[error("{why}{logs}")]
     WithLogs { why: Box<Error>, logs: String },
-    #[error("interrupted: the demo's nodes were stopped in good order, and nothing was checked")]
+    #[error("interrupted: the demo's nodes were shut down cleanly, and nothing was checked")]
     Interrupted,
 }
 
@@ -166,7 +166,7 @@ pub fn run(options: &Options, registry: Registry) -> Result<Report, Error> {
                 _ => observe_nodes(&flights, options).await,
             }
         })?;
-        let text = "the demo's nodes were stopped in good order\n";
+        let text = "the demo's nodes were shut down cleanly\n";
         return Ok(Report { passed: true, json: json!({"observed": true}), text: text.into() });
     }
     let driven = runtime.block_on(async {

@@ -190,7 +190,7 @@ fn the_report_names_the_worst_and_gives_the_verdict() {
     for line in ["DCA", "Ronald Reagan Washington Natl", "Frontier Airlines Inc.", "336,776 (168,388 a second)"] {
         assert!(text.contains(line), "{line} is not in\n{text}");
     }
-    assert!(text.contains("Every actor's state is what"));
+    assert!(text.contains("Every actor's state matches"));
     let json = run(&check).json();
     assert_eq!(json["events"], 336_776);
     assert_eq!((&json["lost"], &json["duplicated"]), (&0.into(), &0.into()));

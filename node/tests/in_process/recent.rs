@@ -216,7 +216,7 @@ async fn any_node_tells_what_all_remember_and_each_tenant_learns_only_of_its_own
     assert!(sum(&points, |point| point.handled) < 2 * QUICK_ASKS, "{points:?}");
     assert!(points.iter().any(|point| point.quantile(0.5).is_some()), "{points:?}");
     let refused = shop.request(Request::Recent(Query::History.into()), PATIENCE).await.unwrap_err().to_string();
-    assert!(refused.contains("only clients of the tenant `default` may read the figures"), "{refused}");
+    assert!(refused.contains("only clients of the tenant `default` may read the metrics"), "{refused}");
 
     drop(nodes.pop());
     let silent = async || ask(&observer, Query::History).await.1;

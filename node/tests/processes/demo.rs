@@ -157,7 +157,7 @@ fn people_get_tables_with_names_and_a_verdict() {
     let output = demo(temporary.path(), &["--nodes", "1", "--flights", "20000"]).output().unwrap();
     let text = String::from_utf8(output.stdout).unwrap();
     assert!(output.status.success(), "{text}");
-    for part in ["Ronald Reagan Washington Natl", "Hawaiian Airlines Inc.", "20,000 (", "Every actor's state is what"] {
+    for part in ["Ronald Reagan Washington Natl", "Hawaiian Airlines Inc.", "20,000 (", "Every actor's state matches"] {
         assert!(text.contains(part), "{part} is not in\n{text}");
     }
 }

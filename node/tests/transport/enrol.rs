@@ -141,7 +141,7 @@ async fn a_token_is_good_once_and_until_it_expires() {
     let token = founder.token(Duration::ZERO);
     tokio::time::sleep(Duration::from_millis(2_100)).await;
     let text = why(founder.enrol(&token, "third").await).to_string();
-    assert!(text.contains("the join token is valid from") && text.contains("make another"), "{text}");
+    assert!(text.contains("the join token is valid from") && text.contains("Create another"), "{text}");
     assert_eq!(founder.member.echo.used.lock().len(), 1);
 }
 

@@ -39,7 +39,7 @@ struct Leads {
 struct Note {
     /// The incarnation that the other fields describe.
     run: u64,
-    parting: Parting,
+    shutdown: Shutdown,
     /// Whether this incarnation was granted a lease. If so, it runs the node's devices and can be assigned more.
     is_granted: bool,
     /// The latest time until which this incarnation, or the previous one, may hold its lease.
@@ -52,13 +52,13 @@ struct Note {
 
 /// The shutdown progress that an incarnation has reported.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-enum Parting {
+enum Shutdown {
     #[default]
-    Stays,
+    None,
     /// The node is about to shut down, and is assigned no new work.
-    Ends,
+    Announced,
     /// The node has stopped its devices and released its lease. Delayed requests from it are ignored.
-    Ended,
+    Complete,
 }
 
 impl Note {
@@ -66,7 +66,7 @@ impl Note {
     /// lease.
     fn of(&mut self, run: u64) -> &mut Note {
         if self.run != run {
-            (self.run, self.parting, self.is_granted) = (run, Parting::Stays, false);
+            (self.run, self.shutdown, self.is_granted) = (run, Shutdown::None, false);
         }
         self
     }
@@ -115,7 +115,7 @@ impl Grantor {
     pub fn asked(&mut self, now_us: u64, (node, run): (u64, u64), age_us: u64) -> Verdict {
         let Some(leads) = &mut self.leads else { return Verdict::NotNow };
         let note = leads.nodes.entry(node).or_default().of(run);
-        if note.parting == Parting::Ended {
+        if note.shutdown == Shutdown::Complete {
             return Verdict::NotNow;
         }
         note.asked_us = now_us;
@@ -130,34 +130,34 @@ impl Grantor {
 
     /// Records that this incarnation is about to shut down, and must be assigned no new work.
     pub fn ends(&mut self, node: u64, run: u64) {
-        self.parts(node, run, Parting::Ends);
+        self.record_shutdown(node, run, Shutdown::Announced);
     }
 
     /// Records that this incarnation has stopped its devices and released its lease. It is never granted another.
     pub fn ended(&mut self, node: u64, run: u64) {
-        self.parts(node, run, Parting::Ended);
+        self.record_shutdown(node, run, Shutdown::Complete);
     }
 
-    fn parts(&mut self, node: u64, run: u64, parting: Parting) {
+    fn record_shutdown(&mut self, node: u64, run: u64, shutdown: Shutdown) {
         if let Some(leads) = &mut self.leads {
             let note = leads.nodes.entry(node).or_default().of(run);
-            note.parting = note.parting.max(parting);
+            note.shutdown = note.shutdown.max(shutdown);
         }
     }
 
     /// Returns whether a node has reported that it is shutting down.
     pub fn is_ending(&self, node: u64) -> bool {
-        self.parting_of(node) != Parting::Stays
+        self.shutdown_of(node) != Shutdown::None
     }
 
     /// Returns whether a node has reported that it has shut down.
     pub fn has_ended(&self, node: u64) -> bool {
-        self.parting_of(node) == Parting::Ended
+        self.shutdown_of(node) == Shutdown::Complete
     }
 
-    fn parting_of(&self, node: u64) -> Parting {
+    fn shutdown_of(&self, node: u64) -> Shutdown {
         let note = self.leads.as_ref().and_then(|leads| leads.nodes.get(&node));
-        note.map_or(Parting::Stays, |note| note.parting)
+        note.map_or(Shutdown::None, |note| note.shutdown)
     }
 
     /// Returns the nodes to declare dead. `nodes` pairs each node with its latest incarnation. A node is returned if it
@@ -196,7 +196,7 @@ impl Grantor {
                 if note.asked_us == 0 && shows_life(node) { self.lease_us / 2 + self.spare_us } else { 0 };
             let until_us = (note.until_us + self.spare_us).max(leads.before_until_us + patience_us);
             let is_silent = is_attentive && now_us > until_us.max(note.asked_us + lately) + self.patience_us;
-            if !note.failing && (is_silent || note.parting == Parting::Ended) {
+            if !note.failing && (is_silent || note.shutdown == Shutdown::Complete) {
                 note.failing = true;
                 given_up.push(node);
             }
@@ -224,7 +224,7 @@ impl Grantor {
     pub fn holders(&self, now_us: u64) -> BTreeSet<u64> {
         let nodes = self.leads.iter().flat_map(|leads| &leads.nodes);
         let goes_on =
-            |note: &Note| note.is_granted && !note.failing && note.parting == Parting::Stays && note.until_us > now_us;
+            |note: &Note| note.is_granted && !note.failing && note.shutdown == Shutdown::None && note.until_us > now_us;
         nodes.filter(|(_, note)| goes_on(note)).map(|(node, _)| *node).collect()
     }
 }

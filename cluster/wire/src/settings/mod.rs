@@ -44,13 +44,13 @@ pub struct Setting {
 pub const MIN_COPIES: Setting = Setting {
     name: "min_copies",
     about: "How many disks must have a change of a `committed` actor before it is answered, limited by `replication_factor` and \
-            by the number of nodes. While fewer copies are in sync, commits wait.",
+            by the number of nodes. While fewer replicas are in sync, commits wait.",
     rule: "1, 2 or 3",
 };
 
 pub const REBALANCE: Setting = Setting {
     name: "rebalance",
-    about: "Whether shards move by themselves to devices that have less than their share, or only when an operator asks for it.",
+    about: "Whether shards move automatically to devices that have less than their share, or only when an operator asks for it.",
     rule: "`auto` or `manual`",
 };
 

@@ -47,7 +47,7 @@ pub enum TokenError {
     CutShort,
     #[error("the join token is damaged ({0}). Copy the whole line again")]
     Damaged(String),
-    #[error("the join token expired at {0}. Have a node of the cluster make another")]
+    #[error("the join token expired at {0}. Create another with `ringhold cluster token`")]
     Expired(String),
 }
 

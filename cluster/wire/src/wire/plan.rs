@@ -176,7 +176,7 @@ impl fmt::Display for Barred {
             Barred::Draining(node) => write!(f, "node {node} is draining"),
             Barred::Kind => f.write_str("it is not of a kind in `kinds`"),
             Barred::Weight => f.write_str("its weight is 0"),
-            Barred::StandsIn => f.write_str("it stands in for a device of a node that was given up"),
+            Barred::StandsIn => f.write_str("it stands in for a device of a node that was declared dead"),
             Barred::Behind(node) => write!(f, "node {node} has an older version of an actor type than others"),
         }
     }

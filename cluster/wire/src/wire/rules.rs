@@ -161,7 +161,7 @@ rules! {
         Request::Edit(EditRequest { step: EditStep::Delete { .. }, .. }) => Rule::edit("delete actors by filter", true),
         Request::Busy(_) => Rule::observe("list the busiest actors"),
         Request::Latencies => Rule::observe("read how long messages take on a node"),
-        Request::Recent(recent::Request { query: recent::Query::History, .. }) => Rule::observe("read the figures of the last hour"),
+        Request::Recent(recent::Request { query: recent::Query::History, .. }) => Rule::observe("read the metrics of the last hour"),
         Request::Recent(recent::Request { query: recent::Query::SlowAsks | recent::Query::Traces | recent::Query::Trace(_), .. })
             => Rule::observe("read slow asks and recent traces").reaching(Reach::Own),
         Request::Settle { .. } => Rule::observe("wait until no actor has anything left to do").reaching(Reach::NoActors),

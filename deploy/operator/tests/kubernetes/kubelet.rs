@@ -20,7 +20,7 @@ use tokio::net::TcpStream;
 use tokio::time::timeout;
 
 const MACHINES: usize = 4;
-const EVERY: Duration = Duration::from_millis(200);
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
 const HEARTBEAT: Duration = Duration::from_secs(5);
 /// The delay before an exited container is restarted.
 const BACKOFF: Duration = Duration::from_secs(1);
@@ -67,14 +67,14 @@ impl Kubelet {
 
     pub async fn serve(mut self) {
         loop {
-            if let Err(why) = self.look().await {
+            if let Err(why) = self.poll().await {
                 eprintln!("the kubelet: {why}");
             }
-            tokio::time::sleep(EVERY).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
 
-    async fn look(&mut self) -> Result<(), kube::Error> {
+    async fn poll(&mut self) -> Result<(), kube::Error> {
         if self.beat.is_none_or(|beat| beat.elapsed() > HEARTBEAT) {
             self.beat().await?;
             self.beat = Some(Instant::now());

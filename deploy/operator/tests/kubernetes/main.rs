@@ -301,7 +301,7 @@ impl World {
 
     async fn until_settled(&self, nodes: usize) {
         let began = Instant::now();
-        self.until("all nodes run as wanted", async |world| {
+        self.until("all nodes match the spec", async |world| {
             let cluster = world.clusters.get("demo").await.unwrap();
             let ready = world.condition("Progressing").await;
             let is_newest = ready["observedGeneration"].as_i64() == cluster.metadata.generation;

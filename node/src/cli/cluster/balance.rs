@@ -95,9 +95,9 @@ mod tests {
         assert_eq!(said[0], ("balance", "manual".into()));
         assert_eq!(said[1], ("uneven", format!("{why}: `ringhold cluster rebalance` spreads them")));
         let waits =
-            of(Balancing { auto: true, waits: Some("node 2 is not heard from".into()), ..Balancing::default() });
+            of(Balancing { auto: true, waits: Some("node 2 is not responding".into()), ..Balancing::default() });
         assert!(verdict(&status("auto"), Some(&waits)).ok);
-        assert_eq!(facts(&status("auto"), Some(&waits))[0].1, "auto, waits: node 2 is not heard from");
+        assert_eq!(facts(&status("auto"), Some(&waits))[0].1, "auto, waits: node 2 is not responding");
         let failed = vec![FailedMove { from: 1, to: 2, why: "no".into(), times: 3, again_ms: 20_000 }];
         let fails = of(Balancing { auto: true, failed, ..Balancing::default() });
         assert!(!verdict(&status("auto"), Some(&fails)).ok);

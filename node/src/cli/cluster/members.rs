@@ -66,14 +66,14 @@ pub fn remove(globals: &Globals, which: &[String], loses: bool, yes: bool, outpu
         output.result(json!({"removed": gone, "left": left}), || {
             let each: Vec<String> = gone.iter().map(NodeNumber::to_string).collect();
             let mut text = format!(
-                "removed: node {}. Stop it if it still runs, and do not start it with its data folder again\n{}\n\
-                 The certificates in that folder are still valid for clients: `ringhold cluster revoke` ends that, with their files or \
-                 with the serial numbers that are in the audit log of the node that let it join\n",
+                "removed: node {}. Stop it if it still runs, and do not start it with its data directory again\n{}\n\
+                 The certificates in that directory are still valid for clients: pass `ringhold cluster revoke` their files, or their \
+                 serial numbers from the audit log of the node that let it join\n",
                 each.join(", "),
                 left
             );
             if !owning.is_empty() {
-                text += "Other nodes continue from the copies that they have: their logs say from which\n";
+                text += "Other nodes continue from their replicas: their logs show which\n";
             }
             if found.iter().any(|node| is_silent(node)) {
                 text += "Keep its disk until `ringhold cluster token` works: it may have the only copy of the authority's key \

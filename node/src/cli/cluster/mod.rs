@@ -72,7 +72,7 @@ fn init(globals: &Globals, output: Output) -> Result<u8, Failure> {
     let value = json!({"cluster": config.node.cluster, "id": id, "data_dir": folder});
     output.result(value, || {
         format!(
-            "cluster `{}` ({id}) was created in {folder}\n`ringhold node start` with this folder runs its first node; \
+            "cluster `{}` ({id}) was created in {folder}\n`ringhold node start` with this directory runs its first node; \
              `ringhold cluster token` then makes tokens for other nodes to join\n",
             config.node.cluster
         )

@@ -151,8 +151,8 @@ fn shard_ranges(text: &str) -> Result<Vec<Range<u32>>, Failure> {
     text.split(',').map(|part| range(part).ok_or_else(bad)).collect()
 }
 
-const GOES_BACK: &str = "the cluster rebalances by itself, and may move them again: to have shards stay where you put them, set \
-                         `rebalance=manual`, or say what you want with `weights` or `affinity` (`ringhold cluster settings`)\n";
+const GOES_BACK: &str = "the cluster rebalances automatically, and may move them again: to keep shards where you put them, set \
+                         `rebalance=manual`, or control the placement with `weights` or `affinity` (`ringhold cluster settings`)\n";
 
 pub(super) fn migrate(globals: &Globals, shards: &str, to: u16, output: Output) -> Result<u8, Failure> {
     let shards = shard_ranges(shards)?;

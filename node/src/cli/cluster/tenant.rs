@@ -102,6 +102,6 @@ fn text(tenants: &[Tenant], silent: &[u32]) -> String {
     let silent: Vec<String> = silent.iter().map(u32::to_string).collect();
     match silent.is_empty() {
         true => table.text(),
-        false => format!("{}without what they use on nodes that did not answer: {}\n", table.text(), silent.join(", ")),
+        false => format!("{}excluding their usage on nodes that did not answer: {}\n", table.text(), silent.join(", ")),
     }
 }

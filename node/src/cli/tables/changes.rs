@@ -51,7 +51,7 @@ pub fn changes(globals: &Globals, args: &ChangesArgs, output: Output) -> Result<
         store(&mut file, &changes)?;
         let lines =
             Lines { format, selection: changes.selection().clone(), keys: KeyRows::new(schema), names: scope.names() };
-        note(&format!("listening for changes of `{}` in {}, {from}; Ctrl-C ends it", schema.name, scope.place()));
+        note(&format!("listening for changes of `{}` in {}, {from}; Ctrl-C stops it", schema.name, scope.place()));
         let ended = until_signal(async {
             tokio::select! {
                 () = output::reader_gone() => Ok(()),

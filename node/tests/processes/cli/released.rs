@@ -189,7 +189,7 @@ fn a_cluster_of_the_last_release_is_upgraded_node_by_node_while_its_clients_go_o
             let check = ["node", "upgrade-check", "--config", "node.toml"];
             let mut checked = testkit::ringhold();
             checked.args(check).args(at).current_dir(&members[number].folder);
-            Ran::of(&mut checked, &check).ends(0).prints("goes on with all that the node has");
+            Ran::of(&mut checked, &check).ends(0).prints("is compatible with the node and its data");
             now(&["node", "drain", &id]);
             now(&["cluster", "rebalance", "--yes"]);
             let others: Vec<_> = all.split(',').filter(|at| *at != members[number].listen).collect();

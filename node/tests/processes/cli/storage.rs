@@ -291,7 +291,7 @@ fn an_export_that_leaves_something_out_says_so_and_so_does_its_import() {
         commit(&store, "replica/5", 1, None, &[("dave", account::State { balance: 7, operations: 1 })]);
     }
     let lacks = [
-        "lacks the actors that have moved to `cpu0` since its checkpoint; and copies of 1 other device",
+        "lacks the actors that have moved to `cpu0` since its checkpoint; and replicas of 1 other device",
         "cluster recover",
     ];
     scratch.run(&["export", "saved"]).fails(1, &lacks);

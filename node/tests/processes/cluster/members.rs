@@ -85,7 +85,7 @@ fn without_a_majority_nothing_is_decided_and_that_is_said() {
     assert_eq!(code, 1);
     assert!(stdout.contains("no majority") && stdout.contains("the last state that node 3 knew"), "{stdout}");
     let error = c.fails(&["cluster", "settings", "voters_max=3"]);
-    assert!(error.contains("nothing was changed") || error.contains("whether it was made"), "{error}");
+    assert!(error.contains("nothing was changed") || error.contains("its outcome is unknown"), "{error}");
     for command in [&["cluster", "plan"][..], &["cluster", "rebalance", "--yes"]] {
         let (code, stdout, stderr) = c.run(command);
         assert!(code == 1 && stdout.contains("no majority"), "{code}: {stdout}{stderr}");
@@ -185,7 +185,7 @@ fn who_does_not_belong_is_refused_and_told_why() {
     let log = b.log.clone();
     assert_eq!(b.ended(), Some(1));
     let log = std::fs::read_to_string(log).unwrap();
-    assert!(log.contains("the node was removed from its cluster, and ends"), "{log}");
+    assert!(log.contains("the node was removed from its cluster, and exits"), "{log}");
     let error = place.refused("b", &[]);
     assert!(error.contains("removed from"), "{error}");
     let status = a.json(&["cluster", "status"]);
@@ -241,7 +241,7 @@ fn a_node_that_was_removed_while_it_was_out_of_reach_ends_once_it_is_back() {
     let log = c.log.clone();
     assert_eq!(c.ended(), Some(1));
     let log = std::fs::read_to_string(log).unwrap();
-    assert!(log.contains("the node was removed from its cluster, and ends"), "{log}");
+    assert!(log.contains("the node was removed from its cluster, and exits"), "{log}");
 }
 
 #[test]
@@ -258,6 +258,6 @@ fn a_node_whose_place_a_copy_of_it_has_taken_ends() {
     assert_eq!(c.ended(), Some(1));
     let log = std::fs::read_to_string(log).unwrap();
     // If these steps took longer than the node's lease, the node was declared dead first.
-    assert!(log.contains("another process runs as this node") || log.contains("has given it up"), "{log}");
+    assert!(log.contains("another process runs as this node") || log.contains("has declared it dead"), "{log}");
     twin.until("it goes on", |status| status["asked"] == 3 && roles(status, "leader") == 1);
 }

@@ -153,7 +153,7 @@ fn what_no_node_that_is_left_has_is_named_and_the_rest_goes_on() {
     let (_, alone) = recover(&place, voter, &[]);
     is(found(&alone["error"]), expected(&numbers[..1]));
     let missing = alone["error"]["missing"].as_array().unwrap();
-    assert!(missing.iter().any(|what| what.as_str().unwrap().contains("no copy here")), "{alone:#}");
+    assert!(missing.iter().any(|what| what.as_str().unwrap().contains("no replica here")), "{alone:#}");
     let also = place.folder(&learner);
     let (code, both) = recover(&place, voter, &["--yes", "--also", also.to_str().unwrap()]);
     assert_eq!(code, 0, "{both:#}");

@@ -169,7 +169,7 @@ fn a_node_that_was_declared_dead_rejoins_in_the_same_process() {
     runtime.block_on(client.close()).unwrap();
     assert!(a.process.try_wait().unwrap().is_none());
     let log = a.stop();
-    assert!(log.contains("has given it up") && !log.contains("panicked"), "{log}");
+    assert!(log.contains("has declared it dead") && !log.contains("panicked"), "{log}");
 }
 
 #[test]

@@ -233,5 +233,5 @@ fn the_demo_and_its_console_go_on_without_a_node() {
     http.shows("history", |history| history["silent"][0]["node"] == "a");
     http.shows("types", |types| named(types, "aircraft")["handled_per_s"].as_f64() > Some(0.0));
 
-    assert!(http.0.stop().contains("node a has ended"));
+    assert!(http.0.stop().contains("node a has exited"));
 }

@@ -57,7 +57,7 @@ fn who_has_ended_holds_no_lease_whatever_comes_late() {
 
 /// Checks for silent nodes at the required interval throughout a time range. Returns the nodes that were declared dead,
 /// and when.
-fn look(grantor: &mut Grantor, from_us: u64, until_us: u64) -> Vec<(u64, u64)> {
+fn poll(grantor: &mut Grantor, from_us: u64, until_us: u64) -> Vec<(u64, u64)> {
     let moments = (from_us..=until_us).step_by(10_000);
     moments
         .flat_map(|now_us| {
@@ -72,12 +72,12 @@ fn a_silent_node_is_given_up_once_and_granted_nothing_until_that_is_settled() {
     assert_eq!(grantor.asked(0, (1, 0), 0), Verdict::NotNow, "it does not lead");
     grantor.leads(0, 7, 0);
     assert_eq!(grantor.asked(0, (1, 0), 0), Verdict::Granted { span_us: 400_000 });
-    assert!(look(&mut grantor, 0, 300_000).is_empty());
+    assert!(poll(&mut grantor, 0, 300_000).is_empty());
     assert_eq!(grantor.asked(300_000, (1, 0), 100_000), Verdict::Granted { span_us: 298_000 });
     assert_eq!(grantor.asked(300_000, (2, 0), 400_000), Verdict::NotNow, "no majority has acknowledged for too long");
     // The leader does not know which lease earlier leaders granted to node 2, which sent a request just before.
     let (before, last) = (at_least(LEASE_US) + SPARE_US, 300_000 + at_least(298_000) + SPARE_US);
-    let given_up = look(&mut grantor, 310_000, 1_000_000);
+    let given_up = poll(&mut grantor, 310_000, 1_000_000);
     let wanted = [(2, before.max(500_000)), (1, last)];
     assert_eq!(given_up.len(), 2, "once: {given_up:?}");
     for ((node, at_us), (wanted, from_us)) in given_up.iter().zip(wanted) {
@@ -104,23 +104,23 @@ fn nobody_is_given_up_for_what_was_the_leaders_own_silence() {
         for node in [1, 2] {
             grantor.asked(now_us, (node, 0), 0);
         }
-        look(&mut grantor, now_us, now_us + 90_000);
+        poll(&mut grantor, now_us, now_us + 90_000);
     }
     // The leader is paused. After that, node 1 gets through first, and node 2 a little later.
     let resumed = 3_000_000;
-    assert!(look(&mut grantor, resumed, resumed).is_empty());
+    assert!(poll(&mut grantor, resumed, resumed).is_empty());
     grantor.asked(resumed, (1, 0), 0);
-    assert!(look(&mut grantor, resumed, resumed + 90_000).is_empty());
+    assert!(poll(&mut grantor, resumed, resumed + 90_000).is_empty());
     grantor.asked(resumed + 95_000, (2, 0), 0);
-    assert!(look(&mut grantor, resumed + 100_000, resumed + 300_000).is_empty());
+    assert!(poll(&mut grantor, resumed + 100_000, resumed + 300_000).is_empty());
     // Without a quorum no lease is granted, but a node that sends requests does not count as silent.
     for now_us in (resumed + 300_000..resumed + 2_000_000).step_by(100_000) {
         for node in [1, 2] {
             assert_eq!(grantor.asked(now_us, (node, 0), 10_000_000), Verdict::NotNow);
         }
-        assert!(look(&mut grantor, now_us, now_us + 90_000).is_empty());
+        assert!(poll(&mut grantor, now_us, now_us + 90_000).is_empty());
     }
-    assert_eq!(look(&mut grantor, resumed + 2_000_000, resumed + 3_000_000).len(), 2, "then they are silent");
+    assert_eq!(poll(&mut grantor, resumed + 2_000_000, resumed + 3_000_000).len(), 2, "then they are silent");
 }
 
 #[test]

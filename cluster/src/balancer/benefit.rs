@@ -22,12 +22,12 @@ pub(super) fn is_ring(state: &State, device: DeviceNumber) -> bool {
 }
 
 #[derive(Debug, Default)]
-pub(super) struct Worth {
+pub(super) struct Benefit {
     /// The overloaded devices from which plans move shards, and since when.
     loaded: BTreeMap<DeviceNumber, Duration>,
 }
 
-impl Worth {
+impl Benefit {
     /// Returns the worthwhile moves, in the plan's order.
     pub fn moves(&mut self, now: Duration, state: &State, plan: &Plan) -> Vec<Move> {
         let is_loaded = |device: &DeviceNumber| {
