@@ -18,6 +18,7 @@ mod nodes;
 mod place;
 mod programs;
 mod report;
+#[path = "../../../../kernels/tests/actors/mod.rs"]
 mod shared;
 mod speed;
 mod steps;

@@ -10,6 +10,7 @@ use super::systems::System::{self, *};
 use super::systems::{Samples, Systems};
 use super::{disk, nodes};
 use crate::harness::Failure;
+use crate::harness::process::allocated_bytes;
 
 /// The cases, in the order in which they run.
 #[derive(Clone, Copy, PartialEq, Eq, ValueEnum)]
@@ -113,7 +114,7 @@ fn cost(ours: &Sample, results: &mut Results) {
 fn size(systems: &mut Systems, results: &mut Results) -> Result<(), Failure> {
     let live_mb = systems.plan.accounts as f64 * (ACTOR_BYTES + size_of::<i64>()) as f64 / 1e6;
     let mut directory_mb =
-        |system: System| systems.get(system)?.directory().map(|path| disk::allocated_bytes(path) as f64 / 1e6);
+        |system: System| systems.get(system)?.directory().map(|path| allocated_bytes(path) as f64 / 1e6);
     let ours = directory_mb(Ringhold).ok_or("the node has no data directory")?;
     results.compare("MB", ours, "a full checkpoint's actor records", Some(live_mb), AtMost(3.0));
     results.compare("MB", ours, Redis.name(), directory_mb(Redis), Unset);

@@ -3,7 +3,6 @@
 use std::env::temp_dir;
 use std::fs::{self, File};
 use std::os::unix::fs::{FileExt, MetadataExt};
-use std::path::Path;
 use std::sync::mpsc::{self, RecvTimeoutError};
 use std::thread;
 use std::time::{Duration, Instant};
@@ -94,16 +93,4 @@ pub fn counters() -> Counters {
     let field =
         |index: usize| stat.split_whitespace().nth(index).and_then(|field| field.parse::<u64>().ok()).unwrap_or(0);
     Counters { bytes: field(6) * 512, syncs: field(15) }
-}
-
-/// Returns the disk space of a file or a directory tree, as `du` does. A file that is removed meanwhile counts as empty.
-pub fn allocated_bytes(path: &Path) -> u64 {
-    let Ok(metadata) = fs::symlink_metadata(path) else { return 0 };
-    let mut bytes = metadata.blocks() * 512;
-    if metadata.is_dir()
-        && let Ok(entries) = fs::read_dir(path)
-    {
-        bytes += entries.flatten().map(|entry| allocated_bytes(&entry.path())).sum::<u64>();
-    }
-    bytes
 }
