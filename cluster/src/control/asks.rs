@@ -206,7 +206,7 @@ impl Control {
             Ok(Err(RaftError::Fatal(e))) => Err(unknown(e.to_string())),
             Ok(Err(RaftError::APIError(ClientWriteError::ForwardToLeader(to)))) => Err(Error::NotLeader(to.leader_id)),
             Ok(Err(RaftError::APIError(e))) => Err(unknown(e.to_string())),
-            Err(_) => Err(unknown(format!("no majority has agreed within {} ms", within.as_millis()))),
+            Err(_) => Err(unknown(format!("no quorum has agreed within {} ms", within.as_millis()))),
         }
     }
 

@@ -62,7 +62,7 @@ fn no_leader(lasts: Duration, silent: &[(u64, String, String)]) -> String {
         0..10 => format!("{} ms", lasts.as_millis()),
         seconds => span(seconds),
     };
-    let mut text = format!("the cluster has had no leader for {lasts}: a majority of its voters must reach each other");
+    let mut text = format!("the cluster has had no leader for {lasts}: a quorum of its voters must reach each other");
     for (number, address, why) in silent {
         text += &format!("; from here node {number} at {address} cannot be reached ({why})");
     }

@@ -427,7 +427,7 @@ impl LeaseManager {
         };
         if !majority_stays(&self.consensus.members().voters, stays) {
             // None of the remaining nodes could run the devices.
-            return Next::Answer(Answer::Failed(format!("without node {node} there is no majority of the voters")));
+            return Next::Answer(Answer::Failed(format!("without node {node} there is no quorum")));
         }
         halves.grantor.ended(node.into(), run);
         let live = self.live(&halves, self.now_us());

@@ -350,7 +350,7 @@ impl Control {
             Ok(Err(RaftError::Fatal(e))) => Err(Error::Stopped(e.to_string())),
             Ok(Err(RaftError::APIError(ClientWriteError::ForwardToLeader(to)))) => Err(Error::NotLeader(to.leader_id)),
             Ok(Err(RaftError::APIError(e))) => Err(Error::Change(e.to_string())),
-            Err(_) => Err(Error::Change(format!("no majority has agreed within {} ms", within.as_millis()))),
+            Err(_) => Err(Error::Change(format!("no quorum has agreed within {} ms", within.as_millis()))),
         }
     }
 }

@@ -529,7 +529,7 @@ async fn an_operator_learns_from_one_node_of_all() {
 
     drop(b);
     let refused = ask(Request::Cluster(admin::Request::BackUp { within_ms: 2_000 })).await.unwrap_err().to_string();
-    assert!(refused.contains("a majority of its voters"), "{refused}");
+    assert!(refused.contains("a quorum of its voters"), "{refused}");
     client.close().await.unwrap();
 }
 

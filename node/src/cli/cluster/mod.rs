@@ -100,7 +100,7 @@ fn show(status: &Status, output: Output, mut value: Value, text: &dyn Fn() -> St
     output.result(value, || match status.agreed {
         true => text(),
         false => format!(
-            "no majority of the voters agrees: {}\nthis is the last state that node {} knew\n\n{}",
+            "no quorum of the voters agrees: {}\nthis is the last state that node {} knew\n\n{}",
             status.why_not,
             status.asked,
             text()
@@ -137,7 +137,7 @@ fn status_text(status: &Status, spread: &[(&str, String)]) -> String {
         let why = match status.agreed {
             // Devices with an in-sync replica have already failed over.
             true => "without a complete copy on another node",
-            false => "which start nowhere else until a majority of the voters is available",
+            false => "which start nowhere else until a quorum is available",
         };
         fact("away", format!("{} shards of silent nodes, {why}", number(away.into())));
     }

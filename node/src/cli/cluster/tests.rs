@@ -38,7 +38,7 @@ fn shards_are_away_whose_node_is_silent() {
     let devices = vec![device(0, &[1]), device(1, &[2, 3]), device(2, &[3, 2])];
     let status = Status { devices, nodes, ..Status::default() };
     assert_eq!(status_json(&status)["away"], 16);
-    assert!(status_text(&status, &[]).contains("16 shards of silent nodes, which start nowhere else until a majority"));
+    assert!(status_text(&status, &[]).contains("16 shards of silent nodes, which start nowhere else until a quorum"));
     let agreed = Status { agreed: true, ..status.clone() };
     assert!(status_text(&agreed, &[]).contains("16 shards of silent nodes, without a complete copy on another node"));
 }

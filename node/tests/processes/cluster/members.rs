@@ -83,12 +83,12 @@ fn without_a_majority_nothing_is_decided_and_that_is_said() {
     b.kill();
     let (code, stdout, _) = c.run(&["cluster", "status"]);
     assert_eq!(code, 1);
-    assert!(stdout.contains("no majority") && stdout.contains("the last state that node 3 knew"), "{stdout}");
+    assert!(stdout.contains("no quorum") && stdout.contains("the last state that node 3 knew"), "{stdout}");
     let error = c.fails(&["cluster", "settings", "voters_max=3"]);
     assert!(error.contains("nothing was changed") || error.contains("its outcome is unknown"), "{error}");
     for command in [&["cluster", "plan"][..], &["cluster", "rebalance", "--yes"]] {
         let (code, stdout, stderr) = c.run(command);
-        assert!(code == 1 && stdout.contains("no majority"), "{code}: {stdout}{stderr}");
+        assert!(code == 1 && stdout.contains("no quorum"), "{code}: {stdout}{stderr}");
     }
     // A node that starts without the others waits for them, and reports this when asked.
     c.kill();

@@ -178,7 +178,7 @@ impl fmt::Display for Certificate {
         let expires = utc(self.expires_s * 1_000_000);
         writeln!(f, "{} is valid until {expires} UTC, serial number {}", self.file.display(), self.serial)?;
         if self.is_renewal {
-            f.write_str("Programs that use the folder take it for their next connection")
+            f.write_str("Programs that use the directory present it on their next connection")
         } else if self.is_for_node {
             f.write_str("Name it, its key and ca.pem in the node's configuration (`[tls]`)")
         } else {

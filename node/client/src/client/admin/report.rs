@@ -49,7 +49,7 @@ pub fn unreachable_shards(status: &Status) -> u32 {
 pub fn verdict(status: &Status, balance: Option<&Balance>) -> Verdict {
     let mut reasons = Vec::new();
     if !status.agreed {
-        reasons.push(format!("no majority of the voters agrees: {}", status.why_not));
+        reasons.push(format!("no quorum of the voters agrees: {}", status.why_not));
     }
     let away = unreachable_shards(status);
     if away > 0 {

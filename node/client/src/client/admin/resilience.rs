@@ -70,8 +70,8 @@ impl fmt::Display for Resilience {
         match (self.voters, self.may_fail) {
             (1, _) => write!(f, ": if it fails, the cluster stops")?,
             (_, 0) => write!(f, ": if one of these fails, the cluster stops")?,
-            (_, 1) => write!(f, ": the cluster goes on if one of these fails")?,
-            (_, n) => write!(f, ": the cluster goes on if {n} of these fail")?,
+            (_, 1) => write!(f, ": the cluster continues if one of these fails")?,
+            (_, n) => write!(f, ": the cluster continues if {n} of these fail")?,
         }
         if !self.single_copies.is_empty() {
             let devices: Vec<String> = self.single_copies.iter().map(DeviceNumber::to_string).collect();
