@@ -24,98 +24,60 @@ use crate::setup::{Setup, authority, in_process, options, types};
 use crate::testkit::net::free_address;
 use crate::testkit::{PATIENCE, eventually};
 
-/// Sends a sequence of numbers to another actor of its type on request, and checks that the numbers it receives are
-/// consecutive.
-#[ringhold::actor]
-pub mod sure {
-    pub struct State {
-        pub sent: u32,
-        pub next: u32,
-        pub out_of_order: u32,
-    }
+/// Declares an actor that sends a sequence of numbers to another actor of its type on request, and checks that the
+/// numbers it receives are consecutive.
+macro_rules! sequence_actor {
+    ($name:ident) => {
+        #[ringhold::actor]
+        pub mod $name {
+            pub struct State {
+                pub sent: u32,
+                pub next: u32,
+                pub out_of_order: u32,
+            }
 
-    pub enum Message {
-        Send { to: u64, count: u32 },
-        Bounce { over: u64, back: u64, count: u32 },
-        Got { number: u32 },
-        Read,
-    }
+            pub enum Message {
+                Send { to: u64, count: u32 },
+                Bounce { over: u64, back: u64, count: u32 },
+                Got { number: u32 },
+                Read,
+            }
 
-    pub enum Reply {
-        Is { sent: u32, next: u32, out_of_order: u32 },
-    }
+            pub enum Reply {
+                Is { sent: u32, next: u32, out_of_order: u32 },
+            }
 
-    pub fn handle(state: &mut State, message: Message, ctx: &mut Context) {
-        match message {
-            Message::Send { to, count } => {
-                let mut i = 0u32;
-                while i < count {
-                    ctx.send(id(to), Message::Got { number: state.sent });
-                    state.sent += 1;
-                    i += 1;
+            pub fn handle(state: &mut State, message: Message, ctx: &mut Context) {
+                match message {
+                    Message::Send { to, count } => {
+                        let mut i = 0u32;
+                        while i < count {
+                            ctx.send(id(to), Message::Got { number: state.sent });
+                            state.sent += 1;
+                            i += 1;
+                        }
+                    }
+                    Message::Bounce { over, back, count } => {
+                        ctx.send(id(over), Message::Send { to: back, count });
+                    }
+                    Message::Got { number } => {
+                        if state.next != number {
+                            state.out_of_order += 1;
+                        }
+                        state.next = number + 1;
+                    }
+                    Message::Read => {
+                        ctx.reply(Reply::Is { sent: state.sent, next: state.next, out_of_order: state.out_of_order });
+                    }
                 }
-            }
-            Message::Bounce { over, back, count } => {
-                ctx.send(id(over), Message::Send { to: back, count });
-            }
-            Message::Got { number } => {
-                if state.next != number {
-                    state.out_of_order += 1;
-                }
-                state.next = number + 1;
-            }
-            Message::Read => {
-                ctx.reply(Reply::Is { sent: state.sent, next: state.next, out_of_order: state.out_of_order });
             }
         }
-    }
+    };
 }
 
-/// Like `sure`, but never waits for a checkpoint.
-#[ringhold::actor]
-pub mod quick {
-    pub struct State {
-        pub sent: u32,
-        pub next: u32,
-        pub out_of_order: u32,
-    }
-
-    pub enum Message {
-        Send { to: u64, count: u32 },
-        Bounce { over: u64, back: u64, count: u32 },
-        Got { number: u32 },
-        Read,
-    }
-
-    pub enum Reply {
-        Is { sent: u32, next: u32, out_of_order: u32 },
-    }
-
-    pub fn handle(state: &mut State, message: Message, ctx: &mut Context) {
-        match message {
-            Message::Send { to, count } => {
-                let mut i = 0u32;
-                while i < count {
-                    ctx.send(id(to), Message::Got { number: state.sent });
-                    state.sent += 1;
-                    i += 1;
-                }
-            }
-            Message::Bounce { over, back, count } => {
-                ctx.send(id(over), Message::Send { to: back, count });
-            }
-            Message::Got { number } => {
-                if state.next != number {
-                    state.out_of_order += 1;
-                }
-                state.next = number + 1;
-            }
-            Message::Read => {
-                ctx.reply(Reply::Is { sent: state.sent, next: state.next, out_of_order: state.out_of_order });
-            }
-        }
-    }
-}
+// `sure` is `committed`, and `quick` never waits for a checkpoint.
+sequence_actor!(sure);
+sequence_actor!(quick);
 
 /// Replies with the times of the current message and of the previous one.
 #[ringhold::actor]

@@ -16,8 +16,8 @@ use crate::devices;
 use crate::disk::Fault;
 use crate::network::Weather;
 use crate::random::{Random, Stream};
-use crate::recovery::plan::{Client, Moves, SHARED, postpone_hangs};
-use crate::single_node::plan::{PORT, mishaps};
+use crate::recovery::plan::{Client, Moves, SHARED, postpone_hangs, small_queues};
+use crate::single_node::plan::{PORT, mishaps, random_devices};
 
 /// All parameters that are chosen before a run begins.
 #[derive(Clone, Debug)]
@@ -389,19 +389,8 @@ impl Plan {
                 drain_timeout: Duration::from_secs(5),
                 ..config::Node::default()
             },
-            devices: config::Devices(
-                (0..devices)
-                    .map(|_| config::Device { workers: Some(r.between(1, 2) as u32), ..config::Device::default() })
-                    .collect(),
-            ),
-            queues: config::Queues {
-                ingress_slots: r.pick(&[16, 32, 64]),
-                egress_slots: r.pick(&[16, 32, 64]),
-                inbox_slots: r.pick(&[16, 32, 64]),
-                slot_bytes: 128,
-                batch_messages: r.pick(&[1, 2, 7, 32]),
-                ..config::Queues::default()
-            },
+            devices: random_devices(r, 0..devices, 2),
+            queues: small_queues(r),
             actors: config::Actors { committed, ..config::Actors::default() },
             checkpoints: config::Checkpoints {
                 enabled: true,

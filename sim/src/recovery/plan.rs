@@ -14,7 +14,7 @@ use crate::devices::{self, Mishap};
 use crate::disk;
 use crate::network::Weather;
 use crate::random::{Random, Stream};
-use crate::single_node::plan::{PORT, mishaps};
+use crate::single_node::plan::{PORT, mishaps, random_devices};
 
 /// All parameters that are chosen before a run begins.
 #[derive(Clone, Debug)]
@@ -96,19 +96,8 @@ impl Plan {
                 listen: ([10, 0, 0, 1], PORT).into(),
                 ..config::Node::default()
             },
-            devices: config::Devices(
-                (0..devices)
-                    .map(|_| config::Device { workers: Some(r.between(1, 3) as u32), ..config::Device::default() })
-                    .collect(),
-            ),
-            queues: config::Queues {
-                ingress_slots: r.pick(&[16, 32, 64]),
-                egress_slots: r.pick(&[16, 32, 64]),
-                inbox_slots: r.pick(&[16, 32, 64]),
-                slot_bytes: 128,
-                batch_messages: r.pick(&[1, 2, 7, 32]),
-                ..config::Queues::default()
-            },
+            devices: random_devices(r, 0..devices, 3),
+            queues: small_queues(r),
             actors: config::Actors { committed, ..config::Actors::default() },
             checkpoints: config::Checkpoints {
                 enabled: true,
@@ -286,4 +275,16 @@ pub fn operation(r: &mut Random, source: u32, seq: u32, asks_per_mille: u64, han
         (_, _, false) => (Does::Put, sketch::Message::Put { what }.to_bytes()),
     };
     (Operation { what, to, does, asks: r.per_mille(asks_per_mille), answered }, payload)
+}
+
+/// Chooses queues that fill up quickly.
+pub fn small_queues(r: &mut Random) -> config::Queues {
+    config::Queues {
+        ingress_slots: r.pick(&[16, 32, 64]),
+        egress_slots: r.pick(&[16, 32, 64]),
+        inbox_slots: r.pick(&[16, 32, 64]),
+        slot_bytes: 128,
+        batch_messages: r.pick(&[1, 2, 7, 32]),
+        ..config::Queues::default()
+    }
 }

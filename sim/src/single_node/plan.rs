@@ -79,11 +79,7 @@ impl Plan {
                 listen: ([10, 0, 0, 1], PORT).into(),
                 ..config::Node::default()
             },
-            devices: config::Devices(
-                (0..devices)
-                    .map(|_| config::Device { workers: Some(r.between(1, 3) as u32), ..config::Device::default() })
-                    .collect(),
-            ),
+            devices: random_devices(r, 0..devices, 3),
             queues,
             // Keep all dead letters, so that each can be checked.
             dead_letters: config::DeadLetters { kept: 1 << 20 },
@@ -227,4 +223,10 @@ pub fn operation(r: &mut Random, source: u32, seq: u32) -> Operation {
         }
     };
     Operation { id: Id::root(source, seq), to, payload: message.bytes(), message: Some(message), wish }
+}
+
+/// Configures a device for each of `devices`, with up to `workers_max` workers.
+pub fn random_devices(r: &mut Random, devices: impl Iterator, workers_max: u64) -> config::Devices {
+    let device = |_| config::Device { workers: Some(r.between(1, workers_max) as u32), ..config::Device::default() };
+    config::Devices(devices.map(device).collect())
 }

@@ -29,11 +29,6 @@ fn restart_all(place: &Place) -> [Node; 3] {
     })
 }
 
-fn copy(from: &Path, to: &Path) {
-    let _ = fs::remove_dir_all(to);
-    assert!(Command::new("cp").arg("-a").arg(from).arg(to).status().unwrap().success());
-}
-
 /// Modifies a file of a node's checkpoint store. `change` receives the file's bytes and the number of bytes in use.
 fn change_store(place: &Place, name: &str, file: StoreFile, change: impl Fn(&mut Vec<u8>, usize)) {
     let file = file.path(&place.folder(name));

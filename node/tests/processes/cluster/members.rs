@@ -203,11 +203,6 @@ fn who_does_not_belong_is_refused_and_told_why() {
     assert!(error.contains("NAME=VALUE"), "{error}");
 }
 
-fn copy(from: &Path, to: &Path) {
-    let copied = Command::new("cp").arg("-a").arg(from).arg(to).status().unwrap();
-    assert!(copied.success());
-}
-
 #[test]
 fn a_cluster_can_be_founded_before_its_first_node_runs() {
     let place = Place::new();

@@ -277,3 +277,9 @@ async fn add_to_all(client: &Client, expected: u64) {
         assert_eq!(count, expected, "actor {key}");
     }
 }
+
+/// Replaces the directory `to` with a copy of `from`.
+fn copy(from: &Path, to: &Path) {
+    let _ = std::fs::remove_dir_all(to);
+    assert!(Command::new("cp").arg("-a").arg(from).arg(to).status().unwrap().success());
+}
