@@ -98,7 +98,7 @@ fn letter_text(
     fact("from", decoded.from.clone());
     fact("why", reason_text(letter.reason));
     let by = if letter.device.is_empty() { String::new() } else { format!(", by {}", letter.device) };
-    fact("given up", format!("{} UTC{by}", utc(letter.at_us)));
+    fact("abandoned", format!("{} UTC{by}", utc(letter.at_us)));
     fact("admitted", format!("{} UTC", utc(letter.hlc.us())));
     fact("message", decoded.message.clone());
     fact("payload", decoded.json["payload"].as_str().unwrap_or_default().into());

@@ -132,7 +132,8 @@ fn a_program_that_does_not_compile_is_told_at_once() {
     let machine = Machine::new(&["GIB=1"]);
     machine.library("libnvrtc.so.12", "nvrtc_run.c", &["REFUSES=1"]);
     let stderr = machine.refuses();
-    let why = "device `cuda0` is given up: fatal error: the compiler refuses the device's program for the GPU";
+    let why =
+        "device `cuda0` has failed permanently: fatal error: the compiler refuses the device's program for the GPU";
     assert!(stderr.contains(why) && stderr.contains("line 1 of the device's own code: it is not to be"), "{stderr}");
 }
 
@@ -324,7 +325,7 @@ fn a_gpu_that_falls_off_the_bus_costs_a_device_without_a_fallback_and_the_node_s
     let node = machine.node();
     assert_eq!(node.json(&DEPOSIT), json!({"Balance": {"cents": 5}}));
     machine.report(79);
-    machine.wait_for("the device is given up");
+    machine.wait_for("the device has failed permanently");
     let status = node.json(&["status"]);
     let device = &status["devices"][0];
     assert_eq!((&status["state"], &device["state"]), (&json!("degraded"), &json!("failed")));
@@ -344,7 +345,8 @@ fn what_a_gpu_reports_explains_its_drivers_error() {
     let machine = Machine::new(&["GIB=1", "CRASH=719"]);
     machine.library("libnvidia-ml.so.1", "nvml.c", &[]);
     machine.report(79);
-    let said = "device `cuda0` is given up: fatal error: the GPU reported Xid 79, the GPU has fallen off the bus";
+    let said =
+        "device `cuda0` has failed permanently: fatal error: the GPU reported Xid 79, the GPU has fallen off the bus";
     let stderr = machine.refuses();
     assert!(stderr.contains(said), "{stderr}");
 }
@@ -357,7 +359,10 @@ fn a_host_whose_driver_does_not_answer_ends_when_its_gpu_has_reported_why() {
     machine.report("154 1");
     let stderr = machine.refuses();
     assert!(stderr.contains("the driver asks for a reset of cuda:0"), "{stderr}");
-    assert!(stderr.contains("device `cuda0` is given up: fatal error: the GPU reported Xid 154,"), "{stderr}");
+    assert!(
+        stderr.contains("device `cuda0` has failed permanently: fatal error: the GPU reported Xid 154,"),
+        "{stderr}"
+    );
 }
 
 #[test]
@@ -365,5 +370,5 @@ fn a_memory_error_that_cannot_be_corrected_is_fatal_without_nvml_too() {
     let machine = Machine::new(&["GIB=1", "CRASH=214"]);
     let stderr = machine.refuses();
     let said = "fatal error: the kernel ended in an uncorrectable memory error (CUDA error 214)";
-    assert!(stderr.contains(&format!("device `cuda0` is given up: {said}")), "{stderr}");
+    assert!(stderr.contains(&format!("device `cuda0` has failed permanently: {said}")), "{stderr}");
 }

@@ -108,7 +108,7 @@ impl fmt::Display for Remedy {
             Remedy::Restart => "starting another",
             Remedy::RestartLater => "starting another later",
             Remedy::Quarantine => "starting another; the messages that this host ran are not replayed",
-            Remedy::GiveUp => "the device is given up",
+            Remedy::GiveUp => "the device has failed permanently",
             Remedy::Move => "continuing on another backend",
         })
     }

@@ -110,7 +110,7 @@ pub enum Error {
     Dismissed(#[from] Dismissed),
     #[error(transparent)]
     TableFull(#[from] TableFull),
-    #[error("device `{0}` is given up: {1}")]
+    #[error("device `{0}` has failed permanently: {1}")]
     GivenUp(String, String),
     #[error("cannot serve health at {listen} ({source}): choose another address for health.listen, or leave it out")]
     Health { listen: std::net::SocketAddr, source: std::io::Error },

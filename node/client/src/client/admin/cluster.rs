@@ -197,7 +197,11 @@ impl fmt::Display for Drained {
         match shards {
             _ if !draining => write!(f, "node {node} may be given shards again"),
             0 => write!(f, "node {node} owns no shards and gets no more\n{left}"),
-            _ => write!(f, "node {node} gets no more shards; it still owns {}\n{left}", counted((*shards).into(), "shard")),
+            _ => write!(
+                f,
+                "node {node} gets no more shards; it still owns {}\n{left}",
+                counted((*shards).into(), "shard")
+            ),
         }
     }
 }

@@ -163,7 +163,7 @@ fn device(status: &DeviceStatus, memory: Option<u64>) -> DeviceHealth {
         (DeviceState::Stalled, _) => (DeviceVerdict::Down, because("it is stalled")),
         (DeviceState::Stopping, _) => (DeviceVerdict::Down, because("it is stopping")),
         (DeviceState::Stopped, _) => (DeviceVerdict::Down, because("it has stopped")),
-        (DeviceState::Failed, _) => (DeviceVerdict::Down, because("it is given up")),
+        (DeviceState::Failed, _) => (DeviceVerdict::Down, because("it has failed permanently")),
     };
     DeviceHealth { name: status.name.clone(), state: status.state, verdict, reason }
 }
