@@ -12,6 +12,17 @@ pub fn former_type(name: &str, layout_hash: u64) -> (String, u64) {
     (format!("{name}{FORMER}{layout_hash:016x}"), layout_hash)
 }
 
+/// Returns the pseudo-entry in a node's type list that records the hash of a type's handler code. The hash is part of the
+/// name, because nodes that have different values under one name refuse each other.
+pub fn handler_code(name: &str, code_hash: u64) -> (String, u64) {
+    (format!("{}{code_hash:016x}", code_prefix(name)), code_hash)
+}
+
+fn code_prefix(name: &str) -> String {
+    format!("{name}{FORMER}code:")
+}
+
+/// Marks the pseudo-entries.
 const FORMER: char = '\0';
 
 /// A node of the cluster.
@@ -43,9 +54,16 @@ pub struct Member {
 }
 
 impl Member {
-    /// Returns the node's actor types with their layout hashes, excluding former layouts.
+    /// Returns the node's actor types with their layout hashes, excluding the pseudo-entries.
     pub fn types(&self) -> impl Iterator<Item = (&String, &u64)> {
         self.types.iter().filter(|(name, _)| !name.contains(FORMER))
+    }
+
+    /// Returns the hash of a type's handler code. Nodes of earlier releases record none.
+    fn code_hash(&self, name: &str) -> Option<u64> {
+        let prefix = code_prefix(name);
+        let (entry, hash) = self.types.range(prefix.clone()..).next()?;
+        entry.starts_with(&prefix).then_some(*hash)
     }
 
     /// Returns an actor type whose actors this node cannot take over from `other`, because `other` has a newer version
@@ -85,6 +103,21 @@ impl State {
             }
         }
         types
+    }
+
+    /// Returns the actor types whose handler code differs between nodes, each with the names of the nodes that run each
+    /// variant. Only nodes with the same layout and release are compared, because both affect the hash.
+    pub fn differing_handlers(&self) -> Vec<(&str, Vec<Vec<&str>>)> {
+        let mut variants: BTreeMap<_, BTreeMap<u64, Vec<&str>>> = BTreeMap::new();
+        for member in self.nodes.values() {
+            for (name, layout_hash) in member.types() {
+                let Some(code_hash) = member.code_hash(name) else { continue };
+                let comparable = variants.entry((name.as_str(), *layout_hash, member.release.as_str())).or_default();
+                comparable.entry(code_hash).or_default().push(member.name.as_str());
+            }
+        }
+        let differing = variants.into_iter().filter(|(_, nodes)| nodes.len() > 1);
+        differing.map(|((name, ..), nodes)| (name, nodes.into_values().collect())).collect()
     }
 
     /// Returns the nodes that cannot take over actors from at least one of `others`, because of an incompatible version

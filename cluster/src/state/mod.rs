@@ -39,7 +39,7 @@ pub use backups::{BACKUP_CLAIM_US, SCHEDULES_BACKUPS_SINCE};
 pub use command::{Admission, Command, Outcome};
 pub use copies::COPIES_SINCE;
 pub use devices::{AboutDevice, Device, REPLICAS_MAX};
-pub use members::{Member, former_type};
+pub use members::{Member, former_type, handler_code};
 pub use rebalance::{REBALANCES_SINCE, Rebalance};
 pub use refused::{Layout, Refused};
 pub use restored::Unreadable;

@@ -503,6 +503,27 @@ fn a_node_that_has_ended_is_given_up_at_once_and_only_the_start_of_it_that_said_
 }
 
 #[test]
+fn nodes_with_different_handler_code_are_admitted_and_reported() {
+    let with = |node: u8, code_hash: Option<u64>, incarnation| {
+        let mut admission = admission(node, &["a"]);
+        admission.member.name = format!("n{node}");
+        admission.member.incarnation = incarnation;
+        admission.member.types = BTreeMap::from([("bank.account".into(), 5)]);
+        admission.member.types.extend(code_hash.map(|hash| handler_code("bank.account", hash)));
+        Command::Admit(admission)
+    };
+    let mut state = founded();
+    // Node 4 runs an earlier release.
+    for (node, code_hash) in [(1, Some(7)), (2, Some(8)), (3, Some(7)), (4, None)] {
+        state.apply(with(node, code_hash, 1)).unwrap();
+    }
+    assert_eq!(state.differing_handlers(), [("bank.account", vec![vec!["n1", "n3"], vec!["n2"]])]);
+    assert_eq!((state.types().len(), state.behind(&BTreeSet::from([1, 2, 3, 4])).len()), (1, 0));
+    state.apply(with(2, Some(7), 2)).unwrap();
+    assert!(state.differing_handlers().is_empty());
+}
+
+#[test]
 fn nodes_with_two_versions_of_a_type_are_members_and_only_the_newer_one_takes_over_from_the_other() {
     let with = |node: u8, hash, former: &[u64], incarnation| {
         let mut admission = admission(node, &["a"]);

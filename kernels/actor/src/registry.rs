@@ -136,6 +136,12 @@ impl ActorType {
         }
     }
 
+    /// Hashes the handler's code, including its constants and line numbers. Only hashes of the same release of Ringhold
+    /// are comparable.
+    pub fn code_hash(&self) -> u64 {
+        fnv1a([self.cuda_types, self.cuda_functions].concat().as_bytes())
+    }
+
     /// Returns the former version that had this layout.
     pub fn former(&self, layout_hash: u64) -> Option<&Version> {
         self.formers.iter().find(|former| former.layout_hash == layout_hash)

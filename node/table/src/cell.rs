@@ -76,12 +76,14 @@ impl<'a> Cell<'a> {
         written.expect(IN_MEMORY);
     }
 
-    pub fn write_csv(self, out: &mut Vec<u8>) {
+    pub fn write_csv(self, style: csv::CsvText, out: &mut Vec<u8>) {
         match self {
             Cell::Json(Value::Null) => {}
-            Cell::Text(text) => csv::write_text(&text, out),
-            Cell::Json(Value::String(text)) => csv::write_text(&text, out),
-            Cell::Json(nested @ (Value::Array(_) | Value::Object(_))) => csv::write_text(&nested.to_string(), out),
+            Cell::Text(text) => csv::write_text(&text, style, out),
+            Cell::Json(Value::String(text)) => csv::write_text(&text, style, out),
+            Cell::Json(nested @ (Value::Array(_) | Value::Object(_))) => {
+                csv::write_text(&nested.to_string(), style, out)
+            }
             // These are numbers, which JSON has to write as text.
             Cell::Scalar(ScalarValue::F32(number)) if !number.is_finite() => {
                 out.extend_from_slice(number.to_string().as_bytes())

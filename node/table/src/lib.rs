@@ -31,6 +31,7 @@ use ringhold_actor::id::Key;
 use ringhold_actor::schema::Type;
 
 pub use columns::{ArrowArray, ArrowSchema, Column, Columns, DataType, Primitive};
+pub use csv::{CSV_BOM, CsvText};
 pub use error::Error;
 pub use filter::Filter;
 pub use order::Order;

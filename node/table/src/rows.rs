@@ -9,6 +9,7 @@ use serde_json::Value;
 
 use crate::cell::Cell;
 use crate::columns::Columns;
+use crate::csv::CsvText;
 use crate::path::Kind;
 use crate::selection::Selection;
 use crate::{Row, csv, key_at};
@@ -69,13 +70,20 @@ impl Rows {
     /// Null is an empty cell, and a nested value is JSON. Text that a spreadsheet would take for a formula gets a leading
     /// apostrophe.
     pub fn write_csv(&self, names: &TypeNames, out: &mut Vec<u8>) {
+        self.write_csv_with(CsvText::Escaped, names, out);
+    }
+
+    /// Like [`Rows::write_csv`], with or without the apostrophes.
+    pub fn write_csv_with(&self, style: CsvText, names: &TypeNames, out: &mut Vec<u8>) {
         let mut name = NameBuffer::default();
         for packed in self.bytes.chunks_exact(self.selection.row_bytes()) {
             csv::write_line(&self.selection.columns, out, |column, out| {
                 match (Cell::read(column, packed, names, &mut name), &column.kind) {
                     // A file without `_key` must still identify each line's actor.
-                    (Cell::Json(Value::Null), Kind::Name) => csv::write_text(&key_at(packed, 0).to_string(), out),
-                    (cell, _) => cell.write_csv(out),
+                    (Cell::Json(Value::Null), Kind::Name) => {
+                        csv::write_text(&key_at(packed, 0).to_string(), style, out)
+                    }
+                    (cell, _) => cell.write_csv(style, out),
                 }
             });
         }

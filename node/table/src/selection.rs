@@ -106,7 +106,7 @@ impl Selection {
 
     /// Appends the line of CSV that names the columns.
     pub fn write_csv_header(&self, out: &mut Vec<u8>) {
-        csv::write_line(&self.columns, out, |column, out| csv::write_text(&column.name, out));
+        csv::write_line(&self.columns, out, |column, out| csv::write_text(&column.name, csv::CsvText::Escaped, out));
     }
 
     /// Inverts [`Selection::pack`], if the selection is of whole rows.

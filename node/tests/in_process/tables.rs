@@ -172,6 +172,25 @@ async fn more_rows_than_a_node_sorts_at_a_time_come_in_order() {
     assert!(why.contains("`rank`"), "{why}");
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn abandoned_requests_leave_no_snapshots_open() {
+    const OPEN_MAX: usize = 32;
+    let authority = authority();
+    let (_a, _b, client) = two_nodes(DeviceKind::Cpu, &authority).await;
+    for _ in 0..OPEN_MAX {
+        // The request is sent, and given up long before its snapshot is taken.
+        let _ = tokio::time::timeout(Duration::from_millis(1), client.snapshot_within(PATIENCE)).await;
+    }
+    // A node evicts a snapshot that was unused for 15 s, so only a success before that shows that they were closed.
+    let (began, mut open) = (std::time::Instant::now(), Vec::new());
+    while open.len() < OPEN_MAX {
+        match client.snapshot_within(PATIENCE).await {
+            Ok(snapshot) => open.push(snapshot),
+            Err(error) => assert!(began.elapsed() < Duration::from_secs(12), "with {} open: {error}", open.len()),
+        }
+    }
+}
+
 /// A change feed consumer's view of the matching meters, and the changes that it has received.
 #[derive(Default)]
 struct Mirror {
@@ -241,8 +260,21 @@ async fn changes_skip_nothing_across_a_break_and_a_move() {
     mirror.follow(&mut changes, &[(moves, -7), (on_b, -6)]).await;
     assert_eq!((mirror.resets, &mirror.deleted[..]), (1, &[goes][..]), "an actor that moves is not deleted");
 
-    let mut whole = feed.start(Start::Whole).await.unwrap();
-    Mirror::default().follow(&mut whole, &[(old, -1), (moves, -7), (on_b, -6)]).await;
+    // The end of the copy is marked once the rows of both devices have arrived.
+    let (mut whole, mut copied) = (feed.clone().start(Start::All).await.unwrap(), Vec::new());
+    while !whole.ends_copy() {
+        if let Change::Rows(rows) = tokio::time::timeout(PATIENCE, whole.next()).await.unwrap().unwrap() {
+            copied.extend((0..rows.len()).map(|row| rows.key(row).0));
+        }
+    }
+    assert!([old, moves, on_b].iter().all(|key| copied.contains(key)), "{copied:?}");
+    assert_eq!(["all", "whole"].map(str::parse::<Start>), [Ok(Start::All), Ok(Start::Whole)]);
+
+    // A meter that matches only a wider filter arrives although it does not change again.
+    let wider = feed.filter("watts < 10").start(Start::After(whole.cursor().clone()));
+    let mut wider = wider.await.unwrap();
+    assert!(wider.filter_changed() && !changes.filter_changed());
+    Mirror::default().follow(&mut wider, &[(old, -1), (dips, 5), (moves, -7), (on_b, -6)]).await;
     let other = client.changes::<image::Actor>().start(Start::After(cursor.parse().unwrap())).await;
     assert!(matches!(other, Err(TableError::Cursor(_))));
 }
@@ -258,7 +290,7 @@ async fn changes_continue_with_the_whole_table_after_a_damaged_checkpoint() {
     set(&client, 1, 10).await;
     set(&client, 2, 20).await;
     let feed = client.changes::<meter::Actor>();
-    let (mut changes, mut mirror) = (feed.clone().start(Start::Whole).await.unwrap(), Mirror::default());
+    let (mut changes, mut mirror) = (feed.clone().start(Start::All).await.unwrap(), Mirror::default());
     mirror.follow(&mut changes, &[(1, 10), (2, 20)]).await;
     let (cursor, resets) = (changes.cursor().clone(), mirror.resets);
     drop(changes);
@@ -330,7 +362,7 @@ async fn actors_of_a_former_layout_are_read_in_the_present_one() {
     setup.types = types![second::Actor];
     let node = setup.start().await;
     let client = Client::connect(options(&node, &authority, Role::Client)).await.unwrap();
-    let mut changes = client.changes::<second::Actor>().filter("cents < 0").start(Start::Whole).await.unwrap();
+    let mut changes = client.changes::<second::Actor>().filter("cents < 0").start(Start::All).await.unwrap();
     assert!(matches!(changes.next().await.unwrap(), Change::Reset(shards) if shards.is_all()));
     let Change::Rows(rows) = changes.next().await.unwrap() else { panic!("no rows") };
     assert_eq!(changes.typed(&rows).unwrap()[0].state.cents, -300);

@@ -118,7 +118,7 @@ pub enum Response {
 pub struct Disks {
     /// Of the nodes that scrub and have answered.
     pub scrubs: BTreeMap<NodeNumber, Scrub>,
-    /// The ways in which replies of `committed` types depend on one disk.
+    /// The ways in which replies of `committed` types depend on one disk, and the types whose handler code differs between nodes.
     pub warnings: Vec<String>,
     /// The devices whose commits wait for `min_copies`, in words.
     pub waiting: Vec<String>,

@@ -68,16 +68,14 @@ impl Request {
 
     /// Returns the tenant whose actors the request is about: the one that it names, or else the client's.
     fn target_tenant(&self, client: &Principal, own: Tenant, tenants: &impl Tenants) -> Result<Tenant, Failed> {
-        let (named, is_table) = match self {
-            Request::OfActor { actor, .. } => (&actor.tenant, false),
-            Request::Table(table::Request::Read { query, .. }) => (&query.tenant, true),
-            Request::Edit(edit) => (&edit.tenant, true),
-            _ => (&None, false),
+        let named = match self {
+            Request::OfActor { actor, .. } => &actor.tenant,
+            Request::Table(table::Request::Read { query, .. }) => &query.tenant,
+            Request::Edit(edit) => &edit.tenant,
+            _ => &None,
         };
         let Some(named) = named.as_ref().filter(|named| **named != client.grant.tenant) else { return Ok(own) };
-        if is_table {
-            OTHER_TENANTS.allows(client)?;
-        }
+        OTHER_TENANTS.allows(client)?;
         if own != Tenant::DEFAULT {
             return Err(denied(format!("{ONLY_TENANT}{DEFAULT_TENANT}` may name actors of another tenant")));
         }

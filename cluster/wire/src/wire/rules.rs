@@ -112,8 +112,8 @@ impl From<Denied> for Failed {
 /// The rule for messages to actors.
 pub const MESSAGES: Rule = Rule::new("send messages to actors", Permission::Use, false).reaching(Reach::OwnAndShared);
 
-/// The rule for naming another tenant in a request about many actors, beside the request's own.
-pub const OTHER_TENANTS: Rule = Rule::new("read or change the tables of another tenant", Permission::Operate, false);
+/// The rule for naming another tenant in a request about actors, beside the request's own.
+pub const OTHER_TENANTS: Rule = Rule::new("read or change the actors of another tenant", Permission::Operate, false);
 
 /// Declares a table of rules, and which request has which. There is no catch-all arm, so that each new request needs a rule here.
 macro_rules! rules {
@@ -168,7 +168,8 @@ rules! {
         Request::DeadLetters { .. } => Rule::observe("read dead letters"),
         Request::RetryDeadLetters { .. } => Rule::operate("send dead letters again"),
         Request::DropDeadLetters { .. } => Rule::operate("drop dead letters"),
-        Request::StopActor { .. } => Rule::operate("stop an actor or delete it").reaching(Reach::Own),
+        Request::StopActor { frees: true, .. } => Rule::edit("delete an actor", true),
+        Request::StopActor { frees: false, .. } => Rule::operate("stop an actor").reaching(Reach::Own),
         Request::LeaveBackend { .. } => Rule::operate("switch a device to its fallback"),
         Request::Retry { .. } => Rule::operate("make a device retry its GPU"),
         Request::Drain { .. } => Rule::operate("stop a node"),

@@ -228,10 +228,15 @@ pub struct Cursor {
     pub tenant: Option<String>,
     #[doc(hidden)]
     pub devices: std::collections::BTreeMap<DeviceNumber, Position>,
+    /// The hash of the feed's filter. `None` in a cursor of an earlier release, which did not record it.
+    #[doc(hidden)]
+    pub filter_hash: Option<u64>,
 }
 
 /// Begins a cursor's text, and names its format.
-const CURSOR: &str = "c1.";
+const CURSOR: &str = "c2.";
+/// The format of earlier releases, which ends before [`Cursor::filter_hash`].
+const CURSOR_WITHOUT_FILTER: &str = "c1.";
 
 impl fmt::Display for Cursor {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -248,11 +253,20 @@ impl FromStr for Cursor {
 
     fn from_str(text: &str) -> Result<Cursor, String> {
         let text = text.trim_start_matches('\u{feff}').trim();
-        let text = text.strip_prefix(CURSOR).ok_or(format!("not a cursor: a cursor begins with `{CURSOR}`"))?;
+        let Some(encoded) = text.strip_prefix(CURSOR).or_else(|| text.strip_prefix(CURSOR_WITHOUT_FILTER)) else {
+            return Err(format!("not a cursor: a cursor begins with `{CURSOR}`"));
+        };
         let read = || {
-            let bytes = URL_SAFE_NO_PAD.decode(text).ok()?;
+            let bytes = URL_SAFE_NO_PAD.decode(encoded).ok()?;
             let (sum, value) = bytes.split_first_chunk()?;
-            (u32::from_le_bytes(*sum) == fnv1a(value) as u32).then(|| super::decode(value).ok())?
+            if u32::from_le_bytes(*sum) != fnv1a(value) as u32 {
+                return None;
+            }
+            if text.starts_with(CURSOR) {
+                return super::decode::<Cursor>(value).ok();
+            }
+            let (type_id, tenant, devices) = super::decode(value).ok()?;
+            Some(Cursor { type_id, tenant, devices, filter_hash: None })
         };
         read().ok_or_else(|| "the cursor is truncated or was modified: start again without it".into())
     }
@@ -279,10 +293,21 @@ mod tests {
         let shards: Vec<_> = (1..SHARDS).step_by(3).map(|shard| (shard, u32::from(shard == 100))).collect();
         let position = Position { epoch: 9, at_us: 1 << 50, shards: Run::pack(shards.clone()) };
         assert!(Run::unpack(&position.shards).eq(shards));
-        let cursor = Cursor { type_id: TypeId(7), tenant: None, devices: [(2, position)].into() };
+        let cursor =
+            Cursor { type_id: TypeId(7), tenant: None, devices: [(2, position)].into(), filter_hash: Some(u64::MAX) };
         let text = cursor.to_string();
-        assert!(text.len() < 80, "{text}");
+        assert!(text.len() < 96, "{text}");
         assert_eq!(format!("{text}\r\n").parse(), Ok(cursor));
         assert!((0..text.len()).all(|end| text[..end].parse::<Cursor>().is_err()));
+    }
+
+    #[test]
+    fn a_cursor_of_an_earlier_release_is_read() {
+        // The type 7, no tenant, and the device 2 with the epoch 9, the time 5 and no shards.
+        let value = [7, 0, 1, 2, 9, 5, 0];
+        let text = URL_SAFE_NO_PAD.encode([&(fnv1a(&value) as u32).to_le_bytes()[..], &value].concat());
+        let devices = [(2, Position { epoch: 9, at_us: 5, shards: Vec::new() })].into();
+        let expected = Cursor { type_id: TypeId(7), tenant: None, devices, filter_hash: None };
+        assert_eq!(format!("c1.{text}").parse(), Ok(expected));
     }
 }

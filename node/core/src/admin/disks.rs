@@ -7,7 +7,7 @@ use ringhold_wire::wire::{Request, Response};
 use tokio::task::JoinSet;
 
 use super::{Admin, peers};
-use crate::telemetry::health::disks;
+use crate::telemetry::health::{disks, handlers};
 
 /// How long a node has to report its results.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(1);
@@ -33,6 +33,6 @@ impl Admin {
         // A node without checkpoints does not scrub, and its commits wait for nothing.
         let waiting = if here.is_some() { disks::waiting(&state, None) } else { Vec::new() };
         let scrubs = asked.join_all().await.into_iter().flatten().chain(here).collect();
-        Disks { scrubs, warnings: disks::warnings(&state, None), waiting }
+        Disks { scrubs, warnings: [disks::warnings(&state, None), handlers::warnings(&state)].concat(), waiting }
     }
 }

@@ -297,8 +297,11 @@ pub fn address(text: &str) -> Result<SocketAddr, String> {
 
 /// Guesses the intended `HOST:PORT` for a malformed one.
 fn host_port_near(text: &str) -> String {
-    let with_port = format!("{}:7420", text.trim_end_matches(':'));
-    if is_host_port(&with_port) { with_port } else { "node-1.example:7420".into() }
+    // It may be a URL, or have spaces around it.
+    let text = text.trim().rsplit("://").next().unwrap_or_default().trim_end_matches(['/', ':']);
+    let guesses = [text.to_string(), format!("{text}:7420")];
+    let is_port = text.bytes().all(|byte| byte.is_ascii_digit());
+    guesses.into_iter().find(|guess| !is_port && is_host_port(guess)).unwrap_or_else(|| "node-1.example:7420".into())
 }
 
 /// A list of [`HostPort`] values.
@@ -363,11 +366,17 @@ impl Rule<String> for Name {
         if !value.is_empty() && value.len() <= NAME_BYTES_MAX && value.chars().all(allowed) {
             return Ok(());
         }
-        let near: String = value.chars().map(|c| if allowed(c) { c } else { '-' }).take(NAME_BYTES_MAX).collect();
-        Err(match near.contains(|c: char| c.is_ascii_alphanumeric()) {
-            _ if near.is_empty() => "give it a name, or leave the line out".into(),
-            true => format!("write \"{near}\""),
-            false => "write it in letters from a to z".into(),
+        if value.trim().is_empty() {
+            return Err("give it a name, or leave the line out".into());
+        }
+        // Only spaces and punctuation can be replaced without losing a part of the name.
+        let is_separator = |c: char| !allowed(c) && (c.is_whitespace() || c.is_ascii_punctuation());
+        let near = value.split(is_separator).filter(|word| !word.is_empty()).collect::<Vec<_>>().join("-");
+        Err(match near.chars().find(|c| !allowed(*c)) {
+            Some(other) => format!("write it in letters from a to z, without {other:?} (U+{:04X})", other as u32),
+            None if near.is_empty() => "write it in letters from a to z".into(),
+            None if near.len() > NAME_BYTES_MAX => format!("shorten it: it has {} characters", value.chars().count()),
+            None => format!("write \"{near}\""),
         })
     }
 

@@ -171,6 +171,15 @@ fn every_rule_names_field_line_value_rule_and_fix() {
              no less than supervision.restart_backoff_min, which is \"20s\" | write \"20s\"",
         ],
     );
+    for (name, fix) in [
+        (" shop (east) ", "write \"shop-east\""),
+        ("Mudo 北京", "write it in letters from a to z, without '北' (U+5317)"),
+        ("köln", "write it in letters from a to z, without 'ö' (U+00F6)"),
+        ("n".repeat(64).as_str(), "shorten it: it has 64 characters"),
+    ] {
+        assert_eq!(rule::Rule::check(&rule::Name, &name.to_string()), Err(fix.to_string()));
+    }
+    assert_eq!(rule::host_port("https://a.example:9/"), Err("write \"a.example:9\"".to_string()));
     says(
         "[node]\nname = \"a b\"\ncluster = \"\"\ndata_dir = \"\"\n",
         &[

@@ -7,7 +7,7 @@ use ringhold_kernels::id::TypeId;
 use ringhold_kernels::registry::Registry;
 use ringhold_kernels::tenant::Tenant;
 use ringhold_wire::tls::DEFAULT_TENANT;
-use ringhold_wire::wire::{Tenancy, Tenants, TypeLayout};
+use ringhold_wire::wire::{ActorType, Tenancy, Tenants, TypeLayout};
 
 use super::former::FormerTypes;
 use crate::membership::Cluster;
@@ -46,6 +46,14 @@ impl Catalog {
         }
         let own = all.into_iter().find(|tenant| tenant.number == of.0).map(|tenant| tenant.name);
         Tenancy { own: own.unwrap_or_default(), others: Vec::new(), shared }
+    }
+
+    /// Zeroes the counts that a client of this tenant may not see. Devices count each type over all tenants, so other
+    /// tenants than the default one see only the counts of shared types.
+    pub fn hide_counts(&self, types: &mut [ActorType], tenant: Tenant) {
+        for of in types.iter_mut().filter(|of| tenant != Tenant::DEFAULT && !self.shared.contains(&of.type_id)) {
+            (of.actors, of.handled, of.faults) = (0, 0, 0);
+        }
     }
 
     /// Returns the name of the tenant whose actors have this type id; `None` if there is no such type or tenant.

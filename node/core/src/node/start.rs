@@ -6,7 +6,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use ringhold_cluster::state::{AboutDevice, former_type};
+use ringhold_cluster::state::{AboutDevice, former_type, handler_code};
 use ringhold_kernels::id::TypeId;
 use ringhold_kernels::message::payload_bytes_max;
 use ringhold_kernels::outbox::SHARDS;
@@ -527,10 +527,10 @@ fn by_type(config: &Config, registry: &Registry) -> Result<ByType, Error> {
     Err(Error::NoSuchType { unknown, known: known.join(", ") })
 }
 
-/// Returns a type's current and former layouts.
+/// Returns a type's current and former layouts, and the hash of its handler code.
 fn layouts(of: &ActorType) -> impl Iterator<Item = (String, u64)> {
     let former = of.formers.iter().map(|former| former_type(&of.schema.name, former.layout_hash));
-    former.chain([(of.schema.name.clone(), of.layout_hash)])
+    former.chain([(of.schema.name.clone(), of.layout_hash), handler_code(&of.schema.name, of.code_hash())])
 }
 
 /// Creates the node's cluster membership, before it founds or joins a cluster.

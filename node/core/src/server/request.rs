@@ -111,7 +111,15 @@ pub(super) async fn request(
         status.sessions = shared.sessions.status();
         status.transport = counters.snapshot();
     }
-    answer(&mut send, &response).await;
+    if let Response::ActorTypes(types) = &mut response {
+        shared.services().catalog.hide_counts(types, session.tenant());
+    }
+    let is_written = answer(&mut send, &response).await;
+    if !is_written && let Response::Table(wire::table::Response::Snapshot(snapshot)) = response {
+        // No client knows this snapshot, so none would close it.
+        let close = Request::Table(wire::table::Request::Close { snapshot: snapshot.id });
+        shared.services().requests.request(close).await;
+    }
     Ok(())
 }
 
@@ -143,11 +151,14 @@ fn names(request: &Request, typed: Option<String>, catalog: &Catalog) -> Option<
     }
 }
 
-/// Sends the answer. A client that does not read it blocks no other request, and times out.
-async fn answer(send: &mut SendStream, response: &Response) {
+/// Sends the answer, and returns whether it could be written. A client that does not read it blocks no other request, and
+/// times out.
+async fn answer(send: &mut SendStream, response: &Response) -> bool {
+    let mut is_written = false;
     let answering = async {
         match send_response(send, response).await {
             Ok(()) => {
+                is_written = true;
                 let _ = send.finish();
                 // So that a drain does not close the connection with an answer in flight.
                 let _ = send.stopped().await;
@@ -163,6 +174,7 @@ async fn answer(send: &mut SendStream, response: &Response) {
         }
     };
     let _ = timeout(RESPONSE_DEADLINE, answering).await;
+    is_written
 }
 
 /// Writes a response, and a table's page in slices.

@@ -3,9 +3,11 @@
 use std::path::PathBuf;
 
 use clap::{ArgGroup, Args, ValueEnum};
+use ringhold_table::CsvText;
 
 use crate::cli::TenantArgs;
 use crate::cli::values::{location, path};
+use crate::client::Start;
 use crate::config::Location;
 
 #[derive(Args)]
@@ -41,6 +43,23 @@ pub enum Format {
 }
 
 #[derive(Args)]
+pub struct CsvArgs {
+    /// In CSV: begin with a byte-order mark, which Excel needs to read UTF-8
+    #[arg(long)]
+    pub bom: bool,
+
+    /// In CSV: put no apostrophe before text that a spreadsheet would take for a formula, such as +4915
+    #[arg(long)]
+    pub no_escape: bool,
+}
+
+impl CsvArgs {
+    pub fn text(&self) -> CsvText {
+        if self.no_escape { CsvText::Unchanged } else { CsvText::Escaped }
+    }
+}
+
+#[derive(Args)]
 pub struct ListArgs {
     #[command(flatten)]
     pub which: WhichActors,
@@ -60,6 +79,9 @@ pub struct ListArgs {
     /// The output format [default: table]
     #[arg(long, value_enum)]
     pub format: Option<Format>,
+
+    #[command(flatten)]
+    pub csv: CsvArgs,
 
     /// If a node is down, print the actors of the other nodes; the exit code is still 1
     #[arg(long)]
@@ -93,17 +115,33 @@ pub struct ChangesArgs {
     #[arg(long, requires = "filter")]
     pub unmatched: bool,
 
-    /// Begin with the current state of all actors, unless there is a cursor to resume from
-    #[arg(long)]
+    /// Where to begin, unless --cursor has a cursor: now, all (with the current state of all actors), or a printed
+    /// cursor [default: now]
+    #[arg(long, value_name = "START", value_parser = start)]
+    pub start: Option<Start>,
+
+    /// The same as --start all
+    #[arg(long, conflicts_with = "start")]
     pub all: bool,
 
-    /// Resume from the cursor in this file, if it exists, and keep the file up to date
+    /// Resume from the cursor in this file, if it exists, and advance it as the output is read
     #[arg(long, value_name = "FILE", value_parser = path())]
     pub cursor: Option<PathBuf>,
+
+    /// Print cursors between the changes, for a reader that stores them with its data and resumes with --start
+    #[arg(long)]
+    pub print_cursors: bool,
 
     /// The output format [default: table, or jsonl with --json]
     #[arg(long, value_enum)]
     pub format: Option<Format>,
+
+    #[command(flatten)]
+    pub csv: CsvArgs,
+}
+
+fn start(text: &str) -> Result<Start, String> {
+    text.parse().map_err(|why| format!("{why}. Write now, all, or a cursor"))
 }
 
 #[derive(Args)]

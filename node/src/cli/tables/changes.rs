@@ -1,11 +1,15 @@
 //! `actor changes`.
 
+use std::io::stdout;
 use std::ops::Range;
+use std::os::fd::AsFd;
 use std::sync::Arc;
+use std::time::{Duration, Instant};
 
 use ringhold_kernels::json::TypeNames;
-use ringhold_table::{Rows, Selection};
+use ringhold_table::{CSV_BOM, CsvText, Rows, Selection};
 use serde_json::{Value, json};
+use tokio::time::timeout;
 
 use super::args::{ChangesArgs, Format};
 use super::cells::cell;
@@ -19,15 +23,22 @@ use crate::cli::exit::{self, Failure};
 use crate::cli::output::{self, Output, printable};
 use crate::client::admin::Admin;
 use crate::client::dynamic::{KEYS, KeyRows, ranges_json, with_keys};
-use crate::client::{Change, Changes, Start, TableError, Untyped};
+use crate::client::{Change, Changes, Cursor, Start, TableError, Untyped};
+
+/// How often a cursor is stored that has advanced without a line of output. One that is too old would begin with the whole table.
+const QUIET_PROGRESS_INTERVAL: Duration = Duration::from_secs(5);
+/// How often the output is checked while a cursor waits for its reader.
+const READER_POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 pub fn changes(globals: &Globals, args: &ChangesArgs, output: Output) -> Result<u8, Failure> {
-    let format = format(args.format, output)?.unwrap_or(Format::Jsonl);
+    let format = format(args.format, &args.csv, output)?.unwrap_or(Format::Jsonl);
     let (mut file, cursor) = args.cursor.as_deref().map(CursorFile::open).transpose()?.unzip();
-    let (start, from) = match cursor.flatten() {
-        Some(cursor) => (Start::After(cursor), "from the cursor on"),
-        None if args.all => (Start::Whole, "after all that there are"),
-        None => (Start::Now, "from now on"),
+    let default = if args.all { Start::All } else { Start::Now };
+    let start = cursor.flatten().map(Start::After).or_else(|| args.start.clone()).unwrap_or(default);
+    let from = match start {
+        Start::After(_) => "from the cursor on",
+        Start::All => "beginning with all actors",
+        Start::Now => "from now on",
     };
     let work = async |admin: &Admin| {
         let scope = Scope::of(admin, args.which.tenant.as_deref()).await?;
@@ -48,9 +59,21 @@ pub fn changes(globals: &Globals, args: &ChangesArgs, output: Output) -> Result<
         }
         let started = until_signal(async { feed.start(start).await.map_err(|error| not_started(error, args)) }).await?;
         let Some(mut changes) = started else { return Ok(exit::OK) };
-        store(&mut file, &changes)?;
-        let lines =
-            Lines { format, selection: changes.selection().clone(), keys: KeyRows::new(schema), names: scope.names() };
+        mark(changes.cursor(), &mut file)?;
+        let lines = Lines {
+            format,
+            text: args.csv.text(),
+            has_bom: args.csv.bom,
+            has_cursors: args.print_cursors,
+            selection: changes.selection().clone(),
+            keys: KeyRows::new(schema),
+            names: scope.names(),
+        };
+        let from = if changes.filter_changed() {
+            "beginning with all actors, because the cursor is for another filter"
+        } else {
+            from
+        };
         note(&format!("listening for changes of `{}` in {}, {from}; Ctrl-C stops it", schema.name, scope.place()));
         let ended = until_signal(async {
             tokio::select! {
@@ -58,8 +81,8 @@ pub fn changes(globals: &Globals, args: &ChangesArgs, output: Output) -> Result<
                 ended = follow(&mut changes, &lines, &mut file) => ended,
             }
         });
-        // The cursor covers only printed changes, so store it after a failure too.
-        ended.await.and(store(&mut file, &changes))?;
+        // The stored cursor covers only changes that were read, so store it after a failure too.
+        ended.await.and(store(&mut file))?;
         Ok(exit::OK)
     };
     // The command runs until it is interrupted, so it waits for a lost node indefinitely.
@@ -74,23 +97,55 @@ fn not_started(error: TableError, args: &ChangesArgs) -> Failure {
     }
 }
 
-fn store(file: &mut Option<CursorFile>, changes: &Changes<Untyped>) -> Result<(), Failure> {
-    file.as_mut().map_or(Ok(()), |file| file.store(changes.cursor()))
+/// Stores the newest cursor that the reader has reached.
+fn store(file: &mut Option<CursorFile>) -> Result<(), Failure> {
+    file.as_mut().map_or(Ok(()), |file| file.store(stdout().as_fd()))
+}
+
+/// Prints lines, and counts them if stdout has accepted them.
+async fn emit(text: Vec<u8>, file: &mut Option<CursorFile>) -> Result<(), Failure> {
+    let bytes = text.len();
+    print(text).await?;
+    if let Some(file) = file.as_mut().filter(|_| output::is_open()) {
+        file.count(bytes);
+    }
+    Ok(())
+}
+
+/// Records a cursor that covers the lines so far, unless one of them could not be printed.
+fn mark(cursor: &Cursor, file: &mut Option<CursorFile>) -> Result<(), Failure> {
+    if let Some(file) = file.as_mut().filter(|_| output::is_open()) {
+        file.add(cursor);
+    }
+    store(file)
 }
 
 /// Prints changes until stdout accepts no more.
 async fn follow(changes: &mut Changes<Untyped>, lines: &Lines, file: &mut Option<CursorFile>) -> Result<(), Failure> {
-    print(lines.header()).await?;
-    let mut has_printed = false;
+    emit([lines.header(), lines.progress(changes.cursor())].concat(), file).await?;
+    let mut progress_due = Instant::now() + QUIET_PROGRESS_INTERVAL;
     while output::is_open() {
-        let text = match changes.next().await? {
+        let limit =
+            if file.as_ref().is_some_and(CursorFile::is_waiting) { READER_POLL_INTERVAL } else { Duration::MAX };
+        let Ok(change) = timeout(limit, changes.next()).await else {
+            store(file)?;
+            continue;
+        };
+        let text = match change? {
             Change::Rows(rows) => lines.of("changed", &rows),
             Change::Deleted(keys) => lines.of("deleted", &lines.keys.of(&keys)),
             Change::Unmatched(keys) => lines.of("unmatched", &lines.keys.of(&keys)),
-            Change::Reset(shards) => lines.reset(shards.ranges()),
+            Change::Reset(shards) => {
+                // Once the reader has forgotten these shards, no earlier cursor is valid.
+                mark(changes.cursor(), file)?;
+                lines.reset(shards.ranges(), changes.cursor())
+            }
             Change::Progress => {
-                if std::mem::take(&mut has_printed) || file.as_ref().is_some_and(CursorFile::is_stale) {
-                    store(file, changes)?;
+                if changes.ends_copy() || Instant::now() >= progress_due {
+                    let copied = if changes.ends_copy() { lines.copied() } else { Vec::new() };
+                    emit([copied, lines.progress(changes.cursor())].concat(), file).await?;
+                    mark(changes.cursor(), file)?;
+                    progress_due = Instant::now() + QUIET_PROGRESS_INTERVAL;
                 }
                 continue;
             }
@@ -99,8 +154,9 @@ async fn follow(changes: &mut Changes<Untyped>, lines: &Lines, file: &mut Option
                 continue;
             }
         };
-        has_printed = true;
-        print(text).await?;
+        progress_due = Instant::now();
+        emit(text, file).await?;
+        store(file)?;
     }
     Ok(())
 }
@@ -108,6 +164,9 @@ async fn follow(changes: &mut Changes<Untyped>, lines: &Lines, file: &mut Option
 /// Writes a line for each change.
 struct Lines {
     format: Format,
+    text: CsvText,
+    has_bom: bool,
+    has_cursors: bool,
     selection: Arc<Selection>,
     keys: KeyRows,
     names: TypeNames,
@@ -117,7 +176,13 @@ impl Lines {
     fn header(&self) -> Vec<u8> {
         let mut out = Vec::new();
         if self.format == Format::Csv {
+            if self.has_bom {
+                out.extend(CSV_BOM);
+            }
             out.extend(b"_change,_shards,");
+            if self.has_cursors {
+                out.extend(b"_cursor,");
+            }
             self.selection.write_csv_header(&mut out);
         }
         out
@@ -145,7 +210,8 @@ impl Lines {
             }
             Format::Csv => {
                 out.extend(format!("{change},,").as_bytes());
-                row.write_csv(&self.names, out);
+                out.extend(self.has_cursors.then_some(b','));
+                row.write_csv_with(self.text, &self.names, out);
                 out.pop();
                 self.end_csv(selection.names().len(), out);
             }
@@ -158,22 +224,53 @@ impl Lines {
         }
     }
 
-    fn reset(&self, shards: &[Range<u32>]) -> Vec<u8> {
-        let listed = |between| {
-            let each = shards.iter().map(|range| match range.len() {
+    fn reset(&self, shards: &[Range<u32>], cursor: &Cursor) -> Vec<u8> {
+        self.event("reset", Some(shards), Some(cursor))
+    }
+
+    fn copied(&self) -> Vec<u8> {
+        self.event("copied", None, None)
+    }
+
+    fn progress(&self, cursor: &Cursor) -> Vec<u8> {
+        if self.has_cursors { self.event("progress", None, Some(cursor)) } else { Vec::new() }
+    }
+
+    /// Writes a line that is about no single actor.
+    fn event(&self, change: &str, shards: Option<&[Range<u32>]>, cursor: Option<&Cursor>) -> Vec<u8> {
+        let cursor = cursor.filter(|_| self.has_cursors).map(Cursor::to_string);
+        let listed = |between: &str| {
+            let each = shards.unwrap_or_default().iter().map(|range| match range.len() {
                 1 => range.start.to_string(),
                 _ => format!("{}-{}", range.start, range.end - 1),
             });
             each.collect::<Vec<_>>().join(between)
         };
         match self.format {
-            Format::Table => format!("{:9}  shards {}: all their actors follow\n", "reset", listed(",")).into(),
+            Format::Table => {
+                let about = shards.map(|_| format!("shards {}: all their actors follow", listed(",")));
+                let parts: Vec<String> = about.into_iter().chain(cursor).collect();
+                format!("{}\n", format!("{change:9}  {}", parts.join("  ")).trim_end()).into()
+            }
             Format::Csv => {
-                let mut out = format!("reset,{}", listed(" ")).into();
+                let mut out = format!("{change},{}", listed(" "));
+                if self.has_cursors {
+                    out = format!("{out},{}", cursor.unwrap_or_default());
+                }
+                let mut out = out.into_bytes();
                 self.end_csv(0, &mut out);
                 out
             }
-            Format::Jsonl => format!("{}\n", json!({"_change": "reset", "_shards": ranges_json(shards)})).into(),
+            Format::Jsonl => {
+                let mut line = json!({"_change": change});
+                if let Some(shards) = shards {
+                    line["_shards"] = ranges_json(shards);
+                }
+                if let Some(cursor) = cursor {
+                    line["_cursor"] = cursor.into();
+                }
+                format!("{line}\n").into()
+            }
         }
     }
 

@@ -1,23 +1,31 @@
 //! The file in which `actor changes` keeps its place.
+//!
+//! The file must not pass lines that are still unread in a pipe: if the reader fails, they are lost with the pipe. So a
+//! cursor is stored only once the reader has taken all output before it.
 
+use std::collections::VecDeque;
 use std::fs::File;
 use std::io::{self, ErrorKind, Read, Write};
+use std::os::fd::{AsRawFd, BorrowedFd};
 use std::path::{Path, PathBuf};
-use std::time::{Duration, Instant};
+
+use rustix::event::{PollFd, PollFlags, Timespec, poll};
+use rustix::fs::{FileType, fstat};
 
 use crate::cli::exit::{self, Failure};
 use crate::client::Cursor;
 
 /// Longer than any cursor.
 const CURSOR_BYTES_MAX: u64 = 1 << 20;
-/// How often a cursor is stored that has advanced without a line of output. One that is too old would begin with the whole table.
-const QUIET_STORE_INTERVAL: Duration = Duration::from_secs(5);
 
 pub struct CursorFile {
     path: PathBuf,
-    /// The file's content, and when it was written.
+    /// The file's content.
     stored: String,
-    stored_at: Instant,
+    /// How many bytes have been printed.
+    printed: u64,
+    /// The cursors that wait for the reader, each with the number of bytes before it.
+    waiting: VecDeque<(u64, String)>,
 }
 
 impl CursorFile {
@@ -41,22 +49,37 @@ impl CursorFile {
                     .into(),
             )
         })?;
-        Ok((CursorFile { path: path.into(), stored, stored_at: Instant::now() }, cursor))
+        Ok((CursorFile { path: path.into(), stored, printed: 0, waiting: VecDeque::new() }, cursor))
     }
 
-    /// Returns whether a cursor is worth storing although no line was printed since the last.
-    pub fn is_stale(&self) -> bool {
-        self.stored_at.elapsed() >= QUIET_STORE_INTERVAL
+    /// Counts bytes that the output has accepted.
+    pub fn count(&mut self, bytes: usize) {
+        self.printed += bytes as u64;
     }
 
-    /// Replaces the file atomically, unless it has this cursor.
-    pub fn store(&mut self, cursor: &Cursor) -> Result<(), Failure> {
-        let text = cursor.to_string();
-        if text != self.stored {
+    /// Adds a cursor that covers everything printed so far.
+    pub fn add(&mut self, cursor: &Cursor) {
+        if self.waiting.back().is_some_and(|(before, _)| *before == self.printed) {
+            self.waiting.pop_back();
+        }
+        self.waiting.push_back((self.printed, cursor.to_string()));
+    }
+
+    /// Returns whether a cursor waits to be stored.
+    pub fn is_waiting(&self) -> bool {
+        !self.waiting.is_empty()
+    }
+
+    /// Replaces the file atomically with the newest cursor that the reader of `output` has reached.
+    pub fn store(&mut self, output: BorrowedFd<'_>) -> Result<(), Failure> {
+        let read = self.printed.saturating_sub(unread(output).unwrap_or(u64::MAX));
+        let reached = self.waiting.partition_point(|(before, _)| *before <= read);
+        let newest = self.waiting.drain(..reached).next_back();
+        if let Some((_, text)) = newest.filter(|(_, text)| *text != self.stored) {
             self.replace(&text).map_err(|error| {
                 Failure::new(exit::FAILED, format!("cannot write the cursor to {}: {error}", self.path.display()))
             })?;
-            (self.stored, self.stored_at) = (text, Instant::now());
+            self.stored = text;
         }
         Ok(())
     }
@@ -69,5 +92,68 @@ impl CursorFile {
         file.as_file().sync_all()?;
         file.persist(&self.path)?;
         opened.sync_all()
+    }
+}
+
+/// Returns an upper bound on the written bytes that the reader has not taken, or `None` if that cannot be known.
+fn unread(output: BorrowedFd<'_>) -> Option<u64> {
+    match FileType::from_raw_mode(fstat(output).ok()?.st_mode) {
+        // A pipe keeps its bytes after its reader has gone.
+        FileType::Fifo => rustix::io::ioctl_fionread(output).ok(),
+        // Node.js and some shells connect programs with sockets.
+        FileType::Socket => {
+            let mut queued: libc::c_int = 0;
+            // SAFETY: the descriptor is open, and this request writes one `int`.
+            let is_known = unsafe { libc::ioctl(output.as_raw_fd(), libc::TIOCOUTQ, &raw mut queued) } == 0;
+            // A socket discards its bytes when its reader closes it.
+            let is_closed = poll(&mut [PollFd::new(&output, PollFlags::empty())], Some(&Timespec::default())).ok()? > 0;
+            u64::try_from(queued).ok().filter(|_| is_known && !is_closed)
+        }
+        _ => Some(0),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::os::fd::AsFd;
+    use std::os::unix::net::UnixStream;
+
+    use ringhold_kernels::id::TypeId;
+
+    use super::*;
+
+    fn cursor(number: u64) -> Cursor {
+        Cursor { type_id: TypeId(7), tenant: None, devices: Default::default(), filter_hash: Some(number) }
+    }
+
+    /// Prints two lines, each followed by a cursor. The reader takes only the first.
+    fn follows_the_reader(mut reader: impl Read, mut writer: impl Write + AsFd) {
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("cursor");
+        let (mut file, stored) = (CursorFile::open(&path).unwrap().0, || CursorFile::open(&path).unwrap().1);
+        let mut print = |file: &mut CursorFile, number| {
+            writer.write_all(b"line\n").unwrap();
+            file.count(5);
+            file.add(&cursor(number));
+            file.store(writer.as_fd()).unwrap();
+            writer.as_fd().try_clone_to_owned().unwrap()
+        };
+        let output = print(&mut file, 1);
+        assert_eq!((stored(), file.is_waiting()), (None, true));
+        reader.read_exact(&mut [0; 5]).unwrap();
+        file.store(output.as_fd()).unwrap();
+        assert_eq!((stored(), file.is_waiting()), (Some(cursor(1)), false));
+        print(&mut file, 2);
+        drop(reader);
+        file.store(output.as_fd()).unwrap();
+        assert_eq!(stored(), Some(cursor(1)));
+    }
+
+    #[test]
+    fn a_cursor_never_passes_unread_output() {
+        let (reader, writer) = io::pipe().unwrap();
+        follows_the_reader(reader, writer);
+        let (reader, writer) = UnixStream::pair().unwrap();
+        follows_the_reader(reader, writer);
     }
 }

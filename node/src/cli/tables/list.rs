@@ -2,7 +2,7 @@
 
 use ringhold_kernels::json::TypeNames;
 use ringhold_kernels::schema::Schema;
-use ringhold_table::{Rows, Selection};
+use ringhold_table::{CSV_BOM, CsvText, Rows, Selection};
 use serde_json::json;
 
 use super::args::{CountArgs, Format, ListArgs};
@@ -47,7 +47,7 @@ pub fn count(globals: &Globals, args: &CountArgs, output: Output) -> Result<u8, 
 }
 
 pub fn list(globals: &Globals, args: &ListArgs, output: Output) -> Result<u8, Failure> {
-    let format = format(args.format, output)?;
+    let format = format(args.format, &args.csv, output)?;
     let for_people = format == Some(Format::Table);
     let (sort, limit) =
         (args.sort.as_deref().or(for_people.then_some("_key")), args.limit.or(for_people.then_some(SHOWN)));
@@ -57,7 +57,7 @@ pub fn list(globals: &Globals, args: &ListArgs, output: Output) -> Result<u8, Fa
         parse_filter(filter, schema)?;
         sort.map(|sort| parse_order(sort, schema)).transpose()?;
         let selection = parse_columns(args.columns.as_deref(), schema)?;
-        let mut listing = Listing::new(format, &selection, args.columns.is_some(), scope.names());
+        let mut listing = Listing::new(format, &selection, args, scope.names());
         let read = async |snapshot: &Snapshot| {
             let mut table = scope.table(snapshot, schema, filter);
             if let Some(sort) = sort {
@@ -117,7 +117,7 @@ struct Listing {
 
 enum Form {
     Table(Aligned),
-    Csv,
+    Csv { text: CsvText, has_bom: bool },
     JsonLines,
     Json,
 }
@@ -131,10 +131,10 @@ enum Stdout {
 }
 
 impl Listing {
-    fn new(format: Option<Format>, selection: &Selection, are_chosen: bool, names: TypeNames) -> Listing {
+    fn new(format: Option<Format>, selection: &Selection, args: &ListArgs, names: TypeNames) -> Listing {
         let form = match format {
-            Some(Format::Table) => Form::Table(Aligned::new(&selection.names(), are_chosen)),
-            Some(Format::Csv) => Form::Csv,
+            Some(Format::Table) => Form::Table(Aligned::new(&selection.names(), args.columns.is_some())),
+            Some(Format::Csv) => Form::Csv { text: args.csv.text(), has_bom: args.csv.bom },
             Some(Format::Jsonl) => Form::JsonLines,
             None => Form::Json,
         };
@@ -143,7 +143,12 @@ impl Listing {
 
     fn begin(&mut self, selection: &Selection, scope: &Scope<'_>, schema: &Schema, snapshot: &Snapshot) {
         match self.form {
-            Form::Csv => selection.write_csv_header(&mut self.out),
+            Form::Csv { has_bom, .. } => {
+                if has_bom {
+                    self.out.extend(CSV_BOM);
+                }
+                selection.write_csv_header(&mut self.out);
+            }
             Form::Json => {
                 let head = json!({"type": schema.name, "tenant": scope.tenant, "at_us": snapshot.at_us()}).to_string();
                 self.out.extend(format!("{},\"actors\":[", &head[..head.len() - 1]).as_bytes());
@@ -160,7 +165,7 @@ impl Listing {
                     table.write(&mut self.out);
                 }
             }
-            Form::Csv => rows.write_csv(&self.names, &mut self.out),
+            Form::Csv { text, .. } => rows.write_csv_with(*text, &self.names, &mut self.out),
             Form::JsonLines => rows.write_json_lines(&self.names, &mut self.out),
             Form::Json => {
                 let mut lines = Vec::new();
@@ -196,7 +201,7 @@ impl Listing {
                     json!({"matching": matched, "complete": lacking.is_empty(), "lacking": lacking_json(lacking)});
                 format!("],{}\n", &rest.to_string()[1..])
             }
-            (Form::Csv | Form::JsonLines, _) => String::new(),
+            (Form::Csv { .. } | Form::JsonLines, _) => String::new(),
         };
         self.out.extend(last.as_bytes());
         self.flush().await

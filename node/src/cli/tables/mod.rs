@@ -25,7 +25,7 @@ use super::output::{Output, number};
 use crate::client::dynamic::lacking_json;
 use crate::client::{Code, EditError, Edited, Lacking, TableError};
 use crate::progress::Unit;
-use args::Format;
+use args::{CsvArgs, Format};
 pub use changes::changes;
 pub use delete::delete;
 pub use export::export;
@@ -39,7 +39,10 @@ fn progress(what: &'static str) -> impl FnMut(u64, u64) {
 }
 
 /// Returns the format that was asked for; `None` with `--json`.
-fn format(asked: Option<Format>, output: Output) -> Result<Option<Format>, Failure> {
+fn format(asked: Option<Format>, csv: &CsvArgs, output: Output) -> Result<Option<Format>, Failure> {
+    if (csv.bom || csv.no_escape) && asked != Some(Format::Csv) {
+        return Err(Failure::usage("--bom and --no-escape apply only to CSV: add --format csv"));
+    }
     match (asked, output.json) {
         (Some(_), true) => Err(Failure::usage("--json and --format both choose the output format: use only one")),
         (None, true) => Ok(None),

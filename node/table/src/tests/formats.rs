@@ -75,3 +75,19 @@ fn text_that_a_spreadsheet_would_evaluate_stays_text() {
     let named = Sample::new("=A1+B1", json!({"owner": {"type": "bank", "key": "@home"}}));
     assert_eq!(csv("_name,owner.key", &[named]), "_name,owner.key\n'=A1+B1,'@home\n");
 }
+
+#[test]
+fn the_apostrophe_can_be_undone_or_left_out() {
+    let (escaped, unchanged) = (crate::CsvText::Escaped, crate::CsvText::Unchanged);
+    for (text, cell) in
+        [("-bobby", "'-bobby"), ("'-bobby", "''-bobby"), ("''=1", "'''=1"), ("'tis", "'tis"), ("'", "'")]
+    {
+        let sample = [Sample::new("1", json!({"label": text}))];
+        assert_eq!(csv("label", &sample), format!("label\n{cell}\n"));
+        assert_eq!((escaped.read(cell), unchanged.read(cell)), (text, cell));
+        let mut out = Vec::new();
+        rows(Some("label"), &sample).write_csv_with(unchanged, &names(), &mut out);
+        assert_eq!(String::from_utf8(out).unwrap(), format!("{text}\n"));
+    }
+    assert_eq!(csv("label", &[Sample::new("1", json!({"label": " a"}))]), "label\n\" a\"\n");
+}

@@ -2,7 +2,7 @@
 //! restoring one type from a backup.
 
 use std::fs;
-use std::io::{BufRead, BufReader};
+use std::io::{BufRead, BufReader, Read};
 use std::path::Path;
 use std::process::{Child, Stdio};
 use std::sync::mpsc::{Receiver, channel};
@@ -190,6 +190,9 @@ fn lists(user: &User) {
     let formula = lines.iter().find(|line| line.ends_with(",-7")).unwrap();
     assert!(!formula.trim_start_matches('"').starts_with('='), "{formula}");
 
+    let plain = user.run("actor list account --where 'balance = -7' --columns _name --format csv --bom --no-escape");
+    assert!(plain.stdout.starts_with("\u{feff}_name\n") && !plain.stdout.contains('\''), "{}", plain.stdout);
+
     let richest = user.json("actor list account --sort -balance --limit 2 --columns _key,balance");
     assert_eq!(richest["actors"], json!([{"_key": 1149, "balance": 150}, {"_key": 1148, "balance": 149}]));
     assert_eq!((&richest["matching"], &richest["complete"]), (&json!(152), &json!(true)));
@@ -213,6 +216,8 @@ fn wrong_input(user: &User) {
         ("actor list account --sort size", "--sort for `account`"),
         ("actor changes account --columns size", "--columns for `account`"),
         ("actor list account --json --format csv", "use only one"),
+        ("actor list account --bom", "add --format csv"),
+        ("actor changes account --start soon", "Write now, all, or a cursor"),
         ("actor list account --tenant shop", "no tenant `shop`"),
         ("actor changes account --cursor a.toml", "contains no cursor"),
         ("actor export account --out friday", "is not empty"),
@@ -248,6 +253,47 @@ fn changes(user: &User) {
     let following = user.follow("actor changes account --where 'balance = -5' --columns balance --all");
     assert!(following.next().starts_with("reset      shards "));
     while following.next() != "changed    alice  balance=-5" {}
+    while following.next() != "copied" {}
+}
+
+#[test]
+fn a_cursor_waits_for_the_reader_and_knows_its_filter() {
+    let folder = scratch();
+    let node = start(folder.path(), "a", CONFIG, None);
+    let user = User::operator(folder.path(), &node);
+    assert_eq!((user.deposit("rich", 500), user.deposit("poor", 5), user.count("account")), (500, 5, 2));
+    let line = |filter: &str| format!("actor changes account --start all --where '{filter}' --cursor place --json");
+    let until_copied = |following: &Following| {
+        let lines = std::iter::repeat_with(|| following.next()).take_while(|line| line != r#"{"_change":"copied"}"#);
+        lines.collect::<String>()
+    };
+
+    // The reader fails after one byte, when the whole copy is in the pipe.
+    let (mut reader, writer) = std::io::pipe().unwrap();
+    let narrow = line("balance > 100");
+    let process = command(user.folder, &user.args(&narrow)).stdout(writer).stderr(Stdio::null()).spawn().unwrap();
+    let mut failing = Following { process, lines: channel().1 };
+    let whole = user.follow(&narrow.replace("place", "other"));
+    let bytes = until_copied(&whole).len() as u64;
+    testkit::until("the copy is printed", || (rustix::io::ioctl_fionread(&reader).unwrap() > bytes + 10).then_some(()));
+    reader.read_exact(&mut [0]).unwrap();
+    drop(reader);
+    assert_eq!(failing.process.wait().unwrap().code(), Some(0));
+    let stored = || fs::read_to_string(user.folder.join("place")).unwrap();
+    let (before, following) = (stored(), user.follow(&narrow));
+    assert!(until_copied(&following).contains("rich"));
+    testkit::until("the cursor has advanced", || (stored() != before).then_some(()));
+    following.end(Signal::INT);
+
+    let following = user.follow(&format!("{} --print-cursors", line("balance > 0")));
+    assert!(until_copied(&following).contains("poor"));
+    let progress: Value = serde_json::from_str(&following.next()).unwrap();
+    let cursor = progress["_cursor"].as_str().unwrap();
+    user.deposit("late", 1);
+    let csv = "--format csv --columns balance --bom --no-escape";
+    let resumed = user.follow(&format!("actor changes account --where 'balance > 0' --start {cursor} {csv}"));
+    assert_eq!(resumed.next(), "\u{feff}_change,_shards,_key,_name,balance");
+    while !resumed.next().ends_with(",late,1") {}
 }
 
 fn exports(user: &User) {

@@ -99,6 +99,22 @@ fn tenants_have_actors_of_their_own_and_no_more_than_they_may() {
     let state: Value = serde_json::from_str(&stdout).unwrap_or_default();
     assert_eq!((code, &state["state"]["count"]), (0, &2.into()), "{stdout}{stderr}");
 
+    // Only an operator reads another tenant's actor, and no tenant sees counts that include other tenants.
+    let (code, _, stderr) = all.run(&["actor", "inspect", "counter", "7", "--tenant", "shop"]);
+    assert!(code != 0 && stderr.contains("needs the role `operate`"), "{stderr}");
+    let counters = |client: &Tenant| {
+        let (_, stdout, stderr) = client.run(&["actor", "types", "counter", "--json"]);
+        serde_json::from_str::<Value>(&stdout).unwrap_or_else(|_| panic!("{stderr}"))["actors"].clone()
+    };
+    assert_eq!((counters(&shop), counters(&all).is_u64()), (Value::Null, true));
+    let types = shop.run(&["actor", "types"]).1;
+    assert!(types.contains("counter") && !types.contains("HANDLED"), "{types}");
+
+    // The role `use` deletes one actor, as it does many, but stops none.
+    let (code, _, stderr) = all.run(&["actor", "stop", "counter", "8", "--yes"]);
+    assert!(code != 0 && stderr.contains("needs the role `operate`"), "{stderr}");
+    assert_eq!((all.run(&["actor", "delete", "counter", "8", "--yes"]).0, all.add(8, 3)), (0, Ok(3)));
+
     // An operator can see which tenant owns a busy actor, and can stop that actor.
     let flows = ["actor", "ask", "rod", "run", r#"{"Flow": {"steps": 4000000000}}"#];
     assert_eq!(shop.run(&flows).0, 0);

@@ -9,12 +9,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
 use std::marker::PhantomData;
 use std::ops::Range;
+use std::str::FromStr;
 use std::sync::Arc;
 use std::time::Duration;
 
 use ringhold_actor::actor::Actor;
 use ringhold_actor::id::Key;
-use ringhold_actor::id::{SHARDS, shard_of};
+use ringhold_actor::id::{SHARDS, fnv1a, shard_of};
 use ringhold_actor::schema::Schema;
 use ringhold_table::{Rows, Selection};
 use ringhold_wire::numbers::{DeviceNumber, ranges};
@@ -36,15 +37,34 @@ const DEVICES_TIMEOUT: Duration = Duration::from_secs(5);
 /// How often the nodes are told that the feed is still read, however slowly.
 const KEEP_INTERVAL: Duration = Duration::from_secs(60);
 
-/// Where changes begin.
-#[derive(Clone, Debug)]
+/// Where changes begin. As text it is `now`, `all` or a cursor.
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Start {
     /// After the last checkpoint of each device.
     Now,
-    /// With the whole table.
-    Whole,
-    /// Where an earlier reader had got to. If that is too long ago, with the whole table.
+    /// With a copy of the whole table. [`Changes::ends_copy`] marks its end.
+    All,
+    /// Where an earlier reader had got to. If that is too long ago, or that reader had another filter, with the whole table.
     After(Cursor),
+}
+
+impl Start {
+    /// The name of [`Start::All`] in earlier releases.
+    #[doc(hidden)]
+    #[allow(non_upper_case_globals, reason = "it was a variant")]
+    pub const Whole: Start = Start::All;
+}
+
+impl FromStr for Start {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Start, String> {
+        match text {
+            "now" => Ok(Start::Now),
+            "all" | "whole" => Ok(Start::All),
+            cursor => cursor.parse().map(Start::After),
+        }
+    }
 }
 
 /// An item of a change feed, from [`Changes::next`].
@@ -90,6 +110,10 @@ impl Shards {
 pub struct Changes<A> {
     selection: Arc<Selection>,
     cursor: Cursor,
+    filter_changed: bool,
+    /// Whether the rows of some shards have yet to arrive, and whether the last change has ended that.
+    is_copying: bool,
+    ends_copy: bool,
     /// Each change comes with the new cursor, if the cursor has advanced.
     queue: mpsc::Receiver<Result<(Change, Option<Cursor>), TableError>>,
     actor: PhantomData<fn() -> A>,
@@ -122,6 +146,9 @@ impl<A> Feed<A> {
     /// read.
     pub async fn start(self, start: Start) -> Result<Changes<A>, TableError> {
         let (selection, table::Query { type_id, tenant, .. }) = (self.checked()?, self.query.clone());
+        let filter_hash = Some(fnv1a(self.query.filter.as_deref().unwrap_or_default().trim().as_bytes()));
+        let filter_changed =
+            matches!(&start, Start::After(cursor) if cursor.filter_hash.is_some() && cursor.filter_hash != filter_hash);
         let cursor = match &start {
             Start::After(cursor) if (cursor.type_id, &cursor.tenant) != (type_id, &tenant) => {
                 let name = &self.schema.name;
@@ -130,8 +157,11 @@ impl<A> Feed<A> {
                      Use one cursor for each table"
                 )));
             }
-            Start::After(cursor) => cursor.clone(),
-            Start::Now | Start::Whole => Cursor { type_id, tenant, devices: BTreeMap::new() },
+            Start::After(cursor) if !filter_changed => Cursor { filter_hash, ..cursor.clone() },
+            // Actors that match only the new filter may never change again, so the reader needs a new copy.
+            Start::After(_) | Start::Now | Start::All => {
+                Cursor { type_id, tenant, devices: BTreeMap::new(), filter_hash }
+            }
         };
         let (to, queue) = mpsc::channel(2);
         let Feed { from: client, query, unmatched, .. } = self;
@@ -150,7 +180,17 @@ impl<A> Feed<A> {
                 let _ = client.ask_table(Request::KeepHistories, PAGE_TIMEOUT).await;
             }
         });
-        Ok(Changes { selection, cursor, queue, actor: PhantomData, _following: following })
+        let is_copying = !unknown_shards(&cursor).is_empty();
+        Ok(Changes {
+            selection,
+            cursor,
+            filter_changed,
+            is_copying,
+            ends_copy: false,
+            queue,
+            actor: PhantomData,
+            _following: following,
+        })
     }
 }
 
@@ -165,7 +205,21 @@ impl<A> Changes<A> {
         if let Some(cursor) = cursor {
             self.cursor = cursor;
         }
+        self.ends_copy =
+            self.is_copying && matches!(change, Change::Progress) && unknown_shards(&self.cursor).is_empty();
+        self.is_copying = matches!(change, Change::Reset(_)) || (self.is_copying && !self.ends_copy);
         Ok(change)
+    }
+
+    /// Returns whether the last change was the [`Change::Progress`] that completes a copy: the reader has now received
+    /// every matching actor. That happens once after [`Start::All`], and again after later [resets](Change::Reset).
+    pub fn ends_copy(&self) -> bool {
+        self.ends_copy
+    }
+
+    /// Returns whether the feed began with the whole table because its cursor came from a feed with another filter.
+    pub fn filter_changed(&self) -> bool {
+        self.filter_changed
     }
 
     /// Returns the position from which to resume: see [`Change::Progress`].
@@ -187,6 +241,14 @@ impl<A: Actor> Changes<A> {
     pub fn typed(&self, rows: &Rows) -> Result<Vec<ActorRow<A>>, TableError> {
         typed(rows)
     }
+}
+
+/// Returns the shards that are in no position of a cursor.
+fn unknown_shards(cursor: &Cursor) -> Vec<Run> {
+    let mut is_known = vec![false; SHARDS];
+    let known = cursor.devices.values().flat_map(|position| Run::unpack(&position.shards));
+    known.for_each(|(shard, _)| is_known[shard] = true);
+    Run::pack((0..SHARDS).filter(|shard| !is_known[*shard]).map(|shard| (shard, 0)))
 }
 
 /// The task that asks the devices.
@@ -251,7 +313,7 @@ impl Follower {
         loop {
             let (began, mut lacking) = (Instant::now(), Vec::new());
             for (device, _) in self.devices().await? {
-                if self.wanted().is_empty() {
+                if unknown_shards(&self.cursor).is_empty() {
                     break;
                 }
                 match self.read(&device, true).await {
@@ -259,7 +321,7 @@ impl Follower {
                     read => drop(read?),
                 }
             }
-            if self.wanted().is_empty() {
+            if unknown_shards(&self.cursor).is_empty() {
                 return Ok(());
             }
             if Instant::now() >= until {
@@ -297,21 +359,14 @@ impl Follower {
         }
     }
 
-    /// Returns the shards that are in no position.
-    fn wanted(&self) -> Vec<Run> {
-        let mut is_known = vec![false; SHARDS];
-        let known = self.cursor.devices.values().flat_map(|position| Run::unpack(&position.shards));
-        known.for_each(|(shard, _)| is_known[shard] = true);
-        Run::pack((0..SHARDS).filter(|shard| !is_known[*shard]).map(|shard| (shard, 0)))
-    }
-
     /// Forwards a device's new changes, or skips them. Returns whether the device's position has changed.
     async fn read(&mut self, device: &Device, from_now: bool) -> Result<bool, TableError> {
-        let (since, wanted) = (self.cursor.devices.get(&device.number).cloned().unwrap_or_default(), self.wanted());
+        let (since, wanted) =
+            (self.cursor.devices.get(&device.number).cloned().unwrap_or_default(), unknown_shards(&self.cursor));
         if since.shards.is_empty() && wanted.is_empty() {
             return Ok(false);
         }
-        let read = Read::Changes { since: since.clone(), wanted, from_now, unmatched: self.unmatched };
+        let read = Read::Changes { since, wanted, from_now, unmatched: self.unmatched };
         let mut reader = DeviceReader::new(&self.client, device, self.shards_of(device), &self.query, read);
         let mut reached: Option<Position> = None;
         while let Some(page) = reader.page().await? {
@@ -336,9 +391,8 @@ impl Follower {
             reached = page.position;
         }
         let reached = reached.ok_or_else(|| self.client.broken("the end of the changes"))?;
-        let has_moved_on = reached != since;
-        self.cursor.devices.insert(device.number, reached);
-        Ok(has_moved_on)
+        let before = self.cursor.devices.insert(device.number, reached.clone());
+        Ok(before.unwrap_or_default() != reached)
     }
 
     async fn send(&self, change: Change, cursor: Option<Cursor>) -> Result<(), TableError> {

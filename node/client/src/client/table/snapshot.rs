@@ -12,7 +12,7 @@ use tokio::task::JoinHandle;
 use tokio::time::timeout;
 
 use super::{Lacking, Table, TableError, Untyped};
-use crate::client::Client;
+use crate::client::{Client, Error};
 
 /// How long [`Client::snapshot`] waits for nodes that are away, and for shards that move.
 pub const SNAPSHOT_WITHIN: Duration = Duration::from_secs(10);
@@ -21,6 +21,9 @@ const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(45);
 /// How often the nodes are told that a snapshot is still wanted, and how long that or its end may take.
 const KEEP_INTERVAL: Duration = Duration::from_secs(5);
 const KEEP_TIMEOUT: Duration = Duration::from_secs(2);
+/// How long an abandoned request still waits for its snapshot, to close it. After that, the node cannot write its answer
+/// and closes the snapshot itself.
+const ABANDONED_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// All actors of a cluster at one moment. Clones share it. Until the last is dropped, nodes keep its checkpoints on their disks.
 #[derive(Clone)]
@@ -49,10 +52,30 @@ impl Client {
     }
 
     /// Takes a snapshot of all devices or, after `limit`, of the available ones: check [`Snapshot::lacking`].
+    /// If the future is dropped, the snapshot is closed as soon as it has been taken.
     ///
     /// # Errors
     /// If the cluster has no quorum, or the tenant has too many snapshots.
     pub async fn snapshot_within(&self, limit: Duration) -> Result<Snapshot, TableError> {
+        let (client, (mut answer, answered)) = (self.clone(), oneshot::channel());
+        tokio::spawn(async move {
+            let taking = client.take_snapshot(limit);
+            tokio::pin!(taking);
+            tokio::select! {
+                biased;
+                // A snapshot that nobody receives is dropped, which closes it.
+                taken = &mut taking => {
+                    let _ = answer.send(taken);
+                }
+                () = answer.closed() => {
+                    let _ = timeout(ABANDONED_TIMEOUT, taking).await;
+                }
+            }
+        });
+        answered.await.unwrap_or_else(|_| Err(Error::Closed.into()))
+    }
+
+    async fn take_snapshot(&self, limit: Duration) -> Result<Snapshot, TableError> {
         let request = Request::Snapshot { within_ms: limit.as_millis().try_into().unwrap_or(u64::MAX), tenant: 0 };
         let Response::Snapshot(about) = self.ask_table(request, limit.saturating_add(ATTEMPT_TIMEOUT)).await? else {
             return Err(self.broken("a snapshot"));

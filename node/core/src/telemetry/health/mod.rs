@@ -3,6 +3,7 @@
 
 pub mod copies;
 pub mod disks;
+pub mod handlers;
 pub mod http;
 pub mod node;
 pub mod report;
@@ -48,8 +49,8 @@ pub struct Facts {
     pub clock_differs: Option<String>,
     /// The damage that scrubbing has found and not repaired yet.
     pub damage: Vec<String>,
-    /// Warnings that replies of `committed` types depend on a single disk.
-    pub one_disk: Vec<String>,
+    /// Warnings that replies of `committed` types depend on a single disk, or that the nodes' handler code differs.
+    pub warnings: Vec<String>,
 }
 
 /// Tasks that have not run for this long count as hung.
@@ -119,8 +120,8 @@ fn judge(facts: &Facts) -> Health {
     let others = facts.spread.iter().chain(&facts.clock_differs).cloned();
     let damage = facts.damage.iter().map(|damage| format!("stored data is damaged: {damage}"));
     let degraded = degraded.chain(letters).chain(others).chain(damage).map(|why| Severity::Degraded.encode(why));
-    let one_disk = facts.one_disk.iter().map(|why| Severity::Warning.encode(why));
-    let reasons = against.into_iter().chain(degraded).chain(one_disk).collect();
+    let warnings = facts.warnings.iter().map(|why| Severity::Warning.encode(why));
+    let reasons = against.into_iter().chain(degraded).chain(warnings).collect();
     Health { live, ready: Verdict { ok, reasons }, devices }
 }
 
@@ -255,7 +256,7 @@ mod tests {
             certificate_expired: None,
             clock_differs: None,
             damage: vec![],
-            one_disk: vec![],
+            warnings: vec![],
         }
     }
 
@@ -314,7 +315,7 @@ mod tests {
 
     #[test]
     fn a_node_is_ready_though_data_is_damaged_or_replies_depend_on_one_disk() {
-        let health = judge(&Facts { damage: vec!["a bit".into()], one_disk: vec!["one disk".into()], ..well() });
+        let health = judge(&Facts { damage: vec!["a bit".into()], warnings: vec!["one disk".into()], ..well() });
         let reasons = vec!["degraded: stored data is damaged: a bit".into(), "warning: one disk".into()];
         assert_eq!(health.ready, Verdict { ok: true, reasons });
     }

@@ -4,7 +4,7 @@ use std::sync::atomic::Ordering::SeqCst;
 
 use super::copies::missing;
 use super::report::Report;
-use super::{Facts, Pulse, disks};
+use super::{Facts, Pulse, disks, handlers};
 use crate::messaging::Router;
 
 /// Reports the node's health, and whether it serves clients.
@@ -16,11 +16,11 @@ pub fn report(router: &Router, pulse: &Pulse) -> Report {
     // Devices that have failed over to this node, but have no good replica to start from.
     let mut copies_missing: Vec<String> =
         cluster.waiting_devices.lock().values().map(|why| format!("it waits for {why}")).collect();
-    let mut one_disk = Vec::new();
+    let mut warnings = handlers::warnings(&state);
     if makes_checkpoints {
         copies_missing.extend(missing(&state, own));
         copies_missing.extend(disks::waiting(&state, Some(own)));
-        one_disk = disks::warnings(&state, Some(own));
+        warnings.extend(disks::warnings(&state, Some(own)));
     }
     super::report(Facts {
         draining: router.draining.load(SeqCst),
@@ -32,7 +32,7 @@ pub fn report(router: &Router, pulse: &Pulse) -> Report {
         shedding: router.shedder.describe(),
         letters_failed: router.letters.store().failed(),
         copies_missing,
-        one_disk,
+        warnings,
         damage: router.scrubs.read().map(|scrub| scrub.unrepaired).unwrap_or_default(),
         interrupted: cluster.interrupted(),
         spread: cluster.spread.lock().reasons(cluster.number()),

@@ -1,0 +1,16 @@
+//! Warns if the nodes run different handler code for an actor type. An actor's behaviour then depends on its node.
+
+use ringhold_cluster::state::State;
+
+/// Returns a warning for each such type.
+pub fn warnings(state: &State) -> Vec<String> {
+    let describe = |(name, variants): (&str, Vec<Vec<&str>>)| {
+        let nodes: Vec<String> = variants.iter().map(|nodes| format!("`{}`", nodes.join("`, `"))).collect();
+        format!(
+            "the nodes run different handler code for `{name}`: one build on {}. Unless an upgrade is in progress, \
+             start all nodes from the same binary",
+            nodes.join(", and another on ")
+        )
+    };
+    state.differing_handlers().into_iter().map(describe).collect()
+}
