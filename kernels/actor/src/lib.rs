@@ -25,7 +25,7 @@ pub use message::hlc;
 pub use ringhold_macros::{actor, shared};
 pub use schema::{carry, former, json};
 pub use util::{clock, histogram, suggest};
-pub use value::{collections, plain, text};
+pub use value::{collections, plain, text, time};
 
 // For device runtimes and generated code.
 #[doc(hidden)]
@@ -47,6 +47,7 @@ pub mod rt {
     pub use crate::log_line::LogLine;
     pub use crate::plain::{Plain, write_zeros};
     pub use crate::text::Text;
+    pub use crate::time::{Duration, Timestamp};
     pub use crate::timer::{Timer, is_cancelled};
     pub use crate::{arith, schema};
 }

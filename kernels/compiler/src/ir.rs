@@ -137,6 +137,10 @@ pub enum BuiltinType {
     Ring(u32),
     /// A map of up to this many entries: the fields `len`, `keys` and `values`.
     Map(u32),
+    /// A point in time. Its only field is `micros`, an `i64`.
+    Timestamp,
+    /// A length of time, with the same field.
+    Duration,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]

@@ -19,4 +19,5 @@ pub use ringhold_actor::registry::Registry;
 #[doc(hidden)]
 pub use ringhold_actor::rt;
 pub use ringhold_actor::text::Text;
+pub use ringhold_actor::time::{Duration, Timestamp};
 pub use ringhold_macros::{actor, shared};

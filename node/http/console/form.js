@@ -156,6 +156,10 @@ function editor(type, path) {
   }
   const [shape, { fields }] = [shapeOf(hint), type.Struct];
   if (shape === "Text") return typed(label, hint, "");
+  // No user-defined struct has a field with this name.
+  const isTime = fields[0]?.name === "0";
+  if (isTime && hint === "Timestamp") return typed(label, "Timestamp, with its zone", new Date().toISOString());
+  if (isTime && hint === "Duration") return typed(label, "Duration, such as 1.5s or 2h", "0s");
   if (shape === "Ring") return asJson(label, hint, []);
   if (shape === "Map") return asJson(label, hint, typeName(fields[1].ty).startsWith("[ActorId;") ? [] : {});
   if (shape === "Tuple") return group(fields.map(({ ty }, i) => editor(ty, `${label}[${i}]`)));

@@ -6,7 +6,7 @@ use ringhold_actor::schema::{Field, Scalar, ScalarValue, Shape, Type};
 use crate::path::{Kind, Path, Place, Source};
 use crate::{Row, text_at, u32_at};
 
-/// A value that can be compared. Bools, variants, keys and actor types are integers.
+/// A value that can be compared. Bools, variants, times, keys and actor types are integers.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Comparable<'a> {
     Integer(i128),
@@ -101,6 +101,7 @@ impl Format {
     fn of(ty: &Type) -> Option<Format> {
         match ty.shape() {
             Shape::Scalar(scalar) => Some(Format::Scalar(scalar)),
+            Shape::Time(_) => Some(Format::Scalar(Scalar::I64)),
             Shape::Text(capacity) => Some(Format::Text { capacity }),
             Shape::Enum(of) => Some(Format::Tag { variants: of.variants.len() }),
             Shape::Option(_) => unreachable!("the path has entered every `Option`"),
@@ -123,6 +124,6 @@ fn parts(name: &str, ty: &Type) -> String {
         Shape::Map(_) => format!(": use `{name}.len` or `{name}[KEY]`"),
         Shape::Tuple(items) => use_field(items.first()),
         Shape::Struct(of) => use_field(of.fields.first()),
-        Shape::Scalar(_) | Shape::Text(_) | Shape::Option(_) | Shape::Enum(_) => String::new(),
+        Shape::Scalar(_) | Shape::Text(_) | Shape::Time(_) | Shape::Option(_) | Shape::Enum(_) => String::new(),
     }
 }

@@ -9,6 +9,8 @@ mod corners;
 #[allow(clippy::all, unused)]
 mod items;
 #[allow(clippy::all, unused)]
+mod times;
+#[allow(clippy::all, unused)]
 mod undone;
 #[allow(clippy::all, unused)]
 mod wide;
@@ -109,6 +111,15 @@ fn rings_maps_and_references_in_options_are_the_same_in_cpp() {
     assert!(tally.faults > 300 && tally.replies > 1_000, "{tally:?}");
 }
 
+#[test]
+fn timestamps_and_durations_are_the_same_in_cpp() {
+    let times = Subject::of::<times::times::Actor>();
+    let mut library = Library::compile(&[&times], &[], "-O2").unwrap_or_else(|error| panic!("{error}"));
+    let plan = Plan { sequences: 2_000, messages_max: 8, seed: 1 };
+    let tally = compare(&times, &mut library, 0, plan).unwrap_or_else(|mismatch| panic!("{mismatch}"));
+    assert!(tally.faults > 300 && tally.replies > 1_000, "{tally:?}");
+}
+
 /// `docs/internals/compiler.md` states the bound.
 #[test]
 fn a_sum_of_floats_differs_by_its_order_and_no_more() {
@@ -154,7 +165,11 @@ fn the_code_for_a_gpu_does_the_same() {
     let Some(nvrtc) = Nvrtc::find() else { return skipped(format!("no NVRTC ({})", nvrtc::HOW_TO_GET_IT)) };
     let sink = Subject::of::<programs::sink::Actor>();
     let own = [Subject::of::<corners::corners::Actor>(), Subject::of::<wide::wide::Actor>()];
-    let own: Vec<Subject> = own.into_iter().chain(undone()).chain([Subject::of::<items::items::Actor>()]).collect();
+    let own: Vec<Subject> = own
+        .into_iter()
+        .chain(undone())
+        .chain([Subject::of::<items::items::Actor>(), Subject::of::<times::times::Actor>()])
+        .collect();
     let (shipped, random) = (shipped(), programs::subjects());
     let units: [(Vec<&Subject>, &[&Subject]); 3] = [
         (shipped.iter().collect(), &[]),

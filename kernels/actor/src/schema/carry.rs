@@ -13,7 +13,8 @@ fn fill(from: &Type, to: &Type, bytes: &[u8], out: &mut [u8]) -> bool {
     match (from, to) {
         (Type::Struct(was), Type::Struct(is)) => match (from.shape(), to.shape()) {
             (Shape::Ring(was), Shape::Ring(is)) | (Shape::Map(was), Shape::Map(is)) => entries(&was, &is, bytes, out),
-            _ => !is_collection(from) && !is_collection(to) && fields(&was.fields, &is.fields, bytes, out),
+            (Shape::Time(was), Shape::Time(is)) if was == is => fill(&Type::I64, &Type::I64, bytes, out),
+            _ => !is_opaque(from) && !is_opaque(to) && fields(&was.fields, &is.fields, bytes, out),
         },
         (Type::Enum(from), Type::Enum(to)) => {
             let tag = u32::from_le_bytes(bytes[..4].try_into().expect("an enum has a tag of four bytes"));
@@ -62,8 +63,9 @@ fn fields(from: &[Field], to: &[Field], bytes: &[u8], out: &mut [u8]) -> bool {
     })
 }
 
-fn is_collection(ty: &Type) -> bool {
-    matches!(ty.shape(), Shape::Ring(_) | Shape::Map(_))
+/// Returns whether this is a built-in struct whose fields must not be matched by name with those of another type.
+fn is_opaque(ty: &Type) -> bool {
+    matches!(ty.shape(), Shape::Ring(_) | Shape::Map(_) | Shape::Time(_))
 }
 
 /// Returns whether `to` is a larger integer type that holds every value of `from`.
@@ -99,7 +101,8 @@ fn lost_in(from: &Type, to: &Type, path: String, fixed: bool) -> Option<String> 
                 let mut columns = was.columns.iter().zip(&is.columns);
                 columns.find_map(|((_, was), (_, is))| lost_in(was, is, format!("{path}[..]"), fixed))
             }
-            _ if is_collection(from) || is_collection(to) => changed(),
+            (Shape::Time(was), Shape::Time(is)) if was == is => None,
+            _ if is_opaque(from) || is_opaque(to) => changed(),
             _ => lost_of(&was.fields, &is.fields, &path, fixed),
         },
         (Type::Enum(from), Type::Enum(to)) => from.variants.iter().find_map(|variant| {
@@ -143,7 +146,7 @@ pub fn differences(from: &Schema, to: &Schema) -> Vec<String> {
 fn differ(from: &Type, to: &Type, path: &str, all: &mut Vec<String>) {
     match (from, to) {
         _ if from == to => {}
-        (Type::Struct(was), Type::Struct(is)) if was.name == is.name || !is_collection(from) && !is_collection(to) => {
+        (Type::Struct(was), Type::Struct(is)) if !is_opaque(from) && !is_opaque(to) || is_same_collection(from, to) => {
             differ_in(&was.fields, &is.fields, path, all);
         }
         (Type::Enum(Enum { variants: from, .. }), Type::Enum(Enum { variants: to, .. })) => {
@@ -165,6 +168,10 @@ fn differ(from: &Type, to: &Type, path: &str, all: &mut Vec<String>) {
         }
         _ => all.push(format!("`{path}` was {} and is {}", from.name(), to.name())),
     }
+}
+
+fn is_same_collection(from: &Type, to: &Type) -> bool {
+    from.name() == to.name() && matches!(to.shape(), Shape::Ring(_) | Shape::Map(_))
 }
 
 fn differ_in(from: &[Field], to: &[Field], path: &str, all: &mut Vec<String>) {
@@ -363,6 +370,15 @@ mod tests {
         assert_eq!(carry(&four, &three, &ring.to_bytes()), None, "a full one does not fit");
         assert!(carried::<_, Ring<u8, 4>>(ring).is_none() && carried::<_, Map<u32, u32, 4>>(ring).is_none());
         assert!(carried::<_, Ring<u32, 4>>([1u32; 4]).is_none(), "nothing says which items of an array count");
+    }
+
+    #[test]
+    fn a_time_is_carried_only_to_the_same_type() {
+        use crate::time::{Duration, Timestamp};
+        let stay = Duration::from_secs(90);
+        assert_eq!(carried(stay), Some(stay));
+        assert!(carried::<_, Timestamp>(stay).is_none() && carried::<_, (i64,)>(stay).is_none());
+        assert!(carried::<_, Duration>(90i64).is_none(), "the number's unit is unknown");
     }
 
     #[test]

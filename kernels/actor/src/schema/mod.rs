@@ -36,7 +36,7 @@ pub struct Schema {
 
 /// A type as it is stored and sent. Offsets and sizes are in bytes.
 ///
-/// To read or write values, match on [`Type::shape`], which also recognises `Text`, `Ring`, `Map`, tuples and `Option`.
+/// To read or write values, match on [`Type::shape`], which also recognises `Text`, `Ring`, `Map`, times, tuples and `Option`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Type {
     /// `bool`
@@ -65,7 +65,7 @@ pub enum Type {
     ActorId,
     /// An array: the type of its items, and its length.
     Array(#[serde(deserialize_with = "nested")] Box<Type>, u32),
-    /// A struct, a tuple, a `Text`, a `Ring` or a `Map`.
+    /// A struct, a tuple, a `Text`, a `Ring`, a `Map`, a `Timestamp` or a `Duration`.
     Struct(Struct),
     /// An enum, an `Option` or a `Result`.
     Enum(Enum),
@@ -146,7 +146,7 @@ impl Schema {
 #[doc(hidden)]
 pub type FieldOf = (&'static str, u32, fn() -> Type);
 
-/// The name of the only field of `Some`, `Ok` and `Err`, and of a text's bytes. No user-defined field has this name.
+/// The name of the only field of `Some`, `Ok` and `Err`, of a text's bytes, and of a time's microseconds. No user-defined field has this name.
 pub const HELD: &str = "0";
 
 /// A variant in the macro's output.

@@ -1,9 +1,11 @@
 //! Classifies types for the code that reads and writes their values.
 //!
 //! A stored [`Type`] describes `Text`, `Ring`, `Map`, tuples and `Option` as structs and enums with reserved names, which no
-//! user-defined type can have. Only this module interprets those names.
+//! user-defined type can have. `Timestamp` and `Duration` have a reserved field name. Only this module interprets
+//! those names.
 
-use super::{Enum, Field, Scalar, Struct, Type};
+use super::{Enum, Field, HELD, Scalar, Struct, Type};
+use crate::time;
 
 /// The kind of a [`Type`], with the information needed to read and write its values.
 #[derive(Clone, Debug)]
@@ -16,6 +18,8 @@ pub enum Shape<'a> {
     Array(&'a Type, usize),
     /// A `Text`, with its capacity in bytes. Unused bytes are zero.
     Text(usize),
+    /// A `Timestamp` or a `Duration`: an `i64` of microseconds.
+    Time(time::Kind),
     /// A `Ring`.
     Ring(Collection<'a>),
     /// A `Map`.
@@ -83,7 +87,11 @@ impl Type {
 // The hidden methods were public in earlier releases. New code matches on `Type::shape`.
 impl Struct {
     fn shape(&self) -> Shape<'_> {
-        let collection = match &self.fields[..] {
+        let built_in = match &self.fields[..] {
+            [Field { name, ty: Type::I64, offset: 0 }] if name == HELD => {
+                let kinds = [time::Kind::Timestamp, time::Kind::Duration];
+                kinds.into_iter().find(|kind| kind.name() == self.name).map(Shape::Time)
+            }
             [head, len, items] if self.name.starts_with("Ring<") => {
                 Collection::new(Some(head), len, &[items]).map(Shape::Ring)
             }
@@ -93,7 +101,7 @@ impl Struct {
             _ => None,
         };
         let other = || if self.is_tuple() { Shape::Tuple(&self.fields) } else { Shape::Struct(self) };
-        collection.or_else(|| self.text_bytes().map(Shape::Text)).unwrap_or_else(other)
+        built_in.or_else(|| self.text_bytes().map(Shape::Text)).unwrap_or_else(other)
     }
 
     #[doc(hidden)]
@@ -162,6 +170,7 @@ mod tests {
     #[test]
     fn built_in_types_have_their_own_shapes() {
         assert!(matches!(Text::<5>::describe().shape(), Shape::Text(5)));
+        assert!(matches!(time::Duration::describe().shape(), Shape::Time(time::Kind::Duration)));
         assert!(matches!(<[u8; 3]>::describe().shape(), Shape::Array(Type::U8, 3)));
         assert!(matches!(<(u8, u32)>::describe().shape(), Shape::Tuple([_, Field { offset: 4, .. }])));
         assert!(matches!(Option::<u64>::describe().shape(), Shape::Option(Field { offset: 8, ty: Type::U64, .. })));
@@ -183,6 +192,8 @@ mod tests {
         for name in ["Text", "Ring", "Map", "Texture"] {
             assert!(matches!(Type::structure(name, 1, 1, &[("0", 0, u8::describe)]).shape(), Shape::Struct(_)));
         }
+        let own = Type::structure("Duration", 8, 8, &[("micros", 0, i64::describe)]);
+        assert!(matches!(own.shape(), Shape::Struct(_)));
         let options = Type::enumeration("Options", 8, 4, &[("None", &[]), ("Some", &[("0", 4, u8::describe)])]);
         assert!(matches!(options.shape(), Shape::Enum(_)));
     }

@@ -1,7 +1,25 @@
 //! "Did you mean": finds the known word that is nearest to an unknown one.
 
+use std::borrow::Cow;
+
+/// Comparing takes time in proportion to the product of two lengths, and the unknown word can come from a client.
+const WORD_BYTES_MAX: usize = 256;
+
+const EXCERPT_CHARS_MAX: usize = 80;
+
+/// Shortens a user's text for an error message.
+pub fn excerpt(text: &str) -> Cow<'_, str> {
+    match text.char_indices().nth(EXCERPT_CHARS_MAX) {
+        Some((end, _)) => format!("{}…", &text[..end]).into(),
+        None => text.into(),
+    }
+}
+
 /// Returns the candidate that `word` most likely stands for, or `None` if none is close.
 pub fn nearest<'a>(word: &str, candidates: impl IntoIterator<Item = &'a str>) -> Option<&'a str> {
+    if word.len() > WORD_BYTES_MAX {
+        return None;
+    }
     let word = word.to_lowercase();
     candidates
         .into_iter()
@@ -43,5 +61,13 @@ mod tests {
         assert_eq!(nearest("Quux", known), None);
         assert_eq!(nearest("lgo", ["tls", "log"]), Some("log"));
         assert_eq!(hint("Quux", known), "known: Deposit, Withdraw, Read");
+    }
+
+    #[test]
+    fn a_very_long_word_is_neither_compared_nor_repeated() {
+        let long = "é".repeat(500_000);
+        let candidates = std::iter::repeat_with(|| -> &'static str { panic!("a candidate was compared") });
+        assert_eq!(nearest(&long, candidates), None);
+        assert_eq!(excerpt(&long), "é".repeat(80) + "…");
     }
 }

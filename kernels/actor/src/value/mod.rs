@@ -5,3 +5,4 @@ pub mod plain;
 #[doc(hidden)]
 pub mod stack;
 pub mod text;
+pub mod time;

@@ -51,6 +51,7 @@ impl Checker<'_, '_> {
                 self.make_id(foreign, &call.args, at)
             }
             [ty, name] if ty == "Key" => self.key_function(name, call, at),
+            [ty, name] if let Some(time) = self.time_named(ty) => self.time_function(time, name, call, at),
             [ty, name] => match self.owner_named(ty) {
                 Some(owner) => self.associated_call(owner, name, call, at),
                 None => self.call_of_number(ty, name, call, at),

@@ -7,8 +7,9 @@ use super::body::{Checker, Hint, Origin};
 use super::calls::{Arguments, finish_all};
 use super::errors::At;
 use super::infer::{Kind, Type};
+use super::times;
 use super::tree::Node;
-use crate::ir::{self, BinOp, ExprKind, Int, Ty};
+use crate::ir::{self, BinOp, BuiltinType, ExprKind, Int, Ty};
 
 /// The limits on values per log line and on lines per actor, which `kernels/actor/src/handler/log_line.rs` sets.
 const VALUES_MAX: usize = 3;
@@ -17,7 +18,7 @@ const LINES_MAX: usize = 4096;
 /// The number of counter bits in a stamp: `LOGICAL_BITS` in `kernels/actor/src/message/hlc.rs`.
 const LOGICAL_BITS: i128 = 12;
 
-const CONTEXT_OFFERS: &str = "`id()`, `sender()`, `now_us()`, `now()`, `random()`, `reply(reply)`, `send(id, message)`, `send_after(delay_us, id, message)`, `forward(id, message)`, `asker()`, `answer(asker, reply)`, `timer()`, `log(text, values)`, `stop()`, and `threads(range)` for a wide actor's loops";
+const CONTEXT_OFFERS: &str = "`id()`, `sender()`, `time()`, `now_us()`, `now()`, `random()`, `reply(reply)`, `send(id, message)`, `send_after(delay_us, id, message)`, `forward(id, message)`, `asker()`, `answer(asker, reply)`, `timer()`, `log(text, values)`, `stop()`, and `threads(range)` for a wide actor's loops";
 
 impl Checker<'_, '_> {
     /// The context parameter, where `e` is its name.
@@ -36,13 +37,11 @@ impl Checker<'_, '_> {
             "sender" => self.context_value(call, Type::ActorId, at, || ExprKind::CtxSender),
             "now" => self.context_value(call, Type::Int(Int::U64), at, || ExprKind::CtxNow),
             "random" => self.context_value(call, Type::Int(Int::U64), at, || ExprKind::CtxRandom),
-            "now_us" => {
-                self.fixed_arguments(args, &[], name);
-                let span = name.span();
-                Node::new(Type::Int(Int::U64), at, move |_| {
-                    let int = |kind| Box::new(ir::Expr { ty: Ty::Int(Int::U64), span, kind });
-                    ExprKind::Binary(BinOp::Shr, int(ExprKind::CtxNow), int(ExprKind::Int(LOGICAL_BITS)))
-                })
+            "now_us" => self.now_us(call, at),
+            "time" => {
+                let now_us = self.now_us(call, at);
+                let micros = Node::new(Type::Int(Int::I64), at, move |f| ExprKind::Cast(now_us.boxed(f)));
+                times::from_micros(BuiltinType::Timestamp, micros, at)
             }
             "stop" => self.context_value(call, Type::Unit, at, || ExprKind::CtxStop),
             "reply" => {
@@ -57,7 +56,7 @@ impl Checker<'_, '_> {
                 Node::new(Type::Unit, at, move |f| ExprKind::CtxSend { to: to.boxed(f), message: message.boxed(f) })
             }
             "send_after" if self.has_count(args, &["delay_us", "id", "message"], name) => {
-                let delay_us = self.expect(&args[0], &Type::Int(Int::U64));
+                let delay_us = self.delay(&args[0]);
                 let to = self.expect(&args[1], &Type::ActorId);
                 let message = self.message(&args[2]);
                 Node::new(Type::Unit, at, move |f| ExprKind::CtxSendAfter {
@@ -91,6 +90,15 @@ impl Checker<'_, '_> {
                 Node::error(at)
             }
         }
+    }
+
+    fn now_us(&mut self, call: &ExprMethodCall, at: At) -> Node {
+        self.fixed_arguments(&call.args, &[], &call.method);
+        let span = call.method.span();
+        Node::new(Type::Int(Int::U64), at, move |_| {
+            let int = |kind| Box::new(ir::Expr { ty: Ty::Int(Int::U64), span, kind });
+            ExprKind::Binary(BinOp::Shr, int(ExprKind::CtxNow), int(ExprKind::Int(LOGICAL_BITS)))
+        })
     }
 
     /// Checks `ctx.answer(asker, reply)`. The reply belongs to the same module as the asker.
@@ -227,7 +235,11 @@ impl Checker<'_, '_> {
             let ty = self.vars.shallow(&value.ty);
             if !matches!(self.vars.kind(&ty), Kind::Integer | Kind::Float) && !matches!(ty, Type::Bool | Type::Error) {
                 let found = self.world.quoted(&self.vars, &ty);
-                let advice = if ty == Type::ActorId { ": write its `key()`" } else { "" };
+                let advice = match ty {
+                    Type::ActorId => ": write its `key()`",
+                    _ if self.time_of(&ty).is_some() => ": write `as_micros()` or `as_secs()`",
+                    _ => "",
+                };
                 self.error(argument, format!("only numbers and `bool`s can be logged, found {found}{advice}"));
             }
             values.push(value);

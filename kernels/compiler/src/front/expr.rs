@@ -348,6 +348,9 @@ impl Checker<'_, '_> {
         if let Some(ident) = path.get_ident() {
             return self.global(ident, at, hint);
         }
+        if let Some(node) = self.time_constant(path, at) {
+            return node;
+        }
         if let Some((ty, value)) = self.constant_path(path) {
             let span = at.start;
             return Node::new(self.world.type_of(&ty), at, move |f| value.literal(f.world, &ty, span).kind);

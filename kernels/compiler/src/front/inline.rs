@@ -250,6 +250,7 @@ impl Checker<'_, '_> {
         let (value, span) = (self.value(e), method.span());
         let code = match (self.vars.kind(&value.ty), self.vars.shallow(&value.ty)) {
             (Kind::Integer, _) | (_, Type::Error) => return value,
+            _ if self.time_of(&value.ty).is_some() => return self.micros_of(value),
             // As `total_cmp`. Every NaN has one pattern, which is above all numbers.
             (Kind::Float, _) => quote_spanned! {span=> {
                 let __bits = (__value as f64).to_bits();

@@ -42,6 +42,9 @@ impl Checker<'_, '_> {
             Type::ActorId => self.id_method(place, call, at),
             Type::Asker(_) => self.asker_method(place, call, at),
             Type::Timer => self.timer_method(place, call, at),
+            Type::Builtin(time @ (BuiltinType::Timestamp | BuiltinType::Duration), _) => {
+                self.time_method(*time, place, call, at)
+            }
             Type::Builtin(..) | Type::Array(..) | Type::Bool => {
                 let found = match &ty {
                     Type::Builtin(BuiltinType::Text(_), _) => self.text_method(place, call, at),

@@ -7,7 +7,7 @@
 //! | sort the attribute's options and the module's items | `attribute`, `items`, `imports` |
 //! | resolve types, constants and signatures | `world`, `layout`, `types`, `consts` |
 //! | check each function and infer its types | `body`, `expr`, `operators`, `places`, `calls`, `methods`, `context`, `control`, `patterns`, `infer` |
-//! | expand built-in methods while doing so | `inline`, `sequences`, `options`, `chains` |
+//! | expand built-in methods while doing so | `inline`, `sequences`, `options`, `chains`, `times` |
 //! | order the functions, finish the IR, and check data-parallel loops | `order`, `tree`, `threads` |
 //!
 //! `refuse` reports the constructs outside the subset, and `advice` builds the suggested code.
@@ -44,6 +44,7 @@ mod sequences;
 pub(crate) mod shared;
 mod sugar;
 mod threads;
+mod times;
 mod tree;
 mod types;
 mod world;

@@ -58,6 +58,9 @@ impl Checker<'_, '_> {
 
     fn negated(&mut self, unary: &ExprUnary, at: At, hint: Hint) -> Node {
         let operand = self.operand_of_operator(&unary.expr, hint);
+        if self.time_of(&operand.ty) == Some(BuiltinType::Duration) {
+            return self.negated_duration(operand, at);
+        }
         let ty = self.vars.shallow(&operand.ty);
         if !matches!(self.vars.kind(&ty), Kind::Integer | Kind::Float) && ty != Type::Error {
             let found = self.world.quoted(&self.vars, &ty);
@@ -137,6 +140,9 @@ impl Checker<'_, '_> {
 
     fn arithmetic(&mut self, e: &Expr, binary: &ExprBinary, op: BinOp) -> Node {
         let left = self.operand_of_operator(&binary.left, Hint::None);
+        if let Some(time) = self.time_of(&left.ty) {
+            return self.time_operator(time, op, left, binary, At::of(e));
+        }
         let is_text = matches!(self.vars.shallow(&left.ty), Type::Builtin(BuiltinType::Text(_), _));
         let right = self.operand_of_operator(&binary.right, if is_text { Hint::Is(&left.ty) } else { Hint::None });
         self.operator_fits(op, &left.ty, (&right, &binary.right), binary);
@@ -167,7 +173,8 @@ impl Checker<'_, '_> {
             BinOp::Add | BinOp::Sub | BinOp::Mul | BinOp::Div | BinOp::Rem => number,
             BinOp::BitAnd | BinOp::BitOr | BinOp::BitXor => kind == Kind::Integer || ty == Type::Bool,
             BinOp::Shl | BinOp::Shr => kind == Kind::Integer,
-            BinOp::Eq | BinOp::Ne => self.is_equatable(&ty),
+            // A time gets here only if the left operand's type was still unknown.
+            BinOp::Eq | BinOp::Ne => self.is_equatable(&ty) && self.time_of(&ty).is_none(),
             BinOp::Lt | BinOp::Le | BinOp::Gt | BinOp::Ge => number,
         };
         if !fits && ty != Type::Error {
@@ -179,7 +186,7 @@ impl Checker<'_, '_> {
         match ty {
             Type::Bool | Type::ActorId | Type::Timer => true,
             Type::Enum(id) => is_unit_only(&self.world.enums[*id]),
-            Type::Builtin(BuiltinType::Text(_), _) => true,
+            Type::Builtin(BuiltinType::Text(_) | BuiltinType::Timestamp | BuiltinType::Duration, _) => true,
             _ => false,
         }
     }
@@ -187,6 +194,7 @@ impl Checker<'_, '_> {
     fn refuse_operator(&mut self, op: BinOp, ty: &Type, binary: &ExprBinary) {
         let found = self.world.quoted(&self.vars, ty);
         let way_out = match (op, ty) {
+            _ if self.time_of(ty).is_some() => "annotate the left operand's type where the value is created",
             (_, Type::Var(_)) if self.vars.kind(ty) == Kind::Unknown => {
                 "annotate the type where the value is created, as in `let x: u32 = ..`"
             }
@@ -230,7 +238,7 @@ impl Checker<'_, '_> {
     }
 }
 
-fn is_comparison(op: BinOp) -> bool {
+pub fn is_comparison(op: BinOp) -> bool {
     matches!(op, BinOp::Eq | BinOp::Ne | BinOp::Lt | BinOp::Le | BinOp::Gt | BinOp::Ge)
 }
 
@@ -260,6 +268,11 @@ fn check_cast(f: &mut Finish, from: &Ty, to: &Type, at: At) {
         (Ty::Asker(_), _) => "write `asker.is_waiting()`",
         (Ty::Timer, _) => "write `timer.is_set()`",
         (Ty::ActorId, _) => "write `actor.key()` or `actor.type_id()`",
+        (Ty::Struct(id), _)
+            if matches!(f.world.structure(*id).made, Some(BuiltinType::Timestamp | BuiltinType::Duration)) =>
+        {
+            "choose a unit with `as_micros()`, `as_millis()` or `as_secs()`"
+        }
         (Ty::Struct(_), _) => "cast one of its fields",
         (Ty::Array(..), _) => "cast its items one by one",
         (Ty::Ref(..), _) => "dereference it first: `*value as u32`",

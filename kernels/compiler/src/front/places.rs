@@ -3,13 +3,13 @@
 use syn::spanned::Spanned;
 use syn::{Expr, ExprAssign, ExprBinary, Member, UnOp as Sign};
 
-use super::advice;
 use super::body::{Checker, Hint, Origin};
 use super::errors::{At, sketch};
 use super::infer::Type;
 use super::operators::{note_division, operator_span};
 use super::tree::{Node, PlaceNode, ProjectionNode, with_temporary};
 use super::world::parts_of;
+use super::{advice, times};
 use crate::ir::{BinOp, BuiltinType, ExprKind, Pass};
 
 impl Checker<'_, '_> {
@@ -403,7 +403,13 @@ impl Checker<'_, '_> {
             return Node::error(at);
         };
         let value = self.operand_of_operator(&binary.right, Hint::None);
-        self.operator_fits(op, &place.ty.clone(), (&value, &binary.right), binary);
+        let (place, value) = match self.time_of(&place.ty) {
+            Some(time) => (times::micros_in(place, time), self.time_operand(time, op, value, binary)),
+            None => {
+                self.operator_fits(op, &place.ty.clone(), (&value, &binary.right), binary);
+                (place, value)
+            }
+        };
         self.value_then_place(value, place, |value, place| {
             let node = Node::new(Type::Unit, at, move |f| {
                 let (place, value) = (place.finish(f), value.boxed(f));

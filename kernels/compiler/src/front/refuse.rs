@@ -109,8 +109,8 @@ pub fn type_name(name: &str) -> Option<&'static str> {
         "Box" | "Rc" | "Arc" | "Cow" | "Cell" | "RefCell" | "Mutex" | "RwLock" => {
             "smart pointers and cells are not supported: write the type itself"
         }
-        "Duration" | "Instant" | "SystemTime" => {
-            "time types are not supported: store microseconds in a `u64`, as `ctx.now_us()` returns them"
+        "Duration" | "Instant" | "SystemTime" | "DateTime" => {
+            "write the built-in `Timestamp` or `Duration`, without a path or an import"
         }
         "Key" => "write the key as a `u64`",
         "TypeId" => "write the type's id as a `u32`",

@@ -194,3 +194,29 @@ fn a_field_of_a_value_goes_through_a_temporary() {
     );
     assert_eq!(handle(&module).locals.iter().filter(|local| local.ident == "temporary").count(), 2);
 }
+
+#[test]
+fn a_time_never_mixes_with_a_bare_number_or_the_other_time_type() {
+    for (body, expected) in [
+        (quote!(let t = ctx.time() + 5;), "expected `Duration`, found a number"),
+        (quote!(let t = ctx.time() + ctx.time();), "expected `Duration`, found `Timestamp`"),
+        (quote!(let t = ctx.time() * 2;), "cannot apply `*` to `Timestamp`"),
+        (quote!(let t = ctx.time() < Duration::ZERO;), "expected `Timestamp`, found `Duration`"),
+        (quote!(state.total = ctx.time() as i64;), "choose a unit"),
+        (quote!(let t = Timestamp::now();), "use `ctx.time()`"),
+        (quote!(ctx.send_after(ctx.time(), ctx.id(), Message::Read);), "found `Timestamp`"),
+    ] {
+        let Err(errors) = module(quote!(), body) else { panic!("accepted, but expected: {expected}") };
+        assert!(matches!(&messages(&errors)[..], [only] if only.contains(expected)), "{:?}", messages(&errors));
+    }
+}
+
+#[test]
+fn a_type_of_the_module_shadows_a_time_type() {
+    let own = quote! {
+        pub struct Duration { pub days: u8 }
+        impl Duration { fn from_secs(days: u8) -> Duration { Duration { days } } }
+    };
+    let module = accepted(own, quote!(let days = Duration::from_secs(1).days;));
+    assert_eq!(type_of(&module, "days"), Ty::Int(Int::U8));
+}

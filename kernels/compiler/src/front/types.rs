@@ -6,8 +6,8 @@ use syn::{GenericArgument, PathArguments, TypePath};
 
 use super::expr::is_unit_only;
 use super::infer::{Type, primitive_named};
-use super::refuse;
 use super::world::{Named, World};
+use super::{refuse, times};
 use crate::ir::BuiltinType;
 
 /// The most items that an array may have, including those of nested arrays.
@@ -242,7 +242,7 @@ impl World<'_> {
                 let ours = || match name.as_str() {
                     "Asker" => Some(Type::Asker(None)),
                     "Timer" => Some(Type::Timer),
-                    _ => None,
+                    _ => times::named(ident).map(times::type_of),
                 };
                 primitive_named(&name).or_else(|| self.named(ident).map(Type::from)).or_else(ours)
             }

@@ -247,6 +247,8 @@ impl<'a> World<'a> {
             BuiltinType::Map(_) => (parts(), None, "Map"),
             BuiltinType::Tuple => (of.iter().enumerate().map(field).collect(), None, "Tuple"),
             BuiltinType::Text(_) => (parts(), None, "Text"),
+            BuiltinType::Timestamp => (parts(), None, "Timestamp"),
+            BuiltinType::Duration => (parts(), None, "Duration"),
             BuiltinType::Option => {
                 (Vec::new(), Some(vec![variant("None", None), variant("Some", of.first())]), "Option")
             }
@@ -336,6 +338,7 @@ impl<'a> World<'a> {
             Type::Asker(None) => "Asker".to_owned(),
             Type::Asker(Some(id)) => format!("{}::Asker", self.foreign[id].ident),
             Type::Builtin(BuiltinType::Text(length), _) => format!("Text<{length}>"),
+            Type::Builtin(time @ (BuiltinType::Timestamp | BuiltinType::Duration), _) => format!("{time:?}"),
             Type::Builtin(made, of) => {
                 let of = of.iter().map(|ty| self.describe(vars, ty)).collect::<Vec<_>>().join(", ");
                 match made {
@@ -519,7 +522,7 @@ impl<'a> World<'a> {
     }
 }
 
-/// The fields of a `Text`, a `Ring` or a `Map` of these types, as `kernels/actor/src/value/` defines them.
+/// The fields of a time, a `Text`, or a `Ring` or a `Map` of these types, as `kernels/actor/src/value/` defines them.
 pub fn parts_of<T: Clone>(
     made: BuiltinType,
     of: &[T],
@@ -532,6 +535,7 @@ pub fn parts_of<T: Clone>(
         BuiltinType::Text(length) => vec![("bytes", array(int(Int::U8), length))],
         BuiltinType::Ring(capacity) => vec![count("head"), count("len"), items("items", 0, capacity)],
         BuiltinType::Map(capacity) => vec![count("len"), items("keys", 0, capacity), items("values", 1, capacity)],
+        BuiltinType::Timestamp | BuiltinType::Duration => vec![("micros", int(Int::I64))],
         BuiltinType::Option | BuiltinType::Result | BuiltinType::Tuple => Vec::new(),
     }
 }

@@ -220,6 +220,12 @@ impl Emitter<'_> {
                     let items = fields.iter().map(|(_, value)| self.expr(value));
                     return match made {
                         BuiltinType::Text(_) => quote_spanned!(span=> ::ringhold::rt::Text::of_bytes(#(#items)*)),
+                        BuiltinType::Timestamp => {
+                            quote_spanned!(span=> ::ringhold::rt::Timestamp::from_micros(#(#items)*))
+                        }
+                        BuiltinType::Duration => {
+                            quote_spanned!(span=> ::ringhold::rt::Duration::from_micros(#(#items)*))
+                        }
                         _ => quote_spanned!(span=> (#(#items,)*)),
                     };
                 }

@@ -77,6 +77,8 @@ pub fn ty(module: &Module, of: &Ty) -> TokenStream {
                 let (name, capacity) = (bounded(*made), Literal::u32_unsuffixed(*capacity));
                 quote!(#name<#(#held,)* #capacity>)
             }
+            Struct { made: Some(BuiltinType::Timestamp), .. } => quote!(::ringhold::rt::Timestamp),
+            Struct { made: Some(BuiltinType::Duration), .. } => quote!(::ringhold::rt::Duration),
             Struct { made: Some(_), fields, .. } => {
                 let items = fields.iter().map(|field| ty(module, &field.ty));
                 quote!((#(#items,)*))

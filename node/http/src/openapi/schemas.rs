@@ -2,6 +2,7 @@
 
 use ringhold_actor::json::may_be_null;
 use ringhold_actor::schema::{Collection, Enum, Field, Scalar, Shape, Type};
+use ringhold_actor::time;
 use serde_json::{Map, Value, json};
 
 /// The named schemas of a document.
@@ -71,6 +72,12 @@ impl Schemas {
             Shape::Text(bytes) => {
                 json!({"type": "string", "maxLength": bytes, "description": format!("Up to {bytes} bytes of UTF-8, without NUL.")})
             }
+            Shape::Time(time::Kind::Timestamp) => json!({"type": "string", "format": "date-time"}),
+            Shape::Time(time::Kind::Duration) => json!({
+                "type": "string",
+                "pattern": r"^-?[0-9]{1,13}(\.[0-9]{1,6})?s$",
+                "description": "A duration in seconds, such as `1.5s`.",
+            }),
             Shape::Ring(layout) | Shape::Map(layout) => self.collection(actor, &layout),
             Shape::Tuple(items) => tuple(items.iter().map(|item| self.of(actor, &item.ty)).collect()),
             Shape::Struct(named) => {

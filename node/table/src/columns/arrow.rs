@@ -217,6 +217,8 @@ fn format_of(data_type: DataType) -> String {
         DataType::I64 => "l",
         DataType::F32 => "f",
         DataType::F64 => "g",
+        DataType::Timestamp => "tsu:UTC",
+        DataType::Duration => "tDu",
         DataType::Text => "u",
         DataType::List => "+l",
         DataType::Struct => "+s",

@@ -6,6 +6,7 @@
 
 use ringhold_actor::id::{ActorId, NameBuffer, shard_of};
 use ringhold_actor::schema::{Collection, Enum, Field, Scalar, Shape, Type, Variant};
+use ringhold_actor::time;
 
 use super::buffer::Buffer;
 use super::{Column, Columns, DataType};
@@ -65,6 +66,8 @@ impl Column {
                 Column::nested(name, DataType::FixedSizeList(len as u32), [items])
             }
             Shape::Text(_) => Column::nested(name, DataType::Text, []),
+            Shape::Time(time::Kind::Timestamp) => Column::nested(name, DataType::Timestamp, []),
+            Shape::Time(time::Kind::Duration) => Column::nested(name, DataType::Duration, []),
             Shape::Ring(layout) | Shape::Map(layout) => {
                 let part = |name, part: usize| Column::of_type(name, layout.columns[part].1, 0);
                 let entry = || Column::nested("item", DataType::Struct, [part("key", 0), part("value", 1)]);
@@ -171,6 +174,7 @@ impl Column {
                 }
                 true
             }),
+            Shape::Time(_) => self.append_numbers::<8>(places, |at| bytes_at(bytes, at)),
             Shape::Ring(layout) | Shape::Map(layout) => self.append_collections(&layout, bytes, places),
             Shape::Tuple(items) => self.append_fields(items, bytes, places),
             Shape::Struct(of) => self.append_fields(&of.fields, bytes, places),

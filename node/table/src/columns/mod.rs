@@ -62,6 +62,10 @@ pub enum DataType {
     F32,
     /// `f64`
     F64,
+    /// An `i64` of microseconds since 1970, in UTC.
+    Timestamp,
+    /// An `i64` of microseconds.
+    Duration,
     /// UTF-8.
     Text,
     /// A list with this many items, which are in the only child.
@@ -169,9 +173,11 @@ impl Column {
         self.null_count > 0 && !self.validity.bit(i)
     }
 
-    /// Returns all numbers, with zero for each null. Returns `None` unless the column's type is exactly `T`.
+    /// Returns all numbers, with zero for each null. Returns `None` unless the column's type is exactly `T`. Times are read as `i64`.
     pub fn values<T: Primitive>(&self) -> Option<&[T]> {
-        (self.data_type == T::DATA_TYPE).then(|| self.data.as_slice())
+        let is_time = matches!(self.data_type, DataType::Timestamp | DataType::Duration);
+        let stored = if is_time { DataType::I64 } else { self.data_type };
+        (stored == T::DATA_TYPE).then(|| self.data.as_slice())
     }
 
     /// Returns a bool, or `None` if it is null or the column has another type.

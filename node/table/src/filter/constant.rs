@@ -4,7 +4,7 @@ use std::cmp::Ordering;
 
 use ringhold_actor::id::Key;
 use ringhold_actor::json::TypeNames;
-use ringhold_actor::schema::{Enum, Type};
+use ringhold_actor::schema::{Enum, Shape, Type};
 use ringhold_actor::suggest;
 
 use crate::error::excerpt;
@@ -39,6 +39,13 @@ impl Constant {
             }
             (_, Literal::Word(word)) if word.eq_ignore_ascii_case("null") => {
                 Err(format!("nothing compares with null: write `{name} is null` or `{name} is not null`"))
+            }
+            (kind, _) if let Some(Shape::Time(time)) = kind.shape() => {
+                let micros = match literal {
+                    Literal::Text(text) => time.parse(text),
+                    _ => Err(format!("compare it with text in quotes, such as \"{}\"", time.example())),
+                };
+                micros.map(Constant::integer).map_err(|hint| format!("`{name}` is a {}: {hint}", time.name()))
             }
             (Kind::Value(Type::Enum(of)), Literal::Word(word)) => variant(name, of, word),
             (Kind::Value(Type::Enum(of)), Literal::Text(text)) => variant(name, of, text),

@@ -86,7 +86,7 @@ impl Path {
                 Some(Shape::Array(..)) => {
                     return Err(format!("`{0}` is an array: name an item by its position, `{0}[0]`", self.name));
                 }
-                Some(Shape::Scalar(_) | Shape::Text(_) | Shape::Option(_)) | None => {
+                Some(Shape::Scalar(_) | Shape::Text(_) | Shape::Time(_) | Shape::Option(_)) | None => {
                     return Err(format!("`{}` is {}, and has no fields", self.name, kind.describe()));
                 }
             }

@@ -6,6 +6,7 @@ mod errors;
 mod filters;
 mod formats;
 mod model;
+mod times;
 
 use std::sync::Arc;
 

@@ -387,7 +387,7 @@ fn bad_messages_are_told_what_was_expected_where() {
     let node = Node::start();
     let ask = |message| node.run(&["actor", "ask", "account", "alice", message]);
     for (message, says) in [
-        ("{\"Deposit\": {\"cents\": \"5\"}}", &["at Deposit.cents", "whole number", "without quotes"][..]),
+        ("{\"Deposit\": {\"cents\": 5.5}}", &["at Deposit.cents", "whole number", "found 5.5"][..]),
         ("{\"Deposit\": {}}", &["no field `cents`"]),
         ("{\"Deposit\": {\"cent\": 5}}", &["unknown field `cent`", "did you mean `cents`?"]),
         ("Reed", &["one of Deposit, Link, Fill, Read", "did you mean `Read`?"]),

@@ -64,7 +64,7 @@ pub fn wrong_input(http: &Http) {
         ("/actors/account/%ff/ask", "Read", 400, "invalid", "UTF-8"),
         ("/actors/account/5%/ask", "Read", 400, "invalid", "%25"),
         ("/actors/account/bob/ask", "{", 400, "invalid", "not valid JSON"),
-        ("/actors/account/bob/tell", r#"{"Deposit": {"cents": "5"}}"#, 400, "invalid", "at Deposit.cents"),
+        ("/actors/account/bob/tell", r#"{"Deposit": {"cents": 5.5}}"#, 400, "invalid", "at Deposit.cents"),
         ("/actors/account/bob/ask?timeout=5", "Read", 400, "invalid", "500ms"),
         ("/actors/account/bob/ask?timeout=9999999m", "Read", 400, "invalid", "at most"),
         ("/actors/account/bob/ask?timeot=5s", "Read", 400, "invalid", "did you mean `timeout`"),

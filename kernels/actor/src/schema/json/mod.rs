@@ -2,7 +2,7 @@
 //!
 //! | schema | JSON |
 //! |---|---|
-//! | integers | a whole number in the type's range; every `u64` and `i64` exactly |
+//! | integers | a whole number in the type's range; every `u64` and `i64` exactly. `5.0`, `1e3` and `"5"` are read too |
 //! | `f32`, `f64` | a number, or `"NaN"`, `"inf"`, `"-inf"` |
 //! | `bool` | `true`, `false` |
 //! | array | an array of exactly its length |
@@ -12,6 +12,7 @@
 //! | `Option` | the value, or `null`; `{"Some": value}` where the value itself may be `null` |
 //! | `Result` | `{"Ok": value}` or `{"Err": value}` |
 //! | `Text` | text |
+//! | `Timestamp`, `Duration` | text: `"2026-01-31T09:30:00.000000Z"`, `"1.5s"` |
 //! | `Ring` | an array of up to its capacity, the oldest item first |
 //! | `Map` | an object; where its keys are actor ids, an array of `[key, value]` |
 //! | `Timer` | `null`; one that is set is shown as text, and cannot be written |
@@ -32,7 +33,8 @@ use crate::asker::is_waiting;
 use crate::id::{ActorId, Key, NameBuffer, TypeId};
 use crate::plain::Plain;
 use crate::schema::{Enum, Field, Scalar, ScalarValue, Schema, Shape, Type, Variant};
-use crate::suggest;
+use crate::suggest::{self, excerpt};
+use crate::time;
 use crate::timer::is_timer;
 
 /// Why JSON is not a value of a type. It describes the first mismatch.
@@ -170,7 +172,7 @@ impl<'de> Visitor<'de> for UniqueVisitor {
         let mut object = Map::new();
         while let Some(name) = fields.next_key::<String>()? {
             if object.contains_key(&name) {
-                return Err(A::Error::custom(format!("the field `{name}` is given twice")));
+                return Err(A::Error::custom(format!("the field `{}` is given twice", excerpt(&name))));
             }
             let Unique(value) = fields.next_value()?;
             object.insert(name, value);
@@ -214,6 +216,7 @@ impl<'a> Encoder<'a> {
             Shape::ActorId => put(self.actor_id(value)?, to),
             Shape::Array(item, length) => self.array(item, length, value, to)?,
             Shape::Text(capacity) => self.text(capacity, value, to)?,
+            Shape::Time(kind) => put(self.time(kind, value)?, to),
             Shape::Ring(layout) | Shape::Map(layout) => self.collection(&layout, value, to)?,
             Shape::Tuple(items) => self.tuple(items, value, to)?,
             Shape::Struct(s) => self.fields(&s.fields, &format!("an object, the struct {}", s.name), value, to)?,
@@ -232,17 +235,26 @@ impl<'a> Encoder<'a> {
 
     fn integer(&self, ty: Scalar, value: &Value, to: &mut [u8]) -> Result<(), Error> {
         let range = ty.range().expect("the caller handles the other scalars");
-        let number = value.as_i64().map(i128::from).or(value.as_u64().map(i128::from));
+        let number = whole_number(value);
         if let Some(number) = number.filter(|number| range.contains(number)) {
             to[..ty.size()].copy_from_slice(&number.to_le_bytes()[..ty.size()]);
             return Ok(());
         }
         let expected = format!("a whole number from {} to {} ({})", range.start(), range.end(), ty.name());
         let error = self.mismatch(&expected, value);
-        Err(match value.as_str().filter(|text| text.parse().is_ok_and(|number: i128| range.contains(&number))) {
-            Some(text) => error.hint(format!("write {text} without quotes")),
-            None => error,
-        })
+        let is_rounded = |float: f64| float.abs() >= EXACT_FLOAT_LIMIT && float.abs() < *range.end() as f64;
+        if number.is_none() && value.as_f64().is_some_and(is_rounded) {
+            return Err(error.hint("write all digits of such a large number, without a point or an exponent".into()));
+        }
+        Err(error)
+    }
+
+    fn time(&self, kind: time::Kind, value: &Value) -> Result<i64, Error> {
+        let error = |hint| self.mismatch(&format!("a {}", kind.name()), value).hint(hint);
+        match value {
+            Value::String(text) => kind.parse(text).map_err(error),
+            _ => Err(error(format!("write it as text, such as \"{}\"", kind.example()))),
+        }
     }
 
     fn float(&self, name: &str, value: &Value) -> Result<f64, Error> {
@@ -275,7 +287,9 @@ impl<'a> Encoder<'a> {
             return if value.is_null() { Ok(ActorId::default()) } else { Err(self.mismatch(EXPECTED, value)) };
         };
         if let Some(name) = object.keys().find(|name| !["type", "key"].contains(&name.as_str())) {
-            return Err(self.error(EXPECTED, format!("the field `{name}`")).hint(suggest::hint(name, ["type", "key"])));
+            return Err(self
+                .error(EXPECTED, format!("the field `{}`", excerpt(name)))
+                .hint(suggest::hint(name, ["type", "key"])));
         }
         let (Some(type_name), Some(key)) = (object.get("type"), object.get("key")) else {
             let missing = if object.contains_key("type") { "key" } else { "type" };
@@ -291,7 +305,10 @@ impl<'a> Encoder<'a> {
         let key = self.at(Step::Name("key"), |this| {
             let expected = "a key: a whole number from 0, or text";
             match key {
-                Value::Number(n) => n.as_u64().map(Key).ok_or_else(|| this.mismatch(expected, key)),
+                Value::Number(_) => {
+                    let number = whole_number(key).and_then(|number| u64::try_from(number).ok());
+                    number.map(Key).ok_or_else(|| this.mismatch(expected, key))
+                }
                 Value::String(text) => Key::parse(text).map_err(|hint| this.mismatch(expected, key).hint(hint)),
                 _ => Err(this.mismatch(expected, key)),
             }
@@ -324,7 +341,7 @@ impl<'a> Encoder<'a> {
                 Some(_) => suggest::hint(name, missing().collect::<Vec<_>>()),
                 None => format!("known: {}", suggest::list(names())),
             };
-            return Err(self.error(what, format!("the unknown field `{name}`")).hint(hint));
+            return Err(self.error(what, format!("the unknown field `{}`", excerpt(name))).hint(hint));
         }
         if let Some(name) = missing().next() {
             let also = missing().skip(1).map(|name| format!(", nor `{name}`")).collect::<String>();
@@ -385,7 +402,7 @@ impl<'a> Encoder<'a> {
         };
         let Some(tag) = e.variants.iter().position(|variant| variant.name == *name) else {
             let near = suggest::nearest(name, e.variants.iter().map(|v| v.name.as_str()));
-            let error = self.error(&what, format!("`{name}`"));
+            let error = self.error(&what, format!("`{}`", excerpt(name)));
             return Err(match near {
                 Some(near) => error.hint(format!("did you mean `{near}`?")),
                 None => error,
@@ -416,8 +433,8 @@ impl<'a> Encoder<'a> {
         let mut path = String::new();
         for step in &self.path {
             match step {
-                Step::Name(name) if path.is_empty() => path.push_str(name),
-                Step::Name(name) => path.extend([".", name]),
+                Step::Name(name) if path.is_empty() => path.push_str(&excerpt(name)),
+                Step::Name(name) => path.extend([".", &*excerpt(name)]),
                 Step::Index(i) => path.push_str(&format!("[{i}]")),
             }
         }
@@ -431,11 +448,29 @@ impl Error {
     }
 }
 
+/// From 2⁵³ on, a float may be the rounded form of another integer.
+const EXACT_FLOAT_LIMIT: f64 = (1u64 << 53) as f64;
+
+/// Reads an integer that is written as one, as a float without a fraction, or as a string of digits. JSON Schema counts `5.0` as
+/// an integer, and JavaScript needs strings for 64 bits.
+fn whole_number(value: &Value) -> Option<i128> {
+    match value {
+        Value::Number(number) => number.as_i128().or_else(|| {
+            let is_exact = |float: &f64| float.fract() == 0.0 && float.abs() < EXACT_FLOAT_LIMIT;
+            number.as_f64().filter(is_exact).map(|float| float as i128)
+        }),
+        Value::String(text) => text.parse().ok(),
+        _ => None,
+    }
+}
+
 /// Describes a value briefly enough for one line.
 fn shortened(value: &Value) -> String {
     match value {
         Value::Object(object) if object.is_empty() => "an empty object".into(),
-        Value::Object(object) => format!("an object with {}", suggest::list(object.keys().map(String::as_str))),
+        Value::Object(object) => {
+            format!("an object with {}", excerpt(&suggest::list(object.keys().map(String::as_str))))
+        }
         Value::Array(items) => format!("an array of {} items", items.len()),
         Value::String(text) if text.chars().count() > 40 => {
             format!("\"{}…\"", text.chars().take(40).collect::<String>())
@@ -473,6 +508,7 @@ fn placeholder(ty: &Type) -> String {
         Shape::ActorId => "{\"type\": \"TYPE\", \"key\": 0}".into(),
         Shape::Array(item, length) => format!("[{}]", vec![placeholder(item); length].join(", ")),
         Shape::Text(_) => "\"\"".into(),
+        Shape::Time(kind) => format!("\"{}\"", kind.format(0)),
         Shape::Map(layout) if collections::is_object(&layout) => "{}".into(),
         Shape::Ring(_) | Shape::Map(_) => "[]".into(),
         Shape::Tuple(items) => format!("[{}]", items.iter().map(|f| placeholder(&f.ty)).collect::<Vec<_>>().join(", ")),
@@ -497,6 +533,7 @@ fn decode(ty: &Type, bytes: &[u8], names: &TypeNames) -> Value {
             let text = bytes[..capacity].split(|byte| *byte == 0).next().unwrap_or_default();
             Value::String(String::from_utf8_lossy(text).into())
         }
+        Shape::Time(kind) => Value::String(kind.format(get(bytes))),
         Shape::Ring(layout) | Shape::Map(layout) => collections::decode_collection(&layout, bytes, names),
         Shape::Tuple(items) => items.iter().map(field).collect(),
         Shape::Struct(s) => decode_fields(&s.fields, bytes, names),

@@ -66,15 +66,47 @@ fn types_of_rust_are_written_as_people_do() {
     };
     assert_eq!(says(r#"[null, null, "Ok", "abcde"]"#), "at [3]: expected text of up to 4 bytes, found 5 bytes");
     assert_eq!(says(r#"[null, null, "Ok"]"#), "expected an array of 4 items, found one of 3");
-    assert_eq!(says(r#"["5", null, "Ok", ""]"#).split(';').next_back(), Some(" write 5 without quotes"));
+}
+
+#[test]
+fn an_integer_may_be_a_whole_float_or_a_string_of_digits() {
+    let read = |text: &str| to_bytes(&Type::U64, &parse(text).unwrap(), &names()).map(|bytes| get::<u64>(&bytes));
+    let accepted = [("500.0", 500), ("1e3", 1000), ("-0", 0), ("\"500\"", 500), ("\"18446744073709551615\"", u64::MAX)];
+    for (text, number) in accepted {
+        assert_eq!(read(text), Ok(number), "{text}");
+    }
+    for text in ["500.5", "-1.0", "1e30", "\"5 \"", "\"\"", "true"] {
+        assert!(read(text).is_err(), "{text}");
+    }
+    assert!(read("9007199254740993.0").unwrap_err().to_string().contains("write all digits"));
+}
+
+#[test]
+fn times_are_text_and_never_numbers() {
+    type Given = (time::Timestamp, time::Duration);
+    let (ty, value) = (Given::describe(), (time::Timestamp::from_secs(86_400), time::Duration::from_millis(1_500)));
+    let json = json!(["1970-01-02T00:00:00.000000Z", "1.5s"]);
+    assert_eq!(to_bytes(&ty, &json, &names()), Ok(value.to_bytes()));
+    assert_eq!(from_bytes(&ty, &value.to_bytes(), &names()), Some(json));
+    let error = to_bytes(&ty, &json!(["1970-01-02", 90]), &names()).unwrap_err();
+    assert_eq!(error.to_string(), "at [1]: expected a Duration, found 90; write it as text, such as \"1.5s\"");
+}
+
+#[test]
+fn an_error_is_short_however_long_a_name_is() {
+    let long = "x".repeat(1 << 20);
+    for text in [r#""@""#, r#"{"Deposit": {"@": 1}}"#, r#"{"Deposit": {"cents": {"@": 1}}}"#] {
+        assert!(encode(&text.replace('@', &long)).unwrap_err().to_string().len() < 300, "{text}");
+    }
+    assert!(parse(&format!(r#"{{"{long}": 1, "{long}": 2}}"#)).unwrap_err().to_string().len() < 300);
 }
 
 #[test]
 fn mistyped_json_is_told_where_what_and_how() {
     says(
-        r#"{"Deposit": {"cents": "5"}}"#,
+        r#"{"Deposit": {"cents": 5.5}}"#,
         "at Deposit.cents: expected a whole number from -9223372036854775808 to 9223372036854775807 (i64), \
-         found \"5\"; write 5 without quotes",
+         found 5.5",
     );
     says(
         r#"{"Deposit": {"cent": 5}}"#,
