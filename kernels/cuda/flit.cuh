@@ -44,6 +44,7 @@ enum Reason : u8 {
     // On a tell: an actor had sent it to itself when it was stopped. On an inspect: it stops the actor. See `run.cuh`.
     actor_stopped = 22,
     over_quota = 23,
+    key_collision = 24,
 };
 
 // As in `kernels/actor/src/handler/asker.rs`: the type that answers go to, and the size of the trailer that follows the message of a forwarded

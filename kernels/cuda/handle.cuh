@@ -97,6 +97,7 @@ RH_OUTLINE void take_back(Slot& slot, u32 place, Fault fault, u32 out, u32 later
     worker.count_type(slot.type_index, &TypeCounts::faults, 1);
     const Reason reason = cause == division_by_zero      ? fault_division_by_zero
                           : cause == index_out_of_bounds ? fault_index_out_of_bounds
+                          : cause == other_key           ? key_collision
                                                          : fault_clamp_bounds;
     if (is_waiting(forwarded)) fail_ask(place, reason, fault >> 8, forwarded);
     else worker.reject(place, reason, fault >> 8);

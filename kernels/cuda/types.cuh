@@ -80,7 +80,7 @@ RH_FN void each_asker(const Array<T, N>& items, const F& see) {
 
 // Why a handler could not continue: the line of the Rust source above the kind in the low byte, or 0 if there was no fault.
 typedef u32 Fault;
-enum FaultKind : u32 { division_by_zero = 1, index_out_of_bounds = 2, clamp_bounds = 3 };
+enum FaultKind : u32 { division_by_zero = 1, index_out_of_bounds = 2, clamp_bounds = 3, other_key = 4 };
 
 RH_FN Fault fault(FaultKind kind, u32 line) { return line << 8 | (u32)kind; }
 

@@ -58,7 +58,9 @@ pub mod testing;
 
 #[doc(hidden)]
 pub use ringhold_client::rt;
-pub use ringhold_client::{ActorId, Duration, Key, Map, Registry, Ring, Text, Timestamp, actor, client, shared};
+pub use ringhold_client::{
+    ActorId, AsKey, Duration, FullKey, Key, KeyType, Map, Registry, Ring, Text, Timestamp, Uuid, actor, client, shared,
+};
 pub use ringhold_node::runtime::logs;
 // Internals of the node. They stay reachable for existing programs, but are not part of the documented API.
 #[doc(hidden)]

@@ -44,7 +44,7 @@ use std::time::Duration;
 
 use ringhold_kernels::actor::{Actor, Fault, MessageOf};
 use ringhold_kernels::hlc::Hlc;
-use ringhold_kernels::id::{ActorId, Key};
+use ringhold_kernels::id::{ActorId, AsKey, FullKey};
 use ringhold_kernels::message::Kind;
 use ringhold_kernels::plain::{Plain, write_zeros};
 use ringhold_kernels::trial::{self, Delivery, Outcome, Sent};
@@ -66,6 +66,8 @@ pub struct TestedActor<A: Actor> {
 /// The data that a node would keep for an actor besides its state.
 struct Environment {
     id: ActorId,
+    /// The key as it follows a message or a state.
+    key: Vec<u8>,
     now_us: u64,
     /// Messages that it has had since it began.
     handled: u64,
@@ -77,15 +79,30 @@ struct Environment {
 }
 
 /// Makes an actor that has had no message: its state is zero.
-pub fn actor<A: Actor>(key: impl Into<Key>) -> Tested<A> {
+///
+/// # Panics
+/// If the key is not one of this type.
+pub fn actor<A: Actor>(key: impl AsKey) -> Tested<A> {
+    let full = FullKey::of::<A, _>(key).expect("invalid key");
+    let mut key = vec![0; A::KEY.room(A::Message::ALIGN)];
+    full.fill(&mut key);
     let mut tested = Box::<TestedActor<A>>::new_uninit();
     let at = tested.as_mut_ptr();
     let (id, sent, later, logged, answers) =
-        (ActorId::new(A::TYPE, key.into()), Vec::new(), Vec::new(), Vec::new(), Vec::new());
+        (ActorId::new(A::TYPE, full.key), Vec::new(), Vec::new(), Vec::new(), Vec::new());
     // SAFETY: both fields are written, each into its own place in the box.
     unsafe {
         write_zeros(&raw mut (*at).state);
-        (&raw mut (*at).around).write(Environment { id, now_us: START_US, handled: 0, sent, later, logged, answers });
+        (&raw mut (*at).around).write(Environment {
+            id,
+            key,
+            now_us: START_US,
+            handled: 0,
+            sent,
+            later,
+            logged,
+            answers,
+        });
         tested.assume_init()
     }
 }
@@ -166,7 +183,8 @@ impl<A: Actor> TestedActor<A> {
         self.around.handled += 1;
         let delivery =
             Delivery { kind, id: self.around.id, sender: ActorId::default(), now, number: self.around.handled };
-        let ran = trial::deliver_to::<A>(&mut self.state, &message.to_bytes(), delivery);
+        let payload = [&message.to_bytes()[..], &self.around.key].concat();
+        let ran = trial::deliver_to::<A>(&mut self.state, &mut self.around.key, &payload, delivery);
         let Outcome { fault, sends, reply, stopped, logged, answers, .. } = ran;
         self.around.answers.extend(answers);
         self.around.logged.extend(logged.iter().map(|line| line.text(A::LOG_LINES)));

@@ -25,7 +25,7 @@ pub use message::hlc;
 pub use ringhold_macros::{actor, shared};
 pub use schema::{carry, former, json};
 pub use util::{clock, histogram, suggest};
-pub use value::{collections, plain, text, time};
+pub use value::{collections, plain, text, time, uuid};
 
 // For device runtimes and generated code.
 #[doc(hidden)]
@@ -43,11 +43,12 @@ pub mod rt {
     pub use crate::collections::{Map, Ring};
     pub use crate::former::Former;
     pub use crate::handler::journal::Journal;
-    pub use crate::id::{ActorId, Key, TypeId};
+    pub use crate::id::{ActorId, Address, AsKey, FullKey, Key, KeyType, TypeId};
     pub use crate::log_line::LogLine;
     pub use crate::plain::{Plain, write_zeros};
     pub use crate::text::Text;
     pub use crate::time::{Duration, Timestamp};
     pub use crate::timer::{Timer, is_cancelled};
+    pub use crate::uuid::Uuid;
     pub use crate::{arith, schema};
 }

@@ -3,11 +3,11 @@
 use std::collections::HashMap;
 use std::ptr::NonNull;
 
-use crate::actor::{Actor, Context, Fault, FaultKind};
+use crate::actor::{Actor, Context, Fault, FaultKind, MessageOf};
 use crate::asker::is_waiting;
 use crate::former::Version;
 use crate::handler::random::Dice;
-use crate::id::{ActorId, TypeId, fnv1a};
+use crate::id::{ActorId, TypeId, claim_key, fnv1a};
 use crate::message::{Header, Kind, Reason, payload_bytes_max, slot_bytes_for};
 use crate::outbox::{Outbox, RunFlags};
 use crate::plain::{Plain, write_zeros};
@@ -28,9 +28,9 @@ pub struct ActorType {
     pub formers: Vec<Version>,
     /// The module's name, by which device code refers to it.
     pub module: &'static str,
-    /// The size of a state.
+    /// The size of a state, with its key.
     pub state_bytes: usize,
-    /// The size of every message.
+    /// The size of every message, with its key.
     pub message_bytes: usize,
     /// The size of every reply.
     pub reply_bytes: usize,
@@ -60,7 +60,7 @@ pub struct ActorType {
 /// Runs one message over the state at the pointer; on a fault the state is as before. `number` counts the actor's messages from 1.
 ///
 /// # Safety
-/// `state` is an aligned, valid state of the type that nothing else refers to. A payload of the type's message size follows
+/// `state` is an aligned, valid state of the type, in `state_bytes` that nothing else refers to. A payload of the type's message size follows
 /// `message`, and neither header nor payload changes during the call.
 #[doc(hidden)]
 pub type Run = unsafe fn(state: *mut u8, message: NonNull<Header>, number: u64, outbox: &mut Outbox) -> RunResult;
@@ -103,7 +103,8 @@ impl RunResult {
 
     /// Returns the fault, if the run ended in one.
     pub fn as_fault(self) -> Option<Fault> {
-        let kinds = [FaultKind::DivisionByZero, FaultKind::IndexOutOfBounds, FaultKind::ClampBounds];
+        let kinds =
+            [FaultKind::DivisionByZero, FaultKind::IndexOutOfBounds, FaultKind::ClampBounds, FaultKind::KeyCollision];
         let kind = kinds.into_iter().find(|kind| *kind as u64 == self.0 & 0xff)?;
         Some(Fault { kind, line: (self.0 >> 8) as u32 })
     }
@@ -119,8 +120,8 @@ impl ActorType {
             version: A::VERSION,
             formers: Version::all(&schema, A::formers()),
             module: A::MODULE,
-            state_bytes: A::State::SIZE,
-            message_bytes: A::Message::SIZE,
+            state_bytes: A::State::SIZE + A::KEY.room(A::State::ALIGN),
+            message_bytes: A::Message::PAYLOAD_BYTES,
             reply_bytes: A::Reply::SIZE,
             can_fault: A::CAN_FAULT,
             stack_bytes: A::STACK_BYTES,
@@ -160,9 +161,10 @@ impl ActorType {
 /// As [`Run`] says.
 unsafe fn run<A: Actor>(state: *mut u8, message: NonNull<Header>, number: u64, outbox: &mut Outbox) -> RunResult {
     // SAFETY: the caller's.
-    let (state, header, payload) = unsafe {
-        let payload = std::slice::from_raw_parts(message.add(1).as_ptr().cast(), A::Message::SIZE);
-        (&mut *state.cast::<A::State>(), message.as_ref(), payload)
+    let (state, key, header, payload) = unsafe {
+        let payload = std::slice::from_raw_parts(message.add(1).as_ptr().cast::<u8>(), A::Message::PAYLOAD_BYTES);
+        let key = std::slice::from_raw_parts_mut(state.add(A::State::SIZE), A::KEY.bytes());
+        (&mut *state.cast::<A::State>(), key, message.as_ref(), payload)
     };
     // SAFETY: the payload has the size of a message.
     let Some(message) = (unsafe { A::Message::read(payload.as_ptr()) }) else { return RunResult::MALFORMED };
@@ -172,8 +174,11 @@ unsafe fn run<A: Actor>(state: *mut u8, message: NonNull<Header>, number: u64, o
     if A::Message::HAS_ASKERS && header.from().is_client() && !askers(&message).is_empty() {
         return RunResult::MALFORMED;
     }
+    if let Err(collision) = claim_key(key, &payload[A::Message::SIZE..][..A::KEY.bytes()]) {
+        return RunResult::fault(collision);
+    }
     let had = if A::State::HAS_ASKERS { Some(askers(state)) } else { None };
-    if let Err(fault) = A::handle(state, message, &mut Context::new(header, outbox, dice)) {
+    if let Err(fault) = A::handle(state, message, &mut Context::new(header, key, outbox, dice)) {
         return RunResult::fault(fault);
     }
     if has_askers || outbox.done.any(RunFlags::TAKEN) {
@@ -210,14 +215,20 @@ fn settle_askers<S: Plain>(header: &Header, mut had: Vec<ActorId>, state: &S, ou
 /// As [`Store`] says.
 unsafe fn store<A: Actor>(state: *const u8, to: *mut u8) {
     // SAFETY: the caller's.
-    unsafe { (*state.cast::<A::State>()).write(to) }
+    unsafe {
+        (*state.cast::<A::State>()).write(to);
+        to.add(A::State::SIZE).copy_from(state.add(A::State::SIZE), A::KEY.bytes());
+    }
 }
 
 /// # Safety
 /// As [`Load`] says.
 unsafe fn load<A: Actor>(bytes: *const u8, state: *mut u8) -> bool {
     // SAFETY: the caller's.
-    unsafe { A::State::read_into(bytes, state.cast()) }
+    unsafe {
+        state.add(A::State::SIZE).copy_from(bytes.add(A::State::SIZE), A::KEY.bytes());
+        A::State::read_into(bytes, state.cast())
+    }
 }
 
 /// # Safety

@@ -24,6 +24,7 @@ pub struct Module {
     pub vis: syn::Visibility,
     pub docs: Vec<syn::Attribute>,
     pub threads_per_actor: u32,
+    pub key: KeyType,
     pub version: u32,
     /// In ascending order.
     pub formers: Vec<Former>,
@@ -47,6 +48,29 @@ pub struct Module {
     pub shared: Vec<syn::Path>,
 }
 
+/// The type of an actor's keys, as `KeyType` in `kernels/actor/src/id/typed.rs`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum KeyType {
+    Untyped,
+    U64,
+    Text(u8),
+    Uuid,
+}
+
+impl KeyType {
+    /// Returns how many bytes of text follow each state and message.
+    pub fn bytes(self) -> u32 {
+        match self {
+            KeyType::Untyped | KeyType::U64 => 0,
+            KeyType::Text(capacity) => capacity.into(),
+            KeyType::Uuid => UUID_BYTES,
+        }
+    }
+}
+
+/// A `Uuid` is stored as its text.
+pub const UUID_BYTES: u32 = 36;
+
 /// A former version of the actor.
 pub struct Former {
     pub version: u32,
@@ -55,6 +79,7 @@ pub struct Former {
     /// Its functions, as they are written.
     pub code: Vec<TokenStream>,
     /// `None` if it was as in the next version.
+    pub key: Option<KeyType>,
     pub state: Option<FormerType>,
     pub message: Option<FormerType>,
     pub reply: Option<FormerType>,
@@ -133,6 +158,8 @@ pub enum BuiltinType {
     Tuple,
     /// Text of up to this many bytes. Its only field is an array of them, padded with zeros.
     Text(u32),
+    /// A UUID. It has the field of a `Text`.
+    Uuid,
     /// A queue of up to this many items: the fields `head`, `len` and `items`.
     Ring(u32),
     /// A map of up to this many entries: the fields `len`, `keys` and `values`.
@@ -310,7 +337,8 @@ pub enum ExprKind {
         variant: Ident,
         fields: Vec<(Ident, Expr)>,
     },
-    /// `id(key)` of this module (`None`) or of another actor module.
+    /// `id(key)` of this module (`None`) or of another actor module. A key that is a `Text` or a `Uuid` occurs only directly as
+    /// the receiver of a send, whose message then carries it.
     MakeId {
         foreign: Option<usize>,
         key: Box<Expr>,
@@ -382,6 +410,8 @@ pub enum ExprKind {
     /// `ctx.id()`, `ctx.sender()`: `ActorId`.
     CtxId,
     CtxSender,
+    /// `ctx.key()` of an actor whose keys are `Text` or `Uuid`.
+    CtxKey,
     /// `ctx.now()`: the HLC stamp as a u64.
     CtxNow,
     /// `ctx.random()`: the next u64 of this run of the handler.

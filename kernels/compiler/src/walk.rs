@@ -19,7 +19,7 @@ pub fn parts(expr: &Expr) -> Vec<Part<'_>> {
     }
     match &expr.kind {
         Bool(_) | Int(_) | Float(_) | Zero | Continue { .. } => Vec::new(),
-        CtxId | CtxSender | CtxNow | CtxRandom | CtxAsker | CtxTimer | CtxStop => Vec::new(),
+        CtxId | CtxSender | CtxKey | CtxNow | CtxRandom | CtxAsker | CtxTimer | CtxStop => Vec::new(),
         Place(place) => vec![Part::Place(place, false)],
         Borrow(place, mutable) => vec![Part::Place(place, *mutable)],
         TakeAsker(place) => vec![Part::Place(place, true)],

@@ -9,7 +9,7 @@ use ringhold_actor::actor::Actor;
 use ringhold_actor::registry::ActorType;
 
 /// The headers with their names, in dependency order. They need no other headers.
-pub const PRELUDE: [(&str, &str); 7] = [
+pub const PRELUDE: [(&str, &str); 8] = [
     ("types.cuh", include_str!("../../cuda/types.cuh")),
     ("arith.cuh", include_str!("../../cuda/arith.cuh")),
     ("plain.cuh", include_str!("../../cuda/plain.cuh")),
@@ -17,6 +17,7 @@ pub const PRELUDE: [(&str, &str); 7] = [
     ("random.cuh", include_str!("../../cuda/random.cuh")),
     ("journal.cuh", include_str!("../../cuda/journal.cuh")),
     ("context.cuh", include_str!("../../cuda/context.cuh")),
+    ("keys.cuh", include_str!("../../cuda/keys.cuh")),
 ];
 
 /// The options without which NVRTC might compute different bits. Warnings about unused code are left to rustc.

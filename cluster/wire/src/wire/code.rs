@@ -111,6 +111,8 @@ codes! {
     22 Stopped "stopped" => Error, 422 fault, 5, Useless;
     /// The tenant has exhausted its quota.
     23 OverQuota "over_quota" => Overloaded, 429 overloaded, 5, Safe;
+    /// The key has the same 64-bit hash as the key of another actor.
+    24 KeyCollision "key_collision" => Error, 409 conflict, 5, Useless;
 
     /// The node runs another release, and gave no code that this one knows.
     64 Unknown "unknown" => Error, 409 conflict, 1, Unsafe;

@@ -3,7 +3,7 @@
 use crate::asker::Asker;
 use crate::former::Former;
 use crate::handler::random::Dice;
-use crate::id::{ActorId, TypeId};
+use crate::id::{ActorId, KeyType, Receiver, TypeId};
 use crate::log_line::LogLine;
 use crate::message::{Header, Kind};
 use crate::outbox::Outbox;
@@ -24,6 +24,8 @@ pub trait Actor: Send + Sync + 'static {
     const NAME: &'static str;
     /// The id that is derived from the name.
     const TYPE: TypeId = TypeId::of(Self::NAME);
+    /// The type of the actors' keys.
+    const KEY: KeyType = KeyType::Untyped;
     /// The name of the module, by which other modules' device code refers to this one.
     const MODULE: &'static str;
     /// Whether a handler can fault. If it cannot, nothing is recorded to undo its sends.
@@ -59,6 +61,9 @@ pub trait Actor: Send + Sync + 'static {
 pub trait MessageOf: Plain {
     /// The actor type that handles these messages.
     type Actor: Actor<Message = Self>;
+
+    /// The size of an encoded message with its receiver's key.
+    const PAYLOAD_BYTES: usize = Self::SIZE + <Self::Actor as Actor>::KEY.room(Self::ALIGN);
 }
 
 /// The result of running a handler.
@@ -87,12 +92,17 @@ pub enum FaultKind {
     /// `clamp` was called with a lower bound above the upper bound, or with NaN as a bound.
     #[error("clamp with a lower bound above the upper bound")]
     ClampBounds = 3,
+    /// The message is for another key with the same hash. The handler has not run, so there is no line.
+    #[error("another actor's key has the same hash")]
+    KeyCollision = 4,
 }
 
 /// A handler's interface for replying, sending and logging. No method blocks or fails.
 pub struct Context<'a> {
     /// The header of the running message. Its receiver is this actor.
     header: &'a Header,
+    /// The stored text of this actor's key. It is empty unless the keys are text.
+    key: &'a [u8],
     pub(crate) outbox: &'a mut Outbox,
     /// How many timers the handler has made.
     pub(crate) timers: u64,
@@ -104,14 +114,39 @@ pub struct Context<'a> {
 impl<'a> Context<'a> {
     /// Creates a context for the code that runs handlers: a worker, or [`crate::trial`].
     #[inline(always)]
-    pub(crate) fn new(header: &'a Header, outbox: &'a mut Outbox, dice: Dice<'a>) -> Context<'a> {
-        Context { header, outbox, timers: 0, dice, streak: Streak::default() }
+    pub(crate) fn new(header: &'a Header, key: &'a [u8], outbox: &'a mut Outbox, dice: Dice<'a>) -> Context<'a> {
+        Context { header, key, outbox, timers: 0, dice, streak: Streak::default() }
     }
 
     /// Returns this actor's id.
     #[inline(always)]
     pub fn id(&self) -> ActorId {
         self.outbox.without_mark(self.header.to())
+    }
+
+    /// Returns this actor's `Text` or `Uuid` key. It is empty if no message has had the key yet.
+    ///
+    /// # Panics
+    /// If `K` is larger than the actor type's keys.
+    #[inline(always)]
+    pub fn key<K: Plain>(&self) -> K {
+        K::from_bytes(self.key).expect("this is the type of the actor's key")
+    }
+
+    /// Returns the key's text that a message to this receiver carries. A message to this actor's own id has its key.
+    #[inline(always)]
+    fn text_for<'t, M: MessageOf>(&self, to: &'t impl Receiver) -> &'t [u8]
+    where
+        'a: 't,
+    {
+        if !M::Actor::KEY.is_stored() {
+            return &[];
+        }
+        match (to.text(), to.id()) {
+            (_, id) if id.type_id != M::Actor::TYPE => &[],
+            ([], id) if id == self.id() => self.key,
+            (text, _) => text,
+        }
     }
 
     /// Returns the message's sender. A client's id has type 0 and is only useful for comparing.
@@ -148,8 +183,9 @@ impl<'a> Context<'a> {
     }
 
     /// Forwards the ask to another actor, whose reply answers the asker. If no asker is waiting, this is like [`Context::send`].
-    pub fn forward<M: MessageOf>(&mut self, to: ActorId, message: M) {
-        self.outbox.hand_on(self.header, to, &message);
+    pub fn forward<M: MessageOf>(&mut self, to: impl Receiver, message: M) {
+        let key = self.text_for::<M>(&to);
+        self.outbox.hand_on(self.header, to.id(), &message, key);
     }
 
     /// Takes the right to answer the asker, to use it later or pass it to another actor. The result is empty if the message is not
@@ -166,14 +202,16 @@ impl<'a> Context<'a> {
 
     /// Sends a message. This call never fails: an undeliverable message goes to the dead-letter queue.
     #[inline(always)]
-    pub fn send<M: MessageOf>(&mut self, to: ActorId, message: M) {
-        self.outbox.send(&mut self.streak, self.header.to(), to, &message);
+    pub fn send<M: MessageOf>(&mut self, to: impl Receiver, message: M) {
+        let key = self.text_for::<M>(&to);
+        self.outbox.send(&mut self.streak, self.header.to(), to.id(), &message, key);
     }
 
     /// Sends a message once at least `delay_us` microseconds have passed.
     #[inline(always)]
-    pub fn send_after<M: MessageOf>(&mut self, delay_us: u64, to: ActorId, message: M) {
-        self.outbox.send_after(delay_us, self.header.to(), to, &message);
+    pub fn send_after<M: MessageOf>(&mut self, delay_us: u64, to: impl Receiver, message: M) {
+        let key = self.text_for::<M>(&to);
+        self.outbox.send_after(delay_us, self.header.to(), to.id(), &message, key);
     }
 
     /// Logs a line, if there is room for it: see [`crate::log_line`].

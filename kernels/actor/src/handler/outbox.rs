@@ -274,16 +274,26 @@ impl Outbox {
         }
     }
 
-    /// Sends a message. `streak` belongs to this run of the handler, and is empty when the run begins.
+    /// Sends a message. `streak` belongs to this run of the handler, and is empty when the run begins. `key` is the text of the
+    /// receiver's key, or empty.
     #[inline(always)]
-    pub(crate) fn send<M: MessageOf>(&mut self, streak: &mut Streak, from: ActorId, to: ActorId, message: &M) {
-        if to.type_id != M::Actor::TYPE || M::SIZE > self.payload_bytes_max {
-            return self.undeliverable(from, to, *message);
+    pub(crate) fn send<M: MessageOf>(
+        &mut self,
+        streak: &mut Streak,
+        from: ActorId,
+        to: ActorId,
+        message: &M,
+        key: &[u8],
+    ) {
+        if to.type_id != M::Actor::TYPE || M::PAYLOAD_BYTES > self.payload_bytes_max {
+            return self.undeliverable(from, to, *message, key);
         }
         let to = self.with_mark(to);
         self.pass_on_askers(message);
         let stamp = self.next_stamp();
-        if self.alone || self.owners.of(to.key) == self.near {
+        if M::Actor::KEY.is_stored() {
+            self.send_with_key(to, from, stamp, message, key);
+        } else if self.alone || self.owners.of(to.key) == self.near {
             // SAFETY: nothing is popped or truncated while a handler runs, all that it pushes takes a stamp, and an actor type
             // has one type of messages.
             match unsafe { streak.reserve(&mut self.here, M::Actor::TYPE, to.key, stamp, M::SIZE) } {
@@ -307,6 +317,24 @@ impl Outbox {
             self.led_to.push((header.span(), false));
         }
         self.queue_for(to.key).push(&header, &message.to_bytes());
+    }
+
+    fn send_with_key<M: MessageOf>(&mut self, to: ActorId, from: ActorId, stamp: Hlc, message: &M, key: &[u8]) {
+        let mut header = Header::new(Kind::Tell, to, from, M::PAYLOAD_BYTES, stamp);
+        if let Some(hops) = self.traced.filter(|_| self.led_to.len() < TRACED_PER_MS as usize) {
+            header = header.traced(hops);
+            self.led_to.extend(header.hops().map(|_| (header.span(), false)));
+        }
+        let at = self.queue_for(to.key).reserve(M::PAYLOAD_BYTES);
+        // SAFETY: there is room for the header and the padded payload, and all of it is written before the slice is made.
+        let payload = unsafe {
+            let body = at.add(HEADER_BYTES);
+            at.cast::<Header>().write(header);
+            body.write_bytes(0, M::PAYLOAD_BYTES.next_multiple_of(8));
+            message.write(body);
+            std::slice::from_raw_parts_mut(body, M::PAYLOAD_BYTES)
+        };
+        payload[M::SIZE..][..key.len()].copy_from_slice(key);
     }
 
     /// Sends a delayed message that is due, with a new stamp. Returns its header.
@@ -344,13 +372,20 @@ impl Outbox {
     }
 
     #[inline(never)]
-    pub(crate) fn send_after<M: MessageOf>(&mut self, delay_us: u64, from: ActorId, to: ActorId, message: &M) {
-        if to.type_id != M::Actor::TYPE || M::SIZE > self.payload_bytes_max {
-            return self.undeliverable(from, to, *message);
+    pub(crate) fn send_after<M: MessageOf>(
+        &mut self,
+        delay_us: u64,
+        from: ActorId,
+        to: ActorId,
+        message: &M,
+        key: &[u8],
+    ) {
+        if to.type_id != M::Actor::TYPE || M::PAYLOAD_BYTES > self.payload_bytes_max {
+            return self.undeliverable(from, to, *message, key);
         }
         let to = self.with_mark(to);
         self.pass_on_askers(message);
-        let mut header = Header::new(Kind::Tell, to, from, M::SIZE, self.next_stamp());
+        let mut header = Header::new(Kind::Tell, to, from, M::PAYLOAD_BYTES, self.next_stamp());
         if let Some(hops) = self.traced.filter(|_| self.led_to.len() < TRACED_PER_MS as usize) {
             let later = delay_us > 0;
             if !later || (header.span() / 2).is_multiple_of(LATER_ONE_IN) {
@@ -360,7 +395,7 @@ impl Outbox {
                 self.led_to.push((header.span(), later));
             }
         }
-        self.timers.push(Timer { delay_us, header, payload: message.to_bytes().into() });
+        self.timers.push(Timer { delay_us, header, payload: encode(message, key).into() });
     }
 
     /// Returns how many messages were ever sent to this device's workers, for the device's count of messages in flight.
@@ -372,13 +407,13 @@ impl Outbox {
     /// much of it as fits.
     #[cold]
     #[inline(never)]
-    fn undeliverable<M: MessageOf>(&mut self, from: ActorId, to: ActorId, message: M) {
+    fn undeliverable<M: MessageOf>(&mut self, from: ActorId, to: ActorId, message: M, key: &[u8]) {
         let stamp = self.next_stamp();
         self.dead += 1;
-        let fits = M::SIZE <= self.payload_bytes_max;
+        let fits = M::PAYLOAD_BYTES <= self.payload_bytes_max;
         let reason = if fits { Reason::WrongType } else { Reason::TooLarge };
-        let payload = message.to_bytes();
-        let payload = &payload[..M::SIZE.min(self.payload_bytes_max)];
+        let payload = encode(&message, key);
+        let payload = &payload[..M::PAYLOAD_BYTES.min(self.payload_bytes_max)];
         let header = Header::new(Kind::DeadLetter, self.with_mark(to), from, payload.len(), stamp).with_reason(reason);
         self.away.push(&header, payload);
     }
@@ -450,14 +485,14 @@ impl Outbox {
 
     /// Forwards the ask: sends a message whose handler answers the asker.
     #[cold]
-    pub(crate) fn hand_on<M: MessageOf>(&mut self, asked: &Header, to: ActorId, message: &M) {
+    pub(crate) fn hand_on<M: MessageOf>(&mut self, asked: &Header, to: ActorId, message: &M, key: &[u8]) {
         let asker = self.take_asker(asked);
         if !asker::is_waiting(asker) {
-            return self.send(&mut Streak::default(), asked.to(), to, message);
+            return self.send(&mut Streak::default(), asked.to(), to, message, key);
         }
         let refused = match () {
             () if to.type_id != M::Actor::TYPE => Some(Reason::WrongType),
-            () if M::SIZE + TRAILER_BYTES > self.payload_bytes_max => Some(Reason::TooLarge),
+            () if M::PAYLOAD_BYTES + TRAILER_BYTES > self.payload_bytes_max => Some(Reason::TooLarge),
             () => None,
         };
         if refused.is_some() {
@@ -465,7 +500,7 @@ impl Outbox {
         }
         self.pass_on_askers(message);
         self.served.push(asker);
-        let mut payload = message.to_bytes();
+        let mut payload = encode(message, key);
         payload.extend(asker::encode_trailer(asker));
         let header = Header::new(Kind::Tell, self.with_mark(to), asked.to(), payload.len(), self.next_stamp());
         self.queue_for(to.key).push(&header, &payload);
@@ -502,6 +537,14 @@ impl Outbox {
         self.hlc = Hlc(self.hlc.0 + 1);
         self.hlc
     }
+}
+
+/// Encodes a message, followed by its receiver's key.
+fn encode<M: MessageOf>(message: &M, key: &[u8]) -> Vec<u8> {
+    let mut payload = message.to_bytes();
+    payload.extend_from_slice(key);
+    payload.resize(M::PAYLOAD_BYTES, 0);
+    payload
 }
 
 fn is_alone(worker: Owner, owners: &Owners) -> bool {

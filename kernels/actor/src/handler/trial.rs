@@ -6,11 +6,11 @@ use std::fmt::Display;
 use std::io::Write;
 use std::sync::LazyLock;
 
-use crate::actor::{Actor, Context, Fault};
+use crate::actor::{Actor, Context, Fault, MessageOf};
 use crate::asker::read_answer;
 use crate::handler::random::Dice;
 use crate::hlc::Hlc;
-use crate::id::{ActorId, TypeId};
+use crate::id::{ActorId, TypeId, claim_key};
 use crate::log_line::LogLine;
 use crate::message::{Header, Kind};
 use crate::outbox::{Outbox, Owners, RunFlags};
@@ -100,31 +100,32 @@ pub fn run_as<A: Actor>(
 /// As [`run`].
 pub fn deliver<A: Actor>(state: &mut [u8], payload: &[u8], delivery: Delivery) -> Outcome {
     let mut value = A::State::boxed(state).expect("the bytes of a state");
-    let outcome = deliver_to::<A>(&mut value, payload, delivery);
+    let outcome = deliver_to::<A>(&mut value, &mut state[A::State::SIZE..], payload, delivery);
     // SAFETY: `boxed` has checked that the slice holds SIZE bytes.
     unsafe { value.write(state.as_mut_ptr()) };
     outcome
 }
 
-/// Like [`deliver`], but modifies a decoded state in place.
+/// Like [`deliver`], but modifies a decoded state in place. `key` has room for the text of the actor's key.
 ///
 /// # Panics
 /// If `payload` is not the bytes of a message.
-pub fn deliver_to<A: Actor>(state: &mut A::State, payload: &[u8], delivery: Delivery) -> Outcome {
-    stack::with(A::STACK_BYTES, || handle::<A>(state, payload, delivery))
+pub fn deliver_to<A: Actor>(state: &mut A::State, key: &mut [u8], payload: &[u8], delivery: Delivery) -> Outcome {
+    stack::with(A::STACK_BYTES, || handle::<A>(state, &mut key[..A::KEY.bytes()], payload, delivery))
 }
 
-fn handle<A: Actor>(state: &mut A::State, payload: &[u8], delivery: Delivery) -> Outcome {
+fn handle<A: Actor>(state: &mut A::State, key: &mut [u8], payload: &[u8], delivery: Delivery) -> Outcome {
     static HERE: LazyLock<Owners> = LazyLock::new(|| Owners::all_here(1));
     let Delivery { kind, id, sender, now, number } = delivery;
     let mut outbox = Outbox::new(0, 1, HERE.clone(), usize::MAX);
     let message = A::Message::from_bytes(payload).expect("the bytes of a message");
-    let dice = Dice::new(number, &payload[..A::Message::SIZE]);
-    let header = Header::new(kind, id, sender, A::Message::SIZE, now);
+    let dice = Dice::new(number, &payload[..A::Message::PAYLOAD_BYTES]);
+    let header = Header::new(kind, id, sender, A::Message::PAYLOAD_BYTES, now);
     outbox.hlc = now;
     let asked = if kind == Kind::Ask { RunFlags::ASKED } else { RunFlags::default() };
     outbox.begin(asked | RunFlags::UNDOABLE);
-    match A::handle(state, message, &mut Context::new(&header, &mut outbox, dice)) {
+    let claimed = claim_key(key, &payload[A::Message::SIZE..][..A::KEY.bytes()]);
+    match claimed.and_then(|()| A::handle(state, message, &mut Context::new(&header, key, &mut outbox, dice))) {
         Ok(()) => record(outbox),
         Err(fault) => Outcome { fault: Some(fault), logged: outbox.logged, ..Outcome::default() },
     }

@@ -1,8 +1,12 @@
 //! Identifiers: keys, actor types, actors.
 
 pub mod tenant;
+mod typed;
 
 use std::fmt;
+
+pub use typed::{Address, AsKey, FullKey, KeyType, Receiver};
+pub(crate) use typed::{claim_key, unpadded};
 
 /// Identifies an actor within its type: 64 bits, chosen by the user.
 ///
@@ -11,12 +15,12 @@ use std::fmt;
 /// probability 2⁻⁶⁴ per pair.
 ///
 /// A packed name is a number too: `A` and 65 are the same key. [`Key::parse`] therefore reads a key from only one of the two,
-/// and asks for a prefix on the other.
+/// and asks for a prefix on the other. A type that declares its [`KeyType`] has no such ambiguity.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord, Default)]
 #[repr(transparent)]
 pub struct Key(pub u64);
 
-const NUMBER: &str = "number:";
+pub(crate) const NUMBER: &str = "number:";
 const NAME: &str = "name:";
 const HASH: &str = "hash:";
 const GROUP: &str = "group:";
@@ -126,8 +130,8 @@ impl Key {
         self.text().filter(|text| is_plain_name(text))
     }
 
-    /// Formats the key as a number, with a prefix if it needs one.
-    fn number(self) -> String {
+    /// Formats the key as a number, with a prefix if [`Key::parse`] needs one.
+    pub fn number(self) -> String {
         let prefix = if self.plain_name().is_some() { NUMBER } else { "" };
         format!("{prefix}{}", self.0)
     }

@@ -2,6 +2,7 @@
 
 pub mod hlc;
 
+use crate::actor::FaultKind;
 use crate::hlc::Hlc;
 use crate::id::{ActorId, Key, TypeId};
 
@@ -164,11 +165,25 @@ pub enum Reason {
     /// The tenant has exhausted its quota.
     #[error("the tenant has used up its quota")]
     OverQuota = 23,
+    /// The message's key has the same hash as the key of another actor.
+    #[error("another actor's key has the same 64-bit hash: use another key, or delete that actor")]
+    KeyCollision = 24,
+}
+
+impl From<FaultKind> for Reason {
+    fn from(kind: FaultKind) -> Reason {
+        match kind {
+            FaultKind::DivisionByZero => Reason::FaultDivisionByZero,
+            FaultKind::IndexOutOfBounds => Reason::FaultIndexOutOfBounds,
+            FaultKind::ClampBounds => Reason::FaultClampBounds,
+            FaultKind::KeyCollision => Reason::KeyCollision,
+        }
+    }
 }
 
 impl Reason {
     /// All reasons, in the order of their numbers.
-    pub const ALL: [Reason; 23] = [
+    pub const ALL: [Reason; 24] = [
         Reason::UnknownType,
         Reason::Malformed,
         Reason::TooLarge,
@@ -192,6 +207,7 @@ impl Reason {
         Reason::Unreachable,
         Reason::Stopped,
         Reason::OverQuota,
+        Reason::KeyCollision,
     ];
 
     /// Returns whether this reason is a handler's fault.

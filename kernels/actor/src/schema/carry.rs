@@ -1,5 +1,6 @@
 //! Converts values from one layout to another. Fields and variants that have the same name in both are carried over.
 
+use crate::id::KeyType;
 use crate::schema::{Collection, Enum, Field, Schema, Shape, Type, Variant};
 
 /// Converts a value to the type `to`. Each part goes to the part with the same name, whose type is the same or wider, and the
@@ -95,6 +96,7 @@ fn lost_in(from: &Type, to: &Type, path: String, fixed: bool) -> Option<String> 
     let changed = || Some(format!("`{path}` was {} and is {}", from.name(), to.name()));
     match (from, to) {
         (Type::Struct(was), Type::Struct(is)) => match (from.shape(), to.shape()) {
+            _ if to.is_uuid() && !from.is_uuid() => changed(),
             // A text keeps its meaning when its capacity grows.
             (Shape::Text(was), Shape::Text(is)) if was <= is => None,
             (Shape::Ring(was), Shape::Ring(is)) | (Shape::Map(was), Shape::Map(is)) if was.capacity <= is.capacity => {
@@ -137,6 +139,10 @@ fn lost_of(from: &[Field], to: &[Field], path: &str, fixed: bool) -> Option<Stri
 /// Lists the differences between two layouts of one actor type, field by field.
 pub fn differences(from: &Schema, to: &Schema) -> Vec<String> {
     let mut all = Vec::new();
+    if from.key_type() != to.key_type() {
+        all.push(format!("the keys were {} and are {}", from.key_type(), to.key_type()));
+    }
+    let (from, to) = (from.clone().with_key(KeyType::Untyped), to.clone().with_key(KeyType::Untyped));
     for (from, to) in [(&from.state, &to.state), (&from.message, &to.message), (&from.reply, &to.reply)] {
         differ(from, to, &from.name(), &mut all);
     }

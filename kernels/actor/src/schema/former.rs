@@ -7,6 +7,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 
 use crate::carry::{carry, lost};
+use crate::id::{KeyType, unpadded};
 use crate::plain::Plain;
 use crate::registry::ActorType;
 use crate::schema::{Schema, Type};
@@ -15,6 +16,7 @@ use crate::stack;
 /// A version as its module declares it: the types that differed in it, each with an optional conversion function.
 pub struct Former {
     version: u32,
+    key: Option<KeyType>,
     state: Option<Step>,
     message: Option<Step>,
     reply: Option<Step>,
@@ -70,7 +72,12 @@ pub fn advice(then: Option<&Schema>, now: &ActorType) -> String {
             Part::State.function(version, None)
         );
     };
-    let now = &now.schema;
+    let key = match (then.key_type(), now.schema.key_type()) {
+        (was, is) if was.holds(is) && is.holds(was) => String::new(),
+        (KeyType::Untyped, _) => " with `pub type Key = u64;`".into(),
+        (was, _) => format!(" with `pub type Key = {was};`"),
+    };
+    let (then, now) = (without_key(then), without_key(&now.schema));
     let parts = [
         (Part::State, &then.state, &now.state),
         (Part::Message, &then.message, &now.message),
@@ -81,7 +88,12 @@ pub fn advice(then: Option<&Schema>, now: &ActorType) -> String {
         Some(_) => format!(", and write {}", part.function(version, None)),
         None => format!(", and if a meaning has changed, write {}", part.function(version, None)),
     });
-    copy + &functions.collect::<String>()
+    copy + &key + &functions.collect::<String>()
+}
+
+/// Returns the schema of the fields alone, which is what conversion steps work on.
+fn without_key(schema: &Schema) -> Schema {
+    schema.clone().with_key(KeyType::Untyped)
 }
 
 /// Converts bytes from one layout to the other. Returns `None` if they are not a valid value.
@@ -90,7 +102,14 @@ type Convert = dyn Fn(&[u8]) -> Option<Vec<u8>> + Send + Sync;
 impl Former {
     /// Starts the declaration of a former version in which nothing differs.
     pub fn new(version: u32) -> Former {
-        Former { version, state: None, message: None, reply: None }
+        Former { version, key: None, state: None, message: None, reply: None }
+    }
+
+    /// Declares that the keys had another type than in the next version.
+    #[must_use]
+    pub fn key(mut self, key: KeyType) -> Former {
+        self.key = Some(key);
+        self
     }
 
     /// Declares that the state had the type `Old`, and has the type `New` in the next version.
@@ -165,6 +184,9 @@ pub enum NotConverted {
     /// The target type lacks the value's variant or one of its fields, and a conversion function is needed.
     #[error("`{of}` lacks this variant or some of its fields: write {function}")]
     NeedsFunction { of: String, function: String },
+    /// The key does not fit the other version's type of keys.
+    #[error("the key does not fit `{0}`")]
+    LongKey(KeyType),
     /// The conversion function panicked.
     #[error("{function} panicked: {text}")]
     Panicked { function: String, text: String },
@@ -182,6 +204,39 @@ pub struct Version {
     message: Vec<Step>,
     /// From the present reply to that of this version.
     reply: Vec<Step>,
+    /// The present state and message.
+    now: [Frame; 2],
+}
+
+/// How a state or a message divides into its fields and its key.
+#[derive(Clone, Copy)]
+struct Frame {
+    key: KeyType,
+    fields_bytes: usize,
+    bytes: usize,
+}
+
+impl Frame {
+    fn of(ty: &Type, key: KeyType) -> Frame {
+        Frame { key, fields_bytes: ty.key_at(key).unwrap_or(ty.size()), bytes: ty.size() }
+    }
+
+    /// Converts the fields of a value of the type `of`, and carries its key and the bytes after it over.
+    fn convert(self, to: Frame, steps: &[Step], of: &Type, bytes: &[u8]) -> Result<Vec<u8>, NotConverted> {
+        let (value, behind) = bytes.split_at_checked(self.bytes).ok_or_else(|| NotConverted::NoValue(of.name()))?;
+        let (fields, key) = value.split_at(self.fields_bytes);
+        let mut converted = run(steps, fields)?;
+        if to.key.is_stored() {
+            let key = unpadded(key);
+            if key.len() > to.key.bytes() {
+                return Err(NotConverted::LongKey(to.key));
+            }
+            converted.extend_from_slice(key);
+            converted.resize(to.bytes, 0);
+        }
+        converted.extend_from_slice(behind);
+        Ok(converted)
+    }
 }
 
 impl Version {
@@ -191,6 +246,7 @@ impl Version {
         let mut versions: Vec<Version> = Vec::new();
         // For each part, the nearest later version that has it.
         let mut later = [None; 3];
+        let now = [&schema.state, &schema.message].map(|ty| Frame::of(ty, schema.key_type()));
         for former in formers {
             let mut named = |step: Option<Step>, part: Part| {
                 let step = step?;
@@ -198,7 +254,8 @@ impl Version {
                 Some(Step { function: Some(function), ..step })
             };
             let next = versions.last();
-            let mut schema = next.map_or(schema, |next| &next.schema).clone();
+            let next_schema = next.map_or(schema, |next| &next.schema);
+            let (key, mut schema) = (former.key.unwrap_or(next_schema.key_type()), without_key(next_schema));
             let steps = |of: fn(&Version) -> &Vec<Step>| next.map_or(Vec::new(), |next| of(next).clone());
             let (mut state, mut message, mut reply) = (steps(|v| &v.state), steps(|v| &v.message), steps(|v| &v.reply));
             if let Some(step) = named(former.state, Part::State) {
@@ -213,14 +270,20 @@ impl Version {
                 schema.reply = step.to.clone();
                 reply.push(step);
             }
+            let schema = schema.with_key(key);
             let layout_hash = schema.layout_hash();
-            versions.push(Version { version: former.version, schema, layout_hash, state, message, reply });
+            versions.push(Version { version: former.version, schema, layout_hash, state, message, reply, now });
         }
         versions
     }
 
     /// If a conversion by field names would lose data, describes that data and the missing conversion function.
     pub(crate) fn lost(&self) -> Option<(String, String)> {
+        let (was, is) = (self.schema.key_type(), self.now[0].key);
+        if was.is_stored() && !is.holds(was) {
+            let remedy = format!("`key = {was}` again, and import the actors into a new type");
+            return Some((format!("its keys were {was} and are {is}"), remedy));
+        }
         let steps = [
             (self.state.first(), Part::State),
             (self.message.first(), Part::Message),
@@ -237,7 +300,11 @@ impl Version {
     /// # Errors
     /// If the bytes are not such a state, or the conversion panics.
     pub fn state(&self, state: &[u8]) -> Result<Vec<u8>, NotConverted> {
-        run(&self.state, state)
+        let (of, now) = (&self.schema.state, self.now[0]);
+        if !now.key.is_stored() {
+            return run(&self.state, state);
+        }
+        Frame::of(of, self.schema.key_type()).convert(now, &self.state, of, state.get(..of.size()).unwrap_or_default())
     }
 
     /// Converts a message of this version to the present version.
@@ -245,7 +312,8 @@ impl Version {
     /// # Errors
     /// As [`Version::state`].
     pub fn message(&self, message: &[u8]) -> Result<Vec<u8>, NotConverted> {
-        front(&self.message, &self.schema.message, message)
+        let of = &self.schema.message;
+        Frame::of(of, self.schema.key_type()).convert(self.now[1], &self.message, of, message)
     }
 
     /// Converts a reply back to this version.
@@ -273,12 +341,13 @@ impl Version {
     /// # Errors
     /// As [`Version::state`]. Also if a part of it has no counterpart.
     pub fn message_for_then(&self, message: &[u8], now: &Schema) -> Result<Vec<u8>, NotConverted> {
-        let step = Step { from: now.message.clone(), to: self.schema.message.clone(), convert: None, function: None };
-        front(&[step], &now.message, message)
+        let (from, to) = (without_key(now).message, without_key(&self.schema).message);
+        let (step, then) = (Step { from, to, convert: None, function: None }, &self.schema);
+        self.now[1].convert(Frame::of(&then.message, then.key_type()), &[step], &now.message, message)
     }
 }
 
-/// Converts a message or a reply, and keeps the bytes that follow it, such as the asker.
+/// Converts a reply, and keeps the bytes that follow it, such as the asker.
 fn front(steps: &[Step], of: &Type, bytes: &[u8]) -> Result<Vec<u8>, NotConverted> {
     let (value, behind) = bytes.split_at_checked(of.size()).ok_or_else(|| NotConverted::NoValue(of.name()))?;
     let mut converted = run(steps, value)?;

@@ -7,6 +7,7 @@
 //! Struct(Struct { name: "State", size: 8, align: 8, fields: [Field { name: "count", offset: 0, ty: U64 }] })
 //! ```
 
+use super::key::hashed_name;
 use super::{Enum, Field, Schema, Struct, Type, Variant};
 use crate::id::fnv1a;
 
@@ -43,7 +44,7 @@ fn type_text(ty: &Type) -> String {
         Type::ActorId => "ActorId".into(),
         Type::Array(item, length) => format!("Array({}, {length})", type_text(item)),
         Type::Struct(Struct { name, size, align, fields }) => {
-            let (name, fields) = (quoted(name), list(fields, field_text));
+            let (name, fields) = (quoted(hashed_name(name)), list(fields, field_text));
             format!("Struct(Struct {{ name: {name}, size: {size}, align: {align}, fields: {fields} }})")
         }
         Type::Enum(Enum { name, size, align, variants }) => {

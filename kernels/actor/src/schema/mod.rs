@@ -4,6 +4,7 @@ pub mod carry;
 pub mod former;
 mod hash;
 pub mod json;
+mod key;
 mod scalar;
 mod shape;
 
@@ -177,6 +178,7 @@ impl Type {
     pub fn name(&self) -> String {
         match self {
             Type::Array(item, length) => format!("[{}; {length}]", item.name()),
+            Type::Struct(s) if s.is_uuid() => "Uuid".into(),
             Type::Struct(s) => s.name.clone(),
             Type::Enum(e) => e.name.clone(),
             other => other.scalar().map_or("ActorId", Scalar::name).into(),

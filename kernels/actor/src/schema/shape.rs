@@ -16,7 +16,7 @@ pub enum Shape<'a> {
     ActorId,
     /// An array: the type of its items, and its length.
     Array(&'a Type, usize),
-    /// A `Text`, with its capacity in bytes. Unused bytes are zero.
+    /// A `Text` or a [`Uuid`](Type::is_uuid), with its capacity in bytes. Unused bytes are zero.
     Text(usize),
     /// A `Timestamp` or a `Duration`: an `i64` of microseconds.
     Time(time::Kind),
@@ -106,7 +106,7 @@ impl Struct {
 
     #[doc(hidden)]
     pub fn text_bytes(&self) -> Option<usize> {
-        self.name.starts_with("Text<").then_some(self.size as usize)
+        (self.name.starts_with("Text<") || self.is_uuid()).then_some(self.size as usize)
     }
 
     #[doc(hidden)]

@@ -6,3 +6,4 @@ pub mod plain;
 pub mod stack;
 pub mod text;
 pub mod time;
+pub mod uuid;

@@ -47,6 +47,39 @@ impl Spare {
     }
 }
 
+/// The start of `Actor::handle`. If keys are text, the device's state and message contain them, and are checked and unpacked here.
+struct Entry {
+    stored: String,
+    received: String,
+    parameters: &'static str,
+    prologue: String,
+}
+
+impl Entry {
+    fn of(module: &Module, state: &str, message: &str) -> Entry {
+        match module.key.bytes() {
+            0 => Entry {
+                stored: state.into(),
+                received: message.into(),
+                parameters: "State& state, const Message& message, Context& context",
+                prologue: String::new(),
+            },
+            bytes => Entry {
+                stored: format!("rh::Keyed<{state}, {bytes}>"),
+                received: format!("rh::Keyed<{message}, {bytes}>"),
+                parameters: "State& stored, const Message& received, Context& inner",
+                prologue: format!(
+                    "
+        if (!rh::claim_key(stored.key, received.key)) return rh::fault(rh::other_key, 0u);
+        {state}& state = stored.value;
+        const {message}& message = received.value;
+        rh::KeyedContext<Context, {bytes}> context{{inner, stored.key}};"
+                ),
+            },
+        }
+    }
+}
+
 /// The module's namespace, with its `functions` in it.
 pub fn emit(module: &Module, plan: &Plan, spare: &Spare, functions: &str) -> String {
     let namespace = names::namespace(&module.ident);
@@ -61,12 +94,13 @@ pub fn emit(module: &Module, plan: &Plan, spare: &Spare, functions: &str) -> Str
     let Spare { askers, journal_bytes, shadow_bytes, .. } = spare;
     let (may_overflow, spare_bytes, spare_in_slot) = (*shadow_bytes > 0, spare.bytes(), spare.in_slot_bytes() > 0);
     let run = handler(module, plan).join("\n        ");
+    let Entry { stored, received, parameters, prologue } = Entry::of(module, &state, &message);
     format!(
         "namespace {namespace} {{
 typedef rh::Journal<{state}, {journal_bytes}u, {may_overflow}> Journal;
 {functions}struct Actor {{
-    typedef {state} State;
-    typedef {message} Message;
+    typedef {stored} State;
+    typedef {received} Message;
     typedef {reply} Reply;
     static constexpr rh::u32 type = type_id;
     static constexpr rh::u32 threads_per_actor = {threads};
@@ -78,7 +112,7 @@ typedef rh::Journal<{state}, {journal_bytes}u, {may_overflow}> Journal;
     static constexpr rh::u32 spare_bytes = {spare_bytes}u;
     static constexpr bool spare_in_slot = {spare_in_slot};
     template <class Context>
-    RH_FN_MEMBER rh::Fault handle(State& state, const Message& message, Context& context, rh::u8* spare) {{
+    RH_FN_MEMBER rh::Fault handle({parameters}, rh::u8* spare) {{{prologue}
         rh::check_context<Message, Reply>(context, context);
         {run}
     }}

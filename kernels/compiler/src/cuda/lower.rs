@@ -329,12 +329,8 @@ impl<'a> Lower<'a> {
                 Value::stable(name)
             }
             ExprKind::MakeId { foreign, key } => {
-                let number = match foreign {
-                    Some(foreign) => format!("{}::type_id", names::foreign_namespace(self.module, *foreign)),
-                    None => "type_id".into(),
-                };
                 let key = self.expr(key)?;
-                Value { text: format!("rh::make_id({number}, {})", key.text), ..key }
+                Value { text: self.make_id(*foreign, &key.text), ..key }
             }
             ExprKind::Unary(op, value) => {
                 let function = if *op == UnOp::Neg { "neg" } else { "bit_not" };
@@ -399,28 +395,16 @@ impl<'a> Lower<'a> {
             ExprKind::CtxNow if self.inside.is_some() => Value::stable("stamp"),
             ExprKind::CtxId => Value::stable(format!("{}->id()", self.the_context())),
             ExprKind::CtxSender => Value::stable(format!("{}->sender()", self.the_context())),
+            ExprKind::CtxKey => Value::stable(format!("{}{{{}->key}}", self.ty(ty), self.the_context())),
             ExprKind::CtxNow => Value::stable(format!("{}->now()", self.the_context())),
             ExprKind::CtxReply(reply) => {
                 let reply = self.expr(reply)?;
                 self.put(format!("{}->reply({});", self.the_context(), reply.text));
                 Value::unit()
             }
-            ExprKind::CtxSend { to, message } => {
-                let values = self.exprs([&**to, message])?;
-                let context = self.the_context();
-                self.put(format!("{context}->send(0ull, {}, {});", values[0].text, values[1].text));
-                Value::unit()
-            }
-            ExprKind::CtxSendAfter { delay_us, to, message } => {
-                let values = self.exprs([&**delay_us, to, message])?;
-                self.put(format!("{}->send({});", self.the_context(), texts(&values).join(", ")));
-                Value::unit()
-            }
-            ExprKind::CtxForward { to, message } => {
-                let values = self.exprs([&**to, message])?;
-                self.put(format!("{}->forward({}, {});", self.the_context(), values[0].text, values[1].text));
-                Value::unit()
-            }
+            ExprKind::CtxSend { to, message } => self.send("send(0ull, ", None, to, message)?,
+            ExprKind::CtxSendAfter { delay_us, to, message } => self.send("send(", Some(&**delay_us), to, message)?,
+            ExprKind::CtxForward { to, message } => self.send("forward(", None, to, message)?,
             ExprKind::CtxAsker => {
                 let name = format!("t{}", self.number());
                 self.put(format!("const rh::ActorId {name} = {}->asker();", self.the_context()));

@@ -59,6 +59,7 @@ fn structure(text: &mut String, module: &Module, id: usize) {
     members(text, module, &definition.fields, "    ");
     line(text, format!("    static constexpr rh::u32 size = {};", fields.layout.size));
     if id == module.state {
+        line(text, "    static constexpr rh::u32 actor_type = type_id;".into());
         let has_askers = layout::has_askers(module, &Ty::Struct(id));
         line(text, format!("    static constexpr bool has_askers = {has_askers};"));
     }
@@ -120,6 +121,7 @@ fn enumeration(text: &mut String, module: &Module, id: usize) {
     }
     line(text, format!("    static constexpr rh::u32 size = {};", layout.size));
     if id == module.message {
+        line(text, format!("    static constexpr rh::u32 key_bytes = {}u;", module.key.bytes()));
         line(text, "    static constexpr rh::u32 actor_type = type_id;".into());
         let has_askers = layout::has_askers(module, &Ty::Enum(id));
         line(text, format!("    static constexpr bool has_askers = {has_askers};"));

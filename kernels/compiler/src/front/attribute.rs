@@ -1,7 +1,7 @@
 //! The arguments of `#[ringhold::actor(..)]`.
 
-use proc_macro2::TokenStream;
-use syn::parse::Parser;
+use proc_macro2::{Ident, TokenStream};
+use syn::parse::{Parse, ParseStream, Parser};
 use syn::punctuated::Punctuated;
 use syn::{Expr, ExprLit, Lit, MetaNameValue, Token};
 
@@ -18,11 +18,29 @@ pub struct Options {
     pub name: Option<String>,
     pub threads_per_actor: Option<u32>,
     pub version: Option<u32>,
+    pub key: Option<syn::Type>,
+}
+
+/// One option. That of `key` is a type, and all others are expressions.
+enum Argument {
+    Key(Ident, Box<syn::Type>),
+    Other(Box<MetaNameValue>),
+}
+
+impl Parse for Argument {
+    fn parse(input: ParseStream) -> syn::Result<Argument> {
+        if !input.fork().parse::<Ident>().is_ok_and(|name| name == "key") {
+            return Ok(Argument::Other(Box::new(input.parse()?)));
+        }
+        let name = input.parse()?;
+        input.parse::<Token![=]>()?;
+        Ok(Argument::Key(name, Box::new(input.parse()?)))
+    }
 }
 
 pub fn parse(arguments: TokenStream, errors: &Errors) -> Options {
     let mut options = Options::default();
-    let parser = Punctuated::<MetaNameValue, Token![,]>::parse_terminated;
+    let parser = Punctuated::<Argument, Token![,]>::parse_terminated;
     let pairs = match parser.parse2(arguments.clone()) {
         Ok(pairs) => pairs,
         Err(_) => {
@@ -33,8 +51,12 @@ pub fn parse(arguments: TokenStream, errors: &Errors) -> Options {
             return options;
         }
     };
-    for pair in &pairs {
-        option(pair, &mut options, errors);
+    for pair in pairs {
+        match pair {
+            Argument::Key(name, _) if options.key.is_some() => errors.at(&name, "given twice: remove one"),
+            Argument::Key(_, ty) => options.key = Some(*ty),
+            Argument::Other(pair) => option(&pair, &mut options, errors),
+        }
     }
     options
 }
@@ -60,8 +82,7 @@ fn option(pair: &MetaNameValue, options: &mut Options, errors: &Errors) {
         }
         options.version = options.version.or(version);
     } else {
-        let all =
-            "unknown option: the options are `name = \"bank.account\"`, `threads_per_actor = 32` and `version = 2`";
+        let all = "unknown option: the options are `name = \"bank.account\"`, `key = u64`, `threads_per_actor = 32` and `version = 2`";
         errors.at(&pair.path, all);
     }
 }

@@ -11,7 +11,7 @@ use super::infer::{Type, float_named, primitive_named};
 use super::tree::{ArgumentNode, Finish, Node, PlaceNode, with_temporary};
 use super::world::Named;
 use super::{advice, refuse};
-use crate::ir::{self, Argument, Builtin, ExprKind, Int, ParamKind, Pass};
+use crate::ir::{self, Argument, Builtin, ExprKind, ParamKind, Pass};
 
 pub type Arguments = Punctuated<Expr, Token![,]>;
 
@@ -41,14 +41,14 @@ impl Checker<'_, '_> {
             return Node::error(at);
         }
         match segments[..] {
-            [name] if *name == "id" && self.find(name).is_none() => self.make_id(None, &call.args, at),
+            [name] if *name == "id" && self.find(name).is_none() => self.make_id(None, &call.args, at, false),
             [name] if ["Some", "Ok", "Err"].contains(&name.to_string().as_str()) && call.args.len() == 1 => {
                 self.builtin_variant(&name.to_string(), call.args.first(), at, hint)
             }
             [name] => self.free_call(name, call, at),
             [module, name] if self.world.foreign_named(module).is_some() && name == "id" => {
                 let foreign = self.world.foreign_named(module);
-                self.make_id(foreign, &call.args, at)
+                self.make_id(foreign, &call.args, at, false)
             }
             [ty, name] if ty == "Key" => self.key_function(name, call, at),
             [ty, name] if let Some(time) = self.time_named(ty) => self.time_function(time, name, call, at),
@@ -190,12 +190,6 @@ impl Checker<'_, '_> {
         local.is_some_and(|local| {
             matches!(self.locals[local.0].origin, Origin::Context | Origin::Param(Pass::Ref | Pass::RefMut))
         })
-    }
-
-    fn make_id(&mut self, foreign: Option<usize>, arguments: &Arguments, at: At) -> Node {
-        let mut arguments = self.fixed_arguments(arguments, &[("key", Type::Int(Int::U64))], &"id");
-        let Some(key) = arguments.pop() else { return Node::error(at) };
-        Node::new(Type::ActorId, at, move |f| ExprKind::MakeId { foreign, key: key.boxed(f) })
     }
 
     /// Checks by-value arguments against these types. A wrong number of arguments is reported, and none are returned.

@@ -18,7 +18,7 @@ const LINES_MAX: usize = 4096;
 /// The number of counter bits in a stamp: `LOGICAL_BITS` in `kernels/actor/src/message/hlc.rs`.
 const LOGICAL_BITS: i128 = 12;
 
-const CONTEXT_OFFERS: &str = "`id()`, `sender()`, `time()`, `now_us()`, `now()`, `random()`, `reply(reply)`, `send(id, message)`, `send_after(delay_us, id, message)`, `forward(id, message)`, `asker()`, `answer(asker, reply)`, `timer()`, `log(text, values)`, `stop()`, and `threads(range)` for a wide actor's loops";
+const CONTEXT_OFFERS: &str = "`id()`, `key()`, `sender()`, `time()`, `now_us()`, `now()`, `random()`, `reply(reply)`, `send(id, message)`, `send_after(delay_us, id, message)`, `forward(id, message)`, `asker()`, `answer(asker, reply)`, `timer()`, `log(text, values)`, `stop()`, and `threads(range)` for a wide actor's loops";
 
 impl Checker<'_, '_> {
     /// The context parameter, where `e` is its name.
@@ -34,6 +34,10 @@ impl Checker<'_, '_> {
         let args = &call.args;
         match name.to_string().as_str() {
             "id" => self.context_value(call, Type::ActorId, at, || ExprKind::CtxId),
+            "key" => {
+                self.fixed_arguments(args, &[], name);
+                self.own_key(at)
+            }
             "sender" => self.context_value(call, Type::ActorId, at, || ExprKind::CtxSender),
             "now" => self.context_value(call, Type::Int(Int::U64), at, || ExprKind::CtxNow),
             "random" => self.context_value(call, Type::Int(Int::U64), at, || ExprKind::CtxRandom),
@@ -51,13 +55,13 @@ impl Checker<'_, '_> {
                 Node::new(Type::Unit, at, move |f| ExprKind::CtxReply(reply.boxed(f)))
             }
             "send" if self.has_count(args, &["id", "message"], name) => {
-                let to = self.expect(&args[0], &Type::ActorId);
+                let to = self.addressee(&args[0]);
                 let message = self.message(&args[1]);
                 Node::new(Type::Unit, at, move |f| ExprKind::CtxSend { to: to.boxed(f), message: message.boxed(f) })
             }
             "send_after" if self.has_count(args, &["delay_us", "id", "message"], name) => {
                 let delay_us = self.delay(&args[0]);
-                let to = self.expect(&args[1], &Type::ActorId);
+                let to = self.addressee(&args[1]);
                 let message = self.message(&args[2]);
                 Node::new(Type::Unit, at, move |f| ExprKind::CtxSendAfter {
                     delay_us: delay_us.boxed(f),
@@ -66,7 +70,7 @@ impl Checker<'_, '_> {
                 })
             }
             "forward" if self.has_count(args, &["id", "message"], name) => {
-                let to = self.expect(&args[0], &Type::ActorId);
+                let to = self.addressee(&args[0]);
                 let message = self.message(&args[1]);
                 if let Type::Foreign(foreign) = message.ty {
                     let other = &self.world.foreign[foreign].ident;

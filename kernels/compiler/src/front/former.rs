@@ -63,6 +63,14 @@ fn is_type(item: &Item) -> bool {
     matches!(item, Item::Struct(_) | Item::Enum(_) | Item::Const(_))
 }
 
+/// Returns the type in `type Key = ..;`.
+fn key_of(item: &Item) -> Option<&syn::Type> {
+    match item {
+        Item::Type(alias) if alias.ident == "Key" => Some(&*alias.ty),
+        _ => None,
+    }
+}
+
 fn name(item: &Item) -> Option<&Ident> {
     match item {
         Item::Struct(item) => Some(&item.ident),
@@ -86,7 +94,8 @@ fn former(
     if !matches!(module.vis, Visibility::Public(_)) {
         errors.at(&module.ident, format!("a former version must be public: write `pub mod {}`", module.ident));
     }
-    let (types, code): (Vec<&Item>, Vec<&Item>) = items.iter().partition(|item| is_type(item));
+    let (types, code): (Vec<&Item>, Vec<&Item>) =
+        items.iter().filter(|item| key_of(item).is_none()).partition(|item| is_type(item));
     // A type that the version declares itself hides the present type of that name.
     let own = |item: &Item| name(item).is_some_and(|name| types.iter().any(|own| self::name(own) == Some(name)));
     let outer = shared.iter().filter_map(|module| module.content.as_ref()).flat_map(|(_, items)| items);
@@ -127,7 +136,8 @@ fn former(
     let (state, message, reply) =
         (of("State", "state", true), of("Message", "message", false), of("Reply", "reply", false));
     let consts = consts.iter().filter_map(|item| constant(&world, item)).collect();
+    let key = items.iter().find_map(key_of).map(|ty| world.key_type(ty));
     let code = code.iter().map(|item| item.to_token_stream()).collect();
     let module = with_types(crate::ir::Module { consts, ..bare(module) }, world);
-    Some(Former { version, module, code, state, message, reply })
+    Some(Former { version, module, code, key, state, message, reply })
 }

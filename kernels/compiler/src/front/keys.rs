@@ -1,17 +1,100 @@
-//! Keys that share a shard: `Key::near(group, member)`, and `group()` and `member()` of an id.
+//! Keys: their declared type, `id(key)`, `ctx.key()`, and keys that share a shard.
 //!
-//! The arithmetic is that of `Key` in `kernels/actor/src/id/mod.rs`, and a test there compares the two.
+//! The arithmetic of `Key::near`, `group()` and `member()` is that of `Key` in `kernels/actor/src/id/mod.rs`, and a test there compares the two.
 
 use proc_macro2::Ident;
 use quote::quote_spanned;
-use syn::{ExprCall, ExprMethodCall};
+use syn::{Expr, ExprCall, ExprLit, ExprMethodCall, Lit};
 
-use super::body::Checker;
+use super::advice::under_parentheses;
+use super::body::{Checker, Hint};
+use super::calls::Arguments;
 use super::errors::At;
+use super::infer::Type;
 use super::inline::Expansion;
 use super::tree::Node;
+use super::world::World;
+use crate::ir::{self, BuiltinType, ExprKind, Int, KeyType, Ty};
+
+const KEY_TYPES: &str = "a key is a `u64`, a `Uuid`, or a `Text<N>` of 1 to 255 bytes";
+
+impl World<'_> {
+    /// Resolves the declared type of keys.
+    pub fn key_type(&self, ty: &syn::Type) -> KeyType {
+        match self.ty(ty, None) {
+            Type::Int(Int::U64) => KeyType::U64,
+            Type::Builtin(BuiltinType::Text(capacity @ 1..=255), _) => KeyType::Text(capacity as u8),
+            Type::Builtin(BuiltinType::Uuid, _) => KeyType::Uuid,
+            Type::Error => KeyType::Untyped,
+            _ => {
+                self.errors.at(ty, format!("invalid type of keys: {KEY_TYPES}"));
+                KeyType::Untyped
+            }
+        }
+    }
+}
 
 impl Checker<'_, '_> {
+    /// Checks `ctx.key()`.
+    pub fn own_key(&mut self, at: At) -> Node {
+        let text = match self.world.key {
+            KeyType::Text(capacity) => BuiltinType::Text(capacity.into()),
+            KeyType::Uuid => BuiltinType::Uuid,
+            KeyType::Untyped | KeyType::U64 => {
+                let id = ir::Expr { ty: Ty::ActorId, span: at.start, kind: ExprKind::CtxId };
+                return Node::new(Type::Int(Int::U64), at, move |_| ExprKind::IdKey(Box::new(id)));
+            }
+        };
+        Node::new(Type::Builtin(text, Vec::new()), at, |_| ExprKind::CtxKey)
+    }
+
+    /// Checks the receiver of a message, which is the only place for `id(key)` with a `Text` or a `Uuid`.
+    pub fn addressee(&mut self, e: &Expr) -> Node {
+        if let Expr::Call(call) = under_parentheses(e)
+            && call.args.len() == 1
+            && let Expr::Path(function) = &*call.func
+            && function.path.segments.iter().all(|segment| segment.arguments.is_empty())
+        {
+            let segments: Vec<&Ident> = function.path.segments.iter().map(|segment| &segment.ident).collect();
+            match segments[..] {
+                [name] if name == "id" && self.find(name).is_none() => {
+                    return self.make_id(None, &call.args, At::of(e), true);
+                }
+                [module, name] if name == "id" && self.world.foreign_named(module).is_some() => {
+                    return self.make_id(self.world.foreign_named(module), &call.args, At::of(e), true);
+                }
+                _ => {}
+            }
+        }
+        self.expect(e, &Type::ActorId)
+    }
+
+    /// Checks `id(key)`. Whether the key has the type that the actor declares is left to rustc, which knows other modules too.
+    pub fn make_id(&mut self, foreign: Option<usize>, arguments: &Arguments, at: At, is_receiver: bool) -> Node {
+        if !self.has_count(arguments, &["key"], &"id") {
+            self.check_anyway(arguments);
+            return Node::error(at).retyped(Type::ActorId);
+        }
+        let (e, number) = (&arguments[0], Type::Int(Int::U64));
+        let key = match under_parentheses(e) {
+            Expr::Lit(ExprLit { lit: Lit::Str(text), .. }) => {
+                self.expect(e, &Type::Builtin(BuiltinType::Text(text.value().len() as u32), Vec::new()))
+            }
+            _ => self.expr(e, Hint::Is(&number)),
+        };
+        match self.vars.shallow(&key.ty) {
+            Type::Builtin(BuiltinType::Text(_) | BuiltinType::Uuid, _) if !is_receiver => self.error(
+                &at,
+                "an `ActorId` cannot hold a `Text` or `Uuid` key: keep the key itself, and write `ctx.send(id(key), ..)`",
+            ),
+            Type::Builtin(BuiltinType::Text(1..=255) | BuiltinType::Uuid, _) => {}
+            Type::Builtin(BuiltinType::Text(_), _) => self.error(e, format!("invalid key: {KEY_TYPES}")),
+            Type::Never => self.error(e, "this expression never produces a value: write it as a separate statement"),
+            _ => self.coerce(&key.ty, e, &number),
+        }
+        Node::new(Type::ActorId, at, move |f| ExprKind::MakeId { foreign, key: key.boxed(f) })
+    }
+
     /// Checks a function of `Key`.
     pub fn key_function(&mut self, name: &Ident, call: &ExprCall, at: At) -> Node {
         if name != "near" || call.args.len() != 2 {

@@ -66,7 +66,7 @@ use self::items::kept;
 pub use self::shared::Used;
 use self::shared::{Import, code_of, unqualified};
 use self::world::{INTS, Named, World};
-use crate::ir::{Const, Function, Int, Module, ParamKind, Pass, Ty};
+use crate::ir::{Const, Function, Int, KeyType, Module, ParamKind, Pass, Ty};
 use crate::native::plain_name;
 
 /// All errors of a module. If possible, they come with an outline: a module with the same types and signatures, so that code using
@@ -155,7 +155,8 @@ fn compile_module(
     let mut declared = items::collect(shared, items, uses, errors);
     let consts = declared.consts[declared.shared.0..].to_vec();
     let threads_per_actor = options.threads_per_actor.unwrap_or(1);
-    let world = World::new(&mut declared, threads_per_actor, false, errors);
+    let mut world = World::new(&mut declared, threads_per_actor, false, errors);
+    world.key = options.key.map_or(KeyType::Untyped, |ty| world.key_type(&ty));
     let roles = Roles::find(&world, module);
     let consts = consts.iter().filter_map(|item| constant(&world, item)).collect();
     let (functions, order) = functions(&world);
@@ -164,6 +165,7 @@ fn compile_module(
     let whole = Module {
         name,
         threads_per_actor,
+        key: world.key,
         version,
         formers,
         consts,
@@ -216,6 +218,7 @@ fn bare(module: &ItemMod) -> Module {
         vis: module.vis.clone(),
         docs: kept(&module.attrs),
         threads_per_actor: 1,
+        key: KeyType::Untyped,
         version: 1,
         formers: Vec::new(),
         consts: Vec::new(),
@@ -242,7 +245,7 @@ fn with_types(module: Module, world: World) -> Module {
 /// `attribute`.
 fn outline(attribute: Option<TokenStream>, module: &ItemMod, (shared, uses): (&[ItemMod], &[Path])) -> Option<Module> {
     let (errors, is_shared) = (Errors::default(), attribute.is_none());
-    let name = attribute.and_then(|attribute| attribute::parse(attribute, &errors).name);
+    let options = attribute.map(|attribute| attribute::parse(attribute, &errors)).unwrap_or_default();
     let (_, items) = module.content.as_ref()?;
     // Leave out a refused `use`, and anything else that the module may not contain.
     let (code, mut refused) = (code_of(items), Vec::new());
@@ -271,7 +274,8 @@ fn outline(attribute: Option<TokenStream>, module: &ItemMod, (shared, uses): (&[
     if errors.count() > 0 {
         return None;
     }
-    whole.name = name.unwrap_or(whole.name);
+    whole.name = options.name.unwrap_or(whole.name);
+    whole.key = options.key.map_or(KeyType::Untyped, |ty| world.key_type(&ty));
     whole.functions = (0..world.functions.len()).map(|index| body::outline(&world, index)).collect();
     // A constant with an error is left out.
     whole.consts = consts.iter().filter_map(|item| constant(&world, item)).collect();

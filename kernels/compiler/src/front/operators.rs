@@ -186,7 +186,10 @@ impl Checker<'_, '_> {
         match ty {
             Type::Bool | Type::ActorId | Type::Timer => true,
             Type::Enum(id) => is_unit_only(&self.world.enums[*id]),
-            Type::Builtin(BuiltinType::Text(_) | BuiltinType::Timestamp | BuiltinType::Duration, _) => true,
+            Type::Builtin(
+                BuiltinType::Text(_) | BuiltinType::Uuid | BuiltinType::Timestamp | BuiltinType::Duration,
+                _,
+            ) => true,
             _ => false,
         }
     }

@@ -293,6 +293,12 @@ impl<'b, 'f, 'w, 'a> Rules<'b, 'f, 'w, 'a> {
             ExprKind::CtxId => self.found.reads_id = true,
             ExprKind::CtxSender => self.found.reads_sender = true,
             ExprKind::CtxNow => self.found.reads_now = true,
+            ExprKind::CtxKey => {
+                self.error(
+                    at,
+                    "cannot call `ctx.key()` in a parallel loop: keep the key in a variable before the loop",
+                );
+            }
             ExprKind::CtxRandom => {
                 self.error(
                     at,

@@ -159,7 +159,9 @@ impl World<'_> {
             return Type::Error;
         }
         let is_key = match &of[0] {
-            Type::Int(_) | Type::Bool | Type::ActorId | Type::Builtin(BuiltinType::Text(_), _) => true,
+            Type::Int(_) | Type::Bool | Type::ActorId | Type::Builtin(BuiltinType::Text(_) | BuiltinType::Uuid, _) => {
+                true
+            }
             // One that is not declared yet contains this map, which was reported.
             Type::Enum(id) => self.enums.get(*id).is_none_or(is_unit_only),
             _ => false,
@@ -242,6 +244,7 @@ impl World<'_> {
                 let ours = || match name.as_str() {
                     "Asker" => Some(Type::Asker(None)),
                     "Timer" => Some(Type::Timer),
+                    "Uuid" => Some(Type::Builtin(BuiltinType::Uuid, Vec::new())),
                     _ => times::named(ident).map(times::type_of),
                 };
                 primitive_named(&name).or_else(|| self.named(ident).map(Type::from)).or_else(ours)

@@ -13,7 +13,7 @@ use super::imports::Imported;
 use super::infer::{Kind, Type, Vars, float_name, int_name};
 use super::items::{Declared, FunctionItem, number_of};
 use super::{layout, refuse};
-use crate::ir::{BuiltinType, Enum, Field, Foreign, Int, ParamKind, Pass, Struct, Ty, Variant};
+use crate::ir::{BuiltinType, Enum, Field, Foreign, Int, KeyType, ParamKind, Pass, Struct, Ty, UUID_BYTES, Variant};
 use crate::layout::Types;
 
 /// The types that a generic function is copied for.
@@ -67,6 +67,8 @@ pub struct World<'a> {
     /// Names of generic parameters and imports that were refused.
     pub refused: RefCell<Vec<String>>,
     pub threads_per_actor: u32,
+    /// The actor's declared key, which is set before functions are checked.
+    pub key: KeyType,
     free: HashMap<String, usize>,
     methods: HashMap<(Named, String), usize>,
 }
@@ -149,6 +151,7 @@ impl<'a> World<'a> {
             variants: Vec::new(),
             refused: RefCell::new(declared.refused.clone()),
             threads_per_actor,
+            key: KeyType::Untyped,
             free: HashMap::new(),
             methods: HashMap::new(),
         };
@@ -247,6 +250,7 @@ impl<'a> World<'a> {
             BuiltinType::Map(_) => (parts(), None, "Map"),
             BuiltinType::Tuple => (of.iter().enumerate().map(field).collect(), None, "Tuple"),
             BuiltinType::Text(_) => (parts(), None, "Text"),
+            BuiltinType::Uuid => (parts(), None, "Uuid"),
             BuiltinType::Timestamp => (parts(), None, "Timestamp"),
             BuiltinType::Duration => (parts(), None, "Duration"),
             BuiltinType::Option => {
@@ -338,6 +342,7 @@ impl<'a> World<'a> {
             Type::Asker(None) => "Asker".to_owned(),
             Type::Asker(Some(id)) => format!("{}::Asker", self.foreign[id].ident),
             Type::Builtin(BuiltinType::Text(length), _) => format!("Text<{length}>"),
+            Type::Builtin(BuiltinType::Uuid, _) => "Uuid".to_owned(),
             Type::Builtin(time @ (BuiltinType::Timestamp | BuiltinType::Duration), _) => format!("{time:?}"),
             Type::Builtin(made, of) => {
                 let of = of.iter().map(|ty| self.describe(vars, ty)).collect::<Vec<_>>().join(", ");
@@ -533,6 +538,7 @@ pub fn parts_of<T: Clone>(
         (|name| (name, int(Int::U32)), |name, at: usize, length| (name, array(of[at].clone(), length)));
     match made {
         BuiltinType::Text(length) => vec![("bytes", array(int(Int::U8), length))],
+        BuiltinType::Uuid => vec![("bytes", array(int(Int::U8), UUID_BYTES))],
         BuiltinType::Ring(capacity) => vec![count("head"), count("len"), items("items", 0, capacity)],
         BuiltinType::Map(capacity) => vec![count("len"), items("keys", 0, capacity), items("values", 1, capacity)],
         BuiltinType::Timestamp | BuiltinType::Duration => vec![("micros", int(Int::I64))],

@@ -13,11 +13,11 @@ use std::cell::Cell;
 use proc_macro2::{Ident, Literal, Span, TokenStream};
 use quote::{format_ident, quote, quote_spanned};
 
-use super::types::{int_ident, ty, zero};
+use super::types::{int_ident, key_type, ty, zero};
 use crate::faults;
 use crate::ir::{
-    Argument, Arm, BinOp, Block, Builtin, BuiltinType, Expr, ExprKind, Float, Function, Int, Local, Module, ParamKind,
-    Pass, Pattern, Place, Projection, Statement, Struct, Threads, Ty, UnOp,
+    Argument, Arm, BinOp, Block, Builtin, BuiltinType, Expr, ExprKind, Float, Function, Int, KeyType, Local, Module,
+    ParamKind, Pass, Pattern, Place, Projection, Statement, Struct, Threads, Ty, UnOp,
 };
 use crate::undo::Plan;
 use calls::method;
@@ -264,22 +264,7 @@ impl Emitter<'_> {
                 });
                 quote_spanned!(span=> #path::#which::#variant { #(#fields),* })
             }
-            ExprKind::MakeId { foreign, key } => {
-                let key = self.expr(key);
-                let actor = match foreign {
-                    Some(foreign) => {
-                        let path = &self.module.foreign[*foreign].path;
-                        quote!(#path::Actor)
-                    }
-                    None => quote!(Actor),
-                };
-                quote_spanned! {span=>
-                    ::ringhold::rt::ActorId::new(
-                        <#actor as ::ringhold::rt::Actor>::TYPE,
-                        ::ringhold::rt::Key(#key)
-                    )
-                }
-            }
+            ExprKind::MakeId { foreign, key } => self.make_id(*foreign, key, span),
             ExprKind::Unary(op, value) => {
                 let operand = self.operand(value);
                 match (op, &expr.ty) {
@@ -373,6 +358,10 @@ impl Emitter<'_> {
             }
             ExprKind::CtxId => self.context_method("id", [], span),
             ExprKind::CtxSender => self.context_method("sender", [], span),
+            ExprKind::CtxKey => {
+                let (context, of) = (self.context(), ty(self.module, &expr.ty));
+                quote_spanned!(span=> #context.key::<#of>())
+            }
             ExprKind::CtxNow => self.context_method("now", [], span),
             ExprKind::CtxReply(reply) => self.context_method("reply", [&**reply], span),
             ExprKind::CtxSend { to, message } => self.context_method("send", [&**to, message], span),

@@ -13,7 +13,7 @@ use proc_macro2::{Ident, Literal, TokenStream};
 use quote::{format_ident, quote, quote_spanned};
 
 use crate::front::shared;
-use crate::ir::{Former, FormerType, Function, Module, ParamKind, Pass, Ty};
+use crate::ir::{Former, FormerType, Function, KeyType, Module, ParamKind, Pass, Ty};
 use crate::undo::{Plan, Target};
 use crate::{cuda, large, layout};
 
@@ -96,7 +96,8 @@ fn formers(module: &Module) -> TokenStream {
         let state = part(at, "state", |of| &of.state, &module.structs[module.state].ident);
         let message = part(at, "message", |of| &of.message, &module.enums[module.message].ident);
         let reply = part(at, "reply", |of| &of.reply, &module.enums[module.reply].ident);
-        quote!(::ringhold::rt::Former::new(#version) #state #message #reply)
+        let key = module.formers[at].key.map(types::key_type).map(|key| quote!(.key(#key)));
+        quote!(::ringhold::rt::Former::new(#version) #key #state #message #reply)
     });
     quote! {
         fn formers() -> ::std::vec::Vec<::ringhold::rt::Former> {
@@ -181,6 +182,7 @@ fn actor(module: &Module, plan: &Plan) -> TokenStream {
         quote!(const VERSION: u32 = #version;)
     });
     let formers = (!module.formers.is_empty()).then(|| formers(module));
+    let (key, id) = (types::key_type(module.key), id_function(module.key));
     let unless_cancelled = layout::holds(module, &Ty::Enum(module.message), &|ty| *ty == Ty::Timer).then(|| {
         quote! {
             if ::ringhold::rt::is_cancelled(state, &message) {
@@ -198,6 +200,7 @@ fn actor(module: &Module, plan: &Plan) -> TokenStream {
             type Message = #message;
             type Reply = #reply;
             const NAME: &'static str = #name;
+            const KEY: ::ringhold::rt::KeyType = #key;
             const MODULE: &'static str = #module_name;
             const CAN_FAULT: bool = #can_fault;
             const THREADS_PER_ACTOR: u32 = #threads_per_actor;
@@ -217,6 +220,7 @@ fn actor(module: &Module, plan: &Plan) -> TokenStream {
                     message: <#message as ::ringhold::rt::Plain>::describe(),
                     reply: <#reply as ::ringhold::rt::Plain>::describe(),
                 }
+                .with_key(#key)
             }
 
             #formers
@@ -239,10 +243,29 @@ fn actor(module: &Module, plan: &Plan) -> TokenStream {
             type Actor = Actor;
         }
 
-        /// Returns the id of this type's actor with this key.
-        #[inline]
-        pub fn id(key: impl ::core::convert::Into<::ringhold::rt::Key>) -> ::ringhold::rt::ActorId {
-            ::ringhold::rt::ActorId::new(<Actor as ::ringhold::rt::Actor>::TYPE, ::core::convert::Into::into(key))
+        #id
+    }
+}
+
+/// Emits the function `id`, for programs and tests.
+fn id_function(key: KeyType) -> TokenStream {
+    if key.bytes() == 0 {
+        return quote! {
+            /// Returns the id of this type's actor with this key.
+            #[inline]
+            pub fn id(key: impl ::core::convert::Into<::ringhold::rt::Key>) -> ::ringhold::rt::ActorId {
+                ::ringhold::rt::ActorId::new(<Actor as ::ringhold::rt::Actor>::TYPE, ::core::convert::Into::into(key))
+            }
+        };
+    }
+    quote! {
+        /// Returns the id of this type's actor with this key. An id holds only the key's hash.
+        ///
+        /// # Panics
+        /// If the text is not a key of this type.
+        pub fn id(key: impl ::ringhold::rt::AsKey) -> ::ringhold::rt::ActorId {
+            let full = ::ringhold::rt::FullKey::of::<Actor, _>(key).expect("invalid key");
+            ::ringhold::rt::ActorId::new(<Actor as ::ringhold::rt::Actor>::TYPE, full.key)
         }
     }
 }

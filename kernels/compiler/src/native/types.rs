@@ -4,7 +4,7 @@ use proc_macro2::{Ident, Literal, TokenStream};
 use quote::{ToTokens, format_ident, quote};
 
 use super::plain_name;
-use crate::ir::{BuiltinType, Enum, Field, Float, Int, Module, Struct, Ty, Variant};
+use crate::ir::{BuiltinType, Enum, Field, Float, Int, KeyType, Module, Struct, Ty, Variant};
 use crate::layout::{self, Fields};
 
 pub fn emit(module: &Module) -> TokenStream {
@@ -77,6 +77,7 @@ pub fn ty(module: &Module, of: &Ty) -> TokenStream {
                 let (name, capacity) = (bounded(*made), Literal::u32_unsuffixed(*capacity));
                 quote!(#name<#(#held,)* #capacity>)
             }
+            Struct { made: Some(BuiltinType::Uuid), .. } => quote!(::ringhold::rt::Uuid),
             Struct { made: Some(BuiltinType::Timestamp), .. } => quote!(::ringhold::rt::Timestamp),
             Struct { made: Some(BuiltinType::Duration), .. } => quote!(::ringhold::rt::Duration),
             Struct { made: Some(_), fields, .. } => {
@@ -109,6 +110,15 @@ pub fn ty(module: &Module, of: &Ty) -> TokenStream {
             let path = &module.foreign[*foreign].path;
             quote!(#path::Message)
         }
+    }
+}
+
+pub fn key_type(key: KeyType) -> TokenStream {
+    match key {
+        KeyType::Untyped => quote!(::ringhold::rt::KeyType::Untyped),
+        KeyType::U64 => quote!(::ringhold::rt::KeyType::U64),
+        KeyType::Text(capacity) => quote!(::ringhold::rt::KeyType::Text(#capacity)),
+        KeyType::Uuid => quote!(::ringhold::rt::KeyType::Uuid),
     }
 }
 

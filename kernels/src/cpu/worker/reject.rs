@@ -29,12 +29,8 @@ impl Worker {
             self.pass_on_log(at);
         }
         self.outbox.undo();
-        let reason = match fault.kind {
-            FaultKind::DivisionByZero => Reason::FaultDivisionByZero,
-            FaultKind::IndexOutOfBounds => Reason::FaultIndexOutOfBounds,
-            FaultKind::ClampBounds => Reason::FaultClampBounds,
-        };
-        self.not_handled(at, reason, Some(fault.line));
+        let line = (fault.kind != FaultKind::KeyCollision).then_some(fault.line);
+        self.not_handled(at, fault.kind.into(), line);
     }
 
     /// Disposes of a message that no handler will answer: its asker gets an error, or it goes to the dead-letter queue. A poison

@@ -3,7 +3,6 @@
 use std::collections::{HashMap, VecDeque};
 
 use ringhold::rt::Actor;
-use ringhold_kernels::actor::FaultKind;
 use ringhold_kernels::hlc::Hlc;
 use ringhold_kernels::id::{ActorId, Key, TypeId};
 use ringhold_kernels::message::Reason;
@@ -50,11 +49,7 @@ impl Model {
             let sends = outcome.sends.into_iter().filter(|sent| sent.message_type.is_some());
             waiting.extend(sends.map(|sent| (to, sent.to, sent.payload)));
             answer.get_or_insert(match (outcome.fault, outcome.reply) {
-                (Some(fault), _) => Answer::Error(match fault.kind {
-                    FaultKind::DivisionByZero => Reason::FaultDivisionByZero,
-                    FaultKind::IndexOutOfBounds => Reason::FaultIndexOutOfBounds,
-                    FaultKind::ClampBounds => Reason::FaultClampBounds,
-                }),
+                (Some(fault), _) => Answer::Error(fault.kind.into()),
                 (None, Some(reply)) => Answer::Reply(reply),
                 (None, None) => Answer::Error(Reason::NoReply),
             });

@@ -14,7 +14,6 @@ use std::sync::mpsc;
 use std::time::{Duration, Instant};
 
 use ringhold::rt::Actor;
-use ringhold_kernels::actor::FaultKind;
 use ringhold_kernels::hlc::Hlc;
 use ringhold_kernels::id::{ActorId, Key, TypeId};
 use ringhold_kernels::message::{Header, Kind, Reason};
@@ -356,11 +355,7 @@ impl Group<'_> {
 fn is_outcome(native: &Outcome, header: &Header, payload: &[u8]) -> bool {
     match (&native.fault, &native.reply) {
         (Some(fault), _) => {
-            let reason = match fault.kind {
-                FaultKind::DivisionByZero => Reason::FaultDivisionByZero,
-                FaultKind::IndexOutOfBounds => Reason::FaultIndexOutOfBounds,
-                FaultKind::ClampBounds => Reason::FaultClampBounds,
-            };
+            let reason = Reason::from(fault.kind);
             let text = format!("line {} of the actor's source", fault.line);
             header.reason() == Some(reason) && payload == text.as_bytes()
         }

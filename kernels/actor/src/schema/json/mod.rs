@@ -11,7 +11,7 @@
 //! | enum | `{"Variant": {fields}}`; `"Variant"` where it has no fields |
 //! | `Option` | the value, or `null`; `{"Some": value}` where the value itself may be `null` |
 //! | `Result` | `{"Ok": value}` or `{"Err": value}` |
-//! | `Text` | text |
+//! | `Text`, `Uuid` | text |
 //! | `Timestamp`, `Duration` | text: `"2026-01-31T09:30:00.000000Z"`, `"1.5s"` |
 //! | `Ring` | an array of up to its capacity, the oldest item first |
 //! | `Map` | an object; where its keys are actor ids, an array of `[key, value]` |
@@ -30,12 +30,13 @@ use serde::{Deserialize, Deserializer};
 use serde_json::{Map, Number, Value, json};
 
 use crate::asker::is_waiting;
-use crate::id::{ActorId, Key, NameBuffer, TypeId};
+use crate::id::{ActorId, Key, KeyType, NUMBER, NameBuffer, TypeId};
 use crate::plain::Plain;
 use crate::schema::{Enum, Field, Scalar, ScalarValue, Schema, Shape, Type, Variant};
 use crate::suggest::{self, excerpt};
 use crate::time;
 use crate::timer::is_timer;
+use crate::uuid::Uuid;
 
 /// Why JSON is not a value of a type. It describes the first mismatch.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -60,24 +61,62 @@ impl fmt::Display for Error {
     }
 }
 
-/// The actor types that ids may name. If the list is empty, any name is accepted, and ids print their type as hex.
+/// The actor types that ids may name, and how 64-bit integers are written. If there are no types, any name is accepted, and ids
+/// print their type as hex.
 #[derive(Clone, Debug, Default)]
-pub struct TypeNames(Vec<String>);
+pub struct TypeNames {
+    names: Vec<String>,
+    /// The types that declare their keys.
+    keys: Vec<(TypeId, KeyType)>,
+    string_integers: bool,
+}
 
 impl TypeNames {
-    /// Creates the list from registered names.
+    /// Creates the list from registered names. All keys count as untyped.
     pub fn new<T: Into<String>>(names: impl IntoIterator<Item = T>) -> TypeNames {
-        TypeNames(names.into_iter().map(Into::into).collect())
+        TypeNames { names: names.into_iter().map(Into::into).collect(), ..TypeNames::default() }
     }
 
-    /// Creates the list from the names of these types.
-    pub fn of(schemas: &[Schema]) -> TypeNames {
-        TypeNames::new(schemas.iter().map(|schema| schema.name.as_str()))
+    /// Creates the list from these types.
+    pub fn of<'a>(schemas: impl IntoIterator<Item = &'a Schema>) -> TypeNames {
+        let mut all = TypeNames::default();
+        for schema in schemas {
+            all.names.push(schema.name.clone());
+            all.keys.extend((schema.key_type() != KeyType::Untyped).then(|| (schema.type_id(), schema.key_type())));
+        }
+        all
+    }
+
+    /// Writes every `u64` and `i64` as a string, because JavaScript rounds numbers beyond 2⁵³.
+    #[must_use]
+    pub fn with_string_integers(self) -> TypeNames {
+        TypeNames { string_integers: true, ..self }
+    }
+
+    /// Returns whether values of this scalar type are written as strings.
+    pub fn is_string(&self, scalar: Scalar) -> bool {
+        self.string_integers && matches!(scalar, Scalar::U64 | Scalar::I64)
+    }
+
+    /// Returns the type of an actor type's keys.
+    pub fn key_type(&self, type_id: TypeId) -> KeyType {
+        self.keys.iter().find(|(id, _)| *id == type_id).map_or(KeyType::Untyped, |(_, key)| *key)
+    }
+
+    /// Converts the 64 bits of a key to JSON, as in an actor id. For a `Text` or `Uuid` key, they are its hash.
+    pub fn key_to_json(&self, of: KeyType, key: Key) -> Value {
+        match (of, self.string_integers) {
+            (KeyType::Untyped, false) => key_to_json(key),
+            (KeyType::Untyped, true) => key.to_string().into(),
+            (_, false) => key.0.into(),
+            (KeyType::U64, true) => key.0.to_string().into(),
+            (KeyType::Text(_) | KeyType::Uuid, true) => format!("{NUMBER}{}", key.0).into(),
+        }
     }
 
     /// Returns the registered name, or else `0x` and eight hex digits.
     pub fn name(&self, type_id: TypeId) -> String {
-        match self.0.iter().find(|name| TypeId::of(name) == type_id) {
+        match self.names.iter().find(|name| TypeId::of(name) == type_id) {
             Some(name) => name.clone(),
             None => format!("0x{:08x}", type_id.0),
         }
@@ -90,14 +129,14 @@ impl TypeNames {
                 .map(TypeId)
                 .map_err(|_| "a type id is `0x` and up to eight hex digits".into());
         }
-        if self.0.is_empty() || self.0.iter().any(|name| name == text) {
+        if self.names.is_empty() || self.names.iter().any(|name| name == text) {
             return Ok(TypeId::of(text));
         }
-        Err(suggest::hint(text, self.0.iter().map(String::as_str)))
+        Err(suggest::hint(text, self.names.iter().map(String::as_str)))
     }
 }
 
-/// Converts a key to JSON. A key that is most likely a name becomes a string that [`Key::parse`] reads back as the same key. Any
+/// Converts an untyped key to JSON. A key that is most likely a name becomes a string that [`Key::parse`] reads back as the same key. Any
 /// other becomes a number.
 pub fn key_to_json(key: Key) -> Value {
     key.shown_name(&mut NameBuffer::default()).map_or_else(|| json!(key.0), Value::from)
@@ -215,6 +254,7 @@ impl<'a> Encoder<'a> {
             Shape::Scalar(integer) => self.integer(integer, value, to)?,
             Shape::ActorId => put(self.actor_id(value)?, to),
             Shape::Array(item, length) => self.array(item, length, value, to)?,
+            Shape::Text(_) if ty.is_uuid() => put(self.uuid(value)?, to),
             Shape::Text(capacity) => self.text(capacity, value, to)?,
             Shape::Time(kind) => put(self.time(kind, value)?, to),
             Shape::Ring(layout) | Shape::Map(layout) => self.collection(&layout, value, to)?,
@@ -309,7 +349,10 @@ impl<'a> Encoder<'a> {
                     let number = whole_number(key).and_then(|number| u64::try_from(number).ok());
                     number.map(Key).ok_or_else(|| this.mismatch(expected, key))
                 }
-                Value::String(text) => Key::parse(text).map_err(|hint| this.mismatch(expected, key).hint(hint)),
+                Value::String(text) => {
+                    let parsed = parse_id_key(this.names.key_type(type_id), text);
+                    parsed.map_err(|hint| this.mismatch(expected, key).hint(hint))
+                }
                 _ => Err(this.mismatch(expected, key)),
             }
         })?;
@@ -365,6 +408,15 @@ impl<'a> Encoder<'a> {
         }
         to[..text.len()].copy_from_slice(text.as_bytes());
         Ok(())
+    }
+
+    fn uuid(&self, value: &Value) -> Result<Uuid, Error> {
+        let error = || self.mismatch("a UUID, such as \"123e4567-e89b-12d3-a456-426614174000\"", value);
+        match value.as_str() {
+            Some("") => Ok(Uuid::default()),
+            Some(text) => Uuid::parse(text).map_err(|_| error()),
+            None => Err(error()),
+        }
     }
 
     fn tuple(&mut self, items: &'a [Field], value: &'a Value, to: &mut [u8]) -> Result<(), Error> {
@@ -453,7 +505,7 @@ const EXACT_FLOAT_LIMIT: f64 = (1u64 << 53) as f64;
 
 /// Reads an integer that is written as one, as a float without a fraction, or as a string of digits. JSON Schema counts `5.0` as
 /// an integer, and JavaScript needs strings for 64 bits.
-fn whole_number(value: &Value) -> Option<i128> {
+pub(crate) fn whole_number(value: &Value) -> Option<i128> {
     match value {
         Value::Number(number) => number.as_i128().or_else(|| {
             let is_exact = |float: &f64| float.fract() == 0.0 && float.abs() < EXACT_FLOAT_LIMIT;
@@ -461,6 +513,17 @@ fn whole_number(value: &Value) -> Option<i128> {
         }),
         Value::String(text) => text.parse().ok(),
         _ => None,
+    }
+}
+
+/// Reads the key of an actor id. Text is never hashed here, because a collision could not be detected without the text.
+fn parse_id_key(of: KeyType, text: &str) -> Result<Key, String> {
+    match text.strip_prefix(NUMBER) {
+        Some(_) => Key::parse(text),
+        None if of.is_stored() => {
+            Err(format!("an actor id holds only the hash of a `{of}` key: send the key in a field"))
+        }
+        None => of.parse(text).map(|full| full.key),
     }
 }
 
@@ -526,7 +589,10 @@ fn decode(ty: &Type, bytes: &[u8], names: &TypeNames) -> Value {
     let field = |field: &Field| decode(&field.ty, &bytes[field.offset as usize..], names);
     let tagged = |name: &str, value: Value| Value::Object(Map::from_iter([(name.to_owned(), value)]));
     match ty.shape() {
-        Shape::Scalar(scalar) => scalar.read(bytes).map_or(Value::Null, scalar_to_json),
+        Shape::Scalar(scalar) => match scalar.read(bytes).map_or(Value::Null, scalar_to_json) {
+            number if names.is_string(scalar) => number.to_string().into(),
+            value => value,
+        },
         Shape::ActorId => decode_actor_id(get(bytes), names),
         Shape::Array(item, length) => (0..length).map(|i| decode(item, &bytes[i * item.size()..], names)).collect(),
         Shape::Text(capacity) => {
@@ -581,7 +647,7 @@ fn decode_actor_id(id: ActorId, names: &TypeNames) -> Value {
         return json!("a timer");
     }
     let type_name = if id.is_client() || is_waiting(id) { Value::Null } else { Value::String(names.name(id.type_id)) };
-    json!({"type": type_name, "key": key_to_json(id.key)})
+    json!({"type": type_name, "key": names.key_to_json(names.key_type(id.type_id), id.key)})
 }
 
 fn decode_f64(float: f64) -> Value {

@@ -90,6 +90,37 @@ impl Lower<'_> {
         Some(if has_result { Value::stable(result) } else { Value::unit() })
     }
 
+    pub(super) fn make_id(&self, foreign: Option<usize>, key: &str) -> String {
+        let namespace = foreign.map(|foreign| names::foreign_namespace(self.module, foreign) + "::");
+        format!("rh::make_id({}type_id, {key})", namespace.unwrap_or_default())
+    }
+
+    /// Calls a method of the context that sends a message, and adds the receiver's key to it. `call` is the start of the call.
+    pub(super) fn send(&mut self, call: &str, delay: Option<&Expr>, to: &Expr, message: &Expr) -> Option<Value> {
+        let by_text = match &to.kind {
+            ExprKind::MakeId { foreign, key } if matches!(key.ty, Ty::Struct(_)) => Some((*foreign, &**key)),
+            _ => None,
+        };
+        let receiver = by_text.map_or(to, |(_, key)| key);
+        let mut arguments = texts(&self.exprs(delay.into_iter().chain([receiver, message]))?);
+        let context = self.the_context();
+        let [.., receiver, value] = &mut arguments[..] else { unreachable!("there is a receiver and a message") };
+        let of_module = if let Ty::ForeignMessage(foreign) = message.ty { Some(foreign) } else { None };
+        // A message of another actor type than its receiver's becomes a dead letter, which has no key.
+        if by_text.is_some_and(|(foreign, _)| foreign == of_module) {
+            *value = format!("rh::with_key({value}, {receiver}.m_bytes, true)");
+        } else if of_module.is_some() || by_text.is_some() {
+            *value = format!("rh::without_key({value})");
+        } else if self.module.key.bytes() > 0 {
+            *value = format!("rh::with_key({value}, {context}->key, rh::is_same({receiver}, {context}->id()))");
+        }
+        if let Some((foreign, _)) = by_text {
+            *receiver = self.make_id(foreign, &format!("rh::hash_key({receiver}.m_bytes)"));
+        }
+        self.put(format!("{context}->{call}{});", arguments.join(", ")));
+        Some(Value::unit())
+    }
+
     pub(super) fn builtin(&mut self, builtin: Builtin, arguments: &[Expr], result: &Ty, line: u32) -> Option<Value> {
         use Builtin::*;
         let values = self.exprs(arguments)?;

@@ -178,6 +178,34 @@ impl Emitter<'_> {
         }
     }
 
+    /// Emits `id(key)`, with an assertion that the actor type has such keys.
+    pub(super) fn make_id(&self, foreign: Option<usize>, key: &Expr, span: Span) -> TokenStream {
+        let path = foreign.map(|foreign| &self.module.foreign[foreign].path);
+        let actor = path.map_or_else(|| quote!(Actor), |path| quote!(#path::Actor));
+        let actor = quote_spanned!(span=> <#actor as ::ringhold::rt::Actor>);
+        let made = if let Ty::Struct(id) = key.ty { self.module.structs[id].made } else { None };
+        let (given, complaint) = match made {
+            Some(BuiltinType::Text(capacity)) => (
+                KeyType::Text(capacity as u8),
+                format!("this key is a `Text<{capacity}>`, but the actor type's keys are shorter, or of another type"),
+            ),
+            Some(_) => (KeyType::Uuid, "this key is a `Uuid`, but the actor type does not declare `key = Uuid`".into()),
+            None => (KeyType::U64, "this key is a `u64`, but the actor type's keys are a `Text` or a `Uuid`".into()),
+        };
+        let (given, value) = (key_type(given), self.expr(key));
+        let id = match made {
+            Some(_) => quote_spanned!(span=> ::ringhold::rt::Address(#actor::TYPE, (#value).bytes)),
+            None => quote_spanned!(span=> ::ringhold::rt::ActorId::new(#actor::TYPE, ::ringhold::rt::Key(#value))),
+        };
+        if made.is_none() && foreign.is_none() && self.module.key.bytes() == 0 {
+            return id;
+        }
+        quote_spanned! {span=> ({
+            const _: () = ::core::assert!(#actor::KEY.holds(#given), #complaint);
+            #id
+        })}
+    }
+
     pub(super) fn context_method<'e>(
         &self,
         name: &str,
