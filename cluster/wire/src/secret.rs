@@ -3,8 +3,9 @@
 
 use std::ops::Range;
 
-/// The start of a join token; its version and a dash follow.
-const TOKEN: &str = "rhjt";
+/// The starts of a join token and of an access token; a version and a dash follow.
+const JOIN_TOKEN: &str = "rhjt";
+const ACCESS_TOKEN: &str = "rhat";
 /// The minimum length of a continuation line of a token that was line-wrapped.
 const TOKEN_LINE_BYTES_MIN: usize = 32;
 
@@ -28,7 +29,8 @@ pub fn redacted_part(text: &str, part: Range<usize>) -> String {
 fn secrets(text: &str) -> impl Iterator<Item = Range<usize>> {
     let mut at = 0;
     std::iter::from_fn(move || {
-        let found = [token(&text[at..]), private_key(&text[at..]), password(&text[at..])];
+        let rest = &text[at..];
+        let found = [token(rest, JOIN_TOKEN), token(rest, ACCESS_TOKEN), private_key(rest), password(rest)];
         let next = found.into_iter().flatten().min_by_key(|secret| secret.start)?;
         let secret = at + next.start..at + next.end;
         at = secret.end;
@@ -36,12 +38,12 @@ fn secrets(text: &str) -> impl Iterator<Item = Range<usize>> {
     })
 }
 
-/// Finds the first join token, without the part that identifies it as one.
-fn token(text: &str) -> Option<Range<usize>> {
+/// Finds the first token with this start, without the part that identifies it as one.
+fn token(text: &str, start: &str) -> Option<Range<usize>> {
     let is_secret = |byte: u8| byte.is_ascii_alphanumeric() || b"-_".contains(&byte);
     let line = |from: usize| text[from..].bytes().take_while(|byte| is_secret(*byte)).count();
-    text.match_indices(TOKEN).find_map(|(at, _)| {
-        let version = at + TOKEN.len();
+    text.match_indices(start).find_map(|(at, _)| {
+        let version = at + start.len();
         let digits = text[version..].bytes().take_while(u8::is_ascii_digit).count();
         let begin = version + digits + 1;
         let mut end = begin + text[version + digits..].strip_prefix('-').map(|_| line(begin)).filter(|len| *len > 0)?;

@@ -1,4 +1,4 @@
-//! `/actors`: the types, the state of an actor, and single messages.
+//! `/actors`: the types, the state of an actor, its deletion, and single messages.
 
 use std::time::Duration;
 
@@ -12,24 +12,24 @@ use serde_json::{Value, json};
 use tokio::time::timeout;
 
 use super::body::{self, Request, Response};
+use super::callers::Caller;
 use super::error::{Error, Kind};
 use super::query::Query;
-use super::server::Server;
 
 /// Answers with all types, or with the one that is named.
-pub async fn types(server: &Server, request: Request, name: Option<&str>) -> Result<Response, Error> {
-    let limit = Query::parse(request.uri(), &["timeout"])?.timeout(server.deadline)?;
-    let types = server.cluster.session()?.client.admin().within(limit).actor_types().await?;
-    let describe = |found| dynamic::type_json(found, (server.type_version)(found));
+pub async fn types(caller: &Caller, request: Request, name: Option<&str>) -> Result<Response, Error> {
+    let limit = Query::parse(request.uri(), &["timeout"])?.timeout(caller.deadline)?;
+    let types = caller.cluster.session()?.client.admin().within(limit).actor_types().await?;
+    let describe = |found| dynamic::type_json(found, (caller.type_version)(found));
     Ok(body::json(&match name {
         Some(name) => describe(dynamic::find_type(&types, name)?),
         None => types.iter().map(describe).collect(),
     }))
 }
 
-pub async fn state(server: &Server, request: Request, type_name: &str, typed: &str) -> Result<Response, Error> {
+pub async fn state(caller: &Caller, request: Request, type_name: &str, typed: &str) -> Result<Response, Error> {
     let query = Query::parse(request.uri(), &["tenant", "timeout"])?;
-    let (key, limit, session) = (parse_key(typed)?, query.timeout(server.deadline)?, server.cluster.session()?);
+    let (key, limit, session) = (parse_key(typed)?, query.timeout(caller.deadline)?, caller.cluster.session()?);
     let admin = session.client.admin().within(limit);
     // Nodes convert messages to the layouts of the session, but not states.
     let types = admin.actor_types().await?;
@@ -37,33 +37,55 @@ pub async fn state(server: &Server, request: Request, type_name: &str, typed: &s
     let tenant = query.other_tenant(&admin).await?.map(String::from);
     let actor =
         admin.inspect(NamedActor { type_id: found.type_id, key: key.into(), typed: typed.into(), tenant }).await?;
-    let (names, version) = (dynamic::type_names(&types), (server.type_version)(found));
+    let (names, version) = (dynamic::type_names(&types), (caller.type_version)(found));
     Ok(body::json(&dynamic::state_json(found, key, &actor, &names, version)?))
 }
 
-pub async fn ask(server: &Server, mut request: Request, type_name: &str, typed: &str) -> Result<Response, Error> {
-    let (text, limit) = read(server, &mut request).await?;
-    let (key, session) = (parse_key(typed)?, server.cluster.session()?);
+/// Deletes an actor's state. Its timers and its messages to itself become dead letters.
+pub async fn delete(caller: &Caller, request: Request, type_name: &str, typed: &str) -> Result<Response, Error> {
+    let query = Query::parse(request.uri(), &["tenant", "timeout"])?;
+    let (key, limit, session) = (parse_key(typed)?, query.timeout(caller.deadline)?, caller.cluster.session()?);
+    let (found, admin) = (session.find(type_name)?, session.client.admin().within(limit));
+    let tenant = query.other_tenant(&admin).await?.map(String::from);
+    admin.stop_actor(NamedActor { type_id: found.type_id, key: key.into(), typed: typed.into(), tenant }, true).await?;
+    Ok(body::json(&json!({"deleted": {"type": type_name, "key": key_to_json(key)}})))
+}
+
+pub async fn ask(caller: &Caller, mut request: Request, type_name: &str, typed: &str) -> Result<Response, Error> {
+    let (text, limit) = read(caller, &mut request).await?;
+    let (key, session) = (parse_key(typed)?, caller.cluster.session()?);
     let found = session.find(type_name)?;
     let payload = session.encode(found, &parse_message(&text)?)?;
     let answer = session.client.ask_raw(ActorId::new(found.type_id, key), &payload, limit).await;
     Ok(body::json(&reply(&session, found, key, answer.as_deref())?))
 }
 
-pub async fn tell(server: &Server, mut request: Request, type_name: &str, typed: &str) -> Result<Response, Error> {
-    let (text, limit) = read(server, &mut request).await?;
-    let (key, session) = (parse_key(typed)?, server.cluster.session()?);
+pub async fn tell(caller: &Caller, mut request: Request, type_name: &str, typed: &str) -> Result<Response, Error> {
+    let (text, limit) = read(caller, &mut request).await?;
+    let (key, session) = (parse_key(typed)?, caller.cluster.session()?);
     let found = session.find(type_name)?;
     let payload = session.encode(found, &parse_message(&text)?)?;
     let told = session.client.tell_raw(ActorId::new(found.type_id, key), &payload);
-    admitted(&session.client, limit, async { Ok(told.await?) }).await?;
+    admitted(&session.client, &[key], limit, async { Ok(told.await?) }).await?;
     Ok(sent(json!({"type": type_name, "key": key_to_json(key)})))
 }
 
 /// Returns the body of a request with messages, and how long it may wait for the cluster.
-pub async fn read(server: &Server, request: &mut Request) -> Result<(String, Duration), Error> {
-    let text = body::text(request.body_mut()).await?;
-    Ok((text, Query::parse(request.uri(), &["timeout"])?.timeout(server.deadline)?))
+pub async fn read(caller: &Caller, request: &mut Request) -> Result<(String, Duration), Error> {
+    let text = body::text(request).await?;
+    let query = Query::parse(request.uri(), &["tenant", "timeout"])?;
+    let limit = query.timeout(caller.deadline)?;
+    if query.text("tenant").is_some() {
+        let admin = caller.cluster.session()?.client.admin().within(limit);
+        // Nodes deliver messages only within the tenant of the connection's certificate.
+        if let Some(other) = query.other_tenant(&admin).await? {
+            let why = format!(
+                "permission denied: messages reach only the sender's own tenant. Use a token or a certificate of `{other}`"
+            );
+            return Err(Error::new(Kind::Denied, why).with("parameter", "tenant"));
+        }
+    }
+    Ok((text, limit))
 }
 
 /// Converts the answer to an ask.
@@ -78,9 +100,10 @@ pub fn reply(session: &Session, found: &ActorType, key: Key, answer: Result<&[u8
         .map_err(|error| dynamic::with_name(error, format!("{} {key}", found.schema.name)).into())
 }
 
-/// Sends tells, and waits until their nodes have admitted them.
+/// Sends tells to these keys, and waits until their nodes have admitted them. Other nodes do not delay it.
 pub async fn admitted(
     client: &Client,
+    keys: &[Key],
     limit: Duration,
     tell: impl Future<Output = Result<(), Error>>,
 ) -> Result<(), Error> {
@@ -88,9 +111,9 @@ pub async fn admitted(
     let flushed = async {
         tell.await?;
         // All requests share the client, which reports a loss to only one of them, and perhaps to a later one. Its count is exact.
-        let mut flushed = client.flush().await;
+        let mut flushed = client.flush_to(keys).await;
         while matches!(flushed, Err(client::Error::ConnectionLost { .. })) {
-            flushed = client.flush().await;
+            flushed = client.flush_to(keys).await;
         }
         match flushed {
             Ok(()) if client.stats().unconfirmed == lost_before => Ok(()),

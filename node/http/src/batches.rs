@@ -1,25 +1,26 @@
-//! Many messages to the actors of one type, as JSON lines. All lines are checked before any is sent.
+//! Many messages to the actors of one type, as JSON lines or as a JSON array. All are checked before any is sent.
 
 use ringhold_actor::id::{ActorId, Key};
 use ringhold_actor::json::{key_to_json, parse};
 use ringhold_client::client::dynamic::{Session, parse_key};
 use ringhold_client::client::{BatchError, Messages};
 use ringhold_wire::wire::ActorType;
-use serde_json::{Value, json};
+use serde::de::IgnoredAny;
+use serde_json::{Deserializer, Value, json};
 
 use super::actors;
-use super::body::{self, JSON_LINES, Request, Response};
+use super::body::{self, JSON, JSON_LINES, Request, Response};
+use super::callers::Caller;
 use super::error::{Error, Kind};
-use super::server::Server;
 
 /// How many lines are converted before other requests get their turn.
 const LINES_AT_ONCE: usize = 256;
 
-const FORM: &str = r#"write {"key": "alice", "message": …} on each line"#;
+const FORM: &str = r#"write {"key": "alice", "message": …} on each line, or an array of such objects"#;
 
-pub async fn tell(server: &Server, mut request: Request, type_name: &str) -> Result<Response, Error> {
-    let (text, limit) = actors::read(server, &mut request).await?;
-    let session = server.cluster.session()?;
+pub async fn tell(caller: &Caller, mut request: Request, type_name: &str) -> Result<Response, Error> {
+    let (text, limit) = actors::read(caller, &mut request).await?;
+    let session = caller.cluster.session()?;
     let batch = Batch::parse(&session, session.find(type_name)?, &text).await?;
     let told = async {
         session.client.tell_many(&batch).await.map_err(|ended| match ended.sent {
@@ -27,14 +28,15 @@ pub async fn tell(server: &Server, mut request: Request, type_name: &str) -> Res
             _ => Error::new(Kind::Lost, ended.to_string()),
         })
     };
-    actors::admitted(&session.client, limit, told).await?;
+    let keys: Vec<Key> = batch.actors.iter().map(|to| to.key).collect();
+    actors::admitted(&session.client, &keys, limit, told).await?;
     Ok(actors::sent(json!({"type": type_name, "count": batch.rows()})))
 }
 
-/// Answers with a line for each message, in their order.
-pub async fn ask(server: &Server, mut request: Request, type_name: &str) -> Result<Response, Error> {
-    let (text, limit) = actors::read(server, &mut request).await?;
-    let session = server.cluster.session()?;
+/// Answers each message, in their order and in the form of the request.
+pub async fn ask(caller: &Caller, mut request: Request, type_name: &str) -> Result<Response, Error> {
+    let (text, limit) = actors::read(caller, &mut request).await?;
+    let session = caller.cluster.session()?;
     let found = session.find(type_name)?.clone();
     let batch = Batch::parse(&session, &found, &text).await?;
     let mut answers = Vec::with_capacity(batch.rows());
@@ -43,18 +45,26 @@ pub async fn ask(server: &Server, mut request: Request, type_name: &str) -> Resu
         Err(BatchError { sent: 0, error }) => return Err(error.into()),
         Err(BatchError { error, .. }) => answers.resize(batch.rows(), Err(error.into())),
     }
-    Ok(body::streamed(JSON_LINES, |writer| async move {
+    let (content_type, [start, separator, end]) =
+        if batch.is_array { (JSON, ["[", ",\n", "]\n"]) } else { (JSON_LINES, ["", "\n", "\n"]) };
+    Ok(body::streamed(content_type, move |writer| async move {
+        let mut before = start;
         for (actors, answers) in batch.actors.chunks(LINES_AT_ONCE).zip(answers.chunks(LINES_AT_ONCE)) {
             let line = |(to, answer): (&ActorId, &Result<Vec<u8>, _>)| {
                 let line = match actors::reply(&session, &found, to.key, answer.as_deref()) {
                     Ok(reply) => json!({"key": key_to_json(to.key), "reply": reply}),
                     Err(error) => json!({"key": key_to_json(to.key), "error": error.to_json()}),
                 };
-                format!("{line}\n")
+                format!("{}{line}", std::mem::replace(&mut before, separator))
             };
-            writer.write(actors.iter().zip(answers).map(line).collect::<String>()).await?;
+            let chunk: String = actors.iter().zip(answers).map(line).collect();
+            writer.write(chunk).await?;
         }
-        Ok(())
+        match (batch.rows(), batch.is_array) {
+            (0, false) => Ok(()),
+            (0, true) => writer.write("[]\n").await,
+            _ => writer.write(end).await,
+        }
     }))
 }
 
@@ -64,16 +74,21 @@ struct Batch {
     /// The concatenated payloads, each of `payload_bytes`.
     payloads: Vec<u8>,
     payload_bytes: usize,
+    is_array: bool,
 }
 
 impl Batch {
-    /// Reads all lines that are not blank. The error is about the first that is wrong.
+    /// Reads all messages. The error is about the first that is wrong.
     async fn parse(session: &Session, found: &ActorType, text: &str) -> Result<Batch, Error> {
-        let mut batch = Batch { actors: Vec::new(), payloads: Vec::new(), payload_bytes: found.schema.message.size() };
-        for (number, line) in (1..).zip(text.lines()).filter(|(_, line)| !line.trim().is_empty()) {
-            let (key, payload) = parse_line(session, found, line).map_err(|mut error| {
-                error.message = format!("nothing was sent, because of line {number}: {}", error.message);
-                error.with("line", number)
+        let (payload_bytes, is_array) = (found.schema.message.size(), text.trim_start().starts_with('['));
+        let mut batch = Batch { actors: Vec::new(), payloads: Vec::new(), payload_bytes, is_array };
+        let items: Box<dyn Iterator<Item = Item> + Send + '_> =
+            if is_array { Box::new(array(text)?) } else { Box::new(sequence(text)) };
+        for (index, (line, item)) in items.enumerate() {
+            let (key, payload) = item.and_then(|item| parse_item(session, found, &item)).map_err(|mut error| {
+                let place = line.map(|line| format!(" in line {line}")).unwrap_or_default();
+                error.message = format!("nothing was sent, because of message {}{place}: {}", index + 1, error.message);
+                line.into_iter().fold(error.with("index", index), |error, line| error.with("line", line))
             })?;
             batch.actors.push(ActorId::new(found.type_id, key));
             batch.payloads.extend(payload);
@@ -85,16 +100,38 @@ impl Batch {
     }
 }
 
-fn parse_line(session: &Session, found: &ActorType, line: &str) -> Result<(Key, Vec<u8>), Error> {
-    let line = parse(line).map_err(|why| {
-        // Each line is parsed separately, so the parser's line number would mislead.
-        let why = why.to_string().replace(" at line 1 column ", " at column ");
-        Error::invalid(format!("the line is not valid JSON ({why}): {FORM}"))
-    })?;
+/// A value of a batch, with the line in which it begins unless the batch is an array.
+type Item = (Option<usize>, Result<Value, Error>);
+
+fn array(text: &str) -> Result<impl Iterator<Item = Item> + use<>, Error> {
+    match parse(text).map_err(not_json)? {
+        Value::Array(items) => Ok(items.into_iter().map(|item| (None, Ok(item)))),
+        _ => Err(Error::invalid(FORM)),
+    }
+}
+
+/// Splits text into JSON values. They need no line breaks between them, which `curl -d @FILE` removes.
+fn sequence(text: &str) -> impl Iterator<Item = Item> {
+    let mut values = Deserializer::from_str(text).into_iter::<IgnoredAny>();
+    let (mut line, mut counted, mut end) = (1, 0, 0);
+    std::iter::from_fn(move || {
+        let skipped = values.next()?;
+        let start = text.len() - text[end..].trim_start_matches([' ', '\t', '\r', '\n']).len();
+        line += text[counted..start].matches('\n').count();
+        (counted, end) = (start, values.byte_offset());
+        Some((Some(line), skipped.and_then(|_| parse(&text[start..end])).map_err(not_json)))
+    })
+}
+
+fn not_json(why: serde_json::Error) -> Error {
+    Error::invalid(format!("the body is not valid JSON ({why}): {FORM}"))
+}
+
+fn parse_item(session: &Session, found: &ActorType, item: &Value) -> Result<(Key, Vec<u8>), Error> {
     let (Some(key), Some(message), Some(2)) =
-        (line.get("key"), line.get("message"), line.as_object().map(|all| all.len()))
+        (item.get("key"), item.get("message"), item.as_object().map(|all| all.len()))
     else {
-        return Err(Error::invalid(format!("the line is not an object with exactly `key` and `message`: {FORM}")));
+        return Err(Error::invalid(format!("expected an object with exactly `key` and `message`: {FORM}")));
     };
     let key = match key {
         Value::String(text) => parse_key(text)?,

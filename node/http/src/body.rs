@@ -7,8 +7,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use http_body_util::BodyExt;
+use hyper::StatusCode;
 use hyper::body::{Body as _, Frame, Incoming, SizeHint};
-use hyper::header::{CONTENT_TYPE, HeaderValue};
+use hyper::header::{CONTENT_ENCODING, CONTENT_TYPE, HeaderValue};
 use serde_json::Value;
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
@@ -22,14 +23,18 @@ pub type Response = hyper::Response<Body>;
 pub const JSON: &str = "application/json";
 pub const JSON_LINES: &str = "application/x-ndjson";
 
-/// How long the headers of a request may take to arrive, and then its body.
+/// How long the first request of a connection may take to arrive, and the body of each request.
 pub const READ_TIMEOUT: Duration = Duration::from_secs(10);
 const REQUEST_BYTES_MAX: usize = 1 << 20;
-/// How long the reader of a stream may accept nothing. Meanwhile the nodes keep checkpoints for it.
-const WRITE_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Reads the body of a request, whatever its content type.
-pub async fn text(body: &mut Incoming) -> Result<String, Error> {
+pub async fn text(request: &mut Request) -> Result<String, Error> {
+    let is_encoded = |coding: &HeaderValue| !coding.is_empty() && !coding.as_bytes().eq_ignore_ascii_case(b"identity");
+    if request.headers().get_all(CONTENT_ENCODING).iter().any(is_encoded) {
+        let why = "the body has a `Content-Encoding`: send it uncompressed. Nothing was sent";
+        return Err(Error::new(Kind::Encoding, why));
+    }
+    let body = request.body_mut();
     let read = async {
         let mut bytes = Vec::new();
         // The hint is the unread part of `Content-Length`.
@@ -70,6 +75,12 @@ pub fn whole(content_type: &'static str, bytes: impl Into<Bytes>) -> Response {
     response(content_type, Body::Whole(Some(bytes.into())))
 }
 
+pub fn empty(status: StatusCode) -> Response {
+    let mut response = Response::new(Body::Whole(None));
+    *response.status_mut() = status;
+    response
+}
+
 /// Streams the output of a task. The task is cancelled when the reader disconnects.
 ///
 /// Unless it returns `Ok`, the connection is closed without the last chunk, so that no reader takes a part for the whole.
@@ -100,10 +111,7 @@ pub struct Writer(mpsc::Sender<Option<Bytes>>);
 impl Writer {
     /// Waits until the reader has taken the earlier chunks, and adds one.
     pub async fn write(&self, chunk: impl Into<Bytes>) -> Result<(), Error> {
-        let written = self.0.send_timeout(Some(chunk.into()), WRITE_TIMEOUT).await;
-        written.map_err(|_| {
-            Error::new(Kind::Slow, format!("the reader has accepted nothing for {} s", WRITE_TIMEOUT.as_secs()))
-        })
+        self.0.send(Some(chunk.into())).await.map_err(|_| Error::new(Kind::Lost, "the reader has disconnected"))
     }
 }
 

@@ -1,27 +1,31 @@
 //! `/changes`: the changes of a table, as server-sent events.
 
+use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
 use ringhold_client::client::dynamic::{KeyRows, Session, lacking_json, ranges_json, with_keys};
-use ringhold_client::client::{Change, Start};
+use ringhold_client::client::{Change, Changes, Start, Untyped};
 use ringhold_table::{Rows, Selection};
 use serde_json::json;
 use tokio::time::Instant;
 
 use super::body::{Request, Response};
-use super::error::Error;
+use super::callers::Caller;
+use super::error::{Error, Kind};
 use super::query::Query;
-use super::server::Server;
-use super::{sse, tables};
+use super::sse::{self, Events};
+use super::tables;
 
 /// How often a cursor is sent that has advanced without a change. One that is too old would begin with the whole table.
 const QUIET_PROGRESS_INTERVAL: Duration = Duration::from_secs(5);
+/// Precedes the cursor in the id of a permanent failure. An `EventSource` reconnects with that id, and is refused.
+const FAILED: &str = "failed:";
 
-pub async fn follow(server: &Server, request: Request, type_name: &str) -> Result<Response, Error> {
-    let query = Query::parse(request.uri(), &["where", "columns", "start", "unmatched", "tenant"])?;
+pub async fn follow(caller: &Caller, request: Request, type_name: &str) -> Result<Response, Error> {
+    let query = Query::parse(request.uri(), &["where", "columns", "start", "unmatched", "tenant", "access_token"])?;
     let start = start(&request, &query)?;
-    let session = server.cluster.session()?;
+    let session = caller.cluster.session()?;
     let schema = &session.find(type_name)?.schema;
     tables::check(&query, schema)?;
     let mut feed = session.client.changes_of(schema);
@@ -38,52 +42,67 @@ pub async fn follow(server: &Server, request: Request, type_name: &str) -> Resul
         feed = feed.tenant(tenant);
     }
     let (keys, mut changes) = (KeyRows::new(schema), feed.start(start).await?);
-    Ok(sse::stream(server, |events| async move {
-        // The first event has a cursor, so that a reader that reconnects before any change misses none.
-        let (mut change, mut progress_due) = (Change::Progress, Instant::now());
-        loop {
-            let (is_progress, cursor) = (matches!(change, Change::Progress), || changes.cursor().to_string());
-            match change {
-                Change::Rows(rows) => events.send("rows", None, array(&session, rows).await?).await,
-                Change::Deleted(gone) => events.send("deleted", None, array(&session, keys.of(&gone)).await?).await,
-                Change::Unmatched(others) => {
-                    events.send("unmatched", None, array(&session, keys.of(&others)).await?).await
-                }
-                Change::Reset(shards) => {
-                    let shards = ranges_json(shards.ranges());
-                    events.send("reset", Some(&cursor()), json!({"shards": shards}).to_string()).await;
-                }
-                Change::Behind(lacking) => events.send("behind", None, lacking_json(&[lacking])[0].to_string()).await,
-                Change::Progress if Instant::now() >= progress_due => {
-                    events.send("progress", Some(&cursor()), "{}").await;
-                    progress_due = Instant::now() + QUIET_PROGRESS_INTERVAL;
-                }
-                Change::Progress => {}
-            }
-            if !is_progress {
-                progress_due = Instant::now();
-            }
-            change = changes.next().await?;
-        }
+    Ok(sse::stream(caller, |events| async move {
+        let Err(error) = forward(&mut changes, &keys, &session, &events).await;
+        let id = (!error.is_temporary()).then(|| format!("{FAILED}{}", changes.cursor()));
+        events.send("failed", id.as_deref(), error.to_json().to_string()).await;
     }))
+}
+
+/// Sends each change as an event.
+async fn forward(
+    changes: &mut Changes<Untyped>,
+    keys: &KeyRows,
+    session: &Arc<Session>,
+    events: &Events,
+) -> Result<Infallible, Error> {
+    // The first event has a cursor, so that a reader that reconnects before any change misses none.
+    let (mut change, mut progress_due) = (Change::Progress, Instant::now());
+    loop {
+        let (is_progress, ends_copy) = (matches!(change, Change::Progress), changes.ends_copy());
+        match change {
+            Change::Rows(rows) => events.send("rows", None, array(session, rows).await?).await,
+            Change::Deleted(gone) => events.send("deleted", None, array(session, keys.of(&gone)).await?).await,
+            Change::Unmatched(others) => events.send("unmatched", None, array(session, keys.of(&others)).await?).await,
+            Change::Reset(shards) => {
+                let (cursor, shards) = (changes.cursor().to_string(), ranges_json(shards.ranges()));
+                events.send("reset", Some(&cursor), json!({"shards": shards}).to_string()).await;
+            }
+            Change::Behind(lacking) => events.send("behind", None, lacking_json(&[lacking])[0].to_string()).await,
+            Change::Progress if ends_copy || Instant::now() >= progress_due => {
+                let cursor = changes.cursor().to_string();
+                events.send("progress", Some(&cursor), "{}").await;
+                if ends_copy {
+                    events.send("copied", Some(&cursor), "{}").await;
+                }
+                progress_due = Instant::now() + QUIET_PROGRESS_INTERVAL;
+            }
+            Change::Progress => {}
+        }
+        if !is_progress {
+            progress_due = Instant::now();
+        }
+        change = changes.next().await?;
+    }
 }
 
 /// Returns where to begin. A reader that reconnects sends its first URL again, so the header overrides the parameter.
 fn start(request: &Request, query: &Query) -> Result<Start, Error> {
-    let start = query.value("start", |text| match text {
-        "now" => Ok(Start::Now),
-        "all" => Ok(Start::Whole),
-        cursor => {
-            cursor.parse().map(Start::After).map_err(|why| format!("{why}. Write now, all, or the id of an event"))
-        }
-    })?;
-    match request.headers().get("last-event-id").filter(|id| !id.is_empty()) {
-        Some(id) => String::from_utf8_lossy(id.as_bytes())
-            .parse()
-            .map(Start::After)
-            .map_err(|why| Error::invalid(format!("the header `Last-Event-ID`: {why}"))),
-        None => Ok(start.unwrap_or(Start::Now)),
+    let parse = |text: &str| {
+        let start = text.strip_prefix(FAILED).unwrap_or(text).parse::<Start>();
+        start.map_err(|why| format!("{why}. Write now, all, or the id of an event"))
+    };
+    let start = query.value("start", parse)?;
+    let Some(id) = request.headers().get("last-event-id").filter(|id| !id.is_empty()) else {
+        return Ok(start.unwrap_or(Start::Now));
+    };
+    let id = String::from_utf8_lossy(id.as_bytes());
+    if id.starts_with(FAILED) {
+        let why =
+            "the feed has failed permanently. Fix the cause in its event `failed`, and pass that event's id as `start`";
+        return Err(Error::new(Kind::Conflict, why));
     }
+    id.parse().map(Start::After).map_err(|why| Error::invalid(format!("the header `Last-Event-ID`: {why}")))
 }
 
 async fn array(session: &Arc<Session>, rows: Rows) -> Result<Vec<u8>, Error> {

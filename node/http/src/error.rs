@@ -1,10 +1,10 @@
 //! Errors of requests, with their statuses and JSON bodies.
 
 use hyper::StatusCode;
-use hyper::header::{ALLOW, HeaderValue, RETRY_AFTER};
+use hyper::header::{ALLOW, HeaderValue, RETRY_AFTER, WWW_AUTHENTICATE};
 use ringhold_client::client::dynamic::{BadMessage, lacking_json};
 use ringhold_client::client::text::{explain, explain_ask};
-use ringhold_client::client::{self, AskError, Code, TableError};
+use ringhold_client::client::{self, AskError, Code, Retry, TableError};
 use ringhold_wire::secret::redacted;
 use serde_json::{Value, json};
 
@@ -32,8 +32,9 @@ macro_rules! kinds {
 
 kinds! {
     Invalid "invalid" BAD_REQUEST "A key, a message or a parameter is wrong. Nothing was sent.",
+    Unauthorized "unauthorized" UNAUTHORIZED "The token is missing, invalid, expired or revoked.",
     Forbidden "forbidden" FORBIDDEN "The request names another host, or comes from a page of another site.",
-    Denied "denied" FORBIDDEN "The certificate of `ringhold http` does not allow it.",
+    Denied "denied" FORBIDDEN "The role or the tenant of the token, or of the gateway's certificate, does not allow it.",
     NotFound "not_found" NOT_FOUND "There is no such path.",
     UnknownType "unknown_type" NOT_FOUND "The cluster has no such actor type.",
     NoActor "no_actor" NOT_FOUND "The actor does not exist.",
@@ -41,8 +42,11 @@ kinds! {
     Slow "slow" REQUEST_TIMEOUT "The body did not arrive in time.",
     Conflict "conflict" CONFLICT "The cluster cannot do it as it is set up, for example without checkpoints.",
     TooLarge "too_large" PAYLOAD_TOO_LARGE "The body is too large. Nothing was sent.",
+    UrlTooLong "url_too_long" URI_TOO_LONG "The URL is too long. Nothing was sent.",
+    Encoding "encoding" UNSUPPORTED_MEDIA_TYPE "The body is compressed. Nothing was sent.",
     Fault "fault" UNPROCESSABLE_ENTITY "The actor faulted or gave no reply, or its device failed.",
     Overloaded "overloaded" TOO_MANY_REQUESTS "A node is overloaded, or a quota is used up. The message was not handled.",
+    HeadersTooLarge "headers_too_large" REQUEST_HEADER_FIELDS_TOO_LARGE "The headers are too large. Nothing was sent.",
     Failed "failed" BAD_GATEWAY "A node refuses `ringhold http`, or its answer cannot be read.",
     Unreachable "unreachable" SERVICE_UNAVAILABLE "No node, or no connection, is available now. The message was not handled.",
     Deadline "deadline" GATEWAY_TIMEOUT "No answer came in time. The message may still be handled.",
@@ -53,18 +57,21 @@ kinds! {
 pub struct Error {
     pub kind: Kind,
     pub message: String,
+    /// Set if the error comes from the cluster or its client.
+    pub code: Option<Code>,
     /// Further fields for programs.
     details: Vec<(String, Value)>,
 }
 
 impl Error {
     pub fn new(kind: Kind, message: impl Into<String>) -> Error {
-        Error { kind, message: message.into(), details: Vec::new() }
+        Error { kind, message: message.into(), code: None, details: Vec::new() }
     }
 
     /// Creates the error that the table of [`Code`]s prescribes.
     pub fn coded(code: Code, message: impl Into<String>) -> Error {
-        Error::new(Kind::of(code), message).with("code", code.name()).with("retry_safe", code.is_retry_safe())
+        let error = Error { code: Some(code), ..Error::new(Kind::of(code), message) };
+        error.with("code", code.name()).with("retry_safe", code.is_retry_safe())
     }
 
     pub fn invalid(message: impl Into<String>) -> Error {
@@ -82,6 +89,17 @@ impl Error {
         self
     }
 
+    pub fn status(&self) -> StatusCode {
+        KINDS[self.kind as usize].1
+    }
+
+    /// Returns whether a request that only reads may succeed later without a change.
+    pub fn is_temporary(&self) -> bool {
+        // The gateway adopts a type's new layout automatically.
+        matches!(self.kind, Kind::Overloaded | Kind::Unreachable | Kind::Deadline | Kind::Lost)
+            || self.code.is_some_and(|code| code.retry() != Retry::Useless || code == Code::StateLayout)
+    }
+
     pub fn to_json(&self) -> Value {
         let (word, status, _) = KINDS[self.kind as usize];
         let mut error = json!({"kind": word, "status": status.as_u16(), "message": redacted(&self.message)});
@@ -93,10 +111,13 @@ impl Error {
         let error = self.to_json();
         let allowed = error["allow"].as_str().and_then(|allowed| HeaderValue::from_str(allowed).ok());
         let mut response = body::json(&json!({"error": error}));
-        *response.status_mut() = KINDS[self.kind as usize].1;
+        *response.status_mut() = self.status();
         response.headers_mut().extend(allowed.map(|allowed| (ALLOW, allowed)));
         if matches!(self.kind, Kind::Overloaded | Kind::Unreachable) {
             response.headers_mut().insert(RETRY_AFTER, HeaderValue::from_static("1"));
+        }
+        if self.kind == Kind::Unauthorized {
+            response.headers_mut().insert(WWW_AUTHENTICATE, HeaderValue::from_static("Bearer realm=\"Ringhold\""));
         }
         response
     }

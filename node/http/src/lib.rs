@@ -1,41 +1,48 @@
 //! The HTTP gateway of a Ringhold cluster, with its web console. `ringhold http` runs it.
 //!
-//! The gateway is an ordinary client with one certificate, and anyone who reaches its socket acts with that certificate. It therefore
-//! listens only on local addresses ([`Listen`]), and refuses requests from pages of other sites. Run it on a single-threaded runtime,
-//! so that an ask is never handed from thread to thread.
+//! The gateway is an ordinary client. Without a login it has one certificate, with which every request acts, so it listens only on local
+//! addresses. With a login, each request carries a token, and acts with the certificate in that token (`callers.rs`). Run the gateway on
+//! a single-threaded runtime, so that an ask is never handed from thread to thread.
 //!
 //! Read [`Gateway`] first. `routes.rs` lists the paths.
 
 #![deny(missing_docs)]
 
+mod accept;
 mod actors;
 mod batches;
 mod body;
+mod callers;
 mod changes;
 mod console;
 mod error;
-mod guard;
+mod https;
 mod listen;
 mod malformed;
+mod metrics;
 mod openapi;
 mod query;
 mod routes;
 mod server;
+mod site;
+mod snapshots;
 mod sse;
+mod stall;
 mod tables;
 
 use std::convert::Infallible;
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::time::Duration;
 
-use ringhold_client::client;
 use ringhold_client::client::admin::ActorType;
-use ringhold_client::client::dynamic::{PROBE_TIMEOUT, Supervisor};
+use ringhold_client::client::{self, Code, Failed};
 
-use console::Console;
+pub use https::HttpsFiles;
 pub use listen::Listen;
 use listen::Listener;
 use server::Server;
+pub use site::{Origin, PublicUrl};
 
 /// Returns the version number of an actor type's layout, if it is known.
 pub type TypeVersion = Box<dyn Fn(&ActorType) -> Option<u32> + Send + Sync>;
@@ -44,6 +51,16 @@ pub type TypeVersion = Box<dyn Fn(&ActorType) -> Option<u32> + Send + Sync>;
 pub struct Options {
     /// The socket to serve.
     pub listen: Listen,
+    /// Whether requests need a token. An address or a public URL that other machines can reach requires it.
+    pub login: bool,
+    /// The certificate with which the gateway serves TLS.
+    pub https: Option<HttpsFiles>,
+    /// The URL under which clients reach the gateway, if a proxy is in front of it.
+    pub public_url: Option<PublicUrl>,
+    /// The other origins whose pages may use the gateway.
+    pub allowed_origins: Vec<Origin>,
+    /// How long a connection stays open between requests.
+    pub idle_timeout: Duration,
     /// The most open connections, including streams. Further ones are answered with 503.
     pub max_connections: u16,
     /// The directory for the backups and certificates that are created in the console.
@@ -52,6 +69,48 @@ pub struct Options {
     pub client: client::Options,
     /// Nodes do not report the versions of their types, so the program that embeds the gateway supplies them.
     pub type_version: TypeVersion,
+}
+
+impl Options {
+    fn is_exposed(&self) -> bool {
+        matches!(self.listen, Listen::Tcp(address) if !address.ip().is_loopback())
+    }
+
+    /// Refuses a configuration that would open the cluster to other machines, or expose tokens by accident.
+    fn check(&self) -> Result<(), String> {
+        const NO_LOGIN: &str =
+            "anyone who reaches it would act with the gateway's certificate. Add --login to require tokens";
+        let listen = &self.listen;
+        if self.is_exposed() && !self.login {
+            return Err(format!("cannot listen at {listen}: it is not a loopback address, and {NO_LOGIN}"));
+        }
+        if let Some(url) = self.public_url.as_ref().filter(|url| !url.is_local() && !self.login) {
+            return Err(format!("cannot serve {url}: {NO_LOGIN}"));
+        }
+        if self.is_exposed() && self.https.is_none() && self.public_url.is_none() {
+            return Err(format!(
+                "cannot listen at {listen}: tokens would travel unencrypted. Add --https-certificate and --https-key, \
+                 or --public-url if a proxy encrypts the connections"
+            ));
+        }
+        Ok(())
+    }
+
+    /// Describes a risk that the operator should know of.
+    fn warning(&self) -> Option<String> {
+        if let Some(url) = self.public_url.as_ref().filter(|url| !url.is_https() && !url.is_local()) {
+            return Some(format!("tokens travel unencrypted to {url}: use HTTPS unless you trust the network"));
+        }
+        if self.login || matches!(self.listen, Listen::Unix(_)) {
+            return None;
+        }
+        let grant = self.client.identity.principal()?.grant;
+        Some(format!(
+            "the port has no login: every user of this machine can act with the role `{}` in the tenant `{}`. Add \
+             --login to require tokens, or use --listen unix:PATH",
+            grant.role, grant.tenant
+        ))
+    }
 }
 
 /// A gateway that listens, and stays connected to its cluster.
@@ -64,18 +123,14 @@ impl Gateway {
     /// Opens the socket, and makes the first attempt to connect. While the cluster is unavailable, requests are answered with 503.
     ///
     /// # Errors
-    /// If the socket cannot be opened, or the cluster refuses the client permanently.
+    /// If the options are unsafe, the socket cannot be opened, or the cluster refuses the client permanently.
     pub async fn start(options: Options) -> Result<Gateway, client::Error> {
-        let Options { listen, max_connections, files, client, type_version } = options;
-        let named = |part: &str| client::Options {
-            name: format!("ringhold {} ({part})", env!("CARGO_PKG_VERSION")),
-            connect_deadline: PROBE_TIMEOUT,
-            reconnect_limit: None,
-            ..client.clone()
-        };
-        let listener = Listener::bind(&listen).await?;
-        let (cluster, console) = (Supervisor::start(named("http")).await?, Console::new(named("console"), files));
-        let server = Server::new(cluster, console, type_version, client.ask_deadline, max_connections);
+        options.check().map_err(|why| client::Error::Failed(Failed::new(Code::InvalidArgument, why)))?;
+        let (listener, warning) = (Listener::bind(&options.listen).await?, options.warning());
+        let server = Server::start(options).await?;
+        if let Some(warning) = warning {
+            tracing::warn!("{warning}");
+        }
         Ok(Gateway { server: Arc::new(server), listener })
     }
 
@@ -84,9 +139,22 @@ impl Gateway {
         self.listener.address()
     }
 
+    /// Returns the base URL: the public one, or else the socket's.
+    pub fn url(&self) -> String {
+        let site = &self.server.site;
+        match (&site.public_url, self.address()) {
+            (Some(url), _) => url.to_string(),
+            (None, Listen::Tcp(address)) => format!("{}{address}", site.scheme()),
+            (None, Listen::Unix(_)) => format!("{}localhost", site.scheme()),
+        }
+    }
+
     /// Accepts connections until the future is dropped.
     pub async fn serve(&self) -> Infallible {
-        self.server.accept(&self.listener).await
+        tokio::select! {
+            never = self.server.accept(&self.listener) => never,
+            never = self.server.callers.sweep() => never,
+        }
     }
 
     /// Closes the socket, waits for open requests and for the console's running actions, and disconnects.

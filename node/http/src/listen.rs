@@ -1,4 +1,4 @@
-//! The socket to listen at: on a loopback address, or in the file system.
+//! The socket to listen at: a TCP port, or a socket in the file system.
 
 use std::io::{self, ErrorKind};
 use std::net::{Ipv4Addr, SocketAddr};
@@ -11,10 +11,17 @@ use rustix::fs::Mode;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, UnixListener, UnixStream};
 
-/// An address that only this machine can reach.
+use super::stall::WriteTimeout;
+
+/// The most unsent bytes that the kernel holds for a connection. With its default of megabytes, a slow reader would free no room
+/// for minutes, and look like a stalled one.
+#[cfg(target_os = "linux")]
+const UNSENT_BYTES_MAX: u32 = 32 << 10;
+
+/// An address to listen at.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Listen {
-    /// A loopback address.
+    /// An IP address and a port.
     Tcp(SocketAddr),
     /// A Unix socket that only the same user can open.
     Unix(PathBuf),
@@ -23,7 +30,7 @@ pub enum Listen {
 impl Listen {
     /// Parses `IP:PORT`, `localhost:PORT` or `unix:PATH`. The error lists these forms.
     pub fn parse(text: &str) -> Result<Listen, String> {
-        const FORMS: &str = "write 127.0.0.1:PORT, [::1]:PORT or unix:PATH";
+        const FORMS: &str = "write 127.0.0.1:PORT, 0.0.0.0:PORT, [::1]:PORT or unix:PATH";
         if let Some(path) = text.strip_prefix("unix:").filter(|path| !path.is_empty()) {
             return Ok(Listen::Unix(path.into()));
         }
@@ -31,21 +38,7 @@ impl Listen {
             Some(port) => port.parse().ok().map(|port| SocketAddr::from((Ipv4Addr::LOCALHOST, port))),
             None => text.parse().ok(),
         };
-        match address.ok_or(FORMS)? {
-            address if address.ip().is_loopback() => Ok(Listen::Tcp(address)),
-            _ => Err(format!(
-                "this is not a loopback address, and anyone who reaches it would act with the gateway's certificate: \
-                 {FORMS}, and run `ringhold http` on each machine that needs it"
-            )),
-        }
-    }
-
-    /// Returns the base URL.
-    pub fn url(&self) -> String {
-        match self {
-            Listen::Tcp(address) => format!("http://{address}"),
-            Listen::Unix(_) => "http://localhost".into(),
-        }
+        address.map(Listen::Tcp).ok_or_else(|| FORMS.into())
     }
 }
 
@@ -71,7 +64,6 @@ pub enum Listener {
 impl Listener {
     pub async fn bind(listen: &Listen) -> Result<Listener, Error> {
         let bound = match listen {
-            Listen::Tcp(address) if !address.ip().is_loopback() => Err(io::Error::other("not a loopback address")),
             Listen::Tcp(address) => bind_tcp(*address).await,
             Listen::Unix(path) => bind_unix(path).await,
         };
@@ -94,9 +86,12 @@ impl Listener {
             Listener::Tcp(listener, _) => {
                 let (stream, _) = listener.accept().await?;
                 stream.set_nodelay(true)?;
-                Ok(Box::new(stream))
+                // Some sandboxes lack the option.
+                #[cfg(target_os = "linux")]
+                let _ = socket2::SockRef::from(&stream).set_tcp_notsent_lowat(UNSENT_BYTES_MAX);
+                Ok(Box::new(WriteTimeout::new(stream)))
             }
-            Listener::Unix(listener, _) => Ok(Box::new(listener.accept().await?.0)),
+            Listener::Unix(listener, _) => Ok(Box::new(WriteTimeout::new(listener.accept().await?.0))),
         }
     }
 }
@@ -148,14 +143,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_local_addresses_are_accepted() {
-        for local in ["127.0.0.1:0", "127.1.2.3:80", "[::1]:7481", "unix:a/b.sock"] {
+    fn ports_and_socket_files_are_accepted() {
+        for local in ["127.0.0.1:0", "0.0.0.0:80", "[::1]:7481", "unix:a/b.sock"] {
             assert_eq!(Listen::parse(local).unwrap().to_string(), local);
         }
         assert_eq!(Listen::parse("localhost:1"), Listen::parse("127.0.0.1:1"));
-        for other in ["0.0.0.0:7481", "[::]:7481", "192.0.2.1:7481"] {
-            assert!(Listen::parse(other).unwrap_err().contains("not a loopback address"), "{other}");
-        }
         for wrong in ["", "7481", "unix:", "localhost:x", "example.com:80"] {
             assert!(Listen::parse(wrong).unwrap_err().starts_with("write 127.0.0.1:PORT"), "{wrong}");
         }

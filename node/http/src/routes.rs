@@ -2,67 +2,123 @@
 
 use std::borrow::Cow;
 
-use hyper::Method;
-use hyper::header::HeaderName;
+use hyper::header::{HeaderName, HeaderValue, LOCATION};
+use hyper::{Method, StatusCode};
 use ringhold_client::client::in_trace;
+use ringhold_wire::trace::Traceparent;
 use serde_json::json;
 
 use super::body::{self, Request, Response};
+use super::callers::{self, Caller};
 use super::error::{Error, Kind};
 use super::query::{self, Query};
 use super::server::Server;
-use super::{actors, batches, changes, console, openapi, tables};
+use super::{actors, batches, changes, console, metrics, openapi, tables};
+
+/// The first segments of all paths.
+pub const ROUTES: [&str; 7] = ["actors", "tables", "changes", "console", "openapi.json", "ready", "metrics"];
 
 const TRACEPARENT: HeaderName = HeaderName::from_static("traceparent");
 
 const GET: &str = "GET, HEAD";
 const POST: &str = "POST";
 
-/// Answers a request, in the trace that it names.
-pub async fn answer(server: &Server, request: Request) -> Result<Response, Error> {
-    let Some(parent) = request.headers().get(TRACEPARENT).cloned() else { return route(server, request).await };
-    let traced = in_trace(&String::from_utf8_lossy(parent.as_bytes()), Box::pin(route(server, request)));
-    traced.map_err(|bad| Error::invalid(format!("the header `traceparent`: {bad}")))?.await
+/// Returns the name of a path in the metrics.
+pub fn name(path: &str) -> &'static str {
+    let mut segments = path.split('/').skip(1);
+    match (segments.next(), segments.last()) {
+        (Some("actors"), Some("ask")) => "ask",
+        (Some("actors"), Some("tell")) => "tell",
+        (first, _) => ROUTES.into_iter().find(|route| Some(*route) == first).unwrap_or("other"),
+    }
 }
 
-/// Handlers of anything but single messages are boxed, so that the future of every request stays small.
-async fn route(server: &Server, request: Request) -> Result<Response, Error> {
+/// Answers a request, in the trace that it names. W3C Trace Context requires that an invalid `traceparent` is ignored.
+pub async fn answer(server: &Server, request: Request) -> Result<Response, Error> {
+    let parent = request.headers().get(TRACEPARENT).and_then(|parent| parent.to_str().ok());
+    match parent.filter(|parent| parent.parse::<Traceparent>().is_ok()).map(String::from) {
+        Some(parent) => in_trace(&parent, Box::pin(authenticate(server, request))).expect("it was parsed above").await,
+        None => authenticate(server, request).await,
+    }
+}
+
+/// Answers the paths that need no token, and passes the others on with their caller.
+async fn authenticate(server: &Server, request: Request) -> Result<Response, Error> {
     let uri = request.uri().clone();
-    let parts = uri.path().split('/').skip(1).map(query::decode).collect::<Result<Vec<Cow<str>>, _>>()?;
+    let parts = server.site.local_path(uri.path()).split('/').skip(1).map(query::decode);
+    let parts = parts.collect::<Result<Vec<Cow<str>>, _>>()?;
     let path: Vec<&str> = parts.iter().map(AsRef::as_ref).collect();
     let method = if request.method() == Method::HEAD { Method::GET } else { request.method().clone() };
     match (&method, &path[..]) {
-        (&Method::POST, ["actors", of, key, "ask"]) => actors::ask(server, request, of, key).await,
-        (&Method::POST, ["actors", of, key, "tell"]) => actors::tell(server, request, of, key).await,
-        (&Method::POST, ["actors", of, "ask"]) => Box::pin(batches::ask(server, request, of)).await,
-        (&Method::POST, ["actors", of, "tell"]) => Box::pin(batches::tell(server, request, of)).await,
-        (&Method::GET, [""]) => console::page(&request).map_or_else(|| index(&request), Ok),
-        (_, ["console", below @ ..]) => Box::pin(console::answer(server, request, below)).await,
-        (&Method::GET, ["openapi.json"]) => openapi::serve(server, &request),
-        (&Method::GET, ["actors"]) => Box::pin(actors::types(server, request, None)).await,
-        (&Method::GET, ["actors", of]) => Box::pin(actors::types(server, request, Some(of))).await,
-        (&Method::GET, ["actors", of, key]) => Box::pin(actors::state(server, request, of, key)).await,
-        (&Method::GET, ["tables", of]) => Box::pin(tables::rows(server, request, of)).await,
-        (&Method::GET, ["tables", of, "count"]) => Box::pin(tables::count(server, request, of)).await,
-        (&Method::GET, ["changes", of]) => Box::pin(changes::follow(server, request, of)).await,
-        (_, ["actors", _, _, "ask" | "tell"]) => Err(Error::method(&method, POST)),
+        (&Method::GET, []) => return Ok(to_root(server.site.prefix())),
+        (&Method::GET, [""]) => return console::page(&request).map_or_else(|| index(server, &request), Ok),
+        (&Method::GET, ["ready"]) => return metrics::ready(server),
+        (&Method::GET, ["metrics"]) => return Ok(metrics::scrape(server)),
+        (_, ["" | "ready" | "metrics"]) => return Err(Error::method(&method, GET)),
+        (_, ["console", name]) => {
+            if let Some(file) = console::file(name) {
+                return if method == Method::GET { Ok(file) } else { Err(Error::method(&method, GET)) };
+            }
+        }
+        _ => {}
+    }
+    let caller = if server.site.has_login {
+        let token = callers::token_of(&request, path.first() == Some(&"changes"))?;
+        server.callers.of_token(token).await?
+    } else {
+        server.callers.own.clone()
+    };
+    route(server, &caller, request, &method, &path).await.map_err(|error| caller.explain(error))
+}
+
+/// Handlers of anything but single messages are boxed, so that the future of every request stays small.
+async fn route(
+    server: &Server,
+    caller: &Caller,
+    request: Request,
+    method: &Method,
+    path: &[&str],
+) -> Result<Response, Error> {
+    match (method, path) {
+        (&Method::POST, ["actors", of, key, "ask"]) => actors::ask(caller, request, of, key).await,
+        (&Method::POST, ["actors", of, key, "tell"]) => actors::tell(caller, request, of, key).await,
+        (&Method::POST, ["actors", of, "ask"]) => Box::pin(batches::ask(caller, request, of)).await,
+        (&Method::POST, ["actors", of, "tell"]) => Box::pin(batches::tell(caller, request, of)).await,
+        (_, ["console", below @ ..]) => Box::pin(console::answer(caller, request, below)).await,
+        (&Method::GET, ["openapi.json"]) => openapi::serve(&server.site, caller, &request),
+        (&Method::GET, ["actors"]) => Box::pin(actors::types(caller, request, None)).await,
+        (&Method::GET, ["actors", of]) => Box::pin(actors::types(caller, request, Some(of))).await,
+        (&Method::GET, ["actors", of, key]) => Box::pin(actors::state(caller, request, of, key)).await,
+        (&Method::DELETE, ["actors", of, key]) => Box::pin(actors::delete(caller, request, of, key)).await,
+        (&Method::GET, ["tables", of]) => Box::pin(tables::rows(caller, request, of)).await,
+        (&Method::GET, ["tables", of, "count"]) => Box::pin(tables::count(caller, request, of)).await,
+        (&Method::GET, ["changes", of]) => Box::pin(changes::follow(caller, request, of)).await,
+        (_, ["actors", _, _, "ask" | "tell"]) => Err(Error::method(method, POST)),
         // An actor may have the name `ask`.
-        (_, ["actors", _, "ask" | "tell"]) => Err(Error::method(&method, "GET, HEAD, POST")),
-        (
-            _,
-            ["" | "openapi.json" | "actors"]
-            | ["actors" | "tables" | "changes", _]
-            | ["actors", _, _]
-            | ["tables", _, "count"],
-        ) => Err(Error::method(&method, GET)),
+        (_, ["actors", _, "ask" | "tell"]) => Err(Error::method(method, "GET, HEAD, POST, DELETE")),
+        (_, ["actors", _, _]) => Err(Error::method(method, "GET, HEAD, DELETE")),
+        (_, ["openapi.json" | "actors"] | ["actors" | "tables" | "changes", _] | ["tables", _, "count"]) => {
+            Err(Error::method(method, GET))
+        }
         _ => Err(Error::new(
             Kind::NotFound,
-            format!("there is no path `{}`: /openapi.json lists all. A `/` in a key is written `%2F`", uri.path()),
+            format!(
+                "there is no path `{}`: /openapi.json lists all. A `/` in a key is written `%2F`",
+                request.uri().path()
+            ),
         )),
     }
 }
 
-fn index(request: &Request) -> Result<Response, Error> {
+/// Redirects the bare prefix, because the console names its files relative to the page.
+fn to_root(prefix: &str) -> Response {
+    let mut response = body::empty(StatusCode::PERMANENT_REDIRECT);
+    response.headers_mut().extend(HeaderValue::from_str(&format!("{prefix}/")).ok().map(|root| (LOCATION, root)));
+    response
+}
+
+fn index(server: &Server, request: &Request) -> Result<Response, Error> {
     Query::parse(request.uri(), &[])?;
-    Ok(body::json(&json!({"ringhold": env!("CARGO_PKG_VERSION"), "openapi": "/openapi.json", "actors": "/actors"})))
+    let [openapi, actors] = ["openapi.json", "actors"].map(|path| format!("{}/{path}", server.site.prefix()));
+    Ok(body::json(&json!({"ringhold": env!("CARGO_PKG_VERSION"), "openapi": openapi, "actors": actors})))
 }

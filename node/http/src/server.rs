@@ -3,24 +3,28 @@
 use std::convert::Infallible;
 use std::pin::pin;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::Duration;
 
-use hyper::header::{CACHE_CONTROL, CONNECTION, HeaderValue, X_CONTENT_TYPE_OPTIONS};
+use hyper::header::{CACHE_CONTROL, CONNECTION, HeaderName, HeaderValue, X_CONTENT_TYPE_OPTIONS};
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
+use hyper::{Method, StatusCode};
 use hyper_util::rt::{TokioIo, TokioTimer};
-use ringhold_client::client;
-use ringhold_client::client::dynamic::Supervisor;
+use ringhold_client::client::{self, Code, Failed};
 use tokio::io::{copy, sink};
 use tokio::sync::{Semaphore, watch};
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
 use super::body::{READ_TIMEOUT, Request, Response};
-use super::console::Console;
+use super::callers::Callers;
 use super::error::{Error, Kind};
-use super::listen::Listener;
+use super::https::Https;
+use super::listen::{Listener, Stream};
 use super::malformed::ErrorRewriter;
-use super::{TypeVersion, guard, routes};
+use super::metrics::Metrics;
+use super::site::{self, Site};
+use super::{Options, accept, routes, sse};
 
 /// How many connections beyond the limit may wait for their 503. Further ones are closed without an answer.
 const REFUSALS_MAX: usize = 64;
@@ -29,49 +33,58 @@ const LINGER: Duration = Duration::from_secs(2);
 /// The most that a request line and its headers may take. A cursor of a large cluster has tens of kilobytes.
 const HEAD_BYTES_MAX: usize = 256 << 10;
 
+const KEEP_ALIVE: HeaderName = HeaderName::from_static("keep-alive");
+
 /// The state that all requests share.
 pub struct Server {
-    pub cluster: Arc<Supervisor>,
-    pub console: Console,
-    pub type_version: TypeVersion,
-    /// How long a request waits for the cluster, unless it has a `timeout`.
-    pub deadline: Duration,
-    connections_max: u16,
+    pub site: Site,
+    pub callers: Callers,
+    pub metrics: Metrics,
+    pub connections_max: u16,
     connections: Arc<Semaphore>,
+    https: Option<Https>,
+    idle_timeout: Duration,
+    /// Announces the idle timeout.
+    keep_alive: HeaderValue,
     stopping: watch::Sender<bool>,
 }
 
 impl Server {
-    pub fn new(
-        cluster: Arc<Supervisor>,
-        console: Console,
-        type_version: TypeVersion,
-        deadline: Duration,
-        connections_max: u16,
-    ) -> Server {
-        let connections = Arc::new(Semaphore::new(connections_max.into()));
-        Server {
-            cluster,
-            console,
-            type_version,
-            deadline,
-            connections_max,
-            connections,
-            stopping: watch::Sender::new(false),
-        }
+    /// Loads the HTTPS certificate, and makes the first attempt to connect to the cluster.
+    pub async fn start(options: Options) -> Result<Server, client::Error> {
+        let Options { login, public_url, allowed_origins, max_connections, idle_timeout, .. } = options;
+        let https = options.https.map(Https::load).transpose();
+        let https = https.map_err(|why| client::Error::Failed(Failed::new(Code::ClientSetup, why)))?;
+        let (stopping, is_stopping) = watch::channel(false);
+        let callers = Callers::start(options.client, options.type_version, options.files, is_stopping).await?;
+        let keep_alive = format!("timeout={}", idle_timeout.as_secs());
+        Ok(Server {
+            site: Site { has_login: login, is_https: https.is_some(), public_url, allowed_origins },
+            callers,
+            metrics: Metrics::new(),
+            connections_max: max_connections,
+            connections: Arc::new(Semaphore::new(max_connections.into())),
+            https,
+            idle_timeout,
+            keep_alive: HeaderValue::from_str(&keep_alive).expect("the text is ASCII"),
+            stopping,
+        })
     }
 
-    /// Resolves once the server has begun to stop. Endless streams close then.
-    pub fn stopping(&self) -> impl Future<Output = ()> + Send + use<> {
-        let mut stopping = self.stopping.subscribe();
-        async move { drop(stopping.wait_for(|stops| *stops).await) }
+    pub fn open_connections(&self) -> usize {
+        usize::from(self.connections_max) - self.connections.available_permits()
+    }
+
+    /// Resolves once the server has begun to stop.
+    async fn stopping(&self) {
+        let _ = self.stopping.subscribe().wait_for(|stops| *stops).await;
     }
 
     /// Serves each connection in a separate task.
     pub async fn accept(self: &Arc<Self>, listener: &Listener) -> Infallible {
         let refusals = Arc::new(Semaphore::new(REFUSALS_MAX));
         loop {
-            let mut stream = match listener.accept().await {
+            let stream = match listener.accept().await {
                 Ok(stream) => stream,
                 Err(error) => {
                     // The process has probably run out of file descriptors, until a connection closes.
@@ -85,6 +98,8 @@ impl Server {
             let Ok(slot) = admitted.or_else(|_| refusals.clone().try_acquire_owned()) else { continue };
             let server = self.clone();
             tokio::spawn(async move {
+                let _slot = slot;
+                let Some(mut stream) = server.secure(stream, has_room).await else { return };
                 let mut connection = ErrorRewriter::new(&mut *stream);
                 let ended = server.serve(&mut connection, has_room).await;
                 let _ = timeout(LINGER, connection.finish(ended)).await;
@@ -93,40 +108,81 @@ impl Server {
                     _ = timeout(LINGER, async { copy(&mut stream, &mut sink()).await }) => {}
                     () = server.stopping() => {}
                 }
-                drop(slot);
             });
         }
     }
 
+    /// Performs the TLS handshake, if the server has a certificate.
+    async fn secure(&self, stream: Box<dyn Stream>, has_room: bool) -> Option<Box<dyn Stream>> {
+        let Some(https) = &self.https else { return Some(stream) };
+        let handshake = Box::pin(https.acceptor().accept(stream));
+        match timeout(first_request_timeout(has_room), handshake).await.ok()? {
+            Ok(stream) => Some(Box::new(stream)),
+            Err(why) => {
+                tracing::debug!("a TLS handshake failed: {why}");
+                None
+            }
+        }
+    }
+
     async fn serve(&self, stream: &mut ErrorRewriter<'_>, has_room: bool) -> hyper::Result<()> {
-        let service = service_fn(|request| async move { Ok::<_, Infallible>(self.answer(request, has_room).await) });
+        let has_request = AtomicBool::new(false);
+        let service = service_fn(|request| {
+            has_request.store(true, Relaxed);
+            async move { Ok::<_, Infallible>(self.answer(request, has_room).await) }
+        });
         let connection = http1::Builder::new()
             .timer(TokioTimer::new())
-            .header_read_timeout(if has_room { READ_TIMEOUT } else { LINGER })
+            // hyper's timer also runs between requests.
+            .header_read_timeout(self.idle_timeout)
             .max_buf_size(HEAD_BYTES_MAX)
+            .max_header_size(HEAD_BYTES_MAX)
+            // A client that closes its sending side still wants the answer (RFC 9112, section 9.6).
+            .half_close(true)
             // Most answers are small: copying them behind their headers costs less than a vectored write.
             .writev(false)
             .serve_connection(TokioIo::new(stream), service);
         let mut connection = pin!(connection);
+        let unused = async {
+            sleep(first_request_timeout(has_room)).await;
+            if has_request.load(Relaxed) {
+                std::future::pending::<()>().await;
+            }
+        };
         tokio::select! {
             biased;
             ended = connection.as_mut() => return ended,
+            () = unused => return Ok(()),
             () = self.stopping() => connection.as_mut().graceful_shutdown(),
         }
         connection.await
     }
 
     async fn answer(&self, request: Request, has_room: bool) -> Response {
-        let answered = match guard::check(&request) {
-            Ok(()) if has_room => routes::answer(self, request).await,
-            Ok(()) => Err(self.full()),
-            Err(refused) => Err(refused),
+        let (began, route) = (Instant::now(), routes::name(self.site.local_path(request.uri().path())));
+        let is_event_source = route == "changes" && accept::names(request.headers(), sse::EVENT_STREAM);
+        let (answered, origin) = match self.site.check(&request) {
+            Err(refused) => (Err(refused), None),
+            Ok(origin) if !has_room => (Err(self.full()), origin),
+            Ok(origin @ Some(_)) if request.method() == Method::OPTIONS => (Ok(site::preflight()), origin),
+            Ok(origin) => (routes::answer(self, request).await, origin),
         };
-        let mut response = answered.unwrap_or_else(Error::into_response);
+        let status: StatusCode = answered.as_ref().map_or_else(Error::status, Response::status);
+        self.metrics.record(route, status, began.elapsed());
+        let mut response = match answered {
+            Ok(response) => response,
+            Err(error) if is_event_source && error.is_temporary() => sse::retry_later(&error),
+            Err(error) => error.into_response(),
+        };
         let headers = response.headers_mut();
         headers.insert(X_CONTENT_TYPE_OPTIONS, const { HeaderValue::from_static("nosniff") });
         headers.entry(CACHE_CONTROL).or_insert(const { HeaderValue::from_static("no-store") });
-        if !has_room {
+        if let Some(origin) = origin {
+            site::allow(origin, headers);
+        }
+        if has_room {
+            headers.insert(KEEP_ALIVE, self.keep_alive.clone());
+        } else {
             headers.insert(CONNECTION, HeaderValue::from_static("close"));
         }
         response
@@ -140,14 +196,17 @@ impl Server {
         )
     }
 
-    /// Waits for open requests until the deadline, and for running actions. Then closes the client.
+    /// Waits for open requests until the deadline, and for running actions. Then closes the clients.
     ///
     /// # Errors
     /// If tells may not have reached their node.
     pub async fn stop(&self) -> Result<(), client::Error> {
         self.stopping.send_replace(true);
-        let _ = timeout(self.deadline, self.connections.acquire_many(self.connections_max.into())).await;
-        self.console.finish_actions().await;
-        self.cluster.close().await
+        let _ = timeout(self.callers.own.deadline, self.connections.acquire_many(self.connections_max.into())).await;
+        self.callers.close().await
     }
+}
+
+fn first_request_timeout(has_room: bool) -> Duration {
+    if has_room { READ_TIMEOUT } else { LINGER }
 }

@@ -1,19 +1,24 @@
 //! [Server-sent events](https://html.spec.whatwg.org/multipage/server-sent-events.html).
+//!
+//! An `EventSource` reconnects whenever a stream ends, and gives up for good on any status but 200. So a temporary failure must be a
+//! stream that ends, and a permanent one must be a status.
 
-use std::convert::Infallible;
 use std::time::Duration;
 
+use hyper::header::HeaderValue;
 use tokio::sync::mpsc;
 use tokio::time::timeout;
 
 use super::body::{self, Response};
+use super::callers::Caller;
 use super::error::Error;
-use super::server::Server;
 
 pub const EVENT_STREAM: &str = "text/event-stream";
 
-/// After this much silence a comment is sent, so that neither the reader nor a proxy takes the stream for dead.
-const KEEP_ALIVE: Duration = Duration::from_secs(10);
+/// After this much silence a comment is sent. A proxy then keeps the stream open, and the server notices a reader that has left.
+const KEEP_ALIVE: Duration = Duration::from_secs(3);
+/// Tells an `EventSource` to reconnect after a second.
+const RETRY: &[u8] = b"retry: 1000\n\n";
 
 /// Sends the events of a stream.
 pub struct Events(mpsc::Sender<Vec<u8>>);
@@ -26,29 +31,35 @@ impl Events {
     }
 }
 
-/// Answers with the events of a task, until the reader leaves or the server stops. If the task fails, the last event is `failed`.
-pub fn stream<F>(server: &Server, produce: impl FnOnce(Events) -> F) -> Response
+/// Answers with the events of a task, until it returns, the reader leaves, its token expires or the server stops.
+pub fn stream<F>(caller: &Caller, produce: impl FnOnce(Events) -> F) -> Response
 where
-    F: Future<Output = Result<Infallible, Error>> + Send + 'static,
+    F: Future<Output = ()> + Send + 'static,
 {
     let (to, mut events) = mpsc::channel(1);
-    let (producing, stopping) = (produce(Events(to.clone())), server.stopping());
-    let producing = async move {
-        let Err(error) = producing.await;
-        let _ = to.send(event("failed", None, error.to_json().to_string().as_bytes())).await;
-    };
-    body::streamed(EVENT_STREAM, |writer| async move {
+    let (producing, ended) = (produce(Events(to)), caller.ended());
+    let mut response = body::streamed(EVENT_STREAM, |writer| async move {
         let forwarding = async {
+            writer.write(RETRY).await?;
             while let Some(chunk) = timeout(KEEP_ALIVE, events.recv()).await.unwrap_or_else(|_| Some(b":\n\n".into())) {
                 writer.write(chunk).await?;
             }
-            Ok(())
+            Ok::<(), Error>(())
         };
         tokio::select! {
-            ended = async { tokio::try_join!(forwarding, async { producing.await; Ok(()) }) } => ended.map(drop),
-            () = stopping => Ok(()),
+            done = async { tokio::try_join!(forwarding, async { producing.await; Ok(()) }) } => done.map(drop),
+            () = ended => Ok(()),
         }
-    })
+    });
+    // Otherwise nginx holds the events back until its buffer is full.
+    response.headers_mut().insert("x-accel-buffering", HeaderValue::from_static("no"));
+    response
+}
+
+/// Answers with a stream that reports a temporary error and ends.
+pub fn retry_later(error: &Error) -> Response {
+    let failed = event("failed", None, error.to_json().to_string().as_bytes());
+    body::whole(EVENT_STREAM, [RETRY, failed.as_slice()].concat())
 }
 
 fn event(name: &str, id: Option<&str>, json: &[u8]) -> Vec<u8> {

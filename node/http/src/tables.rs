@@ -1,18 +1,18 @@
 //! `/tables`: the actors of a type at one moment.
 
 use hyper::Version;
-use hyper::header::{ACCEPT, HeaderMap};
 use ringhold_actor::json::TypeNames;
 use ringhold_actor::schema::Schema;
 use ringhold_client::client::dynamic::Session;
 use ringhold_client::client::{Table, TableError, Untyped};
-use ringhold_table::{Filter, Order, Rows, Selection};
+use ringhold_table::{CSV_BOM, CsvText, Filter, Order, Rows, Selection};
 use serde_json::json;
 
+use super::accept;
 use super::body::{self, JSON, JSON_LINES, Request, Response};
+use super::callers::Caller;
 use super::error::{Error, Kind};
 use super::query::Query;
-use super::server::Server;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Format {
@@ -28,31 +28,37 @@ const FORMATS: [(Format, &str, &str); 3] = [
     (Format::Csv, "csv", "text/csv; charset=utf-8"),
 ];
 
-pub async fn count(server: &Server, request: Request, type_name: &str) -> Result<Response, Error> {
+pub async fn count(caller: &Caller, request: Request, type_name: &str) -> Result<Response, Error> {
     let query = Query::parse(request.uri(), &["where", "tenant", "timeout"])?;
-    let session = server.cluster.session()?;
-    let (table, at_us) = open(server, &session, &session.find(type_name)?.schema, &query).await?;
+    let session = caller.cluster.session()?;
+    let (table, at_us) = open(caller, &session, &session.find(type_name)?.schema, &query).await?;
     Ok(body::json(&json!({"type": type_name, "at_us": at_us, "count": table.count().await?})))
 }
 
-pub async fn rows(server: &Server, request: Request, type_name: &str) -> Result<Response, Error> {
+pub async fn rows(caller: &Caller, request: Request, type_name: &str) -> Result<Response, Error> {
     if request.version() < Version::HTTP_11 {
         return Err(Error::invalid(
-            "cannot send a table over HTTP/1.0, where a truncated one would look complete: use \
-                                   HTTP/1.1",
+            "cannot send a table over HTTP/1.0, where a truncated one would look complete: use HTTP/1.1 (in nginx: \
+             `proxy_http_version 1.1`)",
         ));
     }
-    let query = Query::parse(request.uri(), &["where", "sort", "limit", "columns", "tenant", "format", "timeout"])?;
+    let known = ["where", "sort", "limit", "columns", "tenant", "format", "escape", "bom", "timeout"];
+    let query = Query::parse(request.uri(), &known)?;
     let named = |name: &str| FORMATS.into_iter().find(|format| format.1 == name).ok_or("write jsonl, json or csv");
-    let (format, _, content_type) = query.value("format", named)?.unwrap_or_else(|| accepted(request.headers()));
-    let session = server.cluster.session()?;
-    let (table, at_us) = open(server, &session, &session.find(type_name)?.schema, &query).await?;
+    let accepted = accept::preferred(request.headers(), &FORMATS.map(|format| format.2)).unwrap_or(0);
+    let (format, _, content_type) = query.value("format", named)?.unwrap_or(FORMATS[accepted]);
+    if let Some(name) = ["escape", "bom"].into_iter().find(|name| query.text(name).is_some() && format != Format::Csv) {
+        return Err(Error::invalid(format!("the parameter `{name}` applies only to CSV: add `format=csv`")));
+    }
+    let (is_escaped, has_bom) = (query.text("escape").is_none() || query.flag("escape")?, query.flag("bom")?);
+    let session = caller.cluster.session()?;
+    let (table, at_us) = open(caller, &session, &session.find(type_name)?.schema, &query).await?;
     let mut batches = table.batches()?;
     // Until the first rows are there, a failure can still have its status.
     let mut next = batches.next().await?;
     let matching = batches.matched();
     let mut response = body::streamed(content_type, |writer| async move {
-        let (mut out, mut is_first) = (Vec::new(), true);
+        let (mut out, mut is_first) = (if has_bom { CSV_BOM.to_vec() } else { Vec::new() }, true);
         match format {
             Format::Csv => batches.selection().write_csv_header(&mut out),
             Format::Json => out.push(b'['),
@@ -65,7 +71,8 @@ pub async fn rows(server: &Server, request: Request, type_name: &str) -> Result<
             let session = session.clone();
             let chunk = aside(move || {
                 match format {
-                    Format::Csv => rows.write_csv(&session.names, &mut out),
+                    Format::Csv if is_escaped => rows.write_csv(&session.names, &mut out),
+                    Format::Csv => rows.write_csv_with(CsvText::Unchanged, &session.names, &mut out),
                     Format::Json => write_items(&rows, &session.names, &mut out),
                     Format::JsonLines => rows.write_json_lines(&session.names, &mut out),
                 }
@@ -88,15 +95,15 @@ pub async fn rows(server: &Server, request: Request, type_name: &str) -> Result<
 
 /// Checks the query, and takes a snapshot for it. Returns the table and its moment.
 async fn open(
-    server: &Server,
+    caller: &Caller,
     session: &Session,
     schema: &Schema,
     query: &Query,
 ) -> Result<(Table<Untyped>, u64), Error> {
     check(query, schema)?;
-    let (rows_max, limit) = (query.number("limit")?, query.timeout(server.deadline)?);
+    let (rows_max, limit) = (query.number("limit")?, query.timeout(caller.deadline)?);
     let tenant = query.other_tenant(&session.client.admin().within(limit)).await?;
-    let snapshot = session.client.snapshot_within(limit).await?;
+    let snapshot = caller.snapshots.take(&session.client, limit).await?;
     if !snapshot.lacking().is_empty() {
         return Err(TableError::Incomplete(snapshot.lacking().to_vec()).into());
     }
@@ -121,21 +128,6 @@ pub fn check(query: &Query, schema: &Schema) -> Result<(), Error> {
     query.value("where", |text| Filter::parse(text, &schema.state))?;
     query.value("sort", |text| Order::parse(text, &schema.state))?;
     query.value("columns", |text| Selection::parse(Some(text), &schema.state)).map(drop)
-}
-
-/// Returns the format that `Accept` prefers; JSON lines if it names none.
-fn accepted(headers: &HeaderMap) -> (Format, &'static str, &'static str) {
-    let ranges =
-        headers.get_all(ACCEPT).iter().filter_map(|value| value.to_str().ok()).flat_map(|value| value.split(','));
-    let mut best = (0.0, FORMATS[0]);
-    for range in ranges {
-        let mut parts = range.split(';').map(str::trim);
-        let name = parts.next().unwrap_or_default().to_ascii_lowercase();
-        let quality = parts.find_map(|part| part.strip_prefix("q=")?.parse().ok()).unwrap_or(1.0);
-        let format = FORMATS.into_iter().find(|format| format.2.split(';').next() == Some(&name));
-        best = format.filter(|_| quality > best.0).map_or(best, |format| (quality, format));
-    }
-    best.1
 }
 
 /// Appends rows as JSON objects with commas between them.

@@ -100,10 +100,10 @@ pub(super) enum Command {
     #[command(subcommand)]
     Actor(ActorCommand),
 
-    /// Serve actors and tables over HTTP to the programs of this machine, until SIGTERM or SIGINT
+    /// Serve actors, tables and the console over HTTP, until SIGTERM or SIGINT
     ///
-    /// Anyone who can connect acts with the gateway's certificate. /openapi.json describes the requests, and --deadline
-    /// is their default timeout. With --json, the command prints one line with its address once it listens.
+    /// Without --login, anyone who can connect acts with the gateway's certificate. /openapi.json describes the requests,
+    /// and --deadline is their default timeout. With --json, the command prints one line with its address once it listens.
     Http(http::Options),
 
     /// Manage the checkpoints in the data directory of a stopped node

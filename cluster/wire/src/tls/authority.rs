@@ -452,14 +452,15 @@ pub fn pem_certificates(pem: &str, path: &Path) -> Result<Vec<CertificateDer<'st
     all.map_err(|e| Error::Pem { what: "certificate", path: path.into(), detail: e.to_string() })
 }
 
+/// The bytes before an Ed25519 key in PKCS#8 v1 (RFC 8410 §7).
+pub(super) const KEY_PREFIX: [u8; 16] =
+    [0x30, 0x2e, 0x02, 0x01, 0x00, 0x30, 0x05, 0x06, 0x03, 0x2b, 0x65, 0x70, 0x04, 0x22, 0x04, 0x20];
+
 /// Creates an Ed25519 key from 32 random bytes of the network, so that simulated runs are repeatable.
 pub fn make_key(network: &dyn Network) -> Result<KeyPair, Error> {
-    // PKCS#8 v1 (RFC 8410 §7): the bytes before the key are constant.
-    const PREFIX: [u8; 16] =
-        [0x30, 0x2e, 0x02, 0x01, 0x00, 0x30, 0x05, 0x06, 0x03, 0x2b, 0x65, 0x70, 0x04, 0x22, 0x04, 0x20];
-    let mut der = PREFIX.to_vec();
-    der.resize(PREFIX.len() + 32, 0);
-    network.random(&mut der[PREFIX.len()..]);
+    let mut der = KEY_PREFIX.to_vec();
+    der.resize(KEY_PREFIX.len() + 32, 0);
+    network.random(&mut der[KEY_PREFIX.len()..]);
     KeyPair::from_pkcs8_der_and_sign_algo(&PrivatePkcs8KeyDer::from(der), &PKCS_ED25519)
         .map_err(|e| Error::Make { what: "a key".into(), detail: e.to_string() })
 }

@@ -265,6 +265,11 @@ pub fn serial_of_pem(pem: &str) -> Option<String> {
     Facts::of(&certificate).map(|facts| hex(facts.serial_number()))
 }
 
+/// Returns the expiry of the first certificate in a PEM text, in seconds since the Unix epoch.
+pub fn expiry_of_pem(pem: &str) -> Option<u64> {
+    Some(Facts::of(&CertificateDer::from_pem_slice(pem.as_bytes()).ok()?)?.not_after_s)
+}
+
 pub(super) fn private_key(path: &Path) -> Result<PrivateKeyDer<'static>, Error> {
     let pem = fs::read(path).map_err(|source| Error::Read { what: "key", path: path.into(), source })?;
     PrivateKeyDer::from_pem_slice(&pem).map_err(|e| Error::Pem {

@@ -18,6 +18,7 @@
 //! The node receives certificates for keys that it has generated itself: see `ringhold_cluster::enrol`. The authority's key stays where
 //! the authority was created. It is handed over only for a token that contains [`AUTHORITY_NAME`] too.
 
+mod access;
 mod authority;
 mod facts;
 mod identity;
@@ -41,10 +42,11 @@ use rustls::{CertificateError, DigitallySignedStruct, DistinguishedName, Signatu
 use crate::network::Network;
 use crate::wire;
 
+pub use access::AccessToken;
 pub use authority::{Authority, Issued, TOKEN_VALIDITY_MAX, keep_key, replace_pair, write_folder};
 pub use authority::{identity_under, make_key, pem_certificates};
 pub use facts::Facts;
-pub use identity::{Identity, holder_of, serial_of, serial_of_pem};
+pub use identity::{Identity, expiry_of_pem, holder_of, serial_of, serial_of_pem};
 use identity::{Pair, private_key};
 pub use principal::{DEFAULT_TENANT, Grant, Permission, Principal, TENANT_BYTES_MAX, check_tenant};
 pub use signing::{SigningRequest, hex, unhex};

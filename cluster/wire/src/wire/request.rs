@@ -95,6 +95,12 @@ pub enum Request {
     Edit(super::EditRequest),
     /// The recent metrics, slow asks and traces that nodes keep in memory.
     Recent(super::recent::Request),
+    /// The last lines of the node's audit log, the newest first. Nodes of release 0.1 do not know it.
+    Audit {
+        /// Whether to read the separate log of issued certificates, which other changes never displace.
+        issued_only: bool,
+        limit: u32,
+    },
 }
 
 impl Request {
@@ -104,6 +110,7 @@ impl Request {
             Request::OfActor { .. } | Request::BusyOfTenants(_) | Request::Cluster(admin::Request::Balancing) => 8,
             Request::Cluster(admin::Request::Disks | admin::Request::Scrub) => 8,
             Request::Tenancy | Request::Table(_) | Request::Edit(_) | Request::Recent(_) => 8,
+            Request::Audit { .. } => 8,
             Request::Cluster(admin::Request::RemoveTenant { .. } | admin::Request::TenantCount { .. }) => 8,
             Request::DeadLettersOf { .. }
             | Request::Busy(_)
@@ -233,6 +240,8 @@ pub enum Response {
     Table(super::table::Response),
     Edit(super::EditResponse),
     Recent(super::recent::Response),
+    /// Each line is a JSON object.
+    Audit(Vec<String>),
 }
 
 /// Whose actors a client reaches.

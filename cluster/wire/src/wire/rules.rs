@@ -174,6 +174,7 @@ rules! {
         Request::Retry { .. } => Rule::operate("make a device retry its GPU"),
         Request::Drain { .. } => Rule::operate("stop a node"),
         Request::LogLevel { .. } => Rule::operate("change how much a node logs"),
+        Request::Audit { .. } => Rule::new("read the audit log", Permission::Operate, false),
         Request::TenantUse => Rule::observe("read what tenants use of a node"),
     }
     through {

@@ -61,7 +61,7 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use ringhold_actor::actor::{Actor, MessageOf};
-use ringhold_actor::id::{ActorId, Key};
+use ringhold_actor::id::{ActorId, Key, shard_of};
 use ringhold_actor::plain::Plain;
 use ringhold_wire::backoff::Backoff;
 use ringhold_wire::network::{BoxFuture, Network, RealNetwork, joined};
@@ -76,6 +76,7 @@ pub use edit::{EditError, Edited, Existing, Import, ImportOptions};
 pub use error::each;
 pub use error::{AskError, Error};
 pub use many::{ManyError, WINDOW};
+use outbox::Outbox;
 use retry::retry;
 pub use ringhold_actor::message::Reason;
 pub use ringhold_table::{ArrowArray, ArrowSchema, Column, Columns, DataType, Primitive, Row, Rows, Selection};
@@ -411,15 +412,32 @@ impl Client {
     /// [`Error::ConnectionLost`] if the delivery of some tells since the last flush can no longer be determined.
     /// [`Error::Stuck`] if a node accepts nothing for [`Options::stuck_after`]; another flush continues waiting.
     pub fn flush(&self) -> BoxFuture<'_, Result<(), Error>> {
-        Box::pin(async move {
-            let shared = self.shared();
-            let target = shared.outbox.lock().pushed;
-            shared.unless_stuck(|outbox| outbox.unconfirmed(target).collect(), self.confirmed(target)).await
-        })
+        Box::pin(self.flush_shards(None))
     }
 
-    /// Waits until everything up to this message is admitted.
-    async fn confirmed(&self, target: u64) -> Result<(), Error> {
+    /// Like [`Client::flush`], but waits only for the nodes that own these keys. Another node that is down does not delay it.
+    pub fn flush_to(&self, keys: &[Key]) -> BoxFuture<'_, Result<(), Error>> {
+        let mut shards: Vec<u16> = keys.iter().map(|key| shard_of(*key) as u16).collect();
+        shards.sort_unstable();
+        shards.dedup();
+        Box::pin(async move { self.flush_shards(Some(&shards)).await })
+    }
+
+    /// Waits for the links that carry these shards, or for all. Messages change their link together with their shard.
+    async fn flush_shards(&self, shards: Option<&[u16]>) -> Result<(), Error> {
+        let shared = self.shared();
+        let target = shared.outbox.lock().pushed;
+        let waited_for = |outbox: &Outbox| -> Vec<usize> {
+            let carries = |link: &usize| {
+                shards.is_none_or(|shards| shards.iter().any(|shard| outbox.routes.of_shard(*shard) == *link))
+            };
+            outbox.unconfirmed(target).filter(carries).collect()
+        };
+        shared.unless_stuck(waited_for, self.confirmed(&waited_for)).await
+    }
+
+    /// Waits until no link is left to wait for.
+    async fn confirmed(&self, waited_for: &(dyn Fn(&Outbox) -> Vec<usize> + Sync)) -> Result<(), Error> {
         let shared = self.shared();
         loop {
             let changed = shared.changed.notified();
@@ -428,7 +446,7 @@ impl Client {
             // Check this first: a loss is recorded before it counts as confirmed.
             let (confirmed, failed) = {
                 let outbox = shared.outbox.lock();
-                (outbox.unconfirmed(target).next().is_none(), outbox.failed.clone())
+                (waited_for(&outbox).is_empty(), outbox.failed.clone())
             };
             shared.report_loss("a flush")?;
             if confirmed {

@@ -2,7 +2,7 @@
 //!
 //! A separate thread writes it, so that a full or unresponsive disk cannot block the node. Lines that
 //! could not be written are counted and logged. Each line is also an event in the node's log, with the target
-//! `ringhold::audit`.
+//! `ringhold::audit`. Lines about issued certificates are also written to `issued.log`, where other changes cannot displace them.
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, ErrorKind, Read, Seek, SeekFrom, Write};
@@ -21,11 +21,14 @@ use serde_json::{Map, Value, json};
 use crate::runtime::time::utc;
 
 const FILE: &str = "audit.log";
+const ISSUED_FILE: &str = "issued.log";
 /// A file that would grow beyond this becomes `audit.log.1`, the previous `audit.log.1` becomes `audit.log.2`, and so
 /// on.
 const FILE_BYTES_MAX: u64 = 8 << 20;
 /// How many earlier files are kept.
 const FILES_KEPT: u32 = 4;
+/// How much of a log's end is read for a client: this much for each requested line, and at most a whole file.
+const READ_BYTES_PER_LINE: u64 = 4 << 10;
 /// How many lines may wait to be written.
 const WAITING_MAX: usize = 1_024;
 /// How long a stopping node waits for the last lines.
@@ -35,18 +38,24 @@ const REPORT_INTERVAL: Duration = Duration::from_secs(60);
 
 /// An audit log that is being written.
 pub struct Audit {
-    lines: Option<SyncSender<String>>,
+    data_dir: PathBuf,
+    /// Each line comes with whether it records an issued certificate.
+    lines: Option<SyncSender<(String, bool)>>,
     ended: Mutex<Receiver<()>>,
 }
 
 impl Audit {
     /// Opens the audit log of a data directory, and appends to it.
     pub fn open(data_dir: &Path) -> Audit {
-        let (lines, waiting) = sync_channel(WAITING_MAX);
+        let (lines, waiting) = sync_channel::<(String, bool)>(WAITING_MAX);
         let (end, ended) = channel();
-        let mut files = Files { path: data_dir.join(FILE), open: None, lost: 0, reported: None };
+        let [mut files, mut issued] =
+            [FILE, ISSUED_FILE].map(|name| Files { path: data_dir.join(name), open: None, lost: 0, reported: None });
         let work = move || {
-            while let Ok(line) = waiting.recv() {
+            while let Ok((line, is_issue)) = waiting.recv() {
+                if is_issue {
+                    issued.add(line.clone());
+                }
                 files.add(line);
             }
             let _ = end.send(());
@@ -55,12 +64,34 @@ impl Audit {
         if let Err(why) = &made {
             tracing::error!("cannot start the audit log's thread: {why}");
         }
-        Audit { lines: made.is_ok().then_some(lines), ended: Mutex::new(ended) }
+        Audit { data_dir: data_dir.into(), lines: made.is_ok().then_some(lines), ended: Mutex::new(ended) }
     }
 
-    fn add(&self, line: String) {
+    /// Reads up to `limit` lines from the end of the log, the newest first. It blocks on the disk.
+    pub fn last_lines(&self, issued_only: bool, limit: usize) -> io::Result<Vec<String>> {
+        let path = self.data_dir.join(if issued_only { ISSUED_FILE } else { FILE });
+        let mut bytes_left = (limit as u64).saturating_mul(READ_BYTES_PER_LINE).min(FILE_BYTES_MAX);
+        let mut lines = Vec::new();
+        for path in [path.clone(), rotated(&path, 1)] {
+            let mut file = match File::open(path) {
+                Err(why) if why.kind() == ErrorKind::NotFound => continue,
+                file => file?,
+            };
+            let (start, mut bytes) = (file.metadata()?.len().saturating_sub(bytes_left), Vec::new());
+            file.seek(SeekFrom::Start(start))?;
+            bytes_left -= file.take(bytes_left).read_to_end(&mut bytes)? as u64;
+            let text = String::from_utf8_lossy(&bytes);
+            // The read may have begun within a line.
+            let whole = if start == 0 { &*text } else { text.split_once('\n').map_or("", |(_, rest)| rest) };
+            lines.extend(whole.lines().rev().map(String::from));
+        }
+        lines.truncate(limit);
+        Ok(lines)
+    }
+
+    fn add(&self, line: String, is_issue: bool) {
         let Some(lines) = &self.lines else { return };
-        if lines.try_send(line).is_err() {
+        if lines.try_send((line, is_issue)).is_err() {
             tracing::error!("dropped a line of the audit log: {WAITING_MAX} lines are already waiting for the disk");
         }
     }
@@ -126,7 +157,7 @@ impl Files {
     }
 
     fn rotate(&self) -> io::Result<()> {
-        let old = |number: u32| self.path.with_file_name(format!("{FILE}.{number}"));
+        let old = |number: u32| rotated(&self.path, number);
         for number in (1..FILES_KEPT).rev() {
             match fs::rename(old(number), old(number + 1)) {
                 Err(why) if why.kind() != ErrorKind::NotFound => return Err(why),
@@ -135,6 +166,11 @@ impl Files {
         }
         fs::rename(&self.path, old(1))
     }
+}
+
+/// Returns the path of an earlier file of a log.
+fn rotated(path: &Path, number: u32) -> PathBuf {
+    path.with_extension(format!("log.{number}"))
 }
 
 /// Opens a log for appending, and ends a line that a crash has truncated.
@@ -225,12 +261,13 @@ impl Change {
         self.is_over = true;
         let Value::Object(outcome) = outcome else { unreachable!("an outcome is an object") };
         self.line.extend(outcome);
+        let is_issue = self.line.contains_key("issued");
         let line = printable(&Value::Object(std::mem::take(&mut self.line)).to_string());
         if self.is_nodes {
             tracing::info!(target: "ringhold::audit", "{line}");
         }
         if let Some(audit) = &self.audit {
-            audit.add(line + "\n");
+            audit.add(line + "\n", is_issue);
         }
     }
 }
@@ -292,6 +329,24 @@ mod tests {
         assert_eq!(lines[0], first);
         assert_eq!((&lines[1]["outcome"], &lines[1]["why"]), (&json!("failed"), &json!("it is the last one")));
         assert_eq!((lines.len(), &lines[2]["outcome"]), (3, &json!("unknown")));
+    }
+
+    #[test]
+    fn the_last_lines_are_read_across_a_rotation_and_issued_certificates_outlast_it() {
+        let directory = tempfile::tempdir().unwrap();
+        let audit = Arc::new(Audit::open(directory.path()));
+        let mut change = Change::begin(Some(audit.clone()), 0, &By::Here, json!("a certificate"));
+        change.add("issued", "ab01".into());
+        change.end(Ok(()));
+        drop(audit);
+        fs::write(directory.path().join("audit.log.1"), format!("{}\n1\n2\n", "x".repeat(1 << 20))).unwrap();
+        fs::write(directory.path().join(FILE), "3\n4\n").unwrap();
+
+        let audit = Audit::open(directory.path());
+        assert_eq!(audit.last_lines(false, 3).unwrap(), ["4", "3", "2"]);
+        assert_eq!(audit.last_lines(false, 9).unwrap(), ["4", "3", "2", "1"], "no line is read in part");
+        let issued = audit.last_lines(true, 9).unwrap();
+        assert!(issued.len() == 1 && issued[0].contains("ab01"), "{issued:?}");
     }
 
     #[test]

@@ -136,8 +136,8 @@ impl Requests for Admin {
                     Ok(busy) => Response::BusyOfTenants(busy),
                     Err(failed) => Response::Failed(failed),
                 },
-                // Unreachable for clients: the server rewrites `OfActor` to `Inspect` or `StopActor`, and answers `Tenancy`.
-                Request::OfActor { .. } | Request::Tenancy => {
+                // Unreachable for clients: the server rewrites `OfActor` to `Inspect` or `StopActor`, and answers the others.
+                Request::OfActor { .. } | Request::Tenancy | Request::Audit { .. } => {
                     Response::Failed(Failed::new(Code::InvalidRequest, "only clients may send this request"))
                 }
                 Request::Settle { timeout_ms } => {

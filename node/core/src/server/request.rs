@@ -7,7 +7,8 @@ use quinn::{RecvStream, SendStream};
 use ringhold_cluster::fault::{Served, control_fault};
 use ringhold_kernels::id::Key;
 use ringhold_wire::counters::bump;
-use ringhold_wire::tls::{Token, hex, serial_of_pem};
+use ringhold_wire::network::joined;
+use ringhold_wire::tls::{Token, expiry_of_pem, hex, serial_of_pem};
 use ringhold_wire::wire::admin;
 use ringhold_wire::wire::{self, Code, ControlError, Request, Response};
 use serde_json::{Value, json};
@@ -74,6 +75,7 @@ pub(super) async fn request(
             shared.services().requests.request(request).await
         }
         Request::Tenancy => Response::Tenancy(shared.services().catalog.tenancy(session.tenant())),
+        Request::Audit { issued_only, limit } => audit_lines(shared, issued_only, limit).await,
         Request::Owners => Response::Owners(shared.services().ingress.owners()),
         Request::Table(wire::table::Request::Keep { .. } | wire::table::Request::Close { .. }) => {
             shared.services().requests.request(request).await
@@ -90,6 +92,7 @@ pub(super) async fn request(
         match &response {
             Response::Cluster(admin::Response::Certificate { certificate, .. }) => {
                 change.add("issued", serial_of_pem(certificate).into());
+                change.add("expires_s", expiry_of_pem(certificate).into());
             }
             Response::Cluster(admin::Response::Token { text, .. }) => {
                 change.add("issued", text.parse().ok().map(|token: Token| hex(&token.serial())).into());
@@ -121,6 +124,15 @@ pub(super) async fn request(
         shared.services().requests.request(close).await;
     }
     Ok(())
+}
+
+async fn audit_lines(shared: &Shared, issued_only: bool, limit: u32) -> Response {
+    // A node without a data directory has no audit log.
+    let Some(audit) = shared.audit.get().cloned() else { return Response::Audit(Vec::new()) };
+    match joined(tokio::task::spawn_blocking(move || audit.last_lines(issued_only, limit as usize))).await {
+        Ok(lines) => Response::Audit(lines),
+        Err(why) => Response::Failed(wire::Failed::new(Code::Storage, format!("cannot read the audit log: {why}"))),
+    }
 }
 
 /// Returns the semaphore that limits a request. Tables and edits may wait for long and are open to every tenant, so each tenant

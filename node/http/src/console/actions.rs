@@ -4,13 +4,14 @@
 
 use std::path::PathBuf;
 
+use ringhold_actor::suggest;
 use ringhold_client::client;
 use ringhold_client::client::admin::report::{self, deleted_replicas};
 use ringhold_client::client::admin::{
-    Grant, LetterFilter, Move, NodeNumber, Permission, Quota, Resilience, Tenant, check_settings, check_tenant_name,
-    letter_number,
+    ClusterStatus, Grant, LetterFilter, Move, NodeNumber, Permission, Quota, Resilience, Tenant, check_settings,
+    check_tenant_name, letter_number,
 };
-use ringhold_client::client::dynamic::DecodedLetter;
+use ringhold_client::client::dynamic::{DecodedLetter, check_other_tenant};
 use ringhold_client::client::text::{Limit, bytes, count_limit, counted, number, size_limit, with_limits};
 use ringhold_wire::network::{Network, RealNetwork};
 use ringhold_wire::time::utc;
@@ -20,6 +21,9 @@ use serde_json::Value;
 
 use super::{Console, actors, cluster, principal};
 use crate::error::{Error, Kind};
+
+pub const UNKNOWN_SERIAL: &str = "no node has a record of this serial number: check it for a typing error. Certificates that were \
+                                  issued without a node, or by release 0.1, have no record either";
 
 /// An action with its parameters, as the page sends them.
 #[derive(Deserialize)]
@@ -77,7 +81,7 @@ pub enum Task {
     SetTenant { name: String, quota: Quota },
     RemoveTenant(String),
     Certificate { directory: PathBuf, grant: Grant, name: String },
-    Revoke(String),
+    Revoke { serial: String, is_known: bool },
     Letter { number: u64, retry: bool },
 }
 
@@ -86,6 +90,8 @@ pub struct Preview {
     pub title: String,
     /// Each may have several lines.
     pub effects: Vec<String>,
+    /// Signs that the action is a mistake.
+    pub warnings: Vec<String>,
     /// The arguments of the equivalent command. User input is either the value of a `--flag=`, or follows `--`.
     pub arguments: Vec<String>,
     /// Ties the action to its preview.
@@ -96,11 +102,15 @@ pub struct Preview {
 impl Preview {
     fn new(task: Task, title: String, effects: Vec<String>, arguments: &[&str]) -> Preview {
         let arguments = arguments.iter().map(|&text| text.into()).collect();
-        Preview { task, title, effects, arguments, token: None, nothing_to_do: false }
+        Preview { task, title, effects, warnings: Vec::new(), arguments, token: None, nothing_to_do: false }
     }
 
     fn unless(self, nothing_to_do: bool, why: &str) -> Preview {
-        if nothing_to_do { Preview { effects: vec![why.into()], nothing_to_do, ..self } } else { self }
+        if nothing_to_do {
+            Preview { effects: vec![why.into()], warnings: Vec::new(), nothing_to_do, ..self }
+        } else {
+            self
+        }
     }
 }
 
@@ -121,8 +131,8 @@ impl Action {
             Action::Setting { name, value } => setting(console, name, value).await,
             Action::Tenant { name, actors, memory, messages } => quota(console, name, [actors, memory, messages]).await,
             Action::RemoveTenant { name } => remove_tenant(console, name).await,
-            Action::Certificate { role, tenant, name } => certificate(console, *role, tenant, name, token),
-            Action::Revoke { serial } => revoke(console, serial),
+            Action::Certificate { role, tenant, name } => certificate(console, *role, tenant, name, token).await,
+            Action::Revoke { serial } => revoke(console, serial).await,
             Action::RetryLetter { node, number } => letter(console, *node, *number, true).await,
             Action::DropLetter { node, number } => letter(console, *node, *number, false).await,
         }
@@ -235,7 +245,24 @@ async fn setting(console: &Console, name: &str, value: &str) -> Result<Preview, 
         effects,
         &["cluster", "settings", "--yes", &format!("{name}={value}")],
     );
-    Ok(preview.unless(now.value == value, "the setting has this value already"))
+    let warnings = Vec::from_iter(risk_of_setting(&status, name, value));
+    Ok(Preview { warnings, ..preview }.unless(now.value == value, "the setting has this value already"))
+}
+
+/// Describes the harm that a valid value would do to this cluster.
+fn risk_of_setting(status: &ClusterStatus, name: &str, value: &str) -> Option<String> {
+    match name {
+        "voters_max" if value.trim() == "1" && status.nodes.len() > 1 => {
+            Some("with one voter, the whole cluster stops whenever that node is down".into())
+        }
+        "kinds" => {
+            let kinds = value.split(',').map(str::trim).filter(|kind| !["", "any"].contains(kind));
+            let absent: Vec<&str> =
+                kinds.filter(|kind| status.devices.iter().all(|device| device.kind != *kind)).collect();
+            (!absent.is_empty()).then(|| format!("no node has a device of the kind `{}`", absent.join("` or `")))
+        }
+        _ => None,
+    }
 }
 
 pub async fn tenants(console: &Console) -> Result<Vec<Tenant>, client::Error> {
@@ -271,6 +298,8 @@ async fn quota(console: &Console, name: &str, limits: [&str; 3]) -> Result<Previ
     let (is_same, task) = (effects.is_empty(), Task::SetTenant { name: name.into(), quota: with_limits(now, changes) });
     let mut preview = Preview::new(task, title, effects, &["cluster", "tenant", "--yes"]);
     preview.arguments.extend(flags.into_iter().chain(["--".into(), name.into()]));
+    let similar = suggest::nearest(name, tenants.iter().map(|tenant| tenant.name.as_str())).filter(|_| there.is_none());
+    preview.warnings.extend(similar.map(|other| format!("this adds another tenant: did you mean `{other}`?")));
     Ok(preview.unless(is_same, "the tenant has these limits already"))
 }
 
@@ -287,7 +316,7 @@ async fn remove_tenant(console: &Console, name: &str) -> Result<Preview, Error> 
     Ok(Preview::new(Task::RemoveTenant(name.into()), format!("Remove the tenant {name}"), effects, &arguments))
 }
 
-fn certificate(
+async fn certificate(
     console: &Console,
     role: Permission,
     tenant: &str,
@@ -312,26 +341,40 @@ fn certificate(
     let flags =
         [format!("--role={role}"), format!("--tenant={tenant}"), format!("--name={name}"), format!("--out={path}")];
     preview.arguments.extend(flags);
+    let tenancy = console.nodes.any(|admin| async move { admin.tenancy().await }).await?;
+    if let Err(why) = check_other_tenant(&tenancy, tenant) {
+        let outcome = if tenancy.others.is_empty() { "reaches the actors of `default`" } else { "is refused" };
+        preview.warnings.push(format!("{why}\nuntil you add the tenant, the certificate {outcome}"));
+    }
     Ok(Preview { token: Some(token), ..preview })
 }
 
-fn revoke(console: &Console, serial: &str) -> Result<Preview, Error> {
+async fn revoke(console: &Console, serial: &str) -> Result<Preview, Error> {
     let bytes: Vec<u8> = unhex(serial.trim()).into_iter().flatten().skip_while(|byte| *byte == 0).collect();
     if bytes.is_empty() {
         return Err(Error::invalid(format!("`{serial}` is not a serial number: write it in hexadecimal")));
     }
     let serial = hex(&bytes);
-    let mut effects =
-        vec![format!("all nodes refuse the certificate with the serial number {serial}. This cannot be undone")];
-    if principal(&console.nodes)?.serial == bytes {
-        effects.push("this is the console's own certificate, so the console stops working".into());
+    let revoked = console.nodes.any(|admin| async move { admin.revoked().await }).await?;
+    // Nodes of an earlier release keep no record, and must not prevent a revocation.
+    let issued = console.nodes.issued_certificates().await.map(|(issued, _)| issued).unwrap_or_default();
+    let holder = issued.iter().find(|one| one.serial == serial);
+    let which = match holder {
+        Some(one) => format!("the {} of `{}`", if one.is_token { "token" } else { "certificate" }, one.name),
+        None => "the certificate".into(),
+    };
+    let effects = vec![format!("all nodes refuse {which} with the serial number {serial}. This cannot be undone")];
+    let is_own = principal(&console.nodes)?.serial == bytes;
+    let is_known = is_own || holder.is_some();
+    let task = Task::Revoke { serial: serial.clone(), is_known };
+    let mut preview = Preview::new(task, "Revoke a certificate".into(), effects, &["cluster", "revoke", &serial]);
+    if is_own {
+        preview.warnings.push("this is the console's own certificate, so the console stops working".into());
     }
-    Ok(Preview::new(
-        Task::Revoke(serial.clone()),
-        "Revoke a certificate".into(),
-        effects,
-        &["cluster", "revoke", &serial],
-    ))
+    if !is_known {
+        preview.warnings.push(UNKNOWN_SERIAL.into());
+    }
+    Ok(preview.unless(revoked.iter().any(|one| one.serial == serial), "the certificate is revoked already"))
 }
 
 async fn letter(console: &Console, node: NodeNumber, number: u64, retry: bool) -> Result<Preview, Error> {

@@ -7,11 +7,11 @@ use ringhold_client::client::admin::nodes::{Answers, Nodes};
 use ringhold_client::client::admin::report::{self, NodeLatencies};
 use ringhold_client::client::admin::{Balance, ClusterStatus, Device, Health, Move, Node, NodeNumber, Owned, Status};
 use ringhold_client::client::dynamic::ranges_json;
-use ringhold_client::client::text::{counted, explain};
+use ringhold_client::client::text::{counted, explain, number};
 use ringhold_client::client::{Code, Error};
 use ringhold_wire::network::{Network, RealNetwork};
 use ringhold_wire::time::utc;
-use ringhold_wire::tls::DEFAULT_TENANT;
+use ringhold_wire::tls::{DEFAULT_TENANT, Permission, Principal};
 use ringhold_wire::wire::admin::LEASE;
 use ringhold_wire::wire::compat::Severity;
 use serde_json::{Value, json};
@@ -52,13 +52,14 @@ pub async fn owners(nodes: &Arc<Nodes>) -> Result<Vec<Owned>, Error> {
 }
 
 pub async fn overview(nodes: &Arc<Nodes>, earlier: &Mutex<Earlier>) -> Answer {
-    let (cluster, owners, balance, health, statuses, latencies) = tokio::join!(
+    let (cluster, owners, balance, health, statuses, latencies, tenancy) = tokio::join!(
         status(nodes),
         owners(nodes),
         nodes.any(|admin| async move { admin.balance().await }),
         nodes.each(|admin| async move { admin.health().await }),
         nodes.each(|admin| async move { admin.node_status().await }),
         nodes.each(|admin| async move { admin.latencies().await }),
+        nodes.any(|admin| async move { admin.tenancy().await }),
     );
     let health = health.at_least_one()?;
     let (cluster, limited) = match cluster {
@@ -74,19 +75,25 @@ pub async fn overview(nodes: &Arc<Nodes>, earlier: &Mutex<Earlier>) -> Answer {
     let sample =
         Sample { cluster, balance: balance.unwrap_or_default(), health, statuses: statuses.answered, latencies };
     let (cluster, balancing) = (&sample.cluster, sample.balance.balancing.clone().unwrap_or_default());
-    let grant = principal(nodes)?.grant;
+    let Principal { subject, grant, .. } = principal(nodes)?;
+    let other_tenants = tenancy.map(|tenancy| tenancy.others).ok().filter(|_| grant.role == Permission::Operate);
+    let outage = sample.outage(&earlier.owners);
     let owners =
         earlier.owners.iter().map(|owned| json!({"device": owned.device, "shards": ranges_json(&owned.shards)}));
     Ok(json!({
         "name": cluster.name,
-        "leader": cluster.leader,
+        // Without a quorum, a node still names the last leader that it knew.
+        "leader": cluster.leader.filter(|_| cluster.agreed),
         "agreed": cluster.agreed,
         "why_not": cluster.why_not,
         "lease": report::setting(cluster, LEASE),
         // A cluster without tenants takes every client for one of the default tenant.
         "you": {"role": grant.role, "tenant": if limited.is_some() { grant.tenant.as_str() } else { DEFAULT_TENANT }},
+        "holder": subject,
+        "other_tenants": other_tenants.unwrap_or_default(),
         "limited": limited,
-        "problems": sample.problems(&earlier.owners, nodes.options().identity.expires_s()),
+        "outage": outage.as_ref().map(|(what, remedy)| json!({"what": what, "remedy": sentence(remedy)})),
+        "problems": sample.problems(&earlier.owners, outage.is_some(), nodes.options().identity.expires_s()),
         "nodes": cluster.nodes.iter().map(|node| sample.node(node)).collect::<Value>(),
         "devices": cluster.devices.iter().map(|device| sample.device(device)).collect::<Value>(),
         "owners": owners.collect::<Value>(),
@@ -163,12 +170,56 @@ impl Sample {
         })
     }
 
+    /// Describes the actors that cannot be used now, and the remedy. Returns `None` if all are available.
+    fn outage(&self, owners: &[Owned]) -> Option<(String, String)> {
+        let cluster = &self.cluster;
+        let is_unheard = |node: &Node| node.heard_ms.is_some_and(|ago_ms| ago_ms >= report::SILENT_MS);
+        let is_down = |node: &&Node| self.health.silent.contains_key(&node.number) || is_unheard(node);
+        let down: Vec<&Node> = cluster.nodes.iter().filter(is_down).collect();
+        let list = |nodes: &[&Node]| nodes.iter().map(|node| node_name(node)).collect::<Vec<_>>().join(" and ");
+        if !cluster.agreed {
+            let remedy = if down.is_empty() {
+                "all nodes run, but have no leader. If this lasts, check that they reach each other over UDP".into()
+            } else {
+                format!("restart {}. If most nodes are permanently lost, see `ringhold cluster recover`", list(&down))
+            };
+            return Some(("Actors are unavailable: the cluster has no quorum".into(), remedy));
+        }
+        let owning: Vec<&Node> = down.iter().copied().filter(|node| node.shards > 0).collect();
+        let away = unowned_shards(owners) + owning.iter().map(|node| u64::from(node.shards)).sum::<u64>();
+        if away == 0 {
+            return None;
+        }
+        let is_up = |replica: &NodeNumber| down.iter().all(|node| node.number != *replica);
+        let cannot_fail_over = |node: &&Node| {
+            let mut devices = cluster.devices.iter().filter(|device| device.node == node.number && device.shards > 0);
+            devices.any(|device| !device.in_sync.iter().any(is_up))
+        };
+        let stranded: Vec<&Node> = owning.iter().copied().filter(cannot_fail_over).collect();
+        let remedy = match (&stranded[..], &owning[..]) {
+            ([first, ..], _) => format!(
+                "restart {}: no other node has a complete replica. If the disk is permanently lost, \
+                 `ringhold node remove {} --lose-shards` continues without its actors",
+                list(&stranded),
+                first.number
+            ),
+            ([], []) => "no device owns these shards: `ringhold cluster plan` shows why".into(),
+            ([], _) => format!(
+                "other nodes take over from {} automatically. If that does not happen, restart it or check the network",
+                list(&owning)
+            ),
+        };
+        let what =
+            format!("The actors of {} of {} shards are unavailable", number(away), number(cluster.shards.into()));
+        Some((what, remedy))
+    }
+
     /// Lists silent nodes, other errors and warnings. Most come from the same checks as `ringhold health`.
-    fn problems(&self, owners: &[Owned], expires_s: Option<u64>) -> Value {
-        let (mut errors, mut warnings) = (report::verdict(&self.cluster, None).reasons, Vec::new());
+    fn problems(&self, owners: &[Owned], is_outage: bool, expires_s: Option<u64>) -> Value {
+        let (mut errors, mut warnings) = (report::verdict(&self.cluster, None).reasons, Vec::<String>::new());
         let mut silent = Vec::new();
         for node in &self.cluster.nodes {
-            let named = format!("node {} ({})", node.number, node.name);
+            let named = node_name(node);
             if self.health.silent.contains_key(&node.number) {
                 silent.push(format!(
                     "{named} does not answer at {}. Restart it, or remove it with `ringhold node remove {}` if it is \
@@ -177,20 +228,27 @@ impl Sample {
                 ));
             }
             for reason in self.health.answered.get(&node.number).iter().flat_map(|health| &health.ready.reasons) {
-                match Severity::decode(reason) {
-                    (Severity::Error, text) => errors.push(format!("{named}: {text}")),
-                    (Severity::Degraded | Severity::Warning, text) => warnings.push(format!("{named}: {text}")),
+                // A problem that every node reports belongs to the cluster, and not to any of them.
+                let answered = &self.health.answered;
+                let is_common =
+                    answered.len() > 1 && answered.values().all(|other| other.ready.reasons.contains(reason));
+                let (severity, text) = Severity::decode(reason);
+                let text =
+                    if is_common { format!("{text} (reported by all nodes)") } else { format!("{named}: {text}") };
+                let is_error = matches!(severity, Severity::Error) || (is_common && is_outage);
+                let list = if is_error { &mut errors } else { &mut warnings };
+                if !list.contains(&text) {
+                    list.push(text);
                 }
             }
         }
-        let unowned = owners.iter().filter(|owned| owned.device.is_none()).flat_map(|owned| &owned.shards);
-        if let shards @ 1.. = unowned.map(|range| u64::from(range.end - range.start)).sum() {
+        if let shards @ 1.. = unowned_shards(owners) {
             errors.push(format!("no device owns {}: `ringhold cluster plan` shows why", counted(shards, "shard")));
         }
         let now_s = RealNetwork.wall_us() / 1_000_000;
         if let Some(expires_s) = expires_s.filter(|expires_s| *expires_s < now_s + EXPIRY_WARNING_S) {
             warnings.push(format!(
-                "the certificate of `ringhold http` expires at {} UTC: `ringhold cluster certificate` renews it",
+                "the console's certificate or token expires at {} UTC: issue another",
                 utc(expires_s * 1_000_000)
             ));
         }
@@ -198,6 +256,16 @@ impl Sample {
         let all = errors.chain(warnings.iter().map(|text| ("warning", text)));
         all.map(|(severity, text)| json!({"severity": severity, "text": sentence(text)})).collect()
     }
+}
+
+/// Names a node as all pages do.
+fn node_name(node: &Node) -> String {
+    format!("node {} ({})", node.number, node.name)
+}
+
+fn unowned_shards(owners: &[Owned]) -> u64 {
+    let unowned = owners.iter().filter(|owned| owned.device.is_none()).flat_map(|owned| &owned.shards);
+    unowned.map(|range| u64::from(range.end - range.start)).sum()
 }
 
 /// Capitalizes a line, and ends it with a full stop.

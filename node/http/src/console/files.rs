@@ -1,7 +1,8 @@
 //! The files of the page, which are compiled into the binary from `node/http/console`.
 
-use hyper::header::{ACCEPT, CONTENT_SECURITY_POLICY, HeaderValue, REFERRER_POLICY};
+use hyper::header::{CONTENT_SECURITY_POLICY, HeaderValue, REFERRER_POLICY};
 
+use crate::accept;
 use crate::body::{self, Request, Response};
 
 /// The page loads its own files and nothing else, cannot be framed, and cannot turn text into markup.
@@ -22,8 +23,7 @@ const FILES: &[(&str, &str)] = files! {
 
 /// Returns the page, if the client accepts HTML.
 pub fn page(request: &Request) -> Option<Response> {
-    let mut accepted = request.headers().get_all(ACCEPT).iter().filter_map(|types| types.to_str().ok());
-    accepted.any(|types| types.contains("text/html")).then(|| file("index.html")).flatten()
+    accept::names(request.headers(), "text/html").then(|| file("index.html")).flatten()
 }
 
 pub fn file(name: &str) -> Option<Response> {

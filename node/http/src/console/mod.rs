@@ -5,6 +5,7 @@
 
 mod actions;
 mod actors;
+mod audit;
 mod cluster;
 mod files;
 mod operate;
@@ -25,10 +26,10 @@ use tokio::sync::{Mutex, RwLock};
 use tokio::time::Instant;
 
 use super::body::{self, Request, Response};
+use super::callers::Caller;
 use super::error::{Error, Kind};
 use super::query::Query;
-use super::server::Server;
-pub use files::page;
+pub use files::{file, page};
 
 /// A page asks about once a second.
 const SHARED_FOR: Duration = Duration::from_millis(900);
@@ -36,6 +37,10 @@ const SHARED_FOR: Duration = Duration::from_millis(900);
 const BUSY_SHARED_FOR: Duration = Duration::from_secs(5);
 /// Rates and quantiles are measured over at most this time.
 const RECENT: Duration = Duration::from_secs(10);
+
+/// The routes that a page reads.
+const PAGES: [&str; 10] =
+    ["cluster", "types", "busy", "history", "slow", "traces", "letters", "operate", "events", "issued"];
 
 pub struct Console {
     nodes: Arc<Nodes>,
@@ -52,10 +57,10 @@ pub struct Console {
 }
 
 impl Console {
-    pub fn new(options: Options, folder: PathBuf) -> Console {
+    pub fn new(options: Options, folder: PathBuf, running: Arc<RwLock<()>>) -> Console {
         Console {
             nodes: Nodes::new(options),
-            running: Arc::default(),
+            running,
             folder: std::path::absolute(&folder).unwrap_or(folder),
             cluster: Default::default(),
             types: Default::default(),
@@ -65,33 +70,23 @@ impl Console {
             traces: Shared::default(),
         }
     }
-
-    /// Waits until no action is running.
-    pub async fn finish_actions(&self) {
-        if self.running.try_write().is_err() {
-            tracing::warn!("waiting for an action of the console to finish; another signal aborts it");
-            let _finished = self.running.write().await;
-        }
-    }
 }
 
 /// Answers a request for a path below `/console`.
-pub async fn answer(server: &Server, mut request: Request, path: &[&str]) -> Result<Response, Error> {
-    let (console, nodes) = (&server.console, &server.console.nodes);
+pub async fn answer(caller: &Caller, mut request: Request, path: &[&str]) -> Result<Response, Error> {
+    let (console, nodes) = (&caller.console, &caller.console.nodes);
+    let not_found = || Error::new(Kind::NotFound, format!("the console has no path `/console/{}`", path.join("/")));
     let (method, allowed) = match path {
         ["operate", _] | ["operate", _, "preview"] => (Method::POST, "POST"),
-        _ => (Method::GET, "GET, HEAD"),
+        [page] if PAGES.contains(page) => (Method::GET, "GET, HEAD"),
+        ["traces", _] => (Method::GET, "GET, HEAD"),
+        _ => return Err(not_found()),
     };
     if request.method() != method && (request.method(), &method) != (&Method::HEAD, &Method::GET) {
         return Err(Error::method(request.method(), allowed));
     }
-    if let [name] = path
-        && let Some(file) = files::file(name)
-    {
-        return Ok(file);
-    }
     let query = Query::parse(request.uri(), if path == ["letters"] { &["type", "reason", "limit"] } else { &[] })?;
-    nodes.keep_alive(server.cluster.session().map(|session| session.client.clone()))?;
+    nodes.keep_alive(caller.cluster.session().map(|session| session.client.clone()))?;
     let value = match path {
         ["cluster"] => console.cluster.0.get(SHARED_FOR, cluster::overview(nodes, &console.cluster.1)).await,
         ["types"] => console.types.0.get(SHARED_FOR, actors::types(nodes, &console.types.1)).await,
@@ -101,19 +96,19 @@ pub async fn answer(server: &Server, mut request: Request, path: &[&str]) -> Res
         ["traces"] => console.traces.get(SHARED_FOR, recent::answer(nodes, Traces)).await,
         ["traces", id] => recent::answer(nodes, Trace(recent::trace_id(id)?)).await,
         ["letters"] => actors::letters(nodes, &query).await,
+        ["events"] => audit::events(nodes).await,
+        ["issued"] => audit::issued(nodes).await,
         ["operate"] => operate::overview(console).await,
-        ["operate", action] => operate::run(console, action, &body::text(request.body_mut()).await?).await,
-        ["operate", action, "preview"] => {
-            operate::preview(console, action, &body::text(request.body_mut()).await?).await
-        }
-        _ => Err(Error::new(Kind::NotFound, format!("the console has no path `{}`", request.uri().path()))),
+        ["operate", action] => operate::run(console, action, &body::text(&mut request).await?).await,
+        ["operate", action, "preview"] => operate::preview(console, action, &body::text(&mut request).await?).await,
+        _ => Err(not_found()),
     };
     Ok(body::json(&value?))
 }
 
 type Answer = Result<Value, Error>;
 
-/// Returns the holder of the gateway's certificate.
+/// Returns the holder of the caller's token, or of the gateway's certificate.
 fn principal(nodes: &Nodes) -> Result<Principal, Error> {
     let unusable = || Error::coded(Code::ClientSetup, "`ringhold http` has no usable certificate: name one with --tls");
     nodes.options().identity.principal().ok_or_else(unusable)

@@ -3,7 +3,7 @@
 //! An action runs in a separate task with a dedicated connection, so it continues if the page is closed.
 
 use std::fs::{self, DirBuilder};
-use std::os::unix::fs::DirBuilderExt;
+use std::os::unix::fs::{DirBuilderExt, MetadataExt};
 use std::path::Path;
 use std::time::Duration;
 
@@ -58,6 +58,7 @@ pub async fn preview(console: &Console, name: &str, body: &str) -> Answer {
     Ok(json!({
         "title": preview.title,
         "effects": sentences(&preview.effects.join("\n")),
+        "warnings": sentences(&preview.warnings.join("\n")),
         "command": format!("ringhold {}", arguments.join(" ")),
         "token": preview.token,
         "nothing_to_do": preview.nothing_to_do,
@@ -70,8 +71,7 @@ pub async fn run(console: &Console, name: &str, body: &str) -> Answer {
     let role = principal(&console.nodes)?.grant.role;
     if role < Permission::Operate {
         let why = format!(
-            "permission denied: actions require the role `operate`, but the certificate of `ringhold http` has `{role}`. Restart it \
-             with an operator's certificate (--tls)"
+            "permission denied: actions require the role `operate`, but the console's certificate has `{role}`"
         );
         return Err(Error::coded(Code::Denied, why));
     }
@@ -123,9 +123,10 @@ async fn execute(admin: &Admin, task: Task) -> Result<String, Error> {
             let request = CertificateRequest::new(&directory, Some(grant), Some(&name), None)?;
             admin.issue_certificate(request).await?.to_string()
         }
-        Task::Revoke(serial) => {
+        Task::Revoke { serial, is_known } => {
             admin.revoke(&serial, None).await?;
-            format!("{serial} is no longer accepted")
+            let doubt = if is_known { "" } else { actions::UNKNOWN_SERIAL };
+            format!("{serial} is no longer accepted\n{doubt}")
         }
         Task::Letter { number, retry } => {
             let filter = LetterFilter { numbers: Some(vec![number]), ..LetterFilter::default() };
@@ -145,6 +146,15 @@ struct Reserved<'a>(&'a Path);
 
 impl Reserved<'_> {
     fn new(directory: &Path) -> Result<Reserved<'_>, Error> {
+        // The owner of the parent could replace the new directory, and so receive a key or a backup.
+        let owner = directory.parent().and_then(|parent| fs::metadata(parent).ok()).map(|parent| parent.uid());
+        if let Some(owner) = owner.filter(|owner| ![0, rustix::process::geteuid().as_raw()].contains(owner)) {
+            let why = format!(
+                "cannot create {}: its parent belongs to another user ({owner}); name another directory with --files",
+                directory.display()
+            );
+            return Err(Error::new(Kind::Conflict, why));
+        }
         let create = |directory, with_parents| DirBuilder::new().mode(0o700).recursive(with_parents).create(directory);
         let created =
             directory.parent().map_or(Ok(()), |parent| create(parent, true)).and_then(|()| create(directory, false));

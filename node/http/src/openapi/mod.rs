@@ -11,9 +11,10 @@ use ringhold_table::Selection;
 use serde_json::{Map, Value, json};
 
 use super::body::{self, JSON, JSON_LINES, Request, Response};
+use super::callers::Caller;
 use super::error::Error;
 use super::query::Query;
-use super::server::Server;
+use super::site::Site;
 use super::sse::EVENT_STREAM;
 use schemas::{Schemas, array, essence, object, reference};
 use shared::{count, text};
@@ -26,17 +27,22 @@ const ABOUT: &str = "The actors and tables of a Ringhold cluster, as `ringhold h
 
 const EVENTS: &str = "Server-sent events, each with one JSON value. `rows`: actors that have changed. `deleted`, `unmatched`: actors \
                       that no longer exist, or do not match. `reset`: forget the actors of these shards; all that match follow. \
-                      `behind`: a device cannot be read for now. `progress`: its id covers all events before it. `failed`: the \
-                      stream ends. `x-events` has the schema of each.";
+                      `behind`: a device cannot be read for now. `progress`: its id covers all events before it. `copied`: the \
+                      table is complete after `start=all` or a reset. `failed`: the stream ends. `x-events` has the schema of each.";
 
-pub fn serve(server: &Server, request: &Request) -> Result<Response, Error> {
+pub fn serve(site: &Site, caller: &Caller, request: &Request) -> Result<Response, Error> {
     Query::parse(request.uri(), &[])?;
-    let session = server.cluster.session()?;
+    let session = caller.cluster.session()?;
     let mut document = Document::new();
     session.types.iter().for_each(|of| document.add(&of.schema));
-    // The guard has checked the host.
-    let host = request.headers().get(hyper::header::HOST).and_then(|host| host.to_str().ok()).unwrap_or("localhost");
-    Ok(body::json(&document.finish(host)))
+    let mut document = document.finish(&site.url(request.headers()));
+    if site.has_login {
+        let about = "A token from `ringhold http token create`.";
+        document["components"]["securitySchemes"] =
+            json!({"token": {"type": "http", "scheme": "bearer", "description": about}});
+        document["security"] = json!([{"token": []}]);
+    }
+    Ok(body::json(&document))
 }
 
 struct Document {
@@ -52,6 +58,7 @@ struct Operation<'a> {
     id: String,
     summary: &'a str,
     parameters: &'a [&'a str],
+    method: &'a str,
     /// The content of the request by its type, for POST.
     request: Option<Value>,
     status: &'a str,
@@ -60,7 +67,7 @@ struct Operation<'a> {
 
 impl<'a> Operation<'a> {
     fn get(id: String, summary: &'a str, parameters: &'a [&'a str], response: Value) -> Operation<'a> {
-        Operation { id, summary, parameters, request: None, status: "200", response }
+        Operation { id, summary, parameters, method: "get", request: None, status: "200", response }
     }
 }
 
@@ -83,9 +90,12 @@ impl Document {
 
     fn add(&mut self, of: &Schema) {
         let mut id = of.name.replace(|c: char| !c.is_ascii_alphanumeric(), "_");
-        while !self.ids.insert(essence(&id)) {
+        // The batches of `x` and the single messages of `many_x` would share their operation ids.
+        let parts = |id: &str| [essence(id), essence(&format!("many_{id}"))];
+        while parts(&id).iter().any(|part| self.ids.contains(part)) {
             id.push('2');
         }
+        self.ids.extend(parts(&id));
         let segment = utf8_percent_encode(&of.name, ESCAPED).to_string();
         self.add_actors(of, &id, &segment);
         self.add_tables(of, &id, &segment);
@@ -105,11 +115,13 @@ impl Document {
         let actor = define("Actor", object(place.into_iter().chain(rest)));
 
         let one = json!({JSON: {"schema": message}});
-        // Few generators know JSON lines, and the server takes any content type.
-        let many = json!({JSON_LINES: {"schema": line}, "application/octet-stream": {"schema": {"type": "string", "format": "binary"}}});
+        // The server takes any content type, and recognizes an array by its bracket.
+        let many = json!({JSON: {"schema": array(line.clone())}, JSON_LINES: {"schema": line}, "application/octet-stream": {"schema": {"type": "string", "format": "binary"}}});
         let admitted = |schema| answer("The nodes have admitted it. It is handled later.", JSON, reference(schema));
-        let answers =
-            answer("A line for each message, in their order.", JSON_LINES, json!({"oneOf": [replied, failed]}));
+        let outcome = json!({"oneOf": [replied, failed]});
+        let about = "An answer for each message, in their order: an array for an array, and otherwise lines.";
+        let mut answers = answer(about, JSON, array(outcome.clone()));
+        answers["content"][JSON_LINES] = json!({"schema": outcome});
         let posts = [
             (
                 "{key}/ask",
@@ -120,8 +132,8 @@ impl Document {
                 answer("The reply.", JSON, reply),
             ),
             ("{key}/tell", "tell", "Send a message", &one, "202", admitted("Sent")),
-            ("ask", "ask_many", "Send a message for each JSON line and wait for the replies", &many, "200", answers),
-            ("tell", "tell_many", "Send a message for each JSON line", &many, "202", admitted("SentMany")),
+            ("ask", "ask_many", "Send many messages and wait for the replies", &many, "200", answers),
+            ("tell", "tell_many", "Send many messages", &many, "202", admitted("SentMany")),
         ];
         for (end, verb, summary, request, status, response) in posts {
             let parameters = &["key", "timeout", "traceparent"][usize::from(!end.starts_with("{key}"))..];
@@ -129,13 +141,16 @@ impl Document {
             self.path(
                 name,
                 format!("/actors/{segment}/{end}"),
-                Operation { id, summary, parameters, request, status, response },
+                Operation { id, summary, parameters, method: "post", request, status, response },
             );
         }
         let actor = answer("The actor as it is now.", JSON, actor);
         let inspect =
             Operation::get(format!("inspect_{id}"), "Read an actor's state", &["key", "tenant", "timeout"], actor);
         self.path(name, format!("/actors/{segment}/{{key}}"), inspect);
+        let deleted = answer("The actor no longer exists.", JSON, reference("Deleted"));
+        let delete = Operation::get(format!("delete_{id}"), "Delete an actor", &["key", "tenant", "timeout"], deleted);
+        self.path(name, format!("/actors/{segment}/{{key}}"), Operation { method: "delete", ..delete });
         let about = answer(&format!("The actor type. {}", of.about), JSON, reference("ActorType"));
         self.path(
             name,
@@ -154,7 +169,7 @@ impl Document {
             },
             "content": {JSON: {"schema": array(row.clone())}, JSON_LINES: {"schema": row}, "text/csv": {"schema": text()}},
         });
-        let parameters = &["format", "where", "sort", "limit", "columns", "tenant", "timeout"];
+        let parameters = &["format", "where", "sort", "limit", "columns", "escape", "bom", "tenant", "timeout"];
         let list = Operation::get(format!("table_{id}"), "Read all actors at one moment", parameters, rows);
         self.path(name, format!("/tables/{segment}"), list);
 
@@ -170,6 +185,7 @@ impl Document {
             "reset": reference("Reset"),
             "behind": reference("Lacking"),
             "progress": {"type": "object"},
+            "copied": {"type": "object"},
             "failed": reference("Problem"),
         });
         let parameters = &["where", "columns", "start", "unmatched", "tenant", "Last-Event-ID"];
@@ -189,24 +205,23 @@ impl Document {
     }
 
     fn path(&mut self, tag: &str, path: String, operation: Operation) {
-        let Operation { id, summary, parameters, request, status, response } = operation;
+        let Operation { id, summary, parameters, method, request, status, response } = operation;
         let shared = |part, name: &str| json!({"$ref": format!("#/components/{part}/{name}")});
         let parameters: Vec<Value> = parameters.iter().map(|name| shared("parameters", name)).collect();
         let errors = self.errors.keys().map(|status| (status.clone(), shared("responses", status)));
         let responses: Map<String, Value> = [(status.into(), response)].into_iter().chain(errors).collect();
         let mut described = json!({"operationId": id, "tags": [tag], "summary": summary, "parameters": parameters, "responses": responses});
-        let method = if request.is_some() { "post" } else { "get" };
         if let Some(content) = request {
             described["requestBody"] = json!({"required": true, "content": content});
         }
-        self.paths.insert(path, json!({method: described}));
+        self.paths.entry(path).or_insert_with(|| json!({}))[method] = described;
     }
 
-    fn finish(self, host: &str) -> Value {
+    fn finish(self, url: &str) -> Value {
         json!({
             "openapi": "3.1.0",
             "info": {"title": "Ringhold", "version": env!("CARGO_PKG_VERSION"), "description": ABOUT},
-            "servers": [{"url": format!("http://{host}")}],
+            "servers": [{"url": url}],
             "paths": self.paths,
             "components": {"schemas": self.schemas.0, "parameters": shared::parameters(), "responses": self.errors},
         })

@@ -11,6 +11,10 @@ use crate::error::KINDS;
 const KEY: &str = "A whole number, or a name of up to eight bytes. `hash:TEXT` is the hash of a longer text; `name:` and `number:` \
                    say which is meant where both could be.";
 
+/// A duration of up to an hour.
+const TIMEOUT: &str = "^(([1-9][0-9]{0,5}|[12][0-9]{6}|3[0-5][0-9]{5}|3600000)ms|\
+                       ([1-9][0-9]{0,2}|[12][0-9]{3}|3[0-5][0-9]{2}|3600)s|([1-9]|[1-5][0-9]|60)m|1h)$";
+
 pub fn text() -> Value {
     json!({"type": "string"})
 }
@@ -32,6 +36,9 @@ pub fn schemas() -> Schemas {
         let what = schemas.define(&format!("{name}.What"), object([("type", text()), field]));
         schemas.define(name, object([("sent", what)]));
     }
+    let actor = schemas.define("Deleted.What", object([("type", text()), ("key", reference("Key"))]));
+    schemas.define("Deleted", object([("deleted", actor)]));
+    schemas.define("TableFormat", json!({"type": "string", "enum": ["json", "jsonl", "csv"]}));
     let problem = problem(&mut schemas);
     schemas.define("Error", object([("error", problem)]));
     schemas.define("ActorType", actor_type());
@@ -49,6 +56,7 @@ fn problem(schemas: &mut Schemas) -> Value {
         "retry_safe": {"type": "boolean", "description": "With `code`: whether the request may be repeated unchanged."},
         "parameter": about("The parameter that is wrong."),
         "line": {"type": "integer", "description": "The line of a batch that is wrong, from 1."},
+        "index": {"type": "integer", "description": "The message of a batch that is wrong, from 0."},
         "path": about("Where a message is wrong, such as `Deposit.cents`."),
         "expected": about("What should be there."),
         "found": about("What is there."),
@@ -75,39 +83,41 @@ fn actor_type() -> Value {
 }
 
 pub fn parameters() -> Map<String, Value> {
-    let formats = json!({"type": "string", "enum": ["json", "jsonl", "csv"], "default": "json"});
+    let (switch, timeout) = (json!({"type": "boolean"}), json!({"type": "string", "pattern": TIMEOUT}));
     let all = [
         ("key", "path", text(), KEY),
         (
             "timeout",
             "query",
-            text(),
+            timeout,
             "How long to wait for the cluster, such as `500ms` or `30s`. Default: the server's --deadline.",
         ),
-        ("tenant", "query", text(), "Another tenant than the certificate's. It needs the role `operate`."),
+        ("tenant", "query", text(), "Another tenant than the caller's. It needs the role `operate`."),
         ("where", "query", text(), "A filter, such as `balance < 0 and not closed`."),
         ("sort", "query", text(), "An order, such as `balance desc, _name`. Without it the order is not defined."),
         ("limit", "query", count(), "The most rows."),
         ("columns", "query", text(), "The columns, such as `_name,balance`; `*` stands for all fields of the state."),
-        // Generated clients expect the first content type of a response, and send no `Accept` for it.
         (
             "format",
             "query",
-            formats,
-            "A JSON array, JSON lines or CSV. If it is left out, `Accept` decides; failing that, JSON lines.",
+            reference("TableFormat"),
+            "A JSON array, JSON lines or CSV. If it is left out, `Accept` decides; failing that, JSON lines. \
+             Generated clients usually need `json`.",
         ),
-        ("start", "query", text(), "`now` (the default), `all` to begin with the whole table, or the id of an event."),
         (
-            "unmatched",
+            "escape",
             "query",
-            json!({"type": "boolean"}),
-            "Also report actors that change and do not match the filter.",
+            switch.clone(),
+            "In CSV, put an apostrophe before text that looks like a formula. Default: true.",
         ),
+        ("bom", "query", switch.clone(), "Begin CSV with a byte-order mark, which Excel needs for UTF-8."),
+        ("start", "query", text(), "`now` (the default), `all` to begin with the whole table, or the id of an event."),
+        ("unmatched", "query", switch, "Also report actors that change and do not match the filter."),
         ("Last-Event-ID", "header", text(), "The id of the last event that was read. It overrides `start`."),
-        ("traceparent", "header", text(), "The W3C trace that the messages belong to."),
+        ("traceparent", "header", text(), "The W3C trace that the messages belong to. An invalid value is ignored."),
     ];
     let describe = |(name, place, schema, about): (&str, &str, Value, &str)| {
-        let required = place == "path" || name == "format";
+        let required = place == "path";
         (name.into(), json!({"name": name, "in": place, "required": required, "description": about, "schema": schema}))
     };
     all.into_iter().map(describe).collect()

@@ -170,7 +170,7 @@ impl Requests for Script {
             Request::Tenancy | Request::Table(_) | Request::Edit(_) => {
                 Response::Failed(Failed::text("the node has no tables"))
             }
-            Request::Recent(_) => Response::Failed(Failed::text("the node remembers nothing")),
+            Request::Recent(_) | Request::Audit { .. } => Response::Failed(Failed::text("the node remembers nothing")),
             Request::TenantUse => Response::TenantUse(Vec::new()),
             Request::ActorTypes => Response::ActorTypes(schemas().map(actor_type).into()),
             Request::Inspect { type_id, key: k } if Key::from(k) == key("alice") => {

@@ -35,6 +35,7 @@ macro_rules! call_cluster {
     };
 }
 
+mod audit;
 pub mod backup;
 mod certificates;
 mod cluster;
@@ -55,7 +56,8 @@ use ringhold_wire::wire::{ActorRequest, Request, Response, recent};
 use tokio::time::Instant;
 
 use super::{Client, Error};
-pub use certificates::{Certificate, CertificateRequest};
+pub use audit::IssuedCertificate;
+pub use certificates::{Certificate, CertificateRequest, TokenRequest};
 pub use cluster::{Drained, JoinToken, Tenants};
 #[doc(hidden)]
 pub use cluster::{check_settings, check_tenant_name, find_node};
@@ -64,7 +66,7 @@ pub use letters::letter_number;
 pub use letters::{DeadLetterList, LetterOutcome, ListedLetter, SilentNode};
 pub use resilience::Resilience;
 pub use ringhold_wire::numbers::{DeviceNumber, NodeNumber};
-pub use ringhold_wire::tls::{Grant, Permission};
+pub use ringhold_wire::tls::{AccessToken, Grant, Permission};
 pub use ringhold_wire::wire::admin::{
     Balance, Device, Disks, Migrated, Node, NodePlan, NodeStatus, Owned, Quota, Revoked, Role, Setting,
     Status as ClusterStatus, Tenant,

@@ -101,6 +101,13 @@ impl Supervisor {
         }
     }
 
+    /// Returns whether the client has messages that are not durable yet, which it would resend after a node's failure.
+    pub fn retains_messages(&self) -> bool {
+        let Some(session) = self.current() else { return false };
+        let outbox = session.client.shared().outbox.lock();
+        outbox.links.iter().any(|out| !out.unsent.frames.is_empty() || !out.link.retained.lock().is_empty())
+    }
+
     /// Waits until the nodes have admitted all tells, and closes the client.
     pub async fn close(&self) -> Result<(), Error> {
         let Some(session) = self.current() else { return Ok(()) };
@@ -134,8 +141,19 @@ impl Supervisor {
             Err(error) if error.is_final() => self.reopen().await,
             // One node is down, and others answer.
             Err(_) if session.client.stats().answers > answers => Ok(session),
-            Err(error) => Err(error),
+            Err(error) => self.connect_elsewhere(&session).await.map(|_| session).map_err(|_| error),
         }
+    }
+
+    /// Connects to any node but the one that the probes ask. A client needs longer than a probe to notice that this one has died.
+    async fn connect_elsewhere(&self, session: &Session) -> Result<Client, Error> {
+        let welcome = session.client.welcome();
+        let others = welcome.owners.nodes.into_iter().filter(|(node, _)| *node != welcome.number);
+        let addresses: Vec<String> = others.map(|(_, address)| address).collect();
+        if addresses.is_empty() {
+            return Err(Error::NoAddress);
+        }
+        Client::connect(Options { addresses, ..self.options.clone() }).await
     }
 
     async fn reopen(&self) -> Result<Arc<Session>, Error> {
@@ -162,6 +180,12 @@ impl Supervisor {
                     tracing::warn!("the cluster is available again");
                 }
                 state.session = Some(session);
+            }
+            Err(error) if error.code() == Code::Certificate => {
+                if state.outage.as_ref().is_none_or(|before| before.code() != Code::Certificate) {
+                    tracing::warn!("{error}");
+                }
+                state.outage = Some(error);
             }
             Err(error) => {
                 let message = format!("the cluster is not available: {}. The client keeps trying", explain(&error));

@@ -36,6 +36,7 @@ pub(in crate::client) fn request_name(request: &Request) -> &'static str {
         Request::LogLevel { .. } => "a change of its log level",
         Request::Tenancy | Request::Table(_) => "tables of actors",
         Request::Recent(_) => "recent metrics, slow asks and traces",
+        Request::Audit { .. } => "its audit log",
         Request::TenantUse => "the usage of tenants",
     }
 }

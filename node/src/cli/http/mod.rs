@@ -1,9 +1,12 @@
 //! `http`: runs the gateway.
 
-use std::path::{Path, PathBuf};
+mod token;
 
-use clap::Args;
-use ringhold_http::{Gateway, Listen};
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use clap::{Args, Subcommand};
+use ringhold_http::{Gateway, HttpsFiles, Listen, Origin, PublicUrl};
 use ringhold_kernels::registry::Registry;
 use serde_json::json;
 
@@ -16,9 +19,36 @@ use crate::runtime::logs;
 
 #[derive(Args)]
 pub struct Options {
-    /// Where to listen: a loopback address, or unix:PATH for a socket that only this user can open; port 0 picks a free port
+    #[command(subcommand)]
+    command: Option<Command>,
+
+    /// Where to listen: an address, or unix:PATH for a socket that only this user can open; port 0 picks a free port. Any address but loopback requires --login
     #[arg(long, value_name = "IP:PORT", default_value = "127.0.0.1:7481", value_parser = listen)]
     listen: Listen,
+
+    /// Require a bearer token for each request, and act with that token's tenant and role
+    #[arg(long)]
+    login: bool,
+
+    /// Serve HTTPS with this certificate chain, in PEM; the file is read again when it changes
+    #[arg(long, value_name = "FILE", requires = "https_key", value_parser = values::path())]
+    https_certificate: Option<PathBuf>,
+
+    /// The private key of --https-certificate, in PEM
+    #[arg(long, value_name = "FILE", requires = "https_certificate", value_parser = values::path())]
+    https_key: Option<PathBuf>,
+
+    /// The URL under which a proxy serves the gateway, optionally with a path
+    #[arg(long, value_name = "URL", value_parser = PublicUrl::parse)]
+    public_url: Option<PublicUrl>,
+
+    /// Let the web pages of this origin use the gateway (CORS); may be repeated
+    #[arg(long, value_name = "ORIGIN", value_parser = Origin::parse)]
+    allow_origin: Vec<Origin>,
+
+    /// How long a connection stays open between requests
+    #[arg(long, value_name = "TIME", default_value = "75s", value_parser = idle_timeout)]
+    idle_timeout: Duration,
 
     /// The most open connections, including streams; further ones are answered with 503
     #[arg(long, value_name = "COUNT", default_value_t = 256, value_parser = clap::value_parser!(u16).range(1..))]
@@ -29,6 +59,18 @@ pub struct Options {
     files: PathBuf,
 }
 
+#[derive(Subcommand)]
+enum Command {
+    /// Create, list and revoke the tokens for --login
+    #[command(subcommand)]
+    Token(token::Command),
+}
+
+fn idle_timeout(text: &str) -> Result<Duration, String> {
+    let timeout = values::time(text)?;
+    if (1..=86_400).contains(&timeout.as_secs()) { Ok(timeout) } else { Err("write a time from 1s to 24h".into()) }
+}
+
 /// Parses an address, but rejects a leading `~` that the shell has not expanded.
 fn listen(text: &str) -> Result<Listen, String> {
     let fix = text.strip_prefix("unix:").and_then(|path| rule::in_home(Path::new(path), |path| format!("unix:{path}")));
@@ -36,10 +78,19 @@ fn listen(text: &str) -> Result<Listen, String> {
 }
 
 pub fn run(options: &Options, globals: &Globals, registry: Registry, output: Output) -> Result<u8, Failure> {
+    if let Some(Command::Token(command)) = &options.command {
+        return token::run(command, globals, output);
+    }
     let level = if globals.verbose == 0 { Level::Warn } else { logs::level_of_client(globals.verbose) };
     logs::start(&Log { level, format: Format::Text });
+    let (login, https) = (options.login, options.https_certificate.clone().zip(options.https_key.clone()));
     let options = ringhold_http::Options {
         listen: options.listen.clone(),
+        login,
+        https: https.map(|(certificate, key)| HttpsFiles { certificate, key }),
+        public_url: options.public_url.clone(),
+        allowed_origins: options.allow_origin.clone(),
+        idle_timeout: options.idle_timeout,
         max_connections: options.max_connections,
         files: options.files.clone(),
         client: connect::options(globals)?,
@@ -51,14 +102,14 @@ pub fn run(options: &Options, globals: &Globals, registry: Registry, output: Out
             gateway = Gateway::start(options) => gateway?,
             _ = signals.next() => return Ok(exit::OK),
         };
-        let address = gateway.address();
-        output.result(json!({"listening": address.to_string(), "url": address.url()}), || {
-            let url = address.url();
+        let (address, url) = (gateway.address(), gateway.url());
+        output.result(json!({"listening": address.to_string(), "url": url}), || {
+            let token = if login { "-H \"Authorization: Bearer $TOKEN\" " } else { "" };
             let (socket, console) = match &address {
                 Listen::Tcp(_) => (String::new(), format!("The console is at {url}/\n")),
                 Listen::Unix(path) => (format!("--unix-socket {path:?} "), String::new()),
             };
-            format!("listening at {address}; Ctrl-C stops it. Try: curl {socket}{url}/actors\n{console}")
+            format!("listening at {address}; Ctrl-C stops it. Try: curl {token}{socket}{url}/actors\n{console}")
         });
         tokio::select! {
             never = gateway.serve() => match never {},

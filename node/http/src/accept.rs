@@ -1,0 +1,67 @@
+//! The header `Accept` (RFC 9110, section 12.5.1).
+
+use std::cmp::Reverse;
+
+use hyper::header::{ACCEPT, HeaderMap};
+
+/// Returns the position of the content type that a client prefers, or `None` if it accepts none of them.
+pub fn preferred(headers: &HeaderMap, content_types: &[&str]) -> Option<usize> {
+    let rank = |at: usize| {
+        let wanted = content_types[at].split(';').next().unwrap_or_default();
+        let matching = ranges(headers)
+            .enumerate()
+            .filter_map(|(position, (range, quality))| Some((precision(range, wanted)?, Reverse(position), quality)));
+        // The most precise range determines a type's quality.
+        let (precision, position, quality) = matching.max()?;
+        (quality > 0).then_some((quality, precision, position, Reverse(at)))
+    };
+    (0..content_types.len()).filter_map(rank).max().map(|(.., Reverse(at))| at)
+}
+
+/// Returns whether a client asks for this very content type, and not only for a range that includes it.
+pub fn names(headers: &HeaderMap, content_type: &str) -> bool {
+    ranges(headers).any(|(range, quality)| quality > 0 && range.eq_ignore_ascii_case(content_type))
+}
+
+/// Returns each media range with its quality, in thousandths.
+fn ranges(headers: &HeaderMap) -> impl Iterator<Item = (&str, u16)> {
+    let values = headers.get_all(ACCEPT).into_iter().filter_map(|value| value.to_str().ok());
+    values.flat_map(|value| value.split(',')).map(|range| {
+        let mut parts = range.split(';').map(str::trim);
+        let name = parts.next().unwrap_or_default();
+        let quality = parts.find_map(|part| part.strip_prefix(['q', 'Q'])?.strip_prefix('=')?.parse::<f32>().ok());
+        (name, (quality.unwrap_or(1.0) * 1_000.0).round() as u16)
+    })
+}
+
+/// Returns how precisely a range names a content type, or `None` if it does not include the type.
+fn precision(range: &str, content_type: &str) -> Option<u8> {
+    match range.strip_suffix("/*") {
+        Some("*") => Some(0),
+        Some(main) => content_type.split('/').next()?.eq_ignore_ascii_case(main).then_some(1),
+        None => range.eq_ignore_ascii_case(content_type).then_some(2),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn ranges_and_qualities_choose_the_type() {
+        let types = ["application/x-ndjson", "application/json", "text/csv; charset=utf-8"];
+        for (accept, expected) in [
+            ("*/*", Some(0)),
+            ("text/*", Some(2)),
+            ("application/x-ndjson;q=0, */*", Some(1)),
+            ("application/json; Q=0.5, TEXT/CSV", Some(2)),
+            ("*/*, application/json", Some(1)),
+            ("text/csv, application/json", Some(2)),
+            ("application/*;q=0.1, text/csv;q=0, */*", Some(0)),
+            ("image/png", None),
+        ] {
+            let headers = HeaderMap::from_iter([(ACCEPT, accept.parse().unwrap())]);
+            assert_eq!(preferred(&headers, &types), expected, "{accept}");
+        }
+    }
+}
