@@ -7,6 +7,7 @@ use std::time::Duration;
 use clap::{ArgAction, Args, Parser, Subcommand};
 use clap_complete::Shell;
 
+use super::load::args::TellArgs;
 use super::tables::args::{ChangesArgs, CountArgs, DeleteArgs, ExportArgs, ImportArgs, ListArgs, RestoreArgs};
 use super::values::{location, path, time};
 use super::{certificate, cluster, exit, http, top};
@@ -324,8 +325,10 @@ pub(super) enum ActorCommand {
         name: Option<String>,
     },
 
-    /// Send a message and do not wait for a reply
-    Tell(MessageArgs),
+    /// Send a message and do not wait for a reply, or send one for each row of a file
+    ///
+    /// With --file, the columns are the fields of the message. All rows are checked before any is sent.
+    Tell(TellArgs),
 
     /// Send a message and print the reply
     Ask(MessageArgs),
@@ -353,9 +356,9 @@ pub(super) enum ActorCommand {
     /// Write a consistent snapshot of actors to a directory or to S3
     Export(ExportArgs),
 
-    /// Add the actors of an export to a running cluster
+    /// Add the actors of an export, or of a file of CSV or JSON lines, to a running cluster
     ///
-    /// The command verifies the export, describes its effect, and asks for confirmation.
+    /// The command checks all rows, describes its effect, and asks for confirmation.
     Import(ImportArgs),
 
     /// Show the actors that currently handle the most messages, on all nodes; takes about a second

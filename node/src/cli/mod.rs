@@ -20,6 +20,7 @@ mod exit;
 mod health;
 mod http;
 mod left_out;
+mod load;
 mod location;
 mod node;
 mod output;
@@ -145,7 +146,7 @@ fn run(cli: Cli, registry: Registry, output: Output) -> Result<u8, Failure> {
         Command::Health { of } => health::run(globals, of, output),
         Command::DeadLetter(command) => deadletter::run(&command, globals, output),
         Command::Actor(ActorCommand::Types { name }) => actor::types(globals, name.as_deref(), &registry, output),
-        Command::Actor(ActorCommand::Tell(message)) => actor::tell(globals, &message, output),
+        Command::Actor(ActorCommand::Tell(args)) => load::tell(globals, args, output),
         Command::Actor(ActorCommand::Ask(message)) => actor::ask(globals, &message, output),
         Command::Actor(ActorCommand::Inspect { actor, of }) => actor::inspect(globals, &actor, &of, &registry, output),
         Command::Actor(ActorCommand::Busy { type_name, limit }) => {

@@ -6,6 +6,7 @@ use clap::{ArgGroup, Args, ValueEnum};
 use ringhold_table::CsvText;
 
 use crate::cli::TenantArgs;
+use crate::cli::load::args::FileArgs;
 use crate::cli::values::{location, path};
 use crate::client::Start;
 use crate::config::Location;
@@ -164,21 +165,24 @@ pub struct ExportArgs {
 
 #[derive(Args)]
 pub struct ImportArgs {
-    /// The directory that `ringhold actor export` made, or s3://BUCKET/PREFIX
-    #[arg(value_parser = location())]
+    /// The directory that `ringhold actor export` made, s3://BUCKET/PREFIX, or a file of CSV or JSON lines (- reads stdin)
+    #[arg(value_name = "SOURCE", value_parser = location())]
     pub folder: Location,
 
-    /// Only the actors of this type
+    /// Only the actors of this type; for a file, the type of its rows
     #[arg(long = "type", value_name = "TYPE")]
     pub type_name: Option<String>,
 
-    /// The tenant that receives the actors [default: the tenant of the export]
+    /// The tenant that receives the actors [default: the tenant of the export, or your own for a file]
     #[arg(long, value_name = "NAME")]
     pub tenant: Option<String>,
 
     /// Replace the state of existing actors; by default they are kept
     #[arg(long)]
     pub replace: bool,
+
+    #[command(flatten)]
+    pub read: FileArgs,
 
     /// Do not ask for confirmation
     #[arg(long)]

@@ -1,4 +1,4 @@
-//! `actor import`.
+//! `actor import` of an export. `load` imports other files.
 
 use std::path::Path;
 
@@ -13,15 +13,26 @@ use super::waiting::{confirm, edit, interruptible};
 use super::{finished, progress};
 use crate::cli::connect;
 use crate::cli::exit::{self, Failure};
+use crate::cli::load::args::FileArgs;
 use crate::cli::output::{Output, counted, number, printable};
-use crate::cli::{Globals, location};
+use crate::cli::{Globals, load, location};
 use crate::client::{Edited, Existing, ImportOptions};
 use crate::config::Location;
 use crate::export::rows::RowFile;
-use crate::export::{Export, Manifest};
+use crate::export::{Export, MANIFEST, Manifest};
 use crate::runtime::time::utc;
 
 pub fn import(globals: &Globals, args: &ImportArgs, output: Output) -> Result<u8, Failure> {
+    let has_file_options = args.read != FileArgs::default();
+    if let Location::Local(path) = &args.folder
+        && (path == Path::new("-") || (!path.is_dir() && (has_file_options || path.exists())))
+        && !path.ends_with(MANIFEST)
+    {
+        return load::import(globals, args, path, output);
+    }
+    if has_file_options {
+        return Err(Failure::usage("--key and the other options for a file need a local file of CSV or JSON lines"));
+    }
     location::read(globals, &args.folder, EXPORT, |folder| import_from(globals, args, &folder, output))
 }
 
@@ -49,7 +60,7 @@ fn import_from(globals: &Globals, args: &ImportArgs, folder: &Path, output: Outp
             format!("left out: `{name}`, which all tenants share here; `--tenant default --type {name}` imports it\n")
         });
         let notes: String = notes.collect();
-        check(&scope, &files).await?;
+        check_rights(&scope, files.iter().map(|file| &file.schema)).await?;
         if !args.yes && !files.is_empty() {
             confirm(output, format!("{notes}{}", question(&scope, manifest, &files, args.replace)), "Import them?")
                 .await?;
@@ -89,7 +100,7 @@ fn question(scope: &Scope<'_>, manifest: &Manifest, files: &[RowFile], replaces:
     text + &format!("they would be imported into {}; actors that exist there {existing}", scope.exact_place())
 }
 
-fn outcome(schema: &Schema, edited: &Edited) -> String {
+pub fn outcome(schema: &Schema, edited: &Edited) -> String {
     let existing = match (edited.replaced, edited.kept) {
         (0, 0) => String::new(),
         (replaced, 0) => format!(", {} replaced", number(replaced)),
@@ -98,10 +109,10 @@ fn outcome(schema: &Schema, edited: &Edited) -> String {
     format!("  `{}`: {} created{existing}\n", schema.name, number(edited.created))
 }
 
-/// Has the node check the client's rights and the layout of each file, before any actor is sent.
-pub(super) async fn check(scope: &Scope<'_>, files: &[RowFile]) -> Result<(), Failure> {
+/// Has the node check the client's rights and the layout of each type, before any actor is sent.
+pub async fn check_rights<'a>(scope: &Scope<'_>, schemas: impl IntoIterator<Item = &'a Schema>) -> Result<(), Failure> {
     let checked = interruptible(async {
-        for RowFile { schema, .. } in files {
+        for schema in schemas {
             scope.check_changes(scope.schema(&schema.name)?)?;
             // An import without rows does just that.
             scope.client.import(schema, options(scope)).finish().await?;
@@ -111,12 +122,12 @@ pub(super) async fn check(scope: &Scope<'_>, files: &[RowFile]) -> Result<(), Fa
     checked.await.map_err(|failure| failure.and("nothing was changed"))
 }
 
-fn options(scope: &Scope<'_>) -> ImportOptions {
+pub fn options(scope: &Scope<'_>) -> ImportOptions {
     ImportOptions { tenant: scope.other_tenant().map(String::from), limit: scope.limit, ..ImportOptions::default() }
 }
 
 /// Names a location for the audit log.
-pub(super) fn source(kind: &str, location: &Location) -> String {
+pub fn source(kind: &str, location: &Location) -> String {
     match location {
         Location::Local(folder) => format!("{kind} {}", folder.canonicalize().as_deref().unwrap_or(folder).display()),
         Location::S3(url) => format!("{kind} {url}"),

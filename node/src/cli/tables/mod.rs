@@ -9,11 +9,11 @@ mod changes;
 mod cursor;
 mod delete;
 mod export;
-mod import;
+pub(super) mod import;
 mod list;
 mod restore;
-mod scope;
-mod waiting;
+pub(super) mod scope;
+pub(super) mod waiting;
 
 use ringhold_kernels::schema::Schema;
 use ringhold_table::{Filter, Order, Selection};

@@ -14,7 +14,7 @@ use ringhold_wire::tls::DEFAULT_TENANT;
 use serde_json::json;
 
 use super::args::RestoreArgs;
-use super::import::{check, send, source, sum};
+use super::import::{check_rights, send, source, sum};
 use super::parse_filter;
 use super::scope::Scope;
 use super::waiting::{confirm, interruptible, on_thread};
@@ -62,7 +62,7 @@ fn restore_copy(
         scope.check_changes(schema)?;
         let tenant = if scope.is_shared(schema) { DEFAULT_TENANT } else { &scope.tenant };
         let (files, others) = extract(verified, schema, tenant, args.filter.clone(), registry).await?;
-        check(&scope, &files).await?;
+        check_rights(&scope, files.iter().map(|file| &file.schema)).await?;
 
         let actors = scope.counted(files.iter().map(|file| file.actors).sum(), schema);
         let from =

@@ -430,3 +430,57 @@ fn a_device_without_checkpoints_is_named() {
         assert_eq!(user.run(line).ends(1).says("cpu0").says("checkpoints").stdout, "");
     }
 }
+
+#[test]
+fn files_are_checked_whole_and_then_loaded() {
+    const ROWS: u64 = 20_000;
+    let folder = scratch();
+    let node = start(folder.path(), "a", CONFIG, None);
+    let user = User::operator(folder.path(), &node);
+    let write = |name: &str, text: &str| fs::write(user.folder.join(name), text).unwrap();
+    // More rows than one batch, and two for each account.
+    let rows: String = (0..ROWS).map(|row| format!("number:{};{},00\r\n", row / 2, row % 2 + 1)).collect();
+    let tell = "actor tell account Deposit --file payments.csv --key id";
+    write("payments.csv", &format!("\u{feff}Payments\r\n\r\nID;Cents\r\n{rows}7;zwei\r\n"));
+    let error = user.run(&format!("{tell} --json")).ends(2).says("line 20004, column `Cents`").json();
+    assert_eq!(error["error"]["problems"][0]["line"], ROWS + 4);
+    let text = fs::read_to_string(user.folder.join("payments.csv")).unwrap();
+    write("payments.csv", &text.replace("zwei", "0"));
+    assert_eq!((&user.json(&format!("{tell} --dry-run"))["checked"], user.count("account")), (&json!(ROWS + 1), 0));
+    user.run(tell).ends(0).prints("sent 20,001 messages").says("skipped the lines above the header in line 3");
+    testkit::until("all deposits are made", || {
+        (user.count("account --where 'balance = 3'") == ROWS / 2 && user.count("account --where 'operations = 3'") == 1)
+            .then_some(())
+    });
+
+    // The output of `actor list` comes back unchanged, in each format.
+    user.deposit("name:=1+1", -7);
+    let list = |format: &str| user.run(&format!("actor list account --sort _key {format}")).ends(0).stdout;
+    let before = list("--format csv");
+    for (name, format) in [("all.CSV", "--format csv --bom"), ("all.jsonl", "--format jsonl"), ("all", "--json")] {
+        write(name, &list(format));
+        user.json("actor delete account --all --yes");
+        user.run(&format!("actor import {name} --type account"))
+            .ends(2)
+            .says("10,001 actors of `account`")
+            .says("--yes");
+        assert_eq!(user.json(&format!("actor import {name} --type account --yes"))["created"], ROWS / 2 + 1);
+        assert!(list("--format csv") == before, "{name}");
+    }
+    audited(&[&node], &["account", "all.jsonl"]);
+
+    write("some.csv", "id,balance\n7,70\nalice,5\n");
+    let import = "actor import some.csv --type account --key id --yes";
+    user.run(import).ends(0).prints("1 created, 1 existed").says("become zero or empty: operations");
+    assert_eq!((&user.json(&format!("{import} --replace"))["replaced"], user.deposit("7", 0)), (&json!(2), 70));
+    for (line, says) in [
+        ("actor import some.csv --key id", "--type"),
+        ("actor import none.csv --type account --key id", "cannot read none.csv"),
+        ("actor import some.csv --type account --yes", "name one with --key"),
+        ("actor tell account Deposit --file some.csv --key id", "there is no column `cents`"),
+        ("actor tell account 7 Read --key id", "need --file"),
+        ("actor tell account 7", "required arguments"),
+    ] {
+        user.run(line).ends(2).says(says);
+    }
+}

@@ -1,0 +1,203 @@
+//! Matches the columns of a file with the key and the fields of a message or a state.
+
+use ringhold_kernels::id::KeyType;
+use ringhold_kernels::json::TypeNames;
+use ringhold_kernels::schema::{Field, Schema, Shape, Type};
+use ringhold_kernels::suggest::{self, excerpt};
+
+use super::args::FileArgs;
+
+/// The columns that tables have beside the fields.
+const OWN_COLUMNS: [&str; 5] = ["_key", "_name", "_handled", "_faults", "_shard"];
+/// How many columns an error lists.
+const LISTED_MAX: usize = 20;
+
+/// The value that each row becomes.
+pub struct Target {
+    /// The type of all messages, or of the state.
+    pub ty: Type,
+    /// The tag of the message. `None` for a state.
+    pub tag: Option<u32>,
+    pub fields: Vec<Field>,
+    pub key_type: KeyType,
+    pub names: TypeNames,
+}
+
+/// The column of each part of a [`Target`].
+pub struct Binding {
+    pub columns: Vec<String>,
+    pub key: usize,
+    pub fields: Vec<Bound>,
+    pub handled: Option<usize>,
+    pub faults: Option<usize>,
+    /// The fields of a state that have no column, except for optional ones.
+    pub missing: Vec<String>,
+    pub unused: Vec<String>,
+}
+
+pub struct Bound {
+    pub column: usize,
+    pub offset: usize,
+    pub ty: Type,
+}
+
+/// Reduces a name to its letters and digits in lower case, so that `First Name` matches `first_name`. A leading
+/// underscore is kept, because `_name` is not the field `name`.
+pub fn folded(name: &str) -> String {
+    let letters = name.chars().filter(|c| c.is_alphanumeric()).flat_map(char::to_lowercase);
+    name.starts_with('_').then_some('_').into_iter().chain(letters).collect()
+}
+
+impl Target {
+    pub fn state(schema: &Schema, names: TypeNames) -> Target {
+        let (ty, fields) = (schema.state.clone(), schema.state.fields().to_vec());
+        Target { ty, tag: None, fields, key_type: schema.key_type(), names }
+    }
+
+    pub fn message(schema: &Schema, name: &str, names: TypeNames) -> Result<Target, String> {
+        let variants = if let Type::Enum(messages) = &schema.message { &messages.variants[..] } else { &[] };
+        let Some(tag) = variants.iter().position(|variant| variant.name == name) else {
+            let hint = suggest::hint(name, variants.iter().map(|variant| variant.name.as_str()));
+            return Err(format!("`{}` has no message `{}`; {hint}", schema.name, excerpt(name)));
+        };
+        let (ty, fields) = (schema.message.clone(), variants[tag].fields.clone());
+        Ok(Target { ty, tag: Some(tag as u32), fields, key_type: schema.key_type(), names })
+    }
+
+    /// Checks the arguments against the fields.
+    pub fn check(&self, args: &FileArgs) -> Result<(), String> {
+        let names = || self.fields.iter().map(|field| field.name.as_str());
+        if let Some((field, _)) = args.renamed.iter().find(|(field, _)| !names().any(|name| name == field)) {
+            return Err(format!("--column: there is no field `{field}`; {}", suggest::hint(field, names())));
+        }
+        if self.key_type.is_stored() && args.key_column.as_deref() == Some("_key") {
+            return Err("--key: the column `_key` has only the hashes of this type's keys: use `_name`".into());
+        }
+        Ok(())
+    }
+
+    /// Counts the wanted names among these columns.
+    pub fn matches(&self, columns: &[String], args: &FileArgs) -> usize {
+        let columns: Vec<String> = columns.iter().map(|column| folded(column)).collect();
+        let fields = self.fields.iter().map(|field| renamed(args, &field.name).unwrap_or(&field.name));
+        self.key_columns(args).into_iter().chain(fields).filter(|name| columns.contains(&folded(name))).count()
+    }
+
+    /// Returns the names that the column of keys may have, the best first.
+    fn key_columns<'a>(&self, args: &'a FileArgs) -> Vec<&'a str> {
+        match &args.key_column {
+            Some(name) => vec![name.as_str()],
+            None if self.key_type.is_stored() => vec!["_name"],
+            None => vec!["_key", "_name"],
+        }
+    }
+
+    /// Finds the columns. Every field of a message needs one, unless it is optional.
+    pub fn bind(&self, columns: &[String], args: &FileArgs) -> Result<Binding, String> {
+        let is_ignored = |column: &String| args.ignored.iter().any(|ignored| folded(ignored) == folded(column));
+        let mut header = Finder {
+            columns,
+            is_ignored: columns.iter().map(is_ignored).collect(),
+            is_used: vec![false; columns.len()],
+            bound: Vec::new(),
+            absent: Vec::new(),
+        };
+        let wanted = self.key_columns(args);
+        let Some(key) = wanted.iter().find_map(|name| header.find(name).transpose()).transpose()? else {
+            let (name, listed) = (wanted[0], header.listed());
+            return Err(format!("there is no column `{name}` for the keys: name one with --key. {listed}"));
+        };
+        for field in &self.fields {
+            let column = renamed(args, &field.name);
+            header.bind(column.unwrap_or(&field.name), field, 0)?;
+            if let Some(column) = column.filter(|column| header.absent.iter().any(|(name, _)| name == column)) {
+                return Err(format!("there is no column `{column}`, which --column names. {}", header.listed()));
+            }
+        }
+        let (handled, faults) = (header.find("_handled")?, header.find("_faults")?);
+        let unused = header.unused();
+        // A misspelt column would silently leave its field empty.
+        for (name, _) in &header.absent {
+            if let Some(near) = suggest::nearest(name, unused.iter().map(String::as_str)) {
+                return Err(format!(
+                    "there is no column `{name}`, but there is `{near}`: add --column '{name}={near}' to read it, or \
+                     --ignore '{near}'"
+                ));
+            }
+        }
+        let required = header.absent.iter().filter(|(_, is_optional)| !is_optional);
+        let missing: Vec<String> = required.map(|(name, _)| name.clone()).collect();
+        if let Some(name) = missing.first().filter(|_| self.tag.is_some() || header.bound.is_empty()) {
+            return Err(format!(
+                "there is no column `{name}`: name one with --column {name}=COLUMN. {}",
+                header.listed()
+            ));
+        }
+        Ok(Binding { columns: columns.to_vec(), key, fields: header.bound, handled, faults, missing, unused })
+    }
+}
+
+fn renamed<'a>(args: &'a FileArgs, field: &str) -> Option<&'a str> {
+    args.renamed.iter().find(|(name, _)| name == field).map(|(_, column)| column.as_str())
+}
+
+/// Looks up columns, and records the results.
+struct Finder<'a> {
+    columns: &'a [String],
+    is_ignored: Vec<bool>,
+    is_used: Vec<bool>,
+    bound: Vec<Bound>,
+    /// The names that were not found, each with whether its field is optional.
+    absent: Vec<(String, bool)>,
+}
+
+impl Finder<'_> {
+    /// Finds the column with exactly this name or, failing that, with the same letters.
+    fn find(&mut self, name: &str) -> Result<Option<usize>, String> {
+        let readable = || (0..self.columns.len()).filter(|at| !self.is_ignored[*at]);
+        let mut found: Vec<usize> = readable().filter(|at| self.columns[*at] == name).collect();
+        if found.is_empty() {
+            let letters = folded(name);
+            found = readable().filter(|at| folded(&self.columns[*at]) == letters).collect();
+        }
+        match found[..] {
+            [] => Ok(None),
+            [only] => {
+                self.is_used[only] = true;
+                Ok(Some(only))
+            }
+            [first, second, ..] => {
+                Err(format!("columns {} and {} are both `{name}`: rename one", first + 1, second + 1))
+            }
+        }
+    }
+
+    /// Binds a field to its column, or the fields of a struct to columns such as `limits.daily`.
+    fn bind(&mut self, name: &str, field: &Field, base: usize) -> Result<(), String> {
+        let (offset, prefix) = (base + field.offset as usize, format!("{}.", name.to_lowercase()));
+        match (self.find(name)?, field.ty.shape()) {
+            (Some(column), _) => self.bound.push(Bound { column, offset, ty: field.ty.clone() }),
+            (None, Shape::Struct(of))
+                if self.columns.iter().any(|column| column.to_lowercase().starts_with(&prefix)) =>
+            {
+                for part in &of.fields {
+                    self.bind(&format!("{name}.{}", part.name), part, offset)?;
+                }
+            }
+            (None, _) => self.absent.push((name.into(), field.ty.is_option())),
+        }
+        Ok(())
+    }
+
+    fn unused(&self) -> Vec<String> {
+        let unread = (0..self.columns.len()).filter(|at| !self.is_used[*at] && !self.is_ignored[*at]);
+        let named = unread.map(|at| &self.columns[at]).filter(|name| !name.is_empty());
+        named.filter(|name| !OWN_COLUMNS.contains(&name.as_str())).cloned().collect()
+    }
+
+    fn listed(&self) -> String {
+        let names: Vec<_> = self.columns.iter().take(LISTED_MAX).map(|name| format!("`{}`", excerpt(name))).collect();
+        let more = if self.columns.len() > LISTED_MAX { ", …" } else { "" };
+        format!("The columns are {}{more}", suggest::list(names.iter().map(String::as_str)))
+    }
+}
