@@ -57,6 +57,28 @@ pub fn batches(http: &Http) {
     assert!(http.post("/actors/rod/ask", "").lines().is_empty());
 }
 
+pub fn batch_forms(http: &Http) {
+    let add = |amount: u64| json!({"key": "forms", "message": {"Add": {"amount": amount}}});
+    let count = |count: u64| json!({"key": "forms", "reply": {"Count": {"count": count}}});
+    assert_eq!(http.post("/actors/counter/ask", json!([add(1), add(2)])).json(200), json!([count(1), count(3)]));
+    assert_eq!(http.post("/actors/counter/ask", " []").json(200), json!([]));
+    // `curl -d @FILE` removes line breaks, and `jq` adds some.
+    assert_eq!(http.post("/actors/counter/ask", format!("{}{:#}", add(1), add(1))).lines(), [count(4), count(5)]);
+
+    let error = http.post("/actors/counter/tell", json!([add(1), 7])).fails(400, "invalid", "message 2: expected");
+    assert_eq!((&error["index"], &error["line"]), (&json!(1), &Value::Null));
+    let cut = format!("{}\n\n{{\"key\": 1,\n{}", add(1), add(1));
+    assert_eq!(http.post("/actors/counter/tell", cut).fails(400, "invalid", "not valid JSON")["line"], 3);
+    assert_eq!(http.post("/actors/counter/ask", add(0)).lines(), [count(5)], "nothing was sent");
+}
+
+pub fn deletion(http: &Http) {
+    http.deposit("gone", 5);
+    let deleted = http.send("DELETE", "/actors/account/gone", "", "").json(200);
+    assert_eq!(deleted, json!({"deleted": {"type": "account", "key": "gone"}}));
+    http.get("/actors/account/gone").fails(404, "no_actor", "");
+}
+
 pub fn wrong_input(http: &Http) {
     for (path, body, status, kind, words) in [
         ("/actors/acount/a/ask", "Read", 404, "unknown_type", "did you mean `account`"),
@@ -68,7 +90,7 @@ pub fn wrong_input(http: &Http) {
         ("/actors/account/bob/ask?timeout=5", "Read", 400, "invalid", "500ms"),
         ("/actors/account/bob/ask?timeout=9999999m", "Read", 400, "invalid", "at most"),
         ("/actors/account/bob/ask?timeot=5s", "Read", 400, "invalid", "did you mean `timeout`"),
-        ("/actors/account/ask", "\"Read\"", 400, "invalid", "line 1: the line is not an object"),
+        ("/actors/account/ask", "\"Read\"", 400, "invalid", "line 1: expected an object"),
         ("/actors/account/ask", r#"{"key": -1, "message": "Read"}"#, 400, "invalid", "non-negative integer"),
         (
             "/actors/rod/bar/ask",
@@ -83,7 +105,9 @@ pub fn wrong_input(http: &Http) {
     }
     http.get("/actors/account/bob").fails(404, "no_actor", "");
     http.get("/actors/account/alice?tenant=shop").fails(400, "invalid", "no tenant `shop`");
-    http.send("POST", "/actors/account/bob/ask", "traceparent: x\r\n", "Read").fails(400, "invalid", "traceparent");
+    for invalid in ["", "x", "00-00000000000000000000000000000000-0000000000000000-00"] {
+        http.send("POST", "/actors/account/alice/ask", &format!("traceparent: {invalid}\r\n"), "Read").json(200);
+    }
     for (method, path, allowed) in
         [("GET", "/actors/account/bob/ask", "POST"), ("OPTIONS", "/tables/account", "GET, HEAD")]
     {

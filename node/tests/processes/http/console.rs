@@ -51,6 +51,7 @@ fn a_node_is_shown_and_operated() {
     figures(&http);
     letters(&http);
     wrong_input(&http);
+    warnings(&http);
     shards(&http);
     assert!(!files.exists());
     backups(&http, &files);
@@ -67,7 +68,7 @@ fn page(http: &Http) {
         assert!(text == fs::read_to_string(folder.join(&name)).unwrap(), "{name}");
         bytes += text.len();
     }
-    assert!(bytes < 150_000, "{bytes}");
+    assert!(bytes < 180_000, "{bytes}");
     let page = http.send("GET", "/", "Accept: text/html,*/*\r\n", "");
     let policy = page.header("content-security-policy").unwrap();
     assert!(policy.starts_with("default-src 'none'") && policy.contains("frame-ancestors 'none'"), "{policy}");
@@ -146,6 +147,18 @@ fn wrong_input(http: &Http) {
     http.get("/console/letters?limit=-1").fails(400, "invalid", "`limit`");
 }
 
+fn warnings(http: &Http) {
+    for (action, parameters, words) in [
+        ("revoke", json!({"serial": "abcdef"}), "No node has a record"),
+        ("setting", json!({"name": "kinds", "value": "cpu,cuda"}), "of the kind `cuda`."),
+        ("certificate", json!({"role": "use", "tenant": "shop"}), "no tenant `shop`"),
+    ] {
+        let preview = http.preview(action, &parameters);
+        assert!(preview["warnings"].to_string().contains(words), "{preview}");
+    }
+    assert_eq!(http.preview("setting", &json!({"name": "kinds", "value": "cpu"}))["warnings"], json!([]));
+}
+
 fn shards(http: &Http) {
     let set = |name: &str, value: &str| http.operate("setting", json!({"name": name, "value": value})).0;
     assert_eq!(set("rebalance", "manual")["command"], "ringhold cluster settings --yes rebalance=manual");
@@ -181,6 +194,7 @@ fn roles(http: &Http, node: &Node, files: &Path) {
     for name in ["-team", "gone"] {
         http.operate("tenant", json!({"name": name, "actors": "5", "memory": ""}));
     }
+    assert!(http.preview("tenant", &json!({"name": "gnoe"}))["warnings"].to_string().contains("did you mean `gone`"));
     http.operate("remove-tenant", json!({"name": "gone"}));
 
     let observer = issue("observe", "default");
@@ -200,7 +214,12 @@ fn roles(http: &Http, node: &Node, files: &Path) {
     let serial = json!({"serial": seen["certificate"]["serial"]});
     member.post("/console/operate/revoke", &serial).fails(403, "denied", "`default`");
 
-    http.operate("revoke", serial.clone());
+    http.shows("issued", |found| named(&found["issued"], "--it's <b>")["grant"]["role"].is_string());
+    assert_eq!(http.operate("revoke", serial.clone()).0["warnings"], json!([]));
+    assert_eq!(http.preview("revoke", &serial)["nothing_to_do"], true);
+    http.shows("events", |found| {
+        each(&found["events"]).any(|event| event["line"]["what"]["Cluster"]["Revoke"]["serial"] == serial["serial"])
+    });
     assert_eq!(http.shows("operate", |_| true)["revoked"][0]["serial"], serial["serial"]);
 }
 

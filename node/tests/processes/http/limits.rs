@@ -2,6 +2,7 @@
 
 use std::fs;
 use std::io::{Read, Write};
+use std::net::Shutdown;
 use std::os::unix::fs::PermissionsExt;
 use std::os::unix::net::UnixStream;
 use std::path::Path;
@@ -28,12 +29,31 @@ pub fn guards(http: &Http) {
     http.get("/actors/account/eve").fails(404, "no_actor", "");
 }
 
+pub fn protocol(http: &Http) {
+    let mut stream = http.connect();
+    stream.write_all(wire::request("POST", "/actors/account/alice/ask", "", "Read").as_bytes()).unwrap();
+    stream.shutdown(Shutdown::Write).unwrap();
+    let half_closed = Answer::to(stream, "");
+    assert_eq!(half_closed.header("keep-alive"), Some("timeout=75"));
+    half_closed.json(200);
+
+    http.get(&format!("/{}", "x".repeat(70_000))).fails(414, "url_too_long", "65,534");
+    http.send("GET", "/", &"X: 1\r\n".repeat(101), "").fails(431, "headers_too_large", "100 headers");
+    http.send("GET", "/", &format!("X: {}\r\n", "x".repeat(300_000)), "").fails(431, "headers_too_large", "256 KiB");
+    http.send("POST", "/actors/account/eve/ask", "Content-Encoding: gzip\r\n", "x").fails(
+        415,
+        "encoding",
+        "uncompressed",
+    );
+    http.post("/console/unknown", "").fails(404, "not_found", "unknown");
+}
+
 pub fn connections(node: &Node) {
     let http = Http::start(node, &["--max-connections", "2"]);
     let feeds = [(); 2].map(|()| http.until("/changes/account", 200));
     http.get("/actors").fails(503, "unreachable", "--max-connections");
     drop(feeds);
-    // Both feed slots are free again, although no change has made the server write.
+    // Both feed slots are free again, although there was no change to write.
     let _feeds = [(); 2].map(|()| http.until("/changes/account", 200));
 }
 

@@ -4,7 +4,9 @@ mod actors;
 mod codes;
 mod console;
 mod limits;
+mod login;
 mod outages;
+mod proxy;
 mod tables;
 mod wire;
 
@@ -30,11 +32,29 @@ fn command(address: &str, data: &Path, args: &[&str]) -> Command {
     command
 }
 
+/// Runs a command that must succeed, and returns its output.
+#[track_caller]
+fn cli(node: &Node, args: &[&str]) -> Value {
+    let (code, stdout, stderr) = testkit::run(&mut command(&node.address, &node.folder, args));
+    assert_eq!(code, 0, "{args:?}: {stderr}");
+    serde_json::from_str(&stdout).unwrap()
+}
+
+fn token(node: &Node, name: &str, role: &str, tenant: &str) -> String {
+    let created = cli(node, &["http", "token", "create", "--name", name, "--role", role, "--tenant", tenant]);
+    created["token"].as_str().unwrap().into()
+}
+
+/// Returns the header line that presents a token.
+fn bearer(token: &str) -> String {
+    format!("Authorization: Bearer {token}\r\n")
+}
+
 impl Http {
     /// Starts the server on a free port, and waits until it has reached the node.
     fn start(node: &Node, args: &[&str]) -> Http {
         let http = Http::spawn(&node.address, &node.folder, &[&["--listen", "127.0.0.1:0"], args].concat()).unwrap();
-        http.until("/actors", 200);
+        http.until("/ready", 200);
         http
     }
 
@@ -64,7 +84,11 @@ impl Http {
 
     /// Repeats a request until it has this status.
     fn until(&self, path: &str, status: u16) -> Answer {
-        testkit::until(path, || Some(self.get(path)).filter(|answer| answer.status == status))
+        self.until_with(path, "", status)
+    }
+
+    fn until_with(&self, path: &str, headers: &str, status: u16) -> Answer {
+        testkit::until(path, || Some(self.send("GET", path, headers, "")).filter(|answer| answer.status == status))
     }
 
     fn deposit(&self, key: &str, cents: i64) -> Value {
@@ -80,11 +104,15 @@ fn a_node_is_used_over_http() {
     let http = Http::start(&node, &[]);
     actors::messages(&http, &node);
     actors::batches(&http);
+    actors::batch_forms(&http);
+    actors::deletion(&http);
     actors::wrong_input(&http);
     actors::roles(&node, folder.path());
     tables::tables(&http);
+    tables::shared_snapshots(&http);
     tables::changes(&http, &node);
     limits::guards(&http);
+    limits::protocol(&http);
     limits::connections(&node);
     limits::sockets(&node, folder.path());
 
@@ -92,5 +120,6 @@ fn a_node_is_used_over_http() {
     feed.event("progress");
     let log = http.0.stop();
     assert!(!log.contains("broken off") && !log.contains("panicked"), "{log}");
+    assert!(log.contains("no login") && log.contains("the role `operate`"), "{log}");
     assert!(feed.rest().is_some(), "a feed ends in order when the server stops");
 }

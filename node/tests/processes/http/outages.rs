@@ -2,14 +2,15 @@
 
 use std::path::Path;
 
-use ringhold::Registry;
 use ringhold::config::{Config, Device, DeviceKind, Devices, Host};
 use ringhold::node::{self, Environment};
+use ringhold::{Key, Registry};
+use ringhold_kernels::outbox::shard_of;
 use rustix::process::{Pid, Signal, WaitOptions, waitpid};
 use serde_json::json;
 use tokio::runtime::Runtime;
 
-use super::{CONFIG, Http};
+use super::{CONFIG, Http, cli};
 use crate::testkit::net::free_address;
 use crate::testkit::{self, Node};
 
@@ -34,12 +35,55 @@ fn a_table_breaks_off_with_its_node_and_the_server_comes_back_with_it() {
     node.stop();
     http.until("/openapi.json", 503).fails(503, "unreachable", "keeps trying");
     http.post("/actors/account/alice/tell", json!({"Deposit": {"cents": 100}})).fails(503, "unreachable", "");
+    http.get("/ready").fails(503, "unreachable", "");
+    // An `EventSource` retries a stream that ends, but not a status.
+    let events = http.send("GET", "/changes/account", "Accept: text/event-stream\r\n", "").text(200);
+    assert!(events.starts_with("retry: 1000\n\nevent: failed\n") && events.contains("keeps trying"), "{events}");
 
     let _node = Node::start_at(folder.path(), CONFIG, &address);
     http.until("/actors", 200);
     assert_eq!(http.deposit("alice", 1), 6);
     assert_eq!(table.rest().map(|rows| rows.len()), None);
     assert!(http.0.stop().contains("a response was broken off"));
+}
+
+#[test]
+fn a_dead_node_delays_no_tell_to_a_healthy_one() {
+    let folder = tempfile::tempdir().unwrap();
+    let [config, token, data] = ["b.toml", "b.token", "b"].map(|name| folder.path().join(name));
+    let healthy = Node::start_at(folder.path(), CONFIG, &free_address().to_string());
+    // Without replicas, the dead node keeps its shards.
+    cli(&healthy, &["cluster", "settings", "--yes", "rebalance=manual", "replication_factor=1"]);
+    std::fs::write(&token, cli(&healthy, &["cluster", "token"])["token"].as_str().unwrap()).unwrap();
+    std::fs::write(&config, format!("[node]\nname = \"b\"\n{CONFIG}")).unwrap();
+    let mut join = testkit::ringhold();
+    join.args(["node", "start", "--json", "--listen", &free_address().to_string(), "--join", &healthy.address]);
+    join.arg("--token").arg(token).arg("--config").arg(config).arg("--data-dir").arg(&data);
+    let dying = Node::spawn(&mut join, folder.path().join("b.log"), data).unwrap();
+    let runtime = Runtime::new().unwrap();
+    let admin = runtime.block_on(healthy.client()).admin();
+    let owners: Vec<u32> = testkit::until("shards on both nodes", || {
+        runtime.block_on(async {
+            admin.rebalance(admin.plan().await.ok()?, |_, _| ()).await.ok()?;
+            Some(admin.owners().await.ok()?.of_shards().collect()).filter(|owners: &Vec<u32>| owners.contains(&2))
+        })
+    });
+    let key_on = |node: u32| (0..).find(|key| owners[shard_of(Key(*key))] == node).unwrap();
+
+    let http = Http::start(&healthy, &[]);
+    let tell = |node: u32, timeout: &str| {
+        http.post(&format!("/actors/account/number:{}/tell?timeout={timeout}", key_on(node)), "Read")
+    };
+    tell(2, "100s").json(202);
+    dying.kill();
+    tell(2, "100ms").fails(504, "deadline", "may or may not");
+    tell(1, "100s").json(202);
+    http.post("/actors/account/tell?timeout=100s", json!({"key": key_on(1), "message": "Read"})).json(202);
+    let outage = testkit::until("the outage", || {
+        Some(http.until("/console/cluster", 200).json(200)["outage"].take()).filter(|outage| !outage.is_null())
+    });
+    assert!(outage["what"].as_str().unwrap().ends_with("of 4,096 shards are unavailable"), "{outage}");
+    assert!(outage["remedy"].as_str().unwrap().starts_with("Restart node 2 (b)"), "{outage}");
 }
 
 mod before {

@@ -26,7 +26,20 @@ pub fn tables(http: &Http) {
     let csv = http.send("GET", lowest, "Accept: application/json;q=0.5, text/csv\r\n", "").text(200);
     assert_eq!(csv, "_key,balance\n1014999,-15000\n1014998,-14999\n");
 
+    for (accept, content_type) in
+        [("text/*", "text/csv; charset=utf-8"), ("application/x-ndjson;q=0, */*", "application/json")]
+    {
+        let answer = http.send("GET", lowest, &format!("Accept: {accept}\r\n"), "");
+        assert_eq!(answer.header("content-type"), Some(content_type));
+        answer.text(200);
+    }
+    http.deposit("name:-bobby", 4_321);
+    let names = "/tables/account?where=balance=4321&columns=_name&format=csv";
+    assert_eq!(http.get(names).text(200), "_name\n'-bobby\n");
+    assert_eq!(http.get(&format!("{names}&escape=false&bom=true")).text(200), "\u{feff}_name\n-bobby\n");
+
     for (query, words) in [
+        ("bom=true", "only to CSV"),
         ("were=balance=1", "did you mean `where`"),
         ("where=balanse=1", "did you mean `balance`"),
         ("where=balance<0", "percent-encode `<`"),
@@ -37,6 +50,20 @@ pub fn tables(http: &Http) {
     ] {
         http.get(&format!("/tables/account?{query}")).fails(400, "invalid", words);
     }
+}
+
+/// Sends more requests at once than a tenant may have snapshots.
+pub fn shared_snapshots(http: &Http) {
+    std::thread::scope(|scope| {
+        for number in 0..60 {
+            scope.spawn(move || {
+                let balance = 5_000 + number;
+                http.deposit(&format!("share{number}"), balance);
+                let counted = http.get(&format!("/tables/account/count?where=balance={balance}")).json(200);
+                assert_eq!(counted["count"], 1, "a shared snapshot is not older than the request");
+            });
+        }
+    });
 }
 
 pub fn changes(http: &Http, node: &Node) {
@@ -53,6 +80,7 @@ pub fn changes(http: &Http, node: &Node) {
     let mut whole = http.get(&format!("{path}=false&start=all"));
     assert!(whole.event("reset").1["shards"][0].is_array());
     assert_eq!(whole.event("rows").1, dora);
+    assert!(whole.event("copied").0.is_some());
 
     // Changes made while the reader is disconnected follow its cursor. The header overrides the parameter.
     http.deposit("dora", -2);
@@ -61,6 +89,9 @@ pub fn changes(http: &Http, node: &Node) {
     testkit::run(&mut command(&node.address, &node.folder, &["actor", "delete", "account", "dora", "--yes"]));
     assert_eq!(feed.event("deleted").1, json!([{"_key": key, "_name": "dora"}]));
 
+    let after_failure = format!("Accept: text/event-stream\r\nLast-Event-ID: failed:{cursor}\r\n");
+    http.send("GET", path, &after_failure, "").fails(409, "conflict", "failed permanently");
+    http.get(&format!("{path}&start=failed:{cursor}")).event("progress");
     http.get("/changes/account?start=soon").fails(400, "invalid", "now, all");
     http.get(&format!("/changes/counter?start={cursor}")).fails(400, "invalid", "another actor type");
 }
