@@ -1,4 +1,4 @@
-# Three nodes of one cluster on this machine.
+# Three nodes of one cluster on this machine, and the HTTP gateway with the console.
 #
 #   docker compose -f deploy/compose.yaml up --build --wait      (or podman compose)
 #   docker compose -f deploy/compose.yaml exec node-1 ringhold cluster nodes --data-dir /var/lib/ringhold
@@ -17,9 +17,13 @@
 # With that it may talk to actors and read what there is. To change the cluster, use `exec` as above, or have a certificate made with the
 # role `operate`: docs/certificates.md.
 #
+# The gateway is at http://127.0.0.1:7481, and requires a token. docs/gateway.md shows how to open it to other machines.
+#
+#   docker compose -f deploy/compose.yaml exec node-1 ringhold http token create --name me --role operate --data-dir /var/lib/ringhold
+#
 # The first node founds the cluster. `tokens` asks it for a token for each of the others, with which they join; a node that is a member
 # already does not use its token any more. Tokens are good for an hour, so there are new ones before that, for a node whose volume is
-# removed.
+# removed. It also copies a client's certificate for the gateway, which gets neither the operator's key nor the authority's.
 name: ringhold
 
 x-node: &node
@@ -57,14 +61,14 @@ services:
     <<: *node
     user: root
     cap_drop: []
-    volumes: [node-1:/var/lib/ringhold:ro, tokens:/tokens]
+    volumes: [node-1:/var/lib/ringhold:ro, tokens:/tokens, gateway:/gateway-tls]
     healthcheck: {disable: true}
     entrypoint: ["/bin/sh", "-c"]
     command:
       - |
         trap exit TERM
         umask 077
-        chown ringhold /tokens
+        chown ringhold /tokens /gateway-tls
         while :; do
             for node in node-2 node-3; do
                 until ringhold cluster token --address 127.0.0.1:7420 --data-dir /var/lib/ringhold > /tokens/new; do
@@ -72,6 +76,11 @@ services:
                 done
                 chown ringhold /tokens/new
                 mv /tokens/new /tokens/$$node
+            done
+            for file in client.key client.pem ca.pem; do
+                cp /var/lib/ringhold/tls/$$file /gateway-tls/new
+                chown ringhold /gateway-tls/new
+                mv /gateway-tls/new /gateway-tls/$$file
             done
             sleep 1800 & wait $$!
         done
@@ -104,7 +113,30 @@ services:
       <<: *check
       test: ["CMD", "ringhold", "health", "ready", "--address", "127.0.0.1:7422", "--data-dir", "/var/lib/ringhold"]
 
+  gateway:
+    <<: *node
+    volumes: [gateway:/gateway-tls:ro]
+    entrypoint: ["/bin/sh", "-c"]
+    command:
+      - |
+        trap exit TERM
+        until [ -e /gateway-tls/ca.pem ]; do sleep 1; done
+        exec ringhold http --login --listen 127.0.0.1:7481 --tls /gateway-tls --address 127.0.0.1:7420,127.0.0.1:7421,127.0.0.1:7422
+    healthcheck:
+      <<: *check
+      # The image has no curl.
+      test:
+        - CMD
+        - bash
+        - -c
+        - |
+          at=127.0.0.1:7481
+          exec 3<> /dev/tcp/$${at%:*}/$${at#*:} &&
+          printf 'GET /ready HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n' >&3 &&
+          head -n 1 <&3 | grep -q ' 200 '
+
 volumes:
+  gateway:
   node-1:
   node-2:
   node-3:

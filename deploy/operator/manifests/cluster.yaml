@@ -12,6 +12,8 @@ spec:
     actors: {committed: [account]}
     checkpoints: {interval: 500ms}
     supervision: {restart_backoff_max: 5s}
+  # HTTP and the console, for an ingress that forwards to the service demo-http.
+  gateway: {publicUrl: "https://ringhold.example"}
   podTemplate:
     spec:
       containers:

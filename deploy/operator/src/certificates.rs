@@ -6,6 +6,7 @@
 //! | `NAME-authority` | the authority's, with its key |
 //! | `NAME-nodes` | the nodes', and an operator's as `client.pem` |
 //! | `NAME-client` | the clients'; a tenant's are in `NAME-client-TENANT` |
+//! | `NAME-http` | the gateway's |
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -50,6 +51,9 @@ impl Round<'_> {
         for tenant in &self.cluster.spec.tenants {
             let of_tenant = For { role: "use", tenant: &tenant.name };
             self.secret(&secrets, &format!("{client}-{}", tenant.name), &[of_tenant]).await?;
+        }
+        if self.cluster.spec.gateway.is_some() {
+            self.secret(&secrets, &names.gateway(), &[For { role: "observe", tenant: "default" }]).await?;
         }
         Ok(())
     }

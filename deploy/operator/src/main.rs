@@ -6,11 +6,13 @@
 //! | `next.rs` | chooses the next step from the observed state |
 //! | `reconcile.rs` | observes the cluster and executes the step |
 //! | `objects.rs` | builds pods, services and configurations |
+//! | `gateway.rs` | runs the HTTP gateway |
 //! | `certificates.rs` | issues and renews certificates |
 //! | `command.rs` | controls nodes through the `ringhold` command |
 
 mod certificates;
 mod command;
+mod gateway;
 mod merge;
 mod next;
 mod objects;

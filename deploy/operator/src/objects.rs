@@ -26,7 +26,7 @@ pub const RENEW: &str = "ringhold.dev/renew";
 
 const DATA: &str = "/var/lib/ringhold";
 const CONFIG: &str = "/etc/ringhold/config";
-const CERTIFICATES: &str = "/etc/ringhold/tls";
+pub const CERTIFICATES: &str = "/etc/ringhold/tls";
 /// A node's termination grace period, in seconds. The node drains for two thirds of it.
 const STOP_S: u32 = 60;
 /// The user and group that nodes run as.
@@ -81,7 +81,7 @@ impl Names {
     }
 
     /// Returns an object that the cluster's resource owns, so that both are deleted together.
-    fn object(&self, (version, kind): (&str, &str), name: &str, annotations: Value, more: Value) -> Value {
+    pub fn object(&self, (version, kind): (&str, &str), name: &str, annotations: Value, more: Value) -> Value {
         let mut object = json!({
             "apiVersion": version,
             "kind": kind,
@@ -205,6 +205,20 @@ pub fn stateful_set(names: &Names, cluster: &RingholdCluster, replicas: u32, con
     names.object(("apps/v1", "StatefulSet"), &names.cluster, json!({}), json!({"spec": spec}))
 }
 
+pub fn container_security() -> Value {
+    json!({"allowPrivilegeEscalation": false, "readOnlyRootFilesystem": true, "capabilities": {"drop": ["ALL"]}})
+}
+
+pub fn pod_security() -> Value {
+    json!({
+        "runAsNonRoot": true,
+        "runAsUser": USER,
+        "runAsGroup": USER,
+        "fsGroup": USER,
+        "seccompProfile": {"type": "RuntimeDefault"},
+    })
+}
+
 fn template(names: &Names, cluster: &RingholdCluster, config_hash: &str) -> Value {
     let probe = |path: &str, period_s: u32, failures: u32| {
         json!({
@@ -230,11 +244,7 @@ fn template(names: &Names, cluster: &RingholdCluster, config_hash: &str) -> Valu
         "livenessProbe": probe("/live", 10, 6),
         "readinessProbe": probe("/ready", 2, 2),
         "volumeMounts": [mount("data", DATA), mount("config", CONFIG), mount("tls", CERTIFICATES), mount("tmp", "/tmp")],
-        "securityContext": {
-            "allowPrivilegeEscalation": false,
-            "readOnlyRootFilesystem": true,
-            "capabilities": {"drop": ["ALL"]},
-        },
+        "securityContext": container_security(),
     });
     let mut template = json!({
         "metadata": {"labels": names.labels(), "annotations": {CONFIG_HASH: config_hash}},
@@ -242,13 +252,7 @@ fn template(names: &Names, cluster: &RingholdCluster, config_hash: &str) -> Valu
             "terminationGracePeriodSeconds": STOP_S,
             "automountServiceAccountToken": false,
             "enableServiceLinks": false,
-            "securityContext": {
-                "runAsNonRoot": true,
-                "runAsUser": USER,
-                "runAsGroup": USER,
-                "fsGroup": USER,
-                "seccompProfile": {"type": "RuntimeDefault"},
-            },
+            "securityContext": pod_security(),
             "affinity": {"podAntiAffinity": {"preferredDuringSchedulingIgnoredDuringExecution": [{
                 "weight": 100,
                 "podAffinityTerm": {"topologyKey": "kubernetes.io/hostname", "labelSelector": {"matchLabels": names.labels()}},
@@ -302,10 +306,10 @@ fn with_gpus(gpus: &Gpus, users: &[Value]) -> Value {
 }
 
 #[cfg(test)]
-mod tests {
+pub mod tests {
     use super::*;
 
-    fn cluster(spec: Value) -> RingholdCluster {
+    pub fn cluster(spec: Value) -> RingholdCluster {
         let mut all = json!({"image": "ringhold"});
         merge(&mut all, &spec);
         let metadata = json!({"name": "demo", "namespace": "apps", "uid": "1"});

@@ -67,6 +67,10 @@ pub enum Error {
     Name { name: String },
     #[error("spec.storage cannot be changed: restore the value with which the disks were created")]
     Storage,
+    #[error(
+        "spec.gateway: tokens would travel unencrypted. Set tlsSecret, or publicUrl if an ingress encrypts the connections"
+    )]
+    GatewayUnencrypted,
 }
 
 impl Error {
@@ -74,7 +78,7 @@ impl Error {
     fn is_users(&self) -> bool {
         match self {
             Error::Command(why) => why.is_usage(),
-            Error::Name { .. } | Error::Storage | Error::Config(_) => true,
+            Error::Name { .. } | Error::Storage | Error::Config(_) | Error::GatewayUnencrypted => true,
             _ => false,
         }
     }
@@ -350,6 +354,7 @@ impl Round<'_> {
 
     async fn settled(&self, is_other_storage: bool) -> Result<Step, Error> {
         self.tenants().await?;
+        self.gateway().await?;
         if is_other_storage { Err(Error::Storage) } else { Ok(Step::Settled) }
     }
 
@@ -522,7 +527,7 @@ impl Round<'_> {
             let is_wanted = there.annotations().get(WANTED_HASH).map(String::as_str)
                 == object["metadata"]["annotations"][WANTED_HASH].as_str();
             // Revert manual edits, except in the pod template, whose quantities the API server normalizes.
-            let parts = if kind == "StatefulSet" { &[][..] } else { &["data", "spec"] };
+            let parts = if kind == "StatefulSet" || kind == "Deployment" { &[][..] } else { &["data", "spec"] };
             if is_wanted
                 && parts.iter().all(|part| object.get(part).is_none_or(|wanted| has(&there.data[*part], wanted)))
             {
@@ -550,7 +555,7 @@ impl Round<'_> {
 }
 
 /// Treats a deletion as successful if the object is already gone or has been replaced.
-fn gone<T>(deleted: Result<T, kube::Error>) -> Result<(), Error> {
+pub fn gone<T>(deleted: Result<T, kube::Error>) -> Result<(), Error> {
     match deleted {
         Err(kube::Error::Api(why)) if why.code == 404 || why.code == 409 => Ok(()),
         other => Ok(other.map(drop)?),

@@ -56,6 +56,9 @@ pub struct Spec {
     #[serde(default)]
     pub tenants: Vec<Tenant>,
 
+    /// The HTTP gateway, which the service NAME-http serves on port 7481. It needs `tlsSecret` or `publicUrl`.
+    pub gateway: Option<Gateway>,
+
     /// Metadata and spec for the pods, merged into the operator's template: labels, annotations, resources, tolerations, sidecars and so
     /// on. Containers, volumes and variables with the same name are merged. The node's container is named `ringhold`.
     #[serde(default)]
@@ -95,6 +98,36 @@ fn one() -> u32 {
 
 fn least_capability() -> String {
     "7.0".into()
+}
+
+/// The HTTP gateway.
+#[derive(Clone, Debug, Deserialize, Serialize, JsonSchema)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+pub struct Gateway {
+    /// The number of pods.
+    #[serde(default = "two")]
+    #[schemars(range(min = 1, max = 100))]
+    pub replicas: u32,
+
+    /// A secret with `tls.crt` and `tls.key`, with which the gateway serves HTTPS.
+    pub tls_secret: Option<String>,
+
+    /// The URL under which an ingress serves the gateway, optionally with a path.
+    #[schemars(regex(pattern = "^https?://"))]
+    pub public_url: Option<String>,
+
+    /// The origins whose web pages may use the gateway.
+    #[serde(default)]
+    pub allow_origins: Vec<String>,
+
+    /// Metadata and spec for the gateway's pods, merged like those for the nodes.
+    #[serde(default)]
+    #[schemars(schema_with = "any_object")]
+    pub pod_template: BTreeMap<String, Value>,
+}
+
+fn two() -> u32 {
+    2
 }
 
 /// The disk of each node.

@@ -12,9 +12,11 @@ use serde_json::{Value, json};
 use tempfile::TempDir;
 
 use crate::testkit::PATIENCE;
-use crate::testkit::net::free_address;
+use crate::testkit::net::{free_address, http};
 
-const NODES: [&str; 3] = ["node-1", "node-2", "node-3"];
+/// The services that have a health check, and their ports.
+const SERVICES: [&str; 4] = ["node-1", "node-2", "node-3", "gateway"];
+const PORTS: [u16; 4] = [7420, 7421, 7422, 7481];
 
 /// The compose file, with the local replacements for its volumes and addresses.
 struct Composed {
@@ -35,8 +37,7 @@ impl Composed {
             return None;
         }
         let file = serde_json::from_slice(&read.stdout).unwrap_or_else(|e| panic!("{e}: {said}"));
-        let free = NODES.map(|_| free_address().to_string());
-        let addresses = (7420..).map(|port| format!("127.0.0.1:{port}")).zip(free).collect();
+        let addresses = PORTS.map(|port| (format!("127.0.0.1:{port}"), free_address().to_string())).into();
         let composed = Composed { file, folder: tempfile::tempdir().unwrap(), addresses };
         for volume in composed.file["volumes"].as_object().unwrap().keys() {
             std::fs::create_dir(composed.folder.path().join(volume)).unwrap();
@@ -81,20 +82,20 @@ impl Composed {
         self.folder.path().join(format!("{service}.log"))
     }
 
-    /// Waits until the nodes pass their own health checks. A container that fails is restarted.
+    /// Waits until the services pass their own health checks. A container that fails is restarted.
     fn wait_until_healthy(&self, nodes: &mut [Container]) {
         let since = Instant::now();
-        for (at, name) in NODES.iter().enumerate() {
+        for (at, name) in SERVICES.iter().enumerate() {
             let check = self.file["services"][name]["healthcheck"]["test"].as_array().unwrap();
             let (first, check) = check.split_first().unwrap();
             assert_eq!(first, "CMD");
             while !self.command(name, check).output().unwrap().status.success() {
-                for (node, name) in nodes.iter_mut().zip(NODES) {
+                for (node, name) in nodes.iter_mut().zip(SERVICES) {
                     if node.0.try_wait().unwrap().is_some() {
                         *node = self.start(name);
                     }
                 }
-                let log = || std::fs::read_to_string(self.log(NODES[at])).unwrap();
+                let log = || std::fs::read_to_string(self.log(SERVICES[at])).unwrap();
                 assert!(since.elapsed() < PATIENCE, "{name} is not ready: {}", log());
                 std::thread::sleep(Duration::from_millis(100));
             }
@@ -133,7 +134,7 @@ fn the_containers_are_a_cluster_which_its_clients_find_and_are_one_again_after_a
     };
     for cents in [5, 10] {
         let tokens = composed.start("tokens");
-        let mut nodes = NODES.map(|node| composed.start(node));
+        let mut nodes = SERVICES.map(|node| composed.start(node));
         composed.wait_until_healthy(&mut nodes);
         let asked = ["--json", "--deadline", "30s", "--address", "127.0.0.1:7420", "--data-dir", "/var/lib/ringhold"];
         let ask = |args: &[&str]| composed.ask("node-1", &[args, &asked].concat());
@@ -145,6 +146,15 @@ fn the_containers_are_a_cluster_which_its_clients_find_and_are_one_again_after_a
         }
         let deposit = ask(&["actor", "ask", "account", "alice", r#"{"Deposit": {"cents": 5}}"#]);
         assert_eq!(deposit, json!({"Balance": {"cents": cents}}));
+        let token = ask(&["http", "token", "create", "--name", &format!("test-{cents}"), "--role", "use"]);
+        let read = |header: String| {
+            let request =
+                format!("GET /actors/account/alice HTTP/1.1\r\nhost: localhost\r\nconnection: close\r\n{header}\r\n");
+            http(composed.addresses[3].1.parse().unwrap(), &request)
+        };
+        assert_eq!(read(String::new()).0, 401);
+        let (status, _, body) = read(format!("authorization: Bearer {}\r\n", token["token"].as_str().unwrap()));
+        assert!(status == 200 && body.contains(&format!("\"balance\":{cents}")), "{status} {body}");
         for node in &nodes {
             node.signal(Signal::TERM);
         }

@@ -99,7 +99,7 @@ impl Kubelet {
                 }
                 continue;
             }
-            let status = running.status(is_ready(&running.ip).await);
+            let status = running.status(is_ready(&running.ip, pod).await);
             if running.status != status {
                 pods.patch_status(&pod.name_any(), &PatchParams::default(), &Patch::Merge(json!({"status": status})))
                     .await?;
@@ -306,14 +306,21 @@ impl Running {
     }
 }
 
-/// Queries a node as its readiness probe does.
-async fn is_ready(ip: &str) -> bool {
-    let answer = async {
-        let mut stream = TcpStream::connect((ip, 7480)).await?;
-        stream.write_all(b"GET /ready HTTP/1.1\r\nhost: node\r\n\r\n").await?;
-        let mut text = String::new();
-        stream.read_to_string(&mut text).await?;
-        std::io::Result::Ok(text.starts_with("HTTP/1.1 200"))
-    };
-    timeout(Duration::from_secs(1), answer).await.is_ok_and(|answer| answer.unwrap_or(false))
+/// Queries a pod as its readiness probe does, at its only TCP port.
+async fn is_ready(ip: &str, pod: &Pod) -> bool {
+    let mut ports = pod.spec.as_ref().unwrap().containers[0].ports.iter().flatten();
+    let port = ports.find(|port| port.protocol.as_deref() == Some("TCP")).unwrap().container_port as u16;
+    let answer = timeout(Duration::from_secs(1), get(ip, port, "/ready", "")).await;
+    answer.is_ok_and(|answer| answer.is_ok_and(|text| text.starts_with("HTTP/1.1 200")))
+}
+
+/// Returns the whole response to a request. Each of the `headers` ends with CRLF.
+pub async fn get(ip: &str, port: u16, path: &str, headers: &str) -> std::io::Result<String> {
+    let mut stream = TcpStream::connect((ip, port)).await?;
+    stream
+        .write_all(format!("GET {path} HTTP/1.1\r\nhost: pod\r\nconnection: close\r\n{headers}\r\n").as_bytes())
+        .await?;
+    let mut text = String::new();
+    stream.read_to_string(&mut text).await?;
+    Ok(text)
 }

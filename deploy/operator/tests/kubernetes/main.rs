@@ -24,7 +24,7 @@ use kube::{Api, Client, ResourceExt};
 use serde_json::{Value, json};
 use tokio::task::{JoinHandle, LocalSet, spawn_blocking, spawn_local};
 
-use kubelet::{Kubelet, run};
+use kubelet::{Kubelet, get, run};
 
 const LIMIT: Duration = Duration::from_secs(90);
 const INSIDE: &str = "RINGHOLD_OPERATOR_TEST_INSIDE";
@@ -254,6 +254,9 @@ impl World {
         assert!(confirmed > 20 && (confirmed..=attempted).contains(&balance));
         assert_eq!(self.status().await["id"], id);
 
+        step("a gateway serves the holders of tokens, and is removed again");
+        self.gateway(balance).await;
+
         step("it is deleted, but for its disks");
         self.clusters.delete("demo", &DeleteParams::default()).await.unwrap();
         self.until("no pod is left", async |world| world.names().await.is_empty()).await;
@@ -265,6 +268,31 @@ impl World {
         self.until_settled(3).await;
         let state = self.ask("client", &["actor", "ask", "account", "alice", "Read"]).await;
         assert_eq!((state["Balance"]["cents"].as_u64(), &self.status().await["id"]), (Some(balance), &id));
+    }
+
+    async fn gateway(&self, balance: u64) {
+        self.change(json!({"gateway": {"replicas": 1}})).await;
+        self.until("the error", async |world| world.status().await["summary"].to_string().contains("Set tlsSecret"))
+            .await;
+        self.change(json!({"gateway": {"publicUrl": "https://ringhold.example"}})).await;
+        let ready_ip = async || {
+            let gateways = ListParams::default().labels("app.kubernetes.io/name=ringhold-http");
+            let status = self.pods.list(&gateways).await.unwrap().items.pop()?.status?;
+            let is_ready = status.conditions?.iter().any(|one| one.type_ == "Ready" && one.status == "True");
+            status.pod_ip.filter(|_| is_ready)
+        };
+        self.until("the gateway is ready", async |_| ready_ip().await.is_some()).await;
+        let (ip, authority) = (ready_ip().await.unwrap(), self.folder.join("authority"));
+        let create =
+            ["http", "token", "create", "--name", "test", "--role", "use", "--authority", authority.to_str().unwrap()];
+        let created = self.ask("authority", &create).await;
+        let bearer = format!("authorization: Bearer {}\r\n", created["token"].as_str().unwrap());
+        let refused = get(&ip, 7481, "/actors/account/alice", "").await.unwrap();
+        assert!(refused.starts_with("HTTP/1.1 401"), "{refused}");
+        let state = get(&ip, 7481, "/actors/account/alice", &bearer).await.unwrap();
+        assert!(state.contains(&format!("\"balance\":{balance}")), "{state}");
+        self.change(json!({"gateway": null})).await;
+        self.until("only the nodes are left", async |world| world.names().await.len() == 3).await;
     }
 
     /// Changes the resource's spec.
