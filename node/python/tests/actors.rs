@@ -281,3 +281,28 @@ pub mod counter {
         }
     }
 }
+
+/// An account that is keyed by its owner's e-mail address.
+#[ringhold::actor(key = Text<40>)]
+pub mod mail_account {
+    pub struct State {
+        pub balance: i64,
+    }
+
+    pub enum Message {
+        Deposit { cents: i64 },
+        Read,
+    }
+
+    pub enum Reply {
+        Balance { cents: i64 },
+    }
+
+    pub fn handle(state: &mut State, message: Message, ctx: &mut Context) {
+        match message {
+            Message::Deposit { cents } => state.balance += cents,
+            Message::Read => {}
+        }
+        ctx.reply(Reply::Balance { cents: state.balance });
+    }
+}

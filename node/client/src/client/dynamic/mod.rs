@@ -18,6 +18,9 @@ pub use letters::{DecodedLetter, letter_filter, parse_reason};
 pub use rows::{KEYS, KeyRows, lacking_json, ranges_json, with_keys};
 pub use session::{PROBE_TIMEOUT, Session, Supervisor};
 
+/// How much of an invalid message an error quotes on each side of the mistake.
+const QUOTED_BYTES_AROUND: usize = 60;
+
 /// Why a JSON value cannot be sent as a message.
 #[derive(Debug)]
 pub struct BadMessage {
@@ -59,7 +62,11 @@ pub fn parse_message(text: &str) -> Result<Value, Error> {
             return invalid(format!("the message is ambiguous: {error}"));
         }
         let line = text.lines().nth(error.line().saturating_sub(1)).unwrap_or_default();
-        let before: String = line.chars().take(error.column().saturating_sub(1)).map(|_| ' ').collect();
+        // Quote only the surroundings of the mistake, because the line may be megabytes long.
+        let at = line.floor_char_boundary(error.column().saturating_sub(1));
+        let start = line.floor_char_boundary(at.saturating_sub(QUOTED_BYTES_AROUND));
+        let before = " ".repeat(line[start..at].chars().count());
+        let line = &line[start..line.floor_char_boundary(at + QUOTED_BYTES_AROUND)];
         let hint = "in a shell, put single quotes around it: '{\"Deposit\": {\"cents\": 5}}'";
         invalid(format!("the message is not valid JSON: {error}\n  {line}\n  {before}^\n{hint}"))
     })
@@ -184,6 +191,8 @@ mod tests {
         assert_eq!(error.code(), Code::InvalidArgument);
         assert!(error.to_string().contains("line 1 column 15"), "{error}");
         assert!(error.to_string().contains("\n                ^\n"), "{error}");
+        let long = parse_message(&format!("[\"{0}\" x \"{0}\"]", "é".repeat(100_000))).unwrap_err().to_string();
+        assert!(long.len() < 400 && long.contains("é\" x \"é"), "{long}");
     }
 
     #[test]
