@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use hyper::StatusCode;
-use ringhold_actor::id::{ActorId, Key};
-use ringhold_actor::json::{from_bytes, key_to_json};
-use ringhold_client::client::dynamic::{self, Session, parse_key, parse_message};
+use ringhold_actor::id::{ActorId, FullKey, Key};
+use ringhold_actor::json::{TypeNames, from_bytes};
+use ringhold_client::client::dynamic::{self, parse_key, parse_message};
 use ringhold_client::client::{self, AskError, Client};
 use ringhold_wire::wire::{ActorType, NamedActor};
 use serde_json::{Value, json};
@@ -28,52 +28,57 @@ pub async fn types(caller: &Caller, request: Request, name: Option<&str>) -> Res
 }
 
 pub async fn state(caller: &Caller, request: Request, type_name: &str, typed: &str) -> Result<Response, Error> {
-    let query = Query::parse(request.uri(), &["tenant", "timeout"])?;
-    let (key, limit, session) = (parse_key(typed)?, query.timeout(caller.deadline)?, caller.cluster.session()?);
+    let query = Query::parse(request.uri(), &["tenant", "timeout", "integers"])?;
+    let (limit, session) = (query.timeout(caller.deadline)?, caller.cluster.session()?);
     let admin = session.client.admin().within(limit);
     // Nodes convert messages to the layouts of the session, but not states.
     let types = admin.actor_types().await?;
     let found = dynamic::find_type(&types, type_name)?;
     let tenant = query.other_tenant(&admin).await?.map(String::from);
-    let actor =
-        admin.inspect(NamedActor { type_id: found.type_id, key: key.into(), typed: typed.into(), tenant }).await?;
-    let (names, version) = (dynamic::type_names(&types), (caller.type_version)(found));
-    Ok(body::json(&dynamic::state_json(found, key, &actor, &names, version)?))
+    let (key, names) = (parse_key(found, typed)?, query.names(&dynamic::type_names(&types))?);
+    let actor = NamedActor { type_id: found.type_id, key: key.key.into(), typed: typed.into(), tenant };
+    let (actor, version) = (dynamic::inspect(&admin, found, &key, actor).await?, (caller.type_version)(found));
+    Ok(body::json(&dynamic::state_json(found, key.key, &actor, &names, version)?))
 }
 
 /// Deletes an actor's state. Its timers and its messages to itself become dead letters.
 pub async fn delete(caller: &Caller, request: Request, type_name: &str, typed: &str) -> Result<Response, Error> {
-    let query = Query::parse(request.uri(), &["tenant", "timeout"])?;
-    let (key, limit, session) = (parse_key(typed)?, query.timeout(caller.deadline)?, caller.cluster.session()?);
+    let query = Query::parse(request.uri(), &["tenant", "timeout", "integers"])?;
+    let (limit, session) = (query.timeout(caller.deadline)?, caller.cluster.session()?);
     let (found, admin) = (session.find(type_name)?, session.client.admin().within(limit));
     let tenant = query.other_tenant(&admin).await?.map(String::from);
-    admin.stop_actor(NamedActor { type_id: found.type_id, key: key.into(), typed: typed.into(), tenant }, true).await?;
-    Ok(body::json(&json!({"deleted": {"type": type_name, "key": key_to_json(key)}})))
+    let (key, names) = (parse_key(found, typed)?, query.names(&session.names)?);
+    let actor = NamedActor { type_id: found.type_id, key: key.key.into(), typed: typed.into(), tenant };
+    dynamic::check_target(&admin, found, &key, &actor).await?;
+    admin.stop_actor(actor, true).await?;
+    Ok(body::json(&json!({"deleted": {"type": type_name, "key": key.to_json(&names)}})))
 }
 
 pub async fn ask(caller: &Caller, mut request: Request, type_name: &str, typed: &str) -> Result<Response, Error> {
-    let (text, limit) = read(caller, &mut request).await?;
-    let (key, session) = (parse_key(typed)?, caller.cluster.session()?);
+    let (text, limit, query) = read(caller, &mut request).await?;
+    let session = caller.cluster.session()?;
     let found = session.find(type_name)?;
-    let payload = session.encode(found, &parse_message(&text)?)?;
-    let answer = session.client.ask_raw(ActorId::new(found.type_id, key), &payload, limit).await;
-    Ok(body::json(&reply(&session, found, key, answer.as_deref())?))
+    let (key, names) = (parse_key(found, typed)?, query.names(&session.names)?);
+    let payload = session.encode(found, &key, &parse_message(&text)?)?;
+    let answer = session.client.ask_raw(ActorId::new(found.type_id, key.key), &payload, limit).await;
+    Ok(body::json(&reply(&names, found, &key, answer.as_deref())?))
 }
 
 pub async fn tell(caller: &Caller, mut request: Request, type_name: &str, typed: &str) -> Result<Response, Error> {
-    let (text, limit) = read(caller, &mut request).await?;
-    let (key, session) = (parse_key(typed)?, caller.cluster.session()?);
+    let (text, limit, query) = read(caller, &mut request).await?;
+    let session = caller.cluster.session()?;
     let found = session.find(type_name)?;
-    let payload = session.encode(found, &parse_message(&text)?)?;
-    let told = session.client.tell_raw(ActorId::new(found.type_id, key), &payload);
-    admitted(&session.client, &[key], limit, async { Ok(told.await?) }).await?;
-    Ok(sent(json!({"type": type_name, "key": key_to_json(key)})))
+    let (key, names) = (parse_key(found, typed)?, query.names(&session.names)?);
+    let payload = session.encode(found, &key, &parse_message(&text)?)?;
+    let told = session.client.tell_raw(ActorId::new(found.type_id, key.key), &payload);
+    admitted(&session.client, &[key.key], limit, async { Ok(told.await?) }).await?;
+    Ok(sent(json!({"type": type_name, "key": key.to_json(&names)})))
 }
 
-/// Returns the body of a request with messages, and how long it may wait for the cluster.
-pub async fn read(caller: &Caller, request: &mut Request) -> Result<(String, Duration), Error> {
+/// Returns the body of a request with messages, how long it may wait for the cluster, and its parameters.
+pub async fn read(caller: &Caller, request: &mut Request) -> Result<(String, Duration, Query), Error> {
     let text = body::text(request).await?;
-    let query = Query::parse(request.uri(), &["tenant", "timeout"])?;
+    let query = Query::parse(request.uri(), &["tenant", "timeout", "integers"])?;
     let limit = query.timeout(caller.deadline)?;
     if query.text("tenant").is_some() {
         let admin = caller.cluster.session()?.client.admin().within(limit);
@@ -85,13 +90,18 @@ pub async fn read(caller: &Caller, request: &mut Request) -> Result<(String, Dur
             return Err(Error::new(Kind::Denied, why).with("parameter", "tenant"));
         }
     }
-    Ok((text, limit))
+    Ok((text, limit, query))
 }
 
 /// Converts the answer to an ask.
-pub fn reply(session: &Session, found: &ActorType, key: Key, answer: Result<&[u8], &AskError>) -> Result<Value, Error> {
+pub fn reply(
+    names: &TypeNames,
+    found: &ActorType,
+    key: &FullKey,
+    answer: Result<&[u8], &AskError>,
+) -> Result<Value, Error> {
     let decode = |bytes: &[u8]| {
-        from_bytes(&found.schema.reply, bytes, &session.names)
+        from_bytes(&found.schema.reply, bytes, names)
             .ok_or(AskError::Reply { actor: String::new(), bytes: bytes.len() })
     };
     answer

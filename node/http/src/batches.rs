@@ -1,8 +1,8 @@
 //! Many messages to the actors of one type, as JSON lines or as a JSON array. All are checked before any is sent.
 
-use ringhold_actor::id::{ActorId, Key};
-use ringhold_actor::json::{key_to_json, parse};
-use ringhold_client::client::dynamic::{Session, parse_key};
+use ringhold_actor::id::{ActorId, FullKey, Key, TypeId};
+use ringhold_actor::json::parse;
+use ringhold_client::client::dynamic::{Session, key_from_json};
 use ringhold_client::client::{BatchError, Messages};
 use ringhold_wire::wire::ActorType;
 use serde::de::IgnoredAny;
@@ -19,8 +19,9 @@ const LINES_AT_ONCE: usize = 256;
 const FORM: &str = r#"write {"key": "alice", "message": …} on each line, or an array of such objects"#;
 
 pub async fn tell(caller: &Caller, mut request: Request, type_name: &str) -> Result<Response, Error> {
-    let (text, limit) = actors::read(caller, &mut request).await?;
+    let (text, limit, query) = actors::read(caller, &mut request).await?;
     let session = caller.cluster.session()?;
+    query.names(&session.names)?;
     let batch = Batch::parse(&session, session.find(type_name)?, &text).await?;
     let told = async {
         session.client.tell_many(&batch).await.map_err(|ended| match ended.sent {
@@ -28,16 +29,16 @@ pub async fn tell(caller: &Caller, mut request: Request, type_name: &str) -> Res
             _ => Error::new(Kind::Lost, ended.to_string()),
         })
     };
-    let keys: Vec<Key> = batch.actors.iter().map(|to| to.key).collect();
+    let keys: Vec<Key> = batch.keys.iter().map(|(key, _)| key.key).collect();
     actors::admitted(&session.client, &keys, limit, told).await?;
     Ok(actors::sent(json!({"type": type_name, "count": batch.rows()})))
 }
 
-/// Answers each message, in their order and in the form of the request.
+/// Answers each message, in their order, in the form of the request, and with the key as it was sent.
 pub async fn ask(caller: &Caller, mut request: Request, type_name: &str) -> Result<Response, Error> {
-    let (text, limit) = actors::read(caller, &mut request).await?;
+    let (text, limit, query) = actors::read(caller, &mut request).await?;
     let session = caller.cluster.session()?;
-    let found = session.find(type_name)?.clone();
+    let (found, names) = (session.find(type_name)?.clone(), query.names(&session.names)?);
     let batch = Batch::parse(&session, &found, &text).await?;
     let mut answers = Vec::with_capacity(batch.rows());
     match session.client.ask_many(&batch, limit, |_, answer| answers.push(answer.map(<[u8]>::to_vec))).await {
@@ -49,15 +50,15 @@ pub async fn ask(caller: &Caller, mut request: Request, type_name: &str) -> Resu
         if batch.is_array { (JSON, ["[", ",\n", "]\n"]) } else { (JSON_LINES, ["", "\n", "\n"]) };
     Ok(body::streamed(content_type, move |writer| async move {
         let mut before = start;
-        for (actors, answers) in batch.actors.chunks(LINES_AT_ONCE).zip(answers.chunks(LINES_AT_ONCE)) {
-            let line = |(to, answer): (&ActorId, &Result<Vec<u8>, _>)| {
-                let line = match actors::reply(&session, &found, to.key, answer.as_deref()) {
-                    Ok(reply) => json!({"key": key_to_json(to.key), "reply": reply}),
-                    Err(error) => json!({"key": key_to_json(to.key), "error": error.to_json()}),
+        for (keys, answers) in batch.keys.chunks(LINES_AT_ONCE).zip(answers.chunks(LINES_AT_ONCE)) {
+            let line = |((key, sent), answer): (&(FullKey, Value), &Result<Vec<u8>, _>)| {
+                let line = match actors::reply(&names, &found, key, answer.as_deref()) {
+                    Ok(reply) => json!({"key": sent, "reply": reply}),
+                    Err(error) => json!({"key": sent, "error": error.to_json()}),
                 };
                 format!("{}{line}", std::mem::replace(&mut before, separator))
             };
-            let chunk: String = actors.iter().zip(answers).map(line).collect();
+            let chunk: String = keys.iter().zip(answers).map(line).collect();
             writer.write(chunk).await?;
         }
         match (batch.rows(), batch.is_array) {
@@ -70,7 +71,9 @@ pub async fn ask(caller: &Caller, mut request: Request, type_name: &str) -> Resu
 
 /// Messages in their binary layout.
 struct Batch {
-    actors: Vec<ActorId>,
+    type_id: TypeId,
+    /// Each message's key, and how the request wrote it.
+    keys: Vec<(FullKey, Value)>,
     /// The concatenated payloads, each of `payload_bytes`.
     payloads: Vec<u8>,
     payload_bytes: usize,
@@ -81,7 +84,8 @@ impl Batch {
     /// Reads all messages. The error is about the first that is wrong.
     async fn parse(session: &Session, found: &ActorType, text: &str) -> Result<Batch, Error> {
         let (payload_bytes, is_array) = (found.schema.message.size(), text.trim_start().starts_with('['));
-        let mut batch = Batch { actors: Vec::new(), payloads: Vec::new(), payload_bytes, is_array };
+        let mut batch =
+            Batch { type_id: found.type_id, keys: Vec::new(), payloads: Vec::new(), payload_bytes, is_array };
         let items: Box<dyn Iterator<Item = Item> + Send + '_> =
             if is_array { Box::new(array(text)?) } else { Box::new(sequence(text)) };
         for (index, (line, item)) in items.enumerate() {
@@ -90,7 +94,7 @@ impl Batch {
                 error.message = format!("nothing was sent, because of message {}{place}: {}", index + 1, error.message);
                 line.into_iter().fold(error.with("index", index), |error, line| error.with("line", line))
             })?;
-            batch.actors.push(ActorId::new(found.type_id, key));
+            batch.keys.push(key);
             batch.payloads.extend(payload);
             if batch.rows().is_multiple_of(LINES_AT_ONCE) {
                 tokio::task::yield_now().await;
@@ -127,28 +131,24 @@ fn not_json(why: serde_json::Error) -> Error {
     Error::invalid(format!("the body is not valid JSON ({why}): {FORM}"))
 }
 
-fn parse_item(session: &Session, found: &ActorType, item: &Value) -> Result<(Key, Vec<u8>), Error> {
+fn parse_item(session: &Session, found: &ActorType, item: &Value) -> Result<((FullKey, Value), Vec<u8>), Error> {
     let (Some(key), Some(message), Some(2)) =
         (item.get("key"), item.get("message"), item.as_object().map(|all| all.len()))
     else {
         return Err(Error::invalid(format!("expected an object with exactly `key` and `message`: {FORM}")));
     };
-    let key = match key {
-        Value::String(text) => parse_key(text)?,
-        other => {
-            Key(other.as_u64().ok_or_else(|| Error::invalid("the key must be a string or a non-negative integer"))?)
-        }
-    };
-    Ok((key, session.encode(found, message)?))
+    let full = key_from_json(found, key)?;
+    let payload = session.encode(found, &full, message)?;
+    Ok(((full, key.clone()), payload))
 }
 
 impl Messages for Batch {
     fn rows(&self) -> usize {
-        self.actors.len()
+        self.keys.len()
     }
 
     fn to(&self, row: usize) -> (ActorId, usize) {
-        (self.actors[row], self.payload_bytes)
+        (ActorId::new(self.type_id, self.keys[row].0.key), self.payload_bytes)
     }
 
     fn write(&self, row: usize, payload: &mut [u8]) {

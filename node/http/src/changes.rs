@@ -4,7 +4,8 @@ use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
-use ringhold_client::client::dynamic::{KeyRows, Session, lacking_json, ranges_json, with_keys};
+use ringhold_actor::json::TypeNames;
+use ringhold_client::client::dynamic::{KeyRows, lacking_json, ranges_json, with_keys};
 use ringhold_client::client::{Change, Changes, Start, Untyped};
 use ringhold_table::{Rows, Selection};
 use serde_json::json;
@@ -23,11 +24,13 @@ const QUIET_PROGRESS_INTERVAL: Duration = Duration::from_secs(5);
 const FAILED: &str = "failed:";
 
 pub async fn follow(caller: &Caller, request: Request, type_name: &str) -> Result<Response, Error> {
-    let query = Query::parse(request.uri(), &["where", "columns", "start", "unmatched", "tenant", "access_token"])?;
+    let query =
+        Query::parse(request.uri(), &["where", "columns", "start", "unmatched", "tenant", "integers", "access_token"])?;
     let start = start(&request, &query)?;
     let session = caller.cluster.session()?;
     let schema = &session.find(type_name)?.schema;
     tables::check(&query, schema)?;
+    let names = Arc::new(query.names(&session.names)?);
     let mut feed = session.client.changes_of(schema);
     if let Some(filter) = query.text("where") {
         feed = feed.filter(filter);
@@ -43,7 +46,7 @@ pub async fn follow(caller: &Caller, request: Request, type_name: &str) -> Resul
     }
     let (keys, mut changes) = (KeyRows::new(schema), feed.start(start).await?);
     Ok(sse::stream(caller, |events| async move {
-        let Err(error) = forward(&mut changes, &keys, &session, &events).await;
+        let Err(error) = forward(&mut changes, &keys, &names, &events).await;
         let id = (!error.is_temporary()).then(|| format!("{FAILED}{}", changes.cursor()));
         events.send("failed", id.as_deref(), error.to_json().to_string()).await;
     }))
@@ -53,7 +56,7 @@ pub async fn follow(caller: &Caller, request: Request, type_name: &str) -> Resul
 async fn forward(
     changes: &mut Changes<Untyped>,
     keys: &KeyRows,
-    session: &Arc<Session>,
+    names: &Arc<TypeNames>,
     events: &Events,
 ) -> Result<Infallible, Error> {
     // The first event has a cursor, so that a reader that reconnects before any change misses none.
@@ -61,9 +64,9 @@ async fn forward(
     loop {
         let (is_progress, ends_copy) = (matches!(change, Change::Progress), changes.ends_copy());
         match change {
-            Change::Rows(rows) => events.send("rows", None, array(session, rows).await?).await,
-            Change::Deleted(gone) => events.send("deleted", None, array(session, keys.of(&gone)).await?).await,
-            Change::Unmatched(others) => events.send("unmatched", None, array(session, keys.of(&others)).await?).await,
+            Change::Rows(rows) => events.send("rows", None, array(names, rows).await?).await,
+            Change::Deleted(gone) => events.send("deleted", None, array(names, keys.of(&gone)).await?).await,
+            Change::Unmatched(others) => events.send("unmatched", None, array(names, keys.of(&others)).await?).await,
             Change::Reset(shards) => {
                 let (cursor, shards) = (changes.cursor().to_string(), ranges_json(shards.ranges()));
                 events.send("reset", Some(&cursor), json!({"shards": shards}).to_string()).await;
@@ -105,11 +108,11 @@ fn start(request: &Request, query: &Query) -> Result<Start, Error> {
     id.parse().map(Start::After).map_err(|why| Error::invalid(format!("the header `Last-Event-ID`: {why}")))
 }
 
-async fn array(session: &Arc<Session>, rows: Rows) -> Result<Vec<u8>, Error> {
-    let session = session.clone();
+async fn array(names: &Arc<TypeNames>, rows: Rows) -> Result<Vec<u8>, Error> {
+    let names = names.clone();
     let write = move || {
         let mut out = vec![b'['];
-        tables::write_items(&rows, &session.names, &mut out);
+        tables::write_items(&rows, &names, &mut out);
         out.push(b']');
         out
     };

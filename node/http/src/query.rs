@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use hyper::Uri;
 use percent_encoding::percent_decode_str;
+use ringhold_actor::json::TypeNames;
 use ringhold_actor::suggest;
 use ringhold_client::client::admin::Admin;
 use ringhold_client::client::dynamic::check_other_tenant;
@@ -63,6 +64,16 @@ impl Query {
         let parse =
             |text: &str| if text.is_empty() { Ok(true) } else { text.parse().map_err(|_| "write true or false") };
         Ok(self.value(name, parse)?.unwrap_or(false))
+    }
+
+    /// Applies the parameter `integers`, which chooses how the response writes 64-bit integers.
+    pub fn names(&self, names: &TypeNames) -> Result<TypeNames, Error> {
+        let parse = |text: &str| match text {
+            "number" => Ok(names.clone()),
+            "string" => Ok(names.clone().with_string_integers()),
+            _ => Err("write number or string"),
+        };
+        Ok(self.value("integers", parse)?.unwrap_or_else(|| names.clone()))
     }
 
     /// Returns the parameter `timeout`, or else the default.

@@ -42,7 +42,7 @@ pub async fn rows(caller: &Caller, request: Request, type_name: &str) -> Result<
              `proxy_http_version 1.1`)",
         ));
     }
-    let known = ["where", "sort", "limit", "columns", "tenant", "format", "escape", "bom", "timeout"];
+    let known = ["where", "sort", "limit", "columns", "tenant", "format", "escape", "bom", "integers", "timeout"];
     let query = Query::parse(request.uri(), &known)?;
     let named = |name: &str| FORMATS.into_iter().find(|format| format.1 == name).ok_or("write jsonl, json or csv");
     let accepted = accept::preferred(request.headers(), &FORMATS.map(|format| format.2)).unwrap_or(0);
@@ -50,8 +50,12 @@ pub async fn rows(caller: &Caller, request: Request, type_name: &str) -> Result<
     if let Some(name) = ["escape", "bom"].into_iter().find(|name| query.text(name).is_some() && format != Format::Csv) {
         return Err(Error::invalid(format!("the parameter `{name}` applies only to CSV: add `format=csv`")));
     }
+    if query.text("integers").is_some() && format == Format::Csv {
+        return Err(Error::invalid("the parameter `integers` applies only to JSON: remove it"));
+    }
     let (is_escaped, has_bom) = (query.text("escape").is_none() || query.flag("escape")?, query.flag("bom")?);
     let session = caller.cluster.session()?;
+    let names = query.names(&session.names)?;
     let (table, at_us) = open(caller, &session, &session.find(type_name)?.schema, &query).await?;
     let mut batches = table.batches()?;
     // Until the first rows are there, a failure can still have its status.
@@ -68,13 +72,13 @@ pub async fn rows(caller: &Caller, request: Request, type_name: &str) -> Result<
             if format == Format::Json && !rows.is_empty() && !std::mem::take(&mut is_first) {
                 out.push(b',');
             }
-            let session = session.clone();
+            let names = names.clone();
             let chunk = aside(move || {
                 match format {
-                    Format::Csv if is_escaped => rows.write_csv(&session.names, &mut out),
-                    Format::Csv => rows.write_csv_with(CsvText::Unchanged, &session.names, &mut out),
-                    Format::Json => write_items(&rows, &session.names, &mut out),
-                    Format::JsonLines => rows.write_json_lines(&session.names, &mut out),
+                    Format::Csv if is_escaped => rows.write_csv(&names, &mut out),
+                    Format::Csv => rows.write_csv_with(CsvText::Unchanged, &names, &mut out),
+                    Format::Json => write_items(&rows, &names, &mut out),
+                    Format::JsonLines => rows.write_json_lines(&names, &mut out),
                 }
                 out
             });

@@ -3,7 +3,7 @@
 use std::fmt;
 use std::io::Read;
 
-use ringhold_kernels::id::{ActorId, Key};
+use ringhold_kernels::id::{ActorId, FullKey, KeyType};
 use ringhold_kernels::json::{self, TypeNames};
 use ringhold_kernels::registry::Registry;
 use ringhold_kernels::schema::{Field, Type};
@@ -18,7 +18,8 @@ use super::output::{Output, Table, counted, number};
 use super::{ActorArgs, Globals, MessageArgs, StopArgs, TenantArgs};
 use crate::client::admin::Admin;
 use crate::client::dynamic::{
-    encode, examples, find_type, parse_key, parse_message, state_json, type_json, type_names, with_name,
+    self, check_target, encode, examples, find_type, look_up_key, parse_key, parse_message, state_json, type_json,
+    type_names, with_name,
 };
 use crate::client::{AskError, Code};
 
@@ -51,7 +52,7 @@ pub fn types(globals: &Globals, name: Option<&str>, registry: &Registry, output:
 }
 
 pub fn tell(globals: &Globals, args: &MessageArgs, output: Output) -> Result<u8, Failure> {
-    send(globals, args, async |admin, _, to, payload| {
+    send(globals, args, async |admin, types, (to, key), payload| {
         let told = async {
             admin.client().tell_raw(to, payload).await?;
             admin.client().flush().await
@@ -61,14 +62,14 @@ pub fn tell(globals: &Globals, args: &MessageArgs, output: Output) -> Result<u8,
             let message = format!("the node did not accept the message within {waited} ms; it may still do so");
             Failure::coded(Code::DeadlineExceeded, message)
         })??;
-        let sent = json!({"sent": {"type": args.actor.type_name, "key": json::key_to_json(to.key)}});
+        let sent = json!({"sent": {"type": args.actor.type_name, "key": key.to_json(&type_names(types))}});
         output.result(sent, || format!("sent to {}\n", args.actor));
         Ok(exit::OK)
     })
 }
 
 pub fn ask(globals: &Globals, args: &MessageArgs, output: Output) -> Result<u8, Failure> {
-    send(globals, args, async |admin, types, to, payload| {
+    send(globals, args, async |admin, types, (to, _), payload| {
         let reply = admin.client().ask_raw(to, payload, admin.time_left()).await.map_err(|error| match error {
             AskError::Deadline { .. } => AskError::Deadline { actor: args.actor.to_string(), waited: admin.timeout() },
             error => with_name(error, args.actor.to_string()),
@@ -85,15 +86,16 @@ pub fn ask(globals: &Globals, args: &MessageArgs, output: Output) -> Result<u8, 
 fn send(
     globals: &Globals,
     args: &MessageArgs,
-    deliver: impl AsyncFnOnce(&Admin, &[ActorType], ActorId, &[u8]) -> Result<u8, Failure>,
+    deliver: impl AsyncFnOnce(&Admin, &[ActorType], (ActorId, FullKey), &[u8]) -> Result<u8, Failure>,
 ) -> Result<u8, Failure> {
-    // Invalid arguments are reported even if no node answers.
-    let (key, message) = (parse_key(&args.actor.key)?, message(&args.message)?);
+    // Invalid JSON is reported even if no node answers. Only the node knows the type of the key.
+    let message = message(&args.message)?;
     let work = async |admin: &Admin| {
         let types = admin.actor_types().await?;
         let found = find_type(&types, &args.actor.type_name)?;
-        let payload = encode(found, &message, &type_names(&types), admin.client().welcome().payload_bytes_max)?;
-        deliver(admin, &types, ActorId::new(found.type_id, key), &payload).await
+        let key = parse_key(found, &args.actor.key)?;
+        let payload = encode(found, &key, &message, &type_names(&types), admin.client().welcome().payload_bytes_max)?;
+        deliver(admin, &types, (ActorId::new(found.type_id, key.key), key), &payload).await
     };
     // A node that is full or sheds load refuses messages, so connect as an ordinary client.
     connect::run_with(globals, |options| options.admin = false, work)
@@ -106,12 +108,12 @@ pub fn inspect(
     registry: &Registry,
     output: Output,
 ) -> Result<u8, Failure> {
-    let key = parse_key(&args.key)?;
     connect::run(globals, async |admin| {
         let types = admin.actor_types().await?;
         let found = find_type(&types, &args.type_name)?;
-        let actor = admin.inspect(named(found, key, args, of)).await?;
-        let value = state_json(found, key, &actor, &type_names(&types), version(found, registry))?;
+        let key = parse_key(found, &args.key)?;
+        let actor = dynamic::inspect(admin, found, &key, named(found, &key, args, of)).await?;
+        let value = state_json(found, key.key, &actor, &type_names(&types), version(found, registry))?;
         output.result(&value, || state_text(args, &actor, version(found, registry), &value["state"]));
         Ok(exit::OK)
     })
@@ -124,10 +126,17 @@ pub fn busy(globals: &Globals, type_name: Option<&str>, limit: u32, output: Outp
         let found =
             admin.busy_actors(Busy { type_id: wanted.map(|wanted| wanted.type_id), limit, all_nodes: true }).await?;
         let names = type_names(&types);
-        let actors = found.actors.iter().map(|(actor, tenant)| {
+        let mut keys = Vec::new();
+        for (actor, tenant) in &found.actors {
+            keys.push(match types.iter().find(|of| of.type_id == actor.type_id) {
+                Some(of) => look_up_key(admin, of, actor.key.into(), tenant.as_deref()).await,
+                None => names.key_type(actor.type_id).without_text(actor.key.into()),
+            });
+        }
+        let actors = found.actors.iter().zip(&keys).map(|((actor, tenant), key)| {
             json!({
                 "type": names.name(actor.type_id),
-                "key": json::key_to_json(actor.key.into()),
+                "key": key.to_json(&names),
                 "node": actor.node,
                 "device": actor.device,
                 "per_second": actor.per_second,
@@ -136,14 +145,13 @@ pub fn busy(globals: &Globals, type_name: Option<&str>, limit: u32, output: Outp
         });
         let silent = found.silent.iter().map(|silent| json!({"node": silent.node, "error": silent.why}));
         let value = json!({"actors": actors.collect::<Vec<_>>(), "silent": silent.collect::<Vec<_>>()});
-        output.result(value, || busy_text(&found, &names));
+        output.result(value, || busy_text(&found, &keys, &names));
         Ok(exit::OK)
     })
 }
 
 /// Stops an actor; `deletes` also deletes its state.
 pub fn stop(globals: &Globals, args: &StopArgs, deletes: bool, output: Output) -> Result<u8, Failure> {
-    let key = parse_key(&args.actor.key)?;
     let actor = match &args.of.tenant {
         Some(tenant) => format!("{} of tenant `{tenant}`", args.actor),
         None => args.actor.to_string(),
@@ -151,6 +159,7 @@ pub fn stop(globals: &Globals, args: &StopArgs, deletes: bool, output: Output) -
     connect::run(globals, async |admin| {
         let types = admin.actor_types().await?;
         let found = find_type(&types, &args.actor.type_name)?;
+        let key = parse_key(found, &args.actor.key)?;
         if !args.yes {
             let own = "the messages and timers that it has sent itself would not be run";
             match deletes {
@@ -158,10 +167,12 @@ pub fn stop(globals: &Globals, args: &StopArgs, deletes: bool, output: Output) -
                 false => output.confirm(&format!("{actor} would stop: {own}"), "Stop it?")?,
             }
         }
-        let stopped = admin.stop_actor(named(found, key, &args.actor, &args.of), deletes).await?;
+        let target = named(found, &key, &args.actor, &args.of);
+        check_target(admin, found, &key, &target).await?;
+        let stopped = admin.stop_actor(target, deletes).await?;
         let value = json!({
             "type": found.schema.name,
-            "key": json::key_to_json(key),
+            "key": key.to_json(&type_names(&types)),
             "device": stopped.device,
             "deleted": deletes,
             "not_run": stopped.not_run,
@@ -181,14 +192,14 @@ pub fn stop(globals: &Globals, args: &StopArgs, deletes: bool, output: Output) -
     })
 }
 
-fn busy_text(found: &BusyOfTenants, names: &TypeNames) -> String {
+fn busy_text(found: &BusyOfTenants, keys: &[FullKey], names: &TypeNames) -> String {
     let is_other = |tenant: &String| tenant != DEFAULT_TENANT;
     let has_others = found.actors.iter().any(|(_, tenant)| tenant.as_ref().is_some_and(is_other));
     let mut table = Table::new(["TYPE", "KEY", ">PER SECOND", "DEVICE", "NODE", "TENANT"]);
-    for (actor, tenant) in &found.actors {
+    for ((actor, tenant), key) in found.actors.iter().zip(keys) {
         table.row([
             names.name(actor.type_id),
-            Key::from(actor.key).to_string(),
+            key.to_string(),
             number(actor.per_second),
             actor.device.clone(),
             actor.node.clone(),
@@ -204,8 +215,8 @@ fn busy_text(found: &BusyOfTenants, names: &TypeNames) -> String {
 }
 
 /// Returns the actor that the arguments name, for a request.
-fn named(found: &ActorType, key: Key, args: &ActorArgs, of: &TenantArgs) -> NamedActor {
-    NamedActor { type_id: found.type_id, key: key.into(), typed: args.key.clone(), tenant: of.tenant.clone() }
+fn named(found: &ActorType, key: &FullKey, args: &ActorArgs, of: &TenantArgs) -> NamedActor {
+    NamedActor { type_id: found.type_id, key: key.key.into(), typed: args.key.clone(), tenant: of.tenant.clone() }
 }
 
 /// Writes the actor as the user did.
@@ -262,7 +273,11 @@ fn types_text(types: &[ActorType], registry: &Registry, has_counts: bool) -> Str
 fn type_text(found: &ActorType, registry: &Registry) -> String {
     let schema = &found.schema;
     let of = version(found, registry).map_or(String::new(), |version| format!(" (version {version})"));
-    let mut text = format!("{}{of}: {}\n\nstate, {} bytes\n", schema.name, schema.about, schema.state.size());
+    let key = match schema.key_type() {
+        KeyType::Untyped => String::new(),
+        key => format!("key: {key}\n\n"),
+    };
+    let mut text = format!("{}{of}: {}\n\n{key}state, {} bytes\n", schema.name, schema.about, schema.state.size());
     if let Type::Struct(state) = &schema.state {
         text.push_str(&fields_text(&state.fields));
     }

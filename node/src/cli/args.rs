@@ -389,8 +389,8 @@ pub(super) struct ActorArgs {
     #[arg(value_name = "TYPE")]
     pub type_name: String,
 
-    /// The actor's key: a number, a name of up to 8 bytes, or hash:TEXT for longer text; write number:N or name:TEXT if
-    /// it is ambiguous
+    /// The actor's key. If its type declares none: a number, a name of up to 8 bytes, or hash:TEXT for longer text; write
+    /// number:N or name:TEXT if it is ambiguous
     pub key: String,
 }
 
@@ -502,8 +502,8 @@ pub(super) enum StorageCommand {
         #[arg(value_name = "TYPE", requires = "key")]
         type_name: Option<String>,
 
-        /// The actor's key: a number, a name of up to 8 bytes, or hash:TEXT for longer text; write number:N or
-        /// name:TEXT if it is ambiguous
+        /// The actor's key. If its type declares none: a number, a name of up to 8 bytes, or hash:TEXT for longer text; write
+        /// number:N or name:TEXT if it is ambiguous
         key: Option<String>,
 
         /// Which checkpoint [default: the newest undamaged one]

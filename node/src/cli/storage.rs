@@ -24,7 +24,7 @@ use super::exit::{self, Failure};
 use super::output::{Output, Table, bytes, counted, number};
 use super::{ActorArgs, Globals, StorageCommand, config, left_out, location};
 use crate::admin::audit::{Audit, By, Change};
-use crate::client::dynamic::parse_key;
+use crate::client::dynamic::check_owner;
 use crate::config::{Config, Format, Location, Log};
 use crate::membership::{StoppedMember, stopped_member};
 use crate::progress::{Progress, Unit};
@@ -418,14 +418,21 @@ fn show_actor(
             Stop::Failed(error)
         }
     }
-    let key = parse_key(&args.key)?;
     let manifest = &store.checkpoints.chain(device, epoch).map_err(failed)?[0];
     let about = store.checkpoints.about(manifest).map_err(failed)?;
     let names = TypeNames::new(about.types.iter().map(|kept| kept.name.as_str()));
     let type_id = names
         .parse(&args.type_name)
         .map_err(|hint| Failure::usage(format!("the device has no actor type `{}`: {hint}", args.type_name)))?;
-    let wanted = ActorId::new(type_id, key);
+    let kept = about.types.iter().find(|kept| kept.type_id == type_id);
+    let hash = kept.map(|kept| kept.layout_hash);
+    let schema = registry.get(type_id).and_then(|now| match hash == Some(now.layout_hash) {
+        true => Some(&now.schema),
+        false => now.former(hash?).map(|former| &former.schema),
+    });
+    let key = schema.map(|schema| schema.key_type()).unwrap_or_default().parse(&args.key);
+    let key = key.map_err(|why| Failure::usage(format!("invalid key: {why}")))?;
+    let wanted = ActorId::new(type_id, key.key);
     let visited = store.checkpoints.visit(device, epoch, |_, record, _| match record {
         Record::Actor { id, handled, faults, state } if id == wanted => {
             Err(Stop::Found(handled, faults, state.to_vec()))
@@ -439,19 +446,14 @@ fn show_actor(
             return Err(Failure::new(exit::ACTOR, format!("checkpoint {epoch} of {device} has no actor {args}")));
         }
     };
-    let kept = about.types.iter().find(|kept| kept.type_id == type_id);
-    let hash = kept.map(|kept| kept.layout_hash);
-    let schema = registry.get(type_id).and_then(|now| match hash == Some(now.layout_hash) {
-        true => Some(&now.schema),
-        false => now.former(hash?).map(|former| &former.schema),
-    });
+    schema.map(|schema| check_owner(schema, &key, &bytes)).transpose()?;
     let state = schema.and_then(|schema| json::from_bytes(&schema.state, &bytes, &names));
     let hex: String = bytes.iter().map(|byte| format!("{byte:02x}")).collect();
     let value = json!({
         "device": device,
         "epoch": epoch,
         "type": args.type_name,
-        "key": json::key_to_json(key),
+        "key": key.to_json(&names),
         "handled": handled,
         "faults": faults,
         "state": state,

@@ -4,12 +4,12 @@ use std::borrow::Cow;
 
 use ringhold_actor::id::{NameBuffer, shard_of};
 use ringhold_actor::json::{self, TypeNames};
-use ringhold_actor::schema::{ScalarValue, Shape, Type};
+use ringhold_actor::schema::{Scalar, ScalarValue, Shape, Type};
 use serde_json::Value;
 
 use crate::path::Kind;
 use crate::selection::PackedColumn;
-use crate::{csv, key_at, text_at, u32_at};
+use crate::{csv, key_at, name_at, text_at, u32_at};
 
 const IN_MEMORY: &str = "writing JSON to memory cannot fail";
 
@@ -32,6 +32,11 @@ impl<'a> Cell<'a> {
         };
         match &column.kind {
             Kind::Value(ty) => Cell::of_value(ty, &packed[at..], names),
+            Kind::StoredName(key) => {
+                name_at(packed, at, *key).map_or(NULL, |text| Cell::Text(String::from_utf8_lossy(text)))
+            }
+            Kind::NoName => NULL,
+            Kind::Key if names.is_string(Scalar::U64) => Cell::Text(key_at(packed, at).number().into()),
             Kind::Key => Cell::unsigned(key_at(packed, at).0),
             Kind::Name => key_at(packed, at).shown_name(name).map_or(NULL, |name| Cell::Text(name.into())),
             Kind::Shard => Cell::unsigned(shard_of(key_at(packed, at)) as u64),
@@ -43,7 +48,7 @@ impl<'a> Cell<'a> {
 
     fn of_value(ty: &Type, bytes: &'a [u8], names: &TypeNames) -> Cell<'a> {
         match ty.shape() {
-            Shape::Scalar(scalar) => scalar.read(bytes).map_or(NULL, Cell::Scalar),
+            Shape::Scalar(scalar) if !names.is_string(scalar) => scalar.read(bytes).map_or(NULL, Cell::Scalar),
             Shape::Text(capacity) => Cell::Text(String::from_utf8_lossy(text_at(bytes, 0, capacity))),
             Shape::Option(some) if u32_at(bytes, 0) == 1 && !json::may_be_null(&some.ty) => {
                 Cell::of_value(&some.ty, &bytes[some.offset as usize..], names)

@@ -27,7 +27,7 @@ mod selection;
 mod tests;
 mod tokens;
 
-use ringhold_actor::id::Key;
+use ringhold_actor::id::{Key, KeyType};
 use ringhold_actor::schema::Type;
 
 pub use columns::{ArrowArray, ArrowSchema, Column, Columns, DataType, Primitive};
@@ -78,6 +78,12 @@ fn key_at(bytes: &[u8], at: usize) -> Key {
 fn text_at(bytes: &[u8], at: usize, capacity: usize) -> &[u8] {
     let text = &bytes[at..at + capacity];
     &text[..text.iter().position(|byte| *byte == 0).unwrap_or(capacity)]
+}
+
+/// Returns the text of a `Text` or `Uuid` key, unless it is unknown.
+#[inline]
+fn name_at(bytes: &[u8], at: usize, key: KeyType) -> Option<&[u8]> {
+    Some(text_at(bytes, at, key.bytes())).filter(|text| !text.is_empty())
 }
 
 /// Returns whether the `ActorId` at this offset is empty. Its last four bytes are padding.

@@ -1,10 +1,10 @@
 //! Reads the values that filters compare and orders sort by.
 
-use ringhold_actor::id::{ActorId, NameBuffer, SHOWN_NAME_BYTES_MAX, shard_of};
+use ringhold_actor::id::{ActorId, KeyType, NameBuffer, SHOWN_NAME_BYTES_MAX, shard_of};
 use ringhold_actor::schema::{Field, Scalar, ScalarValue, Shape, Type};
 
 use crate::path::{Kind, Path, Place, Source};
-use crate::{Row, text_at, u32_at};
+use crate::{Row, name_at, text_at, u32_at};
 
 /// A value that can be compared. Bools, variants, times, keys and actor types are integers.
 #[derive(Clone, Copy, Debug)]
@@ -25,6 +25,7 @@ pub(crate) struct Reader {
 enum Format {
     Key,
     Name,
+    StoredName(KeyType),
     Handled,
     Faults,
     Shard,
@@ -43,7 +44,11 @@ impl Reader {
         let format = match (path.source, &path.kind) {
             (Source::Handled, _) => Format::Handled,
             (Source::Faults, _) => Format::Faults,
-            (_, Kind::Key) => Format::Key,
+            (_, Kind::Key) | (Source::Key, Kind::Value(_)) => Format::Key,
+            (_, Kind::StoredName(key)) => Format::StoredName(*key),
+            (_, Kind::NoName) => {
+                return Err(format!("`_name` cannot be {used}, because the keys are `u64`s: use `_key`"));
+            }
             (_, Kind::Name) => Format::Name,
             (_, Kind::Shard) => Format::Shard,
             (_, Kind::ActorKey) => Format::Scalar(Scalar::U64),
@@ -63,6 +68,7 @@ impl Reader {
         let (state, at) = (row.state, self.place.locate(row.state)?);
         Some(Comparable::Integer(match self.format {
             Format::Name => return row.key.shown_name(name).map(|name| Comparable::Text(name.as_bytes())),
+            Format::StoredName(key) => return name_at(state, at, key).map(Comparable::Text),
             Format::Text { capacity } => return Some(Comparable::Text(text_at(state, at, capacity))),
             Format::Scalar(scalar) => match scalar.read(&state[at..])? {
                 ScalarValue::F32(float) => return Some(Comparable::Float(float.into())),
@@ -88,6 +94,7 @@ impl Reader {
             Format::Scalar(scalar) => scalar.size(),
             Format::Faults | Format::Shard | Format::Tag { .. } | Format::Length { .. } | Format::ActorType => 4,
             Format::Name => SHOWN_NAME_BYTES_MAX,
+            Format::StoredName(key) => key.bytes(),
             Format::Text { capacity } => capacity,
         }
     }

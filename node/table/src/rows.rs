@@ -3,7 +3,7 @@
 use std::fmt;
 use std::sync::Arc;
 
-use ringhold_actor::id::{Key, NameBuffer};
+use ringhold_actor::id::{FullKey, Key, NameBuffer};
 use ringhold_actor::json::TypeNames;
 use serde_json::Value;
 
@@ -52,6 +52,14 @@ impl Rows {
     /// Returns a row's key, whether or not it is a column.
     pub fn key(&self, i: usize) -> Key {
         key_at(self.packed(i), 0)
+    }
+
+    /// Returns a row's key as its user knows it. The text of a `Text` or `Uuid` key is known only if `_name` is a column.
+    pub fn full_key(&self, i: usize) -> FullKey {
+        let (packed, of) = (self.packed(i), self.selection.key_type);
+        let name = self.selection.columns.iter().find(|column| matches!(column.kind, Kind::StoredName(_)));
+        let stored = name.and_then(|column| column.locate(packed)).map(|at| &packed[at..]);
+        of.with_stored(key_at(packed, 0), stored.unwrap_or_default())
     }
 
     /// Returns a whole row, or `None` if columns were selected.

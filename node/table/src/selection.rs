@@ -11,6 +11,7 @@
 
 use std::ops::Range;
 
+use ringhold_actor::id::KeyType;
 use ringhold_actor::schema::Type;
 
 use crate::error::Error;
@@ -29,6 +30,7 @@ const SPARE_BYTES: usize = 64 << 10;
 #[derive(Clone, Debug)]
 pub struct Selection {
     pub(crate) columns: Vec<PackedColumn>,
+    pub(crate) key_type: KeyType,
     is_whole: bool,
     has_handled: bool,
     has_faults: bool,
@@ -58,14 +60,14 @@ impl Selection {
     /// If the text is blank, names an unknown field, or names a column twice.
     pub fn parse(columns: Option<&str>, state: &Type) -> Result<Selection, Error> {
         let Some(text) = columns else {
-            let own = Path::own_columns().filter(|own| !matches!(own.kind, Kind::Shard));
+            let own = Path::own_columns(state).filter(|own| !matches!(own.kind, Kind::Shard));
             let everything = 0..state.size();
-            let whole = Selection::lay_out(own.chain(Path::fields(state)).collect(), vec![everything]);
+            let whole = Selection::lay_out(own.chain(Path::fields(state)).collect(), vec![everything], state);
             return Ok(Selection { is_whole: true, ..whole });
         };
         let paths = parse_paths(text, state)?;
         let ranges = merged_ranges(&paths);
-        Ok(Selection::lay_out(paths, ranges))
+        Ok(Selection::lay_out(paths, ranges, state))
     }
 
     /// Returns the names of the columns. Joined by commas, they are a list that selects the same columns.
@@ -120,7 +122,7 @@ impl Selection {
     }
 
     /// Gives each column its offset in a packed row. The ranges cover every path with a fixed offset.
-    fn lay_out(paths: Vec<Path>, ranges: Vec<Range<usize>>) -> Selection {
+    fn lay_out(paths: Vec<Path>, ranges: Vec<Range<usize>>, state: &Type) -> Selection {
         let has = |source| paths.iter().any(|path| path.source == source);
         let (has_handled, has_faults) = (has(Source::Handled), has(Source::Faults));
         let faults_at = KEY_BYTES + usize::from(has_handled) * HANDLED_BYTES;
@@ -144,7 +146,8 @@ impl Selection {
             };
             columns.push(PackedColumn { name, kind, offset, is_optional: fixed.is_none() });
         }
-        Selection { columns, is_whole: false, has_handled, has_faults, ranges, optional, row_bytes }
+        let key_type = state.key_type();
+        Selection { columns, key_type, is_whole: false, has_handled, has_faults, ranges, optional, row_bytes }
     }
 }
 

@@ -106,7 +106,7 @@ impl KeyType {
             return self.parse(text);
         }
         let number = crate::json::whole_number(value).and_then(|number| u64::try_from(number).ok());
-        number.map_or_else(|| Err("a key is a whole number from 0, or text".into()), |number| self.number(number))
+        number.map_or_else(|| Err("a key is a string or a non-negative integer".into()), |number| self.number(number))
     }
 
     /// Wraps the 64 bits of a key. If the type stores text, that remains unknown.
@@ -115,10 +115,15 @@ impl KeyType {
         FullKey { key, of: self, text: String::new() }
     }
 
+    /// Completes a key with the stored text at the start of `bytes`. If there are too few bytes, the text remains unknown.
+    pub fn with_stored(self, key: Key, bytes: &[u8]) -> FullKey {
+        let stored = bytes.get(..self.bytes()).unwrap_or_default();
+        FullKey { key, of: self, text: String::from_utf8_lossy(unpadded(stored)).into() }
+    }
+
     /// Reads the key that is stored in a state or a message of the type `ty`.
     pub fn read(self, key: Key, ty: &Type, bytes: &[u8]) -> FullKey {
-        let stored = ty.key_at(self).and_then(|at| bytes.get(at..at + self.bytes())).unwrap_or_default();
-        FullKey { key, of: self, text: String::from_utf8_lossy(unpadded(stored)).into() }
+        self.with_stored(key, ty.key_at(self).and_then(|at| bytes.get(at..)).unwrap_or_default())
     }
 }
 
@@ -163,6 +168,11 @@ impl FullKey {
             }
         }
         key.into_key(A::KEY)
+    }
+
+    /// Returns the key's type.
+    pub fn key_type(&self) -> KeyType {
+        self.of
     }
 
     /// Returns the text of a `Text` or `Uuid` key, if it is known.

@@ -4,7 +4,7 @@ use std::future::poll_fn;
 use std::time::Duration;
 
 use ringhold_actor::actor::MessageOf;
-use ringhold_actor::id::Key;
+use ringhold_actor::id::FullKey;
 use ringhold_actor::message::{Header, Kind, Reason};
 use ringhold_actor::plain::Plain;
 use tokio::time::{Instant, timeout_at};
@@ -23,7 +23,7 @@ pub(super) struct Asked {
 }
 
 impl Asked {
-    pub(super) async fn typed_reply<M: MessageOf>(&mut self, key: Key) -> Result<Reply<M>, AskError> {
+    pub(super) async fn typed_reply<M: MessageOf>(&mut self, key: &FullKey) -> Result<Reply<M>, AskError> {
         let name = typed_name::<M>(key);
         let malformed = |payload: &[u8]| AskError::Reply { actor: name(), bytes: payload.len() };
         self.reply(&name, |payload| Reply::<M>::from_bytes(payload).ok_or_else(|| malformed(payload))).await

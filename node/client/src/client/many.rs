@@ -5,12 +5,12 @@
 use std::time::Duration;
 
 use ringhold_actor::actor::MessageOf;
-use ringhold_actor::id::Key;
+use ringhold_actor::id::{AsKey, FullKey, Key};
 use ringhold_actor::message::Reason;
 use ringhold_wire::backoff::Backoff;
 use tokio::time::{Instant, sleep_until, timeout_at};
 
-use super::{AskError, Asks, Client, Error, Reply, typed_name};
+use super::{AskError, Asks, Client, Error, Reply, full_key, typed_name};
 
 /// How many asks a call for many actors keeps in flight: a quarter of a node's limit for one client.
 pub const WINDOW: usize = 4_096;
@@ -95,8 +95,8 @@ impl Deadline {
         self.at.saturating_duration_since(Instant::now())
     }
 
-    fn missed_by<M: MessageOf>(self, key: Key) -> ManyError {
-        ManyError::Late { key, actor: typed_name::<M>(key)(), limit: self.limit }
+    fn missed_by<M: MessageOf>(self, key: &FullKey) -> ManyError {
+        ManyError::Late { key: key.key, actor: typed_name::<M>(key)(), limit: self.limit }
     }
 }
 
@@ -107,7 +107,7 @@ impl Client {
     ///
     /// # Errors
     /// The same as for [`Client::tell`] and [`Client::flush`]. Earlier actors may have received their messages.
-    pub async fn tell_all<M: MessageOf, K: Into<Key> + Copy>(
+    pub async fn tell_all<M: MessageOf, K: AsKey + Copy>(
         &self,
         keys: impl IntoIterator<Item = K>,
         mut message: impl FnMut(K) -> M,
@@ -125,14 +125,14 @@ impl Client {
     ///
     /// # Errors
     /// [`ManyError::Failed`] once all others have replied; [`ManyError::Late`] at the limit.
-    pub async fn ask_all<M: MessageOf, K: Into<Key>>(
+    pub async fn ask_all<M: MessageOf, K: AsKey>(
         &self,
         keys: impl IntoIterator<Item = K>,
         message: M,
         limit: Duration,
         mut each: impl FnMut(Key, Reply<M>),
     ) -> Result<(), ManyError> {
-        self.ask_each(keys, message, Deadline::after(limit), |key, reply| reply.map(|reply| each(key, reply))).await
+        self.ask_each(keys, message, Deadline::after(limit), |key, reply| reply.map(|reply| each(key.key, reply))).await
     }
 
     /// Runs one step of a simulation: sends all of these actors the message, and returns once all have handled it, and all that they
@@ -144,14 +144,14 @@ impl Client {
     /// # Errors
     /// The same as for [`Client::ask_all`], and [`ManyError::Unsettled`]. A fault in a message between actors becomes a
     /// dead letter, and is not an error here.
-    pub async fn step<M: MessageOf, K: Into<Key>>(
+    pub async fn step<M: MessageOf, K: AsKey>(
         &self,
         keys: impl IntoIterator<Item = K>,
         message: M,
         limit: Duration,
     ) -> Result<(), ManyError> {
         let deadline = Deadline::after(limit);
-        let is_handled = |_, reply: Result<Reply<M>, AskError>| match reply {
+        let is_handled = |_: &FullKey, reply: Result<Reply<M>, AskError>| match reply {
             Err(error) if error.reason() != Some(Reason::NoReply) => Err(error),
             _ => Ok(()),
         };
@@ -168,7 +168,7 @@ impl Client {
     ///
     /// # Errors
     /// [`ManyError::Failed`] if an ask fails; [`ManyError::Late`] with an actor that is not done at the limit.
-    pub async fn wait_until<M: MessageOf, K: Into<Key>>(
+    pub async fn wait_until<M: MessageOf, K: AsKey>(
         &self,
         keys: impl IntoIterator<Item = K>,
         message: M,
@@ -181,24 +181,26 @@ impl Client {
         loop {
             let mut asked = std::mem::take(&mut open);
             let room = WINDOW - asked.len();
-            asked.extend(keys.by_ref().take(room).map(Into::<Key>::into));
+            for key in keys.by_ref().take(room) {
+                asked.push(full_key::<M, K>(key)?);
+            }
             if asked.is_empty() {
                 return Ok(());
             }
-            let note = |key, reply: Result<Reply<M>, AskError>| {
-                open.extend((!is_done(reply?)).then_some(key));
+            let note = |key: &FullKey, reply: Result<Reply<M>, AskError>| {
+                open.extend((!is_done(reply?)).then(|| key.clone()));
                 Ok(())
             };
             let answered = self.ask_each(asked, message, deadline, note).await;
             match (answered, open.first()) {
                 // The late actor merely had no time to reply, so blame the first unfinished one.
-                (Err(ManyError::Late { .. }), Some(first)) => return Err(deadline.missed_by::<M>(*first)),
+                (Err(ManyError::Late { .. }), Some(first)) => return Err(deadline.missed_by::<M>(first)),
                 (Err(error), _) => return Err(error),
                 (Ok(()), None) => {}
                 (Ok(()), Some(first)) => {
                     sleep_until(deadline.at.min(Instant::now() + POLL_BACKOFF.after(polls, 0.0))).await;
                     if deadline.left().is_zero() {
-                        return Err(deadline.missed_by::<M>(*first));
+                        return Err(deadline.missed_by::<M>(first));
                     }
                     polls = polls.saturating_add(1);
                 }
@@ -207,27 +209,27 @@ impl Client {
     }
 
     /// Asks all of these actors. `judge` decides whether an answer is a failure.
-    async fn ask_each<M: MessageOf, K: Into<Key>>(
+    async fn ask_each<M: MessageOf, K: AsKey>(
         &self,
         keys: impl IntoIterator<Item = K>,
         message: M,
         deadline: Deadline,
-        mut judge: impl FnMut(Key, Result<Reply<M>, AskError>) -> Result<(), AskError>,
+        mut judge: impl FnMut(&FullKey, Result<Reply<M>, AskError>) -> Result<(), AskError>,
     ) -> Result<(), ManyError> {
         let messages = std::iter::zip(keys, std::iter::repeat(message));
         let mut asks = Asks::new(self.clone(), messages, WINDOW).within(deadline.limit);
         let mut failed = None;
         let late = loop {
-            let (key, reply) = match timeout_at(deadline.at, asks.next()).await {
+            let (key, reply) = match timeout_at(deadline.at, asks.next_with_key()).await {
                 Ok(Some(answer)) => answer,
                 Ok(None) => break None,
                 Err(_) => break Some(asks.awaited().expect("it waits only for an ask, or for room for one")),
             };
-            match (judge(key, reply), &mut failed) {
+            match (judge(&key, reply), &mut failed) {
                 (Ok(()), _) => {}
                 (Err(AskError::NotSent(error)), _) => return Err(error.into()),
                 (Err(AskError::Deadline { .. }), _) => break Some(key),
-                (Err(error), None) => failed = Some((key, error, 0)),
+                (Err(error), None) => failed = Some((key.key, error, 0)),
                 (Err(_), Some((_, _, others))) => *others += 1,
             }
         };
@@ -235,7 +237,7 @@ impl Client {
             (None, None) => Ok(()),
             // An actor may be late because it waits for the one that failed.
             (_, Some((key, error, others))) => Err(ManyError::Failed { key, error, others }),
-            (Some(key), None) => Err(deadline.missed_by::<M>(key)),
+            (Some(key), None) => Err(deadline.missed_by::<M>(&key)),
         }
     }
 }

@@ -61,8 +61,7 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use ringhold_actor::actor::{Actor, MessageOf};
-use ringhold_actor::id::{ActorId, Key, shard_of};
-use ringhold_actor::plain::Plain;
+use ringhold_actor::id::{ActorId, AsKey, FullKey, Key, shard_of};
 use ringhold_wire::backoff::Backoff;
 use ringhold_wire::network::{BoxFuture, Network, RealNetwork, joined};
 use ringhold_wire::tls::{self, Files, Identity, Role};
@@ -301,10 +300,14 @@ impl Client {
     ///
     /// `Ok` means that the message will be written as soon as possible; [`Client::flush`] waits until the node has it.
     #[inline]
-    pub fn tell<M: MessageOf, K: Into<Key>>(&self, key: K, message: M) -> Tell<'_, M> {
-        let key = key.into();
+    pub fn tell<M: MessageOf, K: AsKey>(&self, key: K, message: M) -> Tell<'_, M> {
+        let key = match full_key::<M, K>(key) {
+            Ok(key) => key,
+            Err(error) => return Tell { later: Some(Box::pin(std::future::ready(Err(error)))), messages: PhantomData },
+        };
+        let to = ActorId::new(M::Actor::TYPE, key.key);
         let pushed = match self.is_registered::<M>() {
-            true => self.shared().push_tell(ActorId::new(M::Actor::TYPE, key), M::SIZE, |to| write_plain(&message, to)),
+            true => self.shared().push_tell(to, M::PAYLOAD_BYTES, |payload| write_message(&key, &message, payload)),
             false => Pushed::Not,
         };
         match pushed {
@@ -314,13 +317,15 @@ impl Client {
     }
 
     #[cold]
-    fn tell_later<M: MessageOf>(&self, key: Key, message: M) -> Tell<'_, M> {
-        let payload = message.to_bytes();
-        let later = async move { self.tell_raw(self.typed::<M>(key)?, &payload).await };
+    fn tell_later<M: MessageOf>(&self, key: FullKey, message: M) -> Tell<'_, M> {
+        let mut payload = vec![0; M::PAYLOAD_BYTES];
+        write_message(&key, &message, &mut payload);
+        let later = async move { self.tell_raw(self.typed::<M>(&key)?, &payload).await };
         Tell { later: Some(Box::pin(later)), messages: PhantomData }
     }
 
     /// Like [`Client::tell`], for an actor type known only by its schema. `payload` is a message in that type's layout.
+    /// A `Text` or `Uuid` key must have been [written](FullKey::write) to it.
     pub fn tell_raw<'a>(&'a self, to: ActorId, payload: &'a [u8]) -> BoxFuture<'a, Result<(), Error>> {
         Box::pin(async move {
             let shared = self.shared();
@@ -330,9 +335,10 @@ impl Client {
     }
 
     /// Sends a message if there is room now. Returns `Ok(false)` if there is none.
-    pub fn try_tell<M: MessageOf>(&self, key: impl Into<Key>, message: M) -> Result<bool, Error> {
-        let to = self.typed::<M>(key.into())?;
-        let told = self.shared().try_tell(to, M::SIZE, |payload| write_plain(&message, payload))?;
+    pub fn try_tell<M: MessageOf>(&self, key: impl AsKey, message: M) -> Result<bool, Error> {
+        let key = full_key::<M, _>(key)?;
+        let to = self.typed::<M>(&key)?;
+        let told = self.shared().try_tell(to, M::PAYLOAD_BYTES, |payload| write_message(&key, &message, payload))?;
         Ok(told.is_some())
     }
 
@@ -340,7 +346,7 @@ impl Client {
     ///
     /// The ask is sent when the future is first polled. Dropping the future abandons the ask: the message is still
     /// handled, and a late answer is counted and dropped.
-    pub fn ask<M: MessageOf, K: Into<Key>>(
+    pub fn ask<M: MessageOf, K: AsKey>(
         &self,
         key: K,
         message: M,
@@ -350,28 +356,37 @@ impl Client {
     }
 
     /// Like [`Client::ask`], with another deadline, counted from the first poll.
-    pub fn ask_with<M: MessageOf, K: Into<Key>>(
+    pub fn ask_with<M: MessageOf, K: AsKey>(
         &self,
         key: K,
         message: M,
         deadline: Duration,
     ) -> impl Future<Output = Result<Reply<M>, AskError>> + use<M, K> {
         let client = self.clone();
-        let key = key.into();
-        async move { client.send_ask(key, message, deadline).await?.typed_reply::<M>(key).await }
+        let key = full_key::<M, K>(key);
+        async move {
+            let key = key?;
+            client.send_ask(&key, message, deadline).await?.typed_reply::<M>(&key).await
+        }
     }
 
     /// Sends an ask if there is room now.
-    fn try_send_ask<M: MessageOf>(&self, key: Key, message: M, limit: Duration) -> Result<Option<Asked>, AskError> {
+    fn try_send_ask<M: MessageOf>(
+        &self,
+        key: &FullKey,
+        message: M,
+        limit: Duration,
+    ) -> Result<Option<Asked>, AskError> {
         let to = self.typed::<M>(key)?;
-        let ticket = self.shared().try_ask(to, M::SIZE, |payload| write_plain(&message, payload))?;
+        let ticket = self.shared().try_ask(to, M::PAYLOAD_BYTES, |payload| write_message(key, &message, payload))?;
         let deadline = Instant::now() + limit;
         Ok(ticket.map(|ticket| Asked { client: self.clone(), ticket: Some(ticket), deadline, limit }))
     }
 
-    async fn send_ask<M: MessageOf>(&self, key: Key, message: M, deadline: Duration) -> Result<Asked, AskError> {
+    async fn send_ask<M: MessageOf>(&self, key: &FullKey, message: M, deadline: Duration) -> Result<Asked, AskError> {
         let to = self.typed::<M>(key)?;
-        self.push_ask(to, M::SIZE, deadline, |payload| write_plain(&message, payload), &typed_name::<M>(key)).await
+        let write = |payload: &mut [u8]| write_message(key, &message, payload);
+        self.push_ask(to, M::PAYLOAD_BYTES, deadline, write, &typed_name::<M>(key)).await
     }
 
     /// Like [`Client::ask_with`], for an actor type known only by its schema. The message and the reply are in that
@@ -399,7 +414,7 @@ impl Client {
     pub fn asks<M, K, I>(&self, messages: I, window: usize) -> Asks<M, I::IntoIter>
     where
         M: MessageOf,
-        K: Into<Key>,
+        K: AsKey,
         I: IntoIterator<Item = (K, M)>,
     {
         Asks::new(self.clone(), messages.into_iter(), window)
@@ -515,11 +530,11 @@ impl Client {
     }
 
     /// Returns the id of an actor whose type this client has registered.
-    fn typed<M: MessageOf>(&self, key: Key) -> Result<ActorId, Error> {
+    fn typed<M: MessageOf>(&self, key: &FullKey) -> Result<ActorId, Error> {
         if !self.is_registered::<M>() {
             return Err(Error::NotRegistered { name: M::Actor::NAME });
         }
-        Ok(ActorId::new(M::Actor::TYPE, key))
+        Ok(ActorId::new(M::Actor::TYPE, key.key))
     }
 
     async fn push_ask(
@@ -557,12 +572,20 @@ fn invalid(text: impl ToString) -> Error {
 }
 
 #[inline(always)]
-fn write_plain<M: Plain>(message: &M, payload: &mut [u8]) {
-    assert_eq!(payload.len(), M::SIZE);
-    // SAFETY: the slice has SIZE bytes, as was just checked.
-    unsafe { message.write(payload.as_mut_ptr()) }
+fn full_key<M: MessageOf, K: AsKey>(key: K) -> Result<FullKey, Error> {
+    FullKey::of::<M::Actor, K>(key).map_err(|why| invalid(format!("invalid key for `{}`: {why}", M::Actor::NAME)))
 }
 
-fn typed_name<M: MessageOf>(key: Key) -> impl Fn() -> String {
+#[inline(always)]
+fn write_message<M: MessageOf>(key: &FullKey, message: &M, payload: &mut [u8]) {
+    let (fields, room) = payload.split_at_mut(M::SIZE);
+    // SAFETY: the slice has SIZE bytes.
+    unsafe { message.write(fields.as_mut_ptr()) };
+    if M::Actor::KEY.is_stored() {
+        key.fill(room);
+    }
+}
+
+fn typed_name<M: MessageOf>(key: &FullKey) -> impl Fn() -> String {
     move || format!("`{}` {key}", M::Actor::NAME)
 }

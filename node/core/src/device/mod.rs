@@ -43,7 +43,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use ringhold_kernels::hlc::Hlc;
 use ringhold_kernels::id::ActorId;
-use ringhold_kernels::json::key_to_json;
+use ringhold_kernels::json::TypeNames;
 use ringhold_kernels::log_line::LogLine;
 use ringhold_kernels::outbox::Owners;
 use ringhold_kernels::registry::Registry;
@@ -355,7 +355,8 @@ impl Device {
 
     fn log_line(&self, actor: ActorId, stamp: Hlc, line: &LogLine) {
         let Some(of) = self.registry.get(actor.type_id) else { return };
-        let (name, key, at) = (&of.schema.name, key_to_json(actor.key), utc(stamp.us()));
+        let key = TypeNames::default().key_to_json(of.schema.key_type(), actor.key);
+        let (name, at) = (&of.schema.name, utc(stamp.us()));
         tracing::info!(target: "ringhold::actor", actor = name, %key, at, device = self.name, "{}", line.text(of.log_lines));
     }
 

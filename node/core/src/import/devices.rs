@@ -121,7 +121,7 @@ impl Edits {
         let edit = Arc::new(Edit { type_id, shards, action });
         let plan = match device.edit(edit, || self.allowance(device, type_id), &*self.router, paused).await {
             Ok(plan) => plan,
-            Err(EditError::NoRoom(why)) => return Err(refused(why)),
+            Err(EditError::NoRoom(why) | EditError::KeyCollision(why)) => return Err(refused(why)),
             Err(why) => return Err(not_now(&why)),
         };
         (outcome.edited, outcome.keys) = (plan.edited, plan.some_keys().map(Into::into).collect());

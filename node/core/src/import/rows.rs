@@ -112,17 +112,16 @@ impl RowBatch {
     /// Returns the rows of these shards as a device imports them.
     ///
     /// # Errors
-    /// As [`RowBatch::check`].
+    /// As [`RowBatch::check`], and if the keys of two rows have the same hash.
     pub fn actors_of(&self, shards: &ShardSet) -> Result<ImportedActors, String> {
         let actor = self.layout.actor();
-        let (mut actors, has_ids) =
-            (ImportedActors::new(self.existing, actor.state_bytes), has_ids(&actor.schema.state));
+        let (mut actors, has_ids) = (ImportedActors::new(self.existing, &actor.schema), has_ids(&actor.schema.state));
         for (row, _) in self.rows().filter(|(row, _)| shards.has(row.key)) {
             let mut state = self.state_of(actor, &row)?;
             if has_ids {
                 clear_askers_and_timers(&actor.schema.state, state.to_mut(), &self.layout.registry);
             }
-            actors.push(Row { state: &state, ..row });
+            actors.push(Row { state: &state, ..row })?;
         }
         Ok(actors)
     }
@@ -145,6 +144,10 @@ impl RowBatch {
                 ))
             })?),
         };
+        let named = actor.schema.key_in_state(row.key, &state);
+        if named.text().is_some_and(|text| actor.schema.key_type().parse(text).as_ref() != Ok(&named)) {
+            return Err(invalid(format!("its key `{named}` is invalid, or has another hash")));
+        }
         match actor.schema.state.accepts(&state) {
             true => Ok(state),
             false => {

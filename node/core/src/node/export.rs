@@ -27,8 +27,11 @@ pub(super) fn start(config: &Config, router: &Arc<Router>, read: Read) -> Option
     let started = Exporter::start(settings, &router.name, router.sessions.observed().clone(), read);
     let otlp = started.map_err(|why| tracing::error!("no telemetry is exported: {why}")).ok()?;
     if let Some(sampler) = sampler {
-        let names =
-            router.registry.types().iter().flat_map(|t| ids_of(t.type_id).map(|id| (id, t.schema.name.clone())));
+        let names = router
+            .registry
+            .types()
+            .iter()
+            .flat_map(|t| ids_of(t.type_id).map(|id| (id, (t.schema.name.clone(), t.schema.key_type()))));
         router.tracer().begin(sampler, names.collect());
     }
     Some(otlp)

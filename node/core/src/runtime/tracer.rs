@@ -16,7 +16,7 @@ use std::sync::OnceLock;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
 use parking_lot::{Mutex, MutexGuard};
-use ringhold_kernels::id::{ActorId, TypeId};
+use ringhold_kernels::id::{ActorId, FullKey, KeyType, TypeId};
 use ringhold_kernels::trace::{Event, Handled};
 use ringhold_wire::trace::TraceContext;
 
@@ -150,7 +150,7 @@ pub struct Tracer {
     /// Set once spans are exported.
     sampler: OnceLock<Sampler>,
     watch: Watch,
-    names: OnceLock<BTreeMap<TypeId, String>>,
+    names: OnceLock<BTreeMap<TypeId, (String, KeyType)>>,
     table: Mutex<Table>,
     waiting: Mutex<VecDeque<Span>>,
     /// The recent spans, oldest first.
@@ -165,8 +165,8 @@ const fn handler_of(span: u64) -> u64 {
 }
 
 impl Tracer {
-    /// Starts tracing for a collector. `names` contains the names of the actor types.
-    pub fn begin(&self, sampler: Sampler, names: BTreeMap<TypeId, String>) {
+    /// Starts tracing for a collector. `names` contains the name and the key type of each actor type.
+    pub fn begin(&self, sampler: Sampler, names: BTreeMap<TypeId, (String, KeyType)>) {
         let _ = self.names.set(names);
         let _ = self.sampler.set(sampler);
     }
@@ -226,7 +226,13 @@ impl Tracer {
 
     /// Returns the name of an actor's type.
     pub fn name_of(&self, to: ActorId) -> &str {
-        self.names.get().and_then(|names| names.get(&to.type_id)).map_or("unknown", String::as_str)
+        self.names.get().and_then(|names| names.get(&to.type_id)).map_or("unknown", |(name, _)| name.as_str())
+    }
+
+    /// Returns an actor's key. Spans have only the hash of a `Text` or `Uuid` key.
+    pub fn key_of(&self, to: ActorId) -> FullKey {
+        let of = self.names.get().and_then(|names| names.get(&to.type_id));
+        of.map_or(KeyType::Untyped, |(_, key)| *key).without_text(to.key)
     }
 
     /// Decides whether to trace a client's message. `hash` is the message's hash.

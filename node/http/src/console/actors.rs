@@ -4,18 +4,18 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use ringhold_actor::id::Key;
 use ringhold_actor::registry::ACTOR_OVERHEAD_BYTES;
 use ringhold_client::client;
 use ringhold_client::client::admin::nodes::Nodes;
 use ringhold_client::client::admin::{ActorType, Busy, DeadLetter, NodeNumber};
-use ringhold_client::client::dynamic::{DecodedLetter, letter_filter, parse_reason, type_names};
+use ringhold_client::client::dynamic::{DecodedLetter, letter_filter, parse_reason};
 use ringhold_client::client::text::reason_text;
 use ringhold_wire::wire::BusyActor;
 use serde_json::{Value, json};
 use tokio::sync::Mutex;
 use tokio::time::Instant;
 
+use super::keys::{Keys, Reported, with_key};
 use super::{Answer, RECENT, silent_json};
 use crate::query::Query;
 
@@ -66,14 +66,17 @@ pub async fn busy(nodes: &Arc<Nodes>) -> Answer {
     const WHICH: Busy = Busy { type_id: None, limit: BUSY_SHOWN, all_nodes: false };
     let (types, busy) =
         tokio::join!(types_of_any(nodes), nodes.each(|admin| async move { admin.busy_actors(WHICH).await }));
-    let (busy, names) = (busy.at_least_one()?, type_names(&types?));
+    let (busy, types) = (busy.at_least_one()?, types?);
     let mut all: Vec<_> =
         busy.answered.iter().flat_map(|(node, busy)| busy.actors.iter().map(move |one| (node, one))).collect();
     all.sort_by_key(|(_, (actor, _))| Reverse(actor.per_second));
-    let actors = all.into_iter().take(BUSY_SHOWN as usize).map(|(node, (actor, tenant))| {
-        let BusyActor { type_id, key, device, per_second, .. } = actor;
-        let (name, key) = (names.name(*type_id), Key::from(*key).to_string());
-        json!({"type": name, "key": key, "tenant": tenant, "node": node, "device": device, "per_second": per_second})
+    all.truncate(BUSY_SHOWN as usize);
+    let reported: Vec<Reported> =
+        all.iter().map(|(_, (actor, tenant))| (actor.type_id, actor.key.into(), tenant.clone())).collect();
+    let keys = Keys::look_up(nodes, &types, reported.clone()).await;
+    let actors = all.into_iter().zip(&reported).map(|((node, (actor, tenant)), reported)| {
+        let BusyActor { device, per_second, .. } = actor;
+        keys.describe(reported, json!({"tenant": tenant, "node": node, "device": device, "per_second": per_second}))
     });
     Ok(json!({"actors": actors.collect::<Value>(), "silent": silent_json(&busy)}))
 }
@@ -104,18 +107,18 @@ pub async fn letters(nodes: &Arc<Nodes>, query: &Query) -> Answer {
 }
 
 fn letter_json(node: NodeNumber, letter: &DeadLetter, types: &[ActorType]) -> Value {
-    let DecodedLetter { json, from, .. } = DecodedLetter::new(node, letter.number, letter, types);
-    json!({
+    let DecodedLetter { json, from, key, .. } = DecodedLetter::new(node, letter.number, letter, types);
+    let value = json!({
         "node": node,
         "number": letter.number,
         "at_us": letter.at_us,
         "reason": json["reason"],
         "explanation": reason_text(letter.reason),
         "type": json["to"]["type"],
-        "key": letter.to().key.to_string(),
         "from": from,
         "message": json["message"],
         "device": letter.device,
         "can_retry": !json["message"].is_null(),
-    })
+    });
+    with_key(&key, value)
 }

@@ -8,6 +8,7 @@ mod actors;
 mod audit;
 mod cluster;
 mod files;
+mod keys;
 mod operate;
 mod recent;
 

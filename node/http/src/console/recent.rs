@@ -2,13 +2,11 @@
 
 use std::sync::Arc;
 
-use ringhold_actor::id::Key;
-use ringhold_actor::json::TypeNames;
 use ringhold_client::client::admin::nodes::Nodes;
-use ringhold_client::client::dynamic::type_names;
 use ringhold_wire::wire::recent::{Actor, Found, Point, Query, STEP, SlowAsk, Span, Trace};
 use serde_json::{Value, json};
 
+use super::keys::{Keys, Reported};
 use super::{Answer, actors};
 use crate::error::Error;
 
@@ -17,17 +15,23 @@ pub async fn answer(nodes: &Arc<Nodes>, query: Query) -> Answer {
         nodes.any(move |admin| async move { admin.recent(query).await }),
         actors::types_of_any(nodes),
     )?;
-    let names = type_names(&types);
+    let actors = match &recent.found {
+        Found::History(_) => Vec::new(),
+        Found::SlowAsks(hours) => hours.iter().flat_map(|hour| &hour.asks).map(|ask| reported(&ask.actor)).collect(),
+        Found::Traces(traces) => traces.iter().map(|trace| reported(&trace.actor)).collect(),
+        Found::Trace(spans) => spans.iter().map(|span| reported(&span.actor)).collect(),
+    };
+    let keys = Keys::look_up(nodes, &types, actors).await;
     let mut value = match &recent.found {
         Found::History(points) => {
             json!({"step_s": STEP.as_secs(), "points": points.iter().map(point).collect::<Value>()})
         }
         Found::SlowAsks(hours) => {
-            let asks = |asks: &[SlowAsk]| asks.iter().map(|ask| slow_ask(ask, &names)).collect::<Value>();
+            let asks = |asks: &[SlowAsk]| asks.iter().map(|ask| slow_ask(ask, &keys)).collect::<Value>();
             json!({"hours": hours.iter().map(|hour| json!({"at_us": hour.at_us, "asks": asks(&hour.asks)})).collect::<Value>()})
         }
-        Found::Traces(traces) => json!({"traces": traces.iter().map(|one| trace(one, &names)).collect::<Value>()}),
-        Found::Trace(spans) => json!({"spans": spans.iter().map(|one| span(one, &names)).collect::<Value>()}),
+        Found::Traces(traces) => json!({"traces": traces.iter().map(|one| trace(one, &keys)).collect::<Value>()}),
+        Found::Trace(spans) => json!({"spans": spans.iter().map(|one| span(one, &keys)).collect::<Value>()}),
     };
     value["silent"] = recent.silent.iter().map(|silent| json!({"node": silent.node, "why": silent.why})).collect();
     Ok(value)
@@ -56,15 +60,17 @@ fn micros(ns: u64) -> f64 {
     (ns / 1_000) as f64 + (ns % 1_000) as f64 / 1_000.0
 }
 
-/// Adds the fields that name an actor.
-fn of_actor(actor: &Actor, names: &TypeNames, mut value: Value) -> Value {
-    value["type"] = json!(names.name(actor.type_id));
-    value["key"] = Key::from(actor.key).to_string().into();
-    value["tenant"] = actor.tenant.as_str().into();
-    value
+fn reported(actor: &Actor) -> Reported {
+    (actor.type_id, actor.key.into(), Some(actor.tenant.clone()))
 }
 
-fn slow_ask(ask: &SlowAsk, names: &TypeNames) -> Value {
+/// Adds the fields that name an actor.
+fn of_actor(actor: &Actor, keys: &Keys, mut value: Value) -> Value {
+    value["tenant"] = actor.tenant.as_str().into();
+    keys.describe(&reported(actor), value)
+}
+
+fn slow_ask(ask: &SlowAsk, keys: &Keys) -> Value {
     let value = json!({
         "at_us": ask.at_us,
         "took_us": ask.took_us,
@@ -76,16 +82,16 @@ fn slow_ask(ask: &SlowAsk, names: &TypeNames) -> Value {
         "meanwhile": ask.meanwhile,
         "trace": ask.trace.map(|id| format!("{id:032x}")),
     });
-    of_actor(&ask.actor, names, value)
+    of_actor(&ask.actor, keys, value)
 }
 
-fn trace(Trace { id, at_us, took_us, actor, spans, failed }: &Trace, names: &TypeNames) -> Value {
+fn trace(Trace { id, at_us, took_us, actor, spans, failed }: &Trace, keys: &Keys) -> Value {
     let value =
         json!({"id": format!("{id:032x}"), "at_us": at_us, "took_us": took_us, "spans": spans, "failed": failed});
-    of_actor(actor, names, value)
+    of_actor(actor, keys, value)
 }
 
-fn span(span: &Span, names: &TypeNames) -> Value {
+fn span(span: &Span, keys: &Keys) -> Value {
     let (device, worker) = span.ran_on.clone().unzip();
     let value = json!({
         "id": format!("{:016x}", span.id),
@@ -99,5 +105,5 @@ fn span(span: &Span, names: &TypeNames) -> Value {
         "held_us": micros(span.held_ns),
         "failed": span.failed,
     });
-    of_actor(&span.actor, names, value)
+    of_actor(&span.actor, keys, value)
 }

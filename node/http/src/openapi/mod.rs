@@ -6,6 +6,7 @@ mod shared;
 use std::collections::BTreeSet;
 
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
+use ringhold_actor::id::KeyType;
 use ringhold_actor::schema::{Schema, Type};
 use ringhold_table::Selection;
 use serde_json::{Map, Value, json};
@@ -22,7 +23,7 @@ use shared::{count, text};
 const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'.').remove(b'_').remove(b'-');
 
 const ABOUT: &str = "The actors and tables of a Ringhold cluster, as `ringhold http` serves them. Integers have up to 64 bits: use a \
-                     JSON parser that keeps them exact. A request has at most 1 MiB. After 429 or 503 it is safe to send a message \
+                     JSON parser that keeps them exact, or `integers=string`. A request has at most 1 MiB. After 429 or 503 it is safe to send a message \
                      again; after 504 it may have been handled.";
 
 const EVENTS: &str = "Server-sent events, each with one JSON value. `rows`: actors that have changed. `deleted`, `unmatched`: actors \
@@ -49,6 +50,8 @@ struct Document {
     paths: Map<String, Value>,
     schemas: Schemas,
     errors: Map<String, Value>,
+    /// The path parameter for each type of keys.
+    keys: Map<String, Value>,
     /// The [`essence`] of each type's part of operation ids.
     ids: BTreeSet<String>,
 }
@@ -78,7 +81,7 @@ fn answer(about: &str, content_type: &str, schema: Value) -> Value {
 impl Document {
     fn new() -> Document {
         let (schemas, errors) = (shared::schemas(), shared::errors());
-        let mut document = Document { paths: Map::new(), schemas, errors, ids: BTreeSet::new() };
+        let mut document = Document { paths: Map::new(), schemas, errors, keys: Map::new(), ids: BTreeSet::new() };
         let types = answer("The actor types.", JSON, array(reference("ActorType")));
         document.path(
             "cluster",
@@ -105,7 +108,14 @@ impl Document {
         let name = of.name.as_str();
         let [message, reply, state] = [&of.message, &of.reply, &of.state].map(|ty| self.schemas.of(name, ty));
         let mut define = |part: &str, schema| self.schemas.define(&format!("{name}.{part}"), schema);
-        let key = ("key", reference("Key"));
+        let (in_path, schema) = shared::key(of.key_type());
+        let key = match of.key_type() {
+            KeyType::Untyped | KeyType::U64 => ("key", reference("Key")),
+            KeyType::Text(_) | KeyType::Uuid => ("key", schema.clone()),
+        };
+        let described = json!({"name": "key", "in": "path", "required": true, "schema": schema});
+        self.keys.insert(in_path.clone(), described);
+        let of_actor = &[in_path.as_str(), "tenant", "timeout", "integers"];
         let line = define("Line", object([key.clone(), ("message", message.clone())]));
         let replied = define("Replied", object([key.clone(), ("reply", reply.clone())]));
         let failed = define("NotReplied", object([key.clone(), ("error", reference("Problem"))]));
@@ -136,7 +146,8 @@ impl Document {
             ("tell", "tell_many", "Send many messages", &many, "202", admitted("SentMany")),
         ];
         for (end, verb, summary, request, status, response) in posts {
-            let parameters = &["key", "timeout", "traceparent"][usize::from(!end.starts_with("{key}"))..];
+            let parameters =
+                &[in_path.as_str(), "timeout", "integers", "traceparent"][usize::from(!end.starts_with("{key}"))..];
             let (id, request) = (format!("{verb}_{id}"), Some(request.clone()));
             self.path(
                 name,
@@ -145,11 +156,10 @@ impl Document {
             );
         }
         let actor = answer("The actor as it is now.", JSON, actor);
-        let inspect =
-            Operation::get(format!("inspect_{id}"), "Read an actor's state", &["key", "tenant", "timeout"], actor);
+        let inspect = Operation::get(format!("inspect_{id}"), "Read an actor's state", of_actor, actor);
         self.path(name, format!("/actors/{segment}/{{key}}"), inspect);
         let deleted = answer("The actor no longer exists.", JSON, reference("Deleted"));
-        let delete = Operation::get(format!("delete_{id}"), "Delete an actor", &["key", "tenant", "timeout"], deleted);
+        let delete = Operation::get(format!("delete_{id}"), "Delete an actor", of_actor, deleted);
         self.path(name, format!("/actors/{segment}/{{key}}"), Operation { method: "delete", ..delete });
         let about = answer(&format!("The actor type. {}", of.about), JSON, reference("ActorType"));
         self.path(
@@ -169,7 +179,8 @@ impl Document {
             },
             "content": {JSON: {"schema": array(row.clone())}, JSON_LINES: {"schema": row}, "text/csv": {"schema": text()}},
         });
-        let parameters = &["format", "where", "sort", "limit", "columns", "escape", "bom", "tenant", "timeout"];
+        let parameters =
+            &["format", "where", "sort", "limit", "columns", "escape", "bom", "integers", "tenant", "timeout"];
         let list = Operation::get(format!("table_{id}"), "Read all actors at one moment", parameters, rows);
         self.path(name, format!("/tables/{segment}"), list);
 
@@ -188,7 +199,7 @@ impl Document {
             "copied": {"type": "object"},
             "failed": reference("Problem"),
         });
-        let parameters = &["where", "columns", "start", "unmatched", "tenant", "Last-Event-ID"];
+        let parameters = &["where", "columns", "start", "unmatched", "integers", "tenant", "Last-Event-ID"];
         let follow = Operation::get(format!("changes_{id}"), "Follow the changes of actors", parameters, events);
         self.path(name, format!("/changes/{segment}"), follow);
     }
@@ -218,12 +229,13 @@ impl Document {
     }
 
     fn finish(self, url: &str) -> Value {
+        let parameters: Map<String, Value> = self.keys.into_iter().chain(shared::parameters()).collect();
         json!({
             "openapi": "3.1.0",
             "info": {"title": "Ringhold", "version": env!("CARGO_PKG_VERSION"), "description": ABOUT},
             "servers": [{"url": url}],
             "paths": self.paths,
-            "components": {"schemas": self.schemas.0, "parameters": shared::parameters(), "responses": self.errors},
+            "components": {"schemas": self.schemas.0, "parameters": parameters, "responses": self.errors},
         })
     }
 }

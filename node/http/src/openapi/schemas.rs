@@ -69,6 +69,11 @@ impl Schemas {
             Shape::Array(item, length) => {
                 json!({"type": "array", "items": self.of(actor, item), "minItems": length, "maxItems": length})
             }
+            Shape::Text(_) if ty.is_uuid() => json!({
+                "type": "string",
+                "pattern": "^([0-9a-fA-F]{8}(-[0-9a-fA-F]{4}){3}-[0-9a-fA-F]{12})?$",
+                "description": "A UUID, or empty.",
+            }),
             Shape::Text(bytes) => {
                 json!({"type": "string", "maxLength": bytes, "description": format!("Up to {bytes} bytes of UTF-8, without NUL.")})
             }
@@ -82,7 +87,8 @@ impl Schemas {
             Shape::Tuple(items) => tuple(items.iter().map(|item| self.of(actor, &item.ty)).collect()),
             Shape::Struct(named) => {
                 let fields = self.fields(actor, &named.fields);
-                self.define(&format!("{actor}.{}", named.name), fields)
+                // A state's name ends with the type of its key.
+                self.define(&format!("{actor}.{}", named.name.split('<').next().unwrap_or_default()), fields)
             }
             Shape::Option(some) => {
                 let mut value = self.of(actor, &some.ty);

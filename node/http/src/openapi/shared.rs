@@ -2,14 +2,15 @@
 
 use std::collections::BTreeMap;
 
+use ringhold_actor::id::KeyType;
 use serde_json::{Map, Value, json};
 
 use super::schemas::{Schemas, array, integer, object, reference, tuple};
 use crate::body::JSON;
 use crate::error::KINDS;
 
-const KEY: &str = "A whole number, or a name of up to eight bytes. `hash:TEXT` is the hash of a longer text; `name:` and `number:` \
-                   say which is meant where both could be.";
+const KEY: &str = "A whole number. If the actor type declares no key, also a name of up to eight bytes; `hash:TEXT` is the hash of \
+                   a longer text, and `name:` and `number:` say which is meant where both could be.";
 
 /// A duration of up to an hour.
 const TIMEOUT: &str = "^(([1-9][0-9]{0,5}|[12][0-9]{6}|3[0-5][0-9]{5}|3600000)ms|\
@@ -21,6 +22,25 @@ pub fn text() -> Value {
 
 pub fn count() -> Value {
     integer("uint64", 0, u64::MAX)
+}
+
+/// Returns the name of the path parameter for keys of this type, and the schema of their text.
+pub fn key(of: KeyType) -> (String, Value) {
+    let matching = |pattern: &str, about: &str| json!({"type": "string", "pattern": pattern, "description": about});
+    match of {
+        KeyType::Untyped => {
+            ("key".into(), matching("^(hash:.*|name:.{1,8}|group:[0-9]+/[0-9]+|(number:)?[0-9]{1,20}|.{1,8})$", KEY))
+        }
+        KeyType::U64 => ("key_u64".into(), matching("^(0|[1-9][0-9]{0,19})$", "A whole number of up to 64 bits.")),
+        KeyType::Text(bytes) => {
+            let about = format!("Up to {bytes} bytes of UTF-8, without NUL.");
+            (
+                format!("key_text{bytes}"),
+                json!({"type": "string", "minLength": 1, "maxLength": bytes, "description": about}),
+            )
+        }
+        KeyType::Uuid => ("key_uuid".into(), json!({"type": "string", "format": "uuid"})),
+    }
 }
 
 pub fn schemas() -> Schemas {
@@ -71,7 +91,7 @@ fn problem(schemas: &mut Schemas) -> Value {
 }
 
 fn actor_type() -> Value {
-    let texts = ["name", "about", "type_id", "layout_hash"].map(|name| (name, text()));
+    let texts = ["name", "about", "key", "type_id", "layout_hash"].map(|name| (name, text()));
     let counts = ["state_bytes", "message_bytes", "reply_bytes", "threads_per_actor", "actors", "handled", "faults"];
     let layouts = ["state", "message", "reply"].map(|name| (name, json!({"description": "The binary layout."})));
     let others =
@@ -85,7 +105,13 @@ fn actor_type() -> Value {
 pub fn parameters() -> Map<String, Value> {
     let (switch, timeout) = (json!({"type": "boolean"}), json!({"type": "string", "pattern": TIMEOUT}));
     let all = [
-        ("key", "path", text(), KEY),
+        (
+            "integers",
+            "query",
+            json!({"type": "string", "enum": ["number", "string"]}),
+            "With `string`, the response has a string wherever an actor's schema or `_key` has a 64-bit integer. Requests may always \
+             use strings.",
+        ),
         (
             "timeout",
             "query",
@@ -117,8 +143,7 @@ pub fn parameters() -> Map<String, Value> {
         ("traceparent", "header", text(), "The W3C trace that the messages belong to. An invalid value is ignored."),
     ];
     let describe = |(name, place, schema, about): (&str, &str, Value, &str)| {
-        let required = place == "path";
-        (name.into(), json!({"name": name, "in": place, "required": required, "description": about, "schema": schema}))
+        (name.into(), json!({"name": name, "in": place, "required": false, "description": about, "schema": schema}))
     };
     all.into_iter().map(describe).collect()
 }

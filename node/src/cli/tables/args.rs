@@ -200,8 +200,8 @@ pub struct DeleteArgs {
     #[arg(value_name = "TYPE")]
     pub type_name: Option<String>,
 
-    /// One actor's key: a number, a name of up to 8 bytes, or hash:TEXT for longer text; write number:N or name:TEXT if
-    /// it is ambiguous
+    /// One actor's key. If its type declares none: a number, a name of up to 8 bytes, or hash:TEXT for longer text; write
+    /// number:N or name:TEXT if it is ambiguous
     pub key: Option<String>,
 
     #[command(flatten)]

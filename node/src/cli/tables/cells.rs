@@ -54,7 +54,7 @@ impl Aligned {
         for at in 0..rows.len() {
             let values = rows.values(at, names);
             let cells = self.columns.iter_mut().map(|column| match column.value {
-                None => rows.key(at).to_string(),
+                None => rows.full_key(at).to_string(),
                 Some(value) => {
                     column.is_number |= values[value].is_number();
                     cell(&values[value])

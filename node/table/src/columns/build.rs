@@ -12,7 +12,7 @@ use super::buffer::Buffer;
 use super::{Column, Columns, DataType};
 use crate::path::Kind;
 use crate::selection::Selection;
-use crate::{bytes_at, is_no_actor, key_at, text_at, u32_at};
+use crate::{bytes_at, is_no_actor, key_at, name_at, text_at, u32_at};
 
 const BLOCK_VALUES: usize = 256;
 
@@ -46,7 +46,7 @@ impl Column {
             Kind::Value(ty) => Column::of_type(name, ty, capacity),
             Kind::Key | Kind::ActorKey => Column::of_type(name, &Type::U64, capacity),
             Kind::Shard | Kind::ActorType | Kind::Length { .. } => Column::of_type(name, &Type::U32, capacity),
-            Kind::Name => Column::nested(name, DataType::Text, []),
+            Kind::Name | Kind::StoredName(_) | Kind::NoName => Column::nested(name, DataType::Text, []),
         }
     }
 
@@ -132,6 +132,12 @@ impl Column {
             Kind::Length { capacity } => {
                 self.append_numbers(places, |at| u32_at(bytes, at).min(*capacity).to_le_bytes());
             }
+            Kind::StoredName(key) => self.append_texts(places, |at, out| {
+                name_at(bytes, at, *key)
+                    .map(|text| out.extend_from_slice(String::from_utf8_lossy(text).as_bytes()))
+                    .is_some()
+            }),
+            Kind::NoName => self.append_texts(places, |_, _| false),
             Kind::Name => {
                 let mut buffer = NameBuffer::default();
                 self.append_texts(places, |at, out| {

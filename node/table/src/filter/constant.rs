@@ -2,10 +2,11 @@
 
 use std::cmp::Ordering;
 
-use ringhold_actor::id::Key;
+use ringhold_actor::id::{Key, KeyType};
 use ringhold_actor::json::TypeNames;
 use ringhold_actor::schema::{Enum, Shape, Type};
 use ringhold_actor::suggest;
+use ringhold_actor::uuid::Uuid;
 
 use crate::error::excerpt;
 use crate::path::{Kind, Literal, Path};
@@ -50,7 +51,12 @@ impl Constant {
             (Kind::Value(Type::Enum(of)), Literal::Word(word)) => variant(name, of, word),
             (Kind::Value(Type::Enum(of)), Literal::Text(text)) => variant(name, of, text),
             (Kind::Value(Type::Bool), _) if let Some(flag) = literal.as_bool() => Ok(Constant::integer(flag)),
-            (Kind::Value(Type::Struct(_)) | Kind::Name, Literal::Text(text)) => Ok(Constant::Text(text.clone())),
+            (kind, Literal::Text(text)) if usage == Usage::Equality && is_uuid(kind) && !text.is_empty() => {
+                Uuid::parse(text).map(|uuid| Constant::Text(uuid.to_string())).map_err(|error| error.to_string())
+            }
+            (Kind::Value(Type::Struct(_)) | Kind::Name | Kind::StoredName(_), Literal::Text(text)) => {
+                Ok(Constant::Text(text.clone()))
+            }
             (Kind::Key | Kind::ActorKey, Literal::Text(text)) => match usage {
                 Usage::Equality => Key::parse(text).map(|key| Constant::integer(key.0)),
                 Usage::Range => Err(format!("`{name}` is ordered as a number; only `_name` is ordered as text")),
@@ -125,8 +131,15 @@ fn named_float(word: &str) -> Option<f64> {
     named.into_iter().find(|(name, _)| word.eq_ignore_ascii_case(name)).map(|(_, float)| float)
 }
 
+fn is_uuid(kind: &Kind) -> bool {
+    matches!(kind, Kind::StoredName(KeyType::Uuid)) || matches!(kind, Kind::Value(ty) if ty.is_uuid())
+}
+
 fn takes_numbers(kind: &Kind) -> bool {
-    !matches!(kind, Kind::Name | Kind::ActorType | Kind::Value(Type::Bool | Type::Struct(_) | Type::Enum(_)))
+    !matches!(
+        kind,
+        Kind::Name | Kind::StoredName(_) | Kind::ActorType | Kind::Value(Type::Bool | Type::Struct(_) | Type::Enum(_))
+    )
 }
 
 fn mismatch(literal: &Literal, path: &Path) -> String {

@@ -258,7 +258,8 @@ impl<'a> Parser<'a> {
 
     fn constant(&self, (at, literal): &Located<Literal>, path: &Path, usage: Usage) -> Result<Constant, Error> {
         Constant::new(literal, path, usage).map_err(|what| {
-            let is_field = |word| Path::own_columns().chain(Path::fields(self.state)).any(|field| field.name == word);
+            let is_field =
+                |word| Path::own_columns(self.state).chain(Path::fields(self.state)).any(|field| field.name == word);
             match literal {
                 Literal::Word(word) if is_field(*word) => self.tokens.error(*at, TWO_FIELDS),
                 _ => self.tokens.error(*at, what),

@@ -3,13 +3,14 @@
 mod resolve;
 mod syntax;
 
+use ringhold_actor::id::KeyType;
 use ringhold_actor::schema::{Shape, Type};
 
 pub(crate) use syntax::{Literal, PathSyntax};
 
 use crate::{is_no_actor, u32_at};
 
-/// The columns that every table has, whatever the state.
+/// The columns that every table has, as they are for untyped keys.
 pub(crate) const OWN_COLUMNS: [(&str, Source, Kind); 5] = [
     ("_key", Source::Key, Kind::Key),
     ("_name", Source::Key, Kind::Name),
@@ -41,10 +42,14 @@ pub(crate) enum Source {
 #[derive(Clone, Debug)]
 pub(crate) enum Kind {
     Value(Type),
-    /// The row's key, shown as a number.
+    /// The row's untyped key, shown as a number.
     Key,
-    /// The row's key, shown as a name.
+    /// The row's untyped key, shown as a name.
     Name,
+    /// The text of a `Text` or `Uuid` key, which is null while it is unknown.
+    StoredName(KeyType),
+    /// The name of a `u64` key, which is always null.
+    NoName,
     /// The row's key, shown as its shard.
     Shard,
     /// The key of an `ActorId`.
@@ -116,7 +121,8 @@ impl Kind {
     pub fn size(&self) -> usize {
         match self {
             Kind::Value(ty) => ty.size(),
-            Kind::Key | Kind::Name | Kind::Shard => size_of::<u64>(),
+            Kind::Key | Kind::Name | Kind::NoName | Kind::Shard => size_of::<u64>(),
+            Kind::StoredName(key) => key.bytes(),
             Kind::ActorKey | Kind::ActorType => Type::ActorId.size(),
             Kind::Length { .. } => size_of::<u32>(),
         }
@@ -131,7 +137,7 @@ impl Kind {
             Kind::Value(ty @ (Type::Struct(_) | Type::Enum(_) | Type::Array(..))) => format!("of type {}", ty.name()),
             Kind::Value(number) => format!("a number ({})", number.name()),
             Kind::Key | Kind::ActorKey => "a key".into(),
-            Kind::Name => "text".into(),
+            Kind::Name | Kind::StoredName(_) | Kind::NoName => "text".into(),
             Kind::ActorType => "an actor type".into(),
             Kind::Shard | Kind::Length { .. } => "a number".into(),
         }

@@ -1,5 +1,6 @@
 //! Follows a written path through a state's type.
 
+use ringhold_actor::id::KeyType;
 use ringhold_actor::json::{self, TypeNames};
 use ringhold_actor::schema::{Collection, Enum, Field, Shape, Struct, Type};
 use ringhold_actor::suggest;
@@ -30,10 +31,18 @@ impl Path {
     }
 
     /// Returns the paths of the columns that every table has.
-    pub fn own_columns() -> impl Iterator<Item = Path> {
-        let path =
-            |(name, source, kind): (&str, _, _)| Path { name: name.into(), source, place: Place::default(), kind };
-        OWN_COLUMNS.into_iter().map(path)
+    pub fn own_columns(state: &Type) -> impl Iterator<Item = Path> + use<> {
+        let key = state.key_type();
+        let text_at = state.key_at(key);
+        OWN_COLUMNS.into_iter().map(move |(name, source, kind)| {
+            let (source, offset, kind) = match (kind, text_at) {
+                (Kind::Name, Some(at)) => (Source::State, at, Kind::StoredName(key)),
+                (Kind::Name, None) if key == KeyType::U64 => (source, 0, Kind::NoName),
+                (Kind::Key, _) if key != KeyType::Untyped => (source, 0, Kind::Value(Type::U64)),
+                (kind, _) => (source, 0, kind),
+            };
+            Path { name: name.into(), source, place: Place { steps: Vec::new(), offset }, kind }
+        })
     }
 
     /// Returns the paths of a state's fields.
@@ -54,7 +63,7 @@ impl Path {
     fn first(syntax: &PathSyntax, state: &Type) -> Result<Path, String> {
         let (name, fields) = (syntax.first, fields_of(state));
         let field = fields.iter().find(|field| field.name == name).map(Path::of_field);
-        let own = Path::own_columns().find(|own| own.name == name);
+        let own = Path::own_columns(state).find(|own| own.name == name);
         let found = if syntax.is_backticked { field.or(own) } else { own.or(field) };
         found.ok_or_else(|| {
             let known = names(fields).chain(OWN_COLUMNS.map(|(own, ..)| own));

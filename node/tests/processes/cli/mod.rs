@@ -248,14 +248,7 @@ fn wrong_arguments_are_refused_before_any_node_is_asked() {
         .ends(2)
         .says("the message is not valid JSON: expected value at line 1 column 23")
         .says("                      ^");
-    run(folder.path(), &["actor", "tell", "account", "alice@example.com", "Read"])
-        .ends(2)
-        .says("hash:alice@example.com");
     run(folder.path(), &["actor", "ask", "account"]).ends(2).says("<KEY>");
-    run(folder.path(), &["actor", "ask", "account", "65", "Read"]).ends(2).says("write `number:65` or `name:A`");
-    run(folder.path(), &["actor", "ask", "account", "007", "Read"])
-        .ends(2)
-        .says("write `7` for the number, or `name:007`");
     run(folder.path(), &["actor", "ask", "account", "7", "{\"Deposit\": {\"cents\": 5, \"cents\": 500}}"])
         .ends(2)
         .says("the message is ambiguous: the field `cents` is given twice");

@@ -1,6 +1,6 @@
 //! Selecting and decoding dead letters.
 
-use ringhold_actor::id::{ActorId, TypeId};
+use ringhold_actor::id::{ActorId, FullKey, TypeId};
 use ringhold_actor::{json, suggest};
 use ringhold_wire::tls::hex;
 use ringhold_wire::wire::{ActorType, DeadLetter, LetterFilter};
@@ -36,6 +36,8 @@ pub struct DecodedLetter {
     pub json: Value,
     pub from: String,
     pub to: String,
+    /// The receiver's key.
+    pub key: FullKey,
     /// The message, or its size if it cannot be decoded.
     pub message: String,
 }
@@ -46,11 +48,18 @@ impl DecodedLetter {
         let names = type_names(types);
         let schema = types.iter().map(|of| &of.schema).find(|schema| schema.type_id() == letter.to_type);
         let message = schema.and_then(|schema| json::from_bytes(&schema.message, &letter.payload, &names));
-        let text = |id: ActorId| {
-            if id.is_client() { "a client".into() } else { format!("{} {}", names.name(id.type_id), id.key) }
+        // A message carries only its receiver's key.
+        let (receiver, sender) = (letter.to(), letter.from());
+        let bare = |id: ActorId| names.key_type(id.type_id).without_text(id.key);
+        let to = schema
+            .filter(|schema| letter.payload.len() >= schema.message.size() && letter.reason != Reason::WrongType as u8);
+        let to = to.map_or_else(|| bare(receiver), |schema| schema.key_in_message(receiver.key, &letter.payload));
+        let from = if sender == receiver { to.clone() } else { bare(sender) };
+        let text = |id: ActorId, key: &FullKey| {
+            if id.is_client() { "a client".into() } else { format!("{} {key}", names.name(id.type_id)) }
         };
-        let id = |id: ActorId| {
-            (!id.is_client()).then(|| json!({"type": names.name(id.type_id), "key": json::key_to_json(id.key)}))
+        let id = |id: ActorId, key: &FullKey| {
+            (!id.is_client()).then(|| json!({"type": names.name(id.type_id), "key": key.to_json(&names)}))
         };
         let history =
             letter.history.iter().map(|crash| json!({"at_us": crash.at_us, "host": crash.term, "how": crash.how}));
@@ -62,16 +71,17 @@ impl DecodedLetter {
                 "sent_us": letter.hlc.us(),
                 "reason": reason_word(letter.reason),
                 "device": letter.device,
-                "to": id(letter.to()),
-                "from": id(letter.from()),
+                "to": id(receiver, &to),
+                "from": id(sender, &from),
                 "message": message,
                 "payload": hex(&letter.payload),
                 "history": history.collect::<Value>(),
             }),
-            from: text(letter.from()),
-            to: text(letter.to()),
+            from: text(sender, &from),
+            to: text(receiver, &to),
             message: message
                 .map_or_else(|| counted(letter.payload.len() as u64, "byte"), |message| message.to_string()),
+            key: to,
         }
     }
 }

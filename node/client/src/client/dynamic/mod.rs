@@ -1,10 +1,11 @@
 //! Actors whose types are known only at run time, with keys as text and values as JSON. The front ends share this module.
 
+mod keys;
 mod letters;
 mod rows;
 mod session;
 
-use ringhold_actor::id::Key;
+use ringhold_actor::id::{FullKey, Key};
 use ringhold_actor::json::{self, TypeNames};
 use ringhold_actor::message::payload_bytes_max;
 use ringhold_actor::schema::{Schema, Type};
@@ -14,6 +15,7 @@ use ringhold_wire::wire::{ActorState, ActorType, Tenancy};
 use serde_json::{Value, json};
 
 use super::{AskError, Code, Error, invalid, refusal};
+pub use keys::{check_owner, check_target, inspect, key_from_json, look_up_key, parse_key};
 pub use letters::{DecodedLetter, letter_filter, parse_reason};
 pub use rows::{KEYS, KeyRows, lacking_json, ranges_json, with_keys};
 pub use session::{PROBE_TIMEOUT, Session, Supervisor};
@@ -42,11 +44,7 @@ pub fn find_type<'a>(types: &'a [ActorType], name: &str) -> Result<&'a ActorType
 }
 
 pub fn type_names(types: &[ActorType]) -> TypeNames {
-    TypeNames::new(types.iter().map(|of| of.schema.name.as_str()))
-}
-
-pub fn parse_key(text: &str) -> Result<Key, Error> {
-    Key::parse(text).map_err(|why| invalid(format!("invalid key: {why}")))
+    TypeNames::of(types.iter().map(|of| &of.schema))
 }
 
 /// Parses JSON. A bare word is a message without fields.
@@ -72,16 +70,23 @@ pub fn parse_message(text: &str) -> Result<Value, Error> {
     })
 }
 
-/// Encodes a message, which may take at most `bytes_max`.
-pub fn encode(of: &ActorType, message: &Value, names: &TypeNames, bytes_max: u32) -> Result<Vec<u8>, BadMessage> {
+/// Encodes a message with its receiver's key, which together may take at most `bytes_max`.
+pub fn encode(
+    of: &ActorType,
+    key: &FullKey,
+    message: &Value,
+    names: &TypeNames,
+    bytes_max: u32,
+) -> Result<Vec<u8>, BadMessage> {
     let name = &of.schema.name;
-    let payload = json::to_bytes(&of.schema.message, message, names).map_err(|error| BadMessage {
+    let mut payload = json::to_bytes(&of.schema.message, message, names).map_err(|error| BadMessage {
         text: format!("invalid message for `{name}`: {error}\n`ringhold actor types {name}` lists its messages"),
         details: json!({"path": error.path, "expected": error.expected, "found": error.found, "hint": error.hint}),
     })?;
     if payload.len() > bytes_max as usize {
         return Err(BadMessage { text: too_large(name, payload.len(), bytes_max as usize), details: Value::Null });
     }
+    key.write(&of.schema.message, &mut payload);
     Ok(payload)
 }
 
@@ -109,7 +114,7 @@ pub fn state_json(
     })?;
     Ok(json!({
         "type": found.schema.name,
-        "key": json::key_to_json(key),
+        "key": found.schema.key_in_state(key, &actor.state).to_json(names),
         "device": actor.device,
         "worker": actor.worker,
         "handled": actor.handled,
@@ -136,6 +141,7 @@ pub fn type_json(found: &ActorType, version: Option<u32>) -> Value {
         "type_id": format!("0x{:08x}", found.type_id.0),
         "layout_hash": format!("{:016x}", found.layout_hash),
         "version": version,
+        "key": schema.key_type().to_string(),
         "state_bytes": schema.state.size(),
         "message_bytes": schema.message.size(),
         "reply_bytes": schema.reply.size(),

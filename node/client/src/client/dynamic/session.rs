@@ -8,6 +8,7 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use ringhold_actor::id::FullKey;
 use ringhold_actor::json::TypeNames;
 use ringhold_wire::network::BoxFuture;
 use ringhold_wire::wire::{ActorType, Refused, TypeLayout};
@@ -55,8 +56,8 @@ impl Session {
         find_type(&self.types, name)
     }
 
-    pub fn encode(&self, of: &ActorType, message: &Value) -> Result<Vec<u8>, BadMessage> {
-        encode(of, message, &self.names, self.payload_bytes_max)
+    pub fn encode(&self, of: &ActorType, key: &FullKey, message: &Value) -> Result<Vec<u8>, BadMessage> {
+        encode(of, key, message, &self.names, self.payload_bytes_max)
     }
 }
 

@@ -41,6 +41,8 @@ pub(crate) enum EditError {
     NotDurable(checkpointer::Error),
     #[error("{0}")]
     NoRoom(String),
+    #[error("{0}")]
+    KeyCollision(String),
 }
 
 impl From<ringhold_storage::checkpoints::Error> for EditError {

@@ -5,6 +5,7 @@ use std::collections::{HashMap, HashSet};
 use ringhold_kernels::checkpoint::{self, Cut, Record};
 use ringhold_kernels::id::{ActorId, Key, TypeId};
 use ringhold_kernels::message::Header;
+use ringhold_kernels::schema::Schema;
 use ringhold_storage::checkpoints::{self, Checkpoints, Part};
 use ringhold_table::{Filter, Row};
 use ringhold_wire::wire::{EDITED_KEYS_MAX, Edited, Existing};
@@ -33,6 +34,8 @@ pub(crate) enum EditAction {
 pub(crate) struct ImportedActors {
     existing: Existing,
     state_bytes: usize,
+    /// The schema of the actors, for the text of their keys.
+    schema: Schema,
     /// The key and the counts of handled messages and of faults, in the order of `states`.
     heads: Vec<(Key, u64, u32)>,
     states: Vec<u8>,
@@ -42,24 +45,51 @@ pub(crate) struct ImportedActors {
 }
 
 impl ImportedActors {
-    pub fn new(existing: Existing, state_bytes: usize) -> ImportedActors {
+    pub fn new(existing: Existing, schema: &Schema) -> ImportedActors {
         let (heads, states, places) = Default::default();
-        ImportedActors { existing, state_bytes, heads, states, places, repeated: 0 }
+        ImportedActors {
+            existing,
+            state_bytes: schema.state.size(),
+            schema: schema.clone(),
+            heads,
+            states,
+            places,
+            repeated: 0,
+        }
     }
 
     /// Adds a row. An earlier row with the same key counts as an existing actor.
-    pub fn push(&mut self, Row { key, handled, faults, state }: Row<'_>) {
+    ///
+    /// # Errors
+    /// If an earlier row has another key with the same hash.
+    pub fn push(&mut self, Row { key, handled, faults, state }: Row<'_>) -> Result<(), String> {
         assert_eq!(state.len(), self.state_bytes, "the caller has checked the state");
         let place = *self.places.entry(key).or_insert(self.heads.len());
         if place == self.heads.len() {
             self.heads.push((key, handled, faults));
-            return self.states.extend_from_slice(state);
+            self.states.extend_from_slice(state);
+            return Ok(());
         }
+        self.check_same_key(key, state)?;
         self.repeated += 1;
         if self.existing == Existing::Replace {
             self.heads[place] = (key, handled, faults);
             self.states[place * self.state_bytes..][..self.state_bytes].copy_from_slice(state);
         }
+        Ok(())
+    }
+
+    /// Checks that the row with this hash has the same key as another state with that hash.
+    fn check_same_key(&self, key: Key, other: &[u8]) -> Result<(), String> {
+        let row = &self.states[self.places[&key] * self.state_bytes..][..self.state_bytes];
+        let [row, other] = [row, other].map(|state| self.schema.key_in_state(key, state));
+        if row.text().is_some() && other.text().is_some() && row != other {
+            let name = &self.schema.name;
+            return Err(format!(
+                "the keys `{row}` and `{other}` of `{name}` have the same 64-bit hash: change one of them"
+            ));
+        }
+        Ok(())
     }
 
     pub fn is_empty(&self) -> bool {
@@ -94,7 +124,7 @@ impl Edit {
     /// Plans the edit against the checkpoint with the epoch `base`.
     ///
     /// # Errors
-    /// If the checkpoint cannot be read, or there is no room for the new actors.
+    /// If the checkpoint cannot be read, there is no room for the new actors, or a key collides with an actor's.
     pub(super) fn plan(
         &self,
         store: &Checkpoints,
@@ -117,6 +147,9 @@ impl Edit {
                 Record::Actor { id, handled, faults, state } => {
                     room.count(id);
                     if id.type_id == self.type_id && self.is_about(&Row { key: id.key, handled, faults, state }) {
+                        if let EditAction::Import(actors) = &self.action {
+                            actors.check_same_key(id.key, state).map_err(EditError::KeyCollision)?;
+                        }
                         found.insert(id.key);
                     }
                 }
