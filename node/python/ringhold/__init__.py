@@ -5,15 +5,18 @@ with ringhold.connect("127.0.0.1:7420", data_dir="ringhold-data") as cluster:
     print(account["alice"].ask("Deposit", cents=500))
 """
 
+from . import _scalars as _scalars  # for the native module
 from . import admin, aio
 from ._actors import Actor, Actors
-from ._batch import Replies, hashed
+from ._batch import hashed
 from ._build import build
 from ._changes import Change, Changes
 from ._cluster import Cluster, connect
+from ._frames import column
 from ._native import __version__
 from ._nodes import LocalCluster, start
 from ._processes import Node
+from ._replies import Replies
 from ._tables import Snapshot, Table
 from ._values import ActorId
 from .admin import Admin
@@ -45,6 +48,7 @@ __all__ = [
     "admin",
     "aio",
     "build",
+    "column",
     "connect",
     "hashed",
     "start",

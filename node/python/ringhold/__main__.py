@@ -8,13 +8,25 @@ from pathlib import Path
 from . import _binary
 from .errors import Error
 
+# The binary's global options that take a value.
+_WITH_VALUE = ("--address", "--config", "--data-dir", "--deadline", "--tls")
+
+
+def _command_position(arguments: list[str]) -> int:
+    """Skips the global options before the command."""
+    at = 0
+    while at < len(arguments) and arguments[at].startswith("-"):
+        at += 2 if arguments[at] in _WITH_VALUE else 1
+    return at
+
 
 def main() -> None:
     arguments = sys.argv[1:]
-    if arguments[:1] == ["sql"]:
+    at = _command_position(arguments)
+    if arguments[at : at + 1] == ["sql"]:
         from . import _sql
 
-        sys.exit(_sql.main(arguments[1:]))
+        sys.exit(_sql.main(arguments[:at] + arguments[at + 1 :]))
     try:
         binary = _binary.find()
         if binary.resolve() == Path(sys.argv[0]).resolve():

@@ -7,6 +7,7 @@ import json
 from typing import TYPE_CHECKING, Any, Self
 
 from . import _batch, _native
+from ._replies import Replies
 from ._values import ActorId, Record, attributes_of
 
 Key = int | str | bytes
@@ -86,11 +87,11 @@ class Actors(BaseActors):
     def tell_many(self, keys: Any, message: Message, frame: Any = None, /, **fields: Any) -> None:
         """Sends a message for each key: `tell_many(keys, "Deposit", cents=amounts)`.
 
-        A field is a column or one value for all rows. Fields that are not named come from the columns of `frame`.
-        If any value is wrong, nothing is sent.
+        A field is a column or one value for all rows. Fields that are not named come from the columns of `frame`,
+        and `ringhold.column(name)` selects one of them. If any value is wrong, nothing is sent.
         """
         _batch.prepare(self._type, keys, message, frame, fields).tell().wait()
 
-    def ask_many(self, keys: Any, message: Message, frame: Any = None, /, **fields: Any) -> _batch.Replies:
+    def ask_many(self, keys: Any, message: Message, frame: Any = None, /, **fields: Any) -> Replies:
         """Sends messages as `tell_many` does, and returns their replies. Rows that failed are in its `errors`."""
-        return _batch.Replies(_batch.prepare(self._type, keys, message, frame, fields).ask().wait())
+        return Replies(_batch.prepare(self._type, keys, message, frame, fields).ask().wait())

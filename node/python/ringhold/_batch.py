@@ -1,19 +1,18 @@
-"""Batches: recognizing columns, and the replies to many asks."""
+"""Batches: recognizes the columns among the arguments of a call."""
 
 from __future__ import annotations
 
 import array
-import operator
 import sys
-from collections.abc import Callable, Iterable, Iterator, Mapping
-from functools import cached_property
-from typing import TYPE_CHECKING, Any, NamedTuple, overload
+from collections.abc import Callable, Iterable
+from typing import Any, NamedTuple, overload
 
-from . import _native
+from . import _frames, _native
+from ._frames import ColumnName
 from ._values import Record
 
-if TYPE_CHECKING:
-    from numpy.typing import NDArray
+# Arrow's letters for NumPy's time units.
+_TIME_UNITS = {"s": "s", "ms": "m", "us": "u", "ns": "n"}
 
 
 class Column(NamedTuple):
@@ -25,68 +24,33 @@ class Column(NamedTuple):
     """Otherwise this converts it."""
     may_be_value: bool = False
     """It is one value for all rows if the field's type takes it as a whole, as `[i32; 2]` takes `[1, 2]`."""
-
-
-class Replies:
-    """The answers of `ask_many`, in the order of its keys."""
-
-    def __init__(self, answers: _native.Answers) -> None:
-        self._answers = answers
-
-    def __len__(self) -> int:
-        return len(self._answers)
-
-    def __getitem__(self, row: int) -> Any:
-        """Returns the reply of a row as `ask` does, or raises its error."""
-        row, rows = operator.index(row), len(self)
-        if not -rows <= row < rows:
-            raise IndexError(f"there is no row {row} in {rows} replies")
-        return self._answers.reply(row % rows)
-
-    def __iter__(self) -> Iterator[Any]:
-        return map(self._answers.reply, range(len(self)))
-
-    def __repr__(self) -> str:
-        tags = memoryview(self._answers.tags).cast("i").tolist()
-        counts = [(tags.count(tag), kind) for tag, kind in enumerate(self._answers.kinds)]
-        shown = [f"{count} {kind}" for count, kind in [*counts, (tags.count(-1), "failed")] if count]
-        return f"<Replies: {', '.join(shown) or 'none'}>"
-
-    @cached_property
-    def errors(self) -> dict[int, Exception]:
-        """The exception of each row that has no reply."""
-        return self._answers.errors()
-
-    @cached_property
-    def kind(self) -> NDArray[Any]:
-        """The name of each row's reply, as a NumPy array. It is `""` in rows that have none."""
-        numpy = _numpy()
-        kinds: NDArray[Any] = numpy.array([*self._answers.kinds, ""])[numpy.frombuffer(self._answers.tags, "i4")]
-        return kinds
-
-    def array(self, kind: str | type, /) -> NDArray[Any]:
-        """Returns the fields of one kind of reply as a read-only structured NumPy array, without a copy.
-
-        It has a row for each key. Rows of another kind, and rows that failed, are zeros.
-        """
-        numpy = _numpy()
-        memory, dtype = self._answers.variant(kind if isinstance(kind, str) else kind.__name__)
-        fields: NDArray[Any] = numpy.frombuffer(memory, dtype) if len(memory) else numpy.zeros(len(self), dtype)
-        fields.flags.writeable = False
-        return fields
+    time_format: str | None = None
+    """The Arrow type of the times that `array` has as integers. NumPy's times do not have the buffer protocol."""
 
 
 def prepare(actors: _native.ActorType, keys: Any, message: object, frame: Any, fields: dict[str, Any]) -> _native.Batch:
     """Makes the batch of a call. `fields` have priority over the columns of `frame`."""
+    named = [value.name for value in (keys, *fields.values()) if isinstance(value, ColumnName)]
     if frame is not None:
         if not isinstance(message, str):
             raise TypeError("a frame supplies the fields of a message that is given by its name")
-        present = _column_names(frame)
-        for name in _native.field_names(actors, message):
-            if name not in fields and f"{name}_" not in fields:
-                fields.update({column: frame[column] for column in (name, f"{name}_") if column in present})
+        missing = [name for name in _native.field_names(actors, message) if not {name, f"{name}_"} & fields.keys()]
+        spellings = [spelling for name in missing for spelling in (name, f"{name}_")]
+        found = _frames.read(frame, named, spellings)
+        keys, fields = _resolved(keys, found), {name: _resolved(value, found) for name, value in fields.items()}
+        fields |= {name: found[name] for name in spellings if name in found}
+    elif named:
+        raise TypeError(f"column({named[0]!r}) needs a frame: pass one as the third argument")
     columns = {name: column for name, value in fields.items() if (column := _column(value))}
+    if columns and isinstance(keys, set | frozenset):
+        raise TypeError("cannot pair a set of keys with a column, because a set has no order: pass a list")
     return _native.Batch(actors, _keys(keys), message, fields, list(columns.items()))
+
+
+def _resolved(value: Any, columns: dict[str, Any]) -> Any:
+    if not isinstance(value, ColumnName):
+        return value
+    return hashed(columns[value.name]) if value.is_hashed else columns[value.name]
 
 
 @overload
@@ -98,12 +62,14 @@ def hashed(text: Any, /) -> Any:
 
     For a column of texts it returns a NumPy array of keys, or a list if NumPy is not installed.
     """
+    if isinstance(text, ColumnName):
+        return ColumnName(text.name, is_hashed=True)
     column = _keys(text)
     if not isinstance(column, Column):
-        return _native.hashed(text)
+        return _native.hashed(text.decode() if isinstance(text, bytes) else text)
     keys = _native.hash_column(column)
     try:
-        return _numpy().frombuffer(keys, "u8").copy()
+        return import_numpy().frombuffer(keys, "u8").copy()
     except ImportError:
         return memoryview(keys).cast("Q").tolist()
 
@@ -127,47 +93,67 @@ def _column(value: Any) -> Column | None:
         return _of_numpy(value) if value.ndim else None
     if pandas and isinstance(value, pandas.Series | pandas.Index | pandas.api.extensions.ExtensionArray):
         return _of_pandas(pandas.Series(value, copy=False))
-    # A frame has `columns`, and a reader of Arrow's tables a `schema`. So may a struct of the actor.
-    if not isinstance(value, Record) and (hasattr(type(value), "columns") or hasattr(type(value), "schema")):
-        raise TypeError(f"expected one column, found a {type(value).__name__}: choose one, as in frame['id']")
+    # A struct of the actor may have fields with any names.
+    if not isinstance(value, Record) and _is_frame(type(value)):
+        raise TypeError(
+            f"expected one column, found a {type(value).__name__}: pass it as the third argument, and choose a column "
+            "with ringhold.column('id')"
+        )
     if hasattr(value, "__arrow_c_array__") or hasattr(value, "__arrow_c_stream__"):
         return Column(value, getattr(value, "to_pylist", None) or getattr(value, "to_list", lambda: list(value)))
     return None
 
 
-def _of_numpy(values: Any) -> Column:
-    if values.dtype.kind in "mM":
-        # `tolist` would turn some times into plain numbers.
-        return Column(None, lambda: list(values))
-    # The buffer of a masked array does not show its mask.
-    return Column(None, values.tolist) if hasattr(values, "mask") else Column(values, values.tolist, may_be_value=True)
+def _is_frame(kind: type) -> bool:
+    """A reader of Arrow's tables has a `schema`, but so does an array of nanoarrow."""
+    return hasattr(kind, "columns") or (hasattr(kind, "schema") and not hasattr(kind, "__arrow_c_array__"))
+
+
+def _of_numpy(values: Any, zone: str = "UTC") -> Column:
+    """NumPy's times have no zone, and count as being in `zone`. An empty one is refused."""
+    numpy = import_numpy()
+    if not values.dtype.isnative:
+        values = values.astype(values.dtype.newbyteorder("="))
+    if hasattr(values, "mask"):
+        # The buffer of a masked array does not show its mask.
+        if numpy.ma.is_masked(values) or values.dtype.names:
+            return Column(None, lambda: _to_list(values))
+        return _of_numpy(values.data)._replace(may_be_value=False)
+    if values.dtype.kind not in "mM":
+        return Column(values, lambda: _to_list(values), may_be_value=True)
+    if numpy.datetime_data(values.dtype)[0] in ("W", "D", "h", "m"):
+        values = values.astype(f"{values.dtype.kind}8[s]")
+    unit, count = numpy.datetime_data(values.dtype)
+    if unit not in _TIME_UNITS or count != 1:
+        return Column(None, lambda: _to_list(values))
+    time_format = f"ts{_TIME_UNITS[unit]}:{zone}" if values.dtype.kind == "M" else f"tD{_TIME_UNITS[unit]}"
+    return Column(values.view("i8"), lambda: _to_list(values), time_format=time_format)
+
+
+def _to_list(values: Any) -> list[Any]:
+    """Keeps times and narrow floats as NumPy's scalars, because `tolist` would lose their unit or their precision."""
+    if values.dtype.kind in "mM" or (values.dtype.kind == "f" and values.dtype.itemsize < 8):
+        masked = import_numpy().ma.masked
+        return [_to_list(value) if values.ndim > 1 else None if value is masked else value for value in values]
+    converted: list[Any] = values.tolist()
+    return converted
 
 
 def _of_pandas(series: Any) -> Column:
-    if isinstance(series.dtype, _numpy().dtype) and series.dtype.kind != "O":
-        return _of_numpy(series.to_numpy())._replace(may_be_value=False)
-    # pandas exports its own types through PyArrow: periods as plain numbers, and sparse columns not at all.
+    pandas = sys.modules["pandas"]
+    if isinstance(series.dtype, pandas.DatetimeTZDtype):
+        return _of_numpy(series.to_numpy(f"M8[{series.dtype.unit}]"))
+    if isinstance(series.dtype, pandas.SparseDtype):
+        return _of_pandas(series.sparse.to_dense())
+    if isinstance(series.dtype, import_numpy().dtype) and series.dtype.kind != "O":
+        return _of_numpy(series.to_numpy(), zone="")._replace(may_be_value=False)
+    # pandas exports its own types through PyArrow, and periods as plain numbers.
     held = getattr(series.dtype, "categories", series).dtype.name
-    is_exported = series.dtype != object and "pyarrow" in sys.modules and not held.startswith(("period", "Sparse"))
+    is_exported = series.dtype != object and "pyarrow" in sys.modules and not held.startswith("period")
     return Column(series if is_exported else None, lambda: series.to_numpy(object, na_value=None).tolist())
 
 
-def _column_names(frame: Any) -> Any:
-    if isinstance(frame, Mapping):
-        return frame
-    if hasattr(type(frame), "column_names"):
-        return frame.column_names
-    if hasattr(frame, "columns"):
-        return frame.columns
-    if names := getattr(getattr(frame, "dtype", None), "names", None):
-        return names
-    raise TypeError(
-        f"the third argument must be a data frame, an Arrow table, a structured array or a dict, not "
-        f"{type(frame).__name__}: pass a single column by the name of its field"
-    )
-
-
-def _numpy() -> Any:
+def import_numpy() -> Any:
     try:
         import numpy
     except ImportError as error:

@@ -23,6 +23,8 @@ def follow(
     timeout: float | None,
 ) -> _native.Call[_native.Feed]:
     """Returns the call that starts a feed."""
+    if not isinstance(start, str):
+        raise TypeError(f'`start` is {start!r}: give "now", "all" or a cursor. To resume, write start=cursor or "all"')
     if timeout is not None and not timeout > 0:
         raise ValueError(f"`timeout` is {timeout}: give a number of seconds above zero, or None to wait for ever")
     return _native.follow(actors, (where, joined(columns), tenant), start, unmatched)
@@ -38,7 +40,7 @@ class Change:
         self._native, self._rows = native, native.rows
 
     @property
-    def kind(self) -> Literal["rows", "deleted", "unmatched", "reset", "behind"]:
+    def kind(self) -> Literal["rows", "deleted", "unmatched", "reset", "copied", "behind"]:
         """The kind of change."""
         return self._native.kind
 
@@ -78,7 +80,7 @@ class Change:
         return self._rows.stream()
 
     def __repr__(self) -> str:
-        detail = "" if self.kind == "reset" else f": {self.reason or len(self.actors)}"
+        detail = "" if self.kind in ("reset", "copied") else f": {self.reason or len(self.actors)}"
         return f"<Change {self.kind}{detail}>"
 
 
@@ -86,15 +88,19 @@ class _Changes:
     def __init__(self, feed: _native.Feed, timeout: float | None) -> None:
         self._feed: _native.Feed | None = feed
         self._timeout, self._cursor = timeout, feed.cursor
+        # A batch that has left the feed, but has not been returned yet.
+        self._taken: list[_native.Change] = []
 
     @property
     def cursor(self) -> str:
         """The `start` from which to go on after the batches so far. It also advances while no actor matches."""
-        return self._cursor if self._feed is None else self._feed.cursor
+        return self._cursor if self._feed is None or self._taken else self._feed.cursor
 
     def close(self) -> None:
-        """Stops following the changes."""
-        self._cursor, self._feed = self.cursor, None
+        """Stops following the changes. A thread or a task that waits for the next batch gets an `Error`."""
+        feed, self._cursor, self._feed = self._feed, self.cursor, None
+        if feed is not None:
+            feed.close()
 
     def __enter__(self) -> Self:
         return self
@@ -108,12 +114,20 @@ class _Changes:
         return self._feed
 
     def _take(self) -> Change | None:
-        """Returns the batch that is ready, unless another reader of the feed was faster."""
-        if (native := self._open().take()) is None:
-            return None
-        if native.kind == "behind":
-            _log.warning("changes are late: %s", native.reason)
-        return Change(native)
+        """Returns the batch that is ready, if any. If a signal handler raises meanwhile, the next call returns it."""
+        feed = self._open()
+        if not self._taken:
+            self._cursor = feed.cursor
+            feed.take(self._taken)
+        for native in self._taken[:1]:
+            if native.kind == "behind":
+                _log.warning("changes are late: %s", native.reason)
+            change = Change(native)
+            # Another thread may have been faster. Python runs no signal handler and no other thread in these lines.
+            if self._taken and self._taken[0] is native:
+                del self._taken[0]
+                return change
+        return None
 
 
 class Changes(_Changes):
@@ -123,10 +137,10 @@ class Changes(_Changes):
         return self
 
     def __next__(self) -> Change:
-        while self._open().wait(self._timeout).wait():
-            if change := self._take():
-                return change
-        raise StopIteration
+        while (change := self._take()) is None:
+            if not self._open().wait(self._timeout).wait():
+                raise StopIteration
+        return change
 
 
 class AsyncChanges(_Changes):
@@ -136,7 +150,13 @@ class AsyncChanges(_Changes):
         return self
 
     async def __anext__(self) -> Change:
-        while await run(self._open().wait(self._timeout)):
-            if change := self._take():
-                return change
-        raise StopAsyncIteration
+        while (change := self._take()) is None:
+            if not await run(self._open().wait(self._timeout)):
+                raise StopAsyncIteration
+        return change
+
+    async def __aenter__(self) -> Self:
+        return self
+
+    async def __aexit__(self, *exception: object) -> None:
+        self.close()

@@ -84,7 +84,7 @@ class Cluster:
         """Follows the actors of a type that change and match `where`. It misses no change made after it returns.
 
         Args:
-            start: `"now"`, `"whole"` to begin with the whole table, or a cursor.
+            start: `"now"`, `"all"` to begin with the whole table, or a cursor.
             unmatched: Whether to report the keys of actors that change and do not match.
             timeout: Seconds without a batch after which a loop over the feed ends.
         """

@@ -1,13 +1,10 @@
-"""Finds certificates, and closes connections when the interpreter exits."""
+"""Finds certificates, and starts connections."""
 
-import atexit
-import functools
 import os
-import sys
 from collections.abc import Iterable
 from pathlib import Path
 
-from . import _native
+from . import _exit, _native
 from .errors import Error, Unreachable
 
 Folder = str | os.PathLike[str]
@@ -44,7 +41,7 @@ def begin(
             f"cannot read {ca}: {error.strerror}. Run as the node's user, or name a directory with your own "
             "certificate with tls=: `ringhold cluster certificate` creates one"
         ) from None
-    _close_at_exit_of_worker(os.getpid())
+    _exit.install()
     return _native.connect(addresses, ca, _own(folder), timeout, stuck_after)
 
 
@@ -54,17 +51,3 @@ def _own(folder: Path) -> tuple[Path, Path] | None:
     readable = [pair for pair in pairs if all(os.access(file, os.R_OK) for file in pair)]
     present = [pair for pair in reversed(pairs) if pair[0].exists()]
     return next(iter(readable + present), None)
-
-
-@atexit.register
-def _close_all() -> None:
-    if call := _native.close_all():
-        for failure in call.wait():
-            print(f"ringhold: a cluster was left open, and closing it failed: {failure}", file=sys.stderr)
-
-
-@functools.cache
-def _close_at_exit_of_worker(_pid: int) -> None:
-    """The children of `multiprocessing` exit without `atexit`."""
-    if (multiprocessing := sys.modules.get("multiprocessing")) and multiprocessing.parent_process():
-        multiprocessing.util.Finalize(None, _close_all, exitpriority=0)

@@ -1,6 +1,5 @@
 """Runs the nodes of a cluster as child processes that do not outlive Python."""
 
-import atexit
 import contextlib
 import json
 import os
@@ -15,7 +14,7 @@ from collections.abc import Mapping
 from pathlib import Path
 from typing import Any
 
-from . import _binary, _connect, _native
+from . import _binary, _connect, _exit, _native
 from .errors import Error
 
 READY_TIMEOUT = 120.0
@@ -37,14 +36,20 @@ class Node:
     address: str
     """Where it listens, as `HOST:PORT`."""
 
-    def __init__(self, name: str, data_dir: Path, log: Path, process: "subprocess.Popen[bytes]") -> None:
+    def __init__(
+        self, cluster: "Processes", name: str, data_dir: Path, log: Path, process: "subprocess.Popen[bytes]"
+    ) -> None:
         self.name = name
         self.data_dir = data_dir
         self.log = log
         """The file that it logs to, until the cluster is closed."""
-        self.pid = process.pid
         self.address = ""
-        self._process = process
+        self._cluster, self._process = cluster, process
+
+    @property
+    def pid(self) -> int:
+        """The id of its latest process."""
+        return self._process.pid
 
     @property
     def running(self) -> bool:
@@ -55,6 +60,27 @@ class Node:
         """Kills the node with SIGKILL, as a crash would, and waits until it is gone."""
         self._process.kill()
         self._process.wait()
+
+    def stop(self) -> None:
+        """Stops the node with SIGTERM, after a last checkpoint, and waits until it is gone."""
+        self._process.terminate()
+        try:
+            self._process.wait(_STOP_LIMIT_S)
+        except subprocess.TimeoutExpired:
+            self.kill()
+            raise Error(f"{self.name} did not stop within {_STOP_LIMIT_S} s, and was killed") from None
+
+    def start(self, *, wait: bool = True) -> None:
+        """Starts a stopped or killed node again, with its address and data, and waits until it is ready.
+
+        A node is only ready with a quorum. So if several are down, start all but the last with `wait=False`.
+        """
+        self._cluster.start_again(self, wait)
+
+    def restart(self) -> None:
+        """Stops the node, and starts it again."""
+        self.stop()
+        self.start()
 
     def __repr__(self) -> str:
         return f"<Node {self.name} at {self.address}, {f'process {self.pid}' if self.running else 'ended'}>"
@@ -93,7 +119,7 @@ class Processes:
         self.binary = _binary.find(binary)
         self.nodes: list[Node] = []
         self._sections = _sections(count, config or {})
-        self._deadline = time.monotonic() + timeout
+        self._timeout, self._deadline = timeout, time.monotonic() + timeout
         self._folder = Path(tempfile.mkdtemp(prefix="ringhold-"))
         self._watchdog = subprocess.Popen(
             ["/bin/sh", "-c", _WATCHDOG, "ringhold-watchdog", self._folder],
@@ -137,6 +163,23 @@ class Processes:
                     pass
             shutil.rmtree(self._folder, ignore_errors=True)
 
+    def start_again(self, node: Node, wait: bool) -> None:
+        """Starts a node unless it is running."""
+        if self not in _running:
+            raise Error(f"cannot start {node.name}: its cluster is closed, or belongs to the parent process")
+        if not node.running:
+            # This closes its pipe. A member of a cluster finds the other nodes without `--join`.
+            with node._process:
+                pass
+            node._process = self._run(node.name, node.data_dir, node.log, "--listen", node.address)
+        deadline = time.monotonic() + self._timeout
+        while wait and (reasons := self._not_ready(node)):
+            if not node.running:
+                raise node._failure(f"it exited with status {node._process.returncode}")
+            if time.monotonic() > deadline:
+                raise node._failure(f"it was not ready in time ({reasons})")
+            time.sleep(_POLL_S)
+
     def _start(self, count: int) -> None:
         folders = [self.data_dir, *(self.data_dir / f"node-{number}" for number in range(2, count + 1))]
         if _is_member(self.data_dir / f"node-{count + 1}"):
@@ -159,13 +202,18 @@ class Processes:
             self._pause(missing)
 
     def _spawn(self, name: str, data_dir: Path, *arguments: str) -> Node:
-        file, log = self._folder / f"{name}.toml", self._folder / f"{name}.log"
+        log = self._folder / f"{name}.log"
+        self.nodes.append(Node(self, name, data_dir, log, self._run(name, data_dir, log, *arguments)))
+        return self.nodes[-1]
+
+    def _run(self, name: str, data_dir: Path, log: Path, *arguments: str) -> "subprocess.Popen[bytes]":
+        file = self._folder / f"{name}.toml"
         sections = {**self._sections, "node": {**self._sections["node"], "name": name}}
         file.write_text("".join(f"{_toml(key)} = {_toml(value)}\n" for key, value in sections.items()), "utf-8")
         command = [str(self.binary), "node", "start", "--json", "--config", str(file)]
         try:
-            with log.open("wb") as stderr:
-                process = subprocess.Popen(
+            with log.open("ab") as stderr:
+                return subprocess.Popen(
                     [*command, "--data-dir", str(data_dir), *arguments],
                     stdin=subprocess.DEVNULL,
                     stdout=subprocess.PIPE,
@@ -176,8 +224,6 @@ class Processes:
                 )
         except OSError as error:
             raise Error(f"`{self.binary}` cannot be run: {error.strerror}") from None
-        self.nodes.append(Node(name, data_dir, log, process))
-        return self.nodes[-1]
 
     def _wait_for_addresses(self) -> None:
         """Waits for all new nodes at once, because one may be waiting for another that has failed."""
@@ -220,11 +266,14 @@ class Processes:
             copies = min(len(self.nodes), int(settings["replication_factor"]))
             if any(len(device["in_sync"]) < copies for device in status["devices"]):
                 return "not all checkpoints are replicated"
-        for node in self.nodes:
-            health = self._ask(node, "health", "ready")
-            if not health.get("ready"):
-                return f"{node.name}: {health['error']['message'] if 'error' in health else health['reasons']}"
-        return None
+        return next(filter(None, map(self._not_ready, self.nodes)), None)
+
+    def _not_ready(self, node: Node) -> str | None:
+        """Returns why a node is not ready, or `None` if it is."""
+        health = self._ask(node, "health", "ready")
+        if health.get("ready"):
+            return None
+        return f"{node.name}: {health['error']['message'] if 'error' in health else health['reasons']}"
 
     def _pause(self, missing: str) -> None:
         """Waits before the next poll, or raises if waiting is of no use."""
@@ -298,11 +347,7 @@ def _toml(value: object) -> str:
 _running: set[Processes] = set()
 
 
-@atexit.register
 def _stop_all() -> None:
-    if _running:
-        # Connections deliver their last tells first.
-        _connect._close_all()
     for processes in list(_running):
         processes.stop()
 
@@ -315,4 +360,5 @@ def _disown() -> None:
         pipe.close()
 
 
+_exit.after_closing.append(_stop_all)
 os.register_at_fork(after_in_child=_disown)

@@ -1,48 +1,99 @@
-"""`python -m ringhold sql`: runs a query of DuckDB on the tables of one snapshot."""
+"""`ringhold sql`: runs a query of DuckDB on the tables of one snapshot."""
 
 import argparse
+import json
 import sys
 from collections.abc import Sequence
+from typing import Any
 
 from ._cluster import connect
-from ._connect import ADDRESS
+from ._connect import ADDRESS, TIMEOUT
+from ._tables import Snapshot
 from .errors import Error
 
 ROWS_SHOWN_MAX = 1000
 
+# Without a terminal, DuckDB assumes a narrow one and leaves out columns.
+_PIPE_WIDTH = 1_000_000
+_UNIT_SECONDS = {"ms": 0.001, "s": 1, "m": 60, "h": 3600}
+
 
 def main(argv: Sequence[str]) -> int:
-    """Runs the command with the arguments after `sql`, and returns its exit code."""
-    parser = argparse.ArgumentParser(
-        prog="python -m ringhold sql",
-        description="Runs a query of DuckDB. Each actor type is a table, and all show the same moment.",
-        epilog=f"Up to {ROWS_SHOWN_MAX} rows are shown. For all, write a file: COPY (SELECT ...) TO 'accounts.csv'",
-    )
-    parser.add_argument("query", help='such as "SELECT count(*) FROM account WHERE balance < 0"')
-    parser.add_argument("--address", default=ADDRESS, help="a node of the cluster (default: %(default)s)")
-    certificates = parser.add_mutually_exclusive_group()
-    certificates.add_argument("--data-dir", metavar="DIR", help="the data directory of a node on this machine")
-    certificates.add_argument("--tls", metavar="DIR", help="a directory with a client's certificate")
-    arguments = parser.parse_args(argv)
+    """Runs the command with all arguments but `sql`, and returns its exit code."""
+    arguments = _parser().parse_args(argv)
     try:
         import duckdb
     except ImportError as error:
-        print(f"error: `sql` needs DuckDB ({error}): pip install 'ringhold[sql]'", file=sys.stderr)
-        return 1
+        return _fail(f"`sql` needs DuckDB ({error}): pip install 'ringhold[sql]'", arguments.json)
     try:
         with (
-            connect(arguments.address, data_dir=arguments.data_dir, tls=arguments.tls) as cluster,
+            connect(
+                arguments.address or ADDRESS, data_dir=arguments.data_dir, tls=arguments.tls, timeout=arguments.deadline
+            ) as cluster,
             cluster.snapshot() as snapshot,
             # Otherwise a variable of this function could pass for a table.
             duckdb.connect(config={"python_enable_replacements": False}) as database,
         ):
-            # A table that the query does not name is never read.
             for name in cluster.types:
-                database.register(name, snapshot.table(name))
+                _register(database, snapshot, name, arguments.query)
             result = database.sql(arguments.query)
-            if result is not None:
-                result.show(max_rows=ROWS_SHOWN_MAX)
+            if arguments.json:
+                _print_json(result)
+            elif result is not None:
+                width = None if sys.stdout.isatty() else _PIPE_WIDTH
+                result.show(max_rows=ROWS_SHOWN_MAX, max_width=width, max_col_width=width)
     except (Error, duckdb.Error) as error:
-        print(f"error: {error}", file=sys.stderr)
-        return 1
+        return _fail(str(error), arguments.json)
     return 0
+
+
+def _parser() -> argparse.ArgumentParser:
+    parser = argparse.ArgumentParser(
+        prog="ringhold sql",
+        description="Runs a query of DuckDB. Each actor type is a table, and all show the same moment.",
+        epilog=f"Up to {ROWS_SHOWN_MAX} rows are shown. For all, write a file: COPY (SELECT ...) TO 'accounts.csv'",
+    )
+    parser.add_argument("query", help='such as "SELECT count(*) FROM account WHERE balance < 0"')
+    parser.add_argument("--address", action="append", help=f"a node of the cluster (default: {ADDRESS})")
+    certificates = parser.add_mutually_exclusive_group()
+    certificates.add_argument("--data-dir", metavar="DIR", help="the data directory of a node on this machine")
+    certificates.add_argument("--tls", metavar="DIR", help="a directory with a client's certificate")
+    parser.add_argument(
+        "--deadline", metavar="TIME", type=_seconds, default=TIMEOUT, help="how long to wait for a node"
+    )
+    parser.add_argument("--json", action="store_true", help="print all rows as a JSON array of objects")
+    # Every command of the binary accepts it.
+    parser.add_argument("-v", "--verbose", action="count", help=argparse.SUPPRESS)
+    return parser
+
+
+def _seconds(text: str) -> float:
+    number = text.rstrip("msh")
+    if not (number.isdecimal() and int(number) > 0 and text[len(number) :] in _UNIT_SECONDS):
+        raise argparse.ArgumentTypeError("write a time such as 500ms, 5s or 1m")
+    return int(number) * _UNIT_SECONDS[text[len(number) :]]
+
+
+def _register(database: Any, snapshot: Snapshot, name: str, query: str) -> None:
+    """Registers a table without reading it. A type that DuckDB refuses fails only the queries that name it."""
+    import duckdb
+
+    try:
+        database.register(name, snapshot.table(name))
+    except duckdb.Error as error:
+        if name.casefold() in query.casefold():
+            raise Error(f"DuckDB cannot read the table `{name}`: {error}") from None
+
+
+def _print_json(result: Any) -> None:
+    """DuckDB does the conversion, because it knows all of its types."""
+    rows = [] if result is None else result.query("_result", "SELECT to_json(_result) FROM _result").fetchall()
+    # JSON has no literals for NaN and the infinities.
+    print(json.dumps([json.loads(row, parse_constant=str) for (row,) in rows], ensure_ascii=False))
+
+
+def _fail(message: str, as_json: bool) -> int:
+    print(f"error: {message}", file=sys.stderr)
+    if as_json:
+        print(json.dumps({"error": {"kind": "failed", "exit_code": 1, "message": message}}))
+    return 1

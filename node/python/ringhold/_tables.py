@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import functools
 import gc
+import html
 import operator
 import weakref
 from collections.abc import AsyncIterator, Callable, Iterable, Iterator
@@ -17,6 +19,7 @@ Paths = str | Iterable[str]
 
 # Half of a tenant's limit. With this many open, snapshots that only a reference cycle holds are released first.
 _COLLECT_FROM = 16
+_PREVIEW_ROWS = 10
 _EPOCH = datetime.fromtimestamp(0, UTC)
 
 _V = TypeVar("_V")
@@ -33,9 +36,61 @@ def joined(paths: Paths | None) -> str | None:
     return paths if paths is None or isinstance(paths, str) else ", ".join(paths)
 
 
+class _Rows:
+    """One pass over a table, which continues after an interrupted or cancelled wait.
+
+    It is not a generator, because a generator ends silently once an exception has passed through it. Python runs
+    signal handlers only at calls and loops, so there are none where a position changes.
+    """
+
+    def __init__(self, reader: _native.TableReader) -> None:
+        self._reader = reader
+        self._next_batch = self._position = self._count = 0
+        self._rows: list[dict[str, Any]] = []
+
+    def _receive(self, number: int, batch: _native.Rows | None) -> bool:
+        """Returns false at the end of the table."""
+        rows = [] if batch is None else batch.dicts()
+        count = len(rows)
+        if number != self._next_batch:
+            # Another thread or task has received this batch.
+            return True
+        if batch is not None:
+            self._rows, self._position, self._count, self._next_batch = rows, 0, count, number + 1
+        return batch is not None
+
+
+class _BlockingRows(_Rows):
+    def __iter__(self) -> Self:
+        return self
+
+    def __next__(self) -> dict[str, Any]:
+        while self._position == self._count:
+            if not self._receive(number := self._next_batch, self._reader.batch(number).wait()):
+                raise StopIteration
+        self._position += 1
+        return self._rows[self._position - 1]
+
+
+class _AsyncRows(_Rows):
+    def __aiter__(self) -> Self:
+        return self
+
+    async def __anext__(self) -> dict[str, Any]:
+        while self._position == self._count:
+            if not self._receive(number := self._next_batch, await run(self._reader.batch(number))):
+                raise StopAsyncIteration
+        self._position += 1
+        return self._rows[self._position - 1]
+
+
 class _Table:
-    def __init__(self, snapshot: _Snapshot[Any], native: _native.Table, limit: int | None, about: str) -> None:
-        self._snapshot, self._native, self._limit, self._about = snapshot, native, limit, about
+    def __init__(
+        self, snapshot: _Snapshot[Any], query: Callable[[int | None], _native.Table], limit: int | None, about: str
+    ) -> None:
+        """`query` returns the native table with a limit."""
+        self._snapshot, self._query, self._limit, self._about = snapshot, query, limit, about
+        self._native = query(limit)
 
     @property
     def columns(self) -> list[str]:
@@ -51,12 +106,28 @@ class _Table:
     def __repr__(self) -> str:
         return f"<Table {self._about} {self._snapshot._moment()}: {', '.join(self.columns)}>"
 
+    def _repr_html_(self) -> str | None:
+        """Shows the first rows in a notebook. If they cannot be read, the notebook shows `repr`."""
+        try:
+            self._snapshot._check_open()
+            rows = list(_BlockingRows(self._query(self._limited(_PREVIEW_ROWS + 1)).reader()))
+        except Error:
+            return None
+        lines = [_html_row("th", self.columns), *(_html_row("td", row.values()) for row in rows[:_PREVIEW_ROWS])]
+        more = f", the first {_PREVIEW_ROWS} rows" if len(rows) > _PREVIEW_ROWS else ""
+        caption = html.escape(f"{self._about} {self._snapshot._moment()}{more}")
+        return f"<table><caption>{caption}</caption>{''.join(lines)}</table>"
+
     def _open(self) -> _native.Table:
         self._snapshot._check_open()
         return self._native
 
     def _limited(self, matched: int) -> int:
         return matched if self._limit is None else min(matched, self._limit)
+
+
+def _html_row(tag: str, cells: Iterable[object]) -> str:
+    return "<tr>" + "".join(f"<{tag}>{html.escape(str(cell))}</{tag}>" for cell in cells) + "</tr>"
 
 
 class Table(_Table):
@@ -70,9 +141,7 @@ class Table(_Table):
         return self._limited(self._open().count().wait())
 
     def __iter__(self) -> Iterator[dict[str, Any]]:
-        reader = self._open().reader()
-        while (rows := reader.next().wait()) is not None:
-            yield from rows.dicts()
+        return _BlockingRows(self._open().reader())
 
 
 class AsyncTable(_Table):
@@ -82,11 +151,8 @@ class AsyncTable(_Table):
         """Returns the number of rows, without fetching them."""
         return self._limited(await run(self._open().count()))
 
-    async def __aiter__(self) -> AsyncIterator[dict[str, Any]]:
-        reader = self._open().reader()
-        while (rows := await run(reader.next())) is not None:
-            for row in rows.dicts():
-                yield row
+    def __aiter__(self) -> AsyncIterator[dict[str, Any]]:
+        return _AsyncRows(self._open().reader())
 
 
 _T = TypeVar("_T", bound=_Table)
@@ -120,10 +186,10 @@ class _Snapshot(Generic[_T]):
         if limit is not None and not 0 <= (limit := operator.index(limit)) < 2**64:
             raise ValueError(f"`limit` is {limit}: give a number of rows, or None for all")
         sort = joined(sort)
-        native = self._native.table(self._find_type(name), (where, joined(columns), tenant), sort, limit)
+        query = functools.partial(self._native.table, self._find_type(name), (where, joined(columns), tenant), sort)
         clauses = {"of tenant": tenant, "where": where, "sort": sort, "limit": limit}
         about = " ".join([name, *(f"{word} {value!r}" for word, value in clauses.items() if value is not None)])
-        return self._table_class(self, native, limit, about)
+        return self._table_class(self, query, limit, about)
 
     def __repr__(self) -> str:
         return f"<Snapshot {self._moment()}>"

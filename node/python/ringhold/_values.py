@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import copyreg
 import dataclasses
 import keyword
 from collections.abc import Container, Iterator
@@ -29,7 +30,11 @@ class ActorId:
         return self.type, self.key
 
 
-class Record:
+class _RecordType(type):
+    """Lets the classes be pickled, although no module has them as attributes."""
+
+
+class Record(metaclass=_RecordType):
     """The base of the frozen dataclasses that stand for structs and variants."""
 
     __slots__ = ()
@@ -46,6 +51,18 @@ class Record:
 
 def _unpickle(signature: str, *values: object) -> Record:
     return classes[signature](*values)
+
+
+def _unpickle_class(signature: str) -> type[Record]:
+    return classes[signature]
+
+
+def _reduce_class(made: Any) -> Any:
+    signature = vars(made).get("__ringhold_signature__")
+    return made.__qualname__ if signature is None else (_unpickle_class, (signature,))
+
+
+copyreg.pickle(_RecordType, _reduce_class)
 
 
 class _Classes(dict[str, type[Record]]):
@@ -85,7 +102,8 @@ def _named(ty: Any) -> Iterator[tuple[str, Any]]:
         case {"Array": [item, _]}:
             yield from _named(item)
         case {"Struct": {"name": name, "fields": fields}}:
-            if name.isidentifier():
+            # Only a built-in type has a field "0".
+            if name.isidentifier() and all(field["name"] != "0" for field in fields):
                 yield name, _class("", name, fields)
             for field in fields:
                 yield from _named(field["ty"])

@@ -12,10 +12,11 @@ import weakref
 from collections.abc import Iterable, Mapping
 from typing import Any, Self, TypeVar
 
-from . import _batch, _changes, _connect, _native, _tables
+from . import _batch, _changes, _connect, _frames, _native, _tables
 from ._actors import BaseActor, BaseActors, Key, Message
 from ._changes import AsyncChanges as Changes
 from ._processes import READY_TIMEOUT, Local, Processes
+from ._replies import Replies
 from ._tables import AsyncSnapshot as Snapshot
 from ._tables import AsyncTable as Table
 from .admin import AsyncAdmin as Admin
@@ -23,23 +24,46 @@ from .admin import AsyncAdmin as Admin
 __all__ = ["Actor", "Actors", "Admin", "Changes", "Cluster", "LocalCluster", "Snapshot", "Table", "connect", "start"]
 
 _T = TypeVar("_T")
-_pollers: weakref.WeakKeyDictionary[asyncio.AbstractEventLoop, _native.Poller] = weakref.WeakKeyDictionary()
+
+
+class _Waits:
+    """The waiting calls of one event loop.
+
+    Futures refer to their loop, and the garbage collector cannot see into the native module. So the loop owns this
+    object, which owns the futures, and all other references are weak. A closed loop is then collected with its tasks.
+    """
+
+    def __init__(self, loop: asyncio.AbstractEventLoop) -> None:
+        self.poller = _native.Poller()
+        self.futures: set[asyncio.Future[Any]] = set()
+        loop.add_reader(self.poller.fileno(), self._poll)
+
+    def _poll(self) -> None:
+        self.poller.poll()
+
+
+_waits: weakref.WeakKeyDictionary[asyncio.AbstractEventLoop, weakref.ref[_Waits]] = weakref.WeakKeyDictionary()
 
 
 async def _run(call: _native.Call[_T]) -> _T:
     """Waits for a call without holding up the loop. Cancelling drops it."""
     loop = asyncio.get_running_loop()
-    poller = _pollers.get(loop)
-    if poller is None:
-        poller = _pollers[loop] = _native.Poller()
-        loop.add_reader(poller.fileno(), poller.poll)
+    reference = _waits.get(loop)
+    if reference is None or (waits := reference()) is None:
+        waits = _Waits(loop)
+        _waits[loop] = weakref.ref(waits)
     future: asyncio.Future[_T] = loop.create_future()
-    number = poller.start(call, future)
+    number = None
     try:
+        waits.futures.add(future)
+        number = waits.poller.start(call, weakref.proxy(future))
         return await future
     except BaseException:
-        poller.cancel(number)
+        if number is not None:
+            waits.poller.cancel(number)
         raise
+    finally:
+        waits.futures.discard(future)
 
 
 async def connect(
@@ -81,11 +105,16 @@ class Actors(BaseActors):
 
     async def tell_many(self, keys: Any, message: Message, frame: Any = None, /, **fields: Any) -> None:
         """Sends a message for each key, as `ringhold.Actors.tell_many` does. Cancelling sends no further rows."""
-        await _run(_batch.prepare(self._type, keys, message, frame, fields).tell())
+        await _run((await self._prepare(keys, message, frame, fields)).tell())
 
-    async def ask_many(self, keys: Any, message: Message, frame: Any = None, /, **fields: Any) -> _batch.Replies:
+    async def ask_many(self, keys: Any, message: Message, frame: Any = None, /, **fields: Any) -> Replies:
         """Sends messages as `tell_many` does, and returns their replies. Rows that failed are in its `errors`."""
-        return _batch.Replies(await _run(_batch.prepare(self._type, keys, message, frame, fields).ask()))
+        return Replies(await _run((await self._prepare(keys, message, frame, fields)).ask()))
+
+    async def _prepare(self, keys: Any, message: Message, frame: Any, fields: dict[str, Any]) -> _native.Batch:
+        if _frames.is_lazy(frame):
+            return await asyncio.to_thread(_batch.prepare, self._type, keys, message, frame, fields)
+        return _batch.prepare(self._type, keys, message, frame, fields)
 
 
 class Cluster:

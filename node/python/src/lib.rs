@@ -25,7 +25,7 @@ fn _native(module: &Bound<'_, PyModule>) -> PyResult<()> {
     module.add_class::<client::Connection>()?;
     module.add_class::<poller::Poller>()?;
     module.add_function(wrap_pyfunction!(client::connect, module)?)?;
-    module.add_function(wrap_pyfunction!(session::close_all, module)?)?;
+    module.add_function(wrap_pyfunction!(session::flush_all, module)?)?;
     module.add_function(wrap_pyfunction!(values::hashed, module)?)?;
     module.add_function(wrap_pyfunction!(values::key_name, module)?)?;
     module.add_function(wrap_pyfunction!(values::key_number, module)?)?;

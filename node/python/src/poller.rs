@@ -11,6 +11,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::task::{Context, Poll, Wake, Waker};
 
 use parking_lot::Mutex;
+use pyo3::exceptions::{PyException, PyReferenceError};
 use pyo3::intern;
 use pyo3::prelude::*;
 
@@ -28,7 +29,7 @@ pub struct Poller {
 struct Waiting {
     work: Work,
     waker: Waker,
-    /// The `asyncio.Future` that gets the result.
+    /// A weak proxy of the `asyncio.Future` that gets the result. The garbage collector cannot see references from here.
     future: Py<PyAny>,
 }
 
@@ -117,8 +118,16 @@ impl Poller {
             Err(_) => Err(errors::error(py, "the client panicked: please report its output as a bug".into())),
         };
         let future = call.future.bind(py);
-        if future.call_method0(intern!(py, "done"))?.is_truthy()? {
-            return Ok(());
+        let is_done = match future.call_method0(intern!(py, "done")) {
+            Err(error) if error.is_instance_of::<PyReferenceError>(py) => true,
+            done => done?.is_truthy()?,
+        };
+        if is_done {
+            // Nobody waits for the result, but an interrupt during its conversion must not be lost.
+            return match result {
+                Err(error) if !error.is_instance_of::<PyException>(py) => Err(error),
+                _ => Ok(()),
+            };
         }
         match result {
             Ok(value) => future.call_method1(intern!(py, "set_result"), (value,)).map(drop),

@@ -173,15 +173,21 @@ async fn flush(clients: &[Client], limit: Duration) -> Result<(), Error> {
     result
 }
 
-/// Closes every connection of this process. The call returns a list of error messages.
+/// Flushes every connection of this process, and closes it if `close`. The call returns a list of error messages.
 #[pyfunction]
-pub fn close_all() -> Option<Call> {
+pub fn flush_all(close: bool) -> Option<Call> {
     let process = Process::current().ok()?;
     let work = async move {
-        let open = std::mem::take(&mut process.sessions.lock().open);
+        let open = process.sessions.lock().open.clone();
         let mut failures = Vec::new();
         for session in open.iter().filter_map(Weak::upgrade) {
-            failures.extend(session.close().await.err().map(|error| error.to_string()));
+            let result = if close {
+                session.close().await
+            } else {
+                let clients = session.clients.lock().clone();
+                flush(&clients, session.options.ask_deadline).await
+            };
+            failures.extend(result.err().map(|error| error.to_string()));
         }
         let dropped = std::mem::take(&mut process.sessions.lock().flushing);
         for flushing in dropped {

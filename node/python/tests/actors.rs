@@ -229,6 +229,31 @@ pub mod sampler {
     }
 }
 
+/// Computes with times.
+#[ringhold::actor]
+pub mod parking {
+    pub struct State {
+        pub until: Timestamp,
+        pub total: Duration,
+    }
+
+    pub enum Message {
+        Park { at: Timestamp, stay: Option<Duration> },
+    }
+
+    pub enum Reply {
+        Ticket { until: Timestamp, stay: Option<Duration> },
+    }
+
+    pub fn handle(state: &mut State, message: Message, ctx: &mut Context) {
+        let Message::Park { at, stay } = message;
+        let paid = stay.unwrap_or(Duration::ZERO);
+        state.until = at + paid;
+        state.total += paid;
+        ctx.reply(Reply::Ticket { until: state.until, stay });
+    }
+}
+
 /// The next version of the shipped `counter`, with other names and another layout.
 #[ringhold::actor(version = 2)]
 pub mod counter {

@@ -5,16 +5,20 @@ import asyncio
 import contextlib
 import itertools
 import math
+import pickle
 import signal
 import subprocess
 import sys
 import threading
 from concurrent.futures import ThreadPoolExecutor
+from decimal import Decimal
 
+import duckdb
 import numpy as np
 import pandas as pd
 import polars as pl
 import pyarrow as pa
+import pyarrow.parquet as pq
 import pytest
 
 import ringhold
@@ -133,6 +137,71 @@ def test_missing_values_are_none(sampler, number):
     assert [(reply.number, reply.label) for reply in replies] == [(3, None), (None, "b")]
 
 
+def test_rows_of_a_frame_are_accepted_as_single_values(sampler):
+    for number in (pd.Series([3, None]), pd.Series([3, None], dtype="Int64")):
+        rows = pd.DataFrame({"number": number, "label": [None, "b"]}).itertuples(index=False)
+        replies = [sampler["b-rows"].ask("SetOptions", **row._asdict()) for row in rows]
+        assert [(reply.number, reply.label) for reply in replies] == [(3, None), (None, "b")]
+
+
+@pytest.mark.parametrize(
+    "column",
+    [
+        np.ma.array([1.0, 2.0]),
+        np.array([1, 2], ">f8"),
+        np.array([1, 2], "f2"),
+        pd.arrays.SparseArray([1.0, 2.0]),
+        pa.array([1, 2], pa.decimal128(38, 0)),
+        pa.array([Decimal("1.00"), Decimal("2.00")], pa.decimal128(9, 2)),
+        pa.array([1, 2], pa.decimal256(40, 0)),
+        [1.0, Decimal(2)],
+    ],
+)
+def test_whole_numbers_of_any_type_are_integers(sampler, column):
+    assert [reply.recent for reply in sampler.ask_many(fresh(2), "Push", value=column)] == [[1], [2]]
+
+
+def test_a_chunked_array_with_a_schema_is_a_column(sampler):
+    class Chunked:
+        """Has the methods of `nanoarrow.Array`."""
+
+        schema = None
+
+        def __arrow_c_array__(self, requested_schema=None):
+            raise ValueError("it has several chunks")
+
+        def __arrow_c_stream__(self, requested_schema=None):
+            return pa.chunked_array([[1], [2]]).__arrow_c_stream__()
+
+    assert [reply.recent for reply in sampler.ask_many(fresh(2), "Push", value=Chunked())] == [[1], [2]]
+
+
+def test_a_set_of_keys_is_not_paired_with_a_column(counter):
+    keys = set(fresh(2).tolist())
+    assert len(counter.ask_many(keys, "Add", amount=1)) == 2
+    with pytest.raises(TypeError, match="no order"):
+        counter.tell_many(keys, "Add", amount=[1, 2])
+
+
+@pytest.mark.parametrize("source", ["reader", "relation", "lazy frame", "parquet"])
+def test_files_queries_and_streams_are_frames(counter, source, tmp_path):
+    table = pa.table({"id": [f"{source}-{row}@example.com" for row in range(3)], "paid": [5, 6, 7]})
+    pq.write_table(table, tmp_path / "paid.parquet")
+    database = duckdb.connect()
+    database.register("payments", table)
+    make = {
+        "reader": table.to_reader,
+        "relation": lambda: database.sql("SELECT id, sum(paid) AS paid FROM payments GROUP BY id"),
+        "lazy frame": pl.DataFrame(table).lazy,
+        "parquet": lambda: tmp_path / "paid.parquet",
+    }[source]
+    keys = ringhold.hashed(ringhold.column("id"))
+    with pytest.raises(ringhold.MessageError, match="no column `payed`; its columns: id, paid"):
+        counter.tell_many(keys, "Add", make(), amount=ringhold.column("payed"))
+    counter.tell_many(keys, "Add", make(), amount=ringhold.column("paid"))
+    assert [reply.count for reply in counter.ask_many(ringhold.hashed(table["id"]), "Read")] == [5, 6, 7]
+
+
 def test_lists_hold_what_arrays_cannot(sampler):
     keys = fresh(2)
     assert [reply.pair for reply in sampler.ask_many(keys, "SetPair", pair=[(1, 2.5), (3, 4.5)])] == [
@@ -169,6 +238,8 @@ def test_hashed_takes_a_column():
     texts = ["ada@example.com", "", "né" * 50]
     for form, column in forms(texts, "U", pa.string()).items():
         assert ringhold.hashed(column).tolist() == [ringhold.hashed(text) for text in texts], form
+    for column in (np.array([b"ab", b"cd"], object), pa.array([b"ab", b"cd"], pa.binary(2))):
+        assert ringhold.hashed(column).tolist() == [ringhold.hashed("ab"), ringhold.hashed("cd")]
     for column in (["a", None], pa.array(["a", None])):
         with pytest.raises(ringhold.MessageError, match="row 1"):
             ringhold.hashed(column)
@@ -195,6 +266,8 @@ def test_a_frame_supplies_the_fields_that_are_not_named(sampler, make):
         ("SetUnsigned", {**UNSIGNED, "d": range(0, -2, -1)}, "SetUnsigned.d", 1, "-1"),
         ("SetSigned", {**SIGNED, "h": np.array([0, 2**63], "u8")}, "SetSigned.h", 1, "i64"),
         ("Push", {"value": np.array([1, 1.5])}, "Push.value", 1, "whole"),
+        ("Push", {"value": pa.array([Decimal("1.0"), Decimal("1.5")])}, "Push.value", 1, "whole"),
+        ("Push", {"value": np.array([1, 2049], "f2")}, "Push.value", 1, "whole"),
         ("Push", {"value": pd.Series([1, None])}, "Push.value", 1, "NaN"),
         ("Push", {"value": pl.Series([1, None])}, "Push.value", 1, "null"),
         ("Push", {"value": np.ma.array([1, 2], mask=[0, 1])}, "Push.value", 1, "None"),
@@ -304,6 +377,27 @@ def test_replies_keep_their_rows_among_errors_and_other_kinds(sampler):
 
     none = sampler.ask_many([], "Divide", by=pa.chunked_array([], pa.int8()))
     assert (len(none), none.errors, len(none.kind), len(none.array("Quotient"))) == (0, {}, 0, 0)
+
+
+def test_replies_can_be_sliced_pickled_and_read_as_a_table(sampler):
+    replies = sampler.ask_many(fresh(4), "Divide", by=[10, 0, 500, 1])
+    for part in (
+        replies[:0:-1],
+        pickle.loads(pickle.dumps(replies))[:0:-1],
+        pickle.loads(pickle.dumps(replies[:0:-1])),
+    ):
+        assert (part.kind.tolist(), part[0], list(part.errors)) == (["Quotient", "Quotient", ""], replies[3], [2])
+        with pytest.raises(ringhold.Fault):
+            part[2]
+    assert len(replies[9:]) == 0 and pickle.loads(pickle.dumps(sampler.Quotient)) is sampler.Quotient
+
+    pa.table(replies).validate(full=True)
+    columns = pl.DataFrame(replies).select("_kind", "value", "count").to_dict(as_series=False)
+    assert columns == {
+        "_kind": ["Quotient", None, *["Quotient"] * 2],
+        "value": [100, None, 2, 1000],
+        "count": [None] * 4,
+    }
 
 
 def test_arrays_of_replies_show_nested_values(sampler):

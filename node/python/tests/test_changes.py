@@ -1,6 +1,7 @@
 """Feeds: their kinds of batches, cursors and timeouts."""
 
 import asyncio
+import itertools
 import os
 import signal
 import subprocess
@@ -38,7 +39,7 @@ def test_a_batch_is_read_as_dicts_and_by_each_reader(cluster):
 def test_a_feed_goes_on_from_the_cursor_of_a_batch(cluster):
     actor, options = cluster.actors("account")["feed-2"], {"where": "_name = 'feed-2'", "timeout": PATIENCE}
     actor.ask("Deposit", cents=1)
-    with cluster.changes("account", start="whole", **options) as feed:
+    with cluster.changes("account", start="all", **options) as feed:
         reset = next(feed)
         assert (reset.kind, list(reset), len(pa.table(reset))) == ("reset", [], 0)
         resets = [reset]
@@ -51,6 +52,16 @@ def test_a_feed_goes_on_from_the_cursor_of_a_batch(cluster):
     cluster.snapshot().close()
     with cluster.changes("account", start=batch.cursor, **options) as feed:
         assert [row["balance"] for row in first(feed)] == [2]
+
+
+@pytest.mark.parametrize("start", ["all", "whole"])
+def test_the_end_of_the_initial_copy_is_marked(cluster, start):
+    keys = range(10 << 56, (10 << 56) + 100)
+    cluster.actors("account").ask_many(keys, "Deposit", cents=1)
+    cluster.snapshot().close()
+    with cluster.changes("account", where=f"_key between {keys[0]} and {keys[-1]}", start=start) as feed:
+        copy = itertools.takewhile(lambda batch: batch.kind != "copied", feed)
+        assert {row["_key"] for batch in copy for row in batch} == set(keys)
 
 
 def test_a_feed_names_actors_that_no_longer_match_or_exist(cluster):
@@ -75,8 +86,10 @@ def test_a_timeout_ends_the_loop_and_loses_nothing(cluster):
 def test_wrong_arguments_are_refused_at_once(cluster):
     with pytest.raises(ringhold.Error, match="did you mean `balance`"):
         cluster.changes("account", where="balanse < 0")
-    with pytest.raises(ringhold.Error, match='"now", "whole" or a cursor'):
-        cluster.changes("account", start="all")
+    with pytest.raises(ringhold.Error, match='"now", "all" or a cursor'):
+        cluster.changes("account", start="everything")
+    with pytest.raises(TypeError, match='"now", "all" or a cursor'):
+        cluster.changes("account", start=None)
     with pytest.raises(ringhold.Error, match="another actor type"):
         cluster.changes("account", start=cluster.changes("carrier").cursor)
     for timeout in (0, -1, float("nan")):

@@ -59,7 +59,7 @@ def test_an_unknown_type_names_the_nearest(cluster):
         ("Ignore", {"by": 1}, "Ignore", "expected no fields"),
         ("Divide", {"by": -1}, "Divide.by", "from 0 to 4294967295 (u32), found -1"),
         ("Divide", {"by": 2**32}, "Divide.by", "found 4294967296"),
-        ("Divide", {"by": 1.0}, "Divide.by", "found 1.0"),
+        ("Divide", {"by": 1.5}, "Divide.by", "found 1.5"),
         ("Divide", {"by": "1"}, "Divide.by", "found '1'"),
         ("Divide", {"by": True}, "Divide.by", "found True"),
         ("Divide", {"by": None}, "Divide.by", "found None"),

@@ -75,6 +75,23 @@ def test_a_data_folder_keeps_the_actors_also_when_nodes_are_added(tmp_path):
         ringhold.start(data_dir=folder)
 
 
+def test_a_node_can_be_stopped_and_started_again():
+    with ringhold.start(timeout=120, config={"actors": {"committed": ["counter"]}}) as cluster:
+        node = cluster.nodes[0]
+        address, pid = node.address, node.pid
+        assert add(cluster, 1, 1) == 1
+        node.stop()
+        assert not node.running
+        node.start()
+        assert add(cluster, 1, 1) == 2
+        node.restart()
+        assert add(cluster, 1, 1) == 3
+        assert (node.address, node.running) == (address, True) and node.pid != pid
+    assert not is_running(node.pid)
+    with pytest.raises(ringhold.Error, match="its cluster is closed"):
+        node.start()
+
+
 def test_a_failed_start_shows_the_error_of_the_node(cluster, tmp_path):
     with pytest.raises(ringhold.Error, match="did you mean `committed`"):
         ringhold.start(config={"actors": {"comitted": ["counter"]}})

@@ -3,6 +3,7 @@
 import asyncio
 import gc
 import itertools
+import json
 import os
 import signal
 import subprocess
@@ -227,3 +228,23 @@ def test_sql_writes_files_and_reports_errors(cluster, now, tmp_path, capsys, mon
     monkeypatch.setitem(sys.modules, "duckdb", None)
     assert _sql.main(["SELECT 1"]) == 1
     assert "pip install 'ringhold[sql]'" in capsys.readouterr().err
+
+
+def test_sql_follows_global_options_and_prints_all_columns_into_a_pipe(cluster, now):
+    def sql(query, *options):
+        where = ["--address", cluster.address, "--data-dir", str(cluster.data_dir), "--deadline", "60s"]
+        return subprocess.check_output([sys.executable, "-m", "ringhold", *where, *options, "sql", query], text=True)
+
+    wide = sql("SELECT " + ", ".join(f"{at} AS a_long_column_name_{at}" for at in range(40)))
+    assert all(f"a_long_column_name_{at} " in wide for at in range(40))
+    twice = f"SELECT count(*) AS n FROM account WHERE {MINE} AND _key IN (SELECT _key FROM account)"
+    assert json.loads(sql(twice, "--json")) == [{"n": COUNT}]
+
+
+def test_a_notebook_shows_the_first_rows(cluster):
+    cluster.actors("account").ask_many(range(11 << 56, (11 << 56) + 11), "Deposit", cents=1)
+    with cluster.snapshot() as snapshot:
+        table = snapshot.table("account")
+        assert table._repr_html_().count("<tr>") == 11 and "the first 10 rows" in table._repr_html_()
+        assert "balance &lt; 5" in snapshot.table("account", where="balance < 5")._repr_html_()
+    assert table._repr_html_() is None

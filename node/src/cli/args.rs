@@ -107,6 +107,12 @@ pub(super) enum Command {
     /// and --deadline is their default timeout. With --json, the command prints one line with its address once it listens.
     Http(http::Options),
 
+    /// Run a SQL query on a snapshot of all actors; requires the Python package with its extra `sql`
+    Sql {
+        /// The query, such as "SELECT count(*) FROM account"
+        query: String,
+    },
+
     /// Manage the checkpoints in the data directory of a stopped node
     #[command(subcommand)]
     Storage(StorageCommand),

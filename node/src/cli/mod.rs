@@ -160,6 +160,13 @@ fn run(cli: Cli, registry: Registry, output: Output) -> Result<u8, Failure> {
         Command::Actor(ActorCommand::Export(args)) => tables::export(globals, &args, output),
         Command::Actor(ActorCommand::Import(args)) => tables::import(globals, &args, output),
         Command::Http(options) => http::run(&options, globals, registry, output),
+        // The package's `ringhold` script runs this command itself.
+        Command::Sql { query } => {
+            let command = format!("python -m ringhold sql {query:?}");
+            let text =
+                format!("cannot run SQL without the Python package: install `ringhold[sql]`, and run `{command}`");
+            Err(Failure::new(exit::USAGE, text))
+        }
         Command::Storage(command) => storage::run(&command, globals, &registry, output),
         Command::Config(ConfigCommand::Default) => config::default(output),
         Command::Config(ConfigCommand::Check { file }) => {

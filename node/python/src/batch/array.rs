@@ -5,6 +5,9 @@
 
 use pyo3::prelude::*;
 use ringhold_actor::schema::Scalar;
+use ringhold_actor::time::Kind;
+
+use super::times::{self, TimeUnit};
 
 /// The values of one column, in one or more parts.
 pub struct Column {
@@ -27,6 +30,8 @@ pub struct Array {
 
 pub enum Values {
     Nulls,
+    /// Values of an extension type, whose storage does not show their meaning.
+    Opaque,
     Range {
         start: i128,
         step: i128,
@@ -71,6 +76,14 @@ pub enum Item {
     Bytes(isize),
     /// This many code points of four bytes, padded with zeros.
     Chars(isize),
+    /// An integer of 4, 8 or 16 bytes, which is to be divided by ten to the power of `scale`, at most 38.
+    Decimal {
+        bytes: u8,
+        scale: u8,
+    },
+    Time(TimeUnit),
+    /// Months and days of 32 bits, and nanoseconds of 64.
+    Interval,
 }
 
 /// Where each string or list begins. None may reach beyond `end`.
@@ -90,6 +103,10 @@ pub enum Cell<'a> {
     Float(f64, u32),
     Text(Text<'a>),
     List(List<'a>),
+    /// In microseconds.
+    Time(Kind, i128),
+    /// A value that no field takes: its description, and a suggestion.
+    Refused(&'static str, &'static str),
     /// The value points outside its array.
     Broken,
 }
@@ -188,6 +205,10 @@ impl Array {
         unsafe {
             match &self.values {
                 Values::Nulls => Cell::Null,
+                Values::Opaque => Cell::Refused(
+                    "a value of an Arrow extension type",
+                    "convert the column to numbers, text or times first",
+                ),
                 Values::Bits(bits) => Cell::Bool(bits.bit(position)),
                 Values::Strings { offsets, bytes } => {
                     offsets.span(position).map_or(Cell::Broken, |(start, len)| text(bytes, start, len))
@@ -237,9 +258,21 @@ impl Item {
                 Item::Scalar(Scalar::F64) => Cell::Float(at.read::<f64>(start), f64::MANTISSA_DIGITS),
                 Item::Bytes(len) => Cell::Text(Text { at, start, len, is_utf32: false }.unpadded()),
                 Item::Chars(len) => Cell::Text(Text { at, start, len, is_utf32: true }.unpadded()),
+                Item::Decimal { bytes: 4, scale } => decimal(at.read::<i32>(start).into(), scale),
+                Item::Decimal { bytes: 8, scale } => decimal(at.read::<i64>(start).into(), scale),
+                Item::Decimal { scale, .. } => decimal(at.read::<i128>(start), scale),
+                Item::Time(unit) if unit.size() == 4 => unit.cell(at.read::<i32>(start).into()),
+                Item::Time(unit) => unit.cell(at.read::<i64>(start)),
+                Item::Interval => times::interval(at.read(start), at.read(start + 4), at.read(start + 8)),
             }
         }
     }
+}
+
+/// A decimal with a fraction becomes a float without exact bits, so that it never passes for an integer.
+fn decimal(digits: i128, scale: u8) -> Cell<'static> {
+    let divisor = 10i128.pow(scale.into());
+    if digits % divisor == 0 { Cell::Int(digits / divisor) } else { Cell::Float(digits as f64 / divisor as f64, 0) }
 }
 
 impl Offsets {

@@ -6,9 +6,11 @@ use pyo3::types::{PyMemoryView, PyRange};
 use ringhold_actor::schema::Scalar;
 
 use super::array::{Address, Array, Column, Item, Values};
+use super::times::TimeUnit;
 
 /// Returns the column of a buffer or a range; `None` if the value is neither, or has a type that is not read in place.
-pub fn column(value: &Bound<'_, PyAny>) -> PyResult<Option<Column>> {
+/// With a `time` unit, the buffer's `i64`s are counts of that unit.
+pub fn column(value: &Bound<'_, PyAny>, time: Option<TimeUnit>) -> PyResult<Option<Column>> {
     let mut column = Column::empty();
     if value.is_instance_of::<PyRange>() {
         let number = |name| value.getattr(name).and_then(|number| number.extract::<i128>());
@@ -18,7 +20,7 @@ pub fn column(value: &Bound<'_, PyAny>) -> PyResult<Option<Column>> {
         return Ok(Some(column));
     }
     let Ok(view) = PyMemoryView::from(value) else { return Ok(None) };
-    let Some((array, rows)) = PyUntypedBuffer::get(&view).ok().and_then(|buffer| describe(&buffer)) else {
+    let Some((array, rows)) = PyUntypedBuffer::get(&view).ok().and_then(|buffer| describe(&buffer, time)) else {
         return Ok(None);
     };
     // SAFETY: the view keeps the buffer exported, and nothing else has the view to release it.
@@ -26,13 +28,18 @@ pub fn column(value: &Bound<'_, PyAny>) -> PyResult<Option<Column>> {
     Ok(Some(column))
 }
 
-fn describe(buffer: &PyUntypedBuffer) -> Option<(Array, usize)> {
+fn describe(buffer: &PyUntypedBuffer, time: Option<TimeUnit>) -> Option<(Array, usize)> {
     let (shape, strides) = (buffer.shape(), buffer.strides());
     let rows = *shape.first().filter(|_| buffer.suboffsets().is_none())?;
     // Only rows have a stride to multiply: positions within a row are bytes.
     let stride = |dimension| if dimension == 0 { strides[0] } else { 1 };
     let last = shape.len() - 1;
-    let mut values = Values::Items { at: Address(buffer.buf_ptr().cast()), stride: stride(last), item: item(buffer)? };
+    let item = match (item(buffer)?, time) {
+        (item, None) => item,
+        (Item::Scalar(Scalar::I64), Some(unit)) => Item::Time(unit),
+        _ => return None,
+    };
+    let mut values = Values::Items { at: Address(buffer.buf_ptr().cast()), stride: stride(last), item };
     for dimension in (0..last).rev() {
         let (len, step, items) = (shape[dimension + 1], strides[dimension + 1], Box::new(Array::of(values)));
         values = Values::FixedLists { stride: stride(dimension), len, step, items };

@@ -5,9 +5,11 @@
 mod array;
 mod arrow;
 mod buffer;
+mod flat;
 mod replies;
 mod source;
 mod target;
+mod times;
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -15,7 +17,7 @@ use std::sync::atomic::{AtomicBool, AtomicUsize};
 
 use pyo3::IntoPyObjectExt;
 use pyo3::prelude::*;
-use pyo3::types::PyDict;
+use pyo3::types::{PyBytes, PyDict};
 use ringhold_actor::id::{ActorId, Key, TypeId};
 use ringhold_actor::schema::{Field, Schema, Shape, Type, Variant};
 use ringhold_client::client::{AskError, BatchError, Error, Messages};
@@ -89,7 +91,7 @@ impl Batch {
         for (name, input) in &columns {
             // A single message checks the names and the other fields. In it, a column's field is zeros.
             if let Some(field) = variant.and_then(|(_, variant)| field(variant, name))
-                && !is_value(input, &field.ty, actors.get())
+                && !is_value(input, &field.ty, actors.get())?
             {
                 fields.set_item(name, values::read(py, &field.ty, &vec![0; field.ty.size()], names)?)?;
                 inputs.push((field, input));
@@ -125,7 +127,7 @@ impl Batch {
     /// Returns a call that returns [`replies::Answers`].
     fn ask(&self) -> PyResult<Call> {
         let (actors, rows, same) = (self.actors.get(), self.rows.clone(), self.rows.clone());
-        let (client, limit, names) = (actors.client()?, actors.ask_deadline(), actors.names().clone());
+        let (client, limit, names) = (actors.client()?, actors.ask_deadline(), actors.session()?.type_names());
         let (session, mut answers) = (actors.session()?.clone(), Collector::new(rows.schema.clone(), rows.count)?);
         let work = async move {
             let asks = client.ask_many(&*rows, limit, |row, answer| answers.push(row, answer, || rows.name(row)));
@@ -257,9 +259,21 @@ fn field_names(actors: &ActorType, message: &str) -> Vec<String> {
 #[pyfunction]
 fn hash_column(py: Python<'_>, texts: Input<'_>) -> PyResult<Memory> {
     const EXPECTED: &str = "a str";
-    let texts = key_source(&texts, Target::Hash, EXPECTED, |text| match text.extract() {
-        Ok(text) => Ok(Key::hashed(text)),
-        Err(_) => Err(errors::message_error(py, format!("expected {EXPECTED}, found {text:?}"), "", None, EXPECTED)),
+    let texts = key_source(&texts, Target::Hash, EXPECTED, |value| {
+        let text = match value.cast::<PyBytes>() {
+            Ok(bytes) => str::from_utf8(bytes.as_bytes()).ok(),
+            Err(_) => value.extract::<&str>().ok(),
+        };
+        let Some(text) = text else {
+            return Err(errors::message_error(
+                py,
+                format!("expected {EXPECTED}, found {}", value.repr()?),
+                "",
+                None,
+                EXPECTED,
+            ));
+        };
+        Ok(Key::hashed(text))
     })?;
     let (mut keys, mut key) = (Vec::new(), [0; 8]);
     let hash = |row| texts.write(row, &mut key).map(|()| keys.extend(key)).map_err(|flaw| (row, flaw));
@@ -279,7 +293,7 @@ fn key_source(
 }
 
 /// Returns whether a list or an array is one value of this type, and so not a column of them.
-fn is_value(input: &Input<'_>, ty: &Type, actors: &ActorType) -> bool {
+fn is_value(input: &Input<'_>, ty: &Type, actors: &ActorType) -> PyResult<bool> {
     // No value has more items than bytes. This also keeps a long list from being printed for an error.
     let is_short = input.may_be_value && input.array.len().is_ok_and(|len| len <= ty.size());
     // NumPy converts some arrays of one item to a number.
@@ -288,7 +302,7 @@ fn is_value(input: &Input<'_>, ty: &Type, actors: &ActorType) -> bool {
         Shape::Option(some) => is_sequence(&some.ty),
         _ => is_sequence(ty),
     };
-    is_short && has_items && values::write(ty, &input.array, actors.names(), "", &mut vec![0; ty.size()]).is_ok()
+    Ok(is_short && has_items && values::fits(ty, &input.array, actors.names())?)
 }
 
 /// Returns the exception for a batch that ended early. Its attribute `sent` is the number of rows that were sent.

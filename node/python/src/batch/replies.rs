@@ -3,15 +3,17 @@
 use std::ffi::c_int;
 use std::sync::Arc;
 
-use pyo3::exceptions::{PyIndexError, PyMemoryError};
+use pyo3::exceptions::{PyIndexError, PyMemoryError, PyValueError};
 use pyo3::prelude::*;
-use pyo3::types::PyDict;
+use pyo3::types::{PyBytes, PyDict};
 use pyo3::{IntoPyObjectExt, ffi};
-use ringhold_actor::json::TypeNames;
+use ringhold_actor::json::{self, TypeNames};
 use ringhold_actor::schema::{Field, Scalar, Schema, Shape, Type};
-use ringhold_actor::suggest;
+use ringhold_actor::{suggest, time};
 use ringhold_client::client::{AskError, BatchError};
 
+use super::flat::Flat;
+use crate::table::Rows;
 use crate::{errors, values};
 
 /// The tag of a row without a reply.
@@ -32,7 +34,9 @@ pub struct Collector {
 #[pyclass(frozen, module = "ringhold._native")]
 pub struct Answers {
     schema: Arc<Schema>,
-    names: Arc<TypeNames>,
+    names: TypeNames,
+    /// The same names, for pickling.
+    type_names: Vec<String>,
     /// The variant of each row as an `i32`, or -1.
     #[pyo3(get)]
     tags: Py<Memory>,
@@ -86,16 +90,75 @@ impl Collector {
         self.tags.extend_from_slice(&tag.to_le_bytes());
     }
 
-    pub fn finish(mut self, py: Python<'_>, names: Arc<TypeNames>, unsent: Option<BatchError>) -> PyResult<Answers> {
+    pub fn finish(mut self, py: Python<'_>, type_names: Vec<String>, unsent: Option<BatchError>) -> PyResult<Answers> {
         self.tags.resize(self.rows * 4, FAILED as u8);
         let variants = self.variants.into_iter().map(|bytes| Py::new(py, Memory(bytes))).collect::<PyResult<_>>()?;
         let tags = Py::new(py, Memory(self.tags))?;
-        Ok(Answers { schema: self.schema, names, tags, variants, errors: self.errors, unsent })
+        let names = TypeNames::new(&type_names);
+        Ok(Answers { schema: self.schema, names, type_names, tags, variants, errors: self.errors, unsent })
+    }
+}
+
+impl Answers {
+    /// Returns the tag and the bytes of a row's reply, or `None` if the row has none or does not exist.
+    fn get(&self, row: usize) -> Option<(usize, &[u8])> {
+        let tag = usize::try_from((row < self.__len__()).then(|| tag_at(&self.tags.get().0, row))?).ok()?;
+        let size = self.schema.reply.size();
+        Some((tag, &self.variants[tag].get().0[row * size..][..size]))
     }
 }
 
 #[pymethods]
 impl Answers {
+    /// Restores the result of [`Answers::parts`]. The exceptions are kept in Python.
+    #[new]
+    fn new(
+        py: Python<'_>,
+        schema: &str,
+        type_names: Vec<String>,
+        tags: &[u8],
+        variants: Vec<Bound<'_, PyBytes>>,
+    ) -> PyResult<Answers> {
+        let invalid = || PyValueError::new_err("cannot restore the replies: their data is invalid");
+        let schema = json::schema_from_text(schema.as_bytes()).ok_or_else(invalid)?;
+        let (rows, size) = (tags.len() / 4, schema.reply.size());
+        let variants: Vec<Vec<u8>> = variants.iter().map(|bytes| bytes.as_bytes().to_vec()).collect();
+        let is_valid = |row| match tag_at(tags, row) {
+            FAILED => true,
+            tag => variants.get(tag as usize).is_some_and(|replies| replies.len() == rows * size),
+        };
+        if variants.len() != super::variants(&schema.reply).len() || !(0..rows).all(is_valid) {
+            return Err(invalid());
+        }
+        Collector { schema: Arc::new(schema), rows, tags: tags.to_vec(), variants, errors: Vec::new() }
+            .finish(py, type_names, None)
+    }
+
+    /// Returns the schema, the names of all actor types, and the memory of each variant.
+    fn parts(&self, py: Python<'_>) -> (String, Vec<String>, Vec<Py<Memory>>) {
+        let variants = self.variants.iter().map(|memory| memory.clone_ref(py)).collect();
+        (json::schema_to_text(&self.schema), self.type_names.clone(), variants)
+    }
+
+    /// Copies these rows, without their errors.
+    fn select(&self, py: Python<'_>, rows: Vec<usize>) -> PyResult<Answers> {
+        let mut selected = Collector::new(self.schema.clone(), rows.len())?;
+        for (position, row) in rows.into_iter().enumerate() {
+            match self.get(row) {
+                Some((_, reply)) => selected.push(position, Ok(reply), String::new),
+                None => selected.tags.extend_from_slice(&FAILED.to_le_bytes()),
+            }
+        }
+        selected.finish(py, self.type_names.clone(), None)
+    }
+
+    /// Copies the replies into the rows of a table.
+    fn rows(&self, py: Python<'_>) -> PyResult<Rows> {
+        let flat = Flat::new(super::variants(&self.schema.reply))
+            .map_err(|error| errors::error(py, format!("cannot make a table of the replies: {error}")))?;
+        Ok(Rows(flat.rows((0..self.__len__()).map(|row| self.get(row)))))
+    }
+
     fn __len__(&self) -> usize {
         self.tags.get().0.len() / 4
     }
@@ -106,20 +169,12 @@ impl Answers {
         super::variants(&self.schema.reply).iter().map(|variant| &*variant.name).collect()
     }
 
-    /// Returns the reply of a row, or raises its error.
-    fn reply(&self, py: Python<'_>, row: usize) -> PyResult<Py<PyAny>> {
+    /// Returns the reply of a row, or `None` if the row failed.
+    fn reply(&self, py: Python<'_>, row: usize) -> PyResult<Option<Py<PyAny>>> {
         if row >= self.__len__() {
             return Err(PyIndexError::new_err(format!("there is no row {row}")));
         }
-        let size = self.schema.reply.size();
-        match (tag_at(&self.tags.get().0, row), self.errors.binary_search_by_key(&row, |(row, _)| *row)) {
-            (_, Ok(index)) => Err(errors::of_ask(py, &self.errors[index].1)),
-            (FAILED, _) => Err(errors::of_client(py, &self.unsent.as_ref().expect("the row was not sent").error)),
-            (tag, _) => {
-                let reply = &self.variants[tag as usize].get().0[row * size..][..size];
-                values::read(py, &self.schema.reply, reply, &self.names)
-            }
-        }
+        self.get(row).map(|(_, reply)| values::read(py, &self.schema.reply, reply, &self.names)).transpose()
     }
 
     /// Returns the exception of each row without a reply.
@@ -177,6 +232,8 @@ fn dtype<'py>(py: Python<'py>, ty: &Type) -> PyResult<Bound<'py, PyAny>> {
         Shape::ActorId => record(py, [part("key", 0, &Type::U64), part("type", 8, &Type::U64)], ty.size()),
         Shape::Array(item, len) => (dtype(py, item)?, (len,)).into_bound_py_any(py),
         Shape::Text(_) => code("S"),
+        Shape::Time(time::Kind::Timestamp) => "<M8[us]".into_bound_py_any(py),
+        Shape::Time(time::Kind::Duration) => "<m8[us]".into_bound_py_any(py),
         // NumPy gets a collection's raw counts and arrays.
         Shape::Ring(_) | Shape::Map(_) | Shape::Tuple(_) | Shape::Struct(_) => fields_dtype(py, ty.fields(), ty.size()),
         Shape::Option(some) => {

@@ -6,6 +6,7 @@ use ringhold_actor::json;
 
 use super::array::Column;
 use super::target::{Flaw, Target};
+use super::times::TimeUnit;
 use super::{arrow, buffer};
 use crate::errors;
 
@@ -18,6 +19,7 @@ pub struct Input<'py> {
     pub array: Bound<'py, PyAny>,
     to_list: Bound<'py, PyAny>,
     pub may_be_value: bool,
+    time_format: Option<String>,
 }
 
 /// A value of `size` bytes for each row.
@@ -87,7 +89,8 @@ impl Source {
 
 impl Input<'_> {
     fn column(&self) -> PyResult<Option<Column>> {
-        buffer::column(&self.array)?.map_or_else(|| arrow::column(&self.array), |column| Ok(Some(column)))
+        let time = self.time_format.as_deref().and_then(TimeUnit::of_numpy);
+        buffer::column(&self.array, time)?.map_or_else(|| arrow::column(&self.array), |column| Ok(Some(column)))
     }
 }
 

@@ -3,6 +3,7 @@
 use ringhold_actor::id::fnv1a;
 use ringhold_actor::plain::Plain;
 use ringhold_actor::schema::{Scalar, Shape, Type};
+use ringhold_actor::time::Kind;
 
 use super::array::{Cell, Item, Text};
 
@@ -17,6 +18,7 @@ pub enum Target {
     F32,
     F64,
     Text,
+    Time(Kind),
     Option {
         offset: usize,
         size: usize,
@@ -56,6 +58,7 @@ impl Target {
             }
             Shape::Array(item, len) => Target::Array { len, size: item.size(), item: Box::new(Target::of(item)?) },
             Shape::Text(_) => Target::Text,
+            Shape::Time(kind) => Target::Time(kind),
             Shape::Option(some) => {
                 let (offset, size) = (some.offset as usize, some.ty.size());
                 Target::Option { offset, size, some: Box::new(Target::of(&some.ty)?) }
@@ -75,7 +78,7 @@ impl Target {
             Target::F32 => of == Scalar::F32,
             Target::F64 => of.is_float(),
             Target::Bool => of == Scalar::Bool,
-            Target::Text | Target::Option { .. } | Target::Array { .. } | Target::Hash => false,
+            Target::Text | Target::Time(_) | Target::Option { .. } | Target::Array { .. } | Target::Hash => false,
         }
     }
 
@@ -128,6 +131,20 @@ impl Target {
                 bytes if str::from_utf8(&bytes).is_ok() => write_int(fnv1a(&bytes).into(), out),
                 _ => return flaw(cell, "it is not valid UTF-8"),
             },
+            (Target::Time(wanted), Cell::Time(kind, micros)) if *wanted == kind => match i64::try_from(micros) {
+                Ok(micros) => write_plain(micros, out),
+                Err(_) => return flaw(cell, "it is beyond 292,000 years"),
+            },
+            (Target::Time(kind), Cell::Text(text)) => match kind.parse(&String::from_utf8_lossy(&text.to_vec())) {
+                Ok(micros) => write_plain(micros, out),
+                Err(hint) => return flaw(cell, &hint),
+            },
+            (Target::Time(_), Cell::Int(_) | Cell::Float(..)) => {
+                return flaw(cell, "a number has no unit: convert the column to a time type");
+            }
+            (Target::Int { .. } | Target::F32 | Target::F64, Cell::Time(..)) => {
+                return flaw(cell, "convert the column to numbers in the field's unit");
+            }
             (Target::Option { .. }, Cell::Null) => {}
             // NumPy and pandas have no other way to mark an integer as missing.
             (Target::Option { some, .. }, Cell::Float(number, _))
@@ -145,6 +162,7 @@ impl Target {
                 }
             }
             (_, Cell::Null) => return flaw(cell, "only an `Option` can be missing: fill it in, or drop the row"),
+            (_, Cell::Refused(_, hint)) => return flaw(cell, hint),
             _ => return flaw(cell, ""),
         }
         Ok(())
@@ -162,7 +180,7 @@ fn write_int(number: i128, out: &mut [u8]) {
     }
 }
 
-/// Writes a float, a NaN in its one pattern.
+/// Writes a number, a NaN in its one pattern.
 fn write_plain<T: Plain>(number: T, out: &mut [u8]) {
     assert_eq!(out.len(), T::SIZE);
     // SAFETY: the slice has SIZE bytes, as was just checked.
@@ -191,6 +209,9 @@ fn flaw(cell: Cell<'_>, why: &str) -> Written {
             format!("{:?}", String::from_utf8_lossy(&text.to_vec()).chars().take(SHOWN_CHARS_MAX).collect::<String>())
         }
         Cell::List(list) => format!("a list of {}", list.len),
+        Cell::Time(Kind::Timestamp, _) => "a timestamp".into(),
+        Cell::Time(Kind::Duration, _) => "a duration".into(),
+        Cell::Refused(description, _) => description.into(),
         Cell::Broken => "a value that points outside of its array".into(),
     };
     Err(Box::new(Flaw { within: Vec::new(), found, hint: Some(why.into()).filter(|_| !why.is_empty()) }))

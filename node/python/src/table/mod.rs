@@ -13,11 +13,11 @@ use ringhold_actor::schema::Schema;
 use ringhold_client::client::{self, Batches, Query, Selection, TableError, Untyped};
 use ringhold_table::{Filter, Order};
 
-use self::rows::Rows;
+pub use self::rows::Rows;
 use crate::call::Call;
 use crate::client::{ActorType, Connection};
 use crate::errors;
-use crate::process::Local;
+use crate::process::{Local, Process};
 
 pub fn register(module: &Bound<'_, PyModule>) -> PyResult<()> {
     module.add_function(wrap_pyfunction!(snapshot, module)?)?;
@@ -97,7 +97,9 @@ impl Snapshot {
     /// Returns `None` in a forked child: the snapshot is its parent's.
     fn close(&self) -> Option<Call> {
         let snapshot = client::Snapshot::clone(self.snapshot.get().ok()?);
-        Some(Call::new(snapshot.close(), |py, ()| Ok(py.None())))
+        // The task continues if the wait for it is cancelled.
+        let closing = Process::current().ok()?.runtime.spawn(snapshot.close());
+        Some(Call::new(closing, |py, _| Ok(py.None())).brief())
     }
 }
 
@@ -121,7 +123,7 @@ impl Table {
 
     fn reader(&self) -> PyResult<TableReader> {
         let reading = Reading::Unopened(self.table.get()?.clone());
-        Ok(TableReader(Local::new(Arc::new(reading.into()))))
+        Ok(TableReader(Local::new(Arc::new(Pass { reading, fetched: 0, last: None }.into()))))
     }
 
     fn stream<'py>(&self, py: Python<'py>) -> PyResult<Bound<'py, PyCapsule>> {
@@ -149,19 +151,36 @@ impl Reading {
     }
 }
 
+struct Pass {
+    reading: Reading,
+    /// How many times [`TableReader::batch`] has advanced, and its last result.
+    fetched: u64,
+    last: Option<Rows>,
+}
+
 #[pyclass(frozen, module = "ringhold._native")]
-pub struct TableReader(Local<Arc<tokio::sync::Mutex<Reading>>>);
+pub struct TableReader(Local<Arc<tokio::sync::Mutex<Pass>>>);
 
 impl TableReader {
     fn next_rows(&self) -> PyResult<impl Future<Output = Result<Option<Rows>, TableError>> + use<>> {
-        let reading = self.0.get()?.clone();
-        Ok(async move { reading.lock().await.next().await })
+        let pass = self.0.get()?.clone();
+        Ok(async move { pass.lock().await.reading.next().await })
     }
 }
 
 #[pymethods]
 impl TableReader {
-    fn next(&self) -> PyResult<Call> {
-        self.next_rows().map(call)
+    /// Returns the batch with this number, or `None` after the last. The latest batch can be requested again, so a wait
+    /// that is cancelled just as it completes loses no rows.
+    fn batch(&self, number: u64) -> PyResult<Call> {
+        let pass = self.0.get()?.clone();
+        Ok(call(async move {
+            let mut pass = pass.lock().await;
+            if pass.fetched == number {
+                pass.last = pass.reading.next().await?;
+                pass.fetched += 1;
+            }
+            Ok(pass.last.clone())
+        }))
     }
 }

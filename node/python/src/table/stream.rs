@@ -8,7 +8,7 @@ use std::ffi::{CString, c_char, c_int, c_void};
 use std::ptr;
 use std::thread::{self, ThreadId};
 
-use pyo3::exceptions::PyKeyboardInterrupt;
+use pyo3::ffi;
 use pyo3::prelude::*;
 use pyo3::types::PyCapsule;
 use ringhold_client::client::{ArrowArray, ArrowSchema};
@@ -70,7 +70,7 @@ impl StreamState {
             Source::Batch(rows) => return Ok(rows.take()),
         };
         // SAFETY: it needs no interpreter. A reader's own thread has no state, except while it calls into Python.
-        let is_python = unsafe { !pyo3::ffi::PyGILState_GetThisThreadState().is_null() };
+        let is_python = unsafe { !ffi::PyGILState_GetThisThreadState().is_null() };
         let may_attach = is_python && thread::current().id() == self.opener;
         loop {
             let wait =
@@ -86,16 +86,25 @@ impl StreamState {
     }
 }
 
-/// Runs the handlers of signals. An exception cannot pass through the reader, so Ctrl-C is raised again once that has returned.
+/// Runs the handlers of signals. An exception cannot pass through the reader, so the interpreter raises it again once the
+/// reader has returned.
 fn check_signals(py: Python<'_>) -> Result<(), String> {
     py.check_signals().map_err(|error| {
         let text = format!("reading the table was interrupted by {error}");
-        if error.is_instance_of::<PyKeyboardInterrupt>(py) {
-            // SAFETY: it may be called at any time.
-            unsafe { pyo3::ffi::PyErr_SetInterrupt() };
-        }
+        // SAFETY: it may be called at any time. The callback takes over the reference, which leaks if the queue is full.
+        unsafe { ffi::Py_AddPendingCall(Some(raise), error.into_value(py).into_ptr().cast()) };
         text
     })
+}
+
+extern "C" fn raise(exception: *mut c_void) -> c_int {
+    let exception = exception.cast::<ffi::PyObject>();
+    // SAFETY: a pending call runs with the interpreter, and `check_signals` has passed an owned reference to an exception.
+    unsafe {
+        ffi::PyErr_SetObject(ffi::Py_TYPE(exception).cast(), exception);
+        ffi::Py_DecRef(exception);
+    }
+    -1
 }
 
 /// # Safety

@@ -2,7 +2,7 @@
 
 use pyo3::prelude::*;
 use pyo3::sync::PyOnceLock;
-use pyo3::types::{PyDict, PyTuple, PyType};
+use pyo3::types::{PyDict, PyType};
 use ringhold_actor::schema::Field;
 
 const MODULE: &str = "ringhold._values";
@@ -22,7 +22,10 @@ pub fn record<'py>(py: Python<'py>, owner: &str, name: &str, fields: &[Field]) -
 }
 
 /// Returns the name and the fields of an instance of such a class, as the schema has them.
-pub fn parts<'py>(value: &Bound<'py, PyAny>) -> Option<(String, Bound<'py, PyDict>)> {
-    let parts = value.call_method0(pyo3::intern!(value.py(), "__ringhold_parts__")).ok()?;
-    parts.cast::<PyTuple>().ok()?.extract().ok()
+pub fn parts<'py>(value: &Bound<'py, PyAny>) -> PyResult<Option<(String, Bound<'py, PyDict>)>> {
+    static RECORD: PyOnceLock<Py<PyType>> = PyOnceLock::new();
+    if !value.is_instance(RECORD.import(value.py(), MODULE, "Record")?.as_any())? {
+        return Ok(None);
+    }
+    value.call_method0(pyo3::intern!(value.py(), "__ringhold_parts__"))?.extract().map(Some)
 }

@@ -2,6 +2,7 @@
 
 mod classes;
 mod read;
+pub mod scalars;
 mod write;
 
 use pyo3::prelude::*;
@@ -24,7 +25,7 @@ fn checked_key(value: &Bound<'_, PyAny>) -> Result<Key, Mismatch> {
         (Ok(name), _) => name.to_str().map_err(|_| wrong())?,
         (_, Ok(name)) => std::str::from_utf8(name.as_bytes()).map_err(|_| wrong())?,
         _ if value.is_instance_of::<PyBool>() => return Err(wrong()),
-        _ => return value.extract().map(Key).map_err(|_| wrong()),
+        _ => return value.extract().map(Key).map_err(|error| Mismatch::unless_raised(error, value, wrong)),
     };
     Key::name(name).ok_or_else(|| match name.len() {
         0..=8 => wrong(),
@@ -36,6 +37,14 @@ fn checked_key(value: &Bound<'_, PyAny>) -> Result<Key, Mismatch> {
 pub fn write(ty: &Type, value: &Bound<'_, PyAny>, names: &TypeNames, path: &str, out: &mut [u8]) -> PyResult<()> {
     out[..ty.size()].fill(0);
     Writer { names }.value(ty, value, out).map_err(|mismatch| mismatch.raise(value.py(), path))
+}
+
+/// Returns whether a value is of this type.
+pub fn fits(ty: &Type, value: &Bound<'_, PyAny>, names: &TypeNames) -> PyResult<bool> {
+    match (Writer { names }).value(ty, value, &mut vec![0; ty.size()]) {
+        Err(Mismatch::Raised(error)) => Err(error),
+        written => Ok(written.is_ok()),
+    }
 }
 
 /// Encodes a message that is given by its name and its fields, or as one value.

@@ -8,7 +8,7 @@ use ringhold_actor::json::TypeNames;
 use ringhold_actor::plain::Plain;
 use ringhold_actor::schema::{Field, ScalarValue, Shape, Type};
 
-use super::classes;
+use super::{classes, scalars};
 
 const ACCEPTED: &str = "the type has accepted these bytes";
 
@@ -35,6 +35,7 @@ pub fn value<'py>(py: Python<'py>, ty: &Type, bytes: &[u8], names: &TypeNames) -
             let text = bytes[..capacity].split(|byte| *byte == 0).next().unwrap_or_default();
             String::from_utf8_lossy(text).into_bound_py_any(py)
         }
+        Shape::Time(kind) => scalars::time(py, kind, get(bytes)),
         Shape::Ring(layout) => {
             list(py, layout.slots(bytes).map(|slot| at(layout.columns[0].1, layout.offset(0, slot))))
         }

@@ -2,50 +2,87 @@
 
 use std::collections::HashSet;
 
+use pyo3::exceptions::{PyOverflowError, PyTypeError, PyValueError};
 use pyo3::prelude::*;
-use pyo3::types::{PyBool, PyDict, PyFrozenSet, PyList, PyMapping, PySet, PyString, PyTuple};
+use pyo3::types::{PyBool, PyBytes, PyDict, PyFloat, PyFrozenSet, PyInt, PyList, PyMapping, PySet, PyString, PyTuple};
 use ringhold_actor::id::ActorId;
 use ringhold_actor::json::{self, TypeNames};
 use ringhold_actor::plain::Plain;
 use ringhold_actor::schema::{Collection, Enum, Field, Scalar, Shape, Type};
 use ringhold_actor::suggest;
 
-use super::{checked_key, classes};
+use super::{checked_key, classes, scalars};
 use crate::errors;
 
 /// The most characters of a wrong value that an error shows.
 const SHOWN_MAX: usize = 60;
 
-/// Why a value is not of its type. The path grows on the way out, so that right values pay nothing for it.
-pub struct Mismatch(Box<json::Error>);
+/// Why a value could not be written.
+pub enum Mismatch {
+    /// The value is not of its type. The path grows on the way out, so that right values pay nothing for it.
+    Wrong(Box<json::Error>),
+    /// Python code raised an exception, which is passed on unchanged. Signal handlers run within any Python code.
+    Raised(PyErr),
+}
 
 type Written = Result<(), Mismatch>;
 
+impl From<PyErr> for Mismatch {
+    fn from(error: PyErr) -> Mismatch {
+        Mismatch::Raised(error)
+    }
+}
+
 impl Mismatch {
     fn new(expected: impl Into<String>, found: String) -> Mismatch {
-        Mismatch(Box::new(json::Error { path: String::new(), expected: expected.into(), found, hint: None }))
+        Mismatch::Wrong(Box::new(json::Error { path: String::new(), expected: expected.into(), found, hint: None }))
     }
 
     pub fn of(expected: impl Into<String>, found: &Bound<'_, PyAny>) -> Mismatch {
-        Mismatch::new(expected, shown(found))
+        shown(found).map_or_else(Mismatch::Raised, |found| Mismatch::new(expected, found))
+    }
+
+    /// Returns `wrong()` if `error` reports a failed conversion of the value, and otherwise passes the exception on.
+    pub fn unless_raised(error: PyErr, value: &Bound<'_, PyAny>, wrong: impl FnOnce() -> Mismatch) -> Mismatch {
+        if is_conversion_error(value.py(), &error) { wrong() } else { Mismatch::Raised(error) }
     }
 
     pub fn hint(mut self, hint: String) -> Mismatch {
-        self.0.hint = Some(hint);
+        if let Mismatch::Wrong(error) = &mut self {
+            error.hint = Some(hint);
+        }
         self
     }
 
     /// Puts a name or an `[index]` before the path.
     fn within(mut self, step: &str) -> Mismatch {
-        let path = &self.0.path;
-        let dot = if step.is_empty() || path.is_empty() || path.starts_with('[') { "" } else { "." };
-        self.0.path = format!("{step}{dot}{path}");
+        if let Mismatch::Wrong(error) = &mut self {
+            let path = &error.path;
+            let dot = if step.is_empty() || path.is_empty() || path.starts_with('[') { "" } else { "." };
+            error.path = format!("{step}{dot}{path}");
+        }
         self
     }
 
     pub fn raise(self, py: Python<'_>, path: &str) -> PyErr {
-        let error = self.within(path).0;
-        errors::message_error(py, error.to_string(), &error.path, None, &error.expected)
+        match self.within(path) {
+            Mismatch::Wrong(error) => errors::message_error(py, error.to_string(), &error.path, None, &error.expected),
+            Mismatch::Raised(error) => error,
+        }
+    }
+}
+
+fn is_conversion_error(py: Python<'_>, error: &PyErr) -> bool {
+    error.is_instance_of::<PyTypeError>(py)
+        || error.is_instance_of::<PyValueError>(py)
+        || error.is_instance_of::<PyOverflowError>(py)
+}
+
+/// Turns a failed conversion into `None`, and passes other exceptions on.
+fn converted<T>(py: Python<'_>, result: PyResult<T>) -> PyResult<Option<T>> {
+    match result {
+        Err(error) if is_conversion_error(py, &error) => Ok(None),
+        result => result.map(Some),
     }
 }
 
@@ -55,29 +92,11 @@ pub struct Writer<'a> {
 
 impl Writer<'_> {
     pub fn value(&self, ty: &Type, value: &Bound<'_, PyAny>, out: &mut [u8]) -> Written {
-        macro_rules! integer {
-            ($int:ident) => {
-                match value.extract::<$int>() {
-                    Ok(number) if !value.is_instance_of::<PyBool>() => put(number, out),
-                    _ => Err(Mismatch::of(
-                        format!("a whole number from {} to {} ({})", $int::MIN, $int::MAX, ty.name()),
-                        value,
-                    )),
-                }
-            };
-        }
         match ty.shape() {
             Shape::Scalar(Scalar::Bool) => {
-                put(value.extract::<bool>().map_err(|_| Mismatch::of("True or False", value))?, out)
+                let flag = converted(value.py(), value.extract::<bool>())?;
+                put(flag.ok_or_else(|| Mismatch::of("True or False", value))?, out)
             }
-            Shape::Scalar(Scalar::U8) => integer!(u8),
-            Shape::Scalar(Scalar::U16) => integer!(u16),
-            Shape::Scalar(Scalar::U32) => integer!(u32),
-            Shape::Scalar(Scalar::U64) => integer!(u64),
-            Shape::Scalar(Scalar::I8) => integer!(i8),
-            Shape::Scalar(Scalar::I16) => integer!(i16),
-            Shape::Scalar(Scalar::I32) => integer!(i32),
-            Shape::Scalar(Scalar::I64) => integer!(i64),
             Shape::Scalar(Scalar::F32) => match float(ty, value)? {
                 wide if wide.is_finite() && (wide as f32).is_infinite() => {
                     Err(Mismatch::of(format!("a number from {:e} to {:e} (f32)", f32::MIN, f32::MAX), value))
@@ -85,6 +104,11 @@ impl Writer<'_> {
                 wide => put(wide as f32, out),
             },
             Shape::Scalar(Scalar::F64) => put(float(ty, value)?, out),
+            Shape::Scalar(scalar) => integer(scalar, value, out),
+            Shape::Time(kind) => match scalars::micros(kind, value)? {
+                Ok(micros) => put(micros, out),
+                Err(hint) => Err(Mismatch::of(format!("a {}", kind.name()), value).hint(hint)),
+            },
             Shape::ActorId => put(self.actor_id(value)?, out),
             Shape::Array(item, length) => {
                 let items = items(value, length, length)?;
@@ -101,7 +125,7 @@ impl Writer<'_> {
             }
             Shape::Struct(s) => match (value.cast::<PyDict>(), &s.name) {
                 (Ok(given), _) => self.fields(&s.fields, given, out),
-                _ if let Some((_, given)) = classes::parts(value) => self.fields(&s.fields, &given, out),
+                _ if let Some((_, given)) = classes::parts(value)? => self.fields(&s.fields, &given, out),
                 (_, name) => Err(Mismatch::of(format!("a {name}, or a dict with {}", signature(&s.fields)), value)),
             },
             Shape::Option(some) => self.option(some, value, out),
@@ -117,9 +141,10 @@ impl Writer<'_> {
         if value.is_none() {
             return Ok(ActorId::default());
         }
-        let wrong = |_| Mismatch::of("an actor, such as actors[key], or a ringhold.ActorId", value);
-        let id = value.call_method0(pyo3::intern!(value.py(), "__ringhold_id__")).map_err(wrong)?;
-        let (name, key): (String, Bound<'_, PyAny>) = id.extract().map_err(wrong)?;
+        let wrong = || Mismatch::of("an actor, such as actors[key], or a ringhold.ActorId", value);
+        let method = value.getattr_opt(pyo3::intern!(value.py(), "__ringhold_id__"))?.ok_or_else(wrong)?;
+        let id = converted(value.py(), method.call0())?.ok_or_else(wrong)?;
+        let (name, key): (String, Bound<'_, PyAny>) = id.extract()?;
         let type_id =
             self.names.parse(&name).map_err(|hint| Mismatch::new("an actor type", format!("`{name}`")).hint(hint))?;
         Ok(ActorId::new(type_id, checked_key(&key)?))
@@ -141,7 +166,9 @@ impl Writer<'_> {
         layout.set_len(out, entries.len());
         let (key_type, mut seen) = (layout.columns[0].1, HashSet::new());
         for (slot, (key, value)) in entries.iter().enumerate() {
-            let here = |mismatch: Mismatch| mismatch.within(&format!("[{}]", shown(key)));
+            let here = |mismatch: Mismatch| {
+                shown(key).map_or_else(Mismatch::Raised, |key| mismatch.within(&format!("[{key}]")))
+            };
             let key_bytes = &mut out[layout.offset(0, slot)..][..key_type.size()];
             self.value(key_type, key, key_bytes).map_err(here)?;
             if !seen.insert(key_bytes.to_vec()) {
@@ -169,11 +196,15 @@ impl Writer<'_> {
             return Ok(());
         }
         put(1u32, out)?;
-        match classes::parts(value) {
+        match classes::parts(value)? {
             Some((name, given)) if name == "Some" && given.contains(&some.name).unwrap_or(false) => {
                 self.fields(std::slice::from_ref(some), &given, out).map_err(|wrong| wrong.within(&name))
             }
-            _ => self.value(&some.ty, value, &mut out[some.offset as usize..]),
+            _ => match self.value(&some.ty, value, &mut out[some.offset as usize..]) {
+                // Rows of a data frame mark missing values with `pandas.NA`, `NaT` or NaN.
+                Err(Mismatch::Wrong(_)) if scalars::is_missing(value)? => put(0u32, out),
+                written => written,
+            },
         }
     }
 
@@ -182,7 +213,7 @@ impl Writer<'_> {
         if let Ok(name) = value.cast::<PyString>() {
             return self.variant(e, &name.to_string_lossy(), &none(), out);
         }
-        if let Some((name, given)) = classes::parts(value) {
+        if let Some((name, given)) = classes::parts(value)? {
             return self.variant(e, &name, &given, out);
         }
         // As in JSON: `{"Deposit": {"cents": 5}}`, `{"Ok": 5}`.
@@ -203,7 +234,7 @@ impl Writer<'_> {
 
     pub fn variant(&self, e: &Enum, name: &str, given: &Bound<'_, PyDict>, out: &mut [u8]) -> Written {
         let Some(tag) = e.variants.iter().position(|variant| variant.name == name) else {
-            let wrong = Mismatch::new(one_of(e), format!("`{name}`"));
+            let wrong = Mismatch::new(one_of(e), format!("`{}`", suggest::excerpt(name)));
             return Err(match suggest::nearest(name, e.variants.iter().map(|variant| variant.name.as_str())) {
                 Some(near) => wrong.hint(format!("did you mean `{near}`?")),
                 None => wrong,
@@ -231,7 +262,7 @@ fn wrong_fields(fields: &[Field], given: &Bound<'_, PyDict>) -> Mismatch {
     let unknown = given.keys().iter().map(|name| name.to_string()).find(|name| !is_known(name));
     match (unknown, missing.first()) {
         (Some(name), _) => {
-            let wrong = Mismatch::new(expected, format!("the unknown field `{name}`"));
+            let wrong = Mismatch::new(expected, format!("the unknown field `{}`", suggest::excerpt(&name)));
             match suggest::nearest(&name, missing) {
                 Some(near) => wrong.hint(format!("did you mean `{near}`?")),
                 None => wrong,
@@ -253,29 +284,35 @@ fn one_of(e: &Enum) -> String {
 
 fn items<'py>(value: &Bound<'py, PyAny>, min: usize, max: usize) -> Result<Vec<Bound<'py, PyAny>>, Mismatch> {
     let expected = || format!("a sequence of {}{max} items", if min < max { "up to " } else { "" });
-    let len = value.len().ok().filter(|_| is_sequence(value));
+    let len = if is_sequence(value)? { converted(value.py(), value.len())? } else { None };
     let len = len.ok_or_else(|| Mismatch::of(expected(), value))?;
     if !(min..=max).contains(&len) {
         return Err(Mismatch::new(expected(), format!("one of {len}")));
     }
     let items = value.try_iter().and_then(|items| items.take(len).collect::<PyResult<Vec<_>>>());
-    items.ok().filter(|items| items.len() == len).ok_or_else(|| Mismatch::of(expected(), value))
+    converted(value.py(), items)?.filter(|items| items.len() == len).ok_or_else(|| Mismatch::of(expected(), value))
 }
 
 /// Returns whether it iterates over its values, in an order. Mappings and data frames iterate over their labels.
-fn is_sequence(value: &Bound<'_, PyAny>) -> bool {
-    value.is_instance_of::<PyList>()
-        || value.is_instance_of::<PyTuple>()
-        || !(value.is_instance_of::<PyString>()
-            || value.is_instance_of::<PySet>()
-            || value.is_instance_of::<PyFrozenSet>()
-            || value.cast::<PyMapping>().is_ok()
-            || value.get_type().hasattr(pyo3::intern!(value.py(), "columns")).unwrap_or(false))
+fn is_sequence(value: &Bound<'_, PyAny>) -> PyResult<bool> {
+    if value.is_instance_of::<PyList>() || value.is_instance_of::<PyTuple>() {
+        return Ok(true);
+    }
+    // The check for a mapping can run Python code, and `cast` would drop its exception.
+    Ok(!(value.is_instance_of::<PyString>()
+        || value.is_instance_of::<PySet>()
+        || value.is_instance_of::<PyFrozenSet>()
+        || value.is_instance(value.py().get_type::<PyMapping>().as_any())?
+        || value.get_type().hasattr(pyo3::intern!(value.py(), "columns"))?))
 }
 
 fn text(capacity: usize, value: &Bound<'_, PyAny>, out: &mut [u8]) -> Written {
     let expected = || format!("a str of up to {capacity} bytes in UTF-8");
-    let text = value.cast::<PyString>().ok().and_then(|text| text.to_str().ok());
+    let text = match (value.cast::<PyString>(), value.cast::<PyBytes>()) {
+        (Ok(text), _) => text.to_str().ok(),
+        (_, Ok(bytes)) => str::from_utf8(bytes.as_bytes()).ok(),
+        _ => None,
+    };
     match text.ok_or_else(|| Mismatch::of(expected(), value))? {
         text if text.len() > capacity => Err(Mismatch::new(expected(), format!("{} bytes", text.len()))),
         text if text.contains('\0') => Err(Mismatch::new(expected(), "a zero byte in it".into())),
@@ -286,17 +323,42 @@ fn text(capacity: usize, value: &Bound<'_, PyAny>, out: &mut [u8]) -> Written {
     }
 }
 
+fn integer(ty: Scalar, value: &Bound<'_, PyAny>, out: &mut [u8]) -> Written {
+    let range = ty.range().expect("the caller handles the other scalars");
+    // Extracting 128 bits at once is slower.
+    let exact =
+        if ty.is_signed() { value.extract::<i64>().map(i128::from) } else { value.extract::<u64>().map(i128::from) };
+    let number = match converted(value.py(), exact)? {
+        _ if value.is_instance_of::<PyBool>() => None,
+        None => scalars::whole_number(value)?,
+        number => number,
+    };
+    let Some(number) = number.filter(|number| range.contains(number)) else {
+        return Err(Mismatch::of(
+            format!("a whole number from {} to {} ({})", range.start(), range.end(), ty.name()),
+            value,
+        ));
+    };
+    out[..ty.size()].copy_from_slice(&number.to_le_bytes()[..ty.size()]);
+    Ok(())
+}
+
 fn float(ty: &Type, value: &Bound<'_, PyAny>) -> Result<f64, Mismatch> {
-    let number = value.extract().ok().filter(|_| !value.is_instance_of::<PyBool>());
+    let is_plain = value.is_instance_of::<PyFloat>() || value.is_instance_of::<PyInt>();
+    let is_refused = value.is_instance_of::<PyBool>() || (!is_plain && scalars::is_numpy_time(value)?);
+    let number = if is_refused { None } else { converted(value.py(), value.extract::<f64>())? };
     number.ok_or_else(|| Mismatch::of(format!("a number ({})", ty.name()), value))
 }
 
-fn shown(value: &Bound<'_, PyAny>) -> String {
-    let text = value.repr().map_or_else(|_| format!("a value of {}", value.get_type()), |text| text.to_string());
-    match text.char_indices().nth(SHOWN_MAX) {
+fn shown(value: &Bound<'_, PyAny>) -> PyResult<String> {
+    let text = match converted(value.py(), value.repr())? {
+        Some(text) => text.to_string_lossy().into_owned(),
+        None => format!("a value of {}", value.get_type()),
+    };
+    Ok(match text.char_indices().nth(SHOWN_MAX) {
         Some((end, _)) => format!("{}…", &text[..end]),
         None => text,
-    }
+    })
 }
 
 /// Writes a number. A NaN gets the one pattern that devices use.

@@ -79,6 +79,7 @@ fn help_documents_commands_and_exit_codes() {
     }
     run(folder.path(), &["--version"]).ends(0).prints("ringhold 0.");
     run(folder.path(), &[]).ends(2);
+    run(folder.path(), &["sql", "SELECT 1"]).ends(2).says("python -m ringhold sql");
     run(folder.path(), &["stauts"]).ends(2).says("status");
     run(folder.path(), &["status", "--deadline", "soon"]).ends(2).says("500ms, 5s, 1m");
 }

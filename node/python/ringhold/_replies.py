@@ -1,0 +1,98 @@
+"""The replies to a batch of asks."""
+
+from __future__ import annotations
+
+import operator
+from collections.abc import Iterator
+from functools import cached_property
+from typing import TYPE_CHECKING, Any, overload
+
+from . import _native
+from ._batch import import_numpy
+
+if TYPE_CHECKING:
+    from numpy.typing import NDArray
+
+
+class Replies:
+    """The answers of `ask_many`, in the order of its keys.
+
+    Arrow's readers take it as a table: `_kind` names each reply, and a field is null in the replies that lack it.
+    """
+
+    def __init__(self, answers: _native.Answers, errors: dict[int, Exception] | None = None) -> None:
+        self._answers, self._errors = answers, errors
+
+    def __len__(self) -> int:
+        return len(self._answers)
+
+    @overload
+    def __getitem__(self, row: slice) -> Replies: ...
+    @overload
+    def __getitem__(self, row: int) -> Any: ...
+    def __getitem__(self, row: int | slice) -> Any:
+        """Returns the reply of a row as `ask` does, or raises its error. A slice is a copy."""
+        if isinstance(row, slice):
+            chosen = range(len(self))[row]
+            errors = {chosen.index(old): error for old, error in self.errors.items() if old in chosen}
+            return Replies(self._answers.select(list(chosen)), dict(sorted(errors.items())))
+        row, rows = operator.index(row), len(self)
+        if not -rows <= row < rows:
+            raise IndexError(f"there is no row {row} in {rows} replies")
+        return self._reply(row % rows)
+
+    def __iter__(self) -> Iterator[Any]:
+        return map(self._reply, range(len(self)))
+
+    def __repr__(self) -> str:
+        tags = memoryview(self._answers.tags).cast("i").tolist()
+        counts = [(tags.count(tag), kind) for tag, kind in enumerate(self._answers.kinds)]
+        shown = [f"{count} {kind}" for count, kind in [*counts, (tags.count(-1), "failed")] if count]
+        return f"<Replies: {', '.join(shown) or 'none'}>"
+
+    def __reduce__(self) -> tuple[Any, ...]:
+        schema, type_names, variants = self._answers.parts()
+        return _unpickle, (schema, type_names, bytes(self._answers.tags), list(map(bytes, variants)), self.errors)
+
+    def __arrow_c_array__(self, requested_schema: object = None) -> tuple[object, object]:
+        return self._answers.rows().array()
+
+    def __arrow_c_stream__(self, requested_schema: object = None) -> object:
+        return self._answers.rows().stream()
+
+    @property
+    def errors(self) -> dict[int, Exception]:
+        """The exception of each row that has no reply."""
+        if self._errors is None:
+            self._errors = self._answers.errors()
+        return self._errors
+
+    @cached_property
+    def kind(self) -> NDArray[Any]:
+        """The name of each row's reply, as a NumPy array. It is `""` in rows that have none."""
+        numpy = import_numpy()
+        kinds: NDArray[Any] = numpy.array([*self._answers.kinds, ""])[numpy.frombuffer(self._answers.tags, "i4")]
+        return kinds
+
+    def array(self, kind: str | type, /) -> NDArray[Any]:
+        """Returns the fields of one kind of reply as a read-only structured NumPy array, without a copy.
+
+        It has a row for each key. Rows of another kind, and rows that failed, are zeros.
+        """
+        numpy = import_numpy()
+        memory, dtype = self._answers.variant(kind if isinstance(kind, str) else kind.__name__)
+        fields: NDArray[Any] = numpy.frombuffer(memory, dtype) if len(memory) else numpy.zeros(len(self), dtype)
+        fields.flags.writeable = False
+        return fields
+
+    def _reply(self, row: int) -> Any:
+        if (reply := self._answers.reply(row)) is None:
+            # Many rows can share one exception, whose traceback would otherwise keep growing.
+            raise self.errors[row].with_traceback(None)
+        return reply
+
+
+def _unpickle(
+    schema: str, type_names: list[str], tags: bytes, variants: list[bytes], errors: dict[int, Exception]
+) -> Replies:
+    return Replies(_native.Answers(schema, type_names, tags, variants), errors)
