@@ -1,5 +1,6 @@
 """One demo and one Chromium for all tests, and for each test a page that must not report an error."""
 
+import json
 import os
 import re
 import shutil
@@ -28,6 +29,11 @@ def pytest_addoption(parser):
     parser.addoption("--screenshots", type=Path, help="a folder for pictures of each page")
     parser.addoption("--picture", type=Path, help="where to write the picture for the README")
     parser.addoption("--sources", action="store_true", help="load scripts and styles from the sources, not the binary")
+
+
+def pytest_collection_modifyitems(items):
+    """Runs the test last that kills a node."""
+    items.sort(key=lambda item: "killed" in item.name)
 
 
 class Program:
@@ -83,6 +89,17 @@ def http(pytestconfig, demo, tmp_path):
         server.stop()
 
 
+@pytest.fixture
+def cli(pytestconfig, demo):
+    """Runs a command on the demo's cluster, and returns its result."""
+
+    def run(*arguments):
+        command = [pytestconfig.option.ringhold, *arguments, *demo.flags, "--json", f"--deadline={LIMIT_S}s"]
+        return json.loads(subprocess.run(command, stdout=subprocess.PIPE, check=True).stdout)
+
+    return run
+
+
 @pytest.fixture(scope="session")
 def browser():
     chromium = shutil.which("chromium")
@@ -114,7 +131,7 @@ class Console:
             self.problems.append(message.text)
 
     def _requested(self, request):
-        if urlsplit(request.url)[:2] != urlsplit(self.url)[:2]:
+        if urlsplit(request.url.removeprefix("blob:"))[:2] != urlsplit(self.url)[:2]:
             self.problems.append(f"a request for {request.url}")
 
     def _answered(self, response):

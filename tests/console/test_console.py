@@ -1,5 +1,6 @@
 """The console in Chromium, on the cluster of `ringhold demo --observe`. The last test kills one of its nodes."""
 
+import csv
 import io
 import os
 import re
@@ -170,6 +171,49 @@ def test_an_action_changes_nothing_until_it_is_confirmed(console, page, demo):
     assert "shop" in tenants()
 
 
+def test_a_table_is_paged_and_downloaded(console, page):
+    console.open("actors/airport")
+    first = page.get_by_role("table", name="Actors of airport").get_by_role("link").first
+    expect(region(page, "Table")).to_contain_text("1 to 50 of")
+    expect(button(page, "Previous")).to_be_disabled()
+    before = first.inner_text()
+    button(page, "Next").click()
+    expect(region(page, "Table")).to_contain_text("51 to ")
+    expect(first).not_to_have_text(before)
+
+    page.get_by_role("textbox", name="Filter").fill('_name in ("JFK", "LGA")')
+    button(page, "Apply").click()
+    with page.expect_download() as download:
+        button(page, "Download CSV").click()
+    with download.value.path().open(encoding="utf-8-sig", newline="") as file:
+        assert sorted(row["_name"] for row in csv.DictReader(file)) == ["JFK", "LGA"]
+
+
+def test_an_operator_deletes_an_actor_of_another_tenant_and_finds_that_in_the_log(console, page, cli, tmp_path):
+    cli("cluster", "tenant", "lab", "--yes")
+    cli("cluster", "certificate", "--role=use", "--tenant=lab", "--name=robot", f"--out={tmp_path / 'robot'}")
+    cli("actor", "ask", "account", "sample", '{"Deposit": {"cents": 77}}', f"--tls={tmp_path / 'robot'}")
+
+    console.open("actors/account/sample")
+    expect(region(page, "State")).to_contain_text("does not exist")
+    page.get_by_role("combobox", name="Tenant").select_option("lab")
+    expect(region(page, "State").get_by_role("row", name="balance")).to_contain_text("77")
+    button(page, "Delete actor").click()
+    confirm(page)
+    expect(region(page, "State")).to_contain_text("does not exist")
+
+    page.get_by_role("link", name="Events").click()
+    log = page.get_by_role("table", name="Audit log")
+    expect(log.get_by_role("row", name="Delete actor").first).to_contain_text('"tenant": "lab"')
+    console.review("events")
+    page.get_by_role("link", name="Operate").click()
+    button(page, "Revoke robot").click()
+    confirm(page)
+    expect(page.get_by_role("table", name="Issued certificates").get_by_role("row", name="robot")).to_contain_text(
+        "revoked"
+    )
+
+
 def test_the_role_observe_is_offered_nothing(console, page, http):
     console.open("operate")
     form = page.get_by_role("form", name="Issue certificate")
@@ -186,7 +230,7 @@ def test_the_role_observe_is_offered_nothing(console, page, http):
     expect(page.locator("main :is(button, input, select)")).to_have_count(0)
     console.open("actors/airport/JFK")
     expect(region(page, "State").get_by_role("table")).to_be_visible()
-    expect(region(page, "Ask or tell")).to_contain_text("needs a certificate with the role use")
+    expect(region(page, "Ask or tell")).to_contain_text("a certificate with the role use")
     expect(page.locator("main :is(button, input, select)")).to_have_count(0)
 
 
@@ -224,17 +268,18 @@ def test_the_shards_of_a_killed_node_move_on_the_map(console, page, demo, pytest
     expect(page.get_by_role("article")).to_have_count(3)
     expect(heading).to_have_text("All is well", use_inner_text=True)
     node = page.request.get(f"{demo.url}/console/cluster").json()["nodes"][-1]
-    name = f"Node {node['number']}"
-    expect(owners).to_contain_text(re.compile(f"{name}: [1-9]"))
+    label = f"Node {node['number']}"
+    name = f"{label} ({node['name']})"
+    expect(owners).to_contain_text(re.compile(f"{re.escape(name)}: [1-9]"))
     console.review("cluster")
     drawn = page.get_by_role("application", name="Shard map").get_by_role("img")
-    expect(drawn).to_contain_text(name)
+    expect(drawn).to_contain_text(label)
     before = drawn.inner_html()
 
     os.kill(int(demo.printed(rf"^  node {node['name']} +process (\d+)")[1]), signal.SIGKILL)
     expect(heading).to_have_text(f"{name} does not answer", use_inner_text=True)
     expect(page.get_by_role("article", name=name)).to_contain_text("does not answer")
-    expect(page.get_by_role("list", name="Problems")).to_contain_text(re.compile(name, re.IGNORECASE))
+    expect(page.get_by_role("list", name="Problems")).to_contain_text(name)
     expect(owners).to_contain_text(f"{name}: 0 shards")
     expect(region(page, "Moves")).to_contain_text(f"from {name.lower()}")
     if pytestconfig.option.picture:
@@ -243,8 +288,14 @@ def test_the_shards_of_a_killed_node_move_on_the_map(console, page, demo, pytest
         picture = Image.open(io.BytesIO(page.screenshot(full_page=True))).convert("RGB")
         picture.quantize(method=Image.Quantize.MAXCOVERAGE).save(pytestconfig.option.picture, optimize=True)
     assert drawn.inner_html() != before
-    expect(drawn).not_to_contain_text(name)
+    expect(drawn).not_to_contain_text(label)
     console.review("killed")
+    page.get_by_role("link", name=name).click()
+    expect(heading).to_have_text(name)
+    expect(page.get_by_role("list", name="Problems")).to_contain_text("Restart it")
+    console.review("node")
+    page.get_by_role("link", name="Events").click()
+    expect(page.get_by_role("table", name="Cluster events")).to_contain_text(f"{name} has stopped answering")
 
     console.open("actors/account/after")
     expect(ask(page, "Deposit", cents=9)).to_contain_text('"cents": 9')

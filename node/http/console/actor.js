@@ -1,12 +1,12 @@
 // One actor: its state, its changes since the page was opened, and a form to send it messages.
 
-import { ApiError, get, lines } from "./api.js";
-import { el, fill, prose, section, table } from "./dom.js";
+import { ApiError, get, lines, remove } from "./api.js";
+import { confirmation, el, fill, prose, section, table } from "./dom.js";
 import { messageForm } from "./form.js";
-import { count, json, plural, time } from "./format.js";
+import { count, inline, json, plural, time } from "./format.js";
 import { actorLink, address, explicit, remember } from "./keys.js";
 import { live, once, tablePauseMs } from "./live.js";
-import { may } from "./main.js";
+import { may, ofTenant, session } from "./main.js";
 
 /** @typedef {{key: string | number | bigint, device?: string, handled: number, faults: number, state: any}} Actor */
 /** @typedef {{path: string, from: unknown, to: unknown}} Change */
@@ -22,7 +22,7 @@ const CHANGES_MAX = 12;
  */
 export function valueOf(value, lengthMax) {
   if (typeof value?.type === "string" && Object.keys(value).join() === "type,key") return actorLink(value);
-  const text = typeof value === "string" && value !== "" ? value : (json(value) ?? "nothing");
+  const text = typeof value === "string" && value !== "" ? value : (inline(value) ?? "nothing");
   return el("bdi", { class: "value" }, text.length > lengthMax ? `${text.slice(0, lengthMax)}…` : text);
 }
 
@@ -34,7 +34,7 @@ export function valueOf(value, lengthMax) {
  * @param {string} path
  */
 function readerOf(type, key, path) {
-  const query = new URLSearchParams({ where: `_key = '${explicit(key).replaceAll("'", "''")}'` });
+  const query = ofTenant({ where: `_key = '${explicit(key).replaceAll("'", "''")}'` });
   let isBusy = false;
   let busyUntilMs = 0;
   let length = 0;
@@ -44,7 +44,7 @@ function readerOf(type, key, path) {
     if (!isBusy || performance.now() > busyUntilMs) {
       isBusy = false;
       try {
-        const actor = await get(`${path}?timeout=1s`, signal);
+        const actor = await get(`${path}?${ofTenant({ timeout: "1s" })}`, signal);
         length = json(actor.state).length;
         return actor;
       } catch (error) {
@@ -142,6 +142,25 @@ function stateOf(actor, typed) {
 }
 
 /**
+ * Makes the button that deletes an actor after a confirmation.
+ * @param {string} name
+ * @param {string} path
+ * @param {() => void} done
+ */
+function deleteButton(name, path, done) {
+  const effects = [
+    `Its state in the tenant \`${session.tenant || session.you.tenant}\` is deleted. This cannot be undone.`,
+    "Its timers become dead letters. A later message creates the actor again.",
+  ];
+  const run = async () => {
+    await remove(`${path}?${ofTenant()}`);
+    return ["The actor was deleted."];
+  };
+  const onclick = () => confirmation(() => ({ title: `Delete ${name}`, effects }), run).then(done);
+  return el("button", { onclick }, "Delete actor");
+}
+
+/**
  * @param {HTMLElement} root
  * @param {string[]} parts
  * @param {AbortSignal} signal
@@ -174,11 +193,14 @@ export function show(root, [type, ...segments], signal) {
 
   const state = live(signal, reader.pauseMs, load);
   const about = `The last ${ENTRIES_MAX} changes since this page was opened. One may cover several messages.`;
-  const form = may("use")
-    ? once(signal, typePath, ({ message }) => [messageForm(message, path, state.refresh)])
-    : el("p", { class: "empty" }, prose("Sending messages needs a certificate with the role `use`."));
+  const needs = session.tenant ? `of the tenant \`${session.tenant}\`` : "with the role `use`";
+  const form =
+    may("use") && !session.tenant
+      ? once(signal, typePath, ({ message }) => [messageForm(message, path, state.refresh)])
+      : el("p", { class: "empty" }, prose(`Sending messages needs a token or a certificate ${needs}.`));
+  const deletion = may("use") && el("div", { class: "row end" }, deleteButton(`${type} ${key}`, path, state.refresh));
   const send = section("Ask or tell", "An ask waits for the actor's reply. A tell does not.", form);
   const side = el("div", { class: "stack" }, send, section("History", about, history));
-  const columns = el("div", { class: "columns top" }, section("State", null, state.element), side);
+  const columns = el("div", { class: "columns top" }, section("State", null, state.element, deletion), side);
   root.append(el("nav", { "aria-label": "Breadcrumb" }, trail), title, columns);
 }

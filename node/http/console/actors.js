@@ -1,11 +1,12 @@
 // The actor types, and the table of one type's actors.
 
 import { valueOf } from "./actor.js";
-import { get, lines } from "./api.js";
-import { el, prose, section, table } from "./dom.js";
+import { downloadCsv, get, lines } from "./api.js";
+import { el, failure, fill, prose, section, table } from "./dom.js";
 import { bytes, count, plural, time } from "./format.js";
 import { actorLink, address } from "./keys.js";
 import { live, once, tablePauseMs } from "./live.js";
+import { ofTenant, session } from "./main.js";
 
 /** @typedef {import("./form.js").Field} Field */
 /**
@@ -20,7 +21,7 @@ import { live, once, tablePauseMs } from "./live.js";
  */
 /** @typedef {{name: string, about: string, state: {Struct?: {size: number, fields: Field[]}}}} Schema */
 
-const ROWS_MAX = 50;
+const PAGE_ROWS = 50;
 const FIELD_BYTES_MAX = 1024;
 const TEXT = { autocomplete: "off", autocapitalize: "off", spellcheck: "false" };
 
@@ -40,8 +41,9 @@ export function show(root, [type], signal) {
   }
   const types = live(signal, 2000, async (signal) => [typeTable(await get("/console/types", signal))]);
   const about = "An actor has a type, a key and a private state. It handles one message at a time.";
+  const totals = session.cluster?.other_tenants.length ? " These figures include all tenants." : "";
   const open = once(signal, "/actors", (/** @type {Schema[]} */ all) => [opener(all.map(({ name }) => name))]);
-  root.append(el("h1", null, "Actors"), section("Types", about, types.element), openSection(open));
+  root.append(el("h1", null, "Actors"), section("Types", about + totals, types.element), openSection(open));
 }
 
 /** @param {Totals[]} types */
@@ -118,6 +120,9 @@ function typePage(schema, signal) {
   const { small, large } = fieldsOf(schema);
   const numeric = small.find(({ ty }) => typeof ty === "string" && /^[UIF]\d/.test(ty));
   const example = pathOf(numeric?.name ?? "_handled");
+  const tablePath = `/tables/${encodeURIComponent(schema.name)}`;
+  const saved = el("div", { class: "problem", role: "status" });
+  let page = 0;
   let query = new URLSearchParams(location.hash.replace(/^[^?]*/, ""));
   const where = el("input", { ...TEXT, value: query.get("where"), placeholder: `${example} > 0 and _faults = 0` });
   const sort = el("input", { ...TEXT, value: query.get("sort"), placeholder: `${example} desc` });
@@ -125,6 +130,7 @@ function typePage(schema, signal) {
   /** @param {Event} event */
   function apply(event) {
     event.preventDefault();
+    page = 0;
     query = new URLSearchParams(
       [
         ["where", where.value],
@@ -152,16 +158,52 @@ function typePage(schema, signal) {
     return el("button", { class: "sorter", "aria-label": `Sort by ${title}`, onclick }, title, arrow);
   }
 
+  /**
+   * Makes the parameters that select and order the actors.
+   * @param {Record<string, string>} more
+   */
+  function selection(more) {
+    const chosen = [...query].filter(([name, text]) => text && ["where", "sort"].includes(name));
+    return ofTenant({ ...more, ...Object.fromEntries(chosen) });
+  }
+
+  /**
+   * Makes a button that goes to another page of the table.
+   * @param {string} text
+   * @param {number} to
+   * @param {number} pages
+   */
+  function pager(text, to, pages) {
+    const onclick = () => {
+      page = to;
+      rows.refresh();
+    };
+    return el("button", { disabled: to < 0 || to >= pages, onclick }, text);
+  }
+
+  async function download() {
+    fill(saved, el("p", { class: "muted" }, "Reading the table…"));
+    try {
+      await downloadCsv(`${tablePath}?${selection({ format: "csv" })}`, `${schema.name}.csv`, signal);
+      fill(saved);
+    } catch (error) {
+      fill(saved, failure(error));
+    }
+  }
+
   /** @param {AbortSignal} signal */
   async function load(signal) {
     const filter = query.get("where");
-    const request = new URLSearchParams({ sort: query.get("sort") || "_key", limit: String(ROWS_MAX) });
-    if (filter) request.set("where", filter);
+    // A table has no offset, so the rows of the earlier pages are read too.
+    const request = selection({ sort: "_key", limit: String((page + 1) * PAGE_ROWS) });
     const names = small.map(({ name }) => `,\`${name}\``);
     if (large.length) request.set("columns", `_key,_name,_handled,_faults${names.join("")}`);
-    const { rows, headers } = await lines(`/tables/${encodeURIComponent(schema.name)}?${request}`, signal);
+    const { rows: all, headers } = await lines(`${tablePath}?${request}`, signal);
     const matching = Number(headers.get("ringhold-matching"));
-    const shown = matching > rows.length ? `The first ${rows.length} of ` : "";
+    const pages = Math.ceil(matching / PAGE_ROWS);
+    page = Math.max(0, Math.min(page, pages - 1));
+    const rows = all.slice(page * PAGE_ROWS);
+    const shown = pages > 1 ? `${count(page * PAGE_ROWS + 1)} to ${count(all.length)} of ` : "";
     const at = time(Number(headers.get("ringhold-at-us")));
     const without = large.length > 0 && ` Too large for a table: ${large.map(({ name }) => name).join(", ")}.`;
     const empty = filter ? "No actor matches the filter." : "There are none yet. Open one above and send it a message.";
@@ -169,17 +211,19 @@ function typePage(schema, signal) {
     return [
       el("p", { class: "about" }, `${shown}${plural(matching, "actor")}, at ${at}.`, without),
       table(columns, rows, { caption: `Actors of ${schema.name}`, key: (row) => row._key, empty }),
+      pages > 1 && el("div", { class: "row end" }, pager("Previous", page - 1, pages), pager("Next", page + 1, pages)),
     ];
   }
 
   const rows = live(signal, tablePauseMs, load);
   const labels = [el("label", { class: "grow" }, "Filter", where), el("label", null, "Sort", sort)];
-  const form = el("form", { class: "row query", onsubmit: apply }, labels, el("button", null, "Apply"));
+  const save = el("button", { type: "button", onclick: download }, "Download CSV");
+  const form = el("form", { class: "row query", onsubmit: apply }, labels, el("button", null, "Apply"), save);
   const about = "Filter and sort as with `ringhold actor list`. The more actors, the less often it is refreshed.";
   return [
     el("p", { class: "about" }, prose(schema.about)),
     openSection(opener([schema.name])),
-    section("Table", prose(about), form, el("div", { class: "rows" }, rows.element)),
+    section("Table", prose(about), form, saved, el("div", { class: "rows" }, rows.element)),
   ];
 }
 

@@ -2,6 +2,21 @@
 
 import { json } from "./format.js";
 
+/** The gateway's URL. Behind a proxy it may have a path. */
+const BASE = new URL("..", import.meta.url);
+const TOKEN_ITEM = `token ${BASE.pathname}`;
+
+/** Returns whether this tab has signed in. */
+export function hasToken() {
+  return sessionStorage.getItem(TOKEN_ITEM) !== null;
+}
+
+/** @param {string | null} token */
+export function setToken(token) {
+  if (token === null) sessionStorage.removeItem(TOKEN_ITEM);
+  else sessionStorage.setItem(TOKEN_ITEM, token);
+}
+
 /** A request that failed. `status` is 0 if `ringhold http` itself did not answer. */
 export class ApiError extends Error {
   /**
@@ -34,12 +49,14 @@ export function parse(text) {
 /**
  * Sends a request and reads its whole answer. Throws an `ApiError`, or the signal's reason.
  * @param {string} path
- * @param {RequestInit} options
+ * @param {RequestInit & {headers?: Record<string, string>}} options
  */
 async function request(path, options) {
+  const token = sessionStorage.getItem(TOKEN_ITEM);
+  const headers = { ...options.headers, ...(token ? { authorization: `Bearer ${token}` } : {}) };
   let response, text;
   try {
-    response = await fetch(path, { cache: "no-store", ...options });
+    response = await fetch(new URL(`.${path}`, BASE), { cache: "no-store", ...options, headers });
     text = await response.text();
   } catch {
     options.signal?.throwIfAborted();
@@ -47,6 +64,8 @@ async function request(path, options) {
   }
   if (response.ok) return { text, headers: response.headers };
   const details = response.headers.get("content-type")?.includes("json") ? parse(text).error : undefined;
+  // Only a proxy answers like this.
+  if (!details && response.status >= 502) throw new ApiError(0, "`ringhold http` does not answer.");
   throw new ApiError(response.status, details?.message ?? `HTTP status ${response.status}`, details);
 }
 
@@ -80,6 +99,27 @@ export async function post(path, body, signal, headers) {
   const options = { method: "POST", body: json(body), headers: { "content-type": "application/json", ...headers } };
   const { text } = await request(path, { ...options, signal });
   return text ? parse(text) : null;
+}
+
+/**
+ * Deletes a resource.
+ * @param {string} path
+ */
+export async function remove(path) {
+  await request(path, { method: "DELETE" });
+}
+
+/**
+ * Saves a table as a CSV file for spreadsheets. Nothing is saved unless the table is complete.
+ * @param {string} path
+ * @param {string} name
+ * @param {AbortSignal} signal
+ */
+export async function downloadCsv(path, name, signal) {
+  const { text } = await request(path, { signal });
+  const href = URL.createObjectURL(new Blob(["\ufeff", text], { type: "text/csv" }));
+  Object.assign(document.createElement("a"), { href, download: name }).click();
+  setTimeout(() => URL.revokeObjectURL(href), 60000);
 }
 
 /**

@@ -64,7 +64,10 @@ export function chart(title, { timesUs, stepUs }, lines, format) {
   return el("figure", { class: "chart" }, el("h3", null, title), picture, el("ul", { class: "samples" }, keys));
 }
 
-/** @typedef {{what: string, us: number, pattern: number}} Part `pattern` is from 0 to 5. */
+/** @typedef {{what: string, us: number, pattern: number}} Part `pattern` is one of `PATTERNS`. */
+
+/** @type {Record<string, number>} A phase of a message has the same pattern in the slowest asks and in traces. */
+export const PATTERNS = { Handled: 0, Queued: 1, Committed: 2, HeldBack: 3, Undivided: 4 };
 
 /**
  * Draws consecutive parts of a duration. The adjacent text must give the same information.

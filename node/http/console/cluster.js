@@ -2,6 +2,7 @@
 
 import { el, fill, prose, section, table } from "./dom.js";
 import { bytes, count, duration, plural } from "./format.js";
+import { nodeName } from "./live.js";
 import { watchCluster } from "./main.js";
 import { movesCard, nodeSymbol, shardMap } from "./shards.js";
 
@@ -10,15 +11,16 @@ import { movesCard, nodeSymbol, shardMap } from "./shards.js";
  * tenant's certificate gets no devices and owners.
  * @typedef {{
  *   name: string, leader: number | null, agreed: boolean, lease: string | null, limited: string | null,
- *   you: {role: string, tenant: string},
- *   problems: {severity: "warning" | "error", text: string}[],
+ *   you: {role: string, tenant: string}, holder: string, other_tenants: string[],
+ *   outage: {what: string, remedy: string} | null,
+ *   problems: {severity: "warning" | "error", text: string, node: number | null}[],
  *   nodes: Member[], devices: Device[],
  *   owners: {device: number | null, shards: Ranges}[],
  *   moving: Move | null, planned: Move[], balancer_waits: string | null,
  * }} Cluster
  * @typedef {{
  *   number: number, name: string, address: string, zone: string | null, release: string, role: string | null,
- *   draining: boolean, answers: boolean, why: string | null, state: string, shards: number | null,
+ *   draining: boolean, answers: boolean, is_heard: boolean, why: string | null, state: string, shards: number | null,
  *   uptime_ms: number | null, asks_p50_us: number | null, asks_p99_us: number | null,
  * }} Member
  * @typedef {{
@@ -58,17 +60,17 @@ export function show(root, _parts, signal) {
  * Summarizes the cluster's health in a few words.
  * @param {Cluster} cluster
  */
-function headline({ agreed, nodes, problems }) {
+function headline({ outage, nodes, problems }) {
+  if (outage) return outage.what;
   const silent = nodes.filter((node) => !node.answers).map((node) => node.number);
-  if (silent.length === 1) return `Node ${silent[0]} does not answer`;
+  if (silent.length === 1) return `Node ${nodeName(silent[0])} does not answer`;
   if (silent.length > 1) return `${silent.length} of ${nodes.length} nodes do not answer`;
-  if (!agreed) return "The cluster has no quorum";
   return problems.length ? `${plural(problems.length, "thing needs", "things need")} attention` : "All is well";
 }
 
 /** @param {Cluster} cluster */
 function summary(cluster) {
-  const { nodes, devices, problems } = cluster;
+  const { nodes, devices, problems, outage } = cluster;
   /** @param {"actors" | "memory_bytes" | "handled_per_s"} figure */
   const sum = (figure) =>
     devices.some((device) => device[figure] !== null)
@@ -76,32 +78,42 @@ function summary(cluster) {
       : null;
   const answering = nodes.filter((node) => node.answers).length;
   const warning = problems.length > 0 || answering < nodes.length || !cluster.agreed;
-  const tone = problems.some(({ severity }) => severity === "error") ? "error" : warning ? "warning" : "good";
+  const tone = outage || problems.some(({ severity }) => severity === "error") ? "error" : warning ? "warning" : "good";
   const about =
     "An actor is a small piece of state, such as one account, that handles its messages one at a time. " +
     "A cluster spreads actors over its nodes, and takes each message to the right one.";
-  const answers = { "Nodes that answer": `${answering} of ${nodes.length}` };
+  const isQuiet = problems.length === 0 && !cluster.limited;
+  const lead = outage
+    ? el("p", { class: "remedy" }, prose(outage.remedy))
+    : el("p", { class: "about" }, isQuiet ? about : !cluster.limited && "All actors are available.");
+  // Nodes that answer but have no quorum serve nothing, so their count would mislead.
+  const answers = cluster.agreed ? { "Nodes that answer": `${answering} of ${nodes.length}` } : { Quorum: "lost" };
   const figures = facts({
     ...answers,
     Actors: count(sum("actors")),
     "Messages a second": count(sum("handled_per_s")),
     Memory: bytes(sum("memory_bytes")),
-    Leader: cluster.leader === null ? "none" : `node ${cluster.leader}`,
+    Leader: cluster.leader === null ? "none" : `node ${nodeName(cluster.leader)}`,
     Lease: cluster.lease?.replace(/000ms$/, " s") ?? "–",
   });
   const title = el("h1", null, el("span", { class: "if-stale" }, "Last known: "), headline(cluster));
+  return el(
+    "section",
+    { class: `card summary ${tone}`, "aria-label": "Summary" },
+    el("div", { class: "stack", "aria-live": "polite" }, title, lead),
+    cluster.limited ? facts(answers) : figures,
+    cluster.limited && el("p", { class: "notice" }, prose(LIMITED)),
+    problemList(problems),
+  );
+}
+
+/** @param {Cluster["problems"]} problems */
+export function problemList(problems) {
   const labels = { warning: "Warning: ", error: "Error: " };
   const items = problems.map(({ severity, text }) =>
     el("li", { class: `notice ${severity}` }, el("b", null, labels[severity]), prose(text)),
   );
-  return el(
-    "section",
-    { class: `card summary ${tone}`, "aria-label": "Summary" },
-    el("div", { class: "stack", "aria-live": "polite" }, title, el("p", { class: "about" }, about)),
-    cluster.limited ? facts(answers) : figures,
-    cluster.limited && el("p", { class: "notice" }, prose(LIMITED)),
-    items.length > 0 && el("ul", { class: "problems", "aria-label": "Problems" }, items),
-  );
+  return items.length > 0 && el("ul", { class: "problems", "aria-label": "Problems" }, items);
 }
 
 /**
@@ -121,7 +133,7 @@ export function facts(figures) {
 function nodesCard(cluster) {
   const about =
     "A node is one process. Its devices, a GPU or CPU threads each, run the actors. The leader gives every node a " +
-    "short lease; if one runs out, other nodes take over from their copies of its checkpoints.";
+    "short lease; if one runs out, other nodes take over from their replicas of its checkpoints.";
   return section(
     "Nodes",
     about,
@@ -134,7 +146,7 @@ function nodesCard(cluster) {
  * @param {Member} node
  */
 export function nodeState(node) {
-  const tone = !node.answers ? "error" : node.draining ? "warning" : "good";
+  const tone = !node.answers ? "error" : node.draining || !node.is_heard ? "warning" : "good";
   const text = !node.answers ? "does not answer" : node.draining ? (node.shards ? "draining" : "drained") : node.state;
   return el("span", { class: `badge ${tone}` }, text);
 }
@@ -144,11 +156,10 @@ export function nodeState(node) {
  * @param {Member} node
  */
 function nodeRow(cluster, node) {
-  const name = `Node ${node.number}`;
-  const devices = cluster.devices.filter((device) => device.node === node.number);
+  const name = `Node ${nodeName(node.number)}`;
   const uptime = node.uptime_ms !== null && `uptime ${duration(node.uptime_ms * 1000)}`;
   const zone = node.zone && `zone ${node.zone}`;
-  const details = [node.name, node.address, zone, node.role !== "leader" && node.role, node.release, uptime];
+  const details = [node.address, zone, node.role !== "leader" && node.role, node.release, uptime];
   const asks = `Asks: p50 ${duration(node.asks_p50_us)}, p99 ${duration(node.asks_p99_us)}`;
   return el(
     "article",
@@ -156,14 +167,24 @@ function nodeRow(cluster, node) {
     el(
       "div",
       { class: "row" },
-      el("h3", null, nodeSymbol(node.number), name),
+      el("h3", null, nodeSymbol(node.number), el("a", { href: `#/nodes/${node.number}` }, name)),
       nodeState(node),
       cluster.leader === node.number && el("span", { class: "badge" }, "leader"),
       node.asks_p99_us !== null && el("small", { class: "asks" }, asks),
     ),
     el("small", null, details.filter(Boolean).join(" · ")),
-    table(DEVICE_COLUMNS, devices, { caption: `Devices of ${name}`, key: (row) => row.number, empty: "No devices." }),
+    deviceTable(cluster, node),
   );
+}
+
+/**
+ * @param {Cluster} cluster
+ * @param {Member} node
+ */
+export function deviceTable(cluster, node) {
+  const devices = cluster.devices.filter((device) => device.node === node.number);
+  const caption = `Devices of node ${nodeName(node.number)}`;
+  return table(DEVICE_COLUMNS, devices, { caption, key: (row) => row.number, empty: "No devices." });
 }
 
 /** @param {Device} device */
@@ -173,7 +194,9 @@ function inbox({ inbox_used: used, inbox_slots: slots }) {
 
 /** @param {Device} device */
 function copies({ replicas, in_sync: inSync }) {
-  const lines = replicas.map((node) => el("div", null, `node ${node}`, !inSync.includes(node) && " (behind)"));
+  const lines = replicas.map((node) =>
+    el("div", null, `node ${nodeName(node)}`, !inSync.includes(node) && " (behind)"),
+  );
   return lines.length ? lines : "none";
 }
 
@@ -193,5 +216,5 @@ const DEVICE_COLUMNS = [
   { title: "Inbox", numeric: true, cell: inbox },
   { title: "Wait p99", numeric: true, cell: (device) => duration(device.wait_p99_us) },
   { title: "Checkpoint", numeric: true, cell: checkpointAge },
-  { title: "Copies on", cell: copies },
+  { title: "Replicas on", cell: copies },
 ];

@@ -191,8 +191,25 @@ function list(lines) {
  * @param {Record<string, unknown>} parameters
  * @returns {Promise<boolean>} Whether the action was done, once the dialog is closed.
  */
-export async function confirmAction(action, parameters) {
+export function confirmAction(action, parameters) {
   const path = `/console/operate/${action}`;
+  const run = async (/** @type {Preview} */ { token }) => (await post(path, { ...parameters, token })).said;
+  return confirmation(() => post(`${path}/preview`, parameters), run);
+}
+
+/**
+ * @typedef {{
+ *   title: string, effects: string[], warnings?: string[], command?: string, token?: string, nothing_to_do?: boolean,
+ * }} Preview
+ */
+
+/**
+ * Shows a preview in a dialog, and runs the action once it is confirmed.
+ * @param {() => Preview | Promise<Preview>} describe
+ * @param {(preview: Preview) => Promise<string[]>} run Returns the outcome.
+ * @returns {Promise<boolean>} Whether the action was done, once the dialog is closed.
+ */
+export async function confirmation(describe, run) {
   const title = el("h2", { id: "dialog-title" }, "Preview");
   const body = el("div", { "aria-live": "polite" }, el("p", { class: "muted" }, "Asking the cluster…"));
   const close = el("button", { onclick: () => dialog.close() }, "Cancel");
@@ -209,10 +226,11 @@ export async function confirmAction(action, parameters) {
   let done = false;
   let started = false;
   try {
-    const preview = await post(`${path}/preview`, parameters);
+    const preview = await describe();
     fill(title, prose(preview.title));
     const command = [el("p", { class: "muted" }, "On the command line:"), el("pre", null, preview.command)];
-    fill(body, list(preview.effects), preview.command ? command : null);
+    const warnings = (preview.warnings ?? []).map((text) => el("p", { class: "notice warning" }, prose(text)));
+    fill(body, warnings, list(preview.effects), preview.command ? command : null);
     if (!preview.nothing_to_do) {
       confirm.hidden = false;
       await Promise.race([closed, event("click", confirm)]);
@@ -223,8 +241,8 @@ export async function confirmAction(action, parameters) {
       close.textContent = "Hide";
       close.focus();
       fill(body, el("p", { class: "notice" }, "Working… This can take minutes. The outcome will be shown here."));
-      const { said } = await post(path, { ...parameters, token: preview.token });
-      fill(body, el("p", { class: "notice good" }, "Done."), list(said));
+      const said = await run(preview);
+      fill(body, el("p", { class: warnings.length ? "notice warning" : "notice good" }, "Done."), list(said));
       done = true;
     }
   } catch (error) {

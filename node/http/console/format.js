@@ -50,28 +50,29 @@ export function bytes(value) {
 }
 
 /**
- * Formats microseconds: `250 µs`, `3.1 s`.
+ * Formats microseconds: `250 µs`, `3.1 s`, `4 min 40 s`.
  * @param {Figure} us
  */
 export function duration(us) {
+  const s = Math.floor(Number(us ?? 0) / 1e6);
+  if (s >= 86400) return `${Math.floor(s / 86400)} d ${Math.floor(s / 3600) % 24} h`;
+  if (s >= 3600) return `${Math.floor(s / 3600)} h ${Math.floor(s / 60) % 60} min`;
+  if (s >= 60) return `${Math.floor(s / 60)} min ${s % 60} s`;
   return scaled(us, [
     ["µs", 1],
     ["ms", 1e3],
     ["s", 1e6],
-    ["min", 60e6],
-    ["h", 3600e6],
-    ["d", 86400e6],
   ]);
 }
 
 /**
- * Formats microseconds since 1970 as local time, with the date unless it is today.
+ * Formats microseconds since 1970 as local time with its zone, and with the date unless it is today.
  * @param {Figure} atUs
  */
 export function time(atUs) {
   if (atUs === null || atUs === undefined) return UNKNOWN;
   const at = new Date(Number(atUs) / 1000);
-  const clock = at.toLocaleTimeString("en-GB");
+  const clock = at.toLocaleTimeString("en-GB", { timeZoneName: "short" });
   if (at.toDateString() === new Date().toDateString()) return clock;
   return `${at.toLocaleDateString("en-GB", { dateStyle: "medium" })}, ${clock}`;
 }
@@ -85,4 +86,13 @@ export function time(atUs) {
 export function json(value, indent) {
   const raw = /** @type {any} */ (JSON).rawJSON;
   return JSON.stringify(value, (_, part) => (typeof part === "bigint" ? raw(String(part)) : part), indent);
+}
+
+/**
+ * Writes a value as JSON in one line, which can wrap between its items.
+ * @param {unknown} value
+ * @returns {string | undefined}
+ */
+export function inline(value) {
+  return json(value, 1)?.replace(/,\n */g, ", ").replace(/\n */g, "");
 }

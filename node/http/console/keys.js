@@ -39,13 +39,14 @@ export function address(...typeAndKey) {
 }
 
 /**
- * Makes a link to an actor's page. An actor of another tenant has no page, and is only named.
+ * Makes a link to an actor's page. An actor of another tenant than the chosen one has no page, and is only named.
  * @param {ActorId} actor
  */
 export function actorLink({ type, key, tenant }, withType = true) {
   const plain = String(key).replace(/^number:/, "");
   const text = typedKeys.get(`${type} ${plain}`) ?? plain;
   const name = [withType && `${type} `, el("bdi", { class: "key" }, text)];
-  if (tenant && tenant !== (session.you.tenant ?? "default")) return el("span", null, name, ` of tenant ${tenant}`);
+  if (tenant && tenant !== (session.tenant || session.you.tenant))
+    return el("span", null, name, ` of tenant ${tenant}`);
   return el("a", { href: address(type, text) }, name);
 }

@@ -2,7 +2,7 @@
 
 import { get } from "./api.js";
 import { confirmAction, el, prose, section, table } from "./dom.js";
-import { json, plural, time } from "./format.js";
+import { inline, plural, time } from "./format.js";
 import { actorLink } from "./keys.js";
 import { lacking, live, place } from "./live.js";
 import { may } from "./main.js";
@@ -28,7 +28,7 @@ const LETTERS_MAX = 25;
 function messageOf(letter) {
   const sender = el("small", null, `From ${letter.from ?? "a client"}; became a dead letter on ${place(letter)}`);
   if (letter.message === null) return ["It cannot be decoded.", sender];
-  return [el("bdi", { class: "value" }, json(letter.message)), sender];
+  return [el("bdi", { class: "value" }, inline(letter.message)), sender];
 }
 
 /**

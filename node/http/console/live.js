@@ -88,11 +88,12 @@ export function refusal(error) {
 }
 
 /**
- * Returns the name of a node that is given by its number.
- * @param {number | string} node
+ * Names a node as all pages do: `3 (c)`.
+ * @param {number | string} node Its number or its name.
  */
-function nodeName(node) {
-  return session.cluster?.nodes.find(({ number }) => number === node)?.name ?? String(node);
+export function nodeName(node) {
+  const found = session.cluster?.nodes.find(({ number, name }) => number === node || name === node);
+  return found?.name ? `${found.number} (${found.name})` : String(node);
 }
 
 /**

@@ -5,11 +5,14 @@
 
 import * as actor from "./actor.js";
 import * as actors from "./actors.js";
-import { ApiError, get, poll } from "./api.js";
+import { ApiError, get, hasToken, poll, setToken } from "./api.js";
 import * as cluster from "./cluster.js";
 import { el, failure, fill, prose } from "./dom.js";
+import * as events from "./events.js";
 import { time } from "./format.js";
+import { signInForm, signOutButton } from "./login.js";
 import * as messages from "./messages.js";
+import * as node from "./node.js";
 import * as operate from "./operate.js";
 import { recordOwners } from "./shards.js";
 import * as trace from "./trace.js";
@@ -19,11 +22,14 @@ import * as trace from "./trace.js";
 
 const ROLES = ["observe", "use", "operate"];
 const ANSWER_WITHIN_MS = 8000;
+const TENANT_ITEM = `tenant ${location.pathname}`;
 
 /** The latest answer of the cluster. No view is shown before the first. */
 export const session = {
   you: /** @type {Cluster["you"]} */ ({ role: "observe", tenant: "default" }),
   cluster: /** @type {Cluster | null} */ (null),
+  /** The other tenant whose actors an operator has chosen to see; empty for the own one. */
+  tenant: sessionStorage.getItem(TENANT_ITEM) ?? "",
 };
 
 const answers = new EventTarget();
@@ -37,6 +43,14 @@ let leave = new AbortController();
  */
 export function may(role) {
   return ROLES.indexOf(session.you.role) >= ROLES.indexOf(role);
+}
+
+/**
+ * Makes the parameters of a request about the actors of the chosen tenant.
+ * @param {Record<string, string>} parameters
+ */
+export function ofTenant(parameters = {}) {
+  return new URLSearchParams(session.tenant ? { ...parameters, tenant: session.tenant } : parameters);
 }
 
 /**
@@ -67,6 +81,7 @@ async function refresh(signal) {
     answer = await get("/console/cluster", AbortSignal.any([signal, AbortSignal.timeout(ANSWER_WITHIN_MS)]));
   } catch (error) {
     if (signal.aborted) return;
+    if (error instanceof ApiError && error.status === 401) return showSignIn(error);
     silentSinceUs ||= askedUs;
     showSilence(error);
     return;
@@ -75,12 +90,47 @@ async function refresh(signal) {
   silentSinceUs = 0;
   session.cluster = answer;
   session.you = answer.you;
+  if (!answer.other_tenants.includes(session.tenant)) session.tenant = "";
   recordOwners(answer, answeredUs);
-  fill(part("banner"));
+  events.recordEvents(answer, answeredUs);
+  // The page Cluster leads with the outage itself.
+  const isOverview = /^#?\/?$/.test(location.hash);
+  const outage = answer.outage &&
+    !isOverview && [el("b", null, `${answer.outage.what}. `), prose(answer.outage.remedy)];
+  fill(part("banner"), outage && el("p", { class: "notice error" }, outage));
   document.body.classList.remove("stale");
   const { role, tenant } = answer.you;
-  fill(part("you"), answer.name && [el("b", null, answer.name), " · "], `role ${role} · tenant ${tenant}`);
+  const holder = hasToken() && [el("bdi", null, answer.holder), " · "];
+  fill(part("you"), answer.name && [el("b", null, answer.name), " · "], holder, `role ${role} · tenant ${tenant}`);
+  fill(part("choices"), answer.other_tenants.length > 0 && tenantChoice(answer), hasToken() && signOutButton());
   answers.dispatchEvent(new Event("answer"));
+}
+
+/** @param {Cluster} cluster */
+function tenantChoice({ you, other_tenants: others }) {
+  /** @param {Event} event */
+  const onchange = (event) => {
+    session.tenant = /** @type {HTMLSelectElement} */ (event.currentTarget).value;
+    sessionStorage.setItem(TENANT_ITEM, session.tenant);
+    route();
+  };
+  const options = ["", ...others].map((value) =>
+    el("option", { value, "data-key": value, selected: value === session.tenant }, `Actors of ${value || you.tenant}`),
+  );
+  return el("select", { "aria-label": "Tenant whose actors are shown", onchange }, options);
+}
+
+/**
+ * Replaces everything that the last token has shown.
+ * @param {ApiError} refusal
+ */
+function showSignIn(refusal) {
+  leave.abort();
+  session.cluster = null;
+  document.body.classList.remove("stale");
+  for (const id of ["banner", "you", "choices"]) fill(part(id));
+  part("main").replaceChildren(signInForm(hasToken() ? refusal : null));
+  setToken(null);
 }
 
 /** @param {unknown} error */
@@ -89,8 +139,20 @@ function showSilence(error) {
   const what = error instanceof ApiError && error.status === 0 ? "`ringhold http`" : "The cluster";
   const headline = el("b", null, prose(`${what} does not answer, since ${time(silentSinceUs)}.`));
   const old = answeredUs ? ` The data below is old: it is from ${time(answeredUs)}.` : null;
+  const remedy = what === "The cluster" ? " No actor can be reached. Restart the nodes" : " Restart it";
   const why = reason ? el("small", null, prose(reason)) : null;
-  fill(part("banner"), el("p", { class: "notice error" }, headline, old, " This page keeps trying.", why));
+  fill(
+    part("banner"),
+    el(
+      "p",
+      { class: "notice error" },
+      headline,
+      `${remedy}, or check the network.`,
+      old,
+      " This page keeps trying.",
+      why,
+    ),
+  );
   document.body.classList.add("stale");
 }
 
@@ -104,6 +166,8 @@ function viewOf(page, parts) {
   if (page === "") return cluster;
   if (page === "actors") return parts.length < 2 ? actors : actor;
   if (page === "messages") return parts[0] === "traces" && parts[1] ? trace : messages;
+  if (page === "nodes") return node;
+  if (page === "events") return events;
   if (page === "operate") return operate;
   throw new Error(`The console has no page “${page}”. Choose one above.`);
 }

@@ -1,7 +1,7 @@
 // The traffic of messages: rates and latency, the busiest actors, traces, the slowest asks, and dead letters.
 
 import { get } from "./api.js";
-import { bar, chart, legend } from "./chart.js";
+import { PATTERNS, bar, chart, legend } from "./chart.js";
 import { el, prose, section, table } from "./dom.js";
 import { count, duration, time } from "./format.js";
 import { actorLink } from "./keys.js";
@@ -10,13 +10,10 @@ import { lacking, live, place } from "./live.js";
 
 /** @typedef {{type: string, key: string, node: number | string, device: string | null}} Located */
 /** @typedef {{at_us: number, took_us: number, failed: boolean}} Timed */
-/** @typedef {{client: string, parts: {what: string, us: number}[], meanwhile: string[], trace: string | null}} Why */
+/** @typedef {{client: string, parts: {kind: string, what: string, us: number}[], meanwhile: string[], trace: string | null}} Why */
 /** @typedef {Located & Timed & Why} SlowAsk */
 
 const ROWS_MAX = 10;
-const PATTERNS = 6;
-/** @type {Map<string, number>} A part of an ask's time has the same pattern in all bars. */
-const patterns = new Map();
 
 /** @param {string} text */
 function empty(text) {
@@ -77,11 +74,7 @@ function traceTable({ traces }) {
 
 /** @param {SlowAsk} ask */
 function slowAsk(ask) {
-  const parts = ask.parts.map((part) => {
-    const pattern = patterns.get(part.what) ?? patterns.size % PATTERNS;
-    patterns.set(part.what, pattern);
-    return { ...part, pattern };
-  });
+  const parts = ask.parts.map((part) => ({ ...part, pattern: PATTERNS[part.kind] }));
   const trace = ask.trace && el("a", { href: `#/messages/traces/${ask.trace}` }, "Show its trace");
   const where = el("span", { class: "muted" }, `at ${time(ask.at_us)} on ${place(ask)}, from ${ask.client}`);
   return el(

@@ -4,6 +4,7 @@ import { get, poll } from "./api.js";
 import { LIMITED, facts, nodeState } from "./cluster.js";
 import { confirmAction, el, failure, fill, prose, section, table } from "./dom.js";
 import { bytes, count, time } from "./format.js";
+import { lacking, nodeName } from "./live.js";
 import { may, session, watchCluster } from "./main.js";
 import { describeMove, nodeSymbol } from "./shards.js";
 
@@ -16,6 +17,14 @@ import { describeMove, nodeSymbol } from "./shards.js";
  * @typedef {{name: string, value: string, about: string, rule: string, fixed: boolean}} Setting
  * @typedef {{name: string, quota: Amounts, uses: Amounts}} Tenant
  * @typedef {Record<"actors" | "memory_bytes" | "messages_per_s", number | null>} Amounts
+ */
+/**
+ * The answer of `/console/issued`.
+ * @typedef {{issued: Issued[], silent: import("./live.js").Silent}} Records
+ * @typedef {{
+ *   serial: string, name: string, is_token: boolean, grant: {tenant: string, role: string} | null, issued: string,
+ *   by: string, expires_s: number | null,
+ * }} Issued
  */
 /** @typedef {import("./cluster.js").Cluster} Cluster */
 /** @typedef {import("./dom.js").Child} Child */
@@ -36,6 +45,8 @@ export function show(root, _parts, signal) {
   root.append(el("h1", null, "Operate"), top, problem, rest);
   /** @type {Facts | undefined} */
   let known;
+  /** @type {Records | undefined} */
+  let records;
   const draw = () => {
     const { cluster } = session;
     if (!cluster) return;
@@ -46,11 +57,13 @@ export function show(root, _parts, signal) {
     }
     const right = el("div", { class: "stack" }, rebalanceCard(cluster), known && backupCard(known));
     fill(top, roleNote(), el("div", { class: "columns" }, drainCard(cluster), right));
-    if (known) fill(rest, settingsCard(known), tenantsCard(known), certificatesCard(known));
+    if (known) fill(rest, settingsCard(known), tenantsCard(known), certificatesCard(known, records));
   };
   const load = async () => {
     try {
       known = await get("/console/operate", signal);
+      draw();
+      if (may("operate") && !session.cluster?.limited) records = await get("/console/issued", signal);
       problem.hidden = true;
       draw();
     } catch (error) {
@@ -66,8 +79,8 @@ export function show(root, _parts, signal) {
 function roleNote() {
   if (may("operate")) return el("p", { class: "about" }, "Each action shows a preview before it runs.");
   const text =
-    `This console has the role \`${session.you.role}\`, so it is read-only. Actions need the role \`operate\`: ` +
-    "start `ringhold http` with `--tls` and such a certificate.";
+    `This console has the role \`${session.you.role}\`, so it is read-only. Actions need a token or a ` +
+    "certificate with the role `operate`.";
   return el("p", { class: "notice" }, prose(text));
 }
 
@@ -130,20 +143,24 @@ function controls(cell) {
   return may("operate") ? [{ title: el("span", { class: "unseen" }, "Action"), numeric: true, cell }] : [];
 }
 
+/** @param {import("./cluster.js").Member} node */
+export function drainButton({ number, draining }) {
+  const name = draining ? `Undo the drain of node ${number}` : `Drain node ${number}`;
+  return button(draining ? "Undo" : "Drain", "drain", { node: number, undo: draining }, name);
+}
+
 /** @param {Cluster} cluster */
 function drainCard({ nodes }) {
   /** @type {import("./dom.js").Column<import("./cluster.js").Member>[]} */
   const columns = [
-    { title: "Node", cell: (node) => [nodeSymbol(node.number), `${node.number} · ${node.name}`] },
+    {
+      title: "Node",
+      cell: (node) => [nodeSymbol(node.number), el("a", { href: `#/nodes/${node.number}` }, nodeName(node.number))],
+    },
     { title: "State", cell: nodeState },
     { title: "Shards", numeric: true, cell: (node) => count(node.shards) },
   ];
-  columns.push(
-    ...controls((/** @type {import("./cluster.js").Member} */ { number, draining }) => {
-      const name = draining ? `Undo the drain of node ${number}` : `Drain node ${number}`;
-      return button(draining ? "Undo" : "Drain", "drain", { node: number, undo: draining }, name);
-    }),
-  );
+  columns.push(...controls(drainButton));
   const about = "Drain a node before maintenance: it gets no more shards, and the next rebalance moves its own away.";
   return section("Drain", about, table(columns, nodes, { caption: "Nodes", key: (node) => node.number }));
 }
@@ -223,8 +240,36 @@ function ownCertificate({ subject, role, tenant, serial, expires_s: expiresS }) 
   return facts({ Subject: subject, Role: role, Tenant: tenant, "Serial number": serial, Expires: expires ?? "–" });
 }
 
-/** @param {Facts} facts */
-function certificatesCard({ certificate, revoked, files }) {
+/**
+ * @param {Records} records
+ * @param {Facts["revoked"]} revoked
+ */
+function issuedTable({ issued, silent }, revoked) {
+  /** @param {Issued} row */
+  const control = ({ serial, name, expires_s: expiresS }) => {
+    if (revoked.some((one) => one.serial === serial)) return "revoked";
+    if (expiresS !== null && expiresS * 1000 < Date.now()) return "expired";
+    return button("Revoke", "revoke", { serial }, `Revoke ${name}`);
+  };
+  /** @type {import("./dom.js").Column<Issued>[]} */
+  const columns = [
+    { title: "Holder", cell: ({ name, serial }) => [el("bdi", null, name), el("small", null, serial)] },
+    { title: "Kind", cell: (row) => (row.is_token ? "token" : "certificate") },
+    { title: "Role", cell: ({ grant }) => (grant ? [grant.role, el("small", null, `tenant ${grant.tenant}`)] : "–") },
+    { title: "Issued", cell: (row) => [time(Date.parse(row.issued) * 1000), el("small", null, `by ${row.by}`)] },
+    { title: "Expires", cell: (row) => time(row.expires_s && row.expires_s * 1e6) },
+    ...controls(control),
+  ];
+  const options = { caption: "Issued certificates", empty: "The nodes have no record of any." };
+  const rows = table(columns, issued, { ...options, key: (row) => row.serial });
+  return [el("h3", null, "Issued"), ...lacking(silent), el("div", { class: "history", tabindex: 0 }, rows)];
+}
+
+/**
+ * @param {Facts} facts
+ * @param {Records | undefined} records
+ */
+function certificatesCard({ certificate, revoked, files }, records) {
   const roles = ["observe", "use", "operate"].map((role) => el("option", null, role));
   /** @type {import("./dom.js").Column<Facts["revoked"][0]>[]} */
   const columns = [
@@ -245,6 +290,7 @@ function certificatesCard({ certificate, revoked, files }) {
       field("Tenant", "tenant", { value: "default", required: true }),
       field("Name", "name", { placeholder: "dashboard" }),
     ]),
+    records && issuedTable(records, revoked),
     el("h3", null, "Revoked"),
     table(columns, revoked, { caption: "Revoked certificates", key: (row) => row.serial, empty: "None is revoked." }),
     form("Revoke certificate", "revoke", [field("Serial number", "serial", { required: true, size: 34 })]),

@@ -4,6 +4,7 @@
 
 import { el, fill, section, svg } from "./dom.js";
 import { count, plural, time } from "./format.js";
+import { nodeName } from "./live.js";
 
 /** @typedef {import("./cluster.js").Cluster} Cluster */
 /** @typedef {import("./cluster.js").Ranges} Ranges */
@@ -45,7 +46,7 @@ function expand(ranges) {
 
 /** @param {Owner} owner */
 function ownerName(owner) {
-  return owner ? `node ${owner.node} (device ${owner.device})` : "no device";
+  return owner ? `node ${nodeName(owner.node)}, device ${owner.device}` : "no device";
 }
 
 /**
@@ -54,7 +55,7 @@ function ownerName(owner) {
  */
 function describeWay(from, to) {
   if (!from || from.device !== to?.device) return `from ${ownerName(from)} to ${ownerName(to)}`;
-  return `from node ${from.node} to node ${to.node}, which took over device ${to.device}`;
+  return `from node ${nodeName(from.node)} to node ${nodeName(to.node)}, which took over device ${to.device}`;
 }
 
 /**
@@ -122,7 +123,7 @@ export function nodeSymbol(node) {
 function classify(cluster) {
   const nodes = cluster.nodes.map((node) => {
     const shards = NUMBERS.filter((shard) => owners[shard]?.node === node.number);
-    const text = `Node ${node.number}: ${plural(shards.length, "shard")}${node.answers ? "" : ", does not answer"}`;
+    const text = `Node ${nodeName(node.number)}: ${plural(shards.length, "shard")}${node.answers ? "" : ", does not answer"}`;
     return { shards, text, look: node.answers ? nodeLook(node.number) : markLook("silent") };
   });
   const recentUs = Date.now() * 1000 - MARKED_US;

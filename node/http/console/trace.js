@@ -1,7 +1,7 @@
 // One trace as a waterfall: the path of a message and of its consequences through nodes, queues and handlers.
 
 import { get } from "./api.js";
-import { bar, legend } from "./chart.js";
+import { PATTERNS, bar, legend } from "./chart.js";
 import { el, section } from "./dom.js";
 import { duration, plural, time } from "./format.js";
 import { actorLink } from "./keys.js";
@@ -25,10 +25,10 @@ import { lacking, live, place } from "./live.js";
 /** @typedef {{span: Span, depth: number, children: Span[]}} Step */
 
 const VERBS = { ask: "Ask", message: "Message to", handler: "Handler of" };
-const HELD = { what: "held back", pattern: 3 };
-const WAITING = { what: "on its way and in the queue", pattern: 1 };
-const HANDLER = { what: "in the handler", pattern: 0 };
-const OPEN = { what: "the rest, such as a commit", pattern: 2 };
+const HELD = { what: "held back", pattern: PATTERNS.HeldBack };
+const WAITING = { what: "on its way and in the queue", pattern: PATTERNS.Queued };
+const HANDLER = { what: "in the handler", pattern: PATTERNS.Handled };
+const OPEN = { what: "the rest, such as a commit", pattern: PATTERNS.Committed };
 const INDENT_MAX = 8;
 
 /**

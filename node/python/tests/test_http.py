@@ -59,7 +59,8 @@ def test_a_generated_client_asks_tells_and_reads(cluster, tmp_path, monkeypatch)
 
         assert call("inspect", "http/é").state.balance == 741_000
         assert call("count", where="balance = 741000").count == 1
-        assert [row.field_name for row in call("table", where="balance = 741000")] == ["http/é"]
+        rows = call("table", where="balance = 741000", format_=models.TableFormat.JSON)
+        assert [row.field_name for row in rows] == ["http/é"]
         assert call("ask", "much too long", body=deposit).error.kind == models.ErrorKind.INVALID
         assert "account" in [each.name for each in module("api.cluster.list_types").sync(client=client)]
 

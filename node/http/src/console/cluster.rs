@@ -136,6 +136,7 @@ impl Sample {
             "role": (!is_outline).then_some(node.role),
             "draining": node.draining,
             "answers": answers,
+            "is_heard": is_outline || !report::is_silent(node),
             "why": self.health.silent.get(&node.number).map(explain),
             "state": if is_outline && answers { "up".into() } else { report::node_state(node) },
             "heard_ms": node.heard_ms,
@@ -216,16 +217,19 @@ impl Sample {
 
     /// Lists silent nodes, other errors and warnings. Most come from the same checks as `ringhold health`.
     fn problems(&self, owners: &[Owned], is_outage: bool, expires_s: Option<u64>) -> Value {
-        let (mut errors, mut warnings) = (report::verdict(&self.cluster, None).reasons, Vec::<String>::new());
-        let mut silent = Vec::new();
+        // Each problem comes with the node that it concerns, if there is one.
+        let mut errors: Vec<(String, Option<NodeNumber>)> =
+            report::verdict(&self.cluster, None).reasons.into_iter().map(|reason| (reason, None)).collect();
+        let (mut silent, mut warnings) = (Vec::new(), Vec::new());
         for node in &self.cluster.nodes {
             let named = node_name(node);
             if self.health.silent.contains_key(&node.number) {
-                silent.push(format!(
+                let text = format!(
                     "{named} does not answer at {}. Restart it, or remove it with `ringhold node remove {}` if it is \
                      permanently lost",
                     node.address, node.number
-                ));
+                );
+                silent.push((text, Some(node.number)));
             }
             for reason in self.health.answered.get(&node.number).iter().flat_map(|health| &health.ready.reasons) {
                 // A problem that every node reports belongs to the cluster, and not to any of them.
@@ -233,28 +237,33 @@ impl Sample {
                 let is_common =
                     answered.len() > 1 && answered.values().all(|other| other.ready.reasons.contains(reason));
                 let (severity, text) = Severity::decode(reason);
-                let text =
-                    if is_common { format!("{text} (reported by all nodes)") } else { format!("{named}: {text}") };
+                let problem = if is_common {
+                    (format!("{text} (reported by all nodes)"), None)
+                } else {
+                    (format!("{named}: {text}"), Some(node.number))
+                };
                 let is_error = matches!(severity, Severity::Error) || (is_common && is_outage);
-                let list = if is_error { &mut errors } else { &mut warnings };
-                if !list.contains(&text) {
-                    list.push(text);
+                let list: &mut Vec<_> = if is_error { &mut errors } else { &mut warnings };
+                if !list.contains(&problem) {
+                    list.push(problem);
                 }
             }
         }
         if let shards @ 1.. = unowned_shards(owners) {
-            errors.push(format!("no device owns {}: `ringhold cluster plan` shows why", counted(shards, "shard")));
+            errors.push((
+                format!("no device owns {}: `ringhold cluster plan` shows why", counted(shards, "shard")),
+                None,
+            ));
         }
         let now_s = RealNetwork.wall_us() / 1_000_000;
         if let Some(expires_s) = expires_s.filter(|expires_s| *expires_s < now_s + EXPIRY_WARNING_S) {
-            warnings.push(format!(
-                "the console's certificate or token expires at {} UTC: issue another",
-                utc(expires_s * 1_000_000)
-            ));
+            let expires = utc(expires_s * 1_000_000);
+            warnings.push((format!("the console's certificate expires at {expires} UTC: issue another"), None));
         }
-        let errors = silent.iter().chain(&errors).map(|text| ("error", text));
-        let all = errors.chain(warnings.iter().map(|text| ("warning", text)));
-        all.map(|(severity, text)| json!({"severity": severity, "text": sentence(text)})).collect()
+        let errors = silent.iter().chain(&errors).map(|problem| ("error", problem));
+        let all = errors.chain(warnings.iter().map(|problem| ("warning", problem)));
+        all.map(|(severity, (text, node))| json!({"severity": severity, "text": sentence(text), "node": node}))
+            .collect()
     }
 }
 

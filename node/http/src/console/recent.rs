@@ -78,7 +78,7 @@ fn slow_ask(ask: &SlowAsk, keys: &Keys) -> Value {
         "device": ask.device,
         "client": ask.client,
         "failed": ask.failed,
-        "parts": ask.parts.iter().map(|(part, us)| json!({"what": part.what(), "us": us})).collect::<Value>(),
+        "parts": ask.parts.iter().map(|(part, us)| json!({"kind": part, "what": part.what(), "us": us})).collect::<Value>(),
         "meanwhile": ask.meanwhile,
         "trace": ask.trace.map(|id| format!("{id:032x}")),
     });

@@ -68,7 +68,7 @@ fn page(http: &Http) {
         assert!(text == fs::read_to_string(folder.join(&name)).unwrap(), "{name}");
         bytes += text.len();
     }
-    assert!(bytes < 180_000, "{bytes}");
+    assert!(bytes < 150_000, "{bytes}");
     let page = http.send("GET", "/", "Accept: text/html,*/*\r\n", "");
     let policy = page.header("content-security-policy").unwrap();
     assert!(policy.starts_with("default-src 'none'") && policy.contains("frame-ancestors 'none'"), "{policy}");
