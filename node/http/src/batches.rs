@@ -117,7 +117,7 @@ fn array(text: &str) -> Result<impl Iterator<Item = Item> + use<>, Error> {
 /// Splits text into JSON values. They need no line breaks between them, which `curl -d @FILE` removes.
 fn sequence(text: &str) -> impl Iterator<Item = Item> {
     let mut values = Deserializer::from_str(text).into_iter::<IgnoredAny>();
-    let (mut line, mut counted, mut end) = (1, 0, 0);
+    let (mut line, mut counted, mut end) = (1_usize, 0_usize, 0_usize);
     std::iter::from_fn(move || {
         let skipped = values.next()?;
         let start = text.len() - text[end..].trim_start_matches([' ', '\t', '\r', '\n']).len();

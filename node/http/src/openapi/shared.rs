@@ -92,11 +92,14 @@ fn problem(schemas: &mut Schemas) -> Value {
 
 fn actor_type() -> Value {
     let texts = ["name", "about", "key", "type_id", "layout_hash"].map(|name| (name, text()));
-    let counts = ["state_bytes", "message_bytes", "reply_bytes", "threads_per_actor", "actors", "handled", "faults"];
+    let counts = ["state_bytes", "message_bytes", "reply_bytes", "threads_per_actor"];
+    let hidden = json!({"type": ["integer", "null"], "description": "Null for tenants other than `default`."});
+    let totals = ["actors", "handled", "faults"].map(|name| (name, hidden.clone()));
     let layouts = ["state", "message", "reply"].map(|name| (name, json!({"description": "The binary layout."})));
     let others =
         [("version", json!({"type": ["integer", "null"]})), ("examples", array(json!({"description": "A message."})))];
-    let mut schema = object(texts.into_iter().chain(counts.map(|name| (name, count()))).chain(layouts).chain(others));
+    let mut schema =
+        object(texts.into_iter().chain(counts.map(|name| (name, count()))).chain(totals).chain(layouts).chain(others));
     schema["description"] = "An actor type, with the counters of one node.".into();
     schema["additionalProperties"] = true.into();
     schema

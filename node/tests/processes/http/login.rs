@@ -77,6 +77,8 @@ fn tenants_and_roles(http: &Http, node: &Node, till: &str, bank: &str) {
     assert_eq!(deposit(&till, 5)["Balance"]["cents"], 5);
     assert_eq!(deposit(&bank, 700)["Balance"]["cents"], 700);
     assert_eq!(http.send("GET", "/tables/account?columns=balance", &till, "").lines(), [json!({"balance": 5})]);
+    let actors = |token: &str| http.send("GET", "/actors/account", token, "").json(200)["actors"].take();
+    assert!(actors(&till).is_null() && actors(&bank).is_u64(), "a tenant sees no count that includes others");
     http.send("GET", "/tables/account?tenant=default", &till, "").fails(403, "denied", "`shop`");
     http.send("GET", "/tables/account?tenant=shop", &bank, "").fails(403, "denied", "`operate`");
     http.send("POST", &format!("{ASK}?tenant=shop"), &till, "Read").json(200);
