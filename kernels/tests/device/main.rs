@@ -30,6 +30,7 @@ mod actors;
 mod askers;
 mod full;
 mod hosts;
+mod keys;
 mod large;
 mod lone;
 mod measured;

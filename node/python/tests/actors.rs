@@ -331,3 +331,47 @@ pub mod mail_account {
         ctx.reply(Reply::Balance { cents: state.balance });
     }
 }
+
+/// A ticket that is keyed by a UUID.
+#[ringhold::actor(key = Uuid)]
+pub mod ticket {
+    pub struct State {
+        pub uses: u32,
+        pub by: Uuid,
+    }
+
+    pub enum Message {
+        Use { by: Uuid },
+    }
+
+    pub enum Reply {
+        Used,
+    }
+
+    pub fn handle(state: &mut State, message: Message, ctx: &mut Context) {
+        let Message::Use { by } = message;
+        *state = State { uses: state.uses + 1, by };
+        ctx.reply(Reply::Used);
+    }
+}
+
+/// A seat that is keyed by its number.
+#[ringhold::actor(key = u64)]
+pub mod seat {
+    pub struct State {
+        pub times: u32,
+    }
+
+    pub enum Message {
+        Take,
+    }
+
+    pub enum Reply {
+        Taken { key: u64, times: u32 },
+    }
+
+    pub fn handle(state: &mut State, _message: Message, ctx: &mut Context) {
+        state.times += 1;
+        ctx.reply(Reply::Taken { key: ctx.key(), times: state.times });
+    }
+}

@@ -4,7 +4,7 @@ use proc_macro2::TokenStream;
 use quote::quote;
 
 use super::compile;
-use crate::ir::{ExprKind, Float, Function, Int, Module, Statement, Ty};
+use crate::ir::{ExprKind, Float, Function, Int, KeyType, Module, Statement, Ty};
 
 fn module(helpers: TokenStream, body: TokenStream) -> syn::Result<Module> {
     compile(
@@ -219,4 +219,32 @@ fn a_type_of_the_module_shadows_a_time_type() {
     };
     let module = accepted(own, quote!(let days = Duration::from_secs(1).days;));
     assert_eq!(type_of(&module, "days"), Ty::Int(Int::U8));
+}
+
+#[test]
+fn a_text_key_is_declared_and_never_becomes_a_bare_id() {
+    let keyed = |key: TokenStream, body: TokenStream| {
+        let module = quote! {
+            pub mod probe {
+                const BYTES: u32 = 40;
+                pub struct State { pub friend: ActorId }
+                pub enum Message { Read }
+                pub fn handle(state: &mut State, message: Message, ctx: &mut Context) { #body }
+            }
+        };
+        compile(quote!(key = #key, name = "probe"), module, Vec::new()).map_err(|(errors, _)| messages(&errors).join("; "))
+    };
+    let to_itself = quote!(ctx.send(id(ctx.key()), Message::Read););
+    for (key, expected) in [(quote!(u64), KeyType::U64), (quote!(Text<BYTES>), KeyType::Text(40)), (quote!(Uuid), KeyType::Uuid)] {
+        assert_eq!(keyed(key, to_itself.clone()).map(|module| module.key), Ok(expected));
+    }
+    for (key, body, expected) in [
+        (quote!(Text<256>), quote!(), "1 to 255 bytes"),
+        (quote!(u32), quote!(), "invalid type of keys"),
+        (quote!(Uuid), quote!(state.friend = id(ctx.key());), "an `ActorId` cannot hold"),
+        (quote!(Text<8>), quote!(ctx.send(id(""), Message::Read);), "invalid key"),
+    ] {
+        let Err(error) = keyed(key, body) else { panic!("accepted, but expected: {expected}") };
+        assert!(error.contains(expected), "{error}");
+    }
 }

@@ -5,6 +5,7 @@ mod columns;
 mod errors;
 mod filters;
 mod formats;
+mod keys;
 mod model;
 mod times;
 

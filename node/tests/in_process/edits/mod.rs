@@ -2,6 +2,7 @@
 
 mod actors;
 mod cluster;
+mod keys;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::SeqCst};

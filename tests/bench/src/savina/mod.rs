@@ -45,6 +45,8 @@ enum Section {
     Cases,
     /// The cost of telemetry in the Savina cases.
     Telemetry,
+    /// The cost of `Text` and `Uuid` keys.
+    Keys,
     /// Ask round trips from another thread.
     Ask,
     /// Asks and tells through QUIC.
@@ -74,6 +76,10 @@ pub fn run(arguments: &Arguments) -> Result<(), Failure> {
             }
             Section::Telemetry => {
                 telemetry::run(quick, &mut report);
+                Ok(())
+            }
+            Section::Keys => {
+                ours::keys::run(quick, &mut report);
                 Ok(())
             }
             Section::Ask => {

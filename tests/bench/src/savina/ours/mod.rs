@@ -1,6 +1,7 @@
 //! The cases on Ringhold's CPU device, run as an embedding program runs it: one thread per worker, in this process.
 
 pub mod actors;
+pub mod keys;
 
 use std::hint::spin_loop;
 use std::sync::{Arc, OnceLock};
@@ -60,6 +61,7 @@ pub fn register(registry: &mut Registry) -> Result<(), Error> {
     registry.register::<driver::Actor>()?;
     registry.register::<brief::Actor>()?;
     registry.register::<echo::Actor>()?;
+    keys::register(registry)?;
     registry.register::<creator::Actor>()?;
     registry.register::<idle::Actor>()?;
     Ok(())

@@ -1,0 +1,92 @@
+"""Typed keys, and the warnings for types that declare none."""
+
+import subprocess
+import sys
+import uuid
+
+import numpy as np
+import pyarrow as pa
+import pytest
+
+import ringhold
+
+# Two texts with the same 64-bit FNV-1a hash.
+FIRST, SECOND = "8yn0iYCKYHlIj4-BwPqk", "GReLUrM4wMqfg9yzV3KQ"
+
+
+def rows_of(cluster, name, where):
+    with cluster.snapshot() as now:
+        return list(now.table(name, where=where))
+
+
+def test_a_text_key_reaches_one_actor_from_every_kind_of_column_and_comes_back(custom):
+    accounts, keys = custom.actors("mail_account"), ["F", "007", "10001", "name:01", "zoë@example.com"]
+    for column in (keys, np.array(keys), pa.array(keys)):
+        accounts.ask_many(column, "Deposit", cents=1_000)
+    assert [accounts[key].ask("Deposit", cents=1).cents for key in keys] == [3_001] * len(keys)
+    assert sorted(row["_name"] for row in rows_of(custom, "mail_account", "balance = 3001")) == sorted(keys)
+    assert accounts["007"].state() == accounts.State(balance=3_001)
+    assert repr(accounts["007"]) == "<ringhold actor mail_account['007']>"
+
+
+@pytest.mark.parametrize("key", [10001, "", "x" * 41, "a\0b", None])
+def test_a_key_of_another_type_is_refused(custom, key):
+    accounts = custom.actors("mail_account")
+    with pytest.raises(ringhold.MessageError):
+        accounts[key]
+    for column in ([key], pa.array([key])):
+        with pytest.raises(ringhold.MessageError, match="row 0"):
+            accounts.tell_many(column, "Read")
+
+
+def test_colliding_keys_are_not_merged(custom):
+    accounts = custom.actors("mail_account")
+    assert accounts[FIRST].ask("Deposit", cents=5).cents == 5
+    for call in (lambda: accounts[SECOND].ask("Deposit", cents=7), accounts[SECOND].state):
+        with pytest.raises(ringhold.Error) as refused:
+            call()
+        assert refused.value.code == "key_collision"
+    assert accounts[FIRST].ask("Read").cents == 5
+
+
+def test_every_spelling_of_a_uuid_is_one_actor(custom):
+    tickets, key = custom.actors("ticket"), uuid.UUID("123e4567-e89b-12d3-a456-426614174000")
+    tickets.ask_many([key, key.hex], "Use", by=key)
+    tickets.ask_many(pa.array([str(key).upper()]), "Use", by=pa.array([key.hex]))
+    assert tickets[key].state() == tickets.State(uses=3, by=str(key))
+    assert [row["_name"] for row in rows_of(custom, "ticket", "uses = 3")] == [str(key)]
+
+
+def test_a_u64_key_is_a_number_however_it_is_given(custom):
+    seats = custom.actors("seat")
+    for keys in ([31024], ["31024"], np.array([31024]), pa.array(["31024"])):
+        seats.ask_many(keys, "Take")
+    assert seats["31024"].ask("Take") == seats.Taken(key=31024, times=5)
+    assert [(row["_key"], row["_name"]) for row in rows_of(custom, "seat", "times = 5")] == [(31024, None)]
+    with pytest.raises(ringhold.MessageError, match="not a number"):
+        seats["0y"]
+
+
+WARNS = """
+import warnings
+import numpy, ringhold
+
+with ringhold.start(timeout=60) as cluster, warnings.catch_warnings(record=True) as warned:
+    warnings.simplefilter("always")
+    accounts, counters = cluster.actors("account"), cluster.actors("counter")
+    accounts.tell_many(["JFK", 10001, 65], "Read")
+    accounts["10001"], accounts["F"], accounts["name:01"]
+    counters.tell_many(numpy.array(["GE", "007"]), "Read")
+for warning in warned:
+    if warning.category is UserWarning:
+        print(str(warning.message).partition(" is ambiguous")[0])
+"""
+
+
+def test_an_ambiguous_untyped_name_warns_once_for_each_type():
+    printed = subprocess.run([sys.executable, "-c", WARNS], check=True, stdout=subprocess.PIPE, text=True).stdout
+    assert printed.splitlines() == [
+        'the key "10001" of `account`',
+        'the key "name:01" of `account`',
+        'the key "007" of `counter`',
+    ]
