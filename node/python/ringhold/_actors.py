@@ -4,13 +4,14 @@ from __future__ import annotations
 
 import copy
 import json
+import uuid
 from typing import TYPE_CHECKING, Any, Self
 
 from . import _batch, _native
 from ._replies import Replies
 from ._values import ActorId, Record, attributes_of
 
-Key = int | str | bytes
+Key = int | str | bytes | uuid.UUID
 Message = str | Record | dict[str, Any]
 
 
@@ -45,18 +46,18 @@ class BaseActor:
 
     def __init__(self, actor_type: _native.ActorType, key: Key) -> None:
         self._type = actor_type
-        self._key = _native.key_number(key)
+        self._key = actor_type.key(key)
 
     @property
     def id(self) -> ActorId:
         """This actor as replies and states name it."""
-        return ActorId(self._type.name, self._key)
+        return ActorId(self._type.name, self._key.number)
 
-    def __ringhold_id__(self) -> tuple[str, int]:
-        return self._type.name, self._key
+    def __ringhold_id__(self) -> tuple[str, int | str]:
+        return self._type.name, self._key.value
 
     def __repr__(self) -> str:
-        return f"<ringhold actor {self._type.name}[{_native.key_name(self._key) or self._key!r}]>"
+        return f"<ringhold actor {self._type.name}[{self._key.value!r}]>"
 
 
 class Actor(BaseActor):

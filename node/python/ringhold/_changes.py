@@ -46,7 +46,7 @@ class Change:
 
     @property
     def actors(self) -> list[int]:
-        """The keys of its rows, or of the actors that are deleted or unmatched."""
+        """The `_key` of its rows, or of the actors that are deleted or unmatched."""
         return self._native.keys
 
     @property

@@ -12,6 +12,12 @@ from typing import Any, ClassVar
 from . import _native
 
 
+class _Name(int):
+    """A key that was given as text. A type that declares its key reads that text differently."""
+
+    text: str | bytes
+
+
 @dataclasses.dataclass(frozen=True, slots=True, init=False, repr=False)
 class ActorId:
     """An actor as a value in a message or a state: the name of its type, and its key as a number."""
@@ -21,13 +27,17 @@ class ActorId:
 
     def __init__(self, type: str, key: int | str | bytes) -> None:
         object.__setattr__(self, "type", type)
-        object.__setattr__(self, "key", _native.key_number(key))
+        number = _native.key_number(key)
+        if isinstance(key, str | bytes):
+            name = _Name(number)
+            name.text, number = key, name
+        object.__setattr__(self, "key", number)
 
     def __repr__(self) -> str:
         return f"ActorId({self.type!r}, {_native.key_name(self.key) or self.key!r})"
 
-    def __ringhold_id__(self) -> tuple[str, int]:
-        return self.type, self.key
+    def __ringhold_id__(self) -> tuple[str, int | str | bytes]:
+        return self.type, self.key.text if isinstance(self.key, _Name) else self.key
 
 
 class _RecordType(type):
@@ -102,6 +112,8 @@ def _named(ty: Any) -> Iterator[tuple[str, Any]]:
         case {"Array": [item, _]}:
             yield from _named(item)
         case {"Struct": {"name": name, "fields": fields}}:
+            # A state's name ends with the type of its key.
+            name = "State" if name.startswith("State<") else name
             # Only a built-in type has a field "0".
             if name.isidentifier() and all(field["name"] != "0" for field in fields):
                 yield name, _class("", name, fields)

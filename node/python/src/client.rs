@@ -9,19 +9,20 @@ use pyo3::IntoPyObjectExt;
 use pyo3::exceptions::PyValueError;
 use pyo3::prelude::*;
 use pyo3::types::PyDict;
-use ringhold_actor::id::{ActorId, Key};
+use ringhold_actor::id::ActorId;
 use ringhold_actor::json::TypeNames;
 use ringhold_actor::schema::Schema;
 use ringhold_actor::suggest;
-use ringhold_client::client::dynamic::with_name;
+use ringhold_client::client::dynamic::{check_owner, with_name};
 use ringhold_client::client::{AskError, Client, Error, Options};
 use ringhold_wire::network::RealNetwork;
 use ringhold_wire::tls::{Files, Identity, Role};
-use ringhold_wire::wire::{Key64, NamedActor};
+use ringhold_wire::wire::NamedActor;
 
 use crate::call::{Call, Spawned};
 use crate::process::{Local, Process};
 use crate::session::{Learned, Session};
+use crate::values::keys::{self, Key};
 use crate::{errors, values};
 
 /// Longer times, such as `math.inf`, are cut to this, which a clock can still add.
@@ -163,8 +164,16 @@ impl ActorType {
         self.ask_deadline
     }
 
-    fn id(&self, key: u64) -> ActorId {
-        ActorId::new(self.schema().type_id(), Key(key))
+    /// Returns a message's receiver and payload.
+    fn encode(
+        &self,
+        key: &Key,
+        message: &Bound<'_, PyAny>,
+        fields: &Bound<'_, PyDict>,
+    ) -> PyResult<(ActorId, Vec<u8>)> {
+        let mut payload = values::message(&self.schema().message, message, fields, self.names())?;
+        key.0.write(&self.schema().message, &mut payload);
+        Ok((ActorId::new(self.schema().type_id(), key.0.key), payload))
     }
 }
 
@@ -186,12 +195,16 @@ impl ActorType {
         ringhold_actor::json::schema_to_text(self.schema())
     }
 
-    fn ask(&self, key: u64, message: &Bound<'_, PyAny>, fields: &Bound<'_, PyDict>) -> PyResult<Call> {
-        let payload = values::message(&self.schema().message, message, fields, self.names())?;
-        let (client, to, limit, learned) = (self.client()?, self.id(key), self.ask_deadline, self.learned.clone());
+    fn key(&self, value: &Bound<'_, PyAny>) -> PyResult<Key> {
+        keys::of_schema(self.schema(), value).map(Key)
+    }
+
+    fn ask(&self, key: &Key, message: &Bound<'_, PyAny>, fields: &Bound<'_, PyDict>) -> PyResult<Call> {
+        let (to, payload) = self.encode(key, message, fields)?;
+        let (client, key, limit, learned) = (self.client()?, key.0.clone(), self.ask_deadline, self.learned.clone());
         let work = async move { client.ask_raw(to, &payload, limit).await };
         let finish = move |py: Python<'_>, reply: Result<Vec<u8>, AskError>| {
-            let name = || format!("`{}` {}", learned.schema.name, to.key);
+            let name = || format!("`{}` {key}", learned.schema.name);
             let reply = reply.map_err(|error| errors::of_ask(py, &with_name(error, name())))?;
             values::read(py, &learned.schema.reply, &reply, &learned.names)
         };
@@ -199,9 +212,9 @@ impl ActorType {
     }
 
     /// Sends a message if there is room. If not, returns the call that waits for room.
-    fn tell(&self, key: u64, message: &Bound<'_, PyAny>, fields: &Bound<'_, PyDict>) -> PyResult<Option<Call>> {
-        let payload = values::message(&self.schema().message, message, fields, self.names())?;
-        let (client, to) = (self.client()?, self.id(key));
+    fn tell(&self, key: &Key, message: &Bound<'_, PyAny>, fields: &Bound<'_, PyDict>) -> PyResult<Option<Call>> {
+        let (to, payload) = self.encode(key, message, fields)?;
+        let client = self.client()?;
         let mut work = Box::pin(async move { client.tell_raw(to, &payload).await });
         let _runtime = self.session.get()?.process.runtime.enter();
         match work.as_mut().poll(&mut Context::from_waker(Waker::noop())) {
@@ -214,17 +227,19 @@ impl ActorType {
         }
     }
 
-    fn state(&self, key: u64) -> PyResult<Call> {
-        let (client, limit, learned) = (self.client()?, self.ask_deadline, self.learned.clone());
+    fn state(&self, key: &Key) -> PyResult<Call> {
+        let (client, key, limit, learned) = (self.client()?, key.0.clone(), self.ask_deadline, self.learned.clone());
         let work = async move {
             let (admin, type_id) = (client.admin().within(limit), learned.schema.type_id());
-            let typed = Key(key).to_string();
-            let actor = admin.inspect(NamedActor { type_id, key: Key64(key), typed, tenant: None }).await?;
+            let typed = key.to_string();
+            let actor = admin.inspect(NamedActor { type_id, key: key.key.into(), typed, tenant: None }).await?;
             if actor.layout_hash == learned.schema.layout_hash() {
+                check_owner(&learned.schema, &key, &actor.state)?;
                 return Ok((Some(learned.schema), actor.state));
             }
             // The type was upgraded, and states are not converted back.
             let now = admin.actor_types().await?.into_iter().find(|ty| ty.layout_hash == actor.layout_hash);
+            now.as_ref().map(|now| check_owner(&now.schema, &key, &actor.state)).transpose()?;
             Ok((now.map(|now| Arc::new(now.schema)), actor.state))
         };
         let names = self.names().clone();

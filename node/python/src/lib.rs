@@ -24,6 +24,7 @@ fn _native(module: &Bound<'_, PyModule>) -> PyResult<()> {
     module.add_class::<client::ActorType>()?;
     module.add_class::<client::Connection>()?;
     module.add_class::<poller::Poller>()?;
+    module.add_class::<values::keys::Key>()?;
     module.add_function(wrap_pyfunction!(client::connect, module)?)?;
     module.add_function(wrap_pyfunction!(session::flush_all, module)?)?;
     module.add_function(wrap_pyfunction!(values::hashed, module)?)?;

@@ -337,20 +337,18 @@ pub mod mail_account {
 pub mod ticket {
     pub struct State {
         pub uses: u32,
-        pub by: Uuid,
     }
 
     pub enum Message {
-        Use { by: Uuid },
+        Use,
     }
 
     pub enum Reply {
         Used,
     }
 
-    pub fn handle(state: &mut State, message: Message, ctx: &mut Context) {
-        let Message::Use { by } = message;
-        *state = State { uses: state.uses + 1, by };
+    pub fn handle(state: &mut State, _message: Message, ctx: &mut Context) {
+        state.uses += 1;
         ctx.reply(Reply::Used);
     }
 }
@@ -360,18 +358,23 @@ pub mod ticket {
 pub mod seat {
     pub struct State {
         pub times: u32,
+        pub ticket: Uuid,
     }
 
     pub enum Message {
         Take,
+        Sell { ticket: Uuid },
     }
 
     pub enum Reply {
         Taken { key: u64, times: u32 },
     }
 
-    pub fn handle(state: &mut State, _message: Message, ctx: &mut Context) {
-        state.times += 1;
+    pub fn handle(state: &mut State, message: Message, ctx: &mut Context) {
+        match message {
+            Message::Take => state.times += 1,
+            Message::Sell { ticket } => state.ticket = ticket,
+        }
         ctx.reply(Reply::Taken { key: ctx.key(), times: state.times });
     }
 }

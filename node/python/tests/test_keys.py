@@ -51,10 +51,14 @@ def test_colliding_keys_are_not_merged(custom):
 
 def test_every_spelling_of_a_uuid_is_one_actor(custom):
     tickets, key = custom.actors("ticket"), uuid.UUID("123e4567-e89b-12d3-a456-426614174000")
-    tickets.ask_many([key, key.hex], "Use", by=key)
-    tickets.ask_many(pa.array([str(key).upper()]), "Use", by=pa.array([key.hex]))
-    assert tickets[key].state() == tickets.State(uses=3, by=str(key))
+    tickets.ask_many([key, key.hex], "Use")
+    tickets.ask_many(pa.array([str(key).upper()]), "Use")
+    assert tickets[key].state() == tickets.State(uses=3)
     assert [row["_name"] for row in rows_of(custom, "ticket", "uses = 3")] == [str(key)]
+    seats = custom.actors("seat")
+    seats[1].ask("Sell", ticket=key)
+    seats.ask_many([2], "Sell", ticket=pa.array([key.hex.upper()]))
+    assert seats[1].state().ticket == seats[2].state().ticket == str(key)
 
 
 def test_a_u64_key_is_a_number_however_it_is_given(custom):

@@ -56,7 +56,7 @@ impl Rows {
 
     /// Returns a row's key as its user knows it. The text of a `Text` or `Uuid` key is known only if `_name` is a column.
     pub fn full_key(&self, i: usize) -> FullKey {
-        let (packed, of) = (self.packed(i), self.selection.key_type);
+        let (packed, of) = (self.packed(i), self.selection.key_type());
         let name = self.selection.columns.iter().find(|column| matches!(column.kind, Kind::StoredName(_)));
         let stored = name.and_then(|column| column.locate(packed)).map(|at| &packed[at..]);
         of.with_stored(key_at(packed, 0), stored.unwrap_or_default())

@@ -30,7 +30,7 @@ const SPARE_BYTES: usize = 64 << 10;
 #[derive(Clone, Debug)]
 pub struct Selection {
     pub(crate) columns: Vec<PackedColumn>,
-    pub(crate) key_type: KeyType,
+    key_type: KeyType,
     is_whole: bool,
     has_handled: bool,
     has_faults: bool,
@@ -73,6 +73,11 @@ impl Selection {
     /// Returns the names of the columns. Joined by commas, they are a list that selects the same columns.
     pub fn names(&self) -> Vec<&str> {
         self.columns.iter().map(|column| column.name.as_str()).collect()
+    }
+
+    /// Returns the type of the rows' keys.
+    pub fn key_type(&self) -> KeyType {
+        self.key_type
     }
 
     /// Returns the length of every packed row, which is at least 8.

@@ -139,6 +139,14 @@ impl fmt::Display for KeyType {
     }
 }
 
+impl Key {
+    /// Hashes the stored text of a `Text` or `Uuid` key, which may be padded with zeros.
+    #[inline]
+    pub fn of_stored(stored: &[u8]) -> Key {
+        Key(fnv1a(unpadded(stored)))
+    }
+}
+
 /// A key as its user knows it, with the 64 bits by which it is routed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FullKey {
@@ -309,7 +317,7 @@ pub struct Address<const N: usize>(pub TypeId, pub [u8; N]);
 impl<const N: usize> Receiver for Address<N> {
     #[inline]
     fn id(&self) -> ActorId {
-        ActorId::new(self.0, Key(fnv1a(unpadded(&self.1))))
+        ActorId::new(self.0, Key::of_stored(&self.1))
     }
 
     #[inline(always)]

@@ -18,7 +18,7 @@ use std::sync::atomic::{AtomicBool, AtomicUsize};
 use pyo3::IntoPyObjectExt;
 use pyo3::prelude::*;
 use pyo3::types::{PyBytes, PyDict};
-use ringhold_actor::id::{ActorId, Key, TypeId};
+use ringhold_actor::id::{ActorId, FullKey, Key, KeyType, TypeId};
 use ringhold_actor::schema::{Field, Schema, Shape, Type, Variant};
 use ringhold_client::client::{AskError, BatchError, Error, Messages};
 use tokio::task::yield_now;
@@ -61,8 +61,11 @@ struct Rows {
 }
 
 enum Keys {
-    One(Key),
+    One(FullKey),
+    /// The 64 bits of each key.
     Each(Source),
+    /// A copy of the stored text of each key, so that a row's hash and text always agree.
+    Texts(Source, KeyType),
 }
 
 #[derive(FromPyObject)]
@@ -97,10 +100,14 @@ impl Batch {
                 inputs.push((field, input));
             }
         }
-        let template = values::message(&schema.message, message, &fields, names)?;
+        let mut template = values::message(&schema.message, message, &fields, names)?;
         let keys = match keys {
-            KeysInput::One(key) => Keys::One(values::key(&key)?),
-            KeysInput::Each(keys) => Keys::Each(key_source(&keys, Target::Key, "a key", values::key)?),
+            KeysInput::One(key) => {
+                let key = values::keys::of_schema(&schema, &key)?;
+                key.write(&schema.message, &mut template);
+                Keys::One(key)
+            }
+            KeysInput::Each(keys) => Keys::of_column(&schema, &keys)?,
         };
         let columns = inputs.into_iter().map(|(Field { name, offset, ty }, input)| {
             let path = format!("{message}.{name}");
@@ -145,11 +152,32 @@ impl Batch {
     }
 }
 
+impl Keys {
+    fn of_column(schema: &Schema, input: &Input<'_>) -> PyResult<Keys> {
+        let (py, of) = (input.array.py(), schema.key_type());
+        let read = |value: &Bound<'_, PyAny>| values::keys::of_schema(schema, value);
+        if of.is_stored() {
+            let (names, target) = (("keys".into(), format!("a key of the type `{of}`")), Some(Target::Typed(of)));
+            let texts =
+                Source::new(input, names, (target, of.bytes()), |value, out| read(value).map(|key| key.fill(out)))?;
+            return Ok(Keys::Texts(texts.copied(py)?, of));
+        }
+        let target = if of == KeyType::Untyped { Target::Key } else { Target::Typed(of) };
+        let keys = key_source(input, target, "a key", |value| read(value).map(|key| key.key))?;
+        if of == KeyType::Untyped
+            && let Some(name) = py.detach(|| keys.ambiguous_name())
+        {
+            values::keys::warn(py, schema, name)?;
+        }
+        Ok(Keys::Each(keys))
+    }
+}
+
 impl Rows {
     fn sources(&self) -> impl Iterator<Item = &Source> {
         let keys = match &self.keys {
             Keys::One(_) => None,
-            Keys::Each(keys) => Some(keys),
+            Keys::Each(keys) | Keys::Texts(keys, _) => Some(keys),
         };
         keys.into_iter().chain(self.columns.iter().map(|(_, source)| source))
     }
@@ -224,7 +252,8 @@ impl Messages for Rows {
     #[inline(always)]
     fn to(&self, row: usize) -> (ActorId, usize) {
         let key = match &self.keys {
-            Keys::One(key) => *key,
+            Keys::One(key) => key.key,
+            Keys::Texts(texts, _) => Key::of_stored(texts.copy_of(row)),
             Keys::Each(keys) => {
                 let mut key = [0; 8];
                 self.write_checked(keys, row, &mut key);
@@ -238,13 +267,23 @@ impl Messages for Rows {
     fn write(&self, row: usize, payload: &mut [u8]) {
         self.sent.store(row + 1, Relaxed);
         payload.copy_from_slice(&self.template);
+        if let Keys::Texts(texts, of) = &self.keys
+            && let Some(at) = self.schema.message.key_at(*of)
+        {
+            payload[at..][..texts.size].copy_from_slice(texts.copy_of(row));
+        }
         for (offset, source) in &self.columns {
             self.write_checked(source, row, &mut payload[*offset..][..source.size]);
         }
     }
 
     fn name(&self, row: usize) -> String {
-        format!("`{}` {}", self.schema.name, self.to(row).0.key)
+        let key = match &self.keys {
+            Keys::One(key) => key.clone(),
+            Keys::Each(_) => self.schema.key_type().without_text(self.to(row).0.key),
+            Keys::Texts(texts, of) => of.with_stored(self.to(row).0.key, texts.copy_of(row)),
+        };
+        format!("`{}` {key}", self.schema.name)
     }
 }
 

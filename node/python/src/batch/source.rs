@@ -2,13 +2,15 @@
 
 use pyo3::prelude::*;
 use pyo3::types::PyList;
+use ringhold_actor::id::Key;
 use ringhold_actor::json;
 
-use super::array::Column;
+use super::array::{Cell, Column};
 use super::target::{Flaw, Target};
 use super::times::TimeUnit;
 use super::{arrow, buffer};
 use crate::errors;
+use crate::values::keys::is_ambiguous;
 
 /// How many rows are converted or checked between two checks for signals.
 pub const ROWS_AT_ONCE: usize = 1 << 16;
@@ -60,6 +62,39 @@ impl Source {
             }
         }
         Ok(Source { path, expected, size, rows, values: Values::Converted(bytes) })
+    }
+
+    /// Checks and copies all values, so that later changes of the array have no effect.
+    pub fn copied(self, py: Python<'_>) -> PyResult<Source> {
+        if matches!(self.values, Values::Converted(_)) {
+            return Ok(self);
+        }
+        let mut bytes = vec![0; self.rows * self.size];
+        for first in (0..self.rows).step_by(ROWS_AT_ONCE) {
+            let copy =
+                |row: usize| self.write(row, &mut bytes[row * self.size..][..self.size]).map_err(|flaw| (row, flaw));
+            let mut rows = first..self.rows.min(first + ROWS_AT_ONCE);
+            py.detach(|| rows.try_for_each(copy)).map_err(|(row, flaw)| self.error(py, row, *flaw))?;
+            py.check_signals()?;
+        }
+        Ok(Source { values: Values::Converted(bytes), ..self })
+    }
+
+    /// Returns a value of a source that was [copied](Source::copied).
+    pub fn copy_of(&self, row: usize) -> &[u8] {
+        let Values::Converted(bytes) = &self.values else { unreachable!("the source was copied") };
+        &bytes[row * self.size..][..self.size]
+    }
+
+    /// Returns the first ambiguous name in an array of untyped keys that is read in place.
+    pub fn ambiguous_name(&self) -> Option<Key> {
+        let Values::InPlace(column, target) = &self.values else { return None };
+        let texts = (0..self.rows).map(|row| column.get(row)).take_while(|cell| matches!(cell, Cell::Text(_)));
+        let mut names = texts.filter_map(|cell| {
+            let mut key = [0; 8];
+            target.write(cell, &mut key).ok().map(|()| Key(u64::from_le_bytes(key)))
+        });
+        names.find(|name| is_ambiguous(*name))
     }
 
     /// Returns whether [`Source::write`] is known to succeed for every row.

@@ -1,11 +1,13 @@
 //! Checks the values of arrays, and writes them in the layout of a field or a key.
 
-use ringhold_actor::id::fnv1a;
+use ringhold_actor::id::{KeyType, fnv1a};
 use ringhold_actor::plain::Plain;
 use ringhold_actor::schema::{Scalar, Shape, Type};
 use ringhold_actor::time::Kind;
 
 use super::array::{Cell, Item, Text};
+use crate::values::PREFIX_HINT;
+use crate::values::keys::NAME_PREFIX;
 
 /// A type that the values of an array can be written as.
 pub enum Target {
@@ -29,8 +31,10 @@ pub enum Target {
         size: usize,
         item: Box<Target>,
     },
-    /// A number or a name.
+    /// An untyped key: a number or a name.
     Key,
+    /// A declared key, or a `Uuid`: the number, or the text as it is stored.
+    Typed(KeyType),
     /// The key that is the hash of a text.
     Hash,
 }
@@ -57,6 +61,7 @@ impl Target {
                 Target::Int { scalar, min, max }
             }
             Shape::Array(item, len) => Target::Array { len, size: item.size(), item: Box::new(Target::of(item)?) },
+            Shape::Text(_) if ty.is_uuid() => Target::Typed(KeyType::Uuid),
             Shape::Text(_) => Target::Text,
             Shape::Time(kind) => Target::Time(kind),
             Shape::Option(some) => {
@@ -74,11 +79,16 @@ impl Target {
         let Item::Scalar(of) = of else { return false };
         match self {
             Target::Int { scalar, .. } => *scalar == of,
-            Target::Key => of.is_unsigned(),
+            Target::Key | Target::Typed(KeyType::U64) => of.is_unsigned(),
             Target::F32 => of == Scalar::F32,
             Target::F64 => of.is_float(),
             Target::Bool => of == Scalar::Bool,
-            Target::Text | Target::Time(_) | Target::Option { .. } | Target::Array { .. } | Target::Hash => false,
+            Target::Text
+            | Target::Typed(_)
+            | Target::Time(_)
+            | Target::Option { .. }
+            | Target::Array { .. }
+            | Target::Hash => false,
         }
     }
 
@@ -86,7 +96,9 @@ impl Target {
     #[inline(always)]
     pub fn write(&self, cell: Cell<'_>, out: &mut [u8]) -> Written {
         match (self, cell) {
-            (Target::Key, Cell::Int(number)) if u64::try_from(number).is_ok() => write_int(number, out),
+            (Target::Key | Target::Typed(KeyType::U64), Cell::Int(number)) if u64::try_from(number).is_ok() => {
+                write_int(number, out)
+            }
             (Target::Int { min, max, .. }, Cell::Int(number)) if (*min..=*max).contains(&number) => {
                 write_int(number, out)
             }
@@ -121,8 +133,21 @@ impl Target {
             (Target::F32, Cell::Float(number, _)) => write_plain(number as f32, out),
             (Target::Bool, Cell::Bool(value)) => out[0] = value.into(),
             (Target::Text, Cell::Text(text)) => return write_text(text, out, "shorten it"),
+            (Target::Typed(KeyType::U64), Cell::Int(_) | Cell::Float(..)) => return Target::Key.write(cell, out),
+            (Target::Typed(_), Cell::Int(_) | Cell::Float(..)) => return flaw(cell, "convert the column to text"),
+            (Target::Typed(of), Cell::Text(text)) => match str::from_utf8(&text.to_vec()).map(|text| of.parse(text)) {
+                Ok(Ok(key)) if of.is_stored() => key.fill(out),
+                Ok(Ok(key)) => write_int(key.key.0.into(), out),
+                Ok(Err(why)) => return flaw(cell, &why),
+                Err(_) => return flaw(cell, "it is not valid UTF-8"),
+            },
             (Target::Key, Cell::Text(text)) => {
-                write_text(text, out, "use ringhold.hashed(names) as the keys")?;
+                write_text(text, out, "use ringhold.hashed(names) as the keys").map_err(|mut flaw| {
+                    if text.to_vec().starts_with(NAME_PREFIX.as_bytes()) {
+                        flaw.hint = Some(PREFIX_HINT.into());
+                    }
+                    flaw
+                })?;
                 if text.copy_to(&mut []) == 0 {
                     return flaw(cell, "a name has 1 to 8 bytes");
                 }

@@ -9,6 +9,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use pyo3::prelude::*;
 use pyo3::types::PyList;
+use ringhold_actor::id::KeyType;
 use ringhold_client::client::{self, Changes, Error, Shards, Start, TableError, Untyped};
 use tokio::sync::watch;
 use tokio::time::timeout;
@@ -148,12 +149,21 @@ pub struct Change {
     #[pyo3(get)]
     cursor: String,
     reset: Option<Shards>,
+    key_type: KeyType,
 }
 
 impl Change {
     fn bare(kind: &'static str, changes: &Changes<Untyped>) -> Change {
         let (rows, cursor) = (Rows::none(changes.selection()), changes.cursor().to_string());
-        Change { kind, rows, keys: Vec::new(), reason: None, cursor, reset: None }
+        Change {
+            kind,
+            rows,
+            keys: Vec::new(),
+            reason: None,
+            cursor,
+            reset: None,
+            key_type: changes.selection().key_type(),
+        }
     }
 
     /// Converts the latest result of `changes`. Returns `None` if it only moved the cursor.
@@ -177,7 +187,7 @@ impl Change {
 #[pymethods]
 impl Change {
     fn resets(&self, key: &Bound<'_, PyAny>) -> PyResult<bool> {
-        let key = values::key(key)?;
+        let key = values::keys::routed(self.key_type, key)?;
         Ok(self.reset.as_ref().is_some_and(|shards| shards.has(key)))
     }
 }

@@ -65,7 +65,7 @@ pub(super) fn typed(of: KeyType, value: &Bound<'_, PyAny>) -> Result<FullKey, Mi
     let read = match text(value)? {
         Some(text) => of.parse(&text),
         None if value.is_instance_of::<PyBool>() => return Err(wrong()),
-        None => of.number(value.extract().map_err(|error| Mismatch::unless_raised(error, value, wrong))?),
+        None => of.number(value.extract::<u64>().map_err(|error| Mismatch::unless_raised(error, value, wrong))?),
     };
     read.map_err(|why| wrong().hint(why))
 }
@@ -81,7 +81,7 @@ pub(super) fn text(value: &Bound<'_, PyAny>) -> PyResult<Option<String>> {
     })
 }
 
-pub(super) fn is_text(value: &Bound<'_, PyAny>) -> bool {
+pub fn is_text(value: &Bound<'_, PyAny>) -> bool {
     value.is_instance_of::<PyString>() || value.is_instance_of::<PyBytes>()
 }
 
@@ -103,7 +103,9 @@ pub fn warn(py: Python<'_>, schema: &Schema, key: id::Key) -> PyResult<()> {
     }
     let problem = match name.strip_prefix(NAME_PREFIX) {
         Some(rest) => format!("Python takes it literally. If it comes from a table, pass {rest:?} or the row's `_key`"),
-        None => format!("HTTP and the command line need `{NAME_PREFIX}{name}` for this actor, and `_name` differs or is null"),
+        None => format!(
+            "HTTP and the command line need `{NAME_PREFIX}{name}` for this actor, and `_name` differs or is null"
+        ),
     };
     let message = format!(
         "the key {name:?} of `{}` is ambiguous: {problem}. Declare the type's key, as in #[ringhold::actor(key = Text<32>)]",

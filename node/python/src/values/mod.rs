@@ -1,6 +1,7 @@
 //! Python values to and from the layouts of a schema. `docs/python.md` has the table.
 
 mod classes;
+pub mod keys;
 mod read;
 pub mod scalars;
 mod write;
@@ -14,8 +15,10 @@ use ringhold_actor::schema::Type;
 use crate::errors;
 use write::{Mismatch, Writer};
 
-/// Reads a key: an integer, or a name of up to eight bytes.
-pub fn key(value: &Bound<'_, PyAny>) -> PyResult<Key> {
+pub const PREFIX_HINT: &str = "if it comes from a table, remove its prefix `name:`, or pass the row's `_key`";
+
+/// Reads an untyped key: an integer, or a name of up to eight bytes.
+fn key(value: &Bound<'_, PyAny>) -> PyResult<Key> {
     checked_key(value).map_err(|mismatch| mismatch.raise(value.py(), ""))
 }
 
@@ -29,6 +32,7 @@ fn checked_key(value: &Bound<'_, PyAny>) -> Result<Key, Mismatch> {
     };
     Key::name(name).ok_or_else(|| match name.len() {
         0..=8 => wrong(),
+        _ if name.starts_with(keys::NAME_PREFIX) => wrong().hint(PREFIX_HINT.into()),
         len => wrong().hint(format!("it has {len} bytes: use ringhold.hashed(name) as the key")),
     })
 }

@@ -46,7 +46,11 @@ pub fn value<'py>(py: Python<'py>, ty: &Type, bytes: &[u8], names: &TypeNames) -
             Ok(map.into_any())
         }
         Shape::Tuple(items) => Ok(all(items)?.into_any()),
-        Shape::Struct(s) => classes::record(py, "", &s.name, &s.fields)?.call1(all(&s.fields)?),
+        Shape::Struct(s) => {
+            // A state's name ends with the type of its key.
+            let name = s.name.split('<').next().unwrap_or_default();
+            classes::record(py, "", name, &s.fields)?.call1(all(&s.fields)?)
+        }
         Shape::Option(_) if get::<u32>(bytes) == 0 => Ok(py.None().into_bound(py)),
         // A nested `Option` keeps its `Some`, or `None` would have two meanings.
         Shape::Option(some) if some.ty.is_option() => {

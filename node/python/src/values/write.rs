@@ -5,13 +5,14 @@ use std::collections::HashSet;
 use pyo3::exceptions::{PyOverflowError, PyTypeError, PyValueError};
 use pyo3::prelude::*;
 use pyo3::types::{PyBool, PyBytes, PyDict, PyFloat, PyFrozenSet, PyInt, PyList, PyMapping, PySet, PyString, PyTuple};
-use ringhold_actor::id::ActorId;
+use ringhold_actor::id::{ActorId, KeyType};
 use ringhold_actor::json::{self, TypeNames};
 use ringhold_actor::plain::Plain;
 use ringhold_actor::schema::{Collection, Enum, Field, Scalar, Shape, Type};
 use ringhold_actor::suggest;
+use ringhold_actor::uuid::Uuid;
 
-use super::{checked_key, classes, scalars};
+use super::{classes, keys, scalars};
 use crate::errors;
 
 /// The most characters of a wrong value that an error shows.
@@ -114,6 +115,11 @@ impl Writer<'_> {
                 let items = items(value, length, length)?;
                 (0..length).try_for_each(|index| self.item(item, index, &items, &mut out[index * item.size()..]))
             }
+            Shape::Text(_) if ty.is_uuid() => {
+                let parse =
+                    |text: String| if text.is_empty() { Some(Uuid::default()) } else { Uuid::parse(&text).ok() };
+                put(keys::text(value)?.and_then(parse).ok_or_else(|| Mismatch::of("a UUID", value))?, out)
+            }
             Shape::Text(capacity) => text(capacity, value, out),
             Shape::Ring(layout) => self.ring(&layout, value, out),
             Shape::Map(layout) => self.map(&layout, value, out),
@@ -147,7 +153,17 @@ impl Writer<'_> {
         let (name, key): (String, Bound<'_, PyAny>) = id.extract()?;
         let type_id =
             self.names.parse(&name).map_err(|hint| Mismatch::new("an actor type", format!("`{name}`")).hint(hint))?;
-        Ok(ActorId::new(type_id, checked_key(&key)?))
+        let of = match self.names.key_type(type_id) {
+            // Without the text, a collision could not be detected.
+            of if of.is_stored() && keys::is_text(&key) => {
+                return Err(
+                    wrong().hint(format!("an actor id holds only the hash of a `{of}` key: send the key in a field"))
+                );
+            }
+            of if of.is_stored() => KeyType::U64,
+            of => of,
+        };
+        Ok(ActorId::new(type_id, keys::typed(of, &key)?.key))
     }
 
     fn ring(&self, layout: &Collection<'_>, value: &Bound<'_, PyAny>, out: &mut [u8]) -> Written {

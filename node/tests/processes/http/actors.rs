@@ -70,6 +70,12 @@ pub fn batch_forms(http: &Http) {
     let cut = format!("{}\n\n{{\"key\": 1,\n{}", add(1), add(1));
     assert_eq!(http.post("/actors/counter/tell", cut).fails(400, "invalid", "not valid JSON")["line"], 3);
     assert_eq!(http.post("/actors/counter/ask", add(0)).lines(), [count(5)], "nothing was sent");
+
+    let keys = [json!(31_024), json!("hash:ada@example.com"), json!("number:65")];
+    let lines = keys.each_ref().map(|key| json!({"key": key, "message": {"Add": {"amount": u64::MAX.to_string()}}}));
+    let answers = keys.map(|key| json!({"key": key, "reply": {"Count": {"count": u64::MAX.to_string()}}}));
+    assert_eq!(http.post("/actors/counter/ask?integers=string", json!(lines)).json(200), json!(answers));
+    http.post("/actors/counter/ask?integers=text", json!(lines)).fails(400, "invalid", "write number or string");
 }
 
 pub fn deletion(http: &Http) {
