@@ -99,3 +99,7 @@ struct Tables;
 #[cfg(doctest)]
 #[doc = include_str!("../../docs/embedding.md")]
 struct Embedding;
+
+#[cfg(doctest)]
+#[doc = include_str!("../../docs/keys.md")]
+struct Keys;

@@ -4,7 +4,7 @@ import { ApiError, get, lines, remove } from "./api.js";
 import { confirmation, el, fill, prose, section, table } from "./dom.js";
 import { messageForm } from "./form.js";
 import { count, inline, json, plural, time } from "./format.js";
-import { actorLink, address, explicit, remember } from "./keys.js";
+import { actorLink, address, learnKeyTypes, locate, remember } from "./keys.js";
 import { live, once, tablePauseMs } from "./live.js";
 import { may, ofTenant, session } from "./main.js";
 
@@ -31,16 +31,16 @@ export function valueOf(value, lengthMax) {
  * after each message. That may never end for a busy actor, which is therefore read from its type's table.
  * @param {string} type
  * @param {string} key
- * @param {string} path
  */
-function readerOf(type, key, path) {
-  const query = ofTenant({ where: `_key = '${explicit(key).replaceAll("'", "''")}'` });
+function readerOf(type, key) {
   let isBusy = false;
   let busyUntilMs = 0;
   let length = 0;
 
   /** @type {(signal: AbortSignal) => Promise<Actor | null>} */
   async function read(signal) {
+    await learnKeyTypes(type, signal);
+    const { path, where } = locate(type, key);
     if (!isBusy || performance.now() > busyUntilMs) {
       isBusy = false;
       try {
@@ -55,7 +55,7 @@ function readerOf(type, key, path) {
     }
     // If there is no table either, the next reading asks the device again.
     isBusy = false;
-    const { rows } = await lines(`/tables/${encodeURIComponent(type)}?${query}`, signal);
+    const { rows } = await lines(`/tables/${encodeURIComponent(type)}?${ofTenant({ where })}`, signal);
     isBusy = true;
     if (rows.length === 0) return null;
     const { _key, _name, _handled, _faults, ...state } = rows[0];
@@ -144,7 +144,7 @@ function stateOf(actor, typed) {
 /**
  * Makes the button that deletes an actor after a confirmation.
  * @param {string} name
- * @param {string} path
+ * @param {() => Promise<string>} path
  * @param {() => void} done
  */
 function deleteButton(name, path, done) {
@@ -153,7 +153,7 @@ function deleteButton(name, path, done) {
     "Its timers become dead letters. A later message creates the actor again.",
   ];
   const run = async () => {
-    await remove(`${path}?${ofTenant()}`);
+    await remove(`${await path()}?${ofTenant()}`);
     return ["The actor was deleted."];
   };
   const onclick = () => confirmation(() => ({ title: `Delete ${name}`, effects }), run).then(done);
@@ -168,11 +168,11 @@ function deleteButton(name, path, done) {
 export function show(root, [type, ...segments], signal) {
   const key = segments.join("/");
   const typePath = `/actors/${encodeURIComponent(type)}`;
-  const path = `${typePath}/${encodeURIComponent(explicit(key))}`;
+  const path = () => learnKeyTypes(type, signal).then(() => locate(type, key).path);
   const trail = [el("a", { href: "#/actors" }, "Actors"), " / ", el("a", { href: address(type) }, type)];
   const title = el("h1", null, `${type} `, el("bdi", { class: "key" }, key));
   const history = el("div", { class: "history", tabindex: 0 }, historyTable([]));
-  const reader = readerOf(type, key, path);
+  const reader = readerOf(type, key);
   /** @type {Entry[]} */
   let entries = [];
   /** @type {Actor | null | undefined} Undefined before the first reading. */
@@ -196,7 +196,7 @@ export function show(root, [type, ...segments], signal) {
   const needs = session.tenant ? `of the tenant \`${session.tenant}\`` : "with the role `use`";
   const form =
     may("use") && !session.tenant
-      ? once(signal, typePath, ({ message }) => [messageForm(message, path, state.refresh)])
+      ? once(signal, typePath, (of) => [messageForm(of.message, locate(type, key, of.key).path, state.refresh)])
       : el("p", { class: "empty" }, prose(`Sending messages needs a token or a certificate ${needs}.`));
   const deletion = may("use") && el("div", { class: "row end" }, deleteButton(`${type} ${key}`, path, state.refresh));
   const send = section("Ask or tell", "An ask waits for the actor's reply. A tell does not.", form);

@@ -4,7 +4,7 @@ import { valueOf } from "./actor.js";
 import { downloadCsv, get, lines } from "./api.js";
 import { el, failure, fill, prose, section, table } from "./dom.js";
 import { bytes, count, plural, time } from "./format.js";
-import { actorLink, address } from "./keys.js";
+import { actorLink, address, learnKeyTypes } from "./keys.js";
 import { live, once, tablePauseMs } from "./live.js";
 import { ofTenant, session } from "./main.js";
 
@@ -198,6 +198,7 @@ function typePage(schema, signal) {
     const request = selection({ sort: "_key", limit: String((page + 1) * PAGE_ROWS) });
     const names = small.map(({ name }) => `,\`${name}\``);
     if (large.length) request.set("columns", `_key,_name,_handled,_faults${names.join("")}`);
+    await learnKeyTypes(schema.name, signal);
     const { rows: all, headers } = await lines(`${tablePath}?${request}`, signal);
     const matching = Number(headers.get("ringhold-matching"));
     const pages = Math.ceil(matching / PAGE_ROWS);

@@ -155,6 +155,7 @@ function editor(type, path) {
     return group(Array.from({ length }, (_, i) => editor(item, `${label}[${i}]`)));
   }
   const [shape, { fields }] = [shapeOf(hint), type.Struct];
+  if (hint === "Uuid<36>") return typed(label, "Uuid", "");
   if (shape === "Text") return typed(label, hint, "");
   // No user-defined struct has a field with this name.
   const isTime = fields[0]?.name === "0";

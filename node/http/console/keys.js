@@ -1,14 +1,47 @@
 // Actors' keys: in requests, in the page's address, and as links.
 
+import { get } from "./api.js";
 import { el } from "./dom.js";
 import { session } from "./main.js";
 
-/** @typedef {{type: string, key: string | number | bigint, tenant?: string | null}} ActorId */
+/** @typedef {{type: string, key: string | number | bigint, tenant?: string | null, key_is?: "text" | "hash"}} ActorId */
 
 const NAME_BYTES_MAX = 8;
 
 /** @type {Map<string, string>} Nodes give keys such as `%` or `hash:TEXT` as numbers. These were opened as text. */
 const typedKeys = new Map();
+
+/** @type {Map<string, string>} The key that each actor type declares, or `untyped`. */
+const keyTypes = new Map();
+
+/**
+ * Learns the keys of all actor types, unless this type's is known.
+ * @param {string} type
+ * @param {AbortSignal} signal
+ */
+export async function learnKeyTypes(type, signal) {
+  if (!keyTypes.has(type)) for (const { name, key } of await get("/actors", signal)) keyTypes.set(name, key);
+}
+
+/** @param {string} type */
+function hasTextKeys(type) {
+  return /^(Text<|Uuid$)/.test(keyTypes.get(type) ?? "");
+}
+
+/**
+ * Returns an actor's path in the API, and the filter that finds it in a table.
+ * @param {string} type
+ * @param {string} key The key in the page's address.
+ * @param {string} declared The type of the key.
+ */
+export function locate(type, key, declared = keyTypes.get(type) ?? "untyped") {
+  const sent = declared === "untyped" ? explicit(key) : key;
+  const literal = declared === "u64" && /^\d+$/.test(key) ? key : `'${sent.replaceAll("'", "''")}'`;
+  return {
+    path: `/actors/${encodeURIComponent(type)}/${encodeURIComponent(sent)}`,
+    where: `${hasTextKeys(type) ? "_name" : "_key"} = ${literal}`,
+  };
+}
 
 /**
  * Makes links show an actor's key as it was typed, until the console is loaded again.
@@ -20,7 +53,7 @@ export function remember({ type, key }, typed) {
 }
 
 /**
- * Adds a prefix that marks a key as a number or a name. Without one, nodes refuse `%` or `65` as ambiguous, and a
+ * Adds a prefix that marks an untyped key as a number or a name. Without one, nodes refuse `%` or `65` as ambiguous, and a
  * browser would remove `..` from a path. Any other text stays unchanged, for the node to parse or refuse.
  * @param {string} key
  */
@@ -42,9 +75,13 @@ export function address(...typeAndKey) {
  * Makes a link to an actor's page. An actor of another tenant than the chosen one has no page, and is only named.
  * @param {ActorId} actor
  */
-export function actorLink({ type, key, tenant }, withType = true) {
+export function actorLink({ type, key, tenant, key_is }, withType = true) {
+  const isText = key_is ? key_is === "text" : hasTextKeys(type) && typeof key === "string";
+  if (!isText && (key_is || hasTextKeys(type))) {
+    return el("span", null, withType && `${type} `, el("bdi", { class: "key" }, String(key).replace(/^#?/, "#")));
+  }
   const plain = String(key).replace(/^number:/, "");
-  const text = typedKeys.get(`${type} ${plain}`) ?? plain;
+  const text = isText ? String(key) : (typedKeys.get(`${type} ${plain}`) ?? plain);
   const name = [withType && `${type} `, el("bdi", { class: "key" }, text)];
   if (tenant && tenant !== (session.tenant || session.you.tenant))
     return el("span", null, name, ` of tenant ${tenant}`);

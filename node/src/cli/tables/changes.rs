@@ -206,7 +206,7 @@ impl Lines {
                     Value::String(_) => format!("  {name}={}", printable(&value.to_string())),
                     other => format!("  {name}={}", cell(&other)),
                 });
-                out.extend(format!("{change:9}  {}{}\n", row.key(0), values.collect::<String>()).as_bytes());
+                out.extend(format!("{change:9}  {}{}\n", row.full_key(0), values.collect::<String>()).as_bytes());
             }
             Format::Csv => {
                 out.extend(format!("{change},,").as_bytes());
