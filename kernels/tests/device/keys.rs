@@ -82,7 +82,7 @@ pub mod badge {
         match message {
             Message::Show => {
                 state.last = ctx.key();
-                ctx.send(ctx.sender(), wallet::Message::Add { cents: 100 });
+                ctx.send(ctx.sender(), wallet::Message::Add { cents: 100u64 });
             }
             Message::Read => ctx.reply(Reply::Shown { as_key: state.last }),
         }
@@ -135,7 +135,11 @@ fn actors_reach_each_other_by_key_and_know_their_own() {
     for engine in ENGINES {
         let mut bench = bench(engine);
         let bob = "bob.twenty@example.com";
-        assert_eq!(ask(&mut bench, "ada", wallet::Message::Pay { to: text(bob), cents: 5 }), is("ada", 0), "{engine:?}");
+        assert_eq!(
+            ask(&mut bench, "ada", wallet::Message::Pay { to: text(bob), cents: 5 }),
+            is("ada", 0),
+            "{engine:?}"
+        );
         assert_eq!(read_by_hash(&mut bench, bob), is(bob, 5), "{engine:?}");
         assert_eq!(ask(&mut bench, "ada", wallet::Message::Refer { to: text("007") }), is("007", 0), "{engine:?}");
 

@@ -53,8 +53,8 @@ export function remember({ type, key }, typed) {
 }
 
 /**
- * Adds a prefix that marks an untyped key as a number or a name. Without one, nodes refuse `%` or `65` as ambiguous, and a
- * browser would remove `..` from a path. Any other text stays unchanged, for the node to parse or refuse.
+ * Adds a prefix that marks an untyped key as a number or a name. Without one, nodes refuse `%` or `65` as ambiguous,
+ * and a browser would remove `..` from a path. Any other text stays unchanged, for the node to parse or refuse.
  * @param {string} key
  */
 export function explicit(key) {
@@ -73,6 +73,7 @@ export function address(...typeAndKey) {
 
 /**
  * Makes a link to an actor's page. An actor of another tenant than the chosen one has no page, and is only named.
+ * So is one whose key is known only by its hash.
  * @param {ActorId} actor
  */
 export function actorLink({ type, key, tenant, key_is }, withType = true) {

@@ -25,12 +25,15 @@ impl Worker {
         held.faults += 1;
         self.hot[held.type_index as usize].faults += 1;
         self.counts.faults += 1;
+        // The handler has not run. If it cannot fault, the outbox has no marks to undo to.
+        if fault.kind == FaultKind::KeyCollision {
+            return self.not_handled(at, Reason::KeyCollision, None);
+        }
         if self.outbox.done.any(RunFlags::LOGGED) {
             self.pass_on_log(at);
         }
         self.outbox.undo();
-        let line = (fault.kind != FaultKind::KeyCollision).then_some(fault.line);
-        self.not_handled(at, fault.kind.into(), line);
+        self.not_handled(at, fault.kind.into(), Some(fault.line));
     }
 
     /// Disposes of a message that no handler will answer: its asker gets an error, or it goes to the dead-letter queue. A poison

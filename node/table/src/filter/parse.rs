@@ -182,6 +182,10 @@ impl<'a> Parser<'a> {
         if !self.tokens.take("null") {
             return Err(self.tokens.expected("`null` (compare other values with `=`)"));
         }
+        if matches!(path.kind, Kind::NoName) {
+            let never = Condition::Any(Vec::new());
+            return Ok(never.negated_if(is_null));
+        }
         let is_option = matches!(&path.kind, Kind::Value(ty) if ty.is_option());
         let reader = if is_option { None } else { Reader::new(&mut path, "compared").ok() };
         let is_set = reader.map_or_else(|| Condition::Present(path.into_presence()), Condition::Readable);

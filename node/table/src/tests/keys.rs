@@ -41,14 +41,26 @@ fn a_stored_key_is_the_name_and_filters_compare_it() {
 
     let uuid = "123e4567-e89b-12d3-a456-426614174000";
     let filter = format!("_name = '{}'", uuid.to_uppercase());
-    assert_eq!(listed(KeyType::Uuid, uuid, "_name", &filter, &TypeNames::default()), format!(r#"{{"_name":"{uuid}"}}"#));
+    assert_eq!(
+        listed(KeyType::Uuid, uuid, "_name", &filter, &TypeNames::default()),
+        format!(r#"{{"_name":"{uuid}"}}"#)
+    );
 }
 
 #[test]
 fn a_u64_key_never_gets_a_name() {
-    let number = |of| listed(of, if of == KeyType::U64 { "31024" } else { "0y" }, "_key, _name", "_key = 31024", &TypeNames::default());
+    let number = |of| {
+        listed(
+            of,
+            if of == KeyType::U64 { "31024" } else { "0y" },
+            "_key, _name",
+            "_key = 31024",
+            &TypeNames::default(),
+        )
+    };
     assert_eq!(number(KeyType::Untyped), r#"{"_key":31024,"_name":"0y"}"#);
     assert_eq!(number(KeyType::U64), r#"{"_key":31024,"_name":null}"#);
+    assert_eq!(listed(KeyType::U64, "31024", "_key", "_name is null", &TypeNames::default()), r#"{"_key":31024}"#);
     assert!(Filter::parse("_name = '0y'", &schema(KeyType::U64).state).unwrap_err().to_string().contains("use `_key`"));
 }
 
