@@ -77,7 +77,8 @@ pub fn issue(globals: &Globals, options: &Options, output: Output) -> Result<u8,
         (None, None) => node_directory(globals)?,
     };
     let grant = permission.map(|role| Grant { tenant: options.tenant.clone(), role });
-    let request = CertificateRequest::new(directory, grant, options.name.as_deref(), options.valid)?;
+    let request = CertificateRequest::new(directory, grant, options.name.as_deref(), options.valid)
+        .map_err(|error| Failure::from(error).and("`--out` sets the directory, and `--name` sets the holder"))?;
     let certificate = match &options.authority {
         Some(authority) => request.sign_with(authority)?,
         None => connect::run(globals, async |admin| Ok(admin.issue_certificate(request).await?))?,

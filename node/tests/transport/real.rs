@@ -174,7 +174,7 @@ async fn a_garbage_preamble_or_hello_closes_the_connection_with_a_reason() {
         (
             [&Preamble::new(StreamKind::Control).to_bytes()[..], &[3, 0, 0, 0, 0xff, 0xff, 0xff]].concat(),
             Close::Control,
-            "decoded",
+            "cannot decode",
         ),
         ([&Preamble::new(StreamKind::Control).to_bytes()[..], &[0xff; 4]].concat(), Close::Control, "limit"),
     ] {

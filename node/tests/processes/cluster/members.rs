@@ -88,7 +88,7 @@ fn without_a_majority_nothing_is_decided_and_that_is_said() {
     assert!(error.contains("nothing was changed") || error.contains("its outcome is unknown"), "{error}");
     for command in [&["cluster", "plan"][..], &["cluster", "rebalance", "--yes"]] {
         let (code, stdout, stderr) = c.run(command);
-        assert!(code == 1 && stdout.contains("no quorum"), "{code}: {stdout}{stderr}");
+        assert!(code == 1 && stdout.contains("without a quorum"), "{code}: {stdout}{stderr}");
     }
     // A node that starts without the others waits for them, and reports this when asked.
     c.kill();

@@ -249,6 +249,11 @@ fn the_runbook_for_the_maintenance_of_a_gpu_goes_as_it_says() {
     for step in steps {
         let (command, rest) = step.split_once('\n').unwrap_or((step, ""));
         let shown: Vec<_> = rest.split("```").next().unwrap().lines().map(form).collect();
+        if command == "node drain a" {
+            // Otherwise the command also warns of a device whose replica is still catching up.
+            let replicated = |device: &Value| device["shards"] == 0 || device["in_sync"].as_array().unwrap().len() == 2;
+            a.until("replicated", |status| status["devices"].as_array().unwrap().iter().all(replicated));
+        }
         let (code, said, error) = a.run(&command.split(' ').collect::<Vec<_>>());
         assert_eq!(code, 0, "`{command}`: {said}{error}\n{}", a.log());
         let is_shown = |line: &str| shown.is_empty() || shown.contains(&form(line));

@@ -68,9 +68,14 @@ fn a_cluster_of_the_last_release_is_upgraded_node_by_node_while_it_works() {
             let nodes = status["nodes"].as_array().unwrap();
             nodes.iter().filter(|node| node["release"] == env!("CARGO_PKG_VERSION")).count()
         };
-        node.until("listed with the new release", |status| upgraded(status) == at + 1);
+        let expected = at + usize::from(*binary == new);
+        node.until("listed with its release", |status| upgraded(status) == expected);
         let (_, listed, _) = node.run(&["cluster", "nodes"]);
-        assert_eq!(listed.lines().filter(|line| line.ends_with(env!("CARGO_PKG_VERSION"))).count(), at + 1, "{listed}");
+        assert_eq!(
+            listed.lines().filter(|line| line.ends_with(env!("CARGO_PKG_VERSION"))).count(),
+            expected,
+            "{listed}"
+        );
     }
     asked_by_both([&nodes[0].1, &nodes[1].1, &nodes[2].1]);
     let has_log = |(_, node): &(&str, Node)| node.folder.join("checkpoints/log").exists();
