@@ -49,7 +49,7 @@ def node():
     """A separate node, because the test adds a tenant and uses up its snapshots."""
     with ringhold.start(timeout=60) as started:
         connect = ["--address", started.address, "--data-dir", started.data_dir, "--deadline", "60s"]
-        subprocess.run([started.binary, "cluster", "tenant", "shop", *connect], check=True, capture_output=True)
+        subprocess.run([started.binary, "cluster", "tenant", "shop", "--yes", *connect], check=True)
         yield started
 
 

@@ -36,11 +36,11 @@ pub(super) struct Globals {
     pub address: Vec<String>,
 
     /// The node's data directory, which also contains certificates for local clients [default: ringhold-data]
-    #[arg(long, global = true, value_name = "FOLDER", value_parser = path())]
+    #[arg(long, global = true, value_name = "DIR", value_parser = path())]
     pub data_dir: Option<PathBuf>,
 
     /// A directory with the ca.pem, client.pem and client.key to connect with [default: `tls` in the data directory]
-    #[arg(long, global = true, value_name = "FOLDER", value_parser = path())]
+    #[arg(long, global = true, value_name = "DIR", value_parser = path())]
     pub tls: Option<PathBuf>,
 
     /// A configuration file; without one every field has its default
@@ -259,7 +259,7 @@ pub(super) enum ClusterCommand {
     /// certificates.
     Recover {
         /// Data directories of other surviving nodes, copied to this machine; the best replica of each device is used
-        #[arg(long, value_name = "FOLDER", value_parser = path())]
+        #[arg(long, value_name = "DIR", value_parser = path())]
         also: Vec<PathBuf>,
 
         /// Do not ask for confirmation

@@ -33,7 +33,7 @@ pub struct Options {
     name: Option<String>,
 
     /// The directory to write to [default: TENANT-ROLE; for a node, `tls` in the data directory]
-    #[arg(long, value_name = "FOLDER", value_parser = path())]
+    #[arg(long, value_name = "DIR", value_parser = path())]
     out: Option<PathBuf>,
 
     /// How long the certificate is valid: 12h, 720h [default: ten years]
@@ -41,7 +41,7 @@ pub struct Options {
     valid: Option<Duration>,
 
     /// Sign locally with the ca.pem and ca.key in this directory, without a node
-    #[arg(long, value_name = "FOLDER", value_parser = path())]
+    #[arg(long, value_name = "DIR", value_parser = path())]
     authority: Option<PathBuf>,
 }
 

@@ -25,7 +25,7 @@ pub struct Options {
     max_connections: u16,
 
     /// The directory for backups and certificates that are created in the console
-    #[arg(long, value_name = "FOLDER", default_value = "ringhold-files", value_parser = values::path())]
+    #[arg(long, value_name = "DIR", default_value = "ringhold-files", value_parser = values::path())]
     files: PathBuf,
 }
 

@@ -106,7 +106,7 @@ impl Manifest {
 fn no_manifest(folder: &Path) -> Error {
     let why = match folder.read_dir() {
         Ok(_) if folder.join(backup::CONTENTS).exists() => {
-            "it is a backup; `ringhold cluster restore FOLDER --type TYPE` restores one type from it".into()
+            "it is a backup; `ringhold cluster restore DIR --type TYPE` restores one type from it".into()
         }
         Ok(_) => format!("it contains no {MANIFEST}"),
         Err(error) if error.kind() == ErrorKind::NotFound => "it does not exist".into(),

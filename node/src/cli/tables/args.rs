@@ -120,7 +120,7 @@ pub struct ExportArgs {
     pub tenant: Option<String>,
 
     /// A directory that does not exist yet, or s3://BUCKET/PREFIX
-    #[arg(long, value_name = "FOLDER", value_parser = location())]
+    #[arg(long, value_name = "DIR", value_parser = location())]
     pub out: Location,
 }
 
