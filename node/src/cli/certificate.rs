@@ -33,7 +33,7 @@ pub struct Options {
     name: Option<String>,
 
     /// The directory to write to [default: TENANT-ROLE; for a node, `tls` in the data directory]
-    #[arg(long, value_name = "FOLDER", value_parser = path())]
+    #[arg(long, value_name = "DIR", value_parser = path())]
     out: Option<PathBuf>,
 
     /// How long the certificate is valid: 12h, 720h [default: ten years]
@@ -41,7 +41,7 @@ pub struct Options {
     valid: Option<Duration>,
 
     /// Sign locally with the ca.pem and ca.key in this directory, without a node
-    #[arg(long, value_name = "FOLDER", value_parser = path())]
+    #[arg(long, value_name = "DIR", value_parser = path())]
     authority: Option<PathBuf>,
 }
 
@@ -77,7 +77,8 @@ pub fn issue(globals: &Globals, options: &Options, output: Output) -> Result<u8,
         (None, None) => node_directory(globals)?,
     };
     let grant = permission.map(|role| Grant { tenant: options.tenant.clone(), role });
-    let request = CertificateRequest::new(directory, grant, options.name.as_deref(), options.valid)?;
+    let request = CertificateRequest::new(directory, grant, options.name.as_deref(), options.valid)
+        .map_err(|error| Failure::from(error).and("`--out` sets the directory, and `--name` sets the holder"))?;
     let certificate = match &options.authority {
         Some(authority) => request.sign_with(authority)?,
         None => connect::run(globals, async |admin| Ok(admin.issue_certificate(request).await?))?,
