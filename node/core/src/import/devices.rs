@@ -114,7 +114,7 @@ impl Edits {
                 let shards = shards.clone();
                 match device.checkpointing.on_store(move |_, _| rows.actors_of(&shards)).await.map_err(refused)? {
                     actors if actors.is_empty() => return Ok(outcome),
-                    actors => EditAction::Import(actors),
+                    actors => EditAction::Import(Box::new(actors)),
                 }
             }
         };

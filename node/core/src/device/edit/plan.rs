@@ -27,7 +27,7 @@ pub(crate) struct Edit {
 pub(crate) enum EditAction {
     /// Deletes the actors that match, or all.
     Delete(Option<Filter>),
-    Import(ImportedActors),
+    Import(Box<ImportedActors>),
 }
 
 /// The actors to import. Each key occurs once, with a valid state in the current layout.
@@ -219,7 +219,8 @@ impl Edit {
             let id = ActorId::new(self.type_id, *key);
             match &self.action {
                 EditAction::Delete(_) => checkpoint::push_removed(&mut records, id),
-                EditAction::Import(ImportedActors { state_bytes, heads, states, places, .. }) => {
+                EditAction::Import(actors) => {
+                    let ImportedActors { state_bytes, heads, states, places, .. } = &**actors;
                     let place = places[key];
                     let (_, handled, faults) = heads[place];
                     checkpoint::push_actor(&mut records, id, handled, faults, *state_bytes)
