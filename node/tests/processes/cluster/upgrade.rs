@@ -21,6 +21,12 @@ fn a_cluster_of_the_last_release_is_upgraded_node_by_node_while_it_works() {
     let (b, c) = (place.join("b", &a), place.join("c", &a));
     a.until("a replica in sync", |status| in_sync(status).len() == 2 && three_voters(status));
 
+    // The client refuses a request that these nodes cannot decode.
+    testkit::until("the refusal to list tokens", || {
+        let (_, _, stderr) = a.run(&["http", "token", "list"]);
+        stderr.contains("upgrade it first").then_some(())
+    });
+
     let runtime = Runtime::new().unwrap();
     let client = runtime.block_on(client(&[&a, &b, &c]));
     let over = Arc::new(AtomicBool::new(false));

@@ -9,7 +9,7 @@ use serde_json::Value;
 use super::certificates::TOKEN_SUFFIX;
 use super::nodes::{Answers, Nodes};
 use super::{Admin, Grant};
-use crate::client::{Code, Error, refusal};
+use crate::client::Error;
 
 /// The most issued certificates that are read from one node.
 const ISSUED_MAX: u32 = 10_000;
@@ -45,12 +45,6 @@ impl Admin {
     }
 
     async fn audit_lines(&self, issued_only: bool, limit: u32) -> Result<Vec<Value>, Error> {
-        // Release 0.1 speaks the same protocol version, and would close the connection.
-        let node = self.client.welcome().node;
-        if node.version.starts_with("0.1.") {
-            let why = format!("node `{}` runs release 0.1, whose audit log can be read only on its machine", node.name);
-            return Err(refusal(Code::UpgradeRequired, why));
-        }
         let lines = call!(self, Request::Audit { issued_only, limit }, Response::Audit(lines) => lines)?;
         // A crash may have truncated a line.
         Ok(lines.iter().filter_map(|line| serde_json::from_str(line).ok()).collect())

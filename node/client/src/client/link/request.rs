@@ -54,7 +54,10 @@ pub(in crate::client) async fn request_at(link: &Link, request: &Request) -> Res
     let Some((connection, version)) = spoken else {
         return Err(Error::ConnectionLost { address, doing, lost: Lost::Here, unconfirmed: 0 });
     };
-    if version < request.since() {
+    // Release 0.1 speaks the same protocol version, but would close the connection on this request.
+    let is_unknown = matches!(request, Request::Audit { .. })
+        && link.welcome().is_some_and(|welcome| welcome.node.version.starts_with("0.1."));
+    if version < request.since() || is_unknown {
         return Err(Error::Failed(Failed::new(
             Code::UpgradeRequired,
             format!(
