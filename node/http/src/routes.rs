@@ -42,7 +42,7 @@ pub async fn answer(server: &Server, request: Request) -> Result<Response, Error
     }
 }
 
-/// Answers the paths that need no token, and passes the others on with their caller.
+/// Answers the paths that need no token: monitoring, and the static files of the console. Passes the others on with their caller.
 async fn authenticate(server: &Server, request: Request) -> Result<Response, Error> {
     let uri = request.uri().clone();
     let parts = server.site.local_path(uri.path()).split('/').skip(1).map(query::decode);
@@ -51,7 +51,11 @@ async fn authenticate(server: &Server, request: Request) -> Result<Response, Err
     let method = if request.method() == Method::HEAD { Method::GET } else { request.method().clone() };
     match (&method, &path[..]) {
         (&Method::GET, []) => return Ok(to_root(server.site.prefix())),
-        (&Method::GET, [""]) => return console::page(&request).map_or_else(|| index(server, &request), Ok),
+        (&Method::GET, [""]) => {
+            if let Some(page) = console::page(&request) {
+                return Ok(page);
+            }
+        }
         (&Method::GET, ["ready"]) => return metrics::ready(server),
         (&Method::GET, ["metrics"]) => return Ok(metrics::scrape(server)),
         (_, ["" | "ready" | "metrics"]) => return Err(Error::method(&method, GET)),
@@ -85,6 +89,7 @@ async fn route(
         (&Method::POST, ["actors", of, "ask"]) => Box::pin(batches::ask(caller, request, of)).await,
         (&Method::POST, ["actors", of, "tell"]) => Box::pin(batches::tell(caller, request, of)).await,
         (_, ["console", below @ ..]) => Box::pin(console::answer(caller, request, below)).await,
+        (&Method::GET, [""]) => index(server, &request),
         (&Method::GET, ["openapi.json"]) => openapi::serve(&server.site, caller, &request),
         (&Method::GET, ["actors"]) => Box::pin(actors::types(caller, request, None)).await,
         (&Method::GET, ["actors", of]) => Box::pin(actors::types(caller, request, Some(of))).await,

@@ -41,12 +41,14 @@ fn tokens_act_with_their_own_tenant_and_role_until_they_are_revoked() {
 }
 
 fn strangers(http: &Http, node: &Node, folder: &Path, valid: &str) {
-    for path in ["/actors", "/tables/account", "/changes/account", "/openapi.json", "/console/cluster"] {
+    for path in ["/", "/actors", "/tables/account", "/changes/account", "/openapi.json", "/console/cluster"] {
         let answer = http.get(path);
         assert!(answer.header("www-authenticate").unwrap().starts_with("Bearer"));
         answer.fails(401, "unauthorized", "has no token");
     }
     http.get(&format!("/actors?access_token={valid}")).fails(401, "unauthorized", "has no token");
+    http.post("/console/operate/backup", "{}").fails(401, "unauthorized", "has no token");
+    http.send("GET", "/", "Accept: text/html\r\n", "").text(200);
     http.get("/console/main.js").text(200);
 
     let other = folder.join("other");
@@ -59,6 +61,7 @@ fn strangers(http: &Http, node: &Node, folder: &Path, valid: &str) {
     {
         http.send("POST", ASK, &bearer(token), "Read").fails(401, "unauthorized", words);
     }
+    assert!(http.get("/metrics").text(200).contains("ringhold_http_tokens 0\n"), "an invalid token takes no place");
     let brief = bearer(&made(&["--valid", "1s"]));
     let is_expired = |mut answer: Answer| answer.status == 401 && answer.rest().unwrap().contains("expired at");
     testkit::until("the expiry", || is_expired(http.send("GET", "/actors", &brief, "")).then_some(()));
@@ -77,6 +80,7 @@ fn tenants_and_roles(http: &Http, node: &Node, till: &str, bank: &str) {
     assert_eq!(deposit(&till, 5)["Balance"]["cents"], 5);
     assert_eq!(deposit(&bank, 700)["Balance"]["cents"], 700);
     assert_eq!(http.send("GET", "/tables/account?columns=balance", &till, "").lines(), [json!({"balance": 5})]);
+    assert_eq!(http.send("GET", "/tables/account?columns=balance", &bank, "").lines(), [json!({"balance": 700})]);
     let actors = |token: &str| http.send("GET", "/actors/account", token, "").json(200)["actors"].take();
     assert!(actors(&till).is_null() && actors(&bank).is_u64(), "a tenant sees no count that includes others");
     http.send("GET", "/tables/account?tenant=default", &till, "").fails(403, "denied", "`shop`");
@@ -126,7 +130,7 @@ fn monitoring(http: &Http) {
     let metrics = http.get("/metrics").text(200);
     for line in [
         "ringhold_http_requests_total{route=\"tables\",status=\"403\"} 2\n",
-        "ringhold_http_request_seconds_count{route=\"tables\"} 4\n",
+        "ringhold_http_request_seconds_count{route=\"tables\"} 5\n",
         "ringhold_http_ready 1\n",
     ] {
         assert!(metrics.contains(line), "{line}{metrics}");
@@ -147,7 +151,7 @@ fn revocation(http: &Http, node: &Node, till: &str, bank: &str) {
     http.until_with("/actors", &bearer(till), 401).fails(401, "unauthorized", "revoked");
     assert!(feed.rest().unwrap().contains("event: failed"), "an open feed ends");
     // An `EventSource` stops on any status but 200.
-    let again = http.send("GET", &format!("/changes/account?access_token={till}"), "Accept: text/event-stream\r\n", "");
+    let again = http.until_with(&format!("/changes/account?access_token={till}"), "Accept: text/event-stream\r\n", 401);
     again.fails(401, "unauthorized", "revoked");
 
     http.send("POST", ASK, &bearer(bank), "Read").json(200);

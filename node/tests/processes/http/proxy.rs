@@ -53,7 +53,7 @@ fn messages_tables_feeds_and_the_console_pass_through_nginx() {
     proxy.get("/ringhold/ready").json(200);
     proxy.get("/ringhold/actors").fails(401, "unauthorized", "no token");
     assert_eq!(proxy.until_with("/ringhold/openapi.json", &headers, 200).json(200)["servers"][0]["url"], url);
-    assert_eq!(proxy.get("/ringhold/").json(200)["openapi"], "/ringhold/openapi.json");
+    assert_eq!(proxy.send("GET", "/ringhold/", &headers, "").json(200)["openapi"], "/ringhold/openapi.json");
     assert_eq!(http.get("/ringhold").header("location"), Some("/ringhold/"));
     let page = proxy.send("GET", "/ringhold/", "Accept: text/html\r\n", "").text(200);
     assert!(page.contains("src=\"console/main.js\"") && !page.contains("=\"/"), "{page}");
