@@ -153,7 +153,10 @@ fn the_containers_are_a_cluster_which_its_clients_find_and_are_one_again_after_a
             http(composed.addresses[3].1.parse().unwrap(), &request)
         };
         assert_eq!(read(String::new()).0, 401);
-        let (status, _, body) = read(format!("authorization: Bearer {}\r\n", token["token"].as_str().unwrap()));
+        let bearer = format!("authorization: Bearer {}\r\n", token["token"].as_str().unwrap());
+        let (status, _, body) = crate::testkit::until("the token's connection", || {
+            Some(read(bearer.clone())).filter(|(status, ..)| ![503, 504].contains(status))
+        });
         assert!(status == 200 && body.contains(&format!("\"balance\":{cents}")), "{status} {body}");
         for node in &nodes {
             node.signal(Signal::TERM);

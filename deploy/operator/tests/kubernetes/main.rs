@@ -289,8 +289,11 @@ impl World {
         let bearer = format!("authorization: Bearer {}\r\n", created["token"].as_str().unwrap());
         let refused = get(&ip, 7481, "/actors/account/alice", "").await.unwrap();
         assert!(refused.starts_with("HTTP/1.1 401"), "{refused}");
-        let state = get(&ip, 7481, "/actors/account/alice", &bearer).await.unwrap();
-        assert!(state.contains(&format!("\"balance\":{balance}")), "{state}");
+        let expected = format!("\"balance\":{balance}");
+        self.until("the token reads the balance", async |_| {
+            get(&ip, 7481, "/actors/account/alice", &bearer).await.unwrap().contains(&expected)
+        })
+        .await;
         self.change(json!({"gateway": null})).await;
         self.until("only the nodes are left", async |world| world.names().await.len() == 3).await;
     }

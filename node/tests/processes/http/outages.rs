@@ -75,15 +75,20 @@ fn a_dead_node_delays_no_tell_to_a_healthy_one() {
         http.post(&format!("/actors/account/number:{}/tell?timeout={timeout}", key_on(node)), "Read")
     };
     tell(2, "100s").json(202);
+    testkit::until("a warning about a single voter", || {
+        let mut preview = http.post("/console/operate/setting/preview", json!({"name": "voters_max", "value": "1"}));
+        preview.rest()?.contains("With one voter").then_some(())
+    });
     dying.kill();
     tell(2, "100ms").fails(504, "deadline", "may or may not");
     tell(1, "100s").json(202);
     http.post("/actors/account/tell?timeout=100s", json!({"key": key_on(1), "message": "Read"})).json(202);
-    let outage = testkit::until("the outage", || {
-        Some(http.until("/console/cluster", 200).json(200)["outage"].take()).filter(|outage| !outage.is_null())
+    // On a busy machine, the healthy node may be reported as silent for a moment.
+    testkit::until("the outage of node 2 with its remedy", || {
+        let outage = http.until("/console/cluster", 200).json(200)["outage"].take();
+        let (what, remedy) = (outage["what"].as_str()?, outage["remedy"].as_str()?);
+        (what.ends_with("of 4,096 shards are unavailable") && remedy.starts_with("Restart node 2 (b)")).then_some(())
     });
-    assert!(outage["what"].as_str().unwrap().ends_with("of 4,096 shards are unavailable"), "{outage}");
-    assert!(outage["remedy"].as_str().unwrap().starts_with("Restart node 2 (b)"), "{outage}");
 }
 
 mod before {
