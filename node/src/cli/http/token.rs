@@ -59,8 +59,8 @@ pub struct Create {
     #[arg(long, value_name = "TIME", default_value = "8760h", value_parser = time)]
     valid: Duration,
 
-    /// Sign locally with the ca.pem and ca.key in this directory, without a node
-    #[arg(long, value_name = "FOLDER", value_parser = path())]
+    /// Sign locally with the ca.pem and ca.key in this directory; no node checks the tenant or records the token
+    #[arg(long, value_name = "DIR", value_parser = path())]
     authority: Option<PathBuf>,
 }
 
@@ -175,7 +175,9 @@ fn named(name: &str, Tokens { all, warnings }: Tokens) -> Result<IssuedCertifica
     let mut valid: Vec<_> = valid.map(|(token, _)| token).collect();
     match valid.len() {
         1 => Ok(valid.remove(0)),
-        0 => Err(Failure::usage(format!("no valid token is named `{name}`: `ringhold http token list` shows all"))),
+        0 => Err(Failure::usage(format!(
+            "no node has a record of a valid token named `{name}`: see `ringhold http token list`, or give the serial number or the token"
+        ))),
         several => Err(Failure::usage(format!(
             "{several} valid tokens are named `{name}`: revoke one by its serial number, which `ringhold http token list` shows"
         ))),
