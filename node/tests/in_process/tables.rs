@@ -261,14 +261,14 @@ async fn changes_skip_nothing_across_a_break_and_a_move() {
     assert_eq!((mirror.resets, &mirror.deleted[..]), (1, &[goes][..]), "an actor that moves is not deleted");
 
     // The end of the copy is marked once the rows of both devices have arrived.
-    let (mut whole, mut copied) = (feed.clone().start(Start::All).await.unwrap(), Vec::new());
+    let (mut whole, mut copied) = (feed.clone().start(Start::Whole).await.unwrap(), Vec::new());
     while !whole.ends_copy() {
         if let Change::Rows(rows) = tokio::time::timeout(PATIENCE, whole.next()).await.unwrap().unwrap() {
             copied.extend((0..rows.len()).map(|row| rows.key(row).0));
         }
     }
     assert!([old, moves, on_b].iter().all(|key| copied.contains(key)), "{copied:?}");
-    assert_eq!(["all", "whole"].map(str::parse::<Start>), [Ok(Start::All), Ok(Start::Whole)]);
+    assert_eq!(["all", "whole"].map(str::parse::<Start>), [Ok(Start::Whole), Ok(Start::Whole)]);
 
     // A meter that matches only a wider filter arrives although it does not change again.
     let wider = feed.filter("watts < 10").start(Start::After(whole.cursor().clone()));
@@ -290,7 +290,7 @@ async fn changes_continue_with_the_whole_table_after_a_damaged_checkpoint() {
     set(&client, 1, 10).await;
     set(&client, 2, 20).await;
     let feed = client.changes::<meter::Actor>();
-    let (mut changes, mut mirror) = (feed.clone().start(Start::All).await.unwrap(), Mirror::default());
+    let (mut changes, mut mirror) = (feed.clone().start(Start::Whole).await.unwrap(), Mirror::default());
     mirror.follow(&mut changes, &[(1, 10), (2, 20)]).await;
     let (cursor, resets) = (changes.cursor().clone(), mirror.resets);
     drop(changes);
@@ -362,7 +362,7 @@ async fn actors_of_a_former_layout_are_read_in_the_present_one() {
     setup.types = types![second::Actor];
     let node = setup.start().await;
     let client = Client::connect(options(&node, &authority, Role::Client)).await.unwrap();
-    let mut changes = client.changes::<second::Actor>().filter("cents < 0").start(Start::All).await.unwrap();
+    let mut changes = client.changes::<second::Actor>().filter("cents < 0").start(Start::Whole).await.unwrap();
     assert!(matches!(changes.next().await.unwrap(), Change::Reset(shards) if shards.is_all()));
     let Change::Rows(rows) = changes.next().await.unwrap() else { panic!("no rows") };
     assert_eq!(changes.typed(&rows).unwrap()[0].state.cents, -300);

@@ -228,15 +228,32 @@ pub struct Cursor {
     pub tenant: Option<String>,
     #[doc(hidden)]
     pub devices: std::collections::BTreeMap<DeviceNumber, Position>,
-    /// The hash of the feed's filter. `None` in a cursor of an earlier release, which did not record it.
-    #[doc(hidden)]
-    pub filter_hash: Option<u64>,
 }
 
 /// Begins a cursor's text, and names its format.
-const CURSOR: &str = "c2.";
-/// The format of earlier releases, which ends before [`Cursor::filter_hash`].
-const CURSOR_WITHOUT_FILTER: &str = "c1.";
+const CURSOR: &str = "c1.";
+/// The entry of [`Cursor::devices`] whose epoch is the hash of the feed's filter. No device has this number. Earlier
+/// releases take the entry for a removed device and drop it, so they can resume from these cursors.
+const FILTER_ENTRY: DeviceNumber = DeviceNumber::MAX;
+
+#[doc(hidden)]
+impl Cursor {
+    /// Returns the hash of the feed's filter. `None` in a cursor of an earlier release, which did not record it.
+    pub fn filter_hash(&self) -> Option<u64> {
+        self.devices.get(&FILTER_ENTRY).map(|entry| entry.epoch)
+    }
+
+    /// Records the hash of the feed's filter.
+    pub fn with_filter_hash(mut self, hash: u64) -> Cursor {
+        self.devices.insert(FILTER_ENTRY, Position { epoch: hash, ..Position::default() });
+        self
+    }
+
+    /// Forgets the positions of the devices that no longer exist.
+    pub fn retain_devices(&mut self, exists: impl Fn(DeviceNumber) -> bool) {
+        self.devices.retain(|number, _| *number == FILTER_ENTRY || exists(*number));
+    }
+}
 
 impl fmt::Display for Cursor {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -253,20 +270,11 @@ impl FromStr for Cursor {
 
     fn from_str(text: &str) -> Result<Cursor, String> {
         let text = text.trim_start_matches('\u{feff}').trim();
-        let Some(encoded) = text.strip_prefix(CURSOR).or_else(|| text.strip_prefix(CURSOR_WITHOUT_FILTER)) else {
-            return Err(format!("not a cursor: a cursor begins with `{CURSOR}`"));
-        };
+        let text = text.strip_prefix(CURSOR).ok_or(format!("not a cursor: a cursor begins with `{CURSOR}`"))?;
         let read = || {
-            let bytes = URL_SAFE_NO_PAD.decode(encoded).ok()?;
+            let bytes = URL_SAFE_NO_PAD.decode(text).ok()?;
             let (sum, value) = bytes.split_first_chunk()?;
-            if u32::from_le_bytes(*sum) != fnv1a(value) as u32 {
-                return None;
-            }
-            if text.starts_with(CURSOR) {
-                return super::decode::<Cursor>(value).ok();
-            }
-            let (type_id, tenant, devices) = super::decode(value).ok()?;
-            Some(Cursor { type_id, tenant, devices, filter_hash: None })
+            (u32::from_le_bytes(*sum) == fnv1a(value) as u32).then(|| super::decode(value).ok())?
         };
         read().ok_or_else(|| "the cursor is truncated or was modified: start again without it".into())
     }
@@ -294,9 +302,9 @@ mod tests {
         let position = Position { epoch: 9, at_us: 1 << 50, shards: Run::pack(shards.clone()) };
         assert!(Run::unpack(&position.shards).eq(shards));
         let cursor =
-            Cursor { type_id: TypeId(7), tenant: None, devices: [(2, position)].into(), filter_hash: Some(u64::MAX) };
+            Cursor { type_id: TypeId(7), tenant: None, devices: [(2, position)].into() }.with_filter_hash(u64::MAX);
         let text = cursor.to_string();
-        assert!(text.len() < 96, "{text}");
+        assert!(text.len() < 104, "{text}");
         assert_eq!(format!("{text}\r\n").parse(), Ok(cursor));
         assert!((0..text.len()).all(|end| text[..end].parse::<Cursor>().is_err()));
     }
@@ -307,7 +315,16 @@ mod tests {
         let value = [7, 0, 1, 2, 9, 5, 0];
         let text = URL_SAFE_NO_PAD.encode([&(fnv1a(&value) as u32).to_le_bytes()[..], &value].concat());
         let devices = [(2, Position { epoch: 9, at_us: 5, shards: Vec::new() })].into();
-        let expected = Cursor { type_id: TypeId(7), tenant: None, devices, filter_hash: None };
+        let expected = Cursor { type_id: TypeId(7), tenant: None, devices };
+        assert_eq!(expected.filter_hash(), None);
         assert_eq!(format!("c1.{text}").parse(), Ok(expected));
+    }
+
+    #[test]
+    fn a_cursor_keeps_its_filter_when_devices_are_removed() {
+        let devices = [(2, Position::default())].into();
+        let mut cursor = Cursor { type_id: TypeId(7), tenant: None, devices }.with_filter_hash(5);
+        cursor.retain_devices(|_| false);
+        assert_eq!((cursor.filter_hash(), cursor.devices.contains_key(&2)), (Some(5), false));
     }
 }

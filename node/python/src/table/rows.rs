@@ -5,7 +5,6 @@ use std::sync::Arc;
 use pyo3::IntoPyObjectExt;
 use pyo3::prelude::*;
 use pyo3::types::{PyCapsule, PyDict, PyList, PyString};
-use ringhold_actor::time::Kind;
 use ringhold_client::client::{self, Column, DataType, Primitive, Selection};
 
 use super::stream;
@@ -58,7 +57,6 @@ fn value<'py>(py: Python<'py>, column: &Column, at: usize) -> PyResult<Bound<'py
     fn number<T: Primitive>(column: &Column, at: usize) -> Option<T> {
         column.values().map(|values| values[at])
     }
-    let time = |kind| scalars::time(py, kind, number(column, at).expect("a time is an i64"));
     match column.data_type() {
         _ if column.is_null(at) => Ok(py.None().into_bound(py)),
         DataType::Bool => column.bool(at).into_bound_py_any(py),
@@ -69,11 +67,12 @@ fn value<'py>(py: Python<'py>, column: &Column, at: usize) -> PyResult<Bound<'py
         DataType::I8 => number::<i8>(column, at).into_bound_py_any(py),
         DataType::I16 => number::<i16>(column, at).into_bound_py_any(py),
         DataType::I32 => number::<i32>(column, at).into_bound_py_any(py),
-        DataType::I64 => number::<i64>(column, at).into_bound_py_any(py),
+        DataType::I64 => match (column.time(), number::<i64>(column, at)) {
+            (Some(kind), Some(micros)) => scalars::time(py, kind, micros),
+            (_, plain) => plain.into_bound_py_any(py),
+        },
         DataType::F32 => number::<f32>(column, at).into_bound_py_any(py),
         DataType::F64 => number::<f64>(column, at).into_bound_py_any(py),
-        DataType::Timestamp => time(Kind::Timestamp),
-        DataType::Duration => time(Kind::Duration),
         DataType::Text => column.text(at).into_bound_py_any(py),
         DataType::List | DataType::FixedSizeList(_) => {
             let (list, items) = (PyList::empty(py), &column.children()[0]);

@@ -33,11 +33,11 @@ const READER_POLL_INTERVAL: Duration = Duration::from_millis(50);
 pub fn changes(globals: &Globals, args: &ChangesArgs, output: Output) -> Result<u8, Failure> {
     let format = format(args.format, &args.csv, output)?.unwrap_or(Format::Jsonl);
     let (mut file, cursor) = args.cursor.as_deref().map(CursorFile::open).transpose()?.unzip();
-    let default = if args.all { Start::All } else { Start::Now };
+    let default = if args.all { Start::Whole } else { Start::Now };
     let start = cursor.flatten().map(Start::After).or_else(|| args.start.clone()).unwrap_or(default);
     let from = match start {
         Start::After(_) => "from the cursor on",
-        Start::All => "beginning with all actors",
+        Start::Whole => "beginning with all actors",
         Start::Now => "from now on",
     };
     let work = async |admin: &Admin| {

@@ -123,7 +123,7 @@ mod tests {
     use super::*;
 
     fn cursor(number: u64) -> Cursor {
-        Cursor { type_id: TypeId(7), tenant: None, devices: Default::default(), filter_hash: Some(number) }
+        Cursor { type_id: TypeId(7), tenant: None, devices: Default::default() }.with_filter_hash(number)
     }
 
     /// Prints two lines, each followed by a cursor. The reader takes only the first.

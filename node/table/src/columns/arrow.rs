@@ -6,6 +6,8 @@
 use std::ffi::{CString, c_char, c_void};
 use std::ptr;
 
+use ringhold_actor::time;
+
 use super::buffer::Buffer;
 use super::{Column, DataType};
 
@@ -93,7 +95,7 @@ impl ArrowSchema {
     pub(super) fn new(column: &Column) -> ArrowSchema {
         let c_text = |text: &str| CString::new(text.replace('\0', "")).expect("its zero bytes were removed");
         let memory = Box::into_raw(Box::new(SchemaMemory {
-            format: c_text(&format_of(column.data_type)),
+            format: c_text(&format_of(column)),
             name: c_text(&column.name),
             children: Children::new(column.children.iter().map(ArrowSchema::new)),
         }));
@@ -204,8 +206,8 @@ impl<T> Drop for Children<T> {
     }
 }
 
-fn format_of(data_type: DataType) -> String {
-    let format = match data_type {
+fn format_of(column: &Column) -> String {
+    let format = match column.data_type {
         DataType::Bool => "b",
         DataType::U8 => "C",
         DataType::U16 => "S",
@@ -214,11 +216,13 @@ fn format_of(data_type: DataType) -> String {
         DataType::I8 => "c",
         DataType::I16 => "s",
         DataType::I32 => "i",
-        DataType::I64 => "l",
+        DataType::I64 => match column.time {
+            None => "l",
+            Some(time::Kind::Timestamp) => "tsu:UTC",
+            Some(time::Kind::Duration) => "tDu",
+        },
         DataType::F32 => "f",
         DataType::F64 => "g",
-        DataType::Timestamp => "tsu:UTC",
-        DataType::Duration => "tDu",
         DataType::Text => "u",
         DataType::List => "+l",
         DataType::Struct => "+s",

@@ -6,7 +6,6 @@
 
 use ringhold_actor::id::{ActorId, NameBuffer, shard_of};
 use ringhold_actor::schema::{Collection, Enum, Field, Scalar, Shape, Type, Variant};
-use ringhold_actor::time;
 
 use super::buffer::Buffer;
 use super::{Column, Columns, DataType};
@@ -66,8 +65,7 @@ impl Column {
                 Column::nested(name, DataType::FixedSizeList(len as u32), [items])
             }
             Shape::Text(_) => Column::nested(name, DataType::Text, []),
-            Shape::Time(time::Kind::Timestamp) => Column::nested(name, DataType::Timestamp, []),
-            Shape::Time(time::Kind::Duration) => Column::nested(name, DataType::Duration, []),
+            Shape::Time(kind) => Column { time: Some(kind), ..Column::nested(name, DataType::I64, []) },
             Shape::Ring(layout) | Shape::Map(layout) => {
                 let part = |name, part: usize| Column::of_type(name, layout.columns[part].1, 0);
                 let entry = || Column::nested("item", DataType::Struct, [part("key", 0), part("value", 1)]);
@@ -104,6 +102,7 @@ impl Column {
         let mut column = Column {
             name: name.into(),
             data_type,
+            time: None,
             len: 0,
             null_count: 0,
             validity: Buffer::default(),

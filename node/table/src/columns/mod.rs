@@ -7,6 +7,7 @@ mod build;
 use std::ops::Range;
 
 use ringhold_actor::schema::Scalar;
+use ringhold_actor::time;
 
 pub use arrow::{ArrowArray, ArrowSchema};
 
@@ -26,6 +27,7 @@ pub struct Columns {
 pub struct Column {
     name: String,
     data_type: DataType,
+    time: Option<time::Kind>,
     len: usize,
     null_count: usize,
     /// A bit for each value, set unless it is null. It is empty while there are no nulls.
@@ -56,16 +58,12 @@ pub enum DataType {
     I16,
     /// `i32`
     I32,
-    /// `i64`
+    /// `i64`, or the microseconds of a time: see [`Column::time`].
     I64,
     /// `f32`
     F32,
     /// `f64`
     F64,
-    /// An `i64` of microseconds since 1970, in UTC.
-    Timestamp,
-    /// An `i64` of microseconds.
-    Duration,
     /// UTF-8.
     Text,
     /// A list with this many items, which are in the only child.
@@ -152,6 +150,11 @@ impl Column {
         self.data_type
     }
 
+    /// Returns the kind of time, if the column contains timestamps or durations. Its type is then [`DataType::I64`].
+    pub fn time(&self) -> Option<time::Kind> {
+        self.time
+    }
+
     /// Returns the number of values, including nulls.
     pub fn len(&self) -> usize {
         self.len
@@ -175,9 +178,7 @@ impl Column {
 
     /// Returns all numbers, with zero for each null. Returns `None` unless the column's type is exactly `T`. Times are read as `i64`.
     pub fn values<T: Primitive>(&self) -> Option<&[T]> {
-        let is_time = matches!(self.data_type, DataType::Timestamp | DataType::Duration);
-        let stored = if is_time { DataType::I64 } else { self.data_type };
-        (stored == T::DATA_TYPE).then(|| self.data.as_slice())
+        (self.data_type == T::DATA_TYPE).then(|| self.data.as_slice())
     }
 
     /// Returns a bool, or `None` if it is null or the column has another type.

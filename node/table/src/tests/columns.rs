@@ -15,7 +15,7 @@ pub fn value(column: &Column, i: usize) -> Value {
         DataType::I8 => json!(column.values::<i8>().unwrap()[i]),
         DataType::I16 => json!(column.values::<i16>().unwrap()[i]),
         DataType::I32 => json!(column.values::<i32>().unwrap()[i]),
-        DataType::I64 | DataType::Timestamp | DataType::Duration => json!(column.values::<i64>().unwrap()[i]),
+        DataType::I64 => json!(column.values::<i64>().unwrap()[i]),
         DataType::F32 => json!(column.values::<f32>().unwrap()[i]),
         DataType::F64 => json!(column.values::<f64>().unwrap()[i]),
         DataType::Text => json!(column.text(i)),

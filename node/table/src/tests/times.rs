@@ -68,7 +68,9 @@ fn times_are_text_in_json_and_have_their_own_column_types() {
 
     let columns = rows.columns();
     let (seen, stay) = (columns.get("seen").unwrap(), columns.get("stay").unwrap());
-    assert_eq!((seen.data_type(), stay.data_type()), (DataType::Timestamp, DataType::Duration));
+    assert_eq!((seen.data_type(), stay.data_type()), (DataType::I64, DataType::I64));
+    assert_eq!(seen.time(), Some(ringhold_actor::time::Kind::Timestamp));
+    assert_eq!(stay.time(), Some(ringhold_actor::time::Kind::Duration));
     assert_eq!((seen.values::<i64>().unwrap()[1], stay.values::<i64>().unwrap()[0]), (-500_000, 90_000_000));
     assert!(stay.is_null(2));
 }

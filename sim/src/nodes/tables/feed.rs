@@ -102,7 +102,7 @@ async fn start(
     }
     let start = match &stored.cursor {
         Some(text) => Start::After(text.parse().expect("a cursor can be read from its text")),
-        None => Start::All,
+        None => Start::Whole,
     };
     feed.start(start).await
 }

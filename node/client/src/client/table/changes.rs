@@ -43,16 +43,9 @@ pub enum Start {
     /// After the last checkpoint of each device.
     Now,
     /// With a copy of the whole table. [`Changes::ends_copy`] marks its end.
-    All,
+    Whole,
     /// Where an earlier reader had got to. If that is too long ago, or that reader had another filter, with the whole table.
     After(Cursor),
-}
-
-impl Start {
-    /// The name of [`Start::All`] in earlier releases.
-    #[doc(hidden)]
-    #[allow(non_upper_case_globals, reason = "it was a variant")]
-    pub const Whole: Start = Start::All;
 }
 
 impl FromStr for Start {
@@ -61,7 +54,7 @@ impl FromStr for Start {
     fn from_str(text: &str) -> Result<Start, String> {
         match text {
             "now" => Ok(Start::Now),
-            "all" | "whole" => Ok(Start::All),
+            "all" | "whole" => Ok(Start::Whole),
             cursor => cursor.parse().map(Start::After),
         }
     }
@@ -146,9 +139,9 @@ impl<A> Feed<A> {
     /// read.
     pub async fn start(self, start: Start) -> Result<Changes<A>, TableError> {
         let (selection, table::Query { type_id, tenant, .. }) = (self.checked()?, self.query.clone());
-        let filter_hash = Some(fnv1a(self.query.filter.as_deref().unwrap_or_default().trim().as_bytes()));
+        let filter_hash = fnv1a(self.query.filter.as_deref().unwrap_or_default().trim().as_bytes());
         let filter_changed =
-            matches!(&start, Start::After(cursor) if cursor.filter_hash.is_some() && cursor.filter_hash != filter_hash);
+            matches!(&start, Start::After(cursor) if cursor.filter_hash().is_some_and(|hash| hash != filter_hash));
         let cursor = match &start {
             Start::After(cursor) if (cursor.type_id, &cursor.tenant) != (type_id, &tenant) => {
                 let name = &self.schema.name;
@@ -157,12 +150,11 @@ impl<A> Feed<A> {
                      Use one cursor for each table"
                 )));
             }
-            Start::After(cursor) if !filter_changed => Cursor { filter_hash, ..cursor.clone() },
+            Start::After(cursor) if !filter_changed => cursor.clone(),
             // Actors that match only the new filter may never change again, so the reader needs a new copy.
-            Start::After(_) | Start::Now | Start::All => {
-                Cursor { type_id, tenant, devices: BTreeMap::new(), filter_hash }
-            }
+            Start::After(_) | Start::Now | Start::Whole => Cursor { type_id, tenant, devices: BTreeMap::new() },
         };
+        let cursor = cursor.with_filter_hash(filter_hash);
         let (to, queue) = mpsc::channel(2);
         let Feed { from: client, query, unmatched, .. } = self;
         let (devices, behind) = (Vec::new(), BTreeSet::new());
@@ -212,7 +204,7 @@ impl<A> Changes<A> {
     }
 
     /// Returns whether the last change was the [`Change::Progress`] that completes a copy: the reader has now received
-    /// every matching actor. That happens once after [`Start::All`], and again after later [resets](Change::Reset).
+    /// every matching actor. That happens once after [`Start::Whole`], and again after later [resets](Change::Reset).
     pub fn ends_copy(&self) -> bool {
         self.ends_copy
     }
@@ -338,7 +330,7 @@ impl Follower {
         let Response::Devices(devices) = self.client.ask_table(Request::Devices, DEVICES_TIMEOUT).await? else {
             return Err(self.client.broken("a list of devices"));
         };
-        self.cursor.devices.retain(|number, _| devices.iter().any(|(device, _)| device.number == *number));
+        self.cursor.retain_devices(|number| devices.iter().any(|(device, _)| device.number == number));
         let had_some =
             |device: &Device| self.cursor.devices.get(&device.number).is_some_and(|at| !at.shards.is_empty());
         self.devices = devices.into_iter().filter(|(device, owns)| *owns || had_some(device)).collect();
