@@ -8,13 +8,15 @@ from typing import Any
 
 from ._cluster import connect
 from ._connect import ADDRESS, TIMEOUT
-from ._tables import Snapshot
+from ._tables import Table
 from .errors import Error
 
 ROWS_SHOWN_MAX = 1000
 
 # Without a terminal, DuckDB assumes a narrow one and leaves out columns.
 _PIPE_WIDTH = 1_000_000
+# DuckDB before 1.5 opens a registered table only once, and has no error code for a second attempt.
+_READ_TWICE = "ArrowArrayStream was already released"
 _UNIT_SECONDS = {"ms": 0.001, "s": 1, "m": 60, "h": 3600}
 
 
@@ -31,17 +33,17 @@ def main(argv: Sequence[str]) -> int:
                 arguments.address or ADDRESS, data_dir=arguments.data_dir, tls=arguments.tls, timeout=arguments.deadline
             ) as cluster,
             cluster.snapshot() as snapshot,
-            # Otherwise a variable of this function could pass for a table.
-            duckdb.connect(config={"python_enable_replacements": False}) as database,
         ):
-            for name in cluster.types:
-                _register(database, snapshot, name, arguments.query)
-            result = database.sql(arguments.query)
-            if arguments.json:
-                _print_json(result)
-            elif result is not None:
-                width = None if sys.stdout.isatty() else _PIPE_WIDTH
-                result.show(max_rows=ROWS_SHOWN_MAX, max_width=width, max_col_width=width)
+            tables = {name: snapshot.table(name) for name in cluster.types}
+            try:
+                _run(tables, arguments, copies=False)
+            except duckdb.Error as error:
+                if _READ_TWICE not in str(error):
+                    raise
+                # Repeating several statements could repeat the changes that they make to an attached database.
+                if len(duckdb.extract_statements(arguments.query)) > 1:
+                    raise Error("these statements read a table twice, which needs DuckDB 1.5: upgrade it") from None
+                _run(tables, arguments, copies=True)
     except (Error, duckdb.Error) as error:
         return _fail(str(error), arguments.json)
     return 0
@@ -74,15 +76,36 @@ def _seconds(text: str) -> float:
     return int(number) * _UNIT_SECONDS[text[len(number) :]]
 
 
-def _register(database: Any, snapshot: Snapshot, name: str, query: str) -> None:
-    """Registers a table without reading it. A type that DuckDB refuses fails only the queries that name it."""
+def _run(tables: dict[str, Table], arguments: argparse.Namespace, copies: bool) -> None:
+    """Runs the query and prints its result. With `copies`, DuckDB first loads the tables that the query names."""
     import duckdb
 
-    try:
-        database.register(name, snapshot.table(name))
-    except duckdb.Error as error:
-        if name.casefold() in query.casefold():
-            raise Error(f"DuckDB cannot read the table `{name}`: {error}") from None
+    # Otherwise a variable of this function could pass for a table.
+    with duckdb.connect(config={"python_enable_replacements": False}) as database:
+        for name, table in tables.items():
+            is_named = name.casefold() in arguments.query.casefold()
+            try:
+                _register(database, name, table, copies and is_named)
+            except duckdb.Error as error:
+                # A type that DuckDB refuses fails only the queries that name it.
+                if is_named:
+                    raise Error(f"DuckDB cannot read the table `{name}`: {error}") from None
+        result = database.sql(arguments.query)
+        if arguments.json:
+            _print_json(result)
+        elif result is not None:
+            width = None if sys.stdout.isatty() else _PIPE_WIDTH
+            result.show(max_rows=ROWS_SHOWN_MAX, max_width=width, max_col_width=width)
+
+
+def _register(database: Any, name: str, table: Table, copies: bool) -> None:
+    """Makes a table known to DuckDB. Unless it is copied, it is read only if the query needs it."""
+    if copies:
+        database.register("_source", table)
+        database.execute(f'CREATE TEMP TABLE "{name}" AS FROM _source')
+        database.unregister("_source")
+    else:
+        database.register(name, table)
 
 
 def _print_json(result: Any) -> None:

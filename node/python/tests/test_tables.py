@@ -241,6 +241,23 @@ def test_sql_follows_global_options_and_prints_all_columns_into_a_pipe(cluster, 
     assert json.loads(sql(twice, "--json")) == [{"n": COUNT}]
 
 
+def test_sql_copies_a_table_that_duckdb_cannot_read_twice(cluster, now, capsys, monkeypatch):
+    """DuckDB 1.1 to 1.4 fail in this way."""
+    run = _sql._run
+
+    def run_as_before_1_5(tables, arguments, copies):
+        if not copies:
+            raise duckdb.InvalidInputException("Invalid Input Error: The ArrowArrayStream was already released")
+        run(tables, arguments, copies)
+
+    monkeypatch.setattr(_sql, "_run", run_as_before_1_5)
+    twice = f"SELECT count(*) AS n FROM account WHERE {MINE} AND _key IN (SELECT _key FROM account)"
+    assert _sql.main(["--json", *sql_arguments(cluster, twice)]) == 0
+    assert json.loads(capsys.readouterr().out) == [{"n": COUNT}]
+    assert _sql.main(sql_arguments(cluster, f"SELECT 1; {twice}")) == 1
+    assert "needs DuckDB 1.5" in capsys.readouterr().err
+
+
 def test_a_notebook_shows_the_first_rows(cluster):
     cluster.actors("account").ask_many(range(11 << 56, (11 << 56) + 11), "Deposit", cents=1)
     with cluster.snapshot() as snapshot:
