@@ -189,8 +189,8 @@ def balance(cluster, key):
     [
         ("n-hook", "at_exit = lambda: tell(50_000)", 0),
         ("n-term", "tell(50_000); signal.raise_signal(signal.SIGTERM)", -signal.SIGTERM),
-        # As a synchronous worker of gunicorn does.
-        ("n-worker", "signal.signal(15, lambda *_: sys.exit()); tell(50_000); signal.raise_signal(15)", 0),
+        # As a program with its own handler does.
+        ("n-own", "signal.signal(15, lambda *_: sys.exit()); tell(50_000); signal.raise_signal(15)", 0),
     ],
 )
 def test_tells_are_delivered_however_the_program_ends(cluster, key, code, status):
@@ -199,8 +199,8 @@ def test_tells_are_delivered_however_the_program_ends(cluster, key, code, status
     assert balance(cluster, key) == 50_000
 
 
-APPLICATION = """
-async def app(scope, receive, send):
+APPLICATIONS = """
+async def asgi(scope, receive, send):
     if scope["type"] == "http":
         await send({"type": "http.response.start", "status": 204})
         await send({"type": "http.response.body"})
@@ -209,19 +209,39 @@ async def app(scope, receive, send):
         await receive()
         tell(50_000)
         await send({"type": f"lifespan.{phase}.complete"})
+
+def wsgi(environment, respond):
+    global at_exit
+    at_exit = lambda: tell(50_000)
+    tell(50_000)
+    respond("204 No Content", [])
+    return []
 """
 
+# The timeouts are long, so that gunicorn kills no worker on a busy machine.
+GUNICORN = "gunicorn --bind fd://{fd} --no-control-socket --timeout 300 --graceful-timeout 300"
 
-def test_tells_are_delivered_when_uvicorn_is_stopped(cluster, tmp_path):
-    (tmp_path / "shop.py").write_text(program(cluster, "n-asgi", APPLICATION))
+
+@pytest.mark.parametrize(
+    ("key", "server"),
+    [
+        ("n-asgi", "uvicorn --fd {fd} shop:asgi"),
+        ("n-sync", f"{GUNICORN} shop:wsgi"),
+        ("n-thread", f"{GUNICORN} --threads 2 shop:wsgi"),
+        ("n-both", f"{GUNICORN} --worker-class uvicorn.workers.UvicornWorker shop:asgi"),
+    ],
+    ids=["uvicorn", "gunicorn", "gunicorn with threads", "gunicorn with uvicorn"],
+)
+def test_tells_are_delivered_when_a_web_server_is_stopped(cluster, tmp_path, key, server):
+    (tmp_path / "shop.py").write_text(program(cluster, key, APPLICATIONS))
     with socket.create_server(("127.0.0.1", 0)) as listener:
-        command = [sys.executable, "-m", "uvicorn", "--app-dir", tmp_path, "--fd", str(listener.fileno()), "shop:app"]
-        with subprocess.Popen(command, pass_fds=[listener.fileno()]) as server:
+        command = [sys.executable, "-m", *server.format(fd=listener.fileno()).split()]
+        with subprocess.Popen(command, cwd=tmp_path, pass_fds=[listener.fileno()]) as process:
             try:
                 direct = urllib.request.build_opener(urllib.request.ProxyHandler({}))
-                direct.open(f"http://127.0.0.1:{listener.getsockname()[1]}", timeout=120).close()
-                server.terminate()
-                server.wait(120)
+                direct.open(f"http://127.0.0.1:{listener.getsockname()[1]}", timeout=240).close()
+                process.terminate()
+                process.wait(240)
             finally:
-                server.kill()
-    assert balance(cluster, "n-asgi") == 100_000
+                process.kill()
+    assert balance(cluster, key) == 100_000
