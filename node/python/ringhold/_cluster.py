@@ -9,6 +9,7 @@ from . import _changes, _connect, _native, _tables
 from ._actors import Actors
 from ._changes import Changes
 from ._tables import Snapshot
+from ._tells import FailedTells
 from .admin import Admin
 
 
@@ -38,6 +39,7 @@ class Cluster:
     def __init__(self, connection: _native.Connection) -> None:
         self._connection = connection
         self._actors: dict[str, Actors] = {}
+        self._failed_tells = FailedTells(connection)
 
     @property
     def types(self) -> list[str]:
@@ -61,9 +63,15 @@ class Cluster:
         """Waits until the nodes have admitted all earlier tells."""
         self._connection.flush().wait()
 
-    def settle(self, timeout: float | None = None) -> None:
-        """Waits until no actor has anything left to do, timers aside. Raises `Deadline` after `timeout` seconds."""
+    def settle(self, timeout: float | None = None, *, check: bool = False) -> None:
+        """Waits until no actor has anything left to do, timers aside. Raises `Deadline` after `timeout` seconds.
+
+        If tells of this connection have become dead letters, it logs a warning, or raises an `Error` with `check`.
+        """
         self._connection.settle(timeout).wait()
+        with self._failed_tells.searching(check):
+            if call := self._failed_tells.find(check):
+                self._failed_tells.report(call.wait(), check)
 
     def snapshot(self) -> Snapshot:
         """Returns all actors at one moment, with the effects of every ask that was answered before."""

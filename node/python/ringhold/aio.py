@@ -19,6 +19,7 @@ from ._processes import READY_TIMEOUT, Local, Processes
 from ._replies import Replies
 from ._tables import AsyncSnapshot as Snapshot
 from ._tables import AsyncTable as Table
+from ._tells import FailedTells
 from .admin import AsyncAdmin as Admin
 
 __all__ = ["Actor", "Actors", "Admin", "Changes", "Cluster", "LocalCluster", "Snapshot", "Table", "connect", "start"]
@@ -123,6 +124,7 @@ class Cluster:
     def __init__(self, connection: _native.Connection) -> None:
         self._connection = connection
         self._actors: dict[str, Actors] = {}
+        self._failed_tells = FailedTells(connection)
 
     @property
     def types(self) -> list[str]:
@@ -146,9 +148,15 @@ class Cluster:
         """Waits until the nodes have admitted all earlier tells."""
         await _run(self._connection.flush())
 
-    async def settle(self, timeout: float | None = None) -> None:
-        """Waits until no actor has anything left to do, timers aside. Raises `Deadline` after `timeout` seconds."""
+    async def settle(self, timeout: float | None = None, *, check: bool = False) -> None:
+        """Waits until no actor has anything left to do, timers aside. Raises `Deadline` after `timeout` seconds.
+
+        If tells of this connection have become dead letters, it logs a warning, or raises an `Error` with `check`.
+        """
         await _run(self._connection.settle(timeout))
+        with self._failed_tells.searching(check):
+            if call := self._failed_tells.find(check):
+                self._failed_tells.report(await _run(call), check)
 
     async def snapshot(self) -> Snapshot:
         """Returns all actors at one moment, with the effects of every ask that was answered before."""

@@ -8,11 +8,13 @@ use std::time::Duration;
 use pyo3::exceptions::PyValueError;
 use pyo3::prelude::*;
 use ringhold_client::client::admin::{
-    self, ActorType, CertificateRequest, DeadLetterList, Grant, MoveError, Permission, Quota, backup,
+    self, ActorType, CertificateRequest, DeadLetterList, Grant, MoveError, Permission, Quota, backup, letter_number,
 };
 use ringhold_client::client::dynamic::{DecodedLetter, letter_filter, parse_reason};
-use ringhold_client::client::{Code, Error};
+use ringhold_client::client::{Client, Code, Error};
+use ringhold_wire::frame::session_and_number;
 use ringhold_wire::network::BoxFuture;
+use ringhold_wire::wire::{LETTERS_MAX, LetterFilter};
 use serde_json::{Value, json};
 
 use crate::call::Call;
@@ -143,6 +145,25 @@ impl Admin {
             let letters =
                 list.letters.iter().map(|each| DecodedLetter::new(each.node, each.number, &each.letter, &types).json);
             Ok(json!({"matching": list.matching, "letters": letters.collect::<Value>(), "silent": list.silent}))
+        })
+    }
+
+    /// Lists those of the newest dead letters that this connection has sent. Their numbers are valid through any node.
+    fn failed_tells(&self) -> PyResult<Call> {
+        let senders: Vec<_> = self.session.get()?.clients()?.iter().map(Client::welcome).collect();
+        self.call(|admin| async move {
+            let mut list = admin.dead_letters(&LetterFilter::default(), LETTERS_MAX).await?;
+            list.letters.retain(|each| {
+                let (from, at_us) = (each.letter.from(), each.letter.at_us);
+                // An earlier client may have had the same session number.
+                from.is_client()
+                    && senders.iter().any(|own| own.session == session_and_number(from).0 && own.born <= at_us)
+            });
+            let types = if list.letters.is_empty() { Vec::new() } else { admin.actor_types().await? };
+            let letters = list.letters.iter().map(|each| {
+                DecodedLetter::new(each.node, letter_number(each.node, each.letter.number), &each.letter, &types).json
+            });
+            Ok(json!({"matching": list.letters.len(), "letters": letters.collect::<Value>(), "silent": list.silent}))
         })
     }
 

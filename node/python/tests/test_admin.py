@@ -135,6 +135,32 @@ def test_dead_letters_are_listed_retried_and_dropped(own):
     assert own.admin.dead_letters()["matching"] == 0
 
 
+def test_settle_reports_each_failed_tell_of_its_connection_once(own, caplog, monkeypatch):
+    monkeypatch.setattr(ringhold._tells, "_UNCHECKED_TIMEOUT", 60)
+    rod = own.actors("rod")[7]
+    with ringhold.connect(own.address, data_dir=own.data_dir, timeout=60) as other:
+        rod.tell("Warm", cell=5000, millidegrees=1)
+        with pytest.raises(ringhold.Fault, match=r"1 of this connection's tells .* `rod` 7 \(fault_index_out"):
+            own.settle(check=True)
+        own.settle(check=True)
+        other.settle(check=True)
+    assert not caplog.records
+
+    for _ in range(2):
+        rod.tell("Warm", cell=5000, millidegrees=1)
+    own.settle()
+    [warning] = caplog.records
+    assert "2 of this connection's tells failed" in warning.getMessage()
+
+    async def main():
+        async with await ringhold.aio.connect(own.address, data_dir=own.data_dir, timeout=60) as connected:
+            await (await connected.actors("rod"))[7].tell("Warm", cell=5000, millidegrees=1)
+            await connected.settle(check=True)
+
+    with pytest.raises(ringhold.Fault, match="1 of this connection's"):
+        asyncio.run(main())
+
+
 def test_asyncio_has_the_same_methods(own):
     def methods(of):
         return {name: inspect.signature(method).parameters for name, method in vars(of).items() if name[0] != "_"}
