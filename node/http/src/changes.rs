@@ -65,8 +65,8 @@ async fn forward(
         let (is_progress, ends_copy) = (matches!(change, Change::Progress), changes.ends_copy());
         match change {
             Change::Rows(rows) => events.send("rows", None, array(names, rows).await?).await,
-            Change::Deleted(gone) => events.send("deleted", None, array(names, keys.of(&gone)).await?).await,
-            Change::Unmatched(others) => events.send("unmatched", None, array(names, keys.of(&others)).await?).await,
+            Change::Deleted(_) => events.send("deleted", None, array(names, keys.of(changes.keys())).await?).await,
+            Change::Unmatched(_) => events.send("unmatched", None, array(names, keys.of(changes.keys())).await?).await,
             Change::Reset(shards) => {
                 let (cursor, shards) = (changes.cursor().to_string(), ranges_json(shards.ranges()));
                 events.send("reset", Some(&cursor), json!({"shards": shards}).to_string()).await;

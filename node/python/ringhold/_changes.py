@@ -50,6 +50,11 @@ class Change:
         return self._native.keys
 
     @property
+    def names(self) -> list[str | None]:
+        """The text of each of `actors`, or `None`. It needs `Text` or `Uuid` keys, and the column `_name`."""
+        return self._native.names
+
+    @property
     def reason(self) -> str | None:
         """For `"behind"`: which device cannot be read, and why."""
         return self._native.reason

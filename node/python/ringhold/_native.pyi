@@ -117,6 +117,7 @@ class Change:
     kind: Literal["rows", "deleted", "unmatched", "reset", "copied", "behind"]
     rows: Rows
     keys: list[int]
+    names: list[str | None]
     reason: str | None
     cursor: str
     def resets(self, key: object) -> bool: ...

@@ -53,7 +53,8 @@ pub struct Row<'a> {
 
 /// Hashes every name, type, size and offset of a state. Two sides with the same hash read the same rows in the same way.
 pub fn state_hash(state: &Type) -> u64 {
-    state.layout_hash()
+    // Clients that do not know `Text` and `Uuid` keys would misread `_name`. They compute the plain hash, and are refused.
+    if state.key_type().is_stored() { !state.layout_hash() } else { state.layout_hash() }
 }
 
 /// Returns the `N` bytes at an offset.

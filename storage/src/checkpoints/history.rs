@@ -37,6 +37,7 @@ pub(super) struct Entries {
 
 /// One checkpoint. After a compaction, both `increment` and `whole` are set. For the empty checkpoint of a new device,
 /// neither is.
+#[derive(Clone)]
 struct Entry {
     mark: Mark,
     /// The changes since the previous entry.
@@ -125,6 +126,36 @@ impl History {
             }
         };
         (since <= until).then(|| (since + 1..=until).map(of).collect())
+    }
+
+    /// Returns the checkpoints that precede each of the [changes](History::changes) between these marks. Returns `None` if
+    /// either mark is not in the history.
+    pub fn past(&self, since: Mark, until: Mark) -> Option<Past> {
+        let entries = hold(&self.entries);
+        let find = |mark| entries.list.iter().rposition(|entry| entry.mark == mark);
+        let (since, until) = (find(since)?, find(until)?);
+        let first = entries.list.range(..=since).rposition(|entry| entry.whole.is_some()).unwrap_or(0);
+        (since <= until).then(|| {
+            let entries = Entries { list: entries.list.range(first..=until).cloned().collect(), bytes: 0 };
+            Past { store: self.store.clone(), entries, since: since - first }
+        })
+    }
+}
+
+/// A part of a history. Its data is retained until this value is dropped.
+pub struct Past {
+    store: Arc<Store>,
+    entries: Entries,
+    since: usize,
+}
+
+impl Past {
+    /// Returns the checkpoint to which the changes with this index apply.
+    ///
+    /// # Panics
+    /// If the index is larger than the number of changes.
+    pub fn before(&self, index: usize) -> Chain {
+        Chain { store: self.store.clone(), manifests: self.entries.chain(self.since + index) }
     }
 }
 

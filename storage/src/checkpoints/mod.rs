@@ -47,7 +47,7 @@ use catalog::Catalog;
 pub use compact::Compacted;
 pub use draft::{Draft, Written};
 pub use error::{Damage, Error};
-pub use history::{Changes, History};
+pub use history::{Changes, History, Past};
 pub(crate) use layout::{ABOUT, Reader};
 pub use layout::{About, DEVICE_NAME_BYTES_MAX, FORMAT, Manifest, PARTS_MAX, Part, Type};
 pub use mismatch::{Mismatch, mismatches};

@@ -173,6 +173,9 @@ pub enum Part {
     Unmatched(Vec<u64>),
     /// The whole table of these shards follows.
     Reset(Vec<Range<u32>>),
+    /// The text of each key in the next part, which is empty if it is unknown. Only types with `Text` or `Uuid` keys have it, and
+    /// clients that do not know it cannot read their tables.
+    Names(Vec<String>),
 }
 
 /// How far the changes of a device have been read: up to which checkpoint, and for which shards.

@@ -115,6 +115,9 @@ impl Ingress for Router {
                     && admitted == Admitted::Taken
                     && gateway.last_stamp() != before
                 {
+                    let mut stamped = header;
+                    stamped.hlc = gateway.last_stamp().0;
+                    self.name_spans(&stamped, payload);
                     session.follow(&header, gateway.last_stamp(), origin, came_ns);
                 }
                 match admitted {

@@ -21,6 +21,14 @@ pub(crate) async fn follow(router: Arc<Router>) {
 }
 
 impl Router {
+    /// Gives the spans of a traced message the text of its receiver's key. `header` has the message's final timestamp.
+    #[cold]
+    pub(super) fn name_spans(&self, header: &Header, payload: &[u8]) {
+        if let Some(of) = self.registry.get(header.to().type_id) {
+            self.tracer().name(header.span(), of.schema.key_in_message(header.to().key, payload));
+        }
+    }
+
     /// Reads the trace events that the devices have reported since the last call.
     pub(crate) fn read_traces(&self) {
         for device in self.devices() {

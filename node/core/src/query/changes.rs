@@ -17,12 +17,15 @@ use tokio::sync::OwnedMutexGuard;
 use tokio::time::timeout;
 
 use super::Tables;
+use super::names::{Batch, Names};
 use super::reader::{NoPage, PAGE_BYTES, Pages, chunks_of_page};
 use super::selector::Selector;
 use crate::membership::shards::ShardSet;
 
 /// How long a request waits for a checkpoint in progress. After that, nothing is new.
 const CHECKPOINT_TIMEOUT: Duration = Duration::from_millis(200);
+/// The first state version in which all nodes can forward [`Part::Names`].
+const NAMES_SINCE: u16 = 4;
 
 /// See [`Read::Changes`](ringhold_wire::wire::table::Read::Changes).
 pub(super) struct Asked {
@@ -37,6 +40,8 @@ pub(super) struct ChangesReader {
     unmatched: bool,
     /// Oldest first.
     checkpoints: VecDeque<Changes>,
+    /// Set if deleted and unmatched keys are sent with their text.
+    names: Option<Names>,
     /// The table at the new position, which is sent instead of `checkpoints` if one of them is damaged.
     fallback: Option<Scan>,
     /// The shards of the client's position, and those of them that have not moved since.
@@ -66,6 +71,7 @@ impl Tables {
             selector,
             unmatched,
             checkpoints: VecDeque::new(),
+            names: None,
             fallback: None,
             known,
             stayed: none,
@@ -106,8 +112,12 @@ impl Tables {
         reader.stayed = stayed.map(|(shard, _)| shard).collect();
         let mut new: ShardSet = shards_of(wanted).iter().filter(|shard| generation(*shard).is_some()).collect();
         let (type_id, until) = (reader.selector.type_id, committed.chain.mark());
-        match history.changes(type_id, Mark { epoch: *epoch, at_us: *at_us }, until) {
-            Some(checkpoints) if !reader.known.is_empty() => {
+        let since = Mark { epoch: *epoch, at_us: *at_us };
+        let has_names = reader.selector.has_names() && state.version() >= Some(NAMES_SINCE);
+        let past = if has_names { history.past(since, until) } else { None };
+        match history.changes(type_id, since, until) {
+            Some(checkpoints) if !reader.known.is_empty() && past.is_some() == has_names => {
+                reader.names = past.map(Names::new);
                 reader.checkpoints = checkpoints.into();
                 reader.fallback = Some(committed.chain.scan(type_id));
             }
@@ -139,61 +149,83 @@ fn generation(state: &State, device: DeviceNumber, shard: usize) -> Option<u32> 
     Some(shard.term.wrapping_sub(state.devices.get(&device)?.term) as u32)
 }
 
+impl ChangesReader {
+    /// Reads one chunk of the checkpoints. Returns `None` after the last.
+    fn step(&mut self) -> Result<Option<Batch>, Error> {
+        let ChangesReader { selector, unmatched, checkpoints, names, known, stayed, .. } = self;
+        if let Some(names) = names.as_mut().filter(|names| names.is_busy()) {
+            return names.step(selector).map(Some);
+        }
+        let is_last = checkpoints.len() == 1;
+        let Some(checkpoint) = checkpoints.front_mut() else { return Ok(None) };
+        let mut batch = Batch::default();
+        let is_more = checkpoint.step(|seen| match seen {
+            Seen::Removed(key) if stayed.has(key) => {
+                batch.deleted.push((key, names.as_mut().map(|names| names.deleted(key)).unwrap_or_default()));
+            }
+            Seen::Actor { key, .. } if known.has(key) => {
+                let matches = selector.select(seen, |row, selection| selection.pack(row, &mut batch.rows));
+                if !matches && *unmatched {
+                    batch.unmatched.push((key, if names.is_some() { selector.name(seen) } else { String::new() }));
+                }
+                if let Some(names) = names.as_mut().filter(|_| !is_last) {
+                    names.changed(key, selector.name(seen));
+                }
+            }
+            Seen::Removed(_) | Seen::Actor { .. } => {}
+        })?;
+        if !is_more {
+            checkpoints.pop_front();
+        }
+        let Some(names) = names else { return Ok(Some(batch)) };
+        names.hold(batch, (!is_more).then_some(checkpoints.len()));
+        Ok(Some(Batch::default()))
+    }
+
+    /// Reads one chunk of the table of the shards that are reset. Returns `None` after the last.
+    fn step_reset(&mut self, page: &mut Page) -> Result<Option<Batch>, Error> {
+        let Some((shards, scan, is_told)) = &mut self.reset else { return Ok(None) };
+        if !std::mem::replace(is_told, true) {
+            page.parts.push(Part::Reset(ranges(shards.iter().map(|shard| shard as u32))));
+        }
+        let mut batch = Batch::default();
+        let is_more = scan.step(|seen| {
+            if shards.has(seen.key()) {
+                self.selector.select(seen, |row, selection| selection.pack(row, &mut batch.rows));
+            }
+        })?;
+        if !is_more {
+            self.reset = None;
+        }
+        Ok(Some(batch))
+    }
+}
+
 impl Pages for ChangesReader {
     fn fill(&mut self, page: &mut Page) -> Result<bool, NoPage> {
-        let ChangesReader { selector, unmatched, checkpoints, fallback, known, stayed, reset, position } = self;
         let mut bytes = 0;
         for () in chunks_of_page() {
-            // A checkpoint has each actor once, so the order among these three does not matter.
-            let (mut rows, mut deleted, mut others) = (Vec::new(), Vec::new(), Vec::new());
-            if let Some(checkpoint) = checkpoints.front_mut() {
-                let stepped = checkpoint.step(|seen| match seen {
-                    Seen::Removed(key) => deleted.extend(stayed.has(key).then_some(key.0)),
-                    Seen::Actor { key, .. } if known.has(key) => {
-                        let matches = selector.select(seen, |row, selection| selection.pack(row, &mut rows));
-                        others.extend((!matches && *unmatched).then_some(key.0));
-                    }
-                    Seen::Actor { .. } => {}
-                });
-                match stepped {
-                    Ok(true) => {}
-                    Ok(false) => {
-                        checkpoints.pop_front();
-                    }
-                    // A repair writes a new full checkpoint and never restores an old one, so a retry would fail forever.
-                    Err(Error::Damaged(damage)) => {
-                        tracing::debug!("a change feed continues with the whole table: {damage}");
-                        checkpoints.clear();
-                        let shards: ShardSet = Run::unpack(&position.shards).map(|(shard, _)| shard).collect();
-                        let table = fallback.take().filter(|_| !shards.is_empty());
-                        *reset = table.map(|scan| (shards, scan, false));
-                    }
-                    Err(error) => return Err(error.into()),
+            let batch = match self.step() {
+                Ok(Some(batch)) => Some(batch),
+                Ok(None) => self.step_reset(page)?,
+                // A repair writes a new full checkpoint and never restores an old one, so a retry would fail forever.
+                Err(Error::Damaged(damage)) => {
+                    tracing::debug!("a change feed continues with the whole table: {damage}");
+                    self.checkpoints.clear();
+                    self.names = None;
+                    let shards = shards_of(&self.position.shards);
+                    let table = self.fallback.take().filter(|_| !shards.is_empty());
+                    self.reset = table.map(|scan| (shards, scan, false));
+                    continue;
                 }
-            } else if let Some((shards, scan, is_told)) = reset {
-                if !std::mem::replace(is_told, true) {
-                    page.parts.push(Part::Reset(ranges(shards.iter().map(|shard| shard as u32))));
-                }
-                let is_more = scan.step(|seen| {
-                    if shards.has(seen.key()) {
-                        selector.select(seen, |row, selection| selection.pack(row, &mut rows));
-                    }
-                })?;
-                if !is_more {
-                    *reset = None;
-                }
-            } else {
-                page.position = Some(position.clone());
+                Err(error) => return Err(error.into()),
+            };
+            self.selector.check()?;
+            let Some(batch) = batch else {
+                page.position = Some(self.position.clone());
                 return Ok(false);
-            }
-            selector.check()?;
-            bytes += rows.len() + 8 * (deleted.len() + others.len());
-            match page.parts.last_mut() {
-                Some(Part::Rows(before)) => before.extend(rows),
-                _ => page.parts.extend((!rows.is_empty()).then_some(Part::Rows(rows))),
-            }
-            page.parts.extend((!deleted.is_empty()).then_some(Part::Deleted(deleted)));
-            page.parts.extend((!others.is_empty()).then_some(Part::Unmatched(others)));
+            };
+            bytes += batch.append_to(page);
             if bytes >= PAGE_BYTES {
                 break;
             }

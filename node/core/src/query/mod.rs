@@ -7,8 +7,10 @@
 //! | the readers and histories that a node keeps for clients | `sessions.rs` |
 //! | which actors a query selects | `selector.rs` |
 //! | reading the table of a device, and its changes, page by page | `reader.rs`, `rows.rs`, `changes.rs` |
+//! | the text of deleted keys | `names.rs` |
 
 mod changes;
+mod names;
 mod reader;
 mod rows;
 mod selector;

@@ -83,6 +83,19 @@ impl Selector {
         matches
     }
 
+    /// Returns whether keys are text, and the client reads them.
+    pub fn has_names(&self) -> bool {
+        self.selection.key_type().is_stored() && self.selection.names().contains(&"_name")
+    }
+
+    /// Returns the text of an actor's key. It is empty if the actor has none.
+    pub fn name(&self, seen: Seen<'_>) -> String {
+        let Seen::Actor { key, state, layout_hash, .. } = seen else { return String::new() };
+        let of = self.actor_type();
+        let schema = of.former(layout_hash).map_or(&of.schema, |former| &former.schema);
+        schema.key_in_state(key, state).text().unwrap_or_default().into()
+    }
+
     #[cold]
     fn convert(&self, state: &[u8], layout_hash: u64) -> Result<Vec<u8>, String> {
         let version = self.actor_type().former(layout_hash).ok_or("its layout is not a version of its type")?;

@@ -16,7 +16,7 @@ use std::sync::OnceLock;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
 use parking_lot::{Mutex, MutexGuard};
-use ringhold_kernels::id::{ActorId, FullKey, KeyType, TypeId};
+use ringhold_kernels::id::{ActorId, FullKey, Key, KeyType, TypeId};
 use ringhold_kernels::trace::{Event, Handled};
 use ringhold_wire::trace::TraceContext;
 
@@ -152,6 +152,8 @@ pub struct Tracer {
     watch: Watch,
     names: OnceLock<BTreeMap<TypeId, (String, KeyType)>>,
     table: Mutex<Table>,
+    /// The `Text` and `Uuid` keys of traced messages, by span: the newer half, and the older one.
+    keys: Mutex<[HashMap<u64, FullKey>; 2]>,
     waiting: Mutex<VecDeque<Span>>,
     /// The recent spans, oldest first.
     recent: Mutex<VecDeque<Span>>,
@@ -229,10 +231,23 @@ impl Tracer {
         self.names.get().and_then(|names| names.get(&to.type_id)).map_or("unknown", |(name, _)| name.as_str())
     }
 
-    /// Returns an actor's key. Spans have only the hash of a `Text` or `Uuid` key.
-    pub fn key_of(&self, to: ActorId) -> FullKey {
-        let of = self.names.get().and_then(|names| names.get(&to.type_id));
-        of.map_or(KeyType::Untyped, |(_, key)| *key).without_text(to.key)
+    /// Remembers the text of the key to which a traced message is sent, for the export of its spans.
+    pub fn name(&self, span: u64, key: FullKey) {
+        if self.exports() && key.text().is_some_and(|text| Key::hashed(text) == key.key) {
+            let [newer, older] = &mut *self.keys.lock();
+            if newer.len() >= WAITING_MAX {
+                *older = std::mem::take(newer);
+            }
+            newer.insert(span, key);
+        }
+    }
+
+    /// Returns the key of a span's actor. Devices report only hashes, so the text is known only after [`Tracer::name`].
+    pub fn key_of(&self, span: &Span) -> FullKey {
+        let message = if span.kind == SpanKind::Handler { handler_of(span.context.span) } else { span.context.span };
+        let named = self.keys.lock().iter().find_map(|keys| keys.get(&message).cloned());
+        let of = self.names.get().and_then(|names| names.get(&span.to.type_id));
+        named.unwrap_or_else(|| of.map_or(KeyType::Untyped, |(_, key)| *key).without_text(span.to.key))
     }
 
     /// Decides whether to trace a client's message. `hash` is the message's hash.
@@ -422,7 +437,6 @@ fn new_trace(hash: u64) -> u128 {
 #[cfg(test)]
 mod tests {
     use ringhold_kernels::hlc::Hlc;
-    use ringhold_kernels::id::Key;
 
     use super::*;
 
@@ -469,6 +483,18 @@ mod tests {
         assert!(spans.iter().all(|span| span.context.trace == 7));
         assert_eq!((spans[3].start_ns, spans[3].end_ns, tracer.spans(), tracer.dropped()), (6_500, 20_000, 4, 0));
         assert_eq!(spans.iter().map(|span| span.held_ns).collect::<Vec<_>>(), [0, 0, 0, 2_500]);
+    }
+
+    #[test]
+    fn the_spans_of_a_message_have_the_text_of_its_key() {
+        let tracer = exporting();
+        let device = OfDevice { name: "cpu0".into(), worker: 0, clock_error_ns: None };
+        let key = KeyType::Text(20).parse("ada@example.com").unwrap();
+        tracer.name(1, key.clone());
+        tracer.follow_client(1, Origin { trace: 7, cause: None }, None, 0);
+        tracer.hear([handled(1), Event::Sent { span: 5, cause: 1, later: false }, handled(5)], &device);
+        let is_named: Vec<bool> = tracer.finished(9).iter().map(|span| tracer.key_of(span) == key).collect();
+        assert_eq!(is_named, [true, true, false, false]);
     }
 
     #[test]

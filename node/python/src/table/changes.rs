@@ -145,6 +145,8 @@ pub struct Change {
     #[pyo3(get)]
     keys: Vec<u64>,
     #[pyo3(get)]
+    names: Vec<Option<String>>,
+    #[pyo3(get)]
     reason: Option<String>,
     #[pyo3(get)]
     cursor: String,
@@ -159,6 +161,7 @@ impl Change {
             kind,
             rows,
             keys: Vec::new(),
+            names: Vec::new(),
             reason: None,
             cursor,
             reset: None,
@@ -169,14 +172,19 @@ impl Change {
     /// Converts the latest result of `changes`. Returns `None` if it only moved the cursor.
     fn new(change: client::Change, changes: &Changes<Untyped>) -> Option<Change> {
         let bare = |kind| Change::bare(kind, changes);
+        let of_keys = |kind| Change {
+            keys: changes.keys().iter().map(|key| key.key.0).collect(),
+            names: changes.keys().iter().map(|key| key.text().map(String::from)).collect(),
+            ..Change::bare(kind, changes)
+        };
         Some(match change {
             client::Change::Rows(rows) => {
-                Change { keys: (0..rows.len()).map(|row| rows.key(row).0).collect(), rows: Rows(rows), ..bare("rows") }
+                let keys = (0..rows.len()).map(|row| rows.key(row).0).collect();
+                let names = (0..rows.len()).map(|row| rows.full_key(row).text().map(String::from)).collect();
+                Change { keys, names, rows: Rows(rows), ..bare("rows") }
             }
-            client::Change::Deleted(keys) => Change { keys: keys.iter().map(|key| key.0).collect(), ..bare("deleted") },
-            client::Change::Unmatched(keys) => {
-                Change { keys: keys.iter().map(|key| key.0).collect(), ..bare("unmatched") }
-            }
+            client::Change::Deleted(_) => of_keys("deleted"),
+            client::Change::Unmatched(_) => of_keys("unmatched"),
             client::Change::Reset(shards) => Change { reset: Some(shards), ..bare("reset") },
             client::Change::Behind(lacking) => Change { reason: Some(lacking.to_string()), ..bare("behind") },
             client::Change::Progress => return None,

@@ -133,8 +133,8 @@ async fn follow(changes: &mut Changes<Untyped>, lines: &Lines, file: &mut Option
         };
         let text = match change? {
             Change::Rows(rows) => lines.of("changed", &rows),
-            Change::Deleted(keys) => lines.of("deleted", &lines.keys.of(&keys)),
-            Change::Unmatched(keys) => lines.of("unmatched", &lines.keys.of(&keys)),
+            Change::Deleted(_) => lines.of("deleted", &lines.keys.of(changes.keys())),
+            Change::Unmatched(_) => lines.of("unmatched", &lines.keys.of(changes.keys())),
             Change::Reset(shards) => {
                 // Once the reader has forgotten these shards, no earlier cursor is valid.
                 mark(changes.cursor(), file)?;

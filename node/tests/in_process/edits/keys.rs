@@ -48,8 +48,8 @@ async fn names(client: &Client, filter: &str) -> Vec<String> {
     let now = client.snapshot().await.unwrap();
     let mut rows = now.table::<customer::Actor>().filter(filter).sort("_name").rows().unwrap();
     let mut names = Vec::new();
-    while let Some(row) = rows.next().await.unwrap() {
-        names.push(row.name.unwrap());
+    while let Some((key, _)) = rows.next_with_key().await.unwrap() {
+        names.push(key.text().unwrap().to_owned());
     }
     now.close().await;
     names

@@ -3,8 +3,8 @@
 use std::ops::Range;
 use std::sync::Arc;
 
-use ringhold_actor::id::Key;
-use ringhold_actor::schema::Schema;
+use ringhold_actor::id::FullKey;
+use ringhold_actor::schema::{Schema, Type};
 use ringhold_table::{Row, Rows, Selection};
 use serde_json::{Value, json};
 
@@ -22,19 +22,20 @@ pub fn with_keys(selection: &Selection) -> String {
 /// Builds rows that have only the columns [`KEYS`].
 pub struct KeyRows {
     selection: Arc<Selection>,
-    state: Vec<u8>,
+    state: Type,
 }
 
 impl KeyRows {
     pub fn new(schema: &Schema) -> KeyRows {
         let selection = Selection::parse(Some(&KEYS.join(",")), &schema.state).expect("every type has these columns");
-        KeyRows { selection: Arc::new(selection), state: vec![0; schema.state.size()] }
+        KeyRows { selection: Arc::new(selection), state: schema.state.clone() }
     }
 
-    pub fn of(&self, keys: &[Key]) -> Rows {
-        let mut packed = Vec::new();
+    pub fn of(&self, keys: &[FullKey]) -> Rows {
+        let (mut packed, mut state) = (Vec::new(), vec![0; self.state.size()]);
         for key in keys {
-            self.selection.pack(&Row { key: *key, handled: 0, faults: 0, state: &self.state }, &mut packed);
+            key.write(&self.state, &mut state);
+            self.selection.pack(&Row { key: key.key, handled: 0, faults: 0, state: &state }, &mut packed);
         }
         Rows::new(self.selection.clone(), packed).expect("only whole rows were packed")
     }

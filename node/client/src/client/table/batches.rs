@@ -4,6 +4,7 @@ use std::collections::BinaryHeap;
 use std::sync::Arc;
 
 use ringhold_actor::actor::Actor;
+use ringhold_actor::id::FullKey;
 use ringhold_table::{Order, Rows, Selection};
 use ringhold_wire::wire::table::{Page, Part, Read};
 use tokio::sync::mpsc;
@@ -40,7 +41,7 @@ type Queue = mpsc::Sender<Result<Item, TableError>>;
 /// The actors of a table, one at a time.
 pub struct TypedRows<A: Actor> {
     batches: Batches,
-    rows: std::vec::IntoIter<ActorRow<A>>,
+    rows: std::vec::IntoIter<(FullKey, ActorRow<A>)>,
 }
 
 impl<A> Table<A> {
@@ -175,10 +176,19 @@ impl<A: Actor> TypedRows<A> {
     /// # Errors
     /// The same as for [`Batches::next`].
     pub async fn next(&mut self) -> Result<Option<ActorRow<A>>, TableError> {
+        Ok(self.next_with_key().await?.map(|(_, row)| row))
+    }
+
+    /// Like [`TypedRows::next`], with the text of a `Text` or `Uuid` key.
+    ///
+    /// # Errors
+    /// The same as for [`Batches::next`].
+    pub async fn next_with_key(&mut self) -> Result<Option<(FullKey, ActorRow<A>)>, TableError> {
         if self.rows.len() == 0
             && let Some(rows) = self.batches.next().await?
         {
-            self.rows = typed(&rows).inspect_err(|error| self.batches.failed = Some(error.clone()))?.into_iter();
+            let actors = typed::<A>(&rows).inspect_err(|error| self.batches.failed = Some(error.clone()))?;
+            self.rows = (0..rows.len()).map(|at| rows.full_key(at)).zip(actors).collect::<Vec<_>>().into_iter();
         }
         Ok(self.rows.next())
     }

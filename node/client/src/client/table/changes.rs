@@ -14,8 +14,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ringhold_actor::actor::Actor;
-use ringhold_actor::id::Key;
-use ringhold_actor::id::{SHARDS, fnv1a, shard_of};
+use ringhold_actor::id::{FullKey, Key, SHARDS, fnv1a, shard_of};
 use ringhold_actor::schema::Schema;
 use ringhold_table::{Rows, Selection};
 use ringhold_wire::numbers::{DeviceNumber, ranges};
@@ -65,7 +64,7 @@ impl FromStr for Start {
 pub enum Change {
     /// Actors that have changed, and match. An actor has one row for each checkpoint in which it changed, in their order.
     Rows(Rows),
-    /// Actors that no longer exist, whatever the filter.
+    /// Actors that no longer exist, whatever the filter. See also [`Changes::keys`].
     Deleted(Vec<Key>),
     /// Actors that have changed and do not match, if [`Feed::unmatched`] asks for them.
     Unmatched(Vec<Key>),
@@ -107,10 +106,19 @@ pub struct Changes<A> {
     /// Whether the rows of some shards have yet to arrive, and whether the last change has ended that.
     is_copying: bool,
     ends_copy: bool,
-    /// Each change comes with the new cursor, if the cursor has advanced.
-    queue: mpsc::Receiver<Result<(Change, Option<Cursor>), TableError>>,
+    keys: Vec<FullKey>,
+    queue: mpsc::Receiver<Result<Item, TableError>>,
     actor: PhantomData<fn() -> A>,
     _following: JoinSet<()>,
+}
+
+/// A change on its way from the follower.
+struct Item {
+    change: Change,
+    /// The new cursor, if the cursor has advanced.
+    cursor: Option<Cursor>,
+    /// The text of the change's keys, if the node has sent it.
+    names: Vec<String>,
 }
 
 impl Client {
@@ -179,6 +187,7 @@ impl<A> Feed<A> {
             filter_changed,
             is_copying,
             ends_copy: false,
+            keys: Vec::new(),
             queue,
             actor: PhantomData,
             _following: following,
@@ -193,7 +202,15 @@ impl<A> Changes<A> {
     /// # Errors
     /// If a node refuses the query, or the client is closed. No more changes come then.
     pub async fn next(&mut self) -> Result<Change, TableError> {
-        let (change, cursor) = self.queue.recv().await.ok_or(Error::Closed)??;
+        let Item { change, cursor, names } = self.queue.recv().await.ok_or(Error::Closed)??;
+        self.keys.clear();
+        if let Change::Deleted(keys) | Change::Unmatched(keys) = &change {
+            let (of, mut names) = (self.selection.key_type(), names.into_iter());
+            for key in keys {
+                let named = names.next().and_then(|name| of.parse(&name).ok()).filter(|full| full.key == *key);
+                self.keys.push(named.unwrap_or_else(|| of.without_text(*key)));
+            }
+        }
         if let Some(cursor) = cursor {
             self.cursor = cursor;
         }
@@ -201,6 +218,12 @@ impl<A> Changes<A> {
             self.is_copying && matches!(change, Change::Progress) && unknown_shards(&self.cursor).is_empty();
         self.is_copying = matches!(change, Change::Reset(_)) || (self.is_copying && !self.ends_copy);
         Ok(change)
+    }
+
+    /// Returns the keys of the last change, if that was [`Change::Deleted`] or [`Change::Unmatched`]. `Text` and `Uuid` keys have
+    /// their text if `_name` is among the columns.
+    pub fn keys(&self) -> &[FullKey] {
+        &self.keys
     }
 
     /// Returns whether the last change was the [`Change::Progress`] that completes a copy: the reader has now received
@@ -226,7 +249,7 @@ impl<A> Changes<A> {
 }
 
 impl<A: Actor> Changes<A> {
-    /// Converts the rows of a change to the actor's own type.
+    /// Converts the rows of a change to the actor's own type. [`Rows::full_key`] has the text of their keys.
     ///
     /// # Errors
     /// If only some columns were asked for.
@@ -253,7 +276,7 @@ struct Follower {
     /// The devices of the last round, each with whether it owns shards, and the devices that could not be read.
     devices: Vec<(Device, bool)>,
     behind: BTreeSet<DeviceNumber>,
-    to: mpsc::Sender<Result<(Change, Option<Cursor>), TableError>>,
+    to: mpsc::Sender<Result<Item, TableError>>,
 }
 
 impl Follower {
@@ -362,11 +385,16 @@ impl Follower {
         let mut reader = DeviceReader::new(&self.client, device, self.shards_of(device), &self.query, read);
         let mut reached: Option<Position> = None;
         while let Some(page) = reader.page().await? {
+            let mut names = Vec::new();
             for part in page.parts.into_iter().filter(|_| !from_now) {
                 let change = match part {
                     Part::Rows(bytes) => Change::Rows(self.client.rows_of(&self.selection, bytes)?),
                     Part::Deleted(keys) => Change::Deleted(keys.into_iter().map(Key).collect()),
                     Part::Unmatched(keys) => Change::Unmatched(keys.into_iter().map(Key).collect()),
+                    Part::Names(of_next) => {
+                        names = of_next;
+                        continue;
+                    }
                     Part::Reset(shards) => {
                         // If their table breaks off, they must be reset again, whichever checkpoints their owner has then.
                         let shards = Shards(shards);
@@ -378,7 +406,7 @@ impl Follower {
                         continue;
                     }
                 };
-                self.send(change, None).await?;
+                self.forward(Item { change, cursor: None, names: std::mem::take(&mut names) }).await?;
             }
             reached = page.position;
         }
@@ -388,6 +416,10 @@ impl Follower {
     }
 
     async fn send(&self, change: Change, cursor: Option<Cursor>) -> Result<(), TableError> {
-        self.to.send(Ok((change, cursor))).await.map_err(|_| Error::Closed.into())
+        self.forward(Item { change, cursor, names: Vec::new() }).await
+    }
+
+    async fn forward(&self, item: Item) -> Result<(), TableError> {
+        self.to.send(Ok(item)).await.map_err(|_| Error::Closed.into())
     }
 }

@@ -66,10 +66,8 @@ pub enum Untyped {}
 
 /// An actor in a table.
 pub struct ActorRow<A: Actor> {
-    /// The actor's key. For a `Text` or `Uuid` key, this is its hash.
+    /// The actor's key. For a `Text` or `Uuid` key, this is its hash: see [`TypedRows::next_with_key`].
     pub key: Key,
-    /// The text of a `Text` or `Uuid` key, if it is known.
-    pub name: Option<String>,
     /// How many messages the actor has handled.
     pub handled: u64,
     /// How many of those messages ended in a fault.
@@ -217,8 +215,7 @@ fn typed<A: Actor>(rows: &Rows) -> Result<Vec<ActorRow<A>>, TableError> {
         let state = state.ok_or_else(|| {
             failed(Code::StateLayout, format!("the state of `{}` {} is not one of its type", A::NAME, row.key))
         })?;
-        let name = rows.full_key(at).text().map(String::from);
-        Ok(ActorRow { key: row.key, name, handled: row.handled, faults: row.faults, state })
+        Ok(ActorRow { key: row.key, handled: row.handled, faults: row.faults, state })
     };
     (0..rows.len()).map(each).collect()
 }

@@ -122,9 +122,11 @@ impl LaneReceiver<'_> {
         for (envelope, header, payload) in messages {
             let mut header = stamps::corrected(header, now_us);
             if let Some(cause) = envelope.trace {
-                match self.router.tracer().continues(cause) {
-                    true => self.router.tracer().follow(header.span(), cause),
-                    false => header = header.without_reason(),
+                if self.router.tracer().continues(cause) {
+                    self.router.name_spans(&header, payload);
+                    self.router.tracer().follow(header.span(), cause);
+                } else {
+                    header = header.without_reason();
                 }
             }
             let converted = if self.former.is_empty() { None } else { self.former.message(&header, payload) };

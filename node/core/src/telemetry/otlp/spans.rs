@@ -113,7 +113,7 @@ fn data(span: Span, tracer: &Tracer, scope: &InstrumentationScope) -> SpanData {
     let name = format!("{what} {type_name}");
     let mut attributes = vec![
         KeyValue::new("ringhold.actor.type", type_name),
-        KeyValue::new("ringhold.actor.key", tracer.key_of(span.to).to_string()),
+        KeyValue::new("ringhold.actor.key", tracer.key_of(&span).to_string()),
     ];
     if span.held_ns > 0 {
         attributes.push(KeyValue::new("ringhold.held_back_ns", span.held_ns as i64));
