@@ -2,11 +2,13 @@
 
 import subprocess
 import sys
+import time
 import uuid
 
 import numpy as np
 import pyarrow as pa
 import pytest
+from test_http import serving
 
 import ringhold
 
@@ -47,6 +49,32 @@ def test_colliding_keys_are_not_merged(custom):
             call()
         assert refused.value.code == "key_collision"
     assert accounts[FIRST].ask("Read").cents == 5
+
+
+def test_the_console_names_the_receiver_of_a_dead_letter(custom):
+    accounts = custom.actors("mail_account")
+    accounts[FIRST].ask("Read")
+    accounts[SECOND].tell("Read")
+    with serving(custom, custom.binary) as (http, _):
+        path, give_up = "/console/letters?type=mail_account&reason=key_collision", time.monotonic() + 60
+        while not (letters := http.get(path).raise_for_status().json()["letters"]) and time.monotonic() < give_up:
+            time.sleep(0.1)
+    assert [(letter["key"], letter["key_is"]) for letter in letters] == [(SECOND, "text")]
+
+
+def test_a_text_key_is_exported_named_when_it_is_deleted_and_imported(custom, tmp_path):
+    def run(*arguments):
+        to = ["--address", custom.address, "--data-dir", custom.data_dir, "--deadline", "60s"]
+        subprocess.run([custom.binary, "actor", *arguments, *to], check=True)
+
+    key, where = "gone@example.com", "balance = 4242"
+    custom.actors("mail_account")[key].ask("Deposit", cents=4242)
+    run("export", "mail_account", "--where", where, "--out", tmp_path / "export")
+    with custom.changes("mail_account", timeout=60) as feed:
+        run("delete", "mail_account", "--where", where, "--yes")
+        assert next(batch for batch in feed if batch.kind == "deleted").names == [key]
+    run("import", tmp_path / "export", "--yes")
+    assert [row["_name"] for row in rows_of(custom, "mail_account", where)] == [key]
 
 
 def test_every_spelling_of_a_uuid_is_one_actor(custom):

@@ -78,7 +78,7 @@ fn shipped() -> Registry {
 }
 
 /// Configures a node with one in-process device.
-fn config(committed: &[&str]) -> Config {
+pub(crate) fn config(committed: &[&str]) -> Config {
     let mut config = setup::config(&[DeviceKind::Cpu], 1);
     // A long lease prevents a failover when the machine is busy.
     config.node.lease = Duration::from_secs(60);
@@ -95,7 +95,7 @@ fn member(id: u8, authority: &Authority) -> Setup {
 }
 
 /// Starts a node on a data directory. Also returns client options that use the certificates in that directory.
-async fn start_on(data_dir: &Path, registry: Registry, committed: &[&str]) -> (Node, Options) {
+pub(crate) async fn start_on(data_dir: &Path, registry: Registry, committed: &[&str]) -> (Node, Options) {
     let mut config = config(committed);
     config.node.data_dir = data_dir.into();
     let node = Node::start(&config, registry, Environment::real(&config).unwrap()).await.unwrap();

@@ -81,7 +81,7 @@ pub fn compare(subject: &Subject, library: &mut Library, index: usize, plan: Pla
         let mut cpp = native.clone();
         let id = ActorId::new(own_type, Key(random.bits() >> random.below(64)));
         for step in 0..1 + random.below(plan.messages_max) {
-            let message = values::value(&schema.message, &types, &mut random);
+            let message = values::message(&schema, &types, &mut random);
             let sender = ActorId::new(*random.pick(&types), Key(random.bits() >> random.below(64)));
             let now = Hlc(random.bits() >> 2);
             let delivery = Delivery { number: step as u64 + 1, ..Delivery::ask(id, sender, now) };

@@ -209,7 +209,7 @@ impl Sequence {
         let (zero, mut steps, mut messages) = (vec![0; schema.state.size()], Vec::new(), Vec::new());
         let (mut state, mut handled) = (None, 0);
         for _ in 0..1 + random.below(plan.messages_max) {
-            let mut message = values::value(&schema.message, &types, &mut random);
+            let mut message = values::message(schema, &types, &mut random);
             if random.chance(5) && !message.is_empty() {
                 // This may make the message invalid.
                 let at = random.below(message.len());
@@ -368,6 +368,12 @@ impl Answer {
         let kind = match (self.kind, self.reason) {
             (Some(Kind::Reply), _) => return Ok(Outcome { reply: Some(self.payload.clone()), ..Outcome::default() }),
             (Some(Kind::Error), Some(Reason::NoReply)) => return Ok(Outcome::default()),
+            (Some(Kind::Error), Some(Reason::KeyCollision)) => {
+                return Ok(Outcome {
+                    fault: Some(Fault { kind: FaultKind::KeyCollision, line: 0 }),
+                    ..Outcome::default()
+                });
+            }
             (Some(Kind::Error), Some(Reason::FaultDivisionByZero)) => FaultKind::DivisionByZero,
             (Some(Kind::Error), Some(Reason::FaultIndexOutOfBounds)) => FaultKind::IndexOutOfBounds,
             (Some(Kind::Error), Some(Reason::FaultClampBounds)) => FaultKind::ClampBounds,

@@ -116,7 +116,12 @@ impl Library {
         assert_ne!(fault, MALFORMED, "{module}: the C++ refused a state or a message that Rust accepts");
         assert_ne!(fault, OVERRUN, "{module}: the C++ has written behind its journal");
         if fault != 0 {
-            let kind = [FaultKind::DivisionByZero, FaultKind::IndexOutOfBounds, FaultKind::ClampBounds];
+            let kind = [
+                FaultKind::DivisionByZero,
+                FaultKind::IndexOutOfBounds,
+                FaultKind::ClampBounds,
+                FaultKind::KeyCollision,
+            ];
             let kind = kind.into_iter().find(|kind| *kind as u32 == fault & 0xff).expect("a known kind of fault");
             let length = recorder.length.min(recorder.capacity) as usize;
             let Outcome { logged, .. } = read_effects(&self.effects[..length], 0, false);

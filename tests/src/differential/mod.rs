@@ -44,7 +44,10 @@ impl Subject {
             schema: A::schema,
             run: trial::deliver::<A>,
             accepts: |bytes| A::Message::from_bytes(bytes).is_some(),
-            tidy: |state| A::State::from_bytes(state).expect("the bytes of a state").to_bytes(),
+            tidy: |state| {
+                let fields = A::State::from_bytes(state).expect("the bytes of a state").to_bytes();
+                [&fields[..], &state[A::State::SIZE..]].concat()
+            },
             register: |registry| registry.register::<A>().map(drop),
         }
     }

@@ -1,7 +1,7 @@
 //! Random values of any type, as bytes. Most are edge cases, where bugs are likely.
 
 use ringhold_kernels::id::TypeId;
-use ringhold_kernels::schema::{Field, Type};
+use ringhold_kernels::schema::{Field, Schema, Type};
 
 use super::random::Random;
 
@@ -9,6 +9,17 @@ use super::random::Random;
 pub fn value(ty: &Type, types: &[TypeId], random: &mut Random) -> Vec<u8> {
     let mut bytes = vec![0; ty.size()];
     fill(ty, types, random, &mut bytes);
+    bytes
+}
+
+/// Returns a random message. If keys are text, it usually has the same key, and otherwise another one or none.
+pub fn message(schema: &Schema, types: &[TypeId], random: &mut Random) -> Vec<u8> {
+    let (of, mut bytes) = (schema.key_type(), value(&schema.message, types, random));
+    if of.is_stored()
+        && let Ok(key) = of.parse(["ada", "ada", "ada", "adam", ""][random.below(5)])
+    {
+        key.write(&schema.message, &mut bytes);
+    }
     bytes
 }
 

@@ -9,6 +9,8 @@ mod corners;
 #[allow(clippy::all, unused)]
 mod items;
 #[allow(clippy::all, unused)]
+mod keyed;
+#[allow(clippy::all, unused)]
 mod times;
 #[allow(clippy::all, unused)]
 mod undone;
@@ -120,6 +122,15 @@ fn timestamps_and_durations_are_the_same_in_cpp() {
     assert!(tally.faults > 300 && tally.replies > 1_000, "{tally:?}");
 }
 
+#[test]
+fn text_keys_are_the_same_in_cpp() {
+    let keyed = Subject::of::<keyed::keyed::Actor>();
+    let mut library = Library::compile(&[&keyed], &[], "-O2").unwrap_or_else(|error| panic!("{error}"));
+    let plan = Plan { sequences: 2_000, messages_max: 8, seed: 1 };
+    let tally = compare(&keyed, &mut library, 0, plan).unwrap_or_else(|mismatch| panic!("{mismatch}"));
+    assert!(tally.faults > 300 && tally.sends > 1_000 && tally.stops > 100, "{tally:?}");
+}
+
 /// `docs/internals/compiler.md` states the bound.
 #[test]
 fn a_sum_of_floats_differs_by_its_order_and_no_more() {
@@ -169,6 +180,7 @@ fn the_code_for_a_gpu_does_the_same() {
         .into_iter()
         .chain(undone())
         .chain([Subject::of::<items::items::Actor>(), Subject::of::<times::times::Actor>()])
+        .chain([Subject::of::<keyed::keyed::Actor>()])
         .collect();
     let (shipped, random) = (shipped(), programs::subjects());
     let units: [(Vec<&Subject>, &[&Subject]); 3] = [
@@ -215,6 +227,7 @@ fn every_actor_written_by_hand_is_the_same_in_a_ring_kernel() {
     subjects.push(Subject::of::<wide::wide::Actor>());
     subjects.extend(undone());
     subjects.push(Subject::of::<items::items::Actor>());
+    subjects.push(Subject::of::<keyed::keyed::Actor>());
     let subjects: Vec<&Subject> = subjects.iter().collect();
     let kernel = Kernel::compile(&subjects, &[&sink]).unwrap_or_else(|error| panic!("{error}"));
     for subject in subjects {

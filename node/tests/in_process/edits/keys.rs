@@ -1,19 +1,24 @@
-//! Text keys in a node: they reach tables and dead letters, survive a restart, and are checked by imports.
+//! Text keys in a node: they reach tables, feeds and dead letters, survive restarts, moves and backups, and are checked by imports.
 
 use std::sync::Arc;
 
+use ringhold::backup::{fetch, verify};
 use ringhold::client::dynamic::{self, DecodedLetter};
-use ringhold::client::{Client, Code, Existing, Row};
+use ringhold::client::{Change, Client, Code, Existing, Row, Start};
 use ringhold::config::DeviceKind;
-use ringhold::{FullKey, Key};
+use ringhold::{FullKey, Key, Registry};
 use ringhold_kernels::actor::Actor;
+use ringhold_kernels::outbox::{SHARDS, shard_of};
+use ringhold_wire::network::RealNetwork;
 use ringhold_wire::tls::Role;
 use ringhold_wire::wire::{LetterFilter, NamedActor};
+use tokio::time::timeout;
 
 use super::how;
+use crate::backup::{config, start_on};
 use crate::ring::RingDevices;
 use crate::setup::{Setup, authority, in_process, options, types};
-use crate::testkit::eventually;
+use crate::testkit::{PATIENCE, eventually};
 
 /// Two texts with the same 64-bit FNV-1a hash.
 const FIRST: &str = "8yn0iYCKYHlIj4-BwPqk";
@@ -114,5 +119,76 @@ async fn text_keys_are_stored_with_their_actors_and_collisions_are_refused() {
     assert_eq!(client.ask(SECOND, add).await.unwrap_err().code(), Code::KeyCollision);
     assert_eq!(names(&client, "_name is not null").await, all);
     assert_eq!(names(&client, "_name in ('10001', 'name:x') and cents > 0").await, ["10001", "name:x"]);
+    a_feed_names_deleted_and_unmatched_actors(&client).await;
+    node.drain().await;
+}
+
+/// The feed is read only afterwards, so it finds some keys among its changes, and others in the table before them.
+async fn a_feed_names_deleted_and_unmatched_actors(client: &Client) {
+    let (schema, add) = (customer::Actor::schema(), |cents| customer::Message::Add { cents });
+    let feed = client.changes::<customer::Actor>().filter("cents < 100").unmatched();
+    let cursor = feed.clone().start(Start::Now).await.unwrap().cursor().clone();
+    client.ask("F", add(100)).await.unwrap();
+    client.ask("new", add(1)).await.unwrap();
+    let filter = format!("_name in ('10001', 'F', 'new', '{FIRST}')");
+    assert_eq!(client.delete_where(&schema, Some(&filter), None, PATIENCE).await.unwrap().deleted, 4);
+    // The hash is free again.
+    assert_eq!(client.ask(SECOND, add(2)).await.unwrap(), customer::Reply::Has { cents: 2 });
+    assert_eq!(client.delete_where(&schema, Some("cents = 2"), None, PATIENCE).await.unwrap().deleted, 1);
+
+    let mut changes = feed.start(Start::After(cursor)).await.unwrap();
+    let (mut deleted, mut unmatched) = (Vec::new(), Vec::new());
+    while deleted.len() < 5 {
+        let change = timeout(PATIENCE, changes.next()).await.unwrap().unwrap();
+        let names = changes.keys().iter().map(FullKey::to_string);
+        match change {
+            Change::Deleted(_) => deleted.extend(names),
+            Change::Unmatched(_) => unmatched.extend(names),
+            Change::Rows(_) | Change::Progress => {}
+            other => panic!("{other:?}"),
+        }
+    }
+    deleted.sort();
+    unmatched.dedup();
+    assert_eq!(deleted, ["10001", FIRST, "F", SECOND, "new"]);
+    assert_eq!(unmatched, ["F"]);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn text_keys_move_with_their_shards_and_are_restored_from_a_backup() {
+    let (authority, folder) = (authority(), tempfile::tempdir().unwrap());
+    let registry: fn() -> Registry = types![customer::Actor];
+    let member = |id: u8| {
+        let mut setup = Setup::new(id, &authority, registry);
+        setup.config = config(&["customer"]);
+        setup.config.node.name = Some(format!("n{id}"));
+        setup
+    };
+    let a = member(1).start_member(None).await;
+    let b = member(2).start_member(Some(&a)).await;
+    let client = Client::connect(options(&a, &authority, Role::Operator).with::<customer::Actor>()).await.unwrap();
+    let add = customer::Message::Add { cents: 5 };
+    let mut all: Vec<String> = (0..40).map(|number| format!("{number:03}@example.com")).collect();
+    all.push(FIRST.into());
+    client.ask_all(&all, add, PATIENCE, |_, _| ()).await.unwrap();
+
+    // Half of the shards move, among them that of the colliding keys.
+    let half = shard_of(key(FIRST).key) % 2;
+    a.migrator().migrate_to((0..SHARDS).filter(|shard| shard % 2 == half).collect(), 1).await.unwrap();
+    assert_eq!(client.ask_with(SECOND, add, PATIENCE).await.unwrap_err().code(), Code::KeyCollision);
+    assert_eq!(names(&client, "cents = 5").await, all);
+
+    let at = folder.path().join("backup");
+    fetch(&client, PATIENCE, &at, &mut |_, _| ()).await.unwrap();
+    client.close().await.unwrap();
+    drop((a, b));
+    let mut restored = config(&["customer"]);
+    restored.node.data_dir = folder.path().join("restored");
+    verify(&at, &registry(), &mut |_, _| ()).unwrap().restore(&restored, &RealNetwork, &mut |_, _| ()).unwrap();
+    let (node, options) = start_on(&restored.node.data_dir, registry(), &["customer"]).await;
+    let client = Client::connect(options.with::<customer::Actor>()).await.unwrap();
+    assert_eq!(client.ask_with(SECOND, add, PATIENCE).await.unwrap_err().code(), Code::KeyCollision);
+    assert_eq!(names(&client, "cents = 5").await, all);
+    client.close().await.unwrap();
     node.drain().await;
 }
