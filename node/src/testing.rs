@@ -315,7 +315,7 @@ mod tests {
     }
 
     #[test]
-    fn a_timer_that_was_cancelled_or_set_anew_runs_nothing() {
+    fn a_timer_that_was_cancelled_or_set_again_runs_nothing() {
         let five = Duration::from_secs(5);
         let mut door = actor::<door::Actor>(1u64);
         door.tell(door::Message::Open);

@@ -1,6 +1,6 @@
 """Calls an actor of Ray, one call at a time. For each number of seconds on stdin, prints the calls and their time.
 
-usage: ray_peer.py FOLDER
+usage: ray_peer.py DIR
 
 Ray may ask a cloud's metadata service without being told to. So `bench.py` starts this program in a network namespace
 of its own, and it refuses to import Ray where there is any interface but loopback.

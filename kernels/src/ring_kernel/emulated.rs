@@ -168,6 +168,8 @@ fn compile(source: &str, options: &[&str], folder: &Path, library: &Path, hash: 
     let compiler = compiler();
     let name = compiler.to_string_lossy().into_owned();
     let output = Command::new(&compiler)
+        // A sanitizer's library, which its tests preload, would make the compiler several times slower.
+        .env_remove("LD_PRELOAD")
         .args(HOST_OPTIONS)
         .args(["-O2", "-shared", "-fPIC", "-fvisibility=hidden", "-pthread", "-Wall", "-Wextra", "-Wno-unused"])
         .args(["-Wno-unused-parameter", "-Wno-maybe-uninitialized", "-Wno-unknown-pragmas"])

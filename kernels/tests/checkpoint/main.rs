@@ -122,7 +122,7 @@ fn an_actor_that_was_stopped_does_not_go_on_with_a_checkpoint() {
             let spinner::State { spins, notes } = spinner::State::from_bytes(state).unwrap();
             match key % 2 {
                 0 => assert!(spins > 0 && notes == 2, "{about}: {key} has its state: {spins} {notes}"),
-                _ => assert_eq!((spins, notes), (0, 1), "{about}: {key} began anew"),
+                _ => assert_eq!((spins, notes), (0, 1), "{about}: {key} began again"),
             }
         }
     }

@@ -629,7 +629,7 @@ fn a_message_that_creates_nothing_is_for_an_actor_that_is_there() {
 }
 
 #[test]
-fn a_stopped_actor_is_freed_and_made_anew() {
+fn a_stopped_actor_is_freed_and_made_again() {
     for engine in ENGINES {
         let mut bench = Bench::new(engine, small(1));
         let id = odd::id(9u64);

@@ -169,7 +169,7 @@ fn stands_still_while_its_clock_is_paused(threads: u32) -> bool {
 }
 
 #[test]
-fn a_clock_that_is_set_pauses_the_device_until_it_is_known_anew() {
+fn a_clock_that_is_set_pauses_the_device_until_it_is_known_again() {
     // A unique shape, so that no other test's device shares this clock.
     let mut bench = Bench::new(Engine::Emulated(32), Shape { inbox_slots: 32, ..small(1) });
     let Running::Kernel { program, .. } = &bench.running else { unreachable!("it is an emulated device") };

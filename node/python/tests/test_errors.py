@@ -159,7 +159,7 @@ def test_a_closed_cluster_says_so(cluster):
     assert cluster.actors("account")["e-closed"].ask("Read").cents == 1
 
 
-def test_a_forked_child_connects_anew_and_leaves_its_parent_alone(cluster):
+def test_a_forked_child_reconnects_and_leaves_its_parent_alone(cluster):
     code = """
         import warnings
         warnings.simplefilter("ignore", DeprecationWarning)

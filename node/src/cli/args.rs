@@ -127,7 +127,7 @@ pub(super) enum Command {
     /// Write a manual page for each command, for `man`
     Man {
         /// The directory to write to; it is created if necessary
-        #[arg(value_parser = path())]
+        #[arg(value_name = "DIR", value_parser = path())]
         folder: PathBuf,
     },
 }
@@ -244,7 +244,7 @@ pub(super) enum ClusterCommand {
     /// Write a consistent backup of the whole cluster to a directory or to S3
     Backup {
         /// A directory that does not exist yet, or s3://BUCKET/PREFIX (with the usual AWS_* variables)
-        #[arg(value_parser = location())]
+        #[arg(value_name = "DIR", value_parser = location())]
         folder: Location,
     },
 
@@ -252,7 +252,7 @@ pub(super) enum ClusterCommand {
     /// restore one actor type into the running cluster
     Restore {
         /// The directory of the backup, or s3://BUCKET/PREFIX
-        #[arg(value_parser = location())]
+        #[arg(value_name = "DIR", value_parser = location())]
         folder: Location,
 
         #[command(flatten)]

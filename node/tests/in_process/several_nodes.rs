@@ -554,7 +554,7 @@ async fn a_node_whose_copies_are_gone_does_not_begin_a_device_with_nothing() {
 
 /// The node returns before its absence is noticed, and the device whose replica it held is idle.
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
-async fn a_copy_that_was_lost_is_made_anew_though_its_device_is_idle() {
+async fn a_copy_that_was_lost_is_made_again_though_its_device_is_idle() {
     let authority = authority();
     let places = ["a", "b", "c"].map(|name| place(&authority, name, Duration::from_secs(2)));
     let [a, b, c] = three_with_a_copy(&authority, &places).await;

@@ -30,7 +30,7 @@ const FRAME_BYTES: usize = 8;
 const CONTENT_BYTES_MAX: usize = 64 << 20;
 const READ_STEP_BYTES: usize = 1 << 20;
 
-/// What can go wrong with a file.
+/// An error in reading or writing a file.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     #[error(transparent)]

@@ -171,7 +171,7 @@ impl RaftLog {
         if *writing == Writing::NotSynced {
             return Err(Error::NotSynced(self.place.clone()));
         }
-        let found = self.read_anew();
+        let found = self.read_again();
         *writing = match &found {
             Ok(_) => Writing::Works,
             Err(error) => writing.after(error),
@@ -181,7 +181,7 @@ impl RaftLog {
     }
 
     /// Reads the log from the disk, makes it durable, and returns the current snapshot.
-    fn read_anew(&self) -> Result<Option<Snapshot>, Error> {
+    fn read_again(&self) -> Result<Option<Snapshot>, Error> {
         let lost = self.blocks.lost_syncs();
         if lost > 0 {
             let writes = if lost == 1 { "write is".to_owned() } else { format!("{lost} writes are") };

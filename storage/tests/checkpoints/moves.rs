@@ -79,6 +79,6 @@ fn of_a_device_that_is_forgotten_nothing_is_left_and_of_others_everything() {
         assert_eq!(store.latest("other").unwrap().checkpoint.unwrap().epoch, 1);
     }
     commit("cpu", &mut Device::default(), None);
-    assert_eq!(store.latest("cpu").unwrap().checkpoint.unwrap().epoch, 1, "one of its name begins anew");
+    assert_eq!(store.latest("cpu").unwrap().checkpoint.unwrap().epoch, 1, "one of its name begins again");
     store.forget_device("nobody").unwrap();
 }

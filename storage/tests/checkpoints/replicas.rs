@@ -201,7 +201,7 @@ fn one_who_ran_the_device_in_an_older_term_is_refused_for_ever() {
 }
 
 #[test]
-fn a_damaged_copy_is_made_anew_and_a_damaged_checkpoint_is_not_sent() {
+fn a_damaged_copy_is_made_again_and_a_damaged_checkpoint_is_not_sent() {
     let [(own, store), (disk, there)] = stores();
     let (random, mut device) = (&mut Random::new(6), Device::default());
     let mut replica = Replica::open(&there, DEVICE).unwrap();

@@ -131,7 +131,7 @@ fn a_buffer_used_again_holds_only_what_is_new() {
 }
 
 #[test]
-fn a_number_is_whole_again_on_either_side_of_where_its_half_begins_anew() {
+fn a_number_is_whole_again_on_either_side_of_where_its_half_begins_again() {
     for near in [5, u64::from(u32::MAX), 1 << 32, (7 << 32) + 3] {
         for number in [near.saturating_sub(9), near, near + 9] {
             assert_eq!(whole_number(near, number as u32), number, "near {near}");

@@ -171,7 +171,7 @@ pub enum Error {
     ForeignAuthority { ca: PathBuf, key: PathBuf, wanted: PathBuf },
     #[error(
         "there is no key {} beside the authority {}. Another node may have it. If it is kept elsewhere, issue certificates there: with \
-         `ringhold cluster certificate --authority FOLDER`, or the tool that made the authority",
+         `ringhold cluster certificate --authority DIR`, or the tool that made the authority",
         key.display(), ca.display()
     )]
     NotOurs { ca: PathBuf, key: PathBuf },

@@ -79,7 +79,7 @@ pub struct Lacking {
 }
 
 impl Device {
-    /// Reports that these shards of the device cannot be read for now.
+    /// Reports that these shards of the device are temporarily unreadable.
     pub fn lacking(&self, shards: Vec<Range<u32>>, why: String) -> Lacking {
         Lacking { device: self.name.clone(), node: self.node_name.clone(), shards, why }
     }

@@ -232,10 +232,13 @@ fn a_text_key_is_declared_and_never_becomes_a_bare_id() {
                 pub fn handle(state: &mut State, message: Message, ctx: &mut Context) { #body }
             }
         };
-        compile(quote!(key = #key, name = "probe"), module, Vec::new()).map_err(|(errors, _)| messages(&errors).join("; "))
+        compile(quote!(key = #key, name = "probe"), module, Vec::new())
+            .map_err(|(errors, _)| messages(&errors).join("; "))
     };
     let to_itself = quote!(ctx.send(id(ctx.key()), Message::Read););
-    for (key, expected) in [(quote!(u64), KeyType::U64), (quote!(Text<BYTES>), KeyType::Text(40)), (quote!(Uuid), KeyType::Uuid)] {
+    for (key, expected) in
+        [(quote!(u64), KeyType::U64), (quote!(Text<BYTES>), KeyType::Text(40)), (quote!(Uuid), KeyType::Uuid)]
+    {
         assert_eq!(keyed(key, to_itself.clone()).map(|module| module.key), Ok(expected));
     }
     for (key, body, expected) in [

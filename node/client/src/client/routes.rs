@@ -202,8 +202,8 @@ pub(super) fn strays_of(retained: &Retained, link: usize, routes: &Routes) -> Ve
 }
 
 /// Redistributes the links' messages by the current routes. Returns the links that must start a new session: all that
-/// receive messages, and all in `anew`.
-pub(super) fn deal_out(links: &mut [LinkMessages<'_>], routes: &Routes, anew: BTreeSet<usize>) -> BTreeSet<usize> {
+/// receive messages, and all in `restarted`.
+pub(super) fn deal_out(links: &mut [LinkMessages<'_>], routes: &Routes, restarted: BTreeSet<usize>) -> BTreeSet<usize> {
     let mut moving: Vec<Vec<Taken>> = links.iter().map(|_| Vec::new()).collect();
     for (link, kept) in links.iter_mut().enumerate() {
         let mut away = Vec::new();
@@ -214,7 +214,7 @@ pub(super) fn deal_out(links: &mut [LinkMessages<'_>], routes: &Routes, anew: BT
         }
         away.into_iter().for_each(|message| moving[routes.of(message.0.to.key)].push(message));
     }
-    let mut begin = anew;
+    let mut begin = restarted;
     for (link, arriving) in moving.into_iter().enumerate() {
         if !arriving.is_empty() {
             begin.insert(link);
@@ -332,10 +332,10 @@ mod tests {
             (unsent.frames, unsent.tells) = (FrameBuffer::default(), 0);
         }
 
-        fn deal(&mut self, routes: &Routes, anew: BTreeSet<usize>) -> Vec<usize> {
+        fn deal(&mut self, routes: &Routes, restarted: BTreeSet<usize>) -> Vec<usize> {
             let mut kept: Vec<_> =
                 self.0.iter_mut().map(|(retained, unsent)| LinkMessages { retained, unsent }).collect();
-            deal_out(&mut kept, routes, anew).into_iter().collect()
+            deal_out(&mut kept, routes, restarted).into_iter().collect()
         }
 
         /// Returns the numbers of a link's written messages, and of its unsent ones.

@@ -28,7 +28,7 @@ const ABOUT: &str = "The actors and tables of a Ringhold cluster, as `ringhold h
 
 const EVENTS: &str = "Server-sent events, each with one JSON value. `rows`: actors that have changed. `deleted`, `unmatched`: actors \
                       that no longer exist, or do not match. `reset`: forget the actors of these shards; all that match follow. \
-                      `behind`: a device cannot be read for now. `progress`: its id covers all events before it. `copied`: the \
+                      `behind`: a device is temporarily unreadable. `progress`: its id covers all events before it. `copied`: the \
                       table is complete after `start=all` or a reset. `failed`: the stream ends. `x-events` has the schema of each.";
 
 pub fn serve(site: &Site, caller: &Caller, request: &Request) -> Result<Response, Error> {

@@ -82,7 +82,7 @@ impl CertificateRequest {
     /// `name` identifies the holder in the audit log, and defaults to the previous holder or the tenant. `valid` defaults to ten years.
     ///
     /// # Errors
-    /// If a name is invalid, or the directory contains other files or somebody else's certificate.
+    /// If a name is invalid, or the directory contains other files or another holder's certificate.
     pub fn new(
         directory: impl Into<PathBuf>,
         grant: Option<Grant>,

@@ -45,7 +45,7 @@ pub(super) struct Link {
     /// closing.
     pub writer: Notify,
     /// Wakes the session: the messages it carries may have changed, so that a new session is needed.
-    anew: Notify,
+    restart: Notify,
     /// Connect even if nothing waits to be written.
     wanted: AtomicBool,
     state: Mutex<State>,
@@ -69,7 +69,7 @@ impl Link {
             index,
             retained: Mutex::default(),
             writer: Notify::new(),
-            anew: Notify::new(),
+            restart: Notify::new(),
             wanted: AtomicBool::new(false),
             state: Mutex::default(),
         }
@@ -79,7 +79,7 @@ impl Link {
     pub fn want(&self) {
         self.wanted.store(true, SeqCst);
         self.writer.notify_one();
-        self.anew.notify_one();
+        self.restart.notify_one();
     }
 
     pub fn welcome(&self) -> Option<Welcome> {

@@ -50,9 +50,9 @@ pub(super) async fn run(shared: &Arc<Shared>, link: &Arc<Link>, session: &mut Se
     let frames = AtomicU64::new(0);
     let read = read(shared, link, generation, recv, &stopping, &frames);
     let silent = ask_while_silent(shared, link, (connection, welcome.version), &frames);
-    let anew = async {
+    let restart = async {
         while link.retained.lock().generation() == generation {
-            link.anew.notified().await;
+            link.restart.notified().await;
         }
     };
     let limit = async {
@@ -63,7 +63,7 @@ pub(super) async fn run(shared: &Arc<Shared>, link: &Arc<Link>, session: &mut Se
         biased;
         result = read => result,
         () = when(shared, || shared.over.load(SeqCst)) => Ok(Read::Over),
-        () = anew => Ok(Read::Restart),
+        () = restart => Ok(Read::Restart),
         () = write => unreachable!("the writer waits for the reader"),
         () = silent => unreachable!("it never ends"),
         () = limit => Err(LaneError::TooSlow),

@@ -82,7 +82,10 @@ pub fn register(registry: &mut Registry) -> Result<(), Error> {
 }
 
 pub fn run(quick: bool, report: &mut Report) {
-    report.section("Keys", "Messages between 1,000 actors on one worker, by the type of their keys. A text key has 22 bytes.");
+    report.section(
+        "Keys",
+        "Messages between 1,000 actors on one worker, by the type of their keys. A text key has 22 bytes.",
+    );
     let (left, turns) = if quick { (20, 1) } else { (5_000, 9) };
     let schemas = [by_number::Actor::schema(), by_text::Actor::schema(), by_uuid::Actor::schema()];
     let turn = |_| {
