@@ -213,6 +213,8 @@ impl ActorType {
 
     /// Sends a message if there is room. If not, returns the call that waits for room.
     fn tell(&self, key: &Key, message: &Bound<'_, PyAny>, fields: &Bound<'_, PyDict>) -> PyResult<Option<Call>> {
+        // CPython 3.11 notices a signal that another thread has received only when it takes the GIL, which a loop of tells never releases.
+        message.py().check_signals()?;
         let (to, payload) = self.encode(key, message, fields)?;
         let client = self.client()?;
         let mut work = Box::pin(async move { client.tell_raw(to, &payload).await });
