@@ -7,7 +7,7 @@ use ringhold_kernels::id::Key;
 use ringhold_kernels::json;
 use ringhold_kernels::schema::Type;
 use ringhold_table::CsvText;
-use serde_json::{Value, json};
+use serde_json::json;
 
 use super::args::FileArgs;
 use super::columns::{Binding, Target, folded};
@@ -225,12 +225,11 @@ impl Reading<'_> {
             bytes[bound.offset..][..bound.ty.size()].copy_from_slice(&bytes_of(bound.column, &bound.ty)?);
         }
         key.write(&target.ty, &mut bytes);
-        let count = |column: Option<usize>, ty: Type| -> Result<u64, Problem> {
+        let count = |column: Option<usize>| -> Result<u64, Problem> {
             let Some(column) = column else { return Ok(0) };
-            let value = style.value(&cells[column], &ty).map_err(|why| wrong(column, why))?;
-            Value::as_u64(&value).ok_or_else(|| wrong(column, "expected a count".into()))
+            Ok(u64::from_le_bytes(bytes_of(column, &Type::U64)?.try_into().expect("a u64 has eight bytes")))
         };
-        let (handled, faults) = (count(binding.handled, Type::U64)?, count(binding.faults, Type::U32)?);
+        let (handled, faults) = (count(binding.handled)?, count(binding.faults)?);
         Ok(Encoded { place, key: key.key, handled, faults: u32::try_from(faults).unwrap_or(u32::MAX), bytes })
     }
 

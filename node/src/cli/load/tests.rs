@@ -116,6 +116,13 @@ fn a_clean_file_gives_a_message_for_each_row() {
 }
 
 #[test]
+fn the_counters_of_a_listed_actor_may_be_whole_floats() {
+    let with_count = |count: &str| members(&format!(r#"{{"id": "ann", "_handled": {count}}}"#), by_id());
+    assert_eq!(with_count("3.0").unwrap(), with_count("3").unwrap());
+    refused(with_count("3.5"), "_handled");
+}
+
+#[test]
 fn files_as_people_save_them_give_the_same_rows() {
     let each_line = |change: fn(&str) -> String| CLEAN.lines().map(|line| change(line) + "\n").collect::<String>();
     let header = |names: &str| CLEAN.replace("id,cents,rate", names);
