@@ -117,9 +117,9 @@ fn a_clean_file_gives_a_message_for_each_row() {
 
 #[test]
 fn the_counters_of_a_listed_actor_may_be_whole_floats() {
-    let with_count = |count: &str| members(&format!(r#"{{"id": "ann", "_handled": {count}}}"#), by_id());
+    let with_count = |count: &str| members(&format!(r#"{{"id": "ann", "cents": 1, "_handled": {count}}}"#), by_id());
     assert_eq!(with_count("3.0").unwrap(), with_count("3").unwrap());
-    refused(with_count("3.5"), "_handled");
+    refused(with_count("3.5"), "column `_handled`");
 }
 
 #[test]
