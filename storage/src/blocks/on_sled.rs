@@ -5,8 +5,8 @@
 //! - sled reuses parts of its file (*segments*) once their contents are written elsewhere, and assumes that the new
 //!   copy is durable after `flush`. A power failure could then lose data that was synced long ago. So the file is also
 //!   fsynced each time an eighth of a segment has been put, concurrently with the next eighth. This is sufficient
-//!   because a segment is reused a whole segment later at the earliest, and sled writes up to three bytes for each byte
-//!   that is put.
+//!   because sled writes a reused segment once it is full, and writes up to three bytes for each byte that is put. A
+//!   flush writes the segment earlier, so after many puts the file is fsynced before a flush too.
 //! - Pages larger than a quarter of a segment go to separate files, which are not fsynced and leak. A page contains at
 //!   most about twenty values, so 4 MiB segments and values of at most 32 KiB produce no such files. Larger segments
 //!   would work too, but a commit waits for the segment that is being written.
@@ -27,7 +27,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::mpsc::{SyncSender, sync_channel};
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, PoisonError, RwLock};
 use std::thread::Builder;
 
 use super::{Blocks, Error, VALUE_BYTES_MAX, hold};
@@ -58,6 +58,10 @@ pub struct Sled {
     segment_bytes: usize,
     /// The approximate number of bytes written since the log was last fsynced.
     unsynced: AtomicUsize,
+    /// Whether enough was put since the last flush for sled to have freed a segment and begun to reuse it.
+    may_have_reused: AtomicBool,
+    /// Shared by puts and removals, and held exclusively during a flush.
+    writing: RwLock<()>,
     lost_syncs: u64,
     baseline: Baseline,
 }
@@ -177,6 +181,8 @@ impl Sled {
             count: Mutex::new(count.max(witnessed)),
             segment_bytes,
             unsynced: AtomicUsize::new(0),
+            may_have_reused: AtomicBool::new(false),
+            writing: RwLock::default(),
             lost_syncs: witnessed.saturating_sub(count),
             baseline,
         })
@@ -194,11 +200,24 @@ impl Sled {
         named.is_ok_and(|named| self.log.file.metadata().map(file).is_ok_and(|open| open == named))
     }
 
-    fn wrote(&self, bytes: usize) -> Result<(), Error> {
+    /// Hands all data to the disk, without overwriting a segment whose new copy is not yet durable.
+    fn flush(&self) -> Result<(), Error> {
+        let _exclusive = self.writing.write().unwrap_or_else(PoisonError::into_inner);
+        if self.may_have_reused.swap(false, Ordering::Relaxed) {
+            self.log.fsync()?;
+        }
+        self.db.flush().map(drop).map_err(sled_at("sync", &self.path))
+    }
+
+    /// Makes a change that writes about `bytes`.
+    fn write<T>(&self, bytes: usize, change: impl FnOnce() -> sled::Result<T>) -> Result<(), Error> {
+        let _shared = self.writing.read().unwrap_or_else(PoisonError::into_inner);
+        change().map_err(sled_at("write to", &self.path))?;
         if self.unsynced.fetch_add(bytes, Ordering::Relaxed) + bytes < self.segment_bytes / 8 {
             return Ok(());
         }
         self.unsynced.store(0, Ordering::Relaxed);
+        self.may_have_reused.store(true, Ordering::Relaxed);
         #[cfg(test)]
         if self.log.fsynced.get().is_some() {
             // In the worst case, the fsync takes until the next eighth has been put.
@@ -211,6 +230,15 @@ impl Sled {
     }
 }
 
+impl Drop for Sled {
+    fn drop(&mut self) {
+        // sled flushes when it closes.
+        if *self.may_have_reused.get_mut() {
+            _ = self.log.fsync();
+        }
+    }
+}
+
 impl Blocks for Sled {
     fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, Error> {
         Ok(self.db.get(key).map_err(sled_at("read", &self.path))?.map(|value| value.to_vec()))
@@ -218,14 +246,12 @@ impl Blocks for Sled {
 
     fn put(&self, key: &[u8], value: &[u8]) -> Result<(), Error> {
         assert!(value.len() <= VALUE_BYTES_MAX, "a value of {} bytes", value.len());
-        self.db.insert(key, value).map_err(sled_at("write to", &self.path))?;
-        self.wrote(value.len())
+        self.write(value.len(), || self.db.insert(key, value))
     }
 
     fn remove(&self, key: &[u8]) -> Result<(), Error> {
-        self.db.remove(key).map_err(sled_at("write to", &self.path))?;
         // sled rewrites a page after some removals from it. That costs at most half of the largest value per removal.
-        self.wrote(self.segment_bytes / 256)
+        self.write(self.segment_bytes / 256, || self.db.remove(key))
     }
 
     fn first_from(&self, key: &[u8]) -> Result<Option<Vec<u8>>, Error> {
@@ -237,9 +263,10 @@ impl Blocks for Sled {
         let mut count = hold(&self.count);
         self.log.check()?;
         let next = *count + 1;
-        let flushed = self.syncs.insert(SYNCS_KEY, &next.to_le_bytes()).and_then(|_| self.db.flush());
+        let numbered = self.syncs.insert(SYNCS_KEY, &next.to_le_bytes()).map_err(sled_at("sync", &self.path));
+        let flushed = numbered.and_then(|_| self.flush());
         self.log.failed.fetch_or(flushed.is_err(), Ordering::Relaxed);
-        flushed.map_err(sled_at("sync", &self.path))?;
+        flushed?;
         self.log.fsync()?;
         if !self.is_in_place() {
             return Err(Error::Gone(self.path.clone()));
@@ -345,6 +372,19 @@ mod tests {
         assert!(damaged.to_string().contains("/x is damaged") && damaged.to_string().contains("storage verify"));
     }
 
+    #[test]
+    fn a_flush_begins_with_an_fsync_only_after_many_puts() {
+        let scratch = tempfile::tempdir().unwrap();
+        let store = Sled::open_sized(&scratch.path().join("store"), 512 << 10).unwrap();
+        let fsynced = store.log.fsynced.get_or_init(Mutex::default);
+        for (puts, expected) in [(1, false), (100, true), (1, false)] {
+            (0..puts).for_each(|key: u8| store.put(&[key], &[key; 1_000]).unwrap());
+            hold(fsynced).clear();
+            store.flush().unwrap();
+            assert_eq!(!hold(fsynced).is_empty(), expected, "after {puts} puts");
+        }
+    }
+
     /// As in a power failure, each page that sled wrote after the last fsync may or may not reach the disk. The file
     /// has either its old length or its new one.
     ///
@@ -388,27 +428,32 @@ mod tests {
                     store.remove(&synced.remove(below(synced.len() as u64) as usize).to_be_bytes()).unwrap();
                 }
             }
-            store.db.flush().unwrap();
-            let before = hold(store.log.fsynced.get().unwrap()).clone();
-            let after = fs::read(path.join("sled/db")).unwrap();
-            overwritten += (at_sync != after[..at_sync.len().min(after.len())]) as u32;
-            let mut left = before.clone();
-            left.resize(if below(2) == 0 { before.len() } else { after.len() }, 0);
-            for (n, page) in left.chunks_mut(PAGE).enumerate() {
-                let written = after.get(n * PAGE..n * PAGE + page.len());
-                if let Some(written) = written.filter(|_| below(3) == 0) {
-                    page.copy_from_slice(written);
+            // The power fails among the puts, or between the flush and the fsync of the next sync.
+            for is_flushed in [false, true] {
+                if is_flushed {
+                    store.flush().unwrap();
                 }
-            }
-            let torn = scratch.path().join("torn");
-            fs::create_dir_all(torn.join("sled/blobs")).unwrap();
-            fs::copy(path.join("sled/conf"), torn.join("sled/conf")).unwrap();
-            fs::copy(path.join("SYNCED"), torn.join("SYNCED")).unwrap();
-            fs::write(torn.join("sled/db"), left).unwrap();
-            let torn = Sled::open_sized(&torn, SEGMENT).unwrap();
-            assert_eq!(torn.lost_syncs(), 0);
-            for key in synced {
-                assert_eq!(torn.get(&key.to_be_bytes()).unwrap(), Some(value(key)), "seed {seed}");
+                let before = hold(store.log.fsynced.get().unwrap()).clone();
+                let after = fs::read(path.join("sled/db")).unwrap();
+                overwritten += (is_flushed && at_sync != after[..at_sync.len().min(after.len())]) as u32;
+                let mut left = before.clone();
+                left.resize(if below(2) == 0 { before.len() } else { after.len() }, 0);
+                for (n, page) in left.chunks_mut(PAGE).enumerate() {
+                    let written = after.get(n * PAGE..n * PAGE + page.len());
+                    if let Some(written) = written.filter(|_| below(3) == 0) {
+                        page.copy_from_slice(written);
+                    }
+                }
+                let torn = scratch.path().join(format!("torn-{is_flushed}"));
+                fs::create_dir_all(torn.join("sled/blobs")).unwrap();
+                fs::copy(path.join("sled/conf"), torn.join("sled/conf")).unwrap();
+                fs::copy(path.join("SYNCED"), torn.join("SYNCED")).unwrap();
+                fs::write(torn.join("sled/db"), left).unwrap();
+                let torn = Sled::open_sized(&torn, SEGMENT).unwrap();
+                assert_eq!(torn.lost_syncs(), 0, "seed {seed}, flushed: {is_flushed}");
+                for &key in &synced {
+                    assert_eq!(torn.get(&key.to_be_bytes()).unwrap(), Some(value(key)), "seed {seed}");
+                }
             }
         }
         assert!(overwritten > 10, "{overwritten}");
