@@ -7,11 +7,13 @@
 //! - `enrol` admits new nodes.
 //! - `access` tests the permissions of certificates.
 //! - `versions` tests clients and nodes of other releases.
-//! - `speed` compares the transport with a bare quinn stream, and runs only when requested by name.
+//! - `frozen` compiles the matches and literals that programs of released versions may contain.
+//! - `speed` compares the transport with a bare quinn stream.
 
 mod access;
 mod bounds;
 mod enrol;
+mod frozen;
 mod harness;
 mod memory;
 mod peers;

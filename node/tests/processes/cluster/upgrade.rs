@@ -21,11 +21,17 @@ fn a_cluster_of_the_last_release_is_upgraded_node_by_node_while_it_works() {
     let (b, c) = (place.join("b", &a), place.join("c", &a));
     a.until("a replica in sync", |status| in_sync(status).len() == 2 && three_voters(status));
 
-    // The client refuses a request that these nodes cannot decode.
-    testkit::until("the refusal to list tokens", || {
-        let (_, _, stderr) = a.run(&["http", "token", "list"]);
-        stderr.contains("upgrade it first").then_some(())
-    });
+    let (_, version, _) = testkit::run(Command::new(&place.binary).arg("--version"));
+    let old_release = version.split_whitespace().nth(1).unwrap();
+    if old_release.starts_with("0.1.") {
+        // The client refuses a request that these nodes cannot decode.
+        testkit::until("the refusal to list tokens", || {
+            let (_, _, stderr) = a.run(&["http", "token", "list"]);
+            stderr.contains("upgrade it first").then_some(())
+        });
+    } else {
+        testkit::until("the list of tokens", || (a.run(&["http", "token", "list"]).0 == 0).then_some(()));
+    }
 
     let runtime = Runtime::new().unwrap();
     let client = runtime.block_on(client(&[&a, &b, &c]));
@@ -69,12 +75,12 @@ fn a_cluster_of_the_last_release_is_upgraded_node_by_node_while_it_works() {
         place.binary.clone_from(binary);
         *node = place.start(name, &[]);
         node.until("it votes, and a copy is in sync", |status| in_sync(status).len() == 2 && three_voters(status));
-        // The list of nodes shows how far the upgrade is.
+        // The list of nodes shows how far the upgrade is, if the version number was raised after the release.
         let upgraded = |status: &Value| {
             let nodes = status["nodes"].as_array().unwrap();
             nodes.iter().filter(|node| node["release"] == env!("CARGO_PKG_VERSION")).count()
         };
-        let expected = at + usize::from(*binary == new);
+        let expected = if old_release == env!("CARGO_PKG_VERSION") { 3 } else { at + usize::from(*binary == new) };
         node.until("listed with its release", |status| upgraded(status) == expected);
         let (_, listed, _) = node.run(&["cluster", "nodes"]);
         assert_eq!(
