@@ -177,21 +177,27 @@ async fn abandoned_requests_leave_no_snapshots_open() {
     const OPEN_MAX: usize = 32;
     let authority = authority();
     let (_a, _b, client) = two_nodes(DeviceKind::Cpu, &authority).await;
+    let began = std::time::Instant::now();
     for _ in 0..OPEN_MAX {
         // The request is sent, and given up long before its snapshot is taken.
         let _ = tokio::time::timeout(Duration::from_millis(1), client.snapshot_within(PATIENCE)).await;
     }
-    // A node evicts a snapshot that was unused for 15 s, so only a success before that shows that they were closed.
-    // Each success restarts the clock, because the snapshots themselves can take long on a busy machine.
-    let (mut began, mut open) = (std::time::Instant::now(), Vec::new());
+    let (mut open, mut refusal) = (Vec::new(), None);
     while open.len() < OPEN_MAX {
-        match client.snapshot_within(PATIENCE).await {
-            Ok(snapshot) => {
-                open.push(snapshot);
-                began = std::time::Instant::now();
-            }
-            Err(error) => assert!(began.elapsed() < Duration::from_secs(12), "with {} open: {error}", open.len()),
+        // The first request waits behind the abandoned ones. The others share one attempt, which is quick on a busy machine too.
+        let mut requests = tokio::task::JoinSet::new();
+        for _ in 0..if open.is_empty() { 1 } else { OPEN_MAX - open.len() } {
+            let client = client.clone();
+            requests.spawn(async move { client.snapshot_within(PATIENCE).await });
         }
+        for answer in requests.join_all().await {
+            match answer {
+                Ok(snapshot) => open.push(snapshot),
+                Err(error) => refusal = Some(error),
+            }
+        }
+        // A node evicts a snapshot that was unused for 15 s, so only a success before that shows that they were closed.
+        assert!(began.elapsed() < Duration::from_secs(12), "with {} open: {refusal:?}", open.len());
     }
 }
 
