@@ -135,6 +135,7 @@ fn empty_code(bench: &Bench) -> Vec<u8> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_device_starts_answers_and_ends_when_its_node_asks_it_to() {
     let mut bench = Bench::new("runs", &["TICK=1024"]);
     let code = bench.code();

@@ -281,17 +281,33 @@ const TESTS: &[(&str, fn())] = tests![
     a_device_that_is_down_makes_its_node_not_ready_until_it_is_back,
 ];
 
-/// Handles arguments as `cargo test` does: the first argument that is not a flag filters the tests by name, and
-/// `--list` runs none.
+/// Handles arguments as `cargo test` does: names and `--skip` filter the tests, and
+/// `--list` runs none. All tests count as slow, so they need `--ignored` or `--include-ignored`.
 fn main() -> ExitCode {
     if std::env::var_os("RINGHOLD_TROUBLE").is_some() {
         return program::main();
     }
     let arguments: Vec<String> = std::env::args().skip(1).collect();
-    let part = arguments.iter().find(|argument| !argument.starts_with('-')).map_or("", String::as_str);
-    let chosen: Vec<_> = TESTS.iter().filter(|(name, _)| name.contains(part)).collect();
-    if arguments.iter().any(|argument| argument == "--list") {
+    let (mut parts, mut skipped, mut rest) = (Vec::new(), Vec::new(), arguments.iter().map(String::as_str));
+    while let Some(argument) = rest.next() {
+        match argument {
+            "--skip" => skipped.extend(rest.next()),
+            "--test-threads" | "--format" | "--color" => _ = rest.next(),
+            _ if argument.starts_with('-') => {}
+            _ => parts.push(argument),
+        }
+    }
+    let has_flag = |flag: &str| arguments.iter().any(|argument| argument == flag);
+    let matches = |name: &str, parts: &[&str]| parts.iter().any(|part| name.contains(part));
+    let is_chosen = |name: &str| (parts.is_empty() || matches(name, &parts)) && !matches(name, &skipped);
+    let chosen: Vec<_> = TESTS.iter().filter(|(name, _)| is_chosen(name)).collect();
+    if has_flag("--list") {
         chosen.iter().for_each(|(name, _)| println!("{name}: test"));
+        return ExitCode::SUCCESS;
+    }
+    if !has_flag("--ignored") && !has_flag("--include-ignored") {
+        chosen.iter().for_each(|(name, _)| println!("test {name} ... ignored, slow"));
+        println!("\ntest result: ok. 0 passed; 0 failed; {} ignored\n", chosen.len());
         return ExitCode::SUCCESS;
     }
     // Run the tests sequentially: each starts many processes, and some depend on timing.

@@ -306,6 +306,7 @@ fn an_operator_who_moves_shards_is_not_interrupted_and_manual_moves_nothing() {
 /// For any sequence of events, no shard moves back and forth, no shard moves during a disruption, and the final
 /// distribution is even.
 #[test]
+#[ignore = "slow"]
 fn whatever_happens_the_cluster_comes_to_rest_with_even_shares() {
     for seed in 0..60 {
         let r = &mut Random(seed);

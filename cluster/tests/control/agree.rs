@@ -123,6 +123,7 @@ async fn what_was_acknowledged_is_read_right_after_a_restart_of_all() {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn a_node_that_was_away_gets_what_it_missed() {
     let timing = Timing { snapshot_entries: 30, ..Timing::default() };
     let world = World::new(5, timing);
@@ -162,6 +163,7 @@ async fn a_node_that_was_away_gets_what_it_missed() {
 
 /// The missed data is too large to transfer within one call's timeout.
 #[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn a_node_gets_what_it_missed_over_a_narrow_line_too() {
     let timing = Timing { snapshot_entries: 300, ..Timing::default() };
     let world = World::new(7, timing);

@@ -337,6 +337,7 @@ async fn a_member_that_names_a_wrong_address_is_still_reached_where_it_answers()
 
 /// The third node knows both new addresses, while the two moved nodes do not know each other's.
 #[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn a_leader_and_another_that_come_back_elsewhere_at_once_find_each_other() {
     for seed in 70..90 {
         let world = World::new(seed, Timing::default());

@@ -342,6 +342,7 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "needs NVRTC"]
     fn a_program_becomes_machine_code_for_the_architecture_asked_for() {
         let Some(compiler) = compiler() else { return };
         let program = program("extern \"C\" __global__ void bank(unsigned* to) { *to = 1; }\n");
@@ -354,6 +355,7 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "needs NVRTC"]
     fn a_refused_program_names_the_actor_type_and_the_line_of_rust() {
         let Some(compiler) = compiler() else { return };
         let program = program("__device__ int bank() {\n    // line 12\n    return missing;\n}\n");
@@ -373,6 +375,7 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "needs NVRTC"]
     fn an_architecture_that_the_compiler_does_not_know_is_an_error_and_not_a_refusal() {
         let Some(compiler) = compiler() else { return };
         let error = compiler.compile(&program(""), 35).unwrap_err();

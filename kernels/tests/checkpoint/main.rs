@@ -31,6 +31,7 @@ use world::{Device, Engine, Random, World};
 
 /// Every step of the walks is counted, on any workers and after any number of restarts.
 #[test]
+#[ignore = "slow"]
 fn a_device_that_dies_goes_on_from_its_last_checkpoint_as_if_it_had_not() {
     let mut all = Lived::default();
     let life = Life { rounds: 6_000, walks: 150, crash_one_in: 400, cuts: 12 };
@@ -53,6 +54,7 @@ fn any_engine(random: &mut Random) -> Engine {
 }
 
 #[test]
+#[ignore = "slow"]
 fn devices_of_any_kind_go_on_from_each_others_checkpoints() {
     let mut all = Lived::default();
     let life = Life { rounds: 1_500, walks: 80, crash_one_in: 200, cuts: 20 };
@@ -76,6 +78,7 @@ fn devices_of_any_kind_go_on_from_each_others_checkpoints() {
 /// The messages that an actor sent itself before it was stopped do not run afterwards, but messages from others do.
 /// This holds whenever the device dies, and whichever engine takes over.
 #[test]
+#[ignore = "slow"]
 fn an_actor_that_was_stopped_does_not_go_on_with_a_checkpoint() {
     const SPINNERS: u64 = 6;
     let mut crashes = 0;
@@ -162,6 +165,7 @@ fn messages_that_are_run_again_on_any_device_draw_the_same_random_numbers() {
 /// The actor's single message is always in its worker's queue. Each cut must contain it, and a kernel must obey a stop
 /// immediately.
 #[test]
+#[ignore = "slow"]
 fn an_actor_that_sends_to_itself_for_ever_holds_up_no_cut_and_is_in_each() {
     let engines: [world::Choose; 2] = [|_| CUT[0], |_| CUT[1]];
     for choose in engines {
@@ -216,6 +220,7 @@ fn a_question_that_a_checkpoint_has_is_answered_and_not_run_as_a_message() {
 /// A message that the node blames for crashing two hosts is set aside, matched by its stamp or by its contents. No
 /// other message is set aside.
 #[test]
+#[ignore = "slow"]
 fn a_condemned_message_is_put_aside_and_others_of_its_actor_are_run() {
     let engines = [Engine::Cpu { workers: 1 }, Engine::kernel(1, 1, 32)];
     for engine in engines {
@@ -349,6 +354,7 @@ const CUT: [Engine; 2] = [Engine::kernel(1, 1, 32), Engine::kernel(2, 1, 64)];
 
 /// A stop that comes during a cut waits until the cut is sent. Timers are in the cut, and do not become dead letters.
 #[test]
+#[ignore = "slow"]
 fn a_ring_kernel_that_is_cut_can_be_stopped_and_keeps_its_timers() {
     for engine in CUT {
         // The sizes range from a cut that fits its staging ring to one for which workers must wait. In between are cuts
@@ -372,6 +378,7 @@ fn a_ring_kernel_that_is_cut_can_be_stopped_and_keeps_its_timers() {
 /// If a device's clock is found to be wrong during a cut, the device completes the cut, and resumes once the clock is
 /// correct. If the clock was already wrong before the cut, the device is cut as soon as it resumes.
 #[test]
+#[ignore = "slow"]
 fn a_ring_kernel_whose_clock_is_paused_is_cut() {
     for engine in CUT {
         for paused_before in [false, true] {

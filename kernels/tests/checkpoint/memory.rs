@@ -76,6 +76,7 @@ fn one_type_takes_the_place_of_another_on_a_cpu_device() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn one_type_takes_the_place_of_another_on_a_ring_kernel() {
     one_type_takes_the_place_of_another(|_| Engine::kernel(2, 1, 32), "ring kernel");
 }
@@ -83,6 +84,7 @@ fn one_type_takes_the_place_of_another_on_a_ring_kernel() {
 /// A worker caches the locations of the actors of lone messages. It must invalidate that cache when it moves the
 /// actors.
 #[test]
+#[ignore = "slow"]
 fn a_lone_message_finds_an_actor_that_was_moved() {
     let mut world = World::with_memory(MEMORY_BYTES, 1, true, |_| Engine::kernel(2, 1, 32));
     let table_bytes = |world: &World| world.device.link.read().iter().map(|r| r.table_bytes).sum::<u64>();

@@ -326,6 +326,7 @@ fn split(part: &[u8]) -> impl Iterator<Item = (Record<'_>, &[u8])> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn shards_move_between_devices_at_work_as_if_they_had_always_been_there() {
     let (mut moves, mut arrived) = (0, [0; 3]);
     for seed in 0..300 {

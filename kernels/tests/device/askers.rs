@@ -187,6 +187,7 @@ fn whoever_has_the_right_to_answers() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn an_asker_whom_nobody_will_answer_is_told_so() {
     for engine in ENGINES {
         let mut bench = bench(engine);

@@ -50,6 +50,7 @@ fn what_lies_in_the_ingress_ring_outlives_the_host() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_device_that_ended_in_order_is_followed_by_another_on_the_same_rings() {
     for engine in ENGINES {
         let mut bench = Bench::new(engine, small(2));

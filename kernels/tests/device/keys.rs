@@ -131,6 +131,7 @@ fn read_by_hash(bench: &mut Bench, key: &str) -> Result<wallet::Reply, Reason> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn actors_reach_each_other_by_key_and_know_their_own() {
     for engine in ENGINES {
         let mut bench = bench(engine);
@@ -158,6 +159,7 @@ fn actors_reach_each_other_by_key_and_know_their_own() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn two_keys_with_one_hash_are_never_merged() {
     let [first, second] = COLLIDING;
     assert_eq!(Key::hashed(first), Key::hashed(second));

@@ -107,6 +107,7 @@ fn a_message_larger_than_a_slot_is_a_dead_letter_wherever_it_was_to_go() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn who_asks_for_more_than_a_slot_takes_is_told_so() {
     for engine in [Engine::Cpu, Engine::Emulated(32)] {
         let mut registry = Registry::new();

@@ -249,6 +249,7 @@ impl Pair {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_fault_takes_back_what_its_handler_has_queued_and_nothing_else() {
     each_pair(|pair| {
         let (to, mut notes) = (pair.to, 0);
@@ -300,6 +301,7 @@ fn messages_that_arrive_meanwhile_do_not_disturb_the_queue() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_long_message_between_short_ones_arrives_whole_and_none_is_overtaken() {
     each_pair(|pair| {
         let (to, mut digest) = (pair.to, 0u64);
@@ -338,6 +340,7 @@ fn a_traced_message_between_plain_ones_keeps_its_place() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_forwarded_ask_between_tells_keeps_its_place() {
     each_pair(|pair| {
         for round in 0..3 {
@@ -361,6 +364,7 @@ fn a_forwarded_ask_between_tells_keeps_its_place() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_queued_message_for_a_wide_actor_is_run_by_the_block() {
     each_pair(|pair| {
         let to = pair.to;

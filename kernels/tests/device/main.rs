@@ -474,6 +474,7 @@ fn wait_until(bench: &mut Bench, what: &str, mut holds: impl FnMut(&mut Bench) -
 }
 
 #[test]
+#[ignore = "slow"]
 fn every_pair_keeps_its_order_across_spill_and_nothing_is_lost() {
     for (engine, workers) in ENGINES.into_iter().flat_map(|engine| [1, 2, 4].map(|workers| (engine, workers))) {
         let mut bench = Bench::new(engine, small(workers));
@@ -496,6 +497,7 @@ fn every_pair_keeps_its_order_across_spill_and_nothing_is_lost() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn circles_of_messages_at_full_inboxes_neither_deadlock_nor_lose() {
     for (engine, workers) in ENGINES.into_iter().flat_map(|engine| [1, 3].map(|workers| (engine, workers))) {
         let mut bench = Bench::new(engine, small(workers));
@@ -513,6 +515,7 @@ fn circles_of_messages_at_full_inboxes_neither_deadlock_nor_lose() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_fault_undoes_everything_the_handler_did() {
     for engine in ENGINES {
         let mut bench = Bench::new(engine, small(2));
@@ -569,6 +572,7 @@ fn what_is_not_handled_is_answered_or_becomes_a_dead_letter() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_message_that_creates_nothing_is_for_an_actor_that_is_there() {
     for engine in ENGINES {
         let mut bench = Bench::new(engine, small(2));
@@ -629,6 +633,7 @@ fn a_message_that_creates_nothing_is_for_an_actor_that_is_there() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_stopped_actor_is_freed_and_made_again() {
     for engine in ENGINES {
         let mut bench = Bench::new(engine, small(1));

@@ -69,6 +69,7 @@ fn lobbies() -> impl Iterator<Item = Bench> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn an_asker_that_is_dropped_from_a_large_state_is_told_so_unless_a_fault_undoes_it() {
     for mut bench in lobbies() {
         let id = lobby::id(1u64);
@@ -86,6 +87,7 @@ fn an_asker_that_is_dropped_from_a_large_state_is_told_so_unless_a_fault_undoes_
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_piece_of_a_state_is_of_the_actor_that_is_named_as_it_is_now() {
     for mut bench in lobbies() {
         let ticket_at = |bench: &mut Bench, key: u64, seat: u32| {

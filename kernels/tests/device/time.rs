@@ -41,6 +41,7 @@ fn a_timer_fires_not_before_its_time() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn timers_of_an_idle_kernel_fire_in_their_order_and_not_before_their_time() {
     for threads in [1, 64] {
         let mut bench = Bench::new(Engine::Emulated(threads), small(2));
@@ -92,6 +93,7 @@ fn a_kernel_tells_its_hosts_time() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_device_whose_clock_is_paused_stands_still_and_is_not_stalled() {
     for threads in [1, 64] {
         // On a busy machine the host itself finds that the clock is wrong, and resumes the device after recalibrating
@@ -169,6 +171,7 @@ fn stands_still_while_its_clock_is_paused(threads: u32) -> bool {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_clock_that_is_set_pauses_the_device_until_it_is_known_again() {
     // A unique shape, so that no other test's device shares this clock.
     let mut bench = Bench::new(Engine::Emulated(32), Shape { inbox_slots: 32, ..small(1) });
@@ -206,6 +209,7 @@ fn a_clock_that_is_set_pauses_the_device_until_it_is_known_again() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn stamps_follow_causality() {
     for engine in ENGINES {
         let mut bench = Bench::new(engine, small(2));

@@ -26,6 +26,7 @@ fn a_wide_actor_does_the_same_with_any_number_of_threads() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn wide_actors_with_messages_at_the_same_time_do_not_meet() {
     let mut expected = None;
     for engine in ENGINES {
@@ -43,6 +44,7 @@ fn wide_actors_with_messages_at_the_same_time_do_not_meet() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_block_of_1024_threads_runs_what_fewer_run() {
     let mut expected = None;
     // A sanitizer treats each GPU thread as a real thread, with megabytes of shadow memory. Fewer threads cover the

@@ -90,6 +90,7 @@ fn examples_of_one_cluster_agree_on_what_its_nodes_must() {
 }
 
 #[test]
+#[ignore = "needs systemd"]
 fn systemd_takes_the_unit() {
     let place = tempfile::tempdir().unwrap();
     let unit = place.path().join("ringhold.service");

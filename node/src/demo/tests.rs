@@ -82,6 +82,7 @@ fn name(text: &str) -> Key {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_actors_agree_with_the_reference_on_every_flight() {
     let flights = flights::shipped().unwrap();
     let reference = Reference::of(&flights);
@@ -94,6 +95,7 @@ fn the_actors_agree_with_the_reference_on_every_flight() {
 
 /// The expected values were computed independently by `make.py` from the package's rows.
 #[test]
+#[ignore = "slow"]
 fn the_reference_agrees_with_figures_computed_elsewhere() {
     let reference = Reference::of(&flights::shipped().unwrap());
     let (airports, carriers) = (&reference.states.airports, &reference.states.carriers);
@@ -119,6 +121,7 @@ fn the_reference_agrees_with_figures_computed_elsewhere() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_lost_and_a_doubled_message_are_found_and_named() {
     let flights = &flights::shipped().unwrap()[..20_000];
     let reference = Reference::of(flights);
@@ -169,6 +172,7 @@ fn a_state_that_differs_is_shown_by_field() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_report_names_the_worst_and_gives_the_verdict() {
     let flights = flights::shipped().unwrap();
     let reference = Reference::of(&flights);

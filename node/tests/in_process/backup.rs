@@ -114,6 +114,7 @@ async fn read(client: &Client, key: u64) -> (i64, u32, u32) {
 /// A backup contains every message that was acknowledged before the backup began, and all money is either in a purse or
 /// in flight to one. This holds although purses on two nodes transfer money continuously.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn a_backup_is_of_one_moment_of_all_nodes_and_a_new_cluster_goes_on_from_it() {
     let authority = authority();
     let a = member(1, &authority).start_member(None).await;

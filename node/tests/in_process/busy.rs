@@ -18,6 +18,7 @@ fn control(node: &Node) -> &Control {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_blocked_runtime_delays_no_lease_until_it_counts_as_hung() {
     // The first node is the leader and owns all shards. Its runtime has a single worker.
     let (blocked, other) =

@@ -177,11 +177,13 @@ async fn compare_actors(client: &Client, key: u64, sent: &[[Vec<u32>; 2]]) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn shards_move_back_and_forth_under_clients_and_nothing_is_lost_or_done_twice_or_overtakes() {
     move_under_clients(&[Cpu, Cpu, Cpu], Duration::from_secs(4), 10).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn shards_move_from_and_to_ring_kernels_under_clients_and_nothing_is_lost_or_done_twice_or_overtakes() {
     move_under_clients(&[Emulated, Cpu, Emulated], Duration::from_secs(6), 6).await;
 }
@@ -240,6 +242,7 @@ async fn move_under_clients(kinds: &[DeviceKind], lasts: Duration, at_least: usi
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn a_shard_of_a_thousand_actors_stands_still_for_a_moment() {
     let folder = tempfile::tempdir().unwrap();
     let authority = authority();

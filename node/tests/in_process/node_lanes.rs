@@ -252,6 +252,7 @@ const BURST: u32 = 50;
 const ROUNDS: u32 = 20;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn actors_of_two_nodes_send_each_other_everything_once_and_in_order_though_their_connection_breaks() {
     let cluster = Cluster::new().await;
     let clients = [cluster.client(0).await, cluster.client(1).await];
@@ -289,6 +290,7 @@ async fn actors_of_two_nodes_send_each_other_everything_once_and_in_order_though
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn what_committed_actors_send_arrives_once_though_the_nodes_at_both_ends_die() {
     let mut cluster = Cluster::new().await;
     let clients = [cluster.client(0).await, cluster.client(1).await];
@@ -330,6 +332,7 @@ async fn what_committed_actors_send_arrives_once_though_the_nodes_at_both_ends_d
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn what_a_node_out_of_reach_was_sent_becomes_dead_letters_but_for_what_is_committed() {
     const COUNT: u32 = 10;
     let mut cluster = Cluster::new().await;
@@ -369,11 +372,13 @@ async fn what_a_node_out_of_reach_was_sent_becomes_dead_letters_but_for_what_is_
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn shards_move_between_nodes_while_actors_of_both_send_to_them_and_they_to_those() {
     move_between_nodes([DeviceKind::Cpu; 2]).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn shards_move_between_a_ring_kernel_and_another_node_while_actors_of_both_send_to_them_and_they_to_those() {
     move_between_nodes([DeviceKind::Emulated, DeviceKind::Cpu]).await;
 }
@@ -461,6 +466,7 @@ async fn move_between_nodes(kinds: [DeviceKind; 2]) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn a_node_that_is_stopping_is_given_no_shards() {
     let cluster = Cluster::new().await;
     let (gives, stops) = (cluster.node(0).migrator(), cluster.node(1).router());
@@ -492,6 +498,7 @@ fn owner(cluster: &Cluster, node: usize, shard: usize) -> usize {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn shards_are_where_the_cluster_says_though_a_node_dies_while_they_move() {
     const MOVES: u64 = 8;
     let mut cluster = Cluster::new().await;
@@ -542,6 +549,7 @@ async fn shards_are_where_the_cluster_says_though_a_node_dies_while_they_move() 
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn what_a_client_causes_is_later_than_what_it_was_answered_though_the_clocks_of_nodes_differ() {
     const HOUR_US: u64 = 3_600_000_000;
     let cluster = Cluster::new().await;

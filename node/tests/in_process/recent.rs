@@ -120,6 +120,7 @@ async fn spans(client: &Client, trace: u128) -> Vec<Span> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+#[ignore = "slow"]
 async fn any_node_tells_what_all_remember_and_each_tenant_learns_only_of_its_own_actors() {
     let (authority, machine, disk) = (authority(), Arc::new(Machine::default()), Arc::new(Delayed::default()));
     let mut nodes = Vec::<Node>::new();

@@ -119,6 +119,7 @@ async fn the_replies_of_an_idle_client_are_not_in_the_checkpoints_of_others() {
 /// When the disk fails during a cut, the part already received must not enter the next checkpoint, and the remaining
 /// part must not be lost.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn checkpoints_go_on_after_the_disk_was_full_in_the_middle_of_one() {
     const ACTORS: u64 = 100_000;
     let authority = authority();
@@ -153,6 +154,7 @@ async fn checkpoints_go_on_after_the_disk_was_full_in_the_middle_of_one() {
 
 /// Two actors on different devices send to each other, so neither device ever becomes idle.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn actors_that_keep_themselves_busy_do_not_hold_up_the_end_of_their_node_and_go_on_where_they_were() {
     let authority = authority();
     let setup = setup(&authority, 2);
@@ -242,6 +244,7 @@ async fn an_actor_that_an_operator_finds_busy_and_stops_does_not_go_on_after_a_c
 
 /// Without one of the devices, its actors would have no owner. An additional device takes no actors from the others.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn a_node_starts_with_more_devices_than_before_and_not_with_fewer() {
     let authority = authority();
     for (before, after) in [(1, 2), (2, 1)] {
@@ -349,6 +352,7 @@ impl DeviceHost for LateHost {
 
 /// Once a cut has arrived, the node expects nothing more from the device, so its silence must not count as a stall.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn a_host_is_not_killed_after_a_cut_whose_end_it_told_late() {
     let authority = authority();
     let mut setup = setup(&authority, 1);

@@ -187,6 +187,7 @@ async fn read(client: &Client, key: u64) -> (u32, u32) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+#[ignore = "slow"]
 async fn a_client_that_knows_one_node_reaches_the_actors_of_both_and_follows_shards_from_one_to_the_other() {
     let authority = authority();
     let places = ["a", "b"].map(|name| place(&authority, name, LEASE));
@@ -370,6 +371,7 @@ impl Jobs for SlowDisk {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+#[ignore = "slow"]
 async fn what_a_stopped_node_ran_goes_on_elsewhere_without_waiting_for_its_lease() {
     let authority = authority();
     let places = ["a", "b", "c", "d", "e"].map(|name| place(&authority, name, LEASE));
@@ -503,6 +505,7 @@ async fn until(node: &Node, what: &str, is_so: impl Fn(&Control) -> bool) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+#[ignore = "slow"]
 async fn an_operator_learns_from_one_node_of_all() {
     let authority = authority();
     let places = ["a", "b", "c"].map(|name| place(&authority, name, Duration::from_secs(2)));
@@ -536,6 +539,7 @@ async fn an_operator_learns_from_one_node_of_all() {
 /// Two nodes lose power at once. One of them also loses its checkpoints but not its Raft log, or restarts with
 /// checkpoints disabled.
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+#[ignore = "slow"]
 async fn a_node_whose_copies_are_gone_does_not_begin_a_device_with_nothing() {
     let authority = authority();
     for keeps in [true, false] {
@@ -554,6 +558,7 @@ async fn a_node_whose_copies_are_gone_does_not_begin_a_device_with_nothing() {
 
 /// The node returns before its absence is noticed, and the device whose replica it held is idle.
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+#[ignore = "slow"]
 async fn a_copy_that_was_lost_is_made_again_though_its_device_is_idle() {
     let authority = authority();
     let places = ["a", "b", "c"].map(|name| place(&authority, name, Duration::from_secs(2)));
@@ -573,6 +578,7 @@ async fn a_copy_that_was_lost_is_made_again_though_its_device_is_idle() {
 
 /// Otherwise its messages would take a detour through the source, and later ones would overtake them.
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+#[ignore = "slow"]
 async fn a_device_that_is_taken_over_during_a_move_defers_its_messages_until_the_move_is_decided() {
     let authority = authority();
     let places = ["a", "b", "c"].map(|name| place(&authority, name, Duration::from_secs(2)));
@@ -604,6 +610,7 @@ async fn a_device_that_is_taken_over_during_a_move_defers_its_messages_until_the
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+#[ignore = "slow"]
 async fn money_that_moves_between_two_nodes_moves_once_though_one_of_them_dies() {
     let authority = authority();
     let places = ["a", "b", "c"].map(|name| place(&authority, name, Duration::from_secs(2)));
@@ -638,6 +645,7 @@ async fn money_that_moves_between_two_nodes_moves_once_though_one_of_them_dies()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+#[ignore = "slow"]
 async fn a_node_that_stops_does_not_wait_for_what_an_actor_keeps_to_answer_later() {
     let authority = authority();
     let places = ["a", "b", "c"].map(|name| place(&authority, name, LEASE));
@@ -656,6 +664,7 @@ async fn a_node_that_stops_does_not_wait_for_what_an_actor_keeps_to_answer_later
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+#[ignore = "slow"]
 async fn a_step_waits_for_what_actors_send_between_nodes_and_none_is_over_while_a_node_with_shards_is_dead() {
     let authority = authority();
     // The lease outlasts the test: no other node takes over from a dead one.

@@ -158,6 +158,7 @@ impl Bench {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn load_is_shed_in_the_stated_order_and_taken_again() {
     let authority = authority();
     let (disk, mut setup) = (Disk::new(), Setup::new(1, &authority, types![relay::Actor, sink::Actor]));

@@ -101,6 +101,7 @@ async fn snapshot(client: &Client) -> ringhold::client::Snapshot {
 /// One client sets each meter in turn to the number of the current round, and waits for each reply. At any moment, the
 /// meters up to some key are one round ahead of the others.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn a_table_is_of_one_moment_while_actors_change_and_shards_move() {
     const METERS: u64 = 24;
     let authority = authority();
@@ -173,6 +174,7 @@ async fn more_rows_than_a_node_sorts_at_a_time_come_in_order() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn abandoned_requests_leave_no_snapshots_open() {
     const OPEN_MAX: usize = 32;
     let authority = authority();
@@ -317,6 +319,7 @@ async fn changes_continue_with_the_whole_table_after_a_damaged_checkpoint() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn what_a_table_lacks_is_named() {
     let authority = authority();
     let (a, b, client) = two_nodes(DeviceKind::Cpu, &authority).await;

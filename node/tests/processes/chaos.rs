@@ -1,7 +1,7 @@
 //! Real nodes with real device hosts and disks, killed, hung, filled up and damaged while clients ask, and every actor compared
 //! with a model of what it was asked.
 //!
-//! `RINGHOLD_CHAOS_KILLS=200 cargo test --release -p ringhold --test processes chaos::kills -- --nocapture` for a long run;
+//! `RINGHOLD_CHAOS_KILLS=200 cargo test --release -p ringhold --test processes chaos::kills -- --ignored --nocapture` for a long run;
 //! `RINGHOLD_CHAOS_SEED` for other blows and other damage than the fixed ones (what they hit depends on the machine too).
 
 use std::collections::BTreeMap;
@@ -177,6 +177,7 @@ enum Blow {
 /// Kills and hangs while asks are under way, idle or not; everything answered is there, once, and while the node lives
 /// everything is answered.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn kills_and_hangs_lose_and_double_nothing_that_was_answered() {
     const ASKERS: u64 = 8;
     let kills = number_of("RINGHOLD_CHAOS_KILLS").unwrap_or(8);
@@ -276,6 +277,7 @@ async fn a_host_that_hangs_while_it_is_idle_is_replaced_once_there_is_work() {
 
 /// The node goes on and says what is wrong, answers wait, and come once there is room.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn a_full_disk_makes_committed_answers_wait_until_there_is_room() {
     let folder = tempfile::tempdir().unwrap();
     let disk = match SmallDisk::mount(folder.path().join("disk"), 64) {
@@ -355,6 +357,7 @@ fn start_accepting_loss(place: &Path) -> (Result<Node, String>, bool) {
 /// However its store is damaged, a single node starts with the last state, exits with the reason, or waits. Only after an operator
 /// has accepted the loss does it start with an earlier state.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn a_damaged_disk_is_told_of_and_never_believed() {
     const DEPOSITS: u32 = 40;
     const KEYS: u64 = 200;

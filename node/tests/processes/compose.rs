@@ -128,6 +128,7 @@ impl Drop for Container {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_containers_are_a_cluster_which_its_clients_find_and_are_one_again_after_all_were_stopped() {
     let Some(composed) = Composed::new() else {
         return skipped("there is no python3 here that reads YAML");

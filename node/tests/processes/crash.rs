@@ -19,28 +19,33 @@ fn signal(pid: u32, signal: rustix::process::Signal) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn a_killed_device_host_is_replaced_and_nothing_is_lost() {
     askers_under_kills("").await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn a_killed_device_host_is_replaced_and_nothing_is_lost_where_answers_wait_for_the_disk() {
     askers_under_kills("[actors]\ncommitted = [\"counter\"]\n").await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn without_checkpoints_state_is_lost_and_every_ask_is_answered() {
     askers_under_kills("[checkpoints]\nenabled = \"off\"\n").await;
 }
 
 const EMULATED: &str = "[[devices]]\nname = \"one\"\nkind = \"emulated\"\nworkers = 2\n";
 
+// Not marked as slow, so that `cargo test` includes a real ring kernel.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_killed_host_of_a_ring_kernel_is_replaced_and_nothing_is_lost() {
     askers_under_kills(EMULATED).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn a_killed_host_of_a_ring_kernel_is_replaced_and_nothing_is_lost_where_answers_wait_for_the_disk() {
     askers_under_kills(&format!("[actors]\ncommitted = [\"counter\"]\n{EMULATED}")).await;
 }
@@ -135,6 +140,7 @@ async fn askers_under_kills(toml: &str) {
 /// Moves shards back and forth between a ring kernel and a CPU. The ring kernel's host is killed during the cut, while
 /// the device is paused, and while the next host starts.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn nothing_is_lost_though_a_host_of_a_ring_kernel_is_killed_while_its_shards_move() {
     let folder = tempfile::tempdir().unwrap();
     let toml = format!("{EMULATED}fallback = \"none\"\n[[devices]]\nname = \"two\"\nkind = \"cpu\"\nworkers = 1\n");
@@ -209,6 +215,7 @@ async fn runs_on(client: &Client, backend: &str) -> DeviceStatus {
 
 /// The emulated device stands in for a GPU.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn a_device_whose_gpu_fails_goes_on_with_the_cpu_and_moves_back_while_asks_go_on() {
     let folder = tempfile::tempdir().unwrap();
     let toml = "[actors]\ncommitted = [\"counter\"]\n[[devices]]\nkind = \"emulated\"\nworkers = 2\n\
@@ -304,6 +311,7 @@ async fn warm_rods(client: &Client, rods: u64) -> Vec<u64> {
 
 /// The emulated device stands in for a GPU. A rod takes 8 KiB, and less than half of the 32 MiB is for actors.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn where_a_gpus_memory_is_not_enough_new_actors_are_refused_and_those_that_were_there_go_on_with_the_cpu() {
     const RODS: u64 = 3_000;
     let folder = tempfile::tempdir().unwrap();
@@ -337,6 +345,7 @@ async fn where_a_gpus_memory_is_not_enough_new_actors_are_refused_and_those_that
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn a_node_whose_gpu_is_gone_starts_with_what_its_device_had() {
     let folder = tempfile::tempdir().unwrap();
     let node = Node::start_with(folder.path(), "[[devices]]\nkind = \"cpu\"\nname = \"cuda0\"\n");
@@ -368,6 +377,7 @@ async fn a_node_whose_gpu_is_gone_starts_with_what_its_device_had() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn an_idle_node_and_its_device_use_less_than_two_percent_of_a_core() {
     let folder = tempfile::tempdir().unwrap();
     let node = Node::start_with(folder.path(), "");

@@ -92,6 +92,7 @@ impl Node<'_> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn actors_answer_from_a_cuda_device_whose_kernel_is_compiled_once() {
     let machine = Machine::new(&["GIB=1"]);
     for (how, before) in [("compiled", 0), ("found", 10)] {
@@ -138,6 +139,7 @@ fn a_program_that_does_not_compile_is_told_at_once() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_gpu_that_does_not_answer_ends_its_host_before_a_kernel_runs() {
     let machine = Machine::new(&["GIB=1", "HANGS=1"]);
     let mut child = machine
@@ -159,6 +161,7 @@ fn a_gpu_that_does_not_answer_ends_its_host_before_a_kernel_runs() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_stalled_kernel_is_asked_to_leave_and_its_host_is_killed_only_if_it_does_not() {
     let machine = Machine::new(&["GIB=1"]);
     let mut config = fs::read_to_string(machine.folder.path().join("node.toml")).unwrap();
@@ -225,6 +228,7 @@ fn ends_twice(machine: &Machine, said: &[&str]) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_kernel_that_crashes_costs_its_device_host_whose_end_names_the_error() {
     let machine = Machine::new(&["GIB=1", "CRASH=700"]);
     ends_twice(&machine, &["the kernel ended in an access to an illegal address (CUDA error 700)"]);
@@ -240,6 +244,7 @@ fn a_compiler_that_fails_with_a_code_of_tomorrow_is_quoted() {
 const DEPOSIT: [&str; 5] = ["actor", "ask", "account", "alice", r#"{"Deposit": {"cents": 5}}"#];
 
 #[test]
+#[ignore = "slow"]
 fn a_gpu_that_falls_off_the_bus_is_followed_by_the_cpu_and_is_back_when_somebody_has_seen_to_it() {
     let machine = Machine::new(&["GIB=1"]);
     machine.library("libnvidia-ml.so.1", "nvml.c", &[]);
@@ -282,6 +287,7 @@ fn a_gpu_that_falls_off_the_bus_is_followed_by_the_cpu_and_is_back_when_somebody
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_node_that_is_given_a_gpu_starts_with_what_it_had_and_moves_it_there_when_told_to() {
     let machine = Machine::new(&["GIB=1"]);
     // The node detects its devices automatically.
@@ -317,6 +323,7 @@ fn a_node_that_is_given_a_gpu_starts_with_what_it_had_and_moves_it_there_when_to
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_gpu_that_falls_off_the_bus_costs_a_device_without_a_fallback_and_the_node_says_so() {
     let machine = Machine::new(&["GIB=1"]);
     machine.library("libnvidia-ml.so.1", "nvml.c", &[]);
@@ -340,6 +347,7 @@ fn a_gpu_that_falls_off_the_bus_costs_a_device_without_a_fallback_and_the_node_s
 }
 
 #[test]
+#[ignore = "slow"]
 fn what_a_gpu_reports_explains_its_drivers_error() {
     // If the GPU were still present, a failed launch would be blamed on the kernel.
     let machine = Machine::new(&["GIB=1", "CRASH=719"]);
@@ -352,6 +360,7 @@ fn what_a_gpu_reports_explains_its_drivers_error() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_host_whose_driver_does_not_answer_ends_when_its_gpu_has_reported_why() {
     let machine = Machine::new(&["GIB=1", "HANG=1"]);
     machine.library("libnvidia-ml.so.1", "nvml.c", &[]);
@@ -366,6 +375,7 @@ fn a_host_whose_driver_does_not_answer_ends_when_its_gpu_has_reported_why() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_memory_error_that_cannot_be_corrected_is_fatal_without_nvml_too() {
     let machine = Machine::new(&["GIB=1", "CRASH=214"]);
     let stderr = machine.refuses();

@@ -83,6 +83,7 @@ fn is_empty(folder: &Path) -> bool {
 }
 
 #[test]
+#[ignore = "slow"]
 fn every_state_agrees_and_json_is_the_last_line() {
     let temporary = tempfile::tempdir().unwrap();
     let output = demo(temporary.path(), &["--nodes", "1", "--json"]).output().unwrap();
@@ -108,6 +109,7 @@ fn every_state_agrees_and_json_is_the_last_line() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_demo_of_three_nodes_loses_one_and_nothing_else_and_leaves_nobody() {
     let temporary = tempfile::tempdir().unwrap();
     let output = demo(temporary.path(), &["--flights", "20000", "--json"]).output().unwrap();
@@ -132,6 +134,7 @@ fn a_demo_of_three_nodes_loses_one_and_nothing_else_and_leaves_nobody() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn one_message_too_many_is_found_whichever_node_dies_after_it() {
     let temporary = tempfile::tempdir().unwrap();
     let demo = under_way(temporary.path(), &["--rate", "5000", "--flights", "20000"]);
@@ -163,6 +166,7 @@ fn people_get_tables_with_names_and_a_verdict() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn an_interrupted_demo_stops_in_good_order() {
     for nodes in ["1", "3"] {
         let temporary = tempfile::tempdir().unwrap();
@@ -177,6 +181,7 @@ fn an_interrupted_demo_stops_in_good_order() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn nodes_end_with_a_demo_that_is_killed() {
     let temporary = tempfile::tempdir().unwrap();
     let demo = under_way(temporary.path(), &["--rate", "5000"]);
@@ -197,6 +202,7 @@ fn what_is_for_one_node_is_refused_for_three() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_demo_whose_device_is_killed_ends_equal_to_the_reference() {
     let temporary = tempfile::tempdir().unwrap();
     let demo = under_way(temporary.path(), &["--rate", "10000", "--flights", "30000", "--json", "--nodes", "1"]);

@@ -89,6 +89,7 @@ async fn account(client: &Client, key: u64) -> account::State {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn what_a_client_sends_is_done_once_and_answered_though_its_node_is_killed() {
     const KILLS: u32 = 3;
     const KEYS: u64 = 4;

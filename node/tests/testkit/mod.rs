@@ -220,7 +220,7 @@ pub fn is_own_process(test: &str) -> bool {
         return true;
     }
     let (code, stdout, stderr) =
-        run(Command::new(std::env::current_exe().unwrap()).args([test, "--exact"]).env(MARK, "1"));
+        run(Command::new(std::env::current_exe().unwrap()).args([test, "--exact", "--include-ignored"]).env(MARK, "1"));
     assert!(code == 0 && stdout.contains(" 1 passed"), "{stdout}{stderr}");
     false
 }

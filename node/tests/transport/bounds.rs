@@ -49,6 +49,7 @@ impl Requests for Restless {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn requests_that_wait_are_bounded_and_hold_up_none_that_does_not() {
     let authority = Authority::in_memory(&RealNetwork).unwrap();
     let options = Options {

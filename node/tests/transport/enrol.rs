@@ -127,6 +127,7 @@ async fn a_node_is_given_the_authoritys_key_for_a_token_that_says_so_and_lets_in
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_token_is_good_once_and_until_it_expires() {
     let founder = Founder::start();
     let token = founder.token(HOUR);
@@ -146,6 +147,7 @@ async fn a_token_is_good_once_and_until_it_expires() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn where_two_clocks_differ_it_is_the_clock_and_not_the_token() {
     let founder = Founder::start();
     let token = founder.token(Duration::ZERO);

@@ -119,6 +119,7 @@ async fn what_the_node_cannot_take_is_said_before_it_is_sent() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn addresses_that_do_not_work_are_explained() {
     let node = node();
     let mut options = node.options();
@@ -354,6 +355,7 @@ async fn a_node_without_room_holds_its_client_back_and_loses_nothing() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn a_client_that_does_not_read_its_answers_is_bounded() {
     let node = node();
     node.ingress.record.store(false, SeqCst);
@@ -440,6 +442,7 @@ async fn one_ask_among_millions_of_tells_is_not_delayed() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn a_drain_in_the_middle_of_a_stream_loses_nothing_and_the_client_goes_on_elsewhere() {
     let node = node();
     let second = serve(&node.network, &node.authority, node.ingress.clone(), "127.0.0.1:0".parse().unwrap());

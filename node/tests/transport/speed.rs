@@ -146,65 +146,70 @@ fn on_a_thread<T: Send + 'static>(make: impl FnOnce() -> T + Send + 'static) -> 
     receiver.recv().unwrap()
 }
 
-#[test]
-#[ignore = "a measurement: run it by name, in release"]
-fn speed_beside_a_bare_stream() {
-    let network: Arc<dyn Network> = Arc::new(RealNetwork);
-    let authority = Authority::in_memory(&*network).unwrap();
-    let node = || authority.identity(Role::Node, &*network).unwrap();
-    let options = server::Options {
-        listen: LOOPBACK.parse().unwrap(),
-        identity: node(),
-        network: network.clone(),
-        sessions_max: 8,
-        peers: None,
-        waits_for: Default::default(),
-    };
-    let ingress = Arc::new(Counting::default());
-    let ours: Server = on_a_thread({
-        let ingress = ingress.clone();
-        move || Server::start(options, Arc::new(Sessions::default()), ingress).unwrap()
-    });
-    let bare_address = on_a_thread({
-        let (network, identity) = (network.clone(), node());
-        move || {
-            let endpoint = server_endpoint(&network, LOOPBACK.parse().unwrap(), &identity, &Arc::default()).unwrap();
-            let address = endpoint.local_addr().unwrap();
-            tokio::spawn(bare_server(endpoint));
-            address
-        }
-    });
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
-    runtime.block_on(async {
-        let identity = authority.identity(Role::Client, &*network).unwrap();
-        let endpoint = client_endpoint(&network, bare_address).unwrap();
-        let config = client_config(&network, &identity).unwrap();
-        let connection = endpoint.connect_with(config, bare_address, NODE_NAME).unwrap().await.unwrap();
-        let options = ringhold::client::Options::new(ours.address().to_string(), identity).with::<Echo>();
-        let client = Client::connect(options).await.unwrap();
+mod long {
+    use super::*;
 
-        let mut echo = connection.open_bi().await.unwrap();
-        let (mut our_asks, mut bare_asks) = (Vec::new(), Vec::new());
-        for i in 0..ASKS as u64 {
-            let started = Instant::now();
-            client.ask(1, Number(i)).await.unwrap();
-            our_asks.push(started.elapsed());
-            let started = Instant::now();
-            bare_ask(&mut echo).await;
-            bare_asks.push(started.elapsed());
-        }
-        echo.0.finish().unwrap();
-        let (ours, bare) = (us(our_asks), us(bare_asks));
-        println!("ask p50: ours {ours:.1} µs, bare {bare:.1} µs, ratio {:.2}", ours / bare);
+    #[test]
+    #[ignore = "a measurement: run it by name, in release"]
+    fn speed_beside_a_bare_stream() {
+        let network: Arc<dyn Network> = Arc::new(RealNetwork);
+        let authority = Authority::in_memory(&*network).unwrap();
+        let node = || authority.identity(Role::Node, &*network).unwrap();
+        let options = server::Options {
+            listen: LOOPBACK.parse().unwrap(),
+            identity: node(),
+            network: network.clone(),
+            sessions_max: 8,
+            peers: None,
+            waits_for: Default::default(),
+        };
+        let ingress = Arc::new(Counting::default());
+        let ours: Server = on_a_thread({
+            let ingress = ingress.clone();
+            move || Server::start(options, Arc::new(Sessions::default()), ingress).unwrap()
+        });
+        let bare_address = on_a_thread({
+            let (network, identity) = (network.clone(), node());
+            move || {
+                let endpoint =
+                    server_endpoint(&network, LOOPBACK.parse().unwrap(), &identity, &Arc::default()).unwrap();
+                let address = endpoint.local_addr().unwrap();
+                tokio::spawn(bare_server(endpoint));
+                address
+            }
+        });
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
+        runtime.block_on(async {
+            let identity = authority.identity(Role::Client, &*network).unwrap();
+            let endpoint = client_endpoint(&network, bare_address).unwrap();
+            let config = client_config(&network, &identity).unwrap();
+            let connection = endpoint.connect_with(config, bare_address, NODE_NAME).unwrap().await.unwrap();
+            let options = ringhold::client::Options::new(ours.address().to_string(), identity).with::<Echo>();
+            let client = Client::connect(options).await.unwrap();
 
-        let (mut our_rates, mut bare_rates) = (Vec::new(), Vec::new());
-        for _ in 0..ROUNDS {
-            our_rates.push(our_tells(&client, TELLS).await);
-            bare_rates.push(bare_tells(&connection, TELLS).await);
-        }
-        assert_eq!(ingress.tells.load(Relaxed), ROUNDS * TELLS);
-        let ratios = our_rates.iter().zip(&bare_rates).map(|(ours, bare)| ours / bare).collect();
-        let (ours, bare) = (median(our_rates), median(bare_rates));
-        println!("tells/s: ours {:.2} M, bare {:.2} M, ratio {:.2}", ours / 1e6, bare / 1e6, median(ratios));
-    });
+            let mut echo = connection.open_bi().await.unwrap();
+            let (mut our_asks, mut bare_asks) = (Vec::new(), Vec::new());
+            for i in 0..ASKS as u64 {
+                let started = Instant::now();
+                client.ask(1, Number(i)).await.unwrap();
+                our_asks.push(started.elapsed());
+                let started = Instant::now();
+                bare_ask(&mut echo).await;
+                bare_asks.push(started.elapsed());
+            }
+            echo.0.finish().unwrap();
+            let (ours, bare) = (us(our_asks), us(bare_asks));
+            println!("ask p50: ours {ours:.1} µs, bare {bare:.1} µs, ratio {:.2}", ours / bare);
+
+            let (mut our_rates, mut bare_rates) = (Vec::new(), Vec::new());
+            for _ in 0..ROUNDS {
+                our_rates.push(our_tells(&client, TELLS).await);
+                bare_rates.push(bare_tells(&connection, TELLS).await);
+            }
+            assert_eq!(ingress.tells.load(Relaxed), ROUNDS * TELLS);
+            let ratios = our_rates.iter().zip(&bare_rates).map(|(ours, bare)| ours / bare).collect();
+            let (ours, bare) = (median(our_rates), median(bare_rates));
+            println!("tells/s: ours {:.2} M, bare {:.2} M, ratio {:.2}", ours / 1e6, bare / 1e6, median(ratios));
+        });
+    }
 }

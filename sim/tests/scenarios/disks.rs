@@ -8,40 +8,44 @@ use ringhold_sim::nodes::{Options, Plant, run};
 use crate::checks::{assert_exercised, assert_passes};
 use crate::nodes::assert_every_seed_notices;
 
-#[test]
-#[ignore = "takes minutes: cargo test --workspace --test scenarios -- --ignored"]
-fn every_kind_of_damage_at_every_moment_loses_nothing() {
-    let options = Options { bias: Some(Bias::Damage), ..Options::default() };
-    let seeds = 0..Damage::count().div_ceil(DAMAGES_PER_SEED);
-    let counters = seeds.flat_map(|seed| assert_passes(run(seed, options)).disks.named());
-    // Disks hang in other tests, and `Bias::Snapshots` makes sure that a node is replaced.
-    assert_exercised(counters.filter(|(name, _)| !matches!(*name, "hangs" | "step_downs" | "replaced")));
-}
-
-#[test]
-#[ignore = "takes minutes: cargo test --workspace --test scenarios -- --ignored"]
-fn a_device_that_starts_without_comparing_its_disk_with_the_replicas_is_noticed() {
-    assert_every_seed_notices(Plant::Node(Failpoint::TrustsOwnDisk), Bias::Rollbacks, LOSS);
-}
-
-#[test]
-#[ignore = "takes minutes: cargo test --workspace --test scenarios -- --ignored"]
-fn a_commit_with_fewer_than_min_copies_is_noticed() {
-    assert_every_seed_notices(Plant::Node(Failpoint::IgnoresMinCopies), Bias::Degraded, LOSS);
-}
-
-#[test]
-#[ignore = "takes minutes: cargo test --workspace --test scenarios -- --ignored"]
-fn a_node_that_keeps_its_devices_on_a_hung_disk_is_noticed() {
-    assert_every_seed_notices(Plant::IgnoresHangs, Bias::Hangs, &["hangs, and"]);
-}
-
-#[test]
-#[ignore = "takes minutes: cargo test --workspace --test scenarios -- --ignored"]
-fn a_leader_with_a_rolled_back_log_stops_and_is_replaced() {
-    let figures = assert_passes(run(0, Options { bias: Some(Bias::Snapshots), ..Options::default() }));
-    assert_eq!(figures.disks.replaced, 1);
-}
-
 /// The ways in which the checks report a lost message.
 const LOSS: &[&str] = &["is not there", "was done by half", "was said to be put at"];
+
+mod long {
+    use super::*;
+
+    #[test]
+    #[ignore = "long"]
+    fn every_kind_of_damage_at_every_moment_loses_nothing() {
+        let options = Options { bias: Some(Bias::Damage), ..Options::default() };
+        let seeds = 0..Damage::count().div_ceil(DAMAGES_PER_SEED);
+        let counters = seeds.flat_map(|seed| assert_passes(run(seed, options)).disks.named());
+        // Disks hang in other tests, and `Bias::Snapshots` makes sure that a node is replaced.
+        assert_exercised(counters.filter(|(name, _)| !matches!(*name, "hangs" | "step_downs" | "replaced")));
+    }
+
+    #[test]
+    #[ignore = "long"]
+    fn a_device_that_starts_without_comparing_its_disk_with_the_replicas_is_noticed() {
+        assert_every_seed_notices(Plant::Node(Failpoint::TrustsOwnDisk), Bias::Rollbacks, LOSS);
+    }
+
+    #[test]
+    #[ignore = "long"]
+    fn a_commit_with_fewer_than_min_copies_is_noticed() {
+        assert_every_seed_notices(Plant::Node(Failpoint::IgnoresMinCopies), Bias::Degraded, LOSS);
+    }
+
+    #[test]
+    #[ignore = "long"]
+    fn a_node_that_keeps_its_devices_on_a_hung_disk_is_noticed() {
+        assert_every_seed_notices(Plant::IgnoresHangs, Bias::Hangs, &["hangs, and"]);
+    }
+
+    #[test]
+    #[ignore = "long"]
+    fn a_leader_with_a_rolled_back_log_stops_and_is_replaced() {
+        let figures = assert_passes(run(0, Options { bias: Some(Bias::Snapshots), ..Options::default() }));
+        assert_eq!(figures.disks.replaced, 1);
+    }
+}

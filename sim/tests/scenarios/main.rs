@@ -1,6 +1,6 @@
 //! Tests each scenario: seeds are reproducible and pass, and planted faults are detected.
 //!
-//! To run the tests that take minutes: `cargo test --workspace --test scenarios -- --ignored`
+//! The tests in the modules named `long` take minutes each. `.ci/run long_tests` runs them.
 
 mod checks;
 mod cluster;

@@ -14,11 +14,13 @@ fn plain(seed: u64) -> Report<Figures> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_same_seed_gives_the_same_trace_here_and_in_another_process() {
     assert_reproducible("nodes", &[1, 2, 3], plain);
 }
 
 #[test]
+#[ignore = "slow"]
 fn shards_that_move_by_themselves_come_to_rest_with_an_even_share_and_a_balancer_that_never_rests_is_noticed() {
     let of = |seed, plant| run(seed, Options { plant, bias: Some(Bias::Balance), ..Options::default() }).violations;
     let right = of(1, None);
@@ -28,6 +30,7 @@ fn shards_that_move_by_themselves_come_to_rest_with_an_even_share_and_a_balancer
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_client_is_told_that_all_is_done_only_once_it_is_and_a_node_that_looks_only_at_itself_is_noticed() {
     let of = |seed, plant| run(seed, Options { plant, bias: Some(Bias::Settles), ..Options::default() }).violations;
     // Output waited for a move within a node (12), and for a checkpoint that was being made durable (15).
@@ -40,86 +43,10 @@ fn a_client_is_told_that_all_is_done_only_once_it_is_and_a_node_that_looks_only_
 }
 
 #[test]
+#[ignore = "slow"]
 fn tables_and_changes_agree_with_the_model_while_shards_move_and_nodes_fail() {
     let figures = assert_passes(run(0, Options { bias: Some(Bias::Tables), ..Options::default() }));
     assert!(figures.tables > 0 && figures.changes > 0 && figures.edits > 0, "{figures:?}");
-}
-
-#[test]
-#[ignore = "takes minutes: cargo test --workspace --test scenarios -- --ignored"]
-fn a_fixed_set_of_seeds_passes_and_exercises_everything() {
-    assert_exercised((0..12).flat_map(|seed| assert_passes(plain(seed)).named()));
-}
-
-/// Seeds that once failed:
-///
-/// - 17: a node that joined while its cluster was being founded got the founder's number.
-/// - 92, 122: a client's messages to a device that had just started beside others were mistaken for messages that the
-///   other devices had received.
-/// - 122: a closing client waited for a dead node.
-/// - 109: a client whose ask was durable but unanswered did not come back for the reply.
-/// - 13: shards had no owner after they moved to a device that then started on the source node.
-/// - 1227: a node that had been declared dead forwarded a message for its device without its number, so it arrived
-///   twice.
-/// - 1920: a node held back its messages to some shards forever, because the node that had requested that had
-///   restarted.
-/// - 10226: a node that was declared dead just as another died no longer counted as in sync for that node's devices, so
-///   they never got an owner.
-/// - 11677: a node that stopped without its lease refused a message and stored it as a dead letter, although the
-///   devices' new node had handled it for the client.
-/// - 50013: an idle device made no checkpoint for a message that it had only forwarded, so the cluster never settled.
-///
-/// With shards that moved one by one:
-///
-/// - 200391: shards that arrived with a device shared a client's mark.
-/// - 200601: a reply did not follow a shard that moved twice.
-/// - 200721: another node's message to a shard that moved within a node was handled twice.
-/// - 300381: an actor's message arrived after its next one.
-///
-/// The scenario itself wrongly rejected two behaviours:
-///
-/// - 298: a partitioned node that stops refuses the messages that it cannot admit.
-/// - 1148: a client takes time to notice that its node is gone.
-#[test]
-#[ignore = "takes minutes: cargo test --workspace --test scenarios -- --ignored"]
-fn seeds_that_once_failed_pass() {
-    for seed in [
-        13, 17, 92, 109, 122, 298, 1148, 1227, 1920, 10226, 11677, 50013, 80160, 200391, 200601, 200721, 300381,
-        1797849781,
-    ] {
-        assert_passes(plain(seed));
-    }
-}
-
-#[test]
-#[ignore = "takes minutes: cargo test --workspace --test scenarios -- --ignored"]
-fn a_stamp_before_that_of_its_cause_is_noticed() {
-    let says = |seed| run(seed, Options { plant: Some(Plant::Stamp), ..Options::default() }).violations;
-    let noticed = (0..6).any(|seed| says(seed).iter().any(|violation| violation.contains("has stamp 1 ")));
-    assert!(noticed);
-}
-
-/// A planted fault makes seeds fail that pass without it. Each fault runs with the bias under which it is likely to
-/// matter, and at least one of the first 200 seeds must detect it.
-#[test]
-#[ignore = "takes minutes: cargo test --workspace --test scenarios -- --ignored"]
-fn planted_mistakes_are_noticed() {
-    let plants = [
-        (Plant::Node(Failpoint::CommitsAlone), Bias::Deaths),
-        (Plant::Node(Failpoint::ReleasesEarly), Bias::Deaths),
-        (Plant::Node(Failpoint::TakesTwiceFromDevices), Bias::Deaths),
-        (Plant::Node(Failpoint::BeginsUnmarked), Bias::Moves),
-        (Plant::Node(Failpoint::SharesMarks), Bias::Singles),
-        (Plant::Node(Failpoint::CutsApart), Bias::Tables),
-        (Plant::Leases(AboutLeases::GoesOnWithout), Bias::Cuts),
-    ];
-    for (plant, bias) in plants {
-        let fails =
-            |seed, plant| !run(seed, Options { plant, bias: Some(bias), ..Options::default() }).violations.is_empty();
-        let noticed = (0..200).find(|seed| fails(*seed, Some(plant)) && !fails(*seed, None));
-        println!("{plant:?} was noticed by seed {noticed:?}");
-        assert!(noticed.is_some(), "{plant:?} was not noticed");
-    }
 }
 
 /// Asserts that the first seeds pass with this bias, and that each of them fails with the planted fault, for an
@@ -134,8 +61,90 @@ pub fn assert_every_seed_notices(plant: Plant, bias: Bias, expected: &[&str]) {
     }
 }
 
-#[test]
-#[ignore = "takes minutes: cargo test --workspace --test scenarios -- --ignored"]
-fn a_device_that_drops_the_messages_of_a_late_client_is_noticed() {
-    assert_every_seed_notices(Plant::Node(Failpoint::BeginsCaughtUp), Bias::Late, &["was sent, and is not there"]);
+mod long {
+    use super::*;
+
+    #[test]
+    #[ignore = "long"]
+    fn a_fixed_set_of_seeds_passes_and_exercises_everything() {
+        assert_exercised((0..12).flat_map(|seed| assert_passes(plain(seed)).named()));
+    }
+
+    /// Seeds that once failed:
+    ///
+    /// - 17: a node that joined while its cluster was being founded got the founder's number.
+    /// - 92, 122: a client's messages to a device that had just started beside others were mistaken for messages that the
+    ///   other devices had received.
+    /// - 122: a closing client waited for a dead node.
+    /// - 109: a client whose ask was durable but unanswered did not come back for the reply.
+    /// - 13: shards had no owner after they moved to a device that then started on the source node.
+    /// - 1227: a node that had been declared dead forwarded a message for its device without its number, so it arrived
+    ///   twice.
+    /// - 1920: a node held back its messages to some shards forever, because the node that had requested that had
+    ///   restarted.
+    /// - 10226: a node that was declared dead just as another died no longer counted as in sync for that node's devices, so
+    ///   they never got an owner.
+    /// - 11677: a node that stopped without its lease refused a message and stored it as a dead letter, although the
+    ///   devices' new node had handled it for the client.
+    /// - 50013: an idle device made no checkpoint for a message that it had only forwarded, so the cluster never settled.
+    ///
+    /// With shards that moved one by one:
+    ///
+    /// - 200391: shards that arrived with a device shared a client's mark.
+    /// - 200601: a reply did not follow a shard that moved twice.
+    /// - 200721: another node's message to a shard that moved within a node was handled twice.
+    /// - 300381: an actor's message arrived after its next one.
+    ///
+    /// The scenario itself wrongly rejected two behaviours:
+    ///
+    /// - 298: a partitioned node that stops refuses the messages that it cannot admit.
+    /// - 1148: a client takes time to notice that its node is gone.
+    #[test]
+    #[ignore = "long"]
+    fn seeds_that_once_failed_pass() {
+        for seed in [
+            13, 17, 92, 109, 122, 298, 1148, 1227, 1920, 10226, 11677, 50013, 80160, 200391, 200601, 200721, 300381,
+            1797849781,
+        ] {
+            assert_passes(plain(seed));
+        }
+    }
+
+    #[test]
+    #[ignore = "long"]
+    fn a_stamp_before_that_of_its_cause_is_noticed() {
+        let says = |seed| run(seed, Options { plant: Some(Plant::Stamp), ..Options::default() }).violations;
+        let noticed = (0..6).any(|seed| says(seed).iter().any(|violation| violation.contains("has stamp 1 ")));
+        assert!(noticed);
+    }
+
+    /// A planted fault makes seeds fail that pass without it. Each fault runs with the bias under which it is likely to
+    /// matter, and at least one of the first 200 seeds must detect it.
+    #[test]
+    #[ignore = "long"]
+    fn planted_mistakes_are_noticed() {
+        let plants = [
+            (Plant::Node(Failpoint::CommitsAlone), Bias::Deaths),
+            (Plant::Node(Failpoint::ReleasesEarly), Bias::Deaths),
+            (Plant::Node(Failpoint::TakesTwiceFromDevices), Bias::Deaths),
+            (Plant::Node(Failpoint::BeginsUnmarked), Bias::Moves),
+            (Plant::Node(Failpoint::SharesMarks), Bias::Singles),
+            (Plant::Node(Failpoint::CutsApart), Bias::Tables),
+            (Plant::Leases(AboutLeases::GoesOnWithout), Bias::Cuts),
+        ];
+        for (plant, bias) in plants {
+            let fails = |seed, plant| {
+                !run(seed, Options { plant, bias: Some(bias), ..Options::default() }).violations.is_empty()
+            };
+            let noticed = (0..200).find(|seed| fails(*seed, Some(plant)) && !fails(*seed, None));
+            println!("{plant:?} was noticed by seed {noticed:?}");
+            assert!(noticed.is_some(), "{plant:?} was not noticed");
+        }
+    }
+
+    #[test]
+    #[ignore = "long"]
+    fn a_device_that_drops_the_messages_of_a_late_client_is_noticed() {
+        assert_every_seed_notices(Plant::Node(Failpoint::BeginsCaughtUp), Bias::Late, &["was sent, and is not there"]);
+    }
 }

@@ -390,6 +390,7 @@ mod tests {
     ///
     /// The segments are small, so that many are reused between two syncs.
     #[test]
+    #[ignore = "slow"]
     fn a_power_failure_costs_nothing_that_was_synced() {
         const SEGMENT: usize = 512 << 10;
         const PAGE: usize = 4096;

@@ -142,6 +142,7 @@ pub fn assert_no_garbage(disk: &InMemory, store: &Checkpoints, others: u64, seed
 }
 
 #[test]
+#[ignore = "slow"]
 fn what_was_committed_survives_a_power_failure_at_any_point() {
     let mut crashes = 0;
     for seed in 0..1_500 {

@@ -48,6 +48,7 @@ fn files(path: &Path) -> Vec<String> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn ten_thousand_checkpoints_stay_within_bounds_on_disk() {
     let scratch = tempfile::tempdir().unwrap();
     let store = open(scratch.path()).unwrap();

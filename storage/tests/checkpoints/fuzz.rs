@@ -115,6 +115,7 @@ fn a_damaged_store_is_refused_or_read_and_can_be_written_again() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_commit_log_with_any_records_is_refused_or_read_and_can_be_written_again() {
     const PAGE_BYTES: usize = 1_024;
     let (log, values) = log_and_values(&filled().0);

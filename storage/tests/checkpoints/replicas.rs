@@ -262,6 +262,7 @@ fn a_copy_follows_an_import() {
 /// The device's node and the replica's node may each fail at any point. Calls may be lost in either direction, delayed
 /// or duplicated. While the replica is in sync, the device commits only checkpoints that the replica stores.
 #[test]
+#[ignore = "slow"]
 fn while_a_copy_is_in_sync_it_has_all_that_is_committed() {
     let (mut crashes, mut lost, mut commits, mut entered) = ([0, 0], 0, 0, 0);
     for seed in 0..400 {

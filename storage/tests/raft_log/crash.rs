@@ -186,6 +186,7 @@ fn run(seed: u64, disk: &Disk) -> usize {
 }
 
 #[test]
+#[ignore = "slow"]
 fn what_was_acknowledged_survives_a_power_failure_at_any_call() {
     let failures: usize = (0..1_500).map(|seed| run(seed, &Disk::default())).sum();
     assert!(failures > 3_000, "{failures}");

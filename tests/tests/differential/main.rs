@@ -1,7 +1,7 @@
 //! An actor behaves the same natively and as C++: state, replies, sends and faults are identical to the byte.
 //!
 //! To run more programs, or to repeat one:
-//! `RINGHOLD_PROGRAMS=1000 RINGHOLD_PROGRAM_SEED=7 cargo test -p ringhold-tests --test differential random_programs`.
+//! `RINGHOLD_PROGRAMS=1000 RINGHOLD_PROGRAM_SEED=7 cargo test --workspace --test differential random_programs -- --include-ignored`.
 //! `docs/internals/compiler.md` shows an example of a mismatch.
 
 #[allow(clippy::all, unused)]
@@ -54,6 +54,7 @@ fn shipped() -> Vec<Subject> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn every_shipped_actor_is_the_same_in_cpp() {
     let subjects = shipped();
     let subjects: Vec<&Subject> = subjects.iter().collect();
@@ -66,6 +67,7 @@ fn every_shipped_actor_is_the_same_in_cpp() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn what_is_easily_got_wrong_is_the_same_in_cpp() {
     let (sink, corners) = (Subject::of::<programs::sink::Actor>(), Subject::of::<corners::corners::Actor>());
     for optimise in ["-O0", "-O2"] {
@@ -78,6 +80,7 @@ fn what_is_easily_got_wrong_is_the_same_in_cpp() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_loops_of_wide_actors_are_the_same_in_cpp() {
     let wide = Subject::of::<wide::wide::Actor>();
     for optimise in ["-O0", "-O2"] {
@@ -94,6 +97,7 @@ fn undone() -> [Subject; 2] {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_fault_undoes_every_way_to_write_a_large_state() {
     let subjects = undone();
     let mut library = Library::compile(&subjects.each_ref(), &[], "-O2").unwrap_or_else(|error| panic!("{error}"));
@@ -172,6 +176,7 @@ fn a_sum_of_floats_differs_by_its_order_and_no_more() {
 const PTX_PROGRAMS: usize = 20;
 
 #[test]
+#[ignore = "needs NVRTC"]
 fn the_code_for_a_gpu_does_the_same() {
     let Some(nvrtc) = Nvrtc::find() else { return skipped(format!("no NVRTC ({})", nvrtc::HOW_TO_GET_IT)) };
     let sink = Subject::of::<programs::sink::Actor>();
@@ -199,6 +204,7 @@ fn the_code_for_a_gpu_does_the_same() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn random_programs_are_the_same_in_cpp() {
     let sink = Subject::of::<programs::sink::Actor>();
     let subjects = programs::subjects();
@@ -220,6 +226,7 @@ fn random_programs_are_the_same_in_cpp() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn every_actor_written_by_hand_is_the_same_in_a_ring_kernel() {
     let sink = Subject::of::<programs::sink::Actor>();
     let mut subjects = shipped();
@@ -238,6 +245,7 @@ fn every_actor_written_by_hand_is_the_same_in_a_ring_kernel() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn random_programs_are_the_same_in_a_ring_kernel() {
     let sink = Subject::of::<programs::sink::Actor>();
     let subjects = programs::subjects();
@@ -263,7 +271,7 @@ fn report(mismatch: &Mismatch, (seed, source): (u64, &str)) -> String {
     let source: String = source.lines().enumerate().map(|(at, line)| format!("{:4} {line}\n", at + 1)).collect();
     format!(
         "{mismatch}\n  program of seed {seed}:\n{source}  again with: RINGHOLD_PROGRAMS=1 RINGHOLD_PROGRAM_SEED={seed} \
-         cargo test -p ringhold-tests --test differential random_programs"
+         cargo test --workspace --test differential random_programs -- --include-ignored"
     )
 }
 
@@ -283,6 +291,7 @@ const ARCHITECTURES: [u32; 7] = [70, 75, 80, 86, 89, 90, 100];
 const NVRTC_PROGRAMS: usize = 20;
 
 #[test]
+#[ignore = "needs NVRTC"]
 fn nvrtc_compiles_every_actor() {
     let Some(nvrtc) = Nvrtc::find() else {
         return skipped(format!("no NVRTC ({})", nvrtc::HOW_TO_GET_IT));

@@ -18,6 +18,7 @@ fn has_compiler() -> bool {
 }
 
 #[test]
+#[ignore = "needs NVRTC"]
 fn actors_keep_their_order_and_their_number_on_any_schedule() {
     if !has_compiler() {
         return;
@@ -33,6 +34,7 @@ fn actors_keep_their_order_and_their_number_on_any_schedule() {
 
 /// A worker publishes the copy of its part of a cut without a fence.
 #[test]
+#[ignore = "needs NVRTC"]
 fn a_fence_that_is_missing_is_found() {
     if !has_compiler() {
         return;
@@ -48,6 +50,7 @@ fn a_fence_that_is_missing_is_found() {
 
 /// A writer reuses the slots of a ring without acquiring the head that their reader has returned.
 #[test]
+#[ignore = "needs NVRTC"]
 fn an_acquire_that_is_missing_is_found() {
     if !has_compiler() {
         return;
@@ -60,6 +63,7 @@ fn an_acquire_that_is_missing_is_found() {
 /// Runs a node with a CUDA device on a fake GPU: the compiler, the driver, the device host and the ring kernel's own
 /// code.
 #[test]
+#[ignore = "needs NVRTC"]
 fn the_demos_flights_come_to_what_they_are_to() {
     let Some(nvrtc) = std::env::var_os("RINGHOLD_NVRTC") else {
         return skipped(format!("no RINGHOLD_NVRTC ({HOW_TO_GET_IT})"));

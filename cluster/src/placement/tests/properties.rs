@@ -29,6 +29,7 @@ fn each(odds: Odds, strategies: &[&str], check: impl Fn(&State, &View, &mut Rand
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_plan_is_made_of_valid_moves_to_devices_that_may_have_them() {
     let odds = [(false, false), (true, false), (false, true), (true, true)];
     for (loads, memory) in odds {
@@ -262,6 +263,7 @@ fn copies_are_on_other_nodes_and_in_as_many_zones_as_there_are() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_thousand_devices_and_65536_shards_are_planned_at_once() {
     let mut state = founded(65_536);
     for node in 0..125 {

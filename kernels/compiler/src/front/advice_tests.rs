@@ -333,6 +333,7 @@ fn suggested(message: &str) -> Option<String> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn what_is_accepted_or_suggested_means_what_it_means_in_plain_rust() {
     let mut program = String::from("#![allow(warnings)]\nuse ringhold::plain::Plain;\n");
     let mut calls = String::new();

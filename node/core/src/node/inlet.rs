@@ -78,6 +78,7 @@ mod tests {
     }
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    #[ignore = "slow"]
     async fn a_coordinator_of_the_previous_release_gets_a_backup_and_cannot_hold_the_node_forever() {
         let data = tempfile::tempdir().unwrap();
         let device = config::Device {

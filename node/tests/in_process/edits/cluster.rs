@@ -15,6 +15,7 @@ use crate::setup::{authority, options, options_of};
 use crate::testkit::{PATIENCE, eventually};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+#[ignore = "slow"]
 async fn every_shard_is_edited_once_while_shards_move_and_what_was_edited_outlives_its_node() {
     let authority = authority();
     let a = setup(1, &authority).start_member(None).await;

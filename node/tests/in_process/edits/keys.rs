@@ -73,6 +73,7 @@ async fn import(client: &Client, rows: &[(Key, &str)]) -> Result<u64, String> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+#[ignore = "slow"]
 async fn text_keys_are_stored_with_their_actors_and_collisions_are_refused() {
     let authority = authority();
     let mut setup = Setup::new(1, &authority, types![customer::Actor]);

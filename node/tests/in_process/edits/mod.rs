@@ -132,6 +132,7 @@ fn keys_of(node: &Node, device: u16) -> impl Iterator<Item = u64> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+#[ignore = "slow"]
 async fn actors_come_and_go_on_a_cpu_and_in_a_ring_kernel_while_others_are_asked() {
     let (authority, schema) = (authority(), purse::Actor::schema());
     let mut setup = setup(1, &authority);

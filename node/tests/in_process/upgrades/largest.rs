@@ -149,11 +149,13 @@ async fn outlives_its_node(kind: DeviceKind) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn the_largest_state_outlives_its_node_on_a_cpu() {
     outlives_its_node(DeviceKind::Cpu).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn the_largest_state_outlives_its_node_in_a_ring_kernel() {
     outlives_its_node(DeviceKind::Emulated).await;
 }

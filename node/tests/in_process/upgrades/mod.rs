@@ -223,11 +223,13 @@ async fn goes_on_with(kind: DeviceKind) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn the_next_release_goes_on_with_what_the_one_before_left_on_a_cpu() {
     goes_on_with(DeviceKind::Cpu).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn the_next_release_goes_on_with_what_the_one_before_left_to_a_ring_kernel() {
     goes_on_with(DeviceKind::Emulated).await;
 }

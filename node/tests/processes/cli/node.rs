@@ -528,6 +528,7 @@ fn a_node_that_is_gone_is_unreachable() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_command_asks_the_first_node_that_answers_and_says_of_each_why_none_does() {
     let node = Node::start();
     let status = ["status", "--json", "--deadline", "4s"];

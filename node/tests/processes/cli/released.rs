@@ -48,6 +48,7 @@ fn has_all(folder: &Path, data: &Path, config: &str) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_node_starts_with_the_data_folder_of_every_release() {
     each_release(|release, folder| {
         unpack(&release.join("data.tar.gz"), folder);
@@ -59,6 +60,7 @@ fn a_node_starts_with_the_data_folder_of_every_release() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_data_directory_of_every_release_continues_in_the_commit_log() {
     each_release(|release, folder| {
         unpack(&release.join("data.tar.gz"), folder);
@@ -80,6 +82,7 @@ fn the_data_directory_of_every_release_continues_in_the_commit_log() {
     });
 }
 
+// Not marked as slow, so that `cargo test` includes a real restore.
 #[test]
 fn a_cluster_begins_with_the_backup_of_every_release() {
     each_release(|release, folder| {
@@ -139,6 +142,7 @@ impl Member {
 
 /// `RINGHOLD_RELEASED` names the last release's binary, which `.ci/run` builds.
 #[test]
+#[ignore = "needs the last release"]
 fn a_cluster_of_the_last_release_is_upgraded_node_by_node_while_its_clients_go_on() {
     let Some(released) = std::env::var_os("RINGHOLD_RELEASED") else {
         return skipped("RINGHOLD_RELEASED does not name the last release's binary");

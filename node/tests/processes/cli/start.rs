@@ -199,6 +199,7 @@ fn a_status_tells_how_fast_each_device_runs_and_how_it_is() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_signal_in_the_middle_of_a_stream_loses_nothing_that_was_answered() {
     let mut node = Node::start();
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();

@@ -342,6 +342,7 @@ fn as_user(scratch: &Scratch, limit: u32, args: &[&str]) -> Option<Ran> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_store_for_which_there_are_too_few_threads_is_not_called_damaged() {
     let scratch = Scratch::new();
     scratch.filled();
@@ -425,6 +426,7 @@ fn ask_alice(scratch: &Scratch, data_dir: &str, message: &str) -> Value {
 }
 
 #[test]
+#[ignore = "slow"]
 fn what_a_node_has_kept_is_shown_and_goes_on_elsewhere() {
     let scratch = Scratch::new();
     let balance = |cents: i64| json!({"Balance": {"cents": cents}});

@@ -133,6 +133,7 @@ fn audited(nodes: &[&Node], words: &[&str]) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn actors_of_a_cluster_are_listed_followed_exported_deleted_and_restored() {
     let folder = scratch();
     let (folder, config) = (folder.path(), format!("[actors]\nshared = [\"counter\"]\n{CONFIG}"));
@@ -435,6 +436,7 @@ fn a_device_without_checkpoints_is_named() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn files_are_checked_whole_and_then_loaded() {
     const ROWS: u64 = 20_000;
     let folder = scratch();

@@ -38,6 +38,7 @@ impl Systemd {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_node_that_waits_for_others_lives_and_says_so_from_the_first_moment() {
     let folder = scratch();
     Authority::open_or_create(&folder.path().join("tls"), &RealNetwork).unwrap();
@@ -82,6 +83,7 @@ fn a_node_that_waits_for_others_lives_and_says_so_from_the_first_moment() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn systemd_hears_that_a_node_serves_and_how_long_it_may_drain() {
     let folder = scratch();
     let systemd = Systemd::listen(&folder.path().join("notify"));

@@ -3,6 +3,7 @@
 use super::*;
 
 #[test]
+#[ignore = "slow"]
 fn a_node_without_the_authoritys_key_has_certificates_issued_and_changes_are_audited() {
     let place = Place::new();
     let a = place.start("a", &[]);
@@ -73,6 +74,7 @@ impl Tenant<'_> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn tenants_have_actors_of_their_own_and_no_more_than_they_may() {
     let place = Place::new();
     let a = place.start("a", &[]);
@@ -181,6 +183,7 @@ fn a_tenant_uses_a_shared_actor_but_cannot_stop_or_delete_it() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_tenant_without_actors_is_removed_with_its_clients_and_dead_letters() {
     let place = Place::new();
     let a = place.start("a", &[]);

@@ -26,6 +26,7 @@ fn says(log: &Path, what: &[&str]) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_cluster_all_of_whose_nodes_have_new_addresses_comes_back() {
     let place = Place::new();
     let a = place.start("a", &[]);
@@ -53,6 +54,7 @@ fn a_cluster_all_of_whose_nodes_have_new_addresses_comes_back() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_node_with_a_wrong_address_is_not_let_in_until_it_is_corrected() {
     let place = Place::new();
     let a = place.start("a", &[]);
@@ -73,6 +75,7 @@ fn a_node_with_a_wrong_address_is_not_let_in_until_it_is_corrected() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_dead_address_among_those_to_join_is_named_and_holds_up_nothing() {
     let place = Place::new();
     let a = place.start("a", &[]);

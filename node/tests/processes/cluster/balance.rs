@@ -28,6 +28,7 @@ fn is_well(node: &Node) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn each_node_has_its_share_after_a_rolling_restart_and_with_a_new_node_without_a_command() {
     let place = Place::new();
     let a = place.start("a", &[]);
@@ -59,6 +60,7 @@ fn each_node_has_its_share_after_a_rolling_restart_and_with_a_new_node_without_a
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_node_that_drains_is_emptied_without_a_command() {
     let place = Place::new();
     let a = place.start("a", &[]);

@@ -77,6 +77,7 @@ fn all_copies_are_good_again(place: &Place) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_rolled_back_disk_does_not_overwrite_the_replicas() {
     let place = stopped_with_old_copies();
     roll_back(&place, "a");
@@ -84,6 +85,7 @@ fn a_rolled_back_disk_does_not_overwrite_the_replicas() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_store_that_is_cut_short_is_repaired_from_the_replicas() {
     let place = stopped_with_old_copies();
     change_store(&place, "a", StoreFile::Snapshots, |bytes, used| bytes.truncate(used / 8));
@@ -91,6 +93,7 @@ fn a_store_that_is_cut_short_is_repaired_from_the_replicas() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_deleted_commit_log_is_repaired_from_the_replicas() {
     let place = stopped_with_old_copies();
     fs::remove_dir_all(place.folder("a").join("checkpoints/log")).unwrap();
@@ -98,6 +101,7 @@ fn a_deleted_commit_log_is_repaired_from_the_replicas() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_node_that_takes_over_with_a_rolled_back_replica_fetches_what_it_lacks() {
     let place = stopped_with_old_copies();
     // The device fails over to `b`, the first of the two replicas.
@@ -109,6 +113,7 @@ fn a_node_that_takes_over_with_a_rolled_back_replica_fetches_what_it_lacks() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_device_waits_for_its_former_node_if_that_has_the_only_good_copy() {
     let place = Place::new();
     let a = place.start("a", &[]);
@@ -129,6 +134,7 @@ fn a_device_waits_for_its_former_node_if_that_has_the_only_good_copy() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_single_node_continues_with_a_loss_only_once_an_operator_accepts_it() {
     let place = Place::new();
     let a = place.start("a", &[]);
@@ -164,6 +170,7 @@ fn a_single_node_continues_with_a_loss_only_once_an_operator_accepts_it() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_reply_waits_for_a_second_disk_unless_the_operator_lowers_min_copies() {
     let place = Place::new();
     let a = place.start("a", &[]);
@@ -182,6 +189,7 @@ fn a_reply_waits_for_a_second_disk_unless_the_operator_lowers_min_copies() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_dead_replica_is_replaced_and_commits_do_not_stop() {
     let place = Place::new();
     let [a, b, _c] = three(&place);

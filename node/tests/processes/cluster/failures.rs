@@ -3,6 +3,7 @@
 use super::*;
 
 #[test]
+#[ignore = "slow"]
 fn what_is_committed_is_on_another_node_which_is_waited_for_until_the_cluster_has_put_it_out() {
     let place = Place::new();
     let a = place.start("a", &[]);
@@ -64,6 +65,7 @@ fn what_is_committed_is_on_another_node_which_is_waited_for_until_the_cluster_ha
     let _ = asking.wait();
 }
 
+// Not marked as slow, so that `cargo test` includes a real failover.
 #[test]
 fn actors_of_a_node_that_is_killed_go_on_at_another_with_all_that_was_committed() {
     let runtime = Runtime::new().unwrap();
@@ -129,6 +131,7 @@ fn actors_of_a_node_that_is_killed_go_on_at_another_with_all_that_was_committed(
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_whole_cluster_stops_at_once_and_has_everything_when_it_starts_again() {
     let runtime = Runtime::new().unwrap();
     let place = Place::new();
@@ -180,6 +183,7 @@ fn a_node_that_was_emptied_leaves_and_the_only_other_one_goes_on() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_node_whose_own_checkpoints_are_gone_waits_for_one_that_has_them_which_goes_on() {
     let place = Place::new();
     let a = place.start("a", &[]);
@@ -204,6 +208,7 @@ fn a_node_whose_own_checkpoints_are_gone_waits_for_one_that_has_them_which_goes_
 }
 
 #[test]
+#[ignore = "slow"]
 fn shards_whose_only_copy_is_gone_for_good_can_be_given_up_and_begin_with_nothing() {
     let runtime = Runtime::new().unwrap();
     let place = Place::new();

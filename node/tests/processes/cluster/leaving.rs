@@ -26,6 +26,7 @@ pub fn remove(node: &Node, which: &str) -> Value {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_live_node_is_removed_while_another_is_dead_and_the_rest_go_on() {
     let place = Place::new();
     let a = place.start("a", &[]);
@@ -67,6 +68,7 @@ fn nodes_that_died_while_they_joined_do_not_keep_each_other_in_the_cluster() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_authoritys_key_stays_when_the_node_that_has_it_goes() {
     let place = Place::new();
     let a = place.start("a", &[]);
@@ -93,6 +95,7 @@ fn the_authoritys_key_stays_when_the_node_that_has_it_goes() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_device_without_shards_can_be_left_out_of_the_configuration() {
     let place = Place::new();
     place.devices("a", 2);

@@ -3,6 +3,7 @@
 use super::*;
 
 #[test]
+#[ignore = "slow"]
 fn three_nodes_agree_and_go_on_when_one_dies_and_comes_back() {
     let place = Place::new();
     let a = place.start("a", &[]);
@@ -45,6 +46,7 @@ fn three_nodes_agree_and_go_on_when_one_dies_and_comes_back() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn without_its_lease_a_node_answers_nobody_and_goes_on_once_it_has_it_again() {
     let place = Place::new();
     let a = place.start("a", &[]);
@@ -74,6 +76,7 @@ fn without_its_lease_a_node_answers_nobody_and_goes_on_once_it_has_it_again() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn without_a_majority_nothing_is_decided_and_that_is_said() {
     let place = Place::new();
     let a = place.start("a", &[]);
@@ -103,6 +106,7 @@ fn without_a_majority_nothing_is_decided_and_that_is_said() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn who_does_not_belong_is_refused_and_told_why() {
     let place = Place::new();
     let a = place.start("a", &[]);
@@ -222,6 +226,7 @@ fn a_cluster_can_be_founded_before_its_first_node_runs() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_node_that_was_removed_while_it_was_out_of_reach_ends_once_it_is_back() {
     let place = Place::new();
     let a = place.start("a", &[]);
@@ -240,6 +245,7 @@ fn a_node_that_was_removed_while_it_was_out_of_reach_ends_once_it_is_back() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_node_whose_place_a_copy_of_it_has_taken_ends() {
     let place = Place::new();
     let a = place.start("a", &[]);

@@ -21,6 +21,7 @@ fn copies(status: &Value, count: usize) -> bool {
 }
 
 #[test]
+#[ignore = "slow"]
 fn of_two_nodes_that_are_destroyed_every_actor_is_back_if_the_third_has_its_copy() {
     let runtime = Runtime::new().unwrap();
     let place = Place::new();
@@ -100,6 +101,7 @@ fn of_two_nodes_that_are_destroyed_every_actor_is_back_if_the_third_has_its_copy
 }
 
 #[test]
+#[ignore = "slow"]
 fn what_no_node_that_is_left_has_is_named_and_the_rest_goes_on() {
     let runtime = Runtime::new().unwrap();
     let place = Place::new();
@@ -220,6 +222,7 @@ fn read(runtime: &Runtime, client: &Client) -> Result<u64, AskError> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_client_never_returns_to_the_replaced_cluster_whose_nodes_stop_for_good() {
     let (runtime, place) = (Runtime::new().unwrap(), Place::new());
     let ([a, b, c], client) = replicated_cluster(&place, &runtime);
@@ -258,6 +261,7 @@ fn a_client_never_returns_to_the_replaced_cluster_whose_nodes_stop_for_good() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn old_nodes_are_fenced_whichever_side_has_moved_and_a_second_recovery_undoes_the_first() {
     let (runtime, place) = (Runtime::new().unwrap(), Place::new());
     let (nodes, client) = replicated_cluster(&place, &runtime);

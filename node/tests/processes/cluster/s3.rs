@@ -194,6 +194,7 @@ fn other_urls_are_refused_by_every_command_and_create_nothing() {
 }
 
 #[test]
+#[ignore = "needs an S3 server"]
 fn backups_and_exports_come_back_from_s3() {
     let Some(bucket) = Bucket::create() else { return };
     let (place, runtime) = (Place::new(), Runtime::new().unwrap());
@@ -239,6 +240,7 @@ fn backups_and_exports_come_back_from_s3() {
 }
 
 #[test]
+#[ignore = "needs an S3 server"]
 fn a_large_upload_outlasts_transient_faults_and_never_looks_complete_after_others() {
     /// Enough for two parts.
     const MANY: u64 = 320_000;

@@ -31,6 +31,7 @@ fn backups(directory: &Path) -> Vec<String> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_cluster_makes_one_backup_in_each_interval_whichever_nodes_have_the_schedule() {
     let place = Place::new();
     // The leader has no schedule, and the others cannot see each other's backups.
@@ -51,6 +52,7 @@ fn a_cluster_makes_one_backup_in_each_interval_whichever_nodes_have_the_schedule
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_last_scheduled_backup_is_remembered_after_a_restart() {
     let place = Place::new();
     let directory = place.folder("backups");
@@ -66,6 +68,7 @@ fn the_last_scheduled_backup_is_remembered_after_a_restart() {
 }
 
 #[test]
+#[ignore = "needs an S3 server"]
 fn old_backups_in_s3_are_deleted_only_after_a_newer_good_one() {
     let Some(bucket) = Bucket::create() else { return };
     let (place, runtime) = (Place::new(), Runtime::new().unwrap());

@@ -36,6 +36,7 @@ fn scrub_of<'a>(health: &'a Value, name: &str) -> &'a Value {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_single_node_repairs_flipped_bits_and_then_restarts_with_everything() {
     let place = Place::new();
     scrub_often(&place, "a");
@@ -58,6 +59,7 @@ fn a_single_node_repairs_flipped_bits_and_then_restarts_with_everything() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_replica_is_out_of_sync_until_its_file_is_repaired() {
     let place = Place::new();
     scrub_often(&place, "b");

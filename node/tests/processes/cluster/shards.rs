@@ -3,6 +3,7 @@
 use super::*;
 
 #[test]
+#[ignore = "slow"]
 fn shards_that_have_moved_are_where_the_cluster_says_after_the_node_died() {
     let place = Place::new();
     place.config("a", "");
@@ -56,6 +57,7 @@ fn move_of(plan: &Value, shard: u64) -> Option<&Value> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_plan_goes_by_the_strategy_that_is_set() {
     let place = Place::new();
     let a = place.start("a", &[]);
@@ -159,6 +161,7 @@ fn what_cannot_be_moved_is_told_and_is_no_success() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_migration_is_waited_for_however_long_it_takes_and_that_is_shown() {
     let place = Place::new();
     place.devices("a", 2);
@@ -185,6 +188,7 @@ fn a_migration_is_waited_for_however_long_it_takes_and_that_is_shown() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn shards_that_have_moved_are_in_the_copies_of_their_new_device() {
     let place = Place::new();
     place.config("a", "");
@@ -224,6 +228,7 @@ fn shards_that_have_moved_are_in_the_copies_of_their_new_device() {
 /// output that the page shows, apart from numbers and the leader: a draining node gives up leadership at an arbitrary
 /// time.
 #[test]
+#[ignore = "slow"]
 fn the_runbook_for_the_maintenance_of_a_gpu_goes_as_it_says() {
     let page = include_str!("../../../../docs/runbooks/gpu-maintenance.md");
     let form = |line: &str| -> Vec<String> {

@@ -21,6 +21,7 @@ fn is_back(status: &Value) -> bool {
 }
 
 #[test]
+#[ignore = "slow"]
 fn copies_take_over_from_a_full_disk_and_its_node_is_back_once_there_is_room() {
     let runtime = Runtime::new().unwrap();
     let place = Place::new();
@@ -100,6 +101,7 @@ fn all_in_sync(status: &Value) -> bool {
 }
 
 #[test]
+#[ignore = "slow"]
 fn replicas_take_over_from_a_hung_disk_and_its_node_is_back_once_it_answers() {
     let runtime = Runtime::new().unwrap();
     let place = Place::new();
@@ -120,6 +122,7 @@ fn replicas_take_over_from_a_hung_disk_and_its_node_is_back_once_it_answers() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn no_node_steps_down_while_all_disks_stall() {
     let runtime = Runtime::new().unwrap();
     let place = Place::new();
@@ -142,6 +145,7 @@ fn no_node_steps_down_while_all_disks_stall() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_node_that_was_declared_dead_rejoins_in_the_same_process() {
     let runtime = Runtime::new().unwrap();
     let place = Place::new();
@@ -173,6 +177,7 @@ fn a_node_that_was_declared_dead_rejoins_in_the_same_process() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_node_renews_its_certificate_and_steps_down_where_it_cannot() {
     let runtime = Runtime::new().unwrap();
     let place = Place::new();

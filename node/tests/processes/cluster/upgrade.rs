@@ -11,6 +11,7 @@ use super::*;
 const RELEASED: &str = "RINGHOLD_RELEASED";
 
 #[test]
+#[ignore = "needs the last release"]
 fn a_cluster_of_the_last_release_is_upgraded_node_by_node_while_it_works() {
     let Some(released) = std::env::var_os(RELEASED) else {
         return skipped(format!("{RELEASED} names no binary of the last release"));
@@ -19,11 +20,15 @@ fn a_cluster_of_the_last_release_is_upgraded_node_by_node_while_it_works() {
     place.binary = released.into();
     let a = place.start("a", &[]);
     let (b, c) = (place.join("b", &a), place.join("c", &a));
-    a.until("a replica in sync", |status| in_sync(status).len() == 2 && three_voters(status));
-
     let (_, version, _) = testkit::run(Command::new(&place.binary).arg("--version"));
     let old_release = version.split_whitespace().nth(1).unwrap();
-    if old_release.starts_with("0.1.") {
+    let is_from_0_1 = old_release.starts_with("0.1.");
+    // A cluster keeps the default `replication_factor` of the release that founded it.
+    let copies = if is_from_0_1 { 2 } else { 3 };
+    let is_whole = |status: &Value| in_sync(status).len() == copies && three_voters(status);
+    a.until("all copies in sync", is_whole);
+
+    if is_from_0_1 {
         // The client refuses a request that these nodes cannot decode.
         testkit::until("the refusal to list tokens", || {
             let (_, _, stderr) = a.run(&["http", "token", "list"]);
@@ -74,7 +79,7 @@ fn a_cluster_of_the_last_release_is_upgraded_node_by_node_while_it_works() {
         node.wait_for_success();
         place.binary.clone_from(binary);
         *node = place.start(name, &[]);
-        node.until("it votes, and a copy is in sync", |status| in_sync(status).len() == 2 && three_voters(status));
+        node.until("it votes, and all copies are in sync", is_whole);
         // The list of nodes shows how far the upgrade is, if the version number was raised after the release.
         let upgraded = |status: &Value| {
             let nodes = status["nodes"].as_array().unwrap();

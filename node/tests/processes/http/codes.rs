@@ -78,6 +78,7 @@ impl Requests for Refuser {
 }
 
 #[test]
+#[ignore = "slow"]
 fn every_refusal_is_classified_alike_in_rust_on_the_command_line_and_over_http() {
     let data = tempfile::tempdir().unwrap();
     let tls = data.path().join("tls");

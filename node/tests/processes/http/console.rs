@@ -42,6 +42,7 @@ fn in_folder(folder: &Path) -> Vec<String> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_node_is_shown_and_operated() {
     let folder = tempfile::tempdir().unwrap();
     let node = Node::start_with(folder.path(), &format!("[[devices]]\nkind = \"cpu\"\nworkers = 1\n{CONFIG}"));
@@ -225,6 +226,7 @@ fn roles(http: &Http, node: &Node, files: &Path) {
 
 #[cfg(feature = "demo")]
 #[test]
+#[ignore = "slow"]
 fn the_demo_and_its_console_go_on_without_a_node() {
     use rustix::process::{Pid, Signal, kill_process};
 

@@ -76,6 +76,7 @@ pub fn sockets(node: &Node, folder: &Path) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn slow_requests_and_tables_without_checkpoints_are_refused() {
     let folder = tempfile::tempdir().unwrap();
     let node = Node::start_with(folder.path(), &format!("{CONFIG}enabled = \"off\"\n"));

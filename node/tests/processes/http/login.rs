@@ -16,6 +16,7 @@ use crate::testkit::{self, Node};
 const ASK: &str = "/actors/account/alice/ask";
 
 #[test]
+#[ignore = "slow"]
 fn tokens_act_with_their_own_tenant_and_role_until_they_are_revoked() {
     let folder = tempfile::tempdir().unwrap();
     let node = Node::start_with(folder.path(), CONFIG);

@@ -98,6 +98,7 @@ impl Http {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_node_is_used_over_http() {
     let folder = tempfile::tempdir().unwrap();
     let node = Node::start_with(folder.path(), CONFIG);

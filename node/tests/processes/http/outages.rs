@@ -15,6 +15,7 @@ use crate::testkit::net::free_address;
 use crate::testkit::{self, Node};
 
 #[test]
+#[ignore = "slow"]
 fn a_table_breaks_off_with_its_node_and_the_server_comes_back_with_it() {
     let (folder, address) = (tempfile::tempdir().unwrap(), free_address().to_string());
     let node = Node::start_at(folder.path(), CONFIG, &address);
@@ -48,6 +49,7 @@ fn a_table_breaks_off_with_its_node_and_the_server_comes_back_with_it() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_dead_node_delays_no_tell_to_a_healthy_one() {
     let folder = tempfile::tempdir().unwrap();
     let [config, token, data] = ["b.toml", "b.token", "b"].map(|name| folder.path().join(name));

@@ -40,6 +40,7 @@ fn nginx(listen: &str, gateway: &str) -> Http {
 }
 
 #[test]
+#[ignore = "needs nginx"]
 fn messages_tables_feeds_and_the_console_pass_through_nginx() {
     if Command::new("nginx").arg("-v").output().is_err() {
         return skipped("there is no nginx on PATH");

@@ -44,6 +44,7 @@ const FAULTS: [Fault; 8] = {
 };
 
 #[test]
+#[ignore = "slow"]
 fn accounts_are_linearizable_through_partitions_kills_pauses_and_disk_damage() {
     let Some(lan) = lan() else { return };
     let random = &mut seeded();

@@ -6,6 +6,7 @@ mod linearizable;
 mod net;
 mod stream;
 
+use std::io::ErrorKind;
 use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
@@ -256,19 +257,20 @@ fn machine_of(status: &Value, number: &Value) -> Option<usize> {
     node["name"].as_str()?.strip_prefix("node-")?.parse().ok()
 }
 
-/// Creates a machine for each node and one for clients, or reports the test as skipped.
+/// Creates a machine for each node and one for clients, or reports the test as skipped. A missing program is a failure.
 fn lan() -> Option<Lan> {
     match Lan::new(NODES + 1) {
         Ok(lan) => Some(lan),
-        Err(why) if net::is_lacking(&why) => {
-            skipped(format!("no network of namespaces can be had here ({why})"));
+        Err(why) if matches!(why.kind(), ErrorKind::PermissionDenied | ErrorKind::Unsupported) => {
+            skipped(format!("this user or kernel cannot create a network of namespaces ({why})"));
             None
         }
-        Err(why) => panic!("{why}"),
+        Err(why) => panic!("cannot create the network, which needs `ip` and `tc` from iproute2: {why}"),
     }
 }
 
 #[test]
+#[ignore = "slow"]
 fn nothing_is_lost_or_done_twice_whatever_becomes_of_the_network_and_the_nodes() {
     let Some(lan) = lan() else { return };
     let mut cluster = Cluster::start(lan);

@@ -87,8 +87,7 @@ impl Namespace {
         let thread = std::thread::spawn(move || {
             namespace.enter()?;
             let open = File::options().read(true).write(true).open("/dev/net/tun");
-            // Treat any failure to open the device as if the device did not exist.
-            let device = open.map_err(|e| io::Error::new(ErrorKind::NotFound, format!("/dev/net/tun: {e}")))?;
+            let device = open.map_err(|e| io::Error::new(ErrorKind::Unsupported, format!("/dev/net/tun: {e}")))?;
             let mut request = Request { name: *b"eth0\0\0\0\0\0\0\0\0\0\0\0\0", flags: FLAGS, rest: [0; 22] };
             // SAFETY: `Request` is the argument type of this ioctl, which writes the interface name into it.
             unsafe { ioctl(&device, Updater::<TUNSETIFF, Request>::new(&mut request)) }?;
@@ -96,12 +95,6 @@ impl Namespace {
         });
         thread.join().expect("it does not panic")
     }
-}
-
-/// Returns whether an error means that this machine or user lacks a prerequisite of a [`Lan`]. Any other error is a
-/// test failure.
-pub fn is_lacking(error: &io::Error) -> bool {
-    matches!(error.kind(), ErrorKind::PermissionDenied | ErrorKind::NotFound | ErrorKind::Unsupported)
 }
 
 /// Numbered machines that are connected to one switch.

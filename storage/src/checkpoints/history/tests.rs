@@ -53,6 +53,7 @@ fn read(mut step: impl FnMut(&mut dyn FnMut(Seen<'_>)) -> Result<bool, Error>) -
 }
 
 #[test]
+#[ignore = "slow"]
 fn tables_and_changes_are_exact_through_compactions_and_full_checkpoints() {
     let (mut exact, mut too_old) = (0, 0);
     for seed in 0..8 {

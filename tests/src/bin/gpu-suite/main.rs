@@ -177,6 +177,7 @@ mod tests {
         Sizes { workers: 123, ring_pairs: 4, threads: 256, slots: 16_384, slot_bytes: 128, memory: 70 << 30 };
 
     #[test]
+    #[ignore = "needs NVRTC"]
     fn nvrtc_takes_everything_that_the_suite_has_for_a_gpu() {
         let compiler = match Compiler::find() {
             Ok(compiler) => compiler,

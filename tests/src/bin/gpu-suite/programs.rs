@@ -214,7 +214,7 @@ fn run_group(
             if let Err(why) = group.compare(specimen, *seed, *key, tally) {
                 differ.push(format!(
                     "the program of seed {seed}: {why}; natively against C++ again with: RINGHOLD_PROGRAMS=1 \
-                     RINGHOLD_PROGRAM_SEED={seed} cargo test -p ringhold-tests --test differential random_programs"
+                     RINGHOLD_PROGRAM_SEED={seed} cargo test --workspace --test differential random_programs -- --include-ignored"
                 ));
                 break;
             }

@@ -524,6 +524,7 @@ fn no_two_nodes_hold_a_device() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn mistakes_are_noticed() {
     for failpoint in [
         Mistake::CountsFromTheAnswer,
