@@ -17,11 +17,13 @@ use ringhold::node::{Environment, Node};
 use ringhold::shipped::account;
 use ringhold::{Key, Registry};
 use ringhold_kernels::outbox::{SHARDS, shard_of};
+use ringhold_storage::blocks::Blocks;
 use ringhold_wire::network::RealNetwork;
 use ringhold_wire::tls::{Authority, Files, Identity, Role};
 use serde_json::Value;
 
-use crate::setup::{self, Setup, authority, types};
+use crate::scrub::{lose_chunks, until_repaired};
+use crate::setup::{self, Disk, Setup, authority, types};
 use crate::testkit::{self, PATIENCE};
 
 /// Holds money and transfers it to other purses.
@@ -209,6 +211,89 @@ async fn a_backup_is_of_one_moment_of_all_nodes_and_a_new_cluster_goes_on_from_i
     verify(&folder.path().join("second"), &registry(), &mut |_, _| ()).unwrap();
     client.close().await.unwrap();
     node.drain().await;
+}
+
+/// Starts a single node on this disk. It makes no checkpoint unless something requires one.
+async fn start_idle(disk: Arc<dyn Blocks>, committed: &[&str]) -> (Node, Client) {
+    let authority = authority();
+    let mut setup = member(1, &authority);
+    setup.config = config(committed);
+    setup.config.checkpoints.interval = Duration::from_secs(3_600);
+    setup.checkpoints = Some(disk);
+    let node = setup.start().await;
+    let options = setup::options(&node, &authority, Role::Operator).with::<purse::Actor>();
+    (node, Client::connect(options).await.unwrap())
+}
+
+async fn deposit(client: &Client, times: u32) {
+    for _ in 0..times {
+        client.ask(Key(0), purse::Message::Open { cents: 1 }).await.unwrap();
+    }
+}
+
+/// Makes a backup, restores it, and returns the cents of the first purse there.
+async fn backed_up_cents(client: &Client) -> i64 {
+    let folder = tempfile::tempdir().unwrap();
+    let (at, mut config) = (folder.path().join("backup"), config(&[]));
+    fetch(client, PATIENCE, &at, &mut |_, _| ()).await.unwrap();
+    config.node.data_dir = folder.path().join("restored");
+    verify(&at, &registry(), &mut |_, _| ()).unwrap().restore(&config, &RealNetwork, &mut |_, _| ()).unwrap();
+    let (_node, options) = start_on(&config.node.data_dir, registry(), &[]).await;
+    read(&Client::connect(options.with::<purse::Actor>()).await.unwrap(), 0).await.0
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_backup_contains_the_answered_asks_and_received_tells_of_a_fast_type() {
+    let (_node, client) = start_idle(Disk::new(), &[]).await;
+    deposit(&client, 5).await;
+    assert_eq!(backed_up_cents(&client).await, 5);
+    client.tell(Key(0), purse::Message::Take { cents: 2 }).await.unwrap();
+    client.flush().await.unwrap();
+    assert_eq!(backed_up_cents(&client).await, 7);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
+async fn on_a_full_disk_a_backup_fails_only_if_it_would_lack_answered_asks() {
+    let disk = Disk::new();
+    let (_node, client) = start_idle(disk.clone(), &[]).await;
+    deposit(&client, 5).await;
+    assert_eq!(backed_up_cents(&client).await, 5);
+    disk.fill_after(0);
+    client.tell(Key(1), purse::Message::Take { cents: 2 }).await.unwrap();
+    client.flush().await.unwrap();
+    assert_eq!(backed_up_cents(&client).await, 5);
+    assert!(disk.refused() > 0);
+
+    deposit(&client, 1).await;
+    let folder = tempfile::tempdir().unwrap();
+    let attempt =
+        async || fetch(&client, Duration::from_secs(1), folder.path(), &mut |_, _| ()).await.unwrap_err().to_string();
+    testkit::eventually("the cause", attempt, |why| why.contains("in no checkpoint") && why.contains("no space")).await;
+    assert_eq!(fs::read_dir(folder.path()).unwrap().count(), 0);
+    disk.make_room();
+    assert_eq!(backed_up_cents(&client).await, 6);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_backup_that_meets_damage_is_complete_and_reports_it() {
+    let disk = Disk::new();
+    let (node, client) = start_idle(disk.clone(), &["purse"]).await;
+    deposit(&client, 5).await;
+    lose_chunks(&*disk);
+    assert_eq!(backed_up_cents(&client).await, 5);
+    assert!(client.admin().disks().await.unwrap().scrubs[&1].found > 0);
+    until_repaired(&client, &node).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_table_of_damaged_checkpoints_is_complete() {
+    let disk = Disk::new();
+    let (_node, client) = start_idle(disk.clone(), &["purse"]).await;
+    deposit(&client, 5).await;
+    lose_chunks(&*disk);
+    let snapshot = client.snapshot_within(PATIENCE).await.unwrap();
+    assert_eq!(snapshot.table::<purse::Actor>().filter("cents = 5").count().await.unwrap(), 1);
 }
 
 struct Ran {

@@ -41,7 +41,7 @@ fn is_intact(disk: &dyn Blocks, name: &str) -> bool {
         && all.iter().all(|found| found.device != name || found.damage.is_none())
 }
 
-async fn until_repaired(client: &Client, node: &Node) {
+pub async fn until_repaired(client: &Client, node: &Node) {
     let number = node.cluster().unwrap().number();
     let scrub = async || match client.request(Request::Cluster(admin::Request::Disks), PATIENCE).await.unwrap() {
         Response::Cluster(admin::Response::Disks(mut disks)) => disks.scrubs.remove(&number).unwrap_or_default(),

@@ -39,6 +39,8 @@ struct Device {
     /// The cached size of the newest checkpoint's chain. Every commit needs this size and must not walk the chain to
     /// compute it.
     size: Option<ChainSize>,
+    /// The highest epoch in the newest checkpoint's chain whose read has failed.
+    suspect: Option<u64>,
 }
 
 /// The position of an intact checkpoint in its chain.
@@ -171,6 +173,11 @@ impl Catalog {
     /// Returns a checkpoint's chain, checked as far as is possible without reading chunks.
     pub(super) fn chain(&self, device: &str, epoch: u64) -> Result<Vec<Arc<Manifest>>, Error> {
         self.chain_until(device, epoch, None)
+    }
+
+    /// Returns the chain of a device's newest checkpoint, which is empty if the device has none.
+    pub(super) fn newest_chain(&self, device: &str) -> Result<Vec<Arc<Manifest>>, Error> {
+        self.newest(device).map_or(Ok(Vec::new()), |epoch| self.chain(device, epoch))
     }
 
     /// Like `chain`, but stops after the checkpoint `last` if the chain contains it.
@@ -311,6 +318,10 @@ impl Catalog {
         } else {
             device.changed();
         }
+        if manifest.base.is_none() {
+            // A compaction does not replace the increments that were committed meanwhile.
+            device.suspect.take_if(|suspect| *suspect <= manifest.epoch || over.contains_key(suspect));
+        }
         for epoch in over.keys() {
             device.epochs.remove(epoch);
         }
@@ -320,6 +331,22 @@ impl Catalog {
         self.set_failed(&manifest.device, manifest.epoch, false);
         over.extend(old.map(|entry| (manifest.epoch, entry.manifest)));
         over.into_values().flatten().for_each(|manifest| self.discard(manifest));
+    }
+
+    /// Records that a read of a checkpoint has failed. Returns whether the checkpoint is stored and counted as intact.
+    pub(super) fn suspect(&mut self, read: &Manifest) -> bool {
+        let is_stored = self.manifest(&read.device, read.epoch).is_ok_and(|stored| stored.set == read.set);
+        let Some(device) = self.devices.get_mut(&read.device).filter(|_| is_stored) else { return false };
+        let mut newer = device.epochs.range(read.epoch..).skip(1).filter_map(|(_, stored)| stored.manifest.as_ref());
+        if newer.all(|manifest| manifest.base.is_some()) {
+            device.suspect = device.suspect.max(Some(read.epoch));
+        }
+        true
+    }
+
+    pub(super) fn needs_full(&self, device: &str) -> bool {
+        let Some(Device { epochs, suspect, .. }) = self.devices.get(device) else { return false };
+        suspect.is_some() || epochs.last_key_value().is_some_and(|(_, newest)| newest.damage.is_some())
     }
 
     /// Marks a checkpoint as damaged, so that no new checkpoint uses it as a base.
@@ -339,6 +366,7 @@ impl Catalog {
         if device.epochs.last_key_value().is_some_and(|(newest, _)| *newest == epoch) {
             device.changed();
         }
+        device.suspect.take_if(|suspect| *suspect == epoch);
         if let Some(manifest) = device.epochs.remove(&epoch).and_then(|entry| entry.manifest) {
             self.discard(manifest);
         }

@@ -61,12 +61,7 @@ impl Checkpoints {
     /// `progress` receives the number of bytes processed, out of the chain's total. The callback may sleep to leave
     /// disk bandwidth for commits.
     pub fn compact(&self, device: &str, progress: &mut dyn FnMut(u64)) -> Result<Option<Compacted>, Error> {
-        let chain = {
-            // Read both under one lock: a concurrent commit may add a newer checkpoint and prune this one.
-            let catalog = hold(&self.0.catalog);
-            let newest = catalog.newest(device);
-            newest.map(|epoch| catalog.chain(device, epoch)).transpose()?.unwrap_or_default()
-        };
+        let chain = hold(&self.0.catalog).newest_chain(device)?;
         let mut compacted = None;
         if chain.len() > 1 {
             let newest = &chain[0];

@@ -32,6 +32,7 @@ mod replica;
 mod scan;
 mod schemas;
 pub(crate) mod scrub;
+mod suspect;
 mod tag;
 mod verify;
 
@@ -85,6 +86,7 @@ struct Store {
     /// Held while manifests are written to `blocks`, or removed.
     manifests: Mutex<()>,
     catalog: Mutex<Catalog>,
+    listener: Mutex<Option<suspect::Listener>>,
 }
 
 impl Checkpoints {

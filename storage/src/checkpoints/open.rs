@@ -44,7 +44,7 @@ impl Checkpoints {
         let devices: Vec<String> = catalog.devices().cloned().collect();
         let logs = Mutex::new(logs.into_iter().map(|log| (log.name().to_string(), Arc::new(log))).collect());
         let (manifests, catalog) = (Mutex::default(), Mutex::new(catalog));
-        let store = Store { blocks, log_files, logs, format, options, manifests, catalog };
+        let store = Store { blocks, log_files, logs, format, options, manifests, catalog, listener: Mutex::default() };
         // An interrupted removal may have left some checkpoints and not others. That is not damage.
         devices.iter().for_each(|device| store.prune(device));
         Ok(Checkpoints(Arc::new(store)))

@@ -62,10 +62,10 @@ impl Item {
 }
 
 impl Checkpoints {
-    /// Pins the checkpoint from which a device would recover now: its newest one that is not known to be damaged.
+    /// Pins a device's newest checkpoint.
     ///
     /// # Errors
-    /// If the disk fails, or an adoption is damaged.
+    /// If the disk fails, or an adoption or that checkpoint is known to be damaged. An older checkpoint would lack commits.
     pub fn pin(&self, device: &str) -> Result<Pinned, Error> {
         self.pin_after(device, None, 0)
     }
@@ -74,9 +74,9 @@ impl Checkpoints {
     /// after number `adopted`.
     ///
     /// # Errors
-    /// If the disk fails, or an adoption is damaged.
+    /// As for `pin`.
     pub fn pin_after(&self, device: &str, has: Option<Mark>, adopted: u64) -> Result<Pinned, Error> {
-        let chain = self.newest_chain(device);
+        let chain = hold(&self.0.catalog).newest_chain(device)?;
         let sendings = self.sendings_after(&chain, has);
         let adoptions: VecDeque<_> = self.adoptions_after(device, adopted)?.into();
         let carried: u64 = adoptions.iter().map(|(_, bytes)| bytes.len() as u64).sum();
@@ -90,7 +90,7 @@ impl Checkpoints {
 
     /// Returns the chain of a device's newest checkpoint that is not known to be damaged, or an empty chain if there is
     /// none.
-    fn newest_chain(&self, device: &str) -> Vec<Arc<Manifest>> {
+    fn newest_intact_chain(&self, device: &str) -> Vec<Arc<Manifest>> {
         let catalog = hold(&self.0.catalog);
         catalog.checkpoints(device).rev().find_map(|(epoch, _)| catalog.chain(device, *epoch).ok()).unwrap_or_default()
     }
@@ -109,7 +109,7 @@ impl Checkpoints {
         progress: &mut dyn FnMut(u64),
     ) -> Result<(), Error> {
         let copy = replica_name(device);
-        let chain = store.newest_chain(name);
+        let chain = store.newest_intact_chain(name);
         let mut replica = Replica::open(self, device)?;
         let (term, mut done) = (replica.term(), 0);
         let has = replica.hear(term)?;

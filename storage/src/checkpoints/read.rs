@@ -9,6 +9,7 @@ use rustc_hash::FxHashSet;
 use super::layout::{ABOUT, CHUNK_BYTES, CRC_BYTES, PartInfo, Place, chunk_key, chunk_name, unpack};
 use super::logged::{chunk_offset, logged_chunk_name};
 use super::{About, Damage, Error, Manifest, Part, Store};
+use crate::blocks;
 
 /// Selects the actor states that a visit of a chain includes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -19,7 +20,17 @@ pub enum States {
 }
 
 impl Store {
+    /// Reads and verifies a chunk. Damage makes the checkpoint [suspect](super::suspect).
     pub(super) fn chunk(&self, manifest: &Manifest, part: PartInfo, number: u32) -> Result<Vec<u8>, Error> {
+        self.try_chunk(manifest, part, number).inspect_err(|error| {
+            if let Error::Damaged(damage) = error {
+                self.suspect(manifest, damage);
+            }
+        })
+    }
+
+    /// Like `chunk`, for a caller that handles damage itself.
+    pub(super) fn try_chunk(&self, manifest: &Manifest, part: PartInfo, number: u32) -> Result<Vec<u8>, Error> {
         let damage = |what: String| {
             let part = Part::of(part.number).map_or("its metadata".into(), |part| part.to_string());
             let what = format!("chunk {number} of {part} {what}");
@@ -44,7 +55,11 @@ impl Store {
                 (name, Ok(Some(content[range.start as usize..range.end as usize].to_vec())))
             }
         };
-        let value = value.map_err(|error| damage(format!("cannot be read: {error}")))?;
+        let value = value.map_err(|error| match error {
+            // These say nothing about the stored data.
+            blocks::Error::DiskFull(_) | blocks::Error::Shortage { .. } => Error::Blocks(error),
+            error => damage(format!("cannot be read: {error}")).into(),
+        })?;
         Ok(unpack(&name, value.ok_or_else(|| damage("is missing".into()))?, length).map_err(damage)?)
     }
 

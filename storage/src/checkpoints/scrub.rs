@@ -114,10 +114,10 @@ impl ChainCheck {
             (self.part, self.chunk) = (0, 0);
             return Ok(0);
         };
-        let read = store.chunk(manifest, *part, self.chunk).or_else(|_| {
-            // `chunk` reports any failure as damage, even that of a full disk.
+        let read = store.try_chunk(manifest, *part, self.chunk).or_else(|_| {
+            // `try_chunk` reports a transient I/O error as damage too.
             store.read_value(&chunk_key(manifest.set, part.number, self.chunk))?;
-            store.chunk(manifest, *part, self.chunk)
+            store.try_chunk(manifest, *part, self.chunk)
         });
         match read {
             Ok(chunk) => {

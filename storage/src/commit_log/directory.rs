@@ -125,7 +125,15 @@ impl LogFiles for Directory {
     fn read(&self, file: FileId, range: Range<u64>) -> Result<Vec<u8>, Error> {
         let open = self.open(file, false)?;
         let mut bytes = vec![0; (range.end - range.start) as usize];
-        open.file.read_exact_at(&mut bytes, range.start).map_err(io_at("read", &open.path))?;
+        let mut done = 0;
+        while done < bytes.len() {
+            match open.file.read_at(&mut bytes[done..], range.start + done as u64) {
+                Ok(0) => bytes.truncate(done),
+                Ok(read) => done += read,
+                Err(error) if error.kind() == ErrorKind::Interrupted => {}
+                Err(error) => return Err(io_at("read", &open.path)(error)),
+            }
+        }
         Ok(bytes)
     }
 

@@ -132,6 +132,14 @@ pub(crate) struct Writer<'a> {
 pub(crate) struct Window {
     start: Option<(FileId, u64)>,
     bytes: Vec<u8>,
+    is_cached: bool,
+}
+
+impl Window {
+    /// Returns a window that sees the bytes that readers see, which may come from a cache.
+    pub fn cached() -> Window {
+        Window { is_cached: true, ..Window::default() }
+    }
 }
 
 /// Opens all logs, and passes their records to `each` with the name of their log.
@@ -315,7 +323,8 @@ pub(crate) fn check(files: &dyn LogFiles, location: &Location, window: &mut Wind
     let start = match window.start.filter(covers) {
         Some((_, start)) => start,
         None => {
-            window.bytes = files.read_uncached(file, offset..end.max(offset + CHECK_BYTES_MIN))?;
+            let range = offset..end.max(offset + CHECK_BYTES_MIN);
+            window.bytes = if window.is_cached { files.read(file, range) } else { files.read_uncached(file, range) }?;
             window.start.insert((file, offset)).1
         }
     };

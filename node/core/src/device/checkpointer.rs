@@ -81,6 +81,8 @@ pub(crate) struct Checkpointer {
     /// Held while a checkpoint is taken, and while a host's term begins.
     pub one: Arc<tokio::sync::Mutex<()>>,
     pub next_epoch: AtomicU64,
+    /// A backup waits for this epoch, so the device must reach it even if it is idle.
+    pub(super) wanted_epoch: AtomicU64,
     /// Set while output that was held for a checkpoint has left the gateway but has not been delivered yet.
     pub(super) releasing: AtomicBool,
     /// A requested cut that has not arrived completely: the term of the host that was asked, and the cut's epoch.
@@ -146,6 +148,7 @@ impl Checkpointer {
             stale: Arc::new(AtomicBool::new(stale)),
             one: Arc::default(),
             next_epoch: AtomicU64::new(options.newest + 1),
+            wanted_epoch: AtomicU64::new(0),
             compactor: options.copies.as_ref().map_or_else(
                 || Compactor::new(options.store.clone(), options.jobs.clone(), &stored_as),
                 |copies| copies.compactor.clone(),
@@ -164,6 +167,11 @@ impl Checkpointer {
             releasing: AtomicBool::new(false),
             sweeping: Arc::default(),
         }
+    }
+
+    /// Returns whether the stored chain is damaged, so that a full checkpoint must replace it.
+    pub(super) fn needs_full(&self) -> bool {
+        self.options.store.needs_full(&self.stored_as)
     }
 
     /// After a snapshot, starts removing some of the data of obsolete checkpoints, concurrently with the next
@@ -232,16 +240,17 @@ impl Device {
                 return;
             }
             let began = Instant::now();
-            // Skip the checkpoint if nothing has happened since the last one. There are two exceptions: output that was
-            // held during the last checkpoint waits for this one, and after a failed attempt the disk must prove that
-            // it accepts checkpoints again.
+            // Skip the checkpoint if nothing has happened since the last one, unless held output or a backup waits for
+            // it, it replaces a damaged chain, or the disk must prove after a failure that it accepts checkpoints again.
             let now = self.activity();
-            let (holds, waits) = {
+            let (is_awaited, waits) = {
                 let gateway = self.gateway.lock();
-                (gateway.journal.holds_output(), gateway.waits_for_decision())
+                let is_wanted = gateway.journal.epoch() < checkpointer.wanted_epoch.load(SeqCst);
+                (is_wanted || gateway.journal.holds_output(), gateway.waits_for_decision())
             };
             let is_refused = checkpointer.refused.lock().is_some();
-            if !self.is_running() || waits || (last == Some(now) && !holds && !is_refused) {
+            let is_needed = last != Some(now) || is_awaited || is_refused || checkpointer.needs_full();
+            if !self.is_running() || waits || !is_needed {
                 continue;
             }
             match self.checkpoint(&*outlet).await {

@@ -1,15 +1,21 @@
-//! A device's support for table snapshots: it makes a checkpoint that is cut in step with other devices, and pins its
-//! last committed checkpoint.
+//! A device's support for tables and backups: it makes their checkpoints, and pins its last committed checkpoint.
+
+use std::sync::atomic::Ordering::SeqCst;
+use std::time::Duration;
 
 use ringhold_cluster::failpoint;
 use ringhold_storage::checkpoints::{Chain, History};
 use tokio::sync::{OwnedMutexGuard, oneshot};
+use tokio::time::{Instant, sleep};
 
 use super::checkpointer::Error;
 use super::quiesce::Holding;
 use super::{Device, Outlet};
 use crate::membership::shards::ShardSet;
 use crate::runtime::failpoint::Failpoint;
+
+/// How often a backup checks whether its checkpoint is committed.
+const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 /// A committed checkpoint of a device.
 pub(crate) struct Committed {
@@ -19,6 +25,37 @@ pub(crate) struct Committed {
 }
 
 impl Device {
+    /// Waits until an undamaged checkpoint contains every message that the device has received. A device that cannot commit
+    /// passes if its last checkpoint covers all of its replies.
+    ///
+    /// # Errors
+    /// The reason why replies of `fast` types are still not covered after `limit`, or cannot be.
+    pub(crate) async fn flush(&self, limit: Duration) -> Result<(), String> {
+        let (checkpointer, until) = (self.checkpointing.required(), Instant::now() + limit);
+        let (needed, wanted) = {
+            let gateway = self.gateway.lock();
+            let needed = gateway.journal.covering_epoch();
+            (needed, if gateway.retained_bytes() > 0 { checkpointer.next_epoch.load(SeqCst) } else { needed })
+        };
+        checkpointer.wanted_epoch.fetch_max(wanted, SeqCst);
+        loop {
+            let epoch = self.gateway.lock().journal.epoch();
+            if epoch >= wanted && !checkpointer.needs_full() {
+                return Ok(());
+            }
+            let stopped = || (!self.is_running() || self.is_retired()).then(|| "it is not running".into());
+            let late =
+                || (Instant::now() >= until).then(|| format!("it has committed nothing for {} s", limit.as_secs()));
+            if let Some(why) = self.commits_nothing().or_else(stopped).or_else(late) {
+                return if epoch >= needed { Ok(()) } else { Err(why) };
+            }
+            if !self.checkpointing.is_busy() {
+                self.checkpointing.hurry();
+            }
+            sleep(POLL_INTERVAL).await;
+        }
+    }
+
     /// Makes a checkpoint, and holds all output from before the cut until `flow` resolves. Calls `is_cut` in between.
     /// `_one` is the guard of [`Checkpointing::hold`](super::Checkpointing::hold).
     pub(crate) async fn checkpoint_in_step(

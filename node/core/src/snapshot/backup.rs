@@ -4,7 +4,7 @@
 //! and `Release`. If it shows that a device now runs on another node or in another term, the backup is aborted. No shard moves
 //! meanwhile, because a move needs the nodes that run the devices, and all of them are held.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use ringhold_cluster::state::{DeviceNumber, NodeNumber, State};
@@ -22,7 +22,7 @@ const CALL_TIMEOUT: Duration = Duration::from_secs(3);
 const _: () = assert!(IDLE_TIMEOUT.as_secs() < CALL_TIMEOUT.as_secs());
 /// How long reading a part may take.
 const PART_TIMEOUT: Duration = Duration::from_secs(5);
-/// The pause before another attempt while shards are moving.
+/// The least pause before another attempt.
 const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 /// The longest that a backup may take to begin.
 const BEGIN_TIMEOUT_MAX: Duration = Duration::from_secs(30);
@@ -37,32 +37,37 @@ impl Snapshots {
     async fn attempt_backups(&self, within: Duration) -> Result<BackupBegun, Failed> {
         let cluster = &self.router.cluster;
         // Check for a quorum first: without one no device commits anything, and each would merely seem slow.
-        let state = cluster.control().read(CALL_TIMEOUT.min(within / 2)).await.map_err(no_quorum)?;
-        let nodes = state.devices.values().map(|device| device.node);
-        let nodes: BTreeSet<NodeNumber> = nodes.filter(|node| cluster.has_taken_part(&state, *node)).collect();
         let until = Instant::now() + within;
+        cluster.control().read(CALL_TIMEOUT.min(within / 2)).await.map_err(no_quorum)?;
+        let mut earlier = None;
         loop {
-            let mut round = Round::new(self.random_id(), Purpose::Backup, nodes.iter().copied());
-            let failed = match timeout_at(until, self.attempt_backup(&mut round)).await {
+            let (state, mut held_since) = (cluster.state(), None);
+            let nodes = state.devices.values().map(|device| device.node);
+            let nodes = nodes.filter(|node| cluster.has_taken_part(&state, *node));
+            let mut round = Round::new(self.random_id(), Purpose::Backup, nodes);
+            let failed = match timeout_at(until, self.attempt_backup(&mut round, &mut held_since)).await {
                 Ok(Ok(begun)) => return Ok(begun),
                 Ok(Err(failed)) => failed,
-                Err(_) => {
+                Err(_) => earlier.unwrap_or_else(|| {
                     let why = format!("not all nodes were ready for it within {} ms; try again", within.as_millis());
                     Failed::new(Code::Unavailable, why)
-                }
+                }),
             };
             self.close_everywhere(round.id, Purpose::Backup);
-            // Automatic moves are brief, and the balancer starts no new one during a backup.
-            if failed.code() != Code::ShardsMoving || Instant::now() + RETRY_INTERVAL + IDLE_TIMEOUT >= until {
+            // Moves, failovers and repairs end soon. Devices rest for as long as their commits were blocked.
+            let pause = held_since.map_or(Duration::ZERO, |since| since.elapsed()).max(RETRY_INTERVAL);
+            if matches!(failed.code(), Code::NoCheckpoints | Code::Internal) || Instant::now() + pause >= until {
                 return Err(failed);
             }
-            sleep(RETRY_INTERVAL).await;
+            earlier = Some(failed);
+            sleep(pause).await;
         }
     }
 
-    async fn attempt_backup(&self, round: &mut Round) -> Result<BackupBegun, Failed> {
-        let (cluster, began) = (&self.router.cluster, Instant::now());
-        for step in [Step::Still, Step::Hold, Step::Pin] {
+    async fn attempt_backup(&self, round: &mut Round, held_since: &mut Option<Instant>) -> Result<BackupBegun, Failed> {
+        self.step_everywhere(round, Step::Still).await?;
+        let (cluster, began) = (&self.router.cluster, *held_since.insert(Instant::now()));
+        for step in [Step::Hold, Step::Pin] {
             self.step_everywhere(round, step).await?;
         }
         let pinned: BTreeMap<NodeNumber, Vec<PinnedDevice>> =

@@ -4,7 +4,7 @@
 //!
 //! | step | each node | blocked afterwards | tables | backups |
 //! |---|---|---|---|---|
-//! | `Still` | stops shard moves, and waits for checkpoints in progress | moves | yes | yes |
+//! | `Still` | stops shard moves, and waits for checkpoints in progress; for a backup, it first commits what it has answered | moves | yes | yes |
 //! | `Hold` | lets no checkpoint begin | also commits | yes | yes |
 //! | `Cut` | holds the output of its devices, and then cuts them | also the replies of `fast` types | yes | |
 //! | `Pin` | pins the newest checkpoint of each device; after a cut, it first commits that and resumes | | yes | yes |
@@ -15,7 +15,7 @@
 //!
 //! **Why a backup needs no cut.** Nothing becomes durable between the last answer to `Hold` and the first `Release`. The pinned
 //! checkpoints are therefore the state after a simultaneous power failure of all machines, from which any cluster recovers
-//! (`docs/recovery.md`). Since it writes nothing, a backup also works when a disk is full or a device has failed.
+//! (`docs/recovery.md`). If the last checkpoints cover all replies, a backup also works when a disk is full or a device has failed.
 //!
 //! | idea | file |
 //! |---|---|

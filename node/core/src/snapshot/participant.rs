@@ -12,12 +12,12 @@ use ringhold_cluster::state::{DeviceNumber, ranges};
 use ringhold_wire::wire::{Code, Failed, compat};
 use tokio::sync::{OwnedMutexGuard, OwnedRwLockWriteGuard, watch};
 use tokio::task::JoinSet;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use super::Snapshots;
 use super::pins::Pins;
-use crate::device::Device;
 use crate::device::snapshot::Committed;
+use crate::device::{Device, checkpointer};
 use crate::membership::{PinnedDevice, Purpose, Reached, SnapshotStep as Step, StepReached};
 
 /// How long a request for a step waits. If the step takes longer, the coordinator asks again.
@@ -35,6 +35,10 @@ const CUT_TIMEOUT: Duration = Duration::from_millis(500);
 pub(super) const PIN_TIMEOUT: Duration = Duration::from_secs(30);
 /// The longest that a backup blocks commits on a node.
 const BACKUP_TIMEOUT: Duration = Duration::from_secs(5);
+/// How long a backup's `Still` blocks anything while other nodes make their checkpoints.
+const STILL_TIMEOUT: Duration = Duration::from_secs(1);
+/// How much of a device's chain is verified for a table. This bounds the delay of a snapshot.
+const VERIFIED_BYTES_MAX: u64 = 256 << 20;
 
 pub(super) const MOVES: &str = "shards are moving, or actors are being imported or deleted";
 
@@ -137,14 +141,8 @@ struct Participant {
 impl Participant {
     async fn run(mut self) {
         let outcome = match self.purpose {
-            Purpose::Table => self.take_steps().await,
-            Purpose::Backup => timeout(BACKUP_TIMEOUT, self.take_steps()).await.unwrap_or_else(|_| {
-                tracing::warn!(
-                    "a backup was not released within {} s: devices resume checkpoints",
-                    BACKUP_TIMEOUT.as_secs()
-                );
-                Err(unavailable("the node resumed checkpoints before all nodes had pinned theirs: try again"))
-            }),
+            Purpose::Table => self.take_steps_for_table().await,
+            Purpose::Backup => self.take_steps_for_backup().await,
         };
         let Participant { node, id, mut asked, report, checkpoints, .. } = self;
         if let Err(failed) = outcome {
@@ -160,22 +158,62 @@ impl Participant {
         node.pins.garbage.add(report);
     }
 
-    async fn take_steps(&mut self) -> Result<(), Failed> {
-        let moves = self.stop_moves().await?;
-        let idle = self.hold(self.devices(), IDLE_TIMEOUT, SLOW_CHECKPOINT).await?;
+    async fn take_steps_for_table(&mut self) -> Result<(), Failed> {
+        let (moves, idle) = self.become_still().await?;
         self.advance(Step::Still, Step::Hold).await?;
-        match self.purpose {
-            Purpose::Table => {
-                let held = self.hold(idle, HOLD_TIMEOUT, Duration::ZERO).await?;
-                self.advance(Step::Hold, Step::Cut).await?;
-                self.cut_and_pin(held, moves).await
-            }
-            Purpose::Backup => {
-                let held = self.hold(idle, IDLE_TIMEOUT, Duration::ZERO).await?;
-                self.advance(Step::Hold, Step::Pin).await?;
-                self.pin_and_release(held, moves).await
-            }
+        let held = self.hold(idle, HOLD_TIMEOUT, Duration::ZERO).await?;
+        self.advance(Step::Hold, Step::Cut).await?;
+        self.cut_and_pin(held, moves).await
+    }
+
+    async fn take_steps_for_backup(&mut self) -> Result<(), Failed> {
+        let mut asked = self.asked.clone();
+        tokio::select! {
+            biased;
+            flushed = self.flush() => flushed?,
+            _ = asked.wait_for(|_| false) => return Err(unavailable("the backup was cancelled")),
         }
+        let mut began = Instant::now();
+        let mut still = self.become_still().await?;
+        if let Ok(requested) = timeout(STILL_TIMEOUT, self.advance(Step::Still, Step::Hold)).await {
+            requested?;
+        } else {
+            drop(still);
+            self.advance(Step::Still, Step::Hold).await?;
+            began = Instant::now();
+            still = self.become_still().await?;
+        }
+        let (moves, idle) = still;
+        let pin = async {
+            let held = self.hold(idle, IDLE_TIMEOUT, Duration::ZERO).await?;
+            self.advance(Step::Hold, Step::Pin).await?;
+            self.pin_and_release(held, moves).await
+        };
+        timeout_at(began + BACKUP_TIMEOUT, pin).await.unwrap_or_else(|_| {
+            tracing::warn!(
+                "a backup was not released within {} s: devices resume checkpoints",
+                BACKUP_TIMEOUT.as_secs()
+            );
+            Err(unavailable("the node resumed checkpoints before all nodes had pinned theirs: try again"))
+        })
+    }
+
+    /// Commits everything that the devices have answered.
+    async fn flush(&self) -> Result<(), Failed> {
+        let flush = |(device, _): HeldDevice| async move {
+            device.flush(PIN_TIMEOUT).await.map_err(|why| {
+                unavailable(format!(
+                    "device `{}` has answered messages that are in no checkpoint, and {why}",
+                    device.name
+                ))
+            })
+        };
+        self.devices().into_iter().map(flush).collect::<JoinSet<_>>().join_all().await.into_iter().collect()
+    }
+
+    /// Stops shard moves, and waits for the checkpoints in progress.
+    async fn become_still(&self) -> Result<(OwnedRwLockWriteGuard<()>, Vec<HeldDevice>), Failed> {
+        Ok((self.stop_moves().await?, self.hold(self.devices(), IDLE_TIMEOUT, SLOW_CHECKPOINT).await?))
     }
 
     /// Reports that a step is complete, and waits until the coordinator requests the next one.
@@ -183,6 +221,7 @@ impl Participant {
         self.report.send_modify(|progress| progress.step = Some(reached));
         // The time that other nodes may take for the previous step, and a margin.
         let limit = match (self.purpose, next) {
+            (Purpose::Backup, Step::Hold) => PIN_TIMEOUT,
             (Purpose::Backup, _) | (_, Step::Release) => BACKUP_TIMEOUT,
             (Purpose::Table, Step::Still | Step::Hold) => IDLE_TIMEOUT + Duration::from_secs(3),
             (Purpose::Table, Step::Cut) => HOLD_TIMEOUT + Duration::from_secs(1),
@@ -283,7 +322,7 @@ impl Participant {
                 let flow = async move { _ = flows.changed().await };
                 let made = device.checkpoint_in_step(&guard, &*router, is_cut, flow).await;
                 let pinned = match made {
-                    Ok(()) => on(&*jobs, move || device.committed(&guard)).await,
+                    Ok(()) => on(&*jobs, move || pin_verified(&device, guard)).await,
                     Err(why) => Err(why),
                 };
                 let pinned = pinned.map_err(|why| format!("its checkpoint failed: {why}"));
@@ -348,6 +387,15 @@ impl Participant {
         self.report.send_modify(|progress| progress.step = Some(Step::Release));
         Ok(())
     }
+}
+
+/// Pins a device's last checkpoint, and verifies it while the device commits again. A reader could not replace a damaged
+/// checkpoint, but the coordinator's next attempt does.
+fn pin_verified(device: &Device, guard: OwnedMutexGuard<()>) -> Result<Option<Committed>, checkpointer::Error> {
+    let Some(committed) = device.committed(&guard)? else { return Ok(None) };
+    drop(guard);
+    committed.chain.verify(VERIFIED_BYTES_MAX)?;
+    Ok(Some(committed))
 }
 
 fn unavailable(why: impl Into<String>) -> Failed {

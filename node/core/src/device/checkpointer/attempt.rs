@@ -164,7 +164,8 @@ impl Checkpointer {
         // If the workers cannot switch shards, the leaving shards are extracted from a full cut.
         let switches = device.serving.lock().switches;
         let leaving = switch.as_mut().and_then(|switch| switch.leaving.take());
-        let whole = *self.whole_next.lock() || self.stale.load(SeqCst) || (leaving.is_some() && !switches);
+        let whole =
+            *self.whole_next.lock() || self.stale.load(SeqCst) || self.needs_full() || (leaving.is_some() && !switches);
         let may_amend = self.options.copies.as_ref().is_none_or(|copies| copies.all_read_amendments());
         let cut_us = device.network.steady_us();
         let (epoch, base, ring_pairs, down) = {
@@ -189,7 +190,7 @@ impl Checkpointer {
             // commits.
             *self.open.lock() = Some((gateway.link().term(), epoch));
             *self.whole_next.lock() = true;
-            gateway.journal.expect_checkpoint(began, self.figures.lock().took);
+            gateway.journal.expect_checkpoint(epoch, began, self.figures.lock().took);
             gateway.clients().begin_checkpoint((may_amend && !whole).then_some(base));
             (epoch, (!whole).then_some(base), gateway.link().ring_pairs(), down)
         };

@@ -48,6 +48,10 @@ pub struct Journal {
     /// One log for each ring pair in the segment, or none if the device makes no checkpoints.
     logs: Vec<RingLog>,
     pace: Pace,
+    /// The epoch of the last cut that was requested.
+    requested: u64,
+    /// The value of `requested` when the last reply left without waiting for its checkpoint.
+    answered_after: Option<u64>,
     /// A cut whose checkpoint is being made durable.
     closing: Option<Closing>,
     hold: Hold,
@@ -142,7 +146,7 @@ impl Journal {
     /// Creates the journal of a device with `rings` ring pairs. Without `retention`, the device makes no checkpoints.
     pub(super) fn new(retention: Option<Retention>, rings: usize) -> Journal {
         let Some(retention) = retention else { return Journal::default() };
-        Journal { retention, logs: empty_logs(rings), ..Journal::default() }
+        Journal { requested: retention.epoch, retention, logs: empty_logs(rings), ..Journal::default() }
     }
 
     /// Whether the device makes checkpoints.
@@ -156,10 +160,15 @@ impl Journal {
         self.retention.epoch
     }
 
+    /// Returns the lowest epoch of a checkpoint that is certain to cover all replies that have left.
+    pub fn covering_epoch(&self) -> u64 {
+        self.answered_after.map_or(0, |requested| requested + 1)
+    }
+
     /// Makes the next host start from an amendment of the last checkpoint. The current host must exit before its next
     /// cut.
     pub fn continue_from(&mut self, epoch: u64) {
-        self.retention.epoch = epoch;
+        (self.retention.epoch, self.requested) = (epoch, epoch.max(self.requested));
     }
 
     /// Pushes a message into a ring and retains it. The ring counts as full while earlier messages wait to be replayed.
@@ -281,6 +290,8 @@ impl Journal {
             self.is_on() && (self.hold != Hold::Committed || self.is_committed(header) || leaves(moving, header));
         if holds {
             self.logs[ring].held.push_back(Held { in_ring, header: *header, payload: payload.to_vec() });
+        } else if !header.is(Kind::Tell) {
+            self.answered_after = Some(self.requested);
         }
         holds
     }
@@ -333,9 +344,11 @@ impl Journal {
         }
         for ring in 0..self.logs.len() {
             for held in std::mem::take(&mut self.logs[ring].held) {
-                match leaves(moving, &held.header) || self.is_committed(&held.header) {
-                    true => self.logs[ring].held.push_back(held),
-                    false => release(&held.header, &held.payload),
+                if leaves(moving, &held.header) || self.is_committed(&held.header) {
+                    self.logs[ring].held.push_back(held);
+                } else {
+                    self.answered_after = Some(self.requested);
+                    release(&held.header, &held.payload);
                 }
             }
         }
@@ -366,8 +379,9 @@ impl Journal {
         self.held().next().is_none() && self.unnumbered.is_empty() && self.closing.is_none()
     }
 
-    /// Records that a checkpoint begins, and how long the previous one took.
-    pub fn expect_checkpoint(&mut self, now: Instant, last_took: Duration) {
+    /// Records that the checkpoint of this epoch begins, and how long the previous one took.
+    pub fn expect_checkpoint(&mut self, epoch: u64, now: Instant, last_took: Duration) {
+        self.requested = epoch;
         self.pace.expect(now, last_took);
     }
 

@@ -2,7 +2,7 @@
 //!
 //! A scrub checks the files of the checkpoints and of the Raft log, and then the checkpoints of each device and
 //! replica. It accesses the stores only through [`ringhold_storage::scrub`]. Damaged targets are checked again, with a
-//! backoff, until they are intact.
+//! backoff, until they are intact. Damage that any other reader meets becomes such a target too.
 
 mod repair;
 mod report;
@@ -16,6 +16,7 @@ use ringhold_cluster::jobs::{Jobs, on};
 use ringhold_storage::checkpoints::{Checkpoints, Error, replica_name};
 use ringhold_storage::scrub::{Files, Findings};
 use ringhold_wire::backoff::Backoff;
+use tokio::sync::watch;
 use tokio::time::{Instant, sleep, sleep_until};
 
 use super::{Device, Outlet};
@@ -65,18 +66,32 @@ impl Scrubber {
     /// Scrubs for as long as the node runs.
     pub async fn run(self) {
         self.report.start();
+        let (met, mut has_met) = watch::channel(());
+        let report = self.report.clone();
+        self.store.on_damage(move |damage| {
+            if report.set_damaged(&Target::Chain(damage.device.clone()), &damage.to_string()) {
+                met.send_replace(());
+            }
+        });
         let mut due = Instant::now() + self.interval.min(FIRST_DELAY_MAX);
         let mut retries = 0;
         loop {
-            if self.report.damaged().is_empty() {
+            let wake = if self.report.damaged().is_empty() {
                 retries = 0;
-                sleep_until(due).await;
+                due
             } else {
-                sleep_until(due.min(Instant::now() + BACKOFF.after(retries, 0.0))).await;
+                let backoff = BACKOFF.after(retries, 0.0);
                 retries = retries.saturating_add(1);
-            }
+                due.min(Instant::now() + backoff)
+            };
+            // The files come first, because sled would drop a repair that follows a damaged record.
+            let files = tokio::select! {
+                biased;
+                Ok(()) = has_met.changed() => Some(Target::CheckpointFiles),
+                () = sleep_until(wake) => None,
+            };
             if Instant::now() < due {
-                self.scrub(self.report.damaged().into_iter().collect()).await;
+                self.scrub(self.report.damaged().into_iter().chain(files).collect()).await;
             } else if self.scrub(self.all_targets()).await {
                 self.report.complete();
                 due = Instant::now() + self.interval;

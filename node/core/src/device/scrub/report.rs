@@ -47,13 +47,15 @@ impl ScrubReport {
         self.0.lock().bytes += bytes;
     }
 
-    /// Records damage, or a new description of known damage.
-    pub(super) fn set_damaged(&self, target: &Target, description: &str) {
+    /// Records damage, or a new description of known damage. Returns whether the damage is new.
+    pub(super) fn set_damaged(&self, target: &Target, description: &str) -> bool {
         let mut results = self.0.lock();
-        if results.unrepaired.insert(target.clone(), description.into()).is_none() {
+        let is_new = results.unrepaired.insert(target.clone(), description.into()).is_none();
+        if is_new {
             results.found += 1;
             tracing::error!("scrubbing found damage: {description}");
         }
+        is_new
     }
 
     /// Records that a target is intact, which counts as a repair if it was damaged.

@@ -13,7 +13,7 @@ mod files;
 mod manifest;
 
 use std::collections::{BTreeMap, VecDeque};
-use std::fs::File;
+use std::fs::{self, File};
 use std::io::{self, BufWriter, Write};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -101,17 +101,33 @@ pub async fn fetch_into<F: Future<Output = Result<wire::Response, client::Error>
     release: &str,
     timeout: Duration,
     directory: &Path,
-    progress: impl FnMut(u64, u64),
+    mut progress: impl FnMut(u64, u64),
 ) -> Result<Contents, Error> {
     // Slightly less than the client waits, so that the answer arrives in time.
     let within_ms = (timeout.as_millis() * 9 / 10).try_into().unwrap_or(u64::MAX);
-    let wire::Response::Cluster(Response::BackupBegun(begun)) = send(Request::BackUp { within_ms }, timeout).await?
-    else {
-        return Err(protocol("unexpected response"));
+    let mut restarts = 0;
+    let (begun, sums) = loop {
+        let wire::Response::Cluster(Response::BackupBegun(begun)) =
+            send(Request::BackUp { within_ms }, timeout).await?
+        else {
+            return Err(protocol("unexpected response"));
+        };
+        let sums = download(|request| send(request, timeout), &begun, directory, &mut progress).await;
+        let _ = send(Request::EndBackup { id: begun.id }, END_TIMEOUT).await;
+        match sums {
+            // Each attempt may find the damage of another device.
+            Err(error) if has_lost_pin(&error) && restarts <= begun.devices.len() => {
+                tracing::warn!("the backup starts over: {error}");
+                restarts += 1;
+                for path in begun.devices.iter().map(|device| directory.join(file_of(device.device))) {
+                    if path.exists() {
+                        fs::remove_file(&path).map_err(io_at("delete", &path))?;
+                    }
+                }
+            }
+            sums => break (begun, sums?),
+        }
     };
-    let sums = download(|request| send(request, timeout), &begun, directory, progress).await;
-    let _ = send(Request::EndBackup { id: begun.id }, END_TIMEOUT).await;
-    let sums = sums?;
     let state = Output::create(directory.join(STATE), AGREED)?.put(begun.state.clone()).await?.end().await?;
     let contents = describe(&begun, release, state, &sums)?;
     let mut manifest = create_private(&directory.join(CONTENTS))?;
@@ -119,6 +135,11 @@ pub async fn fetch_into<F: Future<Output = Result<wire::Response, client::Error>
     let written = blocking(move || manifest.write_all(text.as_bytes()).and_then(|()| manifest.sync_all())).await;
     written.map_err(io_at("write", &directory.join(CONTENTS)))?;
     Ok(contents)
+}
+
+/// Returns whether a pinned checkpoint is damaged, or its node is gone. The cluster then repairs the checkpoint or fails over.
+fn has_lost_pin(error: &Error) -> bool {
+    matches!(error.code(), Code::Storage | Code::Unavailable | Code::NotFound)
 }
 
 /// Downloads the files of all devices. The nodes take turns part by part, so that no node's pin expires for lack of requests.
