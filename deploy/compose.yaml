@@ -50,7 +50,7 @@ services:
   node-1:
     <<: *node
     hostname: node-1
-    volumes: [node-1:/var/lib/ringhold]
+    volumes: [node-1:/var/lib/ringhold, scratch:/var/tmp]
     command: ["node", "start", "--listen", "127.0.0.1:7420", "--data-dir", "/var/lib/ringhold"]
     healthcheck:
       <<: *check
@@ -88,7 +88,7 @@ services:
   node-2:
     <<: *node
     hostname: node-2
-    volumes: [node-2:/var/lib/ringhold, tokens:/tokens:ro]
+    volumes: [node-2:/var/lib/ringhold, tokens:/tokens:ro, scratch:/var/tmp]
     entrypoint: ["/bin/sh", "-c"]
     command:
       - |
@@ -102,7 +102,7 @@ services:
   node-3:
     <<: *node
     hostname: node-3
-    volumes: [node-3:/var/lib/ringhold, tokens:/tokens:ro]
+    volumes: [node-3:/var/lib/ringhold, tokens:/tokens:ro, scratch:/var/tmp]
     entrypoint: ["/bin/sh", "-c"]
     command:
       - |
@@ -140,4 +140,6 @@ volumes:
   node-1:
   node-2:
   node-3:
+  # For temporary copies of backups, because /tmp is in memory.
+  scratch:
   tokens:

@@ -2,10 +2,11 @@
 //!
 //! Until [`Blocks::sync`] has returned, a power failure may lose any of the writes, independently and in any order.
 //! Synced writes are never lost. [`Sled`] implements this guarantee on a disk, [`Reopening`] reopens that store after a
-//! disk failure, and [`InMemory`] needs no disk.
+//! disk failure, [`ReadOnly`] leaves it unchanged, and [`InMemory`] needs no disk.
 
 mod memory;
 mod on_sled;
+mod read_only;
 mod reopening;
 #[cfg(test)]
 mod tests;
@@ -19,6 +20,7 @@ use crate::shortage::Shortage;
 pub use memory::InMemory;
 pub use on_sled::Sled;
 pub(crate) use on_sled::{damaged, io_at, read_uncached, unreadable};
+pub use read_only::ReadOnly;
 pub use reopening::Reopening;
 
 /// The maximum size of a value.

@@ -19,12 +19,14 @@
 //! plane. They are upgraded to version 3, which changes only the version number. An older build then refuses the
 //! directory, instead of silently restarting the actors from nothing or running shards that have moved.
 
+use std::ffi::OsString;
 use std::fs::{self, DirBuilder, File, OpenOptions, Permissions, TryLockError};
 use std::io::{self, ErrorKind, Read, Write};
 use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use ringhold_backup::INCOMPLETE_PREFIX;
 use uuid::Uuid;
 
 use crate::opening::wait_until_closed;
@@ -35,7 +37,8 @@ pub const VERSION: u32 = 3;
 /// The versions without a control plane or without checkpoints. They are otherwise the same.
 const VERSIONS_BEFORE: std::ops::RangeInclusive<u32> = 1..=2;
 
-const VERSION_FILE: &str = "VERSION";
+/// A directory without this file is not a data directory yet.
+pub const VERSION_FILE: &str = "VERSION";
 const LOCK_FILE: &str = "LOCK";
 const NODE_ID_FILE: &str = "NODE_ID";
 const PROBE_FILE: &str = "PROBE";
@@ -54,7 +57,7 @@ pub struct DataFolder {
     path: PathBuf,
     node_id: Uuid,
     /// Kept open for its lock, which the system releases however the process exits.
-    _lock: File,
+    _lock: Option<File>,
 }
 
 /// Why a data directory cannot be used. Nothing in it was changed.
@@ -135,7 +138,19 @@ impl DataFolder {
         }
         let node_id = read_node_id(path)?;
         complete_replacement(path)?;
-        Ok(DataFolder { path: path.clone(), node_id, _lock: lock })
+        Ok(DataFolder { path: path.clone(), node_id, _lock: Some(lock) })
+    }
+
+    /// Opens an existing directory without changing it, also on a read-only file system. No node can use it meanwhile.
+    pub fn inspect(path: &Path) -> Result<DataFolder, Error> {
+        let path = fs::canonicalize(path).map_err(at("resolve", path))?;
+        let lock_path = path.join(LOCK_FILE);
+        let lock = match File::open(&lock_path) {
+            Err(error) if error.kind() == ErrorKind::NotFound => None,
+            file => Some(acquire(&path, file.map_err(at("open", &lock_path))?, File::try_lock_shared)?),
+        };
+        read_version(&path)?.ok_or_else(|| Error::NotOurs(path.clone()))?;
+        Ok(DataFolder { node_id: read_node_id(&path)?, path, _lock: lock })
     }
 
     /// Checks whether a directory can be opened, without changing anything. A missing directory passes, because it can
@@ -246,9 +261,15 @@ fn create(path: &Path) -> Result<(), Error> {
 
 /// Returns whether a directory without a version is still empty. Fails if it contains another program's files.
 fn is_new(path: &Path) -> Result<bool, Error> {
+    let names = fs::read_dir(path).and_then(|entries| entries.map(|entry| Ok(entry?.file_name())).collect());
+    let names: Vec<OsString> = names.map_err(at("list", path))?;
+    if names.iter().any(|name| name.to_string_lossy().starts_with(INCOMPLETE_PREFIX)) {
+        let source =
+            io::Error::other("a restore into it is running or was interrupted. Let it finish, or run it again");
+        return Err(Error::Io { doing: "use", path: path.into(), source });
+    }
     let mut new = true;
-    for entry in fs::read_dir(path).map_err(at("list", path))? {
-        let name = entry.map_err(at("list", path))?.file_name();
+    for name in names {
         // The leftovers of an interrupted first start, and the contents of a fresh ext4 volume.
         let start = ["LOCK", "PROBE", "NODE_ID", "NODE_ID.new", "VERSION.new", "lost+found"];
         if !start.iter().any(|known| name == *known) {
@@ -276,7 +297,7 @@ fn check_ours(path: &Path) -> Result<(), Error> {
 fn lock(folder: &Path) -> Result<File, Error> {
     let path = folder.join(LOCK_FILE);
     let mut options = OpenOptions::new();
-    let mut file = options
+    let file = options
         .read(true)
         .write(true)
         .create(true)
@@ -284,9 +305,17 @@ fn lock(folder: &Path) -> Result<File, Error> {
         .mode(0o600)
         .open(&path)
         .map_err(at("open", &path))?;
+    let mut file = acquire(folder, file, File::try_lock)?;
+    file.set_len(0)
+        .and_then(|()| file.write_all(format!("{}\n{}\n", std::process::id(), machine()).as_bytes()))
+        .map_err(at("write", &path))?;
+    Ok(file)
+}
+
+fn acquire(folder: &Path, mut file: File, try_lock: fn(&File) -> Result<(), TryLockError>) -> Result<File, Error> {
     let mut attempts = 1;
     loop {
-        match file.try_lock() {
+        match try_lock(&file) {
             Ok(()) => break,
             Err(TryLockError::Error(source)) => return Err(Error::NoLock { path: folder.into(), source }),
             Err(TryLockError::WouldBlock) if attempts < LOCK_ATTEMPTS => {
@@ -298,14 +327,15 @@ fn lock(folder: &Path) -> Result<File, Error> {
             }
         }
     }
-    file.set_len(0)
-        .and_then(|()| file.write_all(format!("{}\n{}\n", std::process::id(), machine()).as_bytes()))
-        .map_err(at("write", &path))?;
     Ok(file)
 }
 
 /// Describes the process that holds the lock, which may be on another machine that mounts the directory over NFS.
 fn holder(lock: &mut File) -> Option<String> {
+    // A reader does not write its process id.
+    if lock.try_lock_shared().is_ok() {
+        return Some("a `ringhold storage` command".into());
+    }
     let mut text = String::new();
     lock.read_to_string(&mut text).ok()?;
     let mut lines = text.lines();
@@ -551,6 +581,14 @@ mod tests {
         fs::rename(scratch.path().join("control"), scratch.path().join("control.old")).unwrap();
         drop(open(scratch.path()).unwrap());
         assert_eq!([has("control"), has("control.old")], [Some("third".into()), Some("second".into())]);
+    }
+
+    #[test]
+    fn readers_share_a_directory_and_keep_a_node_out() {
+        let scratch = scratch();
+        drop(open(scratch.path()).unwrap());
+        let _readers = [(); 2].map(|()| DataFolder::inspect(scratch.path()).unwrap());
+        assert!(open(scratch.path()).unwrap_err().to_string().contains("in use by a `ringhold storage` command"));
     }
 
     #[test]

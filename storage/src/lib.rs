@@ -24,5 +24,6 @@ pub mod kernels;
 mod opening;
 pub mod owner;
 pub mod raft_log;
+pub mod scratch;
 pub mod scrub;
 pub mod shortage;

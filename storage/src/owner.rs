@@ -27,7 +27,7 @@ impl Handover {
         let absolute = std::path::absolute(directory).ok()?;
         let around = absolute.ancestors().find_map(|directory| fs::metadata(directory).ok())?;
         let (user, group) = (around.uid(), around.gid());
-        (user != 0).then_some(Handover { directory: absolute, user, group })
+        (user != 0).then(|| Handover { directory: absolute, user, group })
     }
 
     /// Transfers all files and directories that root owns. Symbolic links are neither followed nor changed. Files with

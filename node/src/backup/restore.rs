@@ -9,6 +9,7 @@ use ringhold_kernels::outbox::SHARDS;
 use ringhold_kernels::registry::Registry;
 use ringhold_storage::backup::{self, Sum};
 use ringhold_storage::checkpoints::mismatches;
+use ringhold_storage::folder::VERSION_FILE;
 use ringhold_wire::network::Network;
 
 use super::{Contents, DEVICES_MAX, Error, OfDevice, STATE, StagedDirectory, file_of, hex, io_at, read_manifest};
@@ -132,7 +133,7 @@ impl Verified {
         if !config.node.join.is_empty() {
             return Err(Error::Joins);
         }
-        let staged = StagedDirectory::new(&config.node.data_dir)?;
+        let staged = StagedDirectory::inside(&config.node.data_dir)?;
         let mut there = config.clone();
         there.node.data_dir = staged.path().into();
         let mut id = [0; 16];
@@ -155,7 +156,7 @@ impl Verified {
             }
             cluster::restore(&storage.control, &state)?;
         }
-        staged.publish()?;
+        staged.publish(VERSION_FILE)?;
         Ok(Restored { cluster: id_text(&id), name, data_dir: config.node.data_dir.clone() })
     }
 }

@@ -103,7 +103,7 @@ impl Service {
                 Err(why) => {
                     let pause = BACKOFF.after(failures, 0.0).min(self.interval);
                     error!("the scheduled backup has failed, and is retried in {} s: {why}", pause.as_secs());
-                    self.node.count_failure();
+                    self.node.report_failure(format!("cannot make the scheduled backup: {why}"));
                     failures += 1;
                     pause
                 }
@@ -129,7 +129,7 @@ impl Service {
             Ok(()) | Err(Error::Stopped) => {}
             Err(why) => {
                 error!("cannot delete old backups; this is retried after the next one: {why}");
-                self.node.count_failure();
+                self.node.report_failure(format!("cannot delete old backups: {why}"));
             }
         }
         Ok(())
@@ -163,7 +163,7 @@ impl Service {
         let staged = StagedDirectory::new(folder)?;
         fetch_into(ask, env!("CARGO_PKG_VERSION"), REQUEST_TIMEOUT, staged.path(), |_, _| ()).await?;
         verify_files(staged.path(), None, &mut |_, _| ())?;
-        Ok(staged.publish()?)
+        Ok(staged.publish(CONTENTS)?)
     }
 
     async fn unless_stopped<T>(&self, work: impl Future<Output = Result<T, Error>>) -> Result<T, Error> {

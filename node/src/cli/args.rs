@@ -243,7 +243,7 @@ pub(super) enum ClusterCommand {
 
     /// Write a consistent backup of the whole cluster to a directory or to S3
     Backup {
-        /// A directory that does not exist yet, or s3://BUCKET/PREFIX (with the usual AWS_* variables)
+        /// A new or empty directory, or s3://BUCKET/PREFIX (with the usual AWS_* variables)
         #[arg(value_name = "DIR", value_parser = location())]
         folder: Location,
     },

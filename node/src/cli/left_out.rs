@@ -26,7 +26,13 @@ pub fn of_export(
     member: &Result<Option<StoppedMember>, String>,
 ) -> Result<Vec<String>, checkpoints::Error> {
     let mut lacks = Vec::new();
+    if store.lost_syncs() > 0 {
+        lacks.push("the newest checkpoints, which the disk may have lost".into());
+    }
     for (device, epoch) in chosen {
+        if store.needs_full(device) {
+            lacks.push(format!("the changes on `{device}` after checkpoint {epoch}, which are damaged"));
+        }
         let has = adopted(&store.about(&store.chain(device, *epoch)?[0])?);
         if !store.adoptions_after(device, has)?.is_empty() {
             lacks.push(format!("the actors that have moved to `{device}` since its checkpoint"));

@@ -107,11 +107,12 @@ fn end(result: Result<u8, Failure>, output: Output) -> ExitCode {
 /// Returns whether a command may write to a data directory.
 fn uses_data_directory(command: &Command) -> bool {
     use ClusterCommand::{Init, Recover, Restore};
-    use NodeCommand::{Start, UpgradeCheck};
+    use NodeCommand::Start;
+    use StorageCommand::{AcceptLoss, Compact, Import};
     matches!(
         command,
-        Command::Storage(_)
-            | Command::Node(Start { .. } | UpgradeCheck)
+        Command::Storage(AcceptLoss { .. } | Compact { .. } | Import { .. })
+            | Command::Node(Start { .. })
             | Command::Cluster(
                 Init | Recover { .. } | Restore { part: tables::args::RestoreArgs { type_name: None, .. }, .. }
             )

@@ -36,7 +36,8 @@ pub fn recover(
         return Err(Failure::usage("cannot recover a cluster on a node without checkpoints: set checkpoints.enabled"));
     }
     let folders: Vec<PathBuf> = [std::slice::from_ref(&config.node.data_dir), also].concat();
-    let remains = Remains::find(&folders, config.checkpoints.kept as usize, registry, &mut progress_of("read"));
+    // The other directories may have other settings, and the operator may decline. So every restore point stays.
+    let remains = Remains::find(&folders, usize::MAX, registry, &mut progress_of("read"));
     let remains = remains.map_err(failure)?;
     check_running(&config, &remains)?;
     let (left, missing) = (left_json(&remains), missing(&remains));

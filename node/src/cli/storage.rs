@@ -12,10 +12,10 @@ use ringhold_kernels::id::{ActorId, TypeId};
 use ringhold_kernels::json::{self, TypeNames};
 use ringhold_kernels::registry::Registry;
 use ringhold_storage::accepted_loss;
-use ringhold_storage::blocks::Sled;
+use ringhold_storage::blocks::{ReadOnly, Sled};
 use ringhold_storage::checkpoints::{self, About, Checkpoints, Found, Looked, Manifest};
 use ringhold_storage::export;
-use ringhold_storage::folder::DataFolder;
+use ringhold_storage::folder::{DataFolder, VERSION_FILE};
 use ringhold_storage::raft_log::RaftLog;
 use ringhold_wire::network::{Network, RealNetwork};
 use serde_json::{Value, json};
@@ -24,6 +24,7 @@ use super::exit::{self, Failure};
 use super::output::{Output, Table, bytes, counted, number};
 use super::{ActorArgs, Globals, StorageCommand, config, left_out, location};
 use crate::admin::audit::{Audit, By, Change};
+use crate::client::admin::backup::{self, StagedDirectory};
 use crate::client::dynamic::check_owner;
 use crate::config::{Config, Format, Location, Log};
 use crate::membership::{StoppedMember, stopped_member};
@@ -38,10 +39,10 @@ const QUIET: Duration = Duration::from_secs(1);
 pub fn run(command: &StorageCommand, globals: &Globals, registry: &Registry, output: Output) -> Result<u8, Failure> {
     logs::start(&Log { level: logs::level_of_client(globals.verbose), format: Format::Text });
     match command {
-        StorageCommand::List => list(&Store::open(globals)?, output),
-        StorageCommand::Verify => verify(&Store::open(globals)?, output),
+        StorageCommand::List => list(&Store::inspect(globals)?, output),
+        StorageCommand::Verify => verify(&Store::inspect(globals)?, output),
         StorageCommand::Show { device, type_name, key, epoch } => {
-            let store = Store::open(globals)?;
+            let store = Store::inspect(globals)?;
             let epoch = store.epoch(device, *epoch)?;
             match (type_name, key) {
                 (Some(type_name), Some(key)) => {
@@ -67,16 +68,24 @@ struct Store {
 }
 
 impl Store {
-    fn open(globals: &Globals) -> Result<Store, Failure> {
+    /// Opens the directory without changing it.
+    fn inspect(globals: &Globals) -> Result<Store, Failure> {
         let config = config_of_existing_directory(globals)?;
-        Store::open_or_make(&config, || unreachable!("the folder is there, and has its id"))
+        let folder = DataFolder::inspect(&config.node.data_dir).map_err(failed)?;
+        let options = checkpoints::Options { kept: config.checkpoints.kept as usize };
+        Ok(Store { checkpoints: Checkpoints::inspect(&folder.checkpoints_path(), options).map_err(failed)?, folder })
     }
 
-    fn open_or_make(config: &Config, node_id: impl FnOnce() -> [u8; 16]) -> Result<Store, Failure> {
-        let folder = DataFolder::open(&config.node.data_dir, node_id).map_err(failed)?;
+    fn open(globals: &Globals) -> Result<Store, Failure> {
+        let config = config_of_existing_directory(globals)?;
+        let kept = config.checkpoints.kept as usize;
+        Store::open_or_make(&config.node.data_dir, kept, || unreachable!("the folder is there, and has its id"))
+    }
+
+    fn open_or_make(path: &Path, kept: usize, node_id: impl FnOnce() -> [u8; 16]) -> Result<Store, Failure> {
+        let folder = DataFolder::open(path, node_id).map_err(failed)?;
         let blocks = Arc::new(Sled::open(&folder.checkpoints_path()).map_err(failed)?);
-        let options = checkpoints::Options { kept: config.checkpoints.kept as usize };
-        Ok(Store { folder, checkpoints: Checkpoints::open(blocks, options).map_err(failed)? })
+        Ok(Store { folder, checkpoints: Checkpoints::open(blocks, checkpoints::Options { kept }).map_err(failed)? })
     }
 
     /// Returns the newest whole checkpoint of a device, and warns about damaged ones.
@@ -111,7 +120,7 @@ fn config_of_existing_directory(globals: &Globals) -> Result<Config, Failure> {
     let config = config::values(globals)?;
     let path = &config.node.data_dir;
     // Opening the directory reports any other problem.
-    if std::fs::metadata(path.join("VERSION")).is_err_and(|e| e.kind() == ErrorKind::NotFound) {
+    if std::fs::metadata(path.join(VERSION_FILE)).is_err_and(|e| e.kind() == ErrorKind::NotFound) {
         return Err(Failure::usage(format!(
             "{} is not a data directory: name the node's with --data-dir",
             path.display()
@@ -126,7 +135,7 @@ fn member(folder: &DataFolder) -> Result<Option<StoppedMember>, String> {
     if !control.exists() {
         return Ok(None);
     }
-    let blocks = Sled::open(&control).map_err(|why| why.to_string())?;
+    let blocks = ReadOnly::open(&control).map_err(|why| why.to_string())?;
     let log = RaftLog::open(Arc::new(blocks), &control).map_err(|why| why.to_string())?;
     stopped_member(&log).map_err(|why| why.to_string())
 }
@@ -511,7 +520,7 @@ fn compact(store: &Store, device: Option<&str>, output: Output) -> Result<u8, Fa
 
 fn export(globals: &Globals, to: &Location, device: Option<&str>, output: Output) -> Result<u8, Failure> {
     let Written { length, chosen, lacks } =
-        location::write(globals, to, Layout::File, |file| export_to(&Store::open(globals)?, &file, device))?;
+        location::write(globals, to, Layout::File, |file| export_to(&Store::inspect(globals)?, &file, device))?;
     let checkpoints: Vec<Value> =
         chosen.iter().map(|(device, epoch)| json!({"device": device, "epoch": epoch})).collect();
     let file = to.to_string();
@@ -576,8 +585,15 @@ fn import(globals: &Globals, from: &Location, file: &Path, yes: bool, output: Ou
     let open = || File::open(file).map(BufReader::new).map_err(|error| read(&error));
     let length = std::fs::metadata(file).map_err(|error| read(&error))?.len();
     let contents = export::look(&mut open()?, &mut progress(length, "read")).map_err(|error| read(&error))?;
-    let config = config::values(globals)?;
-    let store = Store::open_or_make(&config, || contents.node_id.into_bytes())?;
+    let data_dir = config::values(globals)?.node.data_dir;
+    // No node may start from a new directory whose import was interrupted.
+    let staged = match StagedDirectory::inside(&data_dir) {
+        Err(backup::Error::NotEmpty(_)) => None,
+        staged => Some(staged.map_err(failed)?),
+    };
+    let path = staged.as_ref().map_or(data_dir.as_path(), StagedDirectory::path);
+    // Other devices keep all of their restore points.
+    let store = Store::open_or_make(path, usize::MAX, || contents.node_id.into_bytes())?;
     if store.folder.node_id() != contents.node_id {
         return Err(Failure::usage(format!(
             "{} is from node {}, but the data directory {} belongs to node {}: import it into its node's directory, \
@@ -604,6 +620,10 @@ fn import(globals: &Globals, from: &Location, file: &Path, yes: bool, output: Ou
         lacks.push("the data that the export reported as left out".into());
     }
     let lacks = lacks.map_err(failed)?;
+    drop(store);
+    if let Some(staged) = staged {
+        staged.publish(VERSION_FILE).map_err(failed)?;
+    }
     let imported: Vec<Value> = contents
         .checkpoints
         .iter()
@@ -616,7 +636,7 @@ fn import(globals: &Globals, from: &Location, file: &Path, yes: bool, output: Ou
         };
         contents.checkpoints.iter().map(line).collect()
     });
-    Ok(left_out(&store.folder.path().display().to_string(), &lacks))
+    Ok(left_out(&data_dir.display().to_string(), &lacks))
 }
 
 /// Describes the checkpoints that an import replaces.

@@ -6,7 +6,7 @@
 //! | `export.json` | the [`Manifest`]: whose actors of which moment, and each type's schema, count and checksum |
 //! | `N-TYPE.rows` | the actors of one type, as [`rows`] |
 //!
-//! The directory gets its name only when it is complete.
+//! The manifest appears last, so a directory without it is not an export.
 
 mod manifest;
 mod read;

@@ -64,12 +64,12 @@ impl Draft {
         Ok(())
     }
 
-    /// Writes the manifest, and renames the directory to its target.
+    /// Writes the manifest, and moves the files to their target.
     pub fn finish(self, origin: Origin, at_us: u64) -> Result<Manifest, Error> {
         let manifest = Manifest { format: FORMAT, origin, at: utc(at_us), at_us, types: self.types };
         let text = serde_json::to_string_pretty(&manifest).expect("it is maps with text for keys");
         backup::write_private(&self.staged.path().join(MANIFEST), format!("{text}\n").as_bytes())?;
-        self.staged.publish()?;
+        self.staged.publish(MANIFEST)?;
         Ok(manifest)
     }
 }

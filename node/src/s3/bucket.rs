@@ -2,6 +2,7 @@
 //!
 //! A signed URL is a credential, so no error or log line contains one. Redirects are not followed.
 
+use std::cell::Cell;
 use std::ops::Range;
 use std::time::Duration;
 
@@ -39,6 +40,8 @@ const RESPONSE_BYTES_MAX: usize = 2 * PART_BYTES as usize;
 const MESSAGE_CHARS_MAX: usize = 300;
 /// The metadata that identifies the upload that has written an object.
 const WRITER: &str = "x-amz-meta-ringhold-upload";
+/// The code for a conditional write that has met another operation on its key.
+const CONFLICT: &str = "ConditionalRequestConflict";
 
 type Headers = Vec<(&'static str, String)>;
 
@@ -92,13 +95,15 @@ impl Cause {
         Cause::Server { status, code, detail }
     }
 
-    fn is_transient(&self) -> bool {
+    fn is_transient(&self, method: &str) -> bool {
         match self {
             Cause::Network(_) => true,
             // An error with status 200 is one that occurred after the server had begun to answer.
             Cause::Server { status, code, .. } => {
                 matches!(status.as_u16(), 200 | 408 | 429 | 500 | 502..=504)
-                    || matches!(code.as_str(), "RequestTimeout" | "BadDigest" | "ConditionalRequestConflict")
+                    || matches!(code.as_str(), "RequestTimeout" | "BadDigest")
+                    // A conflict invalidates a multipart upload, so repeating its completion cannot help.
+                    || (code == CONFLICT && method == "PUT")
             }
             Cause::Response(_) => false,
         }
@@ -106,6 +111,10 @@ impl Cause {
 }
 
 impl Error {
+    pub(super) fn is_conflict(&self) -> bool {
+        matches!(self, Error::Request { cause: Cause::Server { code, .. }, .. } if code == CONFLICT)
+    }
+
     /// Returns the HTTP status with which the server has refused a request.
     pub(super) fn status(&self) -> Option<u16> {
         match self {
@@ -123,16 +132,18 @@ struct Call<'a> {
     headers: Headers,
     body: Bytes,
     timeout: Duration,
+    /// Counts the attempts that were begun.
+    attempts: Option<&'a Cell<u32>>,
 }
 
 impl<'a> Call<'a> {
     fn new(action: &'static str, key: &'a str) -> Call<'a> {
-        Call { action, key, headers: Vec::new(), body: Bytes::new(), timeout: REQUEST_TIMEOUT }
+        Call { action, key, headers: Vec::new(), body: Bytes::new(), timeout: REQUEST_TIMEOUT, attempts: None }
     }
 
     fn upload(key: &'a str, body: Bytes, mut headers: Headers) -> Call<'a> {
         headers.push(("content-md5", STANDARD.encode(Md5::digest(&body))));
-        Call { action: "upload", key, headers, timeout: transfer_timeout(body.len() as u64), body }
+        Call { action: "upload", key, headers, timeout: transfer_timeout(body.len() as u64), body, attempts: None }
     }
 }
 
@@ -224,10 +235,11 @@ impl Bucket {
         self.unless_it_exists(key, writer, put).await
     }
 
-    /// Begins a multipart upload, and returns its id.
-    pub(super) async fn begin_parts(&self, key: &str, writer: &str) -> Result<String, Error> {
+    /// Begins a multipart upload, and returns its id. Counts the `attempts`, each of which may have created an upload.
+    pub(super) async fn begin_parts(&self, key: &str, writer: &str, attempts: &Cell<u32>) -> Result<String, Error> {
         let action = self.settings.bucket.create_multipart_upload(Some(&self.settings.credentials), key);
-        let call = Call { headers: vec![(WRITER, writer.into())], ..Call::new("upload", key) };
+        let call =
+            Call { headers: vec![(WRITER, writer.into())], attempts: Some(attempts), ..Call::new("upload", key) };
         let response = self.send(action, call).await?;
         let created = CreateMultipartUpload::parse_response(&String::from_utf8_lossy(response.body()));
         Ok(created.map_err(|_| self.unexpected("upload", key, "no upload id"))?.upload_id().into())
@@ -267,6 +279,27 @@ impl Bucket {
         found(self.send(action, Call::new("abort the upload of", key)).await).map(drop)
     }
 
+    /// Aborts the multipart uploads of a key that have no parts. A lost response leaves such an upload, with an unknown id.
+    pub(super) async fn abort_empty_uploads(&self, key: &str) -> Result<(), Error> {
+        let Settings { bucket, credentials, .. } = &self.settings;
+        // `rusty_s3` has no ListMultipartUploads, which is a GET of the bucket.
+        let mut action = bucket.get_object(Some(credentials), "");
+        action.query_mut().insert("uploads", "");
+        action.query_mut().insert("prefix", key);
+        let listed = self.send(action, Call::new("list the uploads of", key)).await?;
+        for id in
+            String::from_utf8_lossy(listed.body()).split("<UploadId>").skip(1).filter_map(|rest| rest.split('<').next())
+        {
+            // The upload of a longer key is not found.
+            let parts =
+                self.send(bucket.list_parts(Some(credentials), key, id), Call::new("list the parts of", key)).await;
+            if found(parts)?.is_some_and(|parts| !String::from_utf8_lossy(parts.body()).contains("<Part>")) {
+                self.abort_parts(key, id).await?;
+            }
+        }
+        Ok(())
+    }
+
     /// Sends a request that creates an object, with the condition that there is none.
     async fn unless_it_exists(
         &self,
@@ -297,23 +330,35 @@ impl Bucket {
     async fn retry(&self, method: &str, sign: &dyn Fn() -> String, call: &Call<'_>) -> Result<Response<Bytes>, Error> {
         let mut failures = 0;
         loop {
+            if let Some(attempts) = call.attempts {
+                attempts.set(attempts.get() + 1);
+            }
             let cause = match timeout(call.timeout, self.attempt(method, sign(), call)).await {
                 Ok(Ok(response)) => return Ok(response),
                 Ok(Err(cause)) => cause,
                 Err(_) => Cause::Network(format!("no response within {} s", call.timeout.as_secs())),
             };
-            let is_last = !cause.is_transient() || failures + 1 >= self.settings.attempts;
+            let is_transient = cause.is_transient(method);
             let error = self.error(call.action, call.key, cause);
-            if is_last {
+            if !is_transient {
                 return Err(error);
             }
-            let mut chance = [0];
-            RealNetwork.random(&mut chance);
-            let pause = BACKOFF.after(failures, f64::from(chance[0]) / 255.0);
-            tracing::warn!("{error}; retrying in {} ms", pause.as_millis());
-            sleep(pause).await;
+            self.back_off(failures, error).await?;
             failures += 1;
         }
+    }
+
+    /// Pauses before another attempt, or returns the error if no attempt is left. `failures` counts the earlier ones.
+    pub(super) async fn back_off(&self, failures: u32, error: Error) -> Result<(), Error> {
+        if failures + 1 >= self.settings.attempts {
+            return Err(error);
+        }
+        let mut chance = [0];
+        RealNetwork.random(&mut chance);
+        let pause = BACKOFF.after(failures, f64::from(chance[0]) / 255.0);
+        tracing::warn!("{error}; retrying in {} ms", pause.as_millis());
+        sleep(pause).await;
+        Ok(())
     }
 
     async fn attempt(&self, method: &str, url: String, call: &Call<'_>) -> Result<Response<Bytes>, Cause> {
@@ -329,8 +374,15 @@ impl Bucket {
         let (head, body) = self.client.request(request).await.map_err(|error| network(&error))?.into_parts();
         let body = Limited::new(body, RESPONSE_BYTES_MAX).collect().await.map_err(|error| network(&*error))?;
         let response = Response::from_parts(head, body.to_bytes());
-        let is_late_error = method == "POST" && String::from_utf8_lossy(response.body()).contains("<Error>");
-        if response.status().is_success() && !is_late_error { Ok(response) } else { Err(Cause::of(&response)) }
+        // S3 sends status 200 for a POST before it knows the result, and may then send an error or nothing.
+        let text = (method == "POST").then(|| String::from_utf8_lossy(response.body()));
+        if !response.status().is_success() || text.as_ref().is_some_and(|text| text.contains("<Error>")) {
+            return Err(Cause::of(&response));
+        }
+        if text.is_some_and(|text| !text.contains("</") || !text.trim_end().ends_with('>')) {
+            return Err(Cause::Network("the response ended before its result".into()));
+        }
+        Ok(response)
     }
 
     fn url(&self, key: &str) -> S3Url {

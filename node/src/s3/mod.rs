@@ -9,12 +9,10 @@
 //! | requests, with timeouts and retries | `bucket.rs` |
 //! | publishing files completely or not at all | `upload.rs` |
 //! | fetching them | `download.rs` |
-//! | the temporary directory | `staging.rs` |
 
 mod bucket;
 mod download;
 mod settings;
-mod staging;
 mod upload;
 
 use std::io;
@@ -22,7 +20,7 @@ use std::path::{Path, PathBuf};
 
 pub use bucket::{Bucket, Cause};
 pub use download::download;
-pub use staging::Staging;
+use ringhold_storage::scratch::Scratch;
 pub use upload::Upload;
 
 use crate::config::S3Url;
@@ -37,6 +35,20 @@ pub enum Layout {
     File,
     /// The objects directly below a prefix. They are complete only if the manifest is among them.
     Directory { manifest: &'static str },
+}
+
+/// The temporary directory for the local copy of an upload or a download.
+pub struct Staging(Scratch);
+
+impl Staging {
+    pub fn new() -> Result<Staging, Error> {
+        Scratch::new(0, None).map(Staging).map_err(Error::NoStaging)
+    }
+
+    /// Returns the path of the copy, a file or a directory. It does not exist at first.
+    pub fn path(&self) -> PathBuf {
+        self.0.path().join("copy")
+    }
 }
 
 /// Why files were not stored or fetched.
@@ -56,6 +68,8 @@ pub enum Error {
     Changed(S3Url),
     #[error("cannot use the temporary copy {}: {source}. TMPDIR names another directory for it", path.display())]
     Staging { path: PathBuf, source: io::Error },
+    #[error("cannot create a temporary copy: {0}")]
+    NoStaging(io::Error),
     #[error("the upload was interrupted")]
     Interrupted,
     /// An upload has failed. `left` describes the objects that remain.

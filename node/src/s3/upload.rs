@@ -3,6 +3,7 @@
 //! S3 cannot rename, so the manifest is uploaded last, once a listing shows all other files. No object is ever overwritten: of two
 //! uploads to one URL, one fails at its first file. A failed upload deletes its own objects, and no others.
 
+use std::cell::Cell;
 use std::fs::{self, File};
 use std::os::unix::fs::FileExt;
 use std::path::PathBuf;
@@ -33,6 +34,8 @@ pub struct Upload {
     begun: Vec<String>,
     /// The key and the id of the multipart upload in progress.
     multipart: Option<(String, String)>,
+    /// How many requests may have begun a multipart upload of the last key without returning its id.
+    orphans: Cell<u32>,
     /// The request that completes the upload may have reached the server.
     may_be_complete: bool,
 }
@@ -70,6 +73,7 @@ impl Upload {
             writer: hex(&writer),
             begun: Vec::new(),
             multipart: None,
+            orphans: Cell::new(0),
             may_be_complete: false,
         })
     }
@@ -154,23 +158,43 @@ impl Upload {
             sent(*bytes);
             return Ok(());
         }
-        let id = self.bucket.begin_parts(key, &self.writer).await?;
-        self.multipart = Some((key.clone(), id.clone()));
-        let (part_bytes, mut etags) = (PART_BYTES.max(bytes.div_ceil(PARTS_MAX)), Vec::new());
-        for (number, offset) in (1..).zip((0..*bytes).step_by(part_bytes as usize)) {
-            let length = part_bytes.min(bytes - offset);
-            etags.push(self.bucket.put_part(key, &id, number, read(offset, length)?).await?);
-            sent(length);
+        for conflicts in 0.. {
+            let id = self.bucket.begin_parts(key, &self.writer, &self.orphans).await?;
+            *self.orphans.get_mut() -= 1;
+            self.multipart = Some((key.clone(), id.clone()));
+            let (part_bytes, mut etags) = (PART_BYTES.max(bytes.div_ceil(PARTS_MAX)), Vec::new());
+            for (number, offset) in (1..).zip((0..*bytes).step_by(part_bytes as usize)) {
+                let length = part_bytes.min(bytes - offset);
+                etags.push(self.bucket.put_part(key, &id, number, read(offset, length)?).await?);
+                sent(if conflicts == 0 { length } else { 0 });
+            }
+            match self.bucket.complete_parts(key, &self.writer, &id, &etags).await {
+                Ok(()) => break,
+                // S3 requires a new upload, with all parts.
+                Err(error) if error.is_conflict() => self.bucket.back_off(conflicts, error).await?,
+                Err(error) => return Err(error),
+            }
+            self.bucket.abort_parts(key, &id).await?;
         }
-        self.bucket.complete_parts(key, &self.writer, &id, &etags).await?;
         self.multipart = None;
+        self.abort_orphans().await;
         Ok(())
+    }
+
+    /// An orphaned upload has no data, so a failure here is only logged.
+    async fn abort_orphans(&self) {
+        if let Some(key) = self.begun.last().filter(|_| self.orphans.take() > 0)
+            && let Err(why) = self.bucket.abort_empty_uploads(key).await
+        {
+            tracing::warn!("an empty multipart upload may remain: {why}");
+        }
     }
 
     async fn clean_up(&self) -> Result<(), Error> {
         if let Some((key, id)) = &self.multipart {
             self.bucket.abort_parts(key, id).await?;
         }
+        self.abort_orphans().await;
         // A manifest may still arrive at the server, and must then find its files.
         if self.may_be_complete {
             return Ok(());

@@ -22,6 +22,8 @@ use std::io::{self, Read, Write};
 pub const FORMAT: u32 = 1;
 /// The owner of the file that holds the cluster's agreed state.
 pub const AGREED: u32 = u32::MAX;
+/// Begins the name of the subdirectory in which an unfinished backup, export or restore has its files.
+pub const INCOMPLETE_PREFIX: &str = "ringhold-incomplete.";
 
 const MAGIC: &[u8; 8] = b"rhbackup";
 const HEAD_BYTES: usize = 20;

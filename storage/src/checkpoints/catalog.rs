@@ -249,6 +249,17 @@ impl Catalog {
         unwanted
     }
 
+    /// Forgets the unwanted checkpoints whose base is gone or damaged, which an interrupted removal leaves behind.
+    pub(super) fn hide_half_removed(&mut self, kept: usize) {
+        for device in self.devices().cloned().collect::<Vec<_>>() {
+            for epoch in self.take_unwanted(&device, kept) {
+                if self.stored(&device, epoch).is_some_and(|stored| stored.inherited) {
+                    self.remove(&device, epoch);
+                }
+            }
+        }
+    }
+
     /// Returns ranges that cover `epochs` and no other checkpoint of the device. `epochs` must be sorted newest first.
     pub(super) fn ranges(&self, device: &str, epochs: &[u64]) -> Vec<RangeInclusive<u64>> {
         let (mut ranges, mut epochs) = (Vec::<RangeInclusive<u64>>::new(), epochs.iter().peekable());

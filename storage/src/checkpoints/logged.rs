@@ -165,6 +165,15 @@ impl Store {
 
     pub(super) fn remove_obsolete_log_files(&self) -> Result<(), Error> {
         let logs: Vec<Arc<CommitLog>> = hold(&self.logs).values().cloned().collect();
-        Ok(logs.iter().try_for_each(|log| log.remove_obsolete_files())?)
+        for log in logs {
+            // Read this first: a record is in the catalog before the next one begins another file.
+            let newest = log.newest_file();
+            let oldest = hold(&self.catalog).checkpoints(log.name()).find_map(|(_, stored)| {
+                let Place::Log(location) = &stored.manifest.as_ref()?.place else { return None };
+                Some(location.file_number())
+            });
+            log.remove_obsolete_files(oldest.map_or(newest, |oldest| oldest.min(newest)))?;
+        }
+        Ok(())
     }
 }

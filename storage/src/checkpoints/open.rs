@@ -1,6 +1,7 @@
 //! Opens a store: checks its format, reads its manifests, and removes the chunks of unfinished drafts.
 
 use std::collections::{BTreeMap, HashSet};
+use std::path::Path;
 use std::sync::atomic::Ordering::SeqCst;
 use std::sync::{Arc, Mutex};
 
@@ -8,7 +9,7 @@ use super::catalog::Catalog;
 use super::layout::{FORMAT_KEY, SET_MAX, chunk_key, format_value, manifest_key, manifest_of, set_of, unseal};
 use super::logged::{self, Logged};
 use super::{Checkpoints, Damage, Error, FORMAT, Manifest, Options, Store, keys};
-use crate::blocks::{Blocks, hold};
+use crate::blocks::{Blocks, ReadOnly, hold};
 use crate::commit_log::{self, Pages};
 
 /// A device, an epoch, and either the manifest or the reason why it cannot be read.
@@ -17,8 +18,25 @@ type Found = (String, u64, Result<Manifest, String>);
 impl Checkpoints {
     /// Opens the store, or creates it if there is none. Removes the chunks of unfinished drafts.
     pub fn open(blocks: Arc<dyn Blocks>, options: Options) -> Result<Checkpoints, Error> {
+        let store = Store::open(blocks, options)?;
+        let devices: Vec<String> = hold(&store.catalog).devices().cloned().collect();
+        // An interrupted removal may have left some checkpoints and not others. That is not damage.
+        devices.iter().for_each(|device| store.prune(device));
+        Ok(Checkpoints(Arc::new(store)))
+    }
+
+    /// Opens the store at `path` for reading, with all of its restore points. No file of the store changes.
+    pub fn inspect(path: &Path, options: Options) -> Result<Checkpoints, Error> {
+        let store = Store::open(Arc::new(ReadOnly::open(path)?), options)?;
+        hold(&store.catalog).hide_half_removed(store.options.kept);
+        Ok(Checkpoints(Arc::new(store)))
+    }
+}
+
+impl Store {
+    fn open(blocks: Arc<dyn Blocks>, options: Options) -> Result<Store, Error> {
         let format = check_format(&*blocks)?.into();
-        let log_files = blocks.log_files().unwrap_or_else(|| Arc::new(Pages(blocks.clone())));
+        let log_files = blocks.log_files().unwrap_or_else(|| Arc::new(Pages::new(blocks.clone())));
         let mut logged: BTreeMap<String, Logged> = BTreeMap::new();
         let logs = commit_log::open(&log_files, |device, replayed| match logged.get_mut(device) {
             Some(found) => logged::replay(found, device, replayed),
@@ -41,13 +59,9 @@ impl Checkpoints {
         let misplaced = misplaced(&found, &bases);
         let mut catalog = Catalog::new(found, next_set);
         misplaced.iter().for_each(|damage| catalog.mark_damaged(damage));
-        let devices: Vec<String> = catalog.devices().cloned().collect();
         let logs = Mutex::new(logs.into_iter().map(|log| (log.name().to_string(), Arc::new(log))).collect());
         let (manifests, catalog) = (Mutex::default(), Mutex::new(catalog));
-        let store = Store { blocks, log_files, logs, format, options, manifests, catalog, listener: Mutex::default() };
-        // An interrupted removal may have left some checkpoints and not others. That is not damage.
-        devices.iter().for_each(|device| store.prune(device));
-        Ok(Checkpoints(Arc::new(store)))
+        Ok(Store { blocks, log_files, logs, format, options, manifests, catalog, listener: Mutex::default() })
     }
 }
 

@@ -3,6 +3,7 @@
 //! | name in the store's directory | content |
 //! |---|---|
 //! | `log/ID.NUMBER` | records |
+//! | `log/ID.NUMBER.retired` | records that only readers need. A start removes the file |
 //! | `ID.committed` | the witness. It is outside `log/`, so that the loss of that whole directory is noticed |
 
 use std::collections::HashMap;
@@ -22,6 +23,7 @@ use crate::blocks::{Error, damaged, hold, io_at, read_uncached, unreadable};
 
 const LOG_DIRECTORY: &str = "log";
 const WITNESS_EXTENSION: &str = "committed";
+const RETIRED_EXTENSION: &str = "retired";
 const FILE_BYTES_MAX: u64 = 4 << 20;
 /// A file is filled with zeros ahead of its records, in steps of this size. A sync then has to write neither the file's length nor
 /// its block map. `fallocate` would not achieve that, because the first write to each block changes the map.
@@ -32,6 +34,7 @@ const OPEN_FILES_MAX: usize = 64;
 pub(crate) struct Directory {
     path: PathBuf,
     snapshots: PathBuf,
+    is_writable: bool,
     open: Mutex<HashMap<FileId, Arc<OpenFile>>>,
 }
 
@@ -45,7 +48,16 @@ struct OpenFile {
 
 impl Directory {
     pub fn new(store: &Path) -> Directory {
-        Directory { path: store.into(), snapshots: store.join("sled/db"), open: Mutex::default() }
+        Directory { path: store.into(), snapshots: store.join("sled/db"), is_writable: true, open: Mutex::default() }
+    }
+
+    /// Returns a view in which appends fail, and removals do nothing.
+    pub fn read_only(store: &Path) -> Directory {
+        Directory { is_writable: false, ..Directory::new(store) }
+    }
+
+    fn retired_path_of(&self, file: FileId) -> PathBuf {
+        self.path_of(file).with_added_extension(RETIRED_EXTENSION)
     }
 
     fn path_of(&self, FileId { log, number }: FileId) -> PathBuf {
@@ -60,7 +72,12 @@ impl Directory {
             return Ok(open.clone());
         }
         let path = self.path_of(id);
-        let file = OpenOptions::new().read(true).write(true).create(creates).truncate(false).mode(0o600).open(&path);
+        let mut options = OpenOptions::new();
+        let file =
+            match options.read(true).write(self.is_writable).create(creates).truncate(false).mode(0o600).open(&path) {
+                Err(error) if error.kind() == ErrorKind::NotFound => File::open(self.retired_path_of(id)),
+                file => file,
+            };
         let file = file.map_err(io_at("open", &path))?;
         let metadata = file.metadata().map_err(io_at("open", &path))?;
         let (identity, length) = ((metadata.dev(), metadata.ino()), AtomicU64::new(metadata.len()));
@@ -102,8 +119,13 @@ impl LogFiles for Directory {
             for entry in entries {
                 let path = entry.map_err(io_at("read", &directory))?.path();
                 files.extend(parse_name(&path).filter(|file| self.path_of(*file) == path));
+                if self.is_writable && path.extension().is_some_and(|extension| extension == RETIRED_EXTENSION) {
+                    fs::remove_file(&path).map_err(io_at("remove", &path))?;
+                }
             }
-            sync_directory(&directory)?;
+            if self.is_writable {
+                sync_directory(&directory)?;
+            }
         }
         Ok(files)
     }
@@ -144,7 +166,7 @@ impl LogFiles for Directory {
     }
 
     fn append(&self, file: FileId, offset: u64, bytes: &[u8]) -> Result<(), Error> {
-        if offset == 0 {
+        if offset == 0 && self.is_writable {
             self.create_log_directory()?;
         }
         let open = self.open(file, offset == 0)?;
@@ -170,10 +192,25 @@ impl LogFiles for Directory {
         open.file.write_all_at(bytes, 0).map_err(io_at("write to", &open.path))
     }
 
+    fn retire(&self, file: FileId) -> Result<(), Error> {
+        if !self.is_writable {
+            return Ok(());
+        }
+        let path = self.path_of(file);
+        match fs::rename(&path, self.retired_path_of(file)) {
+            Err(error) if error.kind() != ErrorKind::NotFound => Err(io_at("rename", &path)(error)),
+            _ => sync_directory(&self.path.join(LOG_DIRECTORY)),
+        }
+    }
+
     fn remove(&self, file: FileId) -> Result<(), Error> {
+        if !self.is_writable {
+            return Ok(());
+        }
         // Closing a file frees its blocks, so that happens outside the lock.
         let _closed = hold(&self.open).remove(&file);
-        let path = self.path_of(file);
+        let retired = self.retired_path_of(file);
+        let path = if retired.exists() { retired } else { self.path_of(file) };
         match fs::remove_file(&path) {
             Ok(()) => sync_directory(path.parent().expect("a log file is in a directory")),
             Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),

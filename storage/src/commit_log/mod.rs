@@ -38,7 +38,7 @@ pub struct FileId {
 
 /// The files of all logs of a store. All methods may be called from several threads, and all of them block.
 pub trait LogFiles: Send + Sync {
-    /// Lists the files, including the witnesses.
+    /// Lists the files, including the witnesses, when the store is opened. Removes the retired files.
     fn list(&self) -> Result<Vec<FileId>, Error>;
 
     /// Makes a file of an earlier process durable, and returns what the disk has of it.
@@ -58,7 +58,10 @@ pub trait LogFiles: Send + Sync {
     /// Replaces the content of a witness, without a sync.
     fn witness(&self, file: FileId, bytes: &[u8]) -> Result<(), Error>;
 
-    /// Removes a file durably, if it exists.
+    /// Durably hides a file from the next start. It can still be read until it is removed or the process exits.
+    fn retire(&self, file: FileId) -> Result<(), Error>;
+
+    /// Removes a file durably, if it exists. It may be retired.
     fn remove(&self, file: FileId) -> Result<(), Error>;
 
     /// Returns the size from which a log continues in a new file.
@@ -73,8 +76,8 @@ pub(crate) struct CommitLog {
     tail: Mutex<Tail>,
     /// The existing files, oldest first. Each [`Location`] shares the reference to its file.
     kept: Mutex<VecDeque<Arc<FileId>>>,
-    /// Held while files are removed.
-    removing: Mutex<()>,
+    /// The files that only readers still need. Locked while files are removed.
+    retired: Mutex<Vec<Arc<FileId>>>,
 }
 
 #[derive(Default)]
@@ -172,7 +175,11 @@ fn replay(
     let (mut name, mut witnessed) = (None, Position::default());
     let (mut tail, mut kept) = (Tail::default(), VecDeque::<Arc<FileId>>::new());
     for file in listed {
-        let bytes = files.recover(*file)?;
+        let bytes = match files.recover(*file) {
+            // The witness holds no data, so one that cannot be read counts as missing.
+            Err(Error::Damaged { .. }) if file.number == 0 => continue,
+            bytes => bytes?,
+        };
         if file.number == 0 {
             if let Some((of, position)) = record::read_witness(&bytes).filter(|(of, _)| id_of(of) == file.log) {
                 (name, witnessed) = (Some(of.to_string()), position);
@@ -215,8 +222,8 @@ fn id_of(name: &str) -> u64 {
 impl CommitLog {
     /// Creates an empty log. Its first record creates a file.
     pub fn new(files: Arc<dyn LogFiles>, name: &str) -> CommitLog {
-        let (tail, kept, removing) = Default::default();
-        CommitLog { files, name: name.into(), id: id_of(name), tail, kept, removing }
+        let (tail, kept, retired) = Default::default();
+        CommitLog { files, name: name.into(), id: id_of(name), tail, kept, retired }
     }
 
     pub fn name(&self) -> &str {
@@ -227,16 +234,41 @@ impl CommitLog {
         Writer { log: self, tail: hold(&self.tail) }
     }
 
-    /// Removes the files to which no [`Location`] refers. They are removed oldest first, because a record may cancel earlier ones.
-    pub fn remove_obsolete_files(&self) -> Result<(), Error> {
-        let _removing = hold(&self.removing);
+    /// Returns the number of the newest file. No record is being appended to an earlier one.
+    pub fn newest_file(&self) -> u64 {
+        hold(&self.kept).back().map_or(0, |file| file.number)
+    }
+
+    /// Removes the files to which no [`Location`] refers. A restart needs no file before number `needed`.
+    ///
+    /// Files leave the log oldest first, because a record may cancel earlier ones. So a file that only readers need is retired
+    /// before the later ones are removed.
+    pub fn remove_obsolete_files(&self, needed: u64) -> Result<(), Error> {
+        let mut retired = hold(&self.retired);
+        let is_unused = |file: &Arc<FileId>| Arc::strong_count(file) == 1;
+        while let Some(index) = retired.iter().position(is_unused) {
+            self.files.remove(*retired[index])?;
+            retired.swap_remove(index);
+        }
         let oldest = || {
             let kept = hold(&self.kept);
-            kept.front().filter(|file| Arc::strong_count(file) == 1).map(|file| (**file, kept.len() == 1))
+            kept.front().filter(|file| is_unused(file)).map(|file| (**file, kept.len() == 1))
         };
-        while let Some((file, false)) = oldest() {
-            self.files.remove(file)?;
-            hold(&self.kept).pop_front();
+        let obstacle = || {
+            let kept = hold(&self.kept);
+            let mut later = kept.iter().skip(1).take_while(|file| file.number < needed);
+            later.any(is_unused).then(|| *kept[0])
+        };
+        loop {
+            if let Some((file, false)) = oldest() {
+                self.files.remove(file)?;
+                hold(&self.kept).pop_front();
+            } else if let Some(file) = obstacle() {
+                self.files.retire(file)?;
+                retired.extend(hold(&self.kept).pop_front());
+            } else {
+                break;
+            }
         }
         // Only the removal of the last file has to keep records from being appended.
         if oldest().is_none() {
@@ -308,6 +340,10 @@ impl Writer<'_> {
 }
 
 impl Location {
+    pub fn file_number(&self) -> u64 {
+        self.file.number
+    }
+
     /// Reads a range of the record's content, without checking it.
     pub fn read(&self, files: &dyn LogFiles, range: Range<u64>) -> Result<Vec<u8>, Error> {
         let start = u64::from(self.content);

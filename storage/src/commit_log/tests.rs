@@ -91,15 +91,15 @@ fn the_evidence_of_a_deleted_log_stays_until_its_records_are_cancelled() {
     for _ in 0..2 {
         let (epochs, logs) = replayed(directory.path());
         assert_eq!(epochs, [-3]);
-        logs[0].remove_obsolete_files().unwrap();
+        logs[0].remove_obsolete_files(1).unwrap();
     }
     // Older records are cancelled.
     replayed(directory.path()).1[0].writer().cancel(Some(3), &[]).unwrap();
-    replayed(directory.path()).1[0].remove_obsolete_files().unwrap();
+    replayed(directory.path()).1[0].remove_obsolete_files(1).unwrap();
     let (epochs, logs) = replayed(directory.path());
     assert_eq!(epochs, [-3]);
     logs[0].writer().cancel(None, &[]).unwrap();
-    logs[0].remove_obsolete_files().unwrap();
+    logs[0].remove_obsolete_files(1).unwrap();
     assert!(logs[0].writer().is_empty() && !witness.exists());
     assert_eq!(replayed(directory.path()).0, [0; 0]);
 }
@@ -117,17 +117,39 @@ fn a_lost_cancellation_is_no_damage_unless_earlier_records_are_lost_too() {
 }
 
 #[test]
-fn a_file_stays_while_one_of_its_records_or_an_older_one_is_in_use() {
+fn a_file_stays_while_one_of_its_records_or_an_older_one_is_needed() {
     let directory = tempfile::tempdir().unwrap();
     let log = CommitLog::new(files(directory.path()), NAME);
     let mut locations: VecDeque<Location> =
         (1..=3).map(|epoch| log.writer().append(epoch, &vec![epoch as u8; 4 << 20]).unwrap()).collect();
     locations.remove(1);
-    log.remove_obsolete_files().unwrap();
+    log.remove_obsolete_files(1).unwrap();
     assert_eq!(replayed(directory.path()).0, [1, 2, 3]);
     locations.pop_front();
-    log.remove_obsolete_files().unwrap();
+    log.remove_obsolete_files(1).unwrap();
     assert_eq!(replayed(directory.path()).0, [3]);
+}
+
+#[test]
+fn a_reader_keeps_only_its_own_file_and_a_restart_removes_that() {
+    let directory = tempfile::tempdir().unwrap();
+    let log = CommitLog::new(files(directory.path()), NAME);
+    let [read, obsolete, _needed] =
+        [1, 2, 3].map(|epoch| log.writer().append(epoch, &vec![epoch as u8; 4 << 20]).unwrap());
+    drop(obsolete);
+    log.remove_obsolete_files(3).unwrap();
+    let count = || fs::read_dir(directory.path().join("log")).unwrap().count();
+    assert_eq!((count(), read.read(&*files(directory.path()), 0..2).unwrap()), (2, vec![1, 1]));
+    assert_eq!((replayed(directory.path()).0, count()), (vec![3], 1));
+}
+
+#[test]
+fn an_unreadable_witness_costs_no_record() {
+    let directory = tempfile::tempdir().unwrap();
+    let (_, witness, _) = filled(directory.path());
+    fs::remove_file(&witness).unwrap();
+    std::os::unix::fs::symlink("nowhere", witness).unwrap();
+    assert_eq!(replayed(directory.path()).0, [1, 2, 3]);
 }
 
 #[test]

@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
 
 use ringhold_storage::blocks::{Blocks, InMemory, Reopening};
 use ringhold_storage::checkpoints::{Checkpoints, Options};
-use ringhold_storage::commit_log::witnessed;
+use ringhold_storage::commit_log::{PAGE_KEY_PREFIX, witnessed};
 use ringhold_storage::scrub::Findings;
 
 use crate::model::{Device, Random, about, keys, read};
@@ -86,6 +86,49 @@ fn overwrite(file: &Path, at: u64, change: impl FnOnce(u8) -> Vec<u8>) {
 
 fn flip(file: &Path, at: u64) {
     overwrite(file, at, |byte| vec![byte ^ 4]);
+}
+
+fn log_files(path: &Path) -> Vec<PathBuf> {
+    fs::read_dir(path.join("log")).unwrap().map(|entry| entry.unwrap().path()).collect()
+}
+
+#[test]
+fn a_reader_reports_damage_and_no_older_checkpoint_is_pinned_in_its_place() {
+    let (_directory, path) = scratch();
+    let mut writer = Writer::new(open(&path));
+    writer.commit_chain(10);
+    let (store, (report, reported)) = (writer.store.clone(), std::sync::mpsc::channel());
+    store.on_damage(move |damage| report.send(damage.epoch).unwrap());
+    let chain = store.chain_of("cpu0", writer.device.epoch).unwrap();
+    assert!(chain.verify(u64::MAX).is_ok() && !store.needs_full("cpu0"));
+
+    let log = &log_files(&path)[0];
+    flip(log, used(log) - 8);
+    assert!(chain.verify(0).is_ok() && chain.verify(u64::MAX).is_err() && store.needs_full("cpu0"));
+    assert_eq!(reported.try_recv(), Ok(writer.device.epoch));
+    assert!(store.compact("cpu0", &mut |_| ()).is_err() && store.pin("cpu0").is_err());
+
+    writer.commit(true, 20, 100);
+    assert!(chain.verify(u64::MAX).is_err() && !store.needs_full("cpu0"), "the damaged chain was replaced");
+    assert_eq!(store.pin("cpu0").unwrap().mark().unwrap().epoch, writer.device.epoch);
+}
+
+#[test]
+fn a_pinned_chain_stays_readable_and_keeps_no_later_log_file() {
+    let disk = Arc::new(InMemory::default());
+    let mut writer = Writer::new(Checkpoints::open(disk.clone(), Options::default()).unwrap());
+    writer.commit_chain(3);
+    let pinned = writer.store.chain_of("cpu0", writer.device.epoch).unwrap();
+    let mut pages_after = |chains: usize| {
+        (0..chains).for_each(|_| writer.commit_chain(50));
+        keys(&disk).iter().filter(|key| key.starts_with(PAGE_KEY_PREFIX)).count()
+    };
+    let (early, late) = (pages_after(4), pages_after(40));
+    assert!(late < 2 * early, "{early} pages grew to {late}");
+    pinned.verify(u64::MAX).unwrap();
+    let restarted = Checkpoints::open(disk, Options { kept: 100 }).unwrap();
+    assert!(restarted.verify(&mut |_| ()).unwrap().iter().all(|found| found.damage.is_none()));
+    assert_eq!(read(&restarted, "cpu0", writer.device.epoch).unwrap(), writer.device.content);
 }
 
 /// Shows why scrubbing must read and replace the file itself.

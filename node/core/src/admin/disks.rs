@@ -1,8 +1,10 @@
-//! Collects the state of the cluster's disks for `health cluster`: the results of scrubbing, and missing replicas.
+//! Collects the state of the cluster's disks for `health cluster`: the results of scrubbing, missing replicas, and failing backups.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use ringhold_wire::wire::admin::{self, Disks};
+use ringhold_wire::wire::compat::Severity;
 use ringhold_wire::wire::{Request, Response};
 use tokio::task::JoinSet;
 
@@ -23,16 +25,29 @@ impl Admin {
         {
             let cluster = cluster.clone();
             asked.spawn(async move {
-                match peers::query(&cluster, node, Request::Cluster(admin::Request::Scrub), REPORT_TIMEOUT).await {
-                    Ok(Response::Cluster(admin::Response::Scrub(scrub))) => Some((node, scrub?)),
-                    _ => None,
-                }
+                let ask = |request| peers::query(&cluster, node, request, REPORT_TIMEOUT);
+                (node, tokio::join!(biased; ask(Request::Cluster(admin::Request::Scrub)), ask(Request::Health)))
             });
         }
         let here = self.router.scrubs.read().map(|scrub| (own, scrub));
         // A node without checkpoints does not scrub, and its commits wait for nothing.
         let waiting = if here.is_some() { disks::waiting(&state, None) } else { Vec::new() };
-        let scrubs = asked.join_all().await.into_iter().flatten().chain(here).collect();
-        Disks { scrubs, warnings: [disks::warnings(&state, None), handlers::warnings(&state)].concat(), waiting }
+        let (mut scrubs, mut reasons) = (BTreeMap::from_iter(here), self.health().ready.reasons);
+        for (node, (scrub, health)) in BTreeMap::from_iter(asked.join_all().await) {
+            if let Ok(Response::Cluster(admin::Response::Scrub(Some(scrub)))) = scrub {
+                scrubs.insert(node, scrub);
+            }
+            if let Ok(Response::Health(health)) = health {
+                reasons.extend(health.ready.reasons);
+            }
+        }
+        // Most warnings of a node follow from the agreed state, but only the node knows why its backups fail.
+        let mut warnings = [disks::warnings(&state, None), handlers::warnings(&state)].concat();
+        for (severity, text) in reasons.iter().map(|reason| Severity::decode(reason)) {
+            if severity == Severity::Warning && !warnings.iter().any(|known| known == text) {
+                warnings.push(text.into());
+            }
+        }
+        Disks { scrubs, warnings, waiting }
     }
 }

@@ -43,14 +43,14 @@ impl Device {
             if epoch >= wanted && !checkpointer.needs_full() {
                 return Ok(());
             }
+            if !self.checkpointing.is_busy() {
+                self.checkpointing.hurry();
+            }
             let stopped = || (!self.is_running() || self.is_retired()).then(|| "it is not running".into());
             let late =
                 || (Instant::now() >= until).then(|| format!("it has committed nothing for {} s", limit.as_secs()));
             if let Some(why) = self.commits_nothing().or_else(stopped).or_else(late) {
                 return if epoch >= needed { Ok(()) } else { Err(why) };
-            }
-            if !self.checkpointing.is_busy() {
-                self.checkpointing.hurry();
             }
             sleep(POLL_INTERVAL).await;
         }

@@ -83,12 +83,16 @@ pub struct Router {
     pub draining: AtomicBool,
 }
 
-/// The metrics of scheduled backups.
+/// The node's results of scheduled backups, for metrics and health.
 #[derive(Default)]
 pub(crate) struct BackupCounters {
     /// Zero if the node makes no scheduled backups.
     pub interval_us: AtomicU64,
+    /// When the schedule was started, in microseconds since the Unix epoch.
+    pub started_us: AtomicU64,
     pub failures: AtomicU64,
+    /// The time and the description of the last failure.
+    pub last_failure: parking_lot::Mutex<Option<(u64, String)>>,
 }
 
 /// The session number of the node's own asks. It is never assigned to a client.

@@ -41,6 +41,7 @@ impl Coordinator {
     /// Creates the coordinator, and enables the node's metrics for scheduled backups. Call this on the node's runtime.
     pub fn new(node: &Node, interval: Duration) -> Coordinator {
         let interval_us = (interval.as_micros() as u64).max(1);
+        node.router.backups.started_us.store(node.router.network.wall_us(), Relaxed);
         node.router.backups.interval_us.store(interval_us, Relaxed);
         let (router, admin) = (Arc::downgrade(&node.router), Arc::downgrade(&node.admin));
         Coordinator { router, admin, runtime: Handle::current(), interval_us }
@@ -112,10 +113,11 @@ impl Coordinator {
         .await
     }
 
-    /// Counts a failure in the node's metrics.
-    pub fn count_failure(&self) {
+    /// Reports a failure in the node's metrics and health. `what` follows the node's name in a sentence.
+    pub fn report_failure(&self, what: String) {
         if let Some(router) = self.router.upgrade() {
             router.backups.failures.fetch_add(1, Relaxed);
+            *router.backups.last_failure.lock() = Some((router.network.wall_us(), what));
         }
     }
 

@@ -158,7 +158,7 @@ pub struct ExportArgs {
     #[arg(long, value_name = "NAME")]
     pub tenant: Option<String>,
 
-    /// A directory that does not exist yet, or s3://BUCKET/PREFIX
+    /// A new or empty directory, or s3://BUCKET/PREFIX
     #[arg(long, value_name = "DIR", value_parser = location())]
     pub out: Location,
 }

@@ -33,7 +33,7 @@ pub fn export(globals: &Globals, args: &ExportArgs, output: Output) -> Result<u8
 /// Writes the export to a local directory. Returns the result for programs and for people.
 fn export_to(globals: &Globals, args: &ExportArgs, folder: &Path) -> Result<(Value, String), Failure> {
     if folder.is_file() {
-        return Err(Failure::usage(format!("{} is a file: name a directory that does not exist yet", args.out)));
+        return Err(Failure::usage(format!("{} is a file: name an empty or a new directory", args.out)));
     }
     let filter = args.only.filter.as_deref();
     connect::run(globals, async |admin| {

@@ -2,13 +2,12 @@
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
-use std::fs::Permissions;
-use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 
 use ringhold_kernels::registry::Registry;
 use ringhold_kernels::schema::{Schema, Type};
 use ringhold_kernels::suggest;
+use ringhold_storage::scratch::Scratch;
 use ringhold_table::Filter;
 use ringhold_wire::tls::DEFAULT_TENANT;
 use serde_json::json;
@@ -134,9 +133,8 @@ async fn extract(
     let built = registry.by_name(&now.name).into_iter();
     let built = built.flat_map(|built| built.formers.iter().map(|former| &former.schema).chain([&built.schema]));
     // The directory is deleted by this task, even if the thread is still running.
-    let scratch =
-        tempfile::Builder::new().prefix("ringhold-restore.").permissions(Permissions::from_mode(0o700)).tempdir();
-    let scratch = scratch.map_err(|error| no_scratch(&error))?;
+    let scratch = Scratch::new(0, None);
+    let scratch = scratch.map_err(|why| Failure::new(exit::FAILED, format!("cannot unpack the backup: {why}")))?;
     let mut spools = Spools {
         name: now.name.clone(),
         known: built.chain([now]).cloned().collect(),

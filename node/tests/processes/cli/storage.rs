@@ -1,5 +1,6 @@
 //! Tests `ringhold storage` as an operator uses it, with real directories, files and exit codes.
 
+use std::collections::BTreeMap;
 use std::fs;
 use std::io::ErrorKind;
 use std::os::unix::fs::{MetadataExt, PermissionsExt, chown};
@@ -21,7 +22,7 @@ use ringhold_storage::folder::DataFolder;
 use serde_json::{Value, json};
 
 use super::{Ran, command, run};
-use crate::testkit::{Node, StoreFile};
+use crate::testkit::{Node, SmallDisk, StoreFile, used_bytes};
 
 /// 2026-11-25, 12:00:05 UTC.
 const AT_US: u64 = 1_795_608_005_000_000;
@@ -221,6 +222,8 @@ fn damage_is_named_with_what_it_costs_and_the_exit_code_says_so() {
     let ran =
         scratch.run(&["show", "cpu0", "account", "alice"]).prints_lines(&[&["checkpoint 1"], &["balance", "500"]]);
     assert!(ran.stderr.contains("warning: cpu0: checkpoint 2 of `cpu0` is damaged"), "{}", ran.stderr);
+    scratch.run(&["export", "saved"]).fails(1, &["saved lacks the changes on `cpu0` after checkpoint 1"]);
+    scratch.run(&["import", "saved", "--data-dir", "new"]).fails(1, &["left out"]);
 
     damage(&scratch.path("ringhold-data"), 1);
     scratch
@@ -229,6 +232,81 @@ fn damage_is_named_with_what_it_costs_and_the_exit_code_says_so() {
     let value = scratch.json(1, &["verify"]);
     let said = value["checkpoints"][0]["damage"].as_str().unwrap();
     assert!(said.contains("chunk 0 of") && said.contains("checksum"), "{value}");
+}
+
+/// Returns every path below a directory, with its time of change and its content.
+fn tree(path: &Path) -> BTreeMap<PathBuf, (i64, i64, Vec<u8>)> {
+    let about = fs::metadata(path).unwrap();
+    let own = (path.into(), (about.ctime(), about.ctime_nsec(), fs::read(path).unwrap_or_default()));
+    fs::read_dir(path).into_iter().flatten().flat_map(|entry| tree(&entry.unwrap().path())).chain([own]).collect()
+}
+
+#[test]
+fn reading_commands_change_no_file_even_of_a_damaged_store() {
+    let scratch = Scratch::new();
+    let data = scratch.path("ringhold-data");
+    {
+        let folder = DataFolder::open(&data, || [7; 16]).unwrap();
+        let blocks = Arc::new(Sled::open(&folder.checkpoints_path()).unwrap());
+        let store = Checkpoints::open(blocks, Options { kept: 10 }).unwrap();
+        (1..=5).for_each(|epoch| commit(&store, "cpu0", epoch, None, &[]));
+        commit(&store, "cpu0", 6, Some(5), &[]);
+    }
+    // Wait until sled has closed its file.
+    let snapshots = StoreFile::Snapshots.path(&data);
+    fs::File::open(&snapshots).unwrap().lock().unwrap();
+    fs::write(data.join("VERSION"), "2\n").unwrap();
+    fs::write(data.join("checkpoints/log/0000000000000001.0000000001"), "torn").unwrap();
+    let before = tree(&data);
+    assert_eq!(scratch.json(0, &["list"])["checkpoints"].as_array().unwrap().len(), 6);
+    for args in [&["verify"][..], &["show", "cpu0"], &["export", "saved"]] {
+        scratch.json(0, args);
+    }
+    assert!(tree(&data) == before);
+
+    let mut bytes = fs::read(&snapshots).unwrap();
+    let middle = used_bytes(&bytes) / 2;
+    bytes[middle] ^= 1;
+    fs::write(&snapshots, bytes).unwrap();
+    let before = tree(&data);
+    scratch.run(&["verify"]).fails(1, &["has lost the last"]);
+    scratch.run(&["export", "partial"]).fails(1, &["partial lacks the newest checkpoints"]);
+    assert!(tree(&data) == before);
+}
+
+#[test]
+#[ignore = "slow"]
+fn backups_exports_and_restores_work_on_mounted_volumes_and_after_an_interruption() {
+    let scratch = Scratch::new();
+    let mut volumes = Vec::new();
+    for name in ["backup", "export", "restored", "imported"] {
+        match SmallDisk::mount(scratch.path(name), 64) {
+            Ok(volume) => volumes.push(volume),
+            Err(why) => return skipped(format!("no tmpfs can be mounted here: {why}")),
+        }
+        fs::create_dir(scratch.path(name).join("lost+found")).unwrap();
+        fs::create_dir(scratch.path(name).join("ringhold-incomplete.killed")).unwrap();
+    }
+    let ringhold = |args: &[&str]| run(scratch.0.path(), args);
+    ringhold(&["cluster", "restore", "backup", "--data-dir", "restored"]).fails(2, &["is not a backup"]);
+    let start = ["node", "start", "--listen", "127.0.0.1:0", "--data-dir", "restored"];
+    ringhold(&start).fails(2, &["a restore into it is running or was interrupted"]);
+
+    let deposited = ask_alice(&scratch, "ringhold-data", r#"{"Deposit": {"cents": 5}}"#);
+    scratch.json(0, &["export", "saved"]);
+    scratch.json(0, &["import", "saved", "--data-dir", "imported"]);
+    let node = Node::try_start(scratch.0.path(), &scratch.path("imported"), "").unwrap();
+    for args in [
+        &["cluster", "backup", "backup"][..],
+        &["actor", "export", "--out", "export"],
+        &["actor", "import", "export", "--yes"],
+    ] {
+        ringhold(&[args, &["--address", &node.address, "--data-dir", "imported", "--deadline", "60s"]].concat())
+            .prints_lines(&[]);
+    }
+    node.stop();
+    ringhold(&["cluster", "restore", "backup", "--data-dir", "restored"]).prints_lines(&[]);
+    assert_eq!(ask_alice(&scratch, "restored", "Read"), deposited);
 }
 
 #[test]
@@ -318,8 +396,8 @@ fn as_user(scratch: &Scratch, limit: u32, args: &[&str]) -> Option<Ran> {
         fs::hard_link(built, &binary).or_else(|_| fs::copy(built, &binary).map(drop)).unwrap();
         fs::set_permissions(scratch.0.path(), fs::Permissions::from_mode(0o755)).unwrap();
         chown(scratch.path("ringhold-data"), Some(61_235), Some(61_235)).unwrap();
-        // Running a command as root transfers the files to the directory's owner.
-        scratch.run(&["list"]).prints_lines(&[]);
+        // A command that writes as root transfers the files to the directory's owner.
+        scratch.run(&["compact"]).prints_lines(&[]);
     }
     let mut command = Command::new("prlimit");
     command.arg(format!("--nproc={limit}:{limit}")).args([

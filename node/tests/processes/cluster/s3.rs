@@ -34,6 +34,8 @@ pub(super) enum Fault {
     Status(u16),
     /// Answers as S3 does if it fails after it has sent status 200.
     LateError,
+    /// Answers with status 200 and only the white space that keeps a connection alive.
+    Blank,
     /// Forwards the request, and closes the connection halfway through the response's head or body.
     CutResponse,
     Hang,
@@ -85,6 +87,14 @@ impl Bucket {
         self.send(self.signer.list_parts(Some(&self.credentials), key, id), "").0 == 200
     }
 
+    /// Counts the open multipart uploads of a key.
+    fn uploads(&self, key: &str) -> usize {
+        let mut list = self.signer.get_object(Some(&self.credentials), "");
+        list.query_mut().insert("uploads", "");
+        list.query_mut().insert("prefix", key);
+        self.send(list, "").1.matches("<UploadId>").count()
+    }
+
     /// Starts a proxy in front of the server. `fault` gets the head of each request.
     pub fn proxy(&self, fault: impl FnMut(&str) -> Fault + Send + 'static) -> SocketAddr {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
@@ -110,7 +120,8 @@ fn forward(mut client: TcpStream, server: SocketAddr, fault: &dyn Fn(&str) -> Fa
     let mut body = vec![0; length.unwrap_or(0)];
     reader.read_exact(&mut body)?;
     let error = |status: u16| {
-        let body = "<Error><Code>Injected</Code><Message>by the test</Message></Error>";
+        let code = if status == 409 { "ConditionalRequestConflict" } else { "Injected" };
+        let body = format!("<Error><Code>{code}</Code><Message>by the test</Message></Error>");
         format!("HTTP/1.1 {status} Error\r\nconnection: close\r\ncontent-length: {}\r\n\r\n{body}", body.len())
     };
     let is_cut = match fault(&head) {
@@ -118,6 +129,7 @@ fn forward(mut client: TcpStream, server: SocketAddr, fault: &dyn Fn(&str) -> Fa
         Fault::CutResponse => true,
         Fault::Status(status) => return client.write_all(error(status).as_bytes()),
         Fault::LateError => return client.write_all(error(200).as_bytes()),
+        Fault::Blank => return client.write_all(b"HTTP/1.1 200 OK\r\nconnection: close\r\n\r\n \n "),
         Fault::Hang => return reader.read_to_end(&mut body).map(drop),
     };
     let (mut upstream, mut response) = (TcpStream::connect(server)?, Vec::new());
@@ -259,9 +271,17 @@ fn a_large_upload_outlasts_transient_faults_and_never_looks_complete_after_other
 
     // The first request of each kind fails. Some of them take effect nevertheless.
     let (mut seen, (faults, injected)) = (BTreeSet::new(), channel());
+    let mut conflicted = None;
     let flaky = bucket.proxy(move |head| {
         let is_complete = head.starts_with("POST") && head.contains("uploadId=");
+        // S3 never completes an upload that has met a conflict.
+        let id = head.split_once("uploadId=").and_then(|(_, rest)| rest.split(['&', ' ']).next());
+        if is_complete && id.is_some_and(|id| conflicted.get_or_insert_with(|| id.to_owned()) == id) {
+            return Fault::Status(409);
+        }
         let mut rules = [
+            ("begin", head.starts_with("POST") && !is_complete, Fault::CutResponse),
+            ("blank", is_complete, Fault::Blank),
             ("list", head.contains("list-type"), Fault::Status(503)),
             ("create", head.starts_with("PUT") && head.contains("cluster.state"), Fault::CutResponse),
             ("part", head.contains("partNumber=2"), Fault::Status(500)),
@@ -283,7 +303,7 @@ fn a_large_upload_outlasts_transient_faults_and_never_looks_complete_after_other
     });
     succeeds(backup(flaky, "flaky"));
     succeeds(command(&place, "b", flaky, &["cluster", "restore", &bucket.url("flaky")]));
-    assert_eq!(injected.try_iter().count(), 7);
+    assert_eq!((injected.try_iter().count(), bucket.uploads("flaky/device-0.ckpt")), (9, 0));
     assert_eq!(count(&place.start("b", &[]), "count = 1"), MANY);
 
     // From the second part on, the server refuses, or hangs until the command gets a signal.
@@ -303,7 +323,7 @@ fn a_large_upload_outlasts_transient_faults_and_never_looks_complete_after_other
         }
         let ended = running.wait_with_output().unwrap();
         if key == "killed" {
-            assert!(bucket.has_parts(&part));
+            assert!(bucket.has_parts(&part) && bucket.uploads("killed/device-0.ckpt") == 1);
             fails(command(&place, "c", bucket.server, &["cluster", "restore", &bucket.url(key)]), 2, "incomplete");
         } else {
             let stderr = String::from_utf8(ended.stderr).unwrap();

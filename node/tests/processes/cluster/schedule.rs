@@ -1,4 +1,4 @@
-//! Scheduled backups.
+//! Scheduled backups, and backups after the death of a node.
 
 use std::fs;
 use std::net::SocketAddr;
@@ -65,6 +65,39 @@ fn the_last_scheduled_backup_is_remembered_after_a_restart() {
     // No event shows that the schedule has polled and done nothing.
     std::thread::sleep(Duration::from_secs(2));
     assert_eq!((backups(&directory).len(), metric(health, "interval_seconds")), (1, Some(8_760.0 * 3_600.0)));
+}
+
+#[test]
+#[ignore = "slow"]
+fn any_node_reports_failing_backups_until_one_succeeds() {
+    let place = Place::new();
+    let obstacle = place.folder("backups");
+    fs::write(&obstacle, "").unwrap();
+    configure(&place, "b", &format!("destination = {:?}\ninterval = \"1s\"", obstacle.join("below")));
+    let a = place.start("a", &[]);
+    let b = place.join("b", &a);
+    let warns =
+        |node: &Node| node.run(&["health", "cluster"]).1.contains("warning: node `b` cannot make the scheduled backup");
+    testkit::until("the warning", || (warns(&a) && warns(&b)).then_some(()));
+    fs::remove_file(obstacle).unwrap();
+    testkit::until("its end", || (!warns(&a) && !warns(&b)).then_some(()));
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_backup_waits_for_the_failover_of_a_dead_node() {
+    let place = Place::new();
+    let a = place.start("a", &[]);
+    let (b, _c) = (place.join("b", &a), place.join("c", &a));
+    a.until("three voters in sync", |status| three_voters(status) && in_sync(status) == [1, 2, 3]);
+    Runtime::new().unwrap().block_on(async { add_to_all(&client(&[&a]).await, 1).await });
+    a.kill();
+    let backup = place.folder("backup");
+    b.json(&["cluster", "backup", backup.to_str().unwrap()]);
+    let mut restore = ringhold();
+    restore.args(["cluster", "restore", "--json", "--data-dir"]).args([place.folder("d"), backup]);
+    s3::succeeds(restore);
+    assert_eq!(s3::count(&place.start("d", &[]), "count = 1"), ACTORS);
 }
 
 #[test]

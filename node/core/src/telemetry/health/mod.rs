@@ -1,6 +1,7 @@
 //! Decides whether a node is live and ready and whether its devices are healthy, and reports the result over HTTP and
 //! to clients.
 
+mod backups;
 pub mod copies;
 pub mod disks;
 pub mod handlers;
@@ -49,7 +50,7 @@ pub struct Facts {
     pub clock_differs: Option<String>,
     /// The damage that scrubbing has found and not repaired yet.
     pub damage: Vec<String>,
-    /// Warnings that replies of `committed` types depend on a single disk, or that the nodes' handler code differs.
+    /// Warnings that replies of `committed` types depend on a single disk, the nodes' handler code differs, or backups fail.
     pub warnings: Vec<String>,
 }
 

@@ -4,7 +4,7 @@ use std::sync::atomic::Ordering::SeqCst;
 
 use super::copies::missing;
 use super::report::Report;
-use super::{Facts, Pulse, disks, handlers};
+use super::{Facts, Pulse, backups, disks, handlers};
 use crate::messaging::Router;
 
 /// Reports the node's health, and whether it serves clients.
@@ -17,6 +17,12 @@ pub fn report(router: &Router, pulse: &Pulse) -> Report {
     let mut copies_missing: Vec<String> =
         cluster.waiting_devices.lock().values().map(|why| format!("it waits for {why}")).collect();
     let mut warnings = handlers::warnings(&state);
+    warnings.extend(backups::warning(
+        &router.name.name,
+        &router.backups,
+        state.last_backup_us(),
+        router.network.wall_us(),
+    ));
     if makes_checkpoints {
         copies_missing.extend(missing(&state, own));
         copies_missing.extend(disks::waiting(&state, Some(own)));

@@ -1,52 +1,11 @@
-//! Private files, and directories that appear either complete or not at all.
+//! Private and durable files.
 
-use std::fs::{self, File, OpenOptions, Permissions};
+use std::fs::{File, OpenOptions};
 use std::io::{self, Write};
-use std::os::unix::fs::{OpenOptionsExt, PermissionsExt};
-use std::path::{Path, PathBuf};
+use std::os::unix::fs::OpenOptionsExt;
+use std::path::Path;
 
 use super::Error;
-
-/// A temporary directory beside its target. Dropping it deletes it with its contents, unless it was published.
-pub struct StagedDirectory {
-    directory: tempfile::TempDir,
-    target: PathBuf,
-    parent: PathBuf,
-}
-
-impl StagedDirectory {
-    /// Fails unless the target is absent or empty.
-    pub fn new(target: &Path) -> Result<StagedDirectory, Error> {
-        match fs::read_dir(target).map(|mut entries| entries.next().is_some()) {
-            Ok(true) => return Err(Error::NotEmpty(target.into())),
-            Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(io_at("list", target)(error)),
-            _ => {}
-        }
-        let parent = target.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."));
-        fs::create_dir_all(parent).map_err(io_at("create", parent))?;
-        let prefix = format!(".{}.", target.file_name().unwrap_or_default().to_string_lossy());
-        let directory =
-            tempfile::Builder::new().prefix(&prefix).permissions(Permissions::from_mode(0o700)).tempdir_in(parent);
-        Ok(StagedDirectory {
-            directory: directory.map_err(io_at("write to", parent))?,
-            target: target.into(),
-            parent: parent.into(),
-        })
-    }
-
-    pub fn path(&self) -> &Path {
-        self.directory.path()
-    }
-
-    /// Renames the directory to its target, atomically and durably.
-    pub fn publish(self) -> Result<(), Error> {
-        sync_directory(self.directory.path())?;
-        fs::rename(self.directory.path(), &self.target).map_err(io_at("create", &self.target))?;
-        // The temporary name no longer exists, so there is nothing to delete.
-        let _ = self.directory.keep();
-        sync_directory(&self.parent)
-    }
-}
 
 /// Makes the entries of a directory durable.
 pub fn sync_directory(directory: &Path) -> Result<(), Error> {

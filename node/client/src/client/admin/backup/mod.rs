@@ -11,6 +11,8 @@
 #[doc(hidden)]
 mod files;
 mod manifest;
+#[doc(hidden)]
+mod staged;
 
 use std::collections::{BTreeMap, VecDeque};
 use std::fs::{self, File};
@@ -30,10 +32,12 @@ use super::{Admin, DeviceNumber, NodeNumber};
 use crate::client::{self, Code, blocking, refusal};
 use files::io_at;
 #[doc(hidden)]
-pub use files::{StagedDirectory, create_private, sync_directory, write_private};
+pub use files::{create_private, sync_directory, write_private};
 #[doc(hidden)]
 pub use manifest::{BadManifest, hex};
 pub use manifest::{Contents, FORMAT, OfCluster, OfDevice, OfType, StateFile};
+#[doc(hidden)]
+pub use staged::StagedDirectory;
 
 /// The name of the manifest.
 pub const CONTENTS: &str = "backup.json";
@@ -50,7 +54,7 @@ pub enum Error {
     #[error(transparent)]
     Client(#[from] client::Error),
     /// The directory contains files.
-    #[error("{} already exists and is not empty: name a directory that does not exist yet", .0.display())]
+    #[error("{} already exists and is not empty: name an empty or a new directory", .0.display())]
     NotEmpty(PathBuf),
     /// A file or directory cannot be written.
     #[error("cannot {action} {}: {source}", path.display())]
@@ -84,7 +88,7 @@ impl Admin {
         let send = |request, timeout| self.client.request(wire::Request::Cluster(request), timeout);
         let release = self.client.welcome().node.version;
         let contents = fetch_into(send, &release, self.time_left(), staged.path(), progress).await?;
-        blocking(move || staged.publish()).await?;
+        blocking(move || staged.publish(CONTENTS)).await?;
         Ok(contents)
     }
 }
