@@ -269,6 +269,12 @@ async fn a_host_that_hangs_while_it_is_idle_is_replaced_once_there_is_work() {
     tokio::time::sleep(Duration::from_millis(300)).await;
     let old = host(&client).await;
     kill_process(old, Signal::STOP).unwrap();
+    // The workers run until the thread that receives the signal is scheduled.
+    testkit::until("all threads have stopped", || {
+        let threads = std::fs::read_dir(format!("/proc/{}/task", old.as_raw_pid())).into_iter().flatten().flatten();
+        let mut states = threads.filter_map(|thread| std::fs::read_to_string(thread.path().join("stat")).ok());
+        states.all(|state| state.contains(") T ")).then_some(())
+    });
     assert_eq!(deposit(client.clone(), 1, 2).await.unwrap(), 7);
     assert_ne!(host(&client).await, old);
     client.close().await.unwrap();

@@ -86,6 +86,7 @@ async fn text_keys_are_stored_with_their_actors_and_collisions_are_refused() {
     let mut all: Vec<String> = (0..40).map(|number| format!("{number:03}@example.com")).collect();
     all.extend([FIRST, "10001", "F", "name:x"].map(String::from));
     client.tell_all(&all, |_| add).await.unwrap();
+    assert!(client.settle(PATIENCE).await.unwrap().settled);
     assert_eq!(client.ask("10001", add).await.unwrap(), customer::Reply::Has { cents: 10 });
     assert_eq!(client.tell("x".repeat(31), add).await.unwrap_err().code(), Code::InvalidArgument);
 
