@@ -133,7 +133,7 @@ impl Verified {
         if !config.node.join.is_empty() {
             return Err(Error::Joins);
         }
-        let staged = StagedDirectory::inside(&config.node.data_dir)?;
+        let staged = StagedDirectory::for_node(&config.node.data_dir)?;
         let mut there = config.clone();
         there.node.data_dir = staged.path().into();
         let mut id = [0; 16];

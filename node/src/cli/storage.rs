@@ -12,7 +12,7 @@ use ringhold_kernels::id::{ActorId, TypeId};
 use ringhold_kernels::json::{self, TypeNames};
 use ringhold_kernels::registry::Registry;
 use ringhold_storage::accepted_loss;
-use ringhold_storage::blocks::{ReadOnly, Sled};
+use ringhold_storage::blocks::{self, ReadOnly, Sled};
 use ringhold_storage::checkpoints::{self, About, Checkpoints, Found, Looked, Manifest};
 use ringhold_storage::export;
 use ringhold_storage::folder::{DataFolder, VERSION_FILE};
@@ -129,15 +129,30 @@ fn config_of_existing_directory(globals: &Globals) -> Result<Config, Failure> {
     Ok(config)
 }
 
-/// Reads the node's view of its cluster from a data directory; `None` if the node belongs to no cluster.
-fn member(folder: &DataFolder) -> Result<Option<StoppedMember>, String> {
+/// Reads the node's view of its cluster from a data directory; `None` if the node belongs to no cluster. The inner error describes
+/// damage to the Raft log, which does not prevent an export.
+fn member(folder: &DataFolder) -> Result<Result<Option<StoppedMember>, String>, blocks::Error> {
     let control = folder.control_path();
     if !control.exists() {
-        return Ok(None);
+        return Ok(Ok(None));
     }
-    let blocks = ReadOnly::open(&control).map_err(|why| why.to_string())?;
-    let log = RaftLog::open(Arc::new(blocks), &control).map_err(|why| why.to_string())?;
-    stopped_member(&log).map_err(|why| why.to_string())
+    let blocks = match ReadOnly::open(&control) {
+        Err(why @ blocks::Error::Damaged { .. }) => return Ok(Err(why.to_string())),
+        blocks => blocks?,
+    };
+    let log = RaftLog::open(Arc::new(blocks), &control).map_err(|why| why.to_string());
+    Ok(log.and_then(|log| stopped_member(&log).map_err(|why| why.to_string())))
+}
+
+/// Lists omissions with `find`, or reports that they cannot be known.
+fn omissions(
+    store: &Store,
+    find: impl FnOnce(&Result<Option<StoppedMember>, String>) -> Result<Vec<String>, checkpoints::Error>,
+) -> Result<Vec<String>, Failure> {
+    let member = member(&store.folder);
+    let unknown =
+        member.as_ref().err().map(|why| format!("any shards that have moved, which cannot be checked ({why})"));
+    Ok(find(&member.unwrap_or(Ok(None))).map_err(failed)?.into_iter().chain(unknown).collect())
 }
 
 /// Reports the data that a command has left out, and returns the exit code.
@@ -566,8 +581,7 @@ fn export_to(store: &Store, file: &Path, device: Option<&str>) -> Result<Written
     // The file appears under its name complete or not at all.
     let written = tempfile::Builder::new().prefix(".ringhold-export").tempfile_in(folder).map_err(|e| at(&e))?;
     let mut out = BufWriter::new(written);
-    let lacks = left_out::of_export(&store.checkpoints, &chosen, device.is_none(), &member(&store.folder));
-    let lacks = lacks.map_err(failed)?;
+    let lacks = omissions(store, |member| left_out::of_export(&store.checkpoints, &chosen, device.is_none(), member))?;
     let (id, whole) = (store.folder.node_id(), lacks.is_empty());
     export::write(&store.checkpoints, id, &chosen, whole, &mut out, &mut progress(total, "written"))
         .map_err(|error| at(&error))?;
@@ -587,7 +601,7 @@ fn import(globals: &Globals, from: &Location, file: &Path, yes: bool, output: Ou
     let contents = export::look(&mut open()?, &mut progress(length, "read")).map_err(|error| read(&error))?;
     let data_dir = config::values(globals)?.node.data_dir;
     // No node may start from a new directory whose import was interrupted.
-    let staged = match StagedDirectory::inside(&data_dir) {
+    let staged = match StagedDirectory::for_node(&data_dir) {
         Err(backup::Error::NotEmpty(_)) => None,
         staged => Some(staged.map_err(failed)?),
     };
@@ -615,11 +629,10 @@ fn import(globals: &Globals, from: &Location, file: &Path, yes: bool, output: Ou
     let imported = export::import(&store.checkpoints, &mut open()?, &mut progress(total, "written"));
     change.end(imported.as_ref().map(drop).map_err(|error| error.to_string()));
     imported.map_err(|error| read(&error))?;
-    let mut lacks = left_out::of_import(&store.checkpoints, &contents.checkpoints, &member(&store.folder));
-    if let (Ok(lacks), false) = (&mut lacks, contents.whole) {
+    let mut lacks = omissions(&store, |member| left_out::of_import(&store.checkpoints, &contents.checkpoints, member))?;
+    if !contents.whole {
         lacks.push("the data that the export reported as left out".into());
     }
-    let lacks = lacks.map_err(failed)?;
     drop(store);
     if let Some(staged) = staged {
         staged.publish(VERSION_FILE).map_err(failed)?;

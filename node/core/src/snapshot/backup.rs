@@ -36,20 +36,30 @@ impl Snapshots {
 
     async fn attempt_backups(&self, within: Duration) -> Result<BackupBegun, Failed> {
         let cluster = &self.router.cluster;
-        // Check for a quorum first: without one no device commits anything, and each would merely seem slow.
         let until = Instant::now() + within;
-        cluster.control().read(CALL_TIMEOUT.min(within / 2)).await.map_err(no_quorum)?;
+        // Check for a quorum first: without one no device commits anything, and each would merely seem slow.
+        cluster.control().read(within / 2).await.map_err(no_quorum)?;
         let mut earlier = None;
         loop {
             let (state, mut held_since) = (cluster.state(), None);
             let nodes = state.devices.values().map(|device| device.node);
             let nodes = nodes.filter(|node| cluster.has_taken_part(&state, *node));
             let mut round = Round::new(self.random_id(), Purpose::Backup, nodes);
-            let failed = match timeout_at(until, self.attempt_backup(&mut round, &mut held_since)).await {
+            let attempt = async {
+                tokio::select! {
+                    biased;
+                    begun = self.attempt_backup(&mut round, &mut held_since) => begun,
+                    failed = self.failover_since(&state) => Err(failed),
+                }
+            };
+            let failed = match timeout_at(until, attempt).await {
                 Ok(Ok(begun)) => return Ok(begun),
                 Ok(Err(failed)) => failed,
                 Err(_) => earlier.unwrap_or_else(|| {
-                    let why = format!("not all nodes were ready for it within {} ms; try again", within.as_millis());
+                    let why = format!(
+                        "not all nodes were ready for it within {} ms: try again, with a longer deadline",
+                        within.as_millis()
+                    );
                     Failed::new(Code::Unavailable, why)
                 }),
             };
@@ -61,6 +71,20 @@ impl Snapshots {
             }
             earlier = Some(failed);
             sleep(pause).await;
+        }
+    }
+
+    /// Resolves once a device runs on another node than in `state`. An attempt may still be waiting for the dead node then.
+    async fn failover_since(&self, state: &State) -> Failed {
+        let control = self.router.cluster.control();
+        loop {
+            let (seen, now) = (control.changes(), control.state());
+            for (number, device) in &state.devices {
+                if now.devices.get(number).is_some_and(|moved| moved.node != device.node) {
+                    return Failed::new(Code::Unavailable, format!("device {number} has just failed over: try again"));
+                }
+            }
+            control.changed(seen).await;
         }
     }
 

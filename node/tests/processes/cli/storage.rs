@@ -290,7 +290,7 @@ fn backups_exports_and_restores_work_on_mounted_volumes_and_after_an_interruptio
     let ringhold = |args: &[&str]| run(scratch.0.path(), args);
     ringhold(&["cluster", "restore", "backup", "--data-dir", "restored"]).fails(2, &["is not a backup"]);
     let start = ["node", "start", "--listen", "127.0.0.1:0", "--data-dir", "restored"];
-    ringhold(&start).fails(2, &["a restore into it is running or was interrupted"]);
+    ringhold(&start).fails(1, &["a restore into it is running or was interrupted"]);
 
     let deposited = ask_alice(&scratch, "ringhold-data", r#"{"Deposit": {"cents": 5}}"#);
     scratch.json(0, &["export", "saved"]);
@@ -307,6 +307,13 @@ fn backups_exports_and_restores_work_on_mounted_volumes_and_after_an_interruptio
     node.stop();
     ringhold(&["cluster", "restore", "backup", "--data-dir", "restored"]).prints_lines(&[]);
     assert_eq!(ask_alice(&scratch, "restored", "Read"), deposited);
+}
+
+#[test]
+fn an_export_that_cannot_copy_the_raft_log_does_not_claim_to_be_complete() {
+    let scratch = Scratch::new();
+    fs::write(scratch.filled().path("ringhold-data/control"), "").unwrap();
+    scratch.run(&["export", "saved"]).fails(1, &["saved lacks any shards that have moved"]);
 }
 
 #[test]

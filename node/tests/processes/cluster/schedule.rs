@@ -93,7 +93,7 @@ fn a_backup_waits_for_the_failover_of_a_dead_node() {
     Runtime::new().unwrap().block_on(async { add_to_all(&client(&[&a]).await, 1).await });
     a.kill();
     let backup = place.folder("backup");
-    b.json(&["cluster", "backup", backup.to_str().unwrap()]);
+    b.json(&["cluster", "backup", backup.to_str().unwrap(), "--deadline", "60s"]);
     let mut restore = ringhold();
     restore.args(["cluster", "restore", "--json", "--data-dir"]).args([place.folder("d"), backup]);
     s3::succeeds(restore);

@@ -3,7 +3,7 @@
 //! A new directory is built beside its target, and renamed. An existing one may be a mount point or a link, or have a read-only
 //! parent, so it cannot be replaced. Its files are built in a subdirectory and moved up, and the file that marks it as complete moves last.
 
-use std::ffi::OsString;
+use std::ffi::{OsStr, OsString};
 use std::fs::{self, File, Permissions, TryLockError};
 use std::io::{self, ErrorKind};
 use std::os::unix::fs::PermissionsExt;
@@ -13,10 +13,12 @@ use ringhold_backup::INCOMPLETE_PREFIX;
 use tempfile::TempDir;
 
 use super::Error;
-use super::files::{io_at, sync_directory};
+use super::files::{io_at, sync_directory, write_private};
 
 /// An empty ext4 volume contains this directory.
 const LOST_AND_FOUND: &str = "lost+found";
+/// A file in the subdirectory that lists the names in the order in which they move up.
+const MOVES: &str = ".moves";
 
 /// A temporary directory. Dropping it deletes it with its contents, unless it was published.
 pub struct StagedDirectory {
@@ -47,6 +49,7 @@ impl Drop for Claim {
 impl StagedDirectory {
     /// Fails unless the target is absent or empty. An absent target appears only when it is complete.
     pub fn new(target: &Path) -> Result<StagedDirectory, Error> {
+        let target = &target.components().collect::<PathBuf>();
         if fs::symlink_metadata(target).is_ok() {
             return StagedDirectory::inside(target);
         }
@@ -55,9 +58,16 @@ impl StagedDirectory {
         Ok(StagedDirectory { directory: temporary(parent(target), &prefix)?, target: target.into(), claim: None })
     }
 
-    /// Like `new`, but creates an absent target at once, so that an interruption is visible there. Deletes the files of a killed
-    /// command.
-    pub fn inside(target: &Path) -> Result<StagedDirectory, Error> {
+    /// Like `new`, for a data directory. Creates an absent target at once, so that a node notices an interruption.
+    pub fn for_node(target: &Path) -> Result<StagedDirectory, Error> {
+        let staged = StagedDirectory::inside(&target.components().collect::<PathBuf>())?;
+        // As at a node's first start. This fails on a volume that belongs to another user.
+        let _ = fs::set_permissions(target, Permissions::from_mode(0o700));
+        Ok(staged)
+    }
+
+    /// Stages inside the target, and deletes the files of a killed command.
+    fn inside(target: &Path) -> Result<StagedDirectory, Error> {
         let created = create_durably(target)?.then(|| target.into());
         let claim = Claim { lock: File::open(target).map_err(io_at("open", target))?, created };
         // Some network file systems have no locks.
@@ -69,7 +79,8 @@ impl StagedDirectory {
         let directory = temporary(target, INCOMPLETE_PREFIX)?;
         sync_directory(target)?;
         for path in abandoned.iter().map(|name| target.join(name)) {
-            fs::remove_dir_all(&path).map_err(io_at("delete", &path))?;
+            let removed = if path.is_dir() { fs::remove_dir_all(&path) } else { fs::remove_file(&path) };
+            removed.map_err(io_at("delete", &path))?;
         }
         Ok(StagedDirectory { directory, target: target.into(), claim: Some(claim) })
     }
@@ -89,10 +100,10 @@ impl StagedDirectory {
             return sync_directory(parent(target));
         }
         incomplete_entries(target)?;
-        // This fails on a volume that belongs to another user. The files are private anyway.
-        let _ = fs::set_permissions(target, Permissions::from_mode(0o700));
         let mut names = entries(staged)?;
         names.sort_by_key(|name| name == last);
+        write_private(&staged.join(MOVES), names.join(OsStr::new("\n")).as_encoded_bytes())?;
+        sync_directory(staged)?;
         let moved = names.iter().try_for_each(|name| {
             if name == last {
                 sync_directory(target)?;
@@ -124,6 +135,7 @@ fn create_durably(path: &Path) -> Result<bool, Error> {
         found => return found.map(|_| false).map_err(io_at("open", path)),
     };
     match fs::create_dir(path) {
+        Err(_) if path.is_symlink() => Err(io_at("follow the link", path)(ErrorKind::NotFound.into())),
         Err(error) if !path.is_dir() => Err(io_at("create", path)(error)),
         created => sync_directory(parent(path)).map(|()| created.is_ok()),
     }
@@ -135,12 +147,26 @@ fn entries(directory: &Path) -> Result<Vec<OsString>, Error> {
     names.map_err(io_at("list", directory))
 }
 
-/// Returns the staged directories inside a target. Fails if the target contains anything else.
+/// Returns the names that unfinished commands have in a target, with their staged directories last. Fails if the target contains
+/// anything else.
 fn incomplete_entries(target: &Path) -> Result<Vec<OsString>, Error> {
-    let mut names = entries(target)?;
-    names.retain(|name| name != LOST_AND_FOUND);
-    let is_empty = names.iter().all(|name| name.to_string_lossy().starts_with(INCOMPLETE_PREFIX));
-    if is_empty { Ok(names) } else { Err(Error::NotEmpty(target.into())) }
+    let names = entries(target)?.into_iter().filter(|name| name != LOST_AND_FOUND);
+    let (staged, others): (Vec<_>, Vec<_>) =
+        names.partition(|name| name.to_string_lossy().starts_with(INCOMPLETE_PREFIX));
+    let moved: Vec<OsString> = staged.iter().flat_map(|name| half_moved(&target.join(name))).collect();
+    if others.iter().all(|name| moved.contains(name)) {
+        Ok([others, staged].concat())
+    } else {
+        Err(Error::NotEmpty(target.into()))
+    }
+}
+
+/// Returns the names that have moved out of a staged directory, unless the last one has, which completed the target.
+fn half_moved(staged: &Path) -> Vec<OsString> {
+    let moves = fs::read_to_string(staged.join(MOVES)).unwrap_or_default();
+    let is_left = |name: &&str| staged.join(name).exists();
+    let is_unfinished = moves.lines().next_back().as_ref().is_some_and(is_left);
+    moves.lines().filter(|name| is_unfinished && !is_left(name)).map(OsString::from).collect()
 }
 
 #[cfg(test)]
@@ -179,7 +205,7 @@ mod tests {
     fn a_failure_leaves_nothing_and_a_killed_command_can_be_repeated() {
         let root = tempfile::tempdir().unwrap();
         let target = root.path().join("target");
-        for begin in [StagedDirectory::new, StagedDirectory::inside] {
+        for begin in [StagedDirectory::new, StagedDirectory::for_node] {
             drop(filled(begin(&target)));
             assert!(names(root.path()).is_empty());
         }
@@ -187,6 +213,18 @@ mod tests {
         assert!(killed.exists() && !target.join("last").exists());
         filled(StagedDirectory::new(&target)).publish("last").unwrap();
         assert_eq!(names(&target), ["data", "last"]);
+    }
+
+    #[test]
+    fn files_that_a_killed_command_has_moved_up_are_deleted_unless_they_are_complete() {
+        for (moved, is_complete) in [(&["data"][..], false), (&["data", "last"], true)] {
+            let target = tempfile::tempdir().unwrap();
+            let killed = filled(StagedDirectory::new(target.path())).directory.keep();
+            fs::write(killed.join(MOVES), "data\nlast").unwrap();
+            moved.iter().for_each(|name| fs::rename(killed.join(name), target.path().join(name)).unwrap());
+            assert_eq!(StagedDirectory::new(target.path()).is_err(), is_complete);
+            assert_eq!(target.path().join("data").exists(), is_complete);
+        }
     }
 
     #[test]
