@@ -19,8 +19,10 @@ use crate::commit_log::LogFiles;
 use crate::shortage::Shortage;
 pub use memory::InMemory;
 pub use on_sled::Sled;
-pub(crate) use on_sled::{damaged, io_at, read_uncached, unreadable};
+pub(crate) use on_sled::tree_bytes;
+pub(crate) use on_sled::{damaged, damaged_metadata, find_gap, io_at, read_uncached, unreadable};
 pub use read_only::ReadOnly;
+pub(crate) use read_only::copy_tree;
 pub use reopening::Reopening;
 
 /// The maximum size of a value.
@@ -89,7 +91,8 @@ pub enum Error {
     InUse(PathBuf),
     #[error(
         "{} is damaged ({what}): if it can still be opened, `ringhold storage verify` reports the lost data and \
-         `ringhold storage export` saves the rest; then move it away",
+         `ringhold storage export` saves the rest. Restore a backup, or move the directory away and start the node, which \
+         then waits for a replica or for `ringhold storage accept-loss`",
         path.display()
     )]
     Damaged { path: PathBuf, what: String },

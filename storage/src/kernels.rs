@@ -108,6 +108,18 @@ impl Kernels {
         Ok(Kernel { code, cached: false, notes })
     }
 
+    /// Describes the cached kernels that are damaged. They are compiled again when they are needed.
+    pub fn check(&self) -> Vec<String> {
+        let is_intact = |file: Vec<u8>| {
+            file.split_at_checked(HEAD_BYTES)
+                .is_some_and(|(head, code)| head.starts_with(MAGIC) && head.ends_with(hash(code).as_ref()))
+        };
+        let paths = fs::read_dir(&self.directory).into_iter().flatten().flatten().map(|entry| entry.path());
+        let kernels = paths.filter(|path| path.extension().is_some_and(|extension| extension == SUFFIX));
+        let damaged = kernels.filter(|path| !fs::read(path).is_ok_and(is_intact));
+        damaged.map(|path| format!("{} is damaged, and can be rebuilt", path.display())).collect()
+    }
+
     /// Saves the compiler's log for the recipe, for users to read. Replaces any earlier log.
     pub fn keep_log(&self, recipe: &Recipe, log: &str) -> io::Result<PathBuf> {
         let path = self.directory.join(recipe.key()).with_extension("log");

@@ -18,6 +18,7 @@ pub mod blocks;
 pub mod checkpoints;
 pub mod commit_log;
 pub mod dead_letters;
+mod deferred_sync;
 pub mod export;
 pub mod folder;
 pub mod kernels;

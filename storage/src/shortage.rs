@@ -1,6 +1,5 @@
 //! Detects and explains the exhaustion of system resources: threads, open files and memory.
 
-use std::any::Any;
 use std::path::Path;
 use std::sync::Mutex;
 use std::{fmt, fs, io, thread};
@@ -22,13 +21,6 @@ impl Shortage {
     /// Returns the shortage that caused an error, if any.
     pub fn of(error: &io::Error) -> Option<Shortage> {
         error.raw_os_error().and_then(Shortage::of_code)
-    }
-
-    /// Returns the shortage that caused a panic, if any. The panic's message then contains the system's error.
-    pub fn in_panic(panic: &(dyn Any + Send)) -> Option<Shortage> {
-        let text = panic.downcast_ref::<String>()?;
-        let (_, code) = text.split_once("Os { code: ")?;
-        Shortage::of_code(code.split(',').next()?.parse().ok()?)
     }
 
     fn of_code(code: i32) -> Option<Shortage> {
@@ -91,8 +83,6 @@ fn group_limit(groups: &Path, own: &str) -> Option<u64> {
 
 #[cfg(test)]
 mod tests {
-    use std::panic::catch_unwind;
-
     use super::*;
 
     #[test]
@@ -105,15 +95,6 @@ mod tests {
         assert!(text.contains("TasksMax") && text.contains("ulimit -u"), "{text}");
         assert!(of(12).unwrap().contains("MemoryMax"));
         assert_eq!(of(5), None, "a disk that fails is none");
-    }
-
-    #[test]
-    fn a_panic_over_a_thread_that_did_not_start_is_a_shortage_and_another_is_none() {
-        let failed = || io::Result::<()>::Err(io::Error::from_raw_os_error(11));
-        let panic = catch_unwind(|| failed().unwrap()).unwrap_err();
-        assert_eq!(Shortage::in_panic(&*panic), Some(Shortage::Threads));
-        let panic = catch_unwind(|| panic!("a page is {}", "torn")).unwrap_err();
-        assert_eq!(Shortage::in_panic(&*panic), None);
     }
 
     #[test]

@@ -9,7 +9,7 @@ use ringhold_storage::raft_log;
 use ringhold_wire::network::BoxFuture;
 use tokio::time::{Instant, timeout};
 
-use super::network::{self, Answer, Message, Piece, Request, Rpc};
+use super::network::{self, Answer, Message, Piece, Request, Rpc, Sender};
 use super::types::{Applied, BYTES_MAX, Proposal, Types};
 use super::{Control, Error};
 use crate::state::{Command, Outcome, Refused, State};
@@ -96,8 +96,8 @@ impl Control {
             let answer = match dialect.decode(&request) {
                 Ok(Message { from, request }) => {
                     self.0.verification.note_caller(&from, &request);
-                    self.0.links.heard_from(from);
-                    self.answer_to(request).await
+                    self.0.links.heard_from(from.clone());
+                    self.answer_to(&from, request).await
                 }
                 Err(e) => Answer::Failed(format!("node {} cannot read the request: {e}", self.0.number)),
             };
@@ -108,7 +108,7 @@ impl Control {
         })
     }
 
-    async fn answer_to(&self, request: Request) -> Answer {
+    async fn answer_to(&self, from: &Sender, request: Request) -> Answer {
         let failed = |why: String| Answer::Failed(format!("node {}: {why}", self.0.number));
         match request {
             Request::Raft { .. } if !self.0.verification.is_done() => {
@@ -144,6 +144,11 @@ impl Control {
             Request::Ended { node, start } => self.ended_here(node, start).await,
             Request::Forsake { node } => self.0.lease_manager.abandon_here(node),
             Request::Started { node, promises, alone } => self.0.verification.answer_started(node, promises, alone),
+            Request::Rejoin => match self.let_rejoin(from).await {
+                Ok(()) => Answer::More,
+                Err(Error::NotLeader(_)) => Answer::NotLeader,
+                Err(why) => failed(why.to_string()),
+            },
             Request::Who => Answer::Who {
                 number: self.0.number,
                 log: self.0.identity,

@@ -243,11 +243,16 @@ impl Control {
     ///
     /// The node cannot become a voter again while the returned guard exists.
     pub(super) async fn take_vote(&self, node: NodeNumber, within: Duration) -> Result<Leaving<'_>, Error> {
+        if State::clone(&self.state()).apply(Command::Remove { node }).is_err() {
+            return Ok(Leaving::new(&self.0.leaving, node.into()));
+        }
+        self.demote(node, within).await
+    }
+
+    /// Makes a member a learner, for as long as the returned guard exists.
+    pub(super) async fn demote(&self, node: NodeNumber, within: Duration) -> Result<Leaving<'_>, Error> {
         let number = u64::from(node);
         let leaving = Leaving::new(&self.0.leaving, number);
-        if State::clone(&self.state()).apply(Command::Remove { node }).is_err() {
-            return Ok(leaving);
-        }
         let began = Instant::now();
         let mut why = "no other node is serving, reachable and has the whole log".to_owned();
         loop {

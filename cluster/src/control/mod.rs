@@ -15,6 +15,7 @@
 //! | `whereabouts.rs` | chooses the address to use for a member (pure); `search.rs` finds members that have moved |
 //! | `running.rs` | `Consensus`: the running Raft instance, and its restart after a full disk |
 //! | `reverted.rs` | `Verification`: checks that a node's log was not rolled back, before the node participates |
+//! | `rejoin.rs` | how a member returns after it has lost its log |
 //! | `leading.rs` | this node's view of which node is the leader |
 //! | `heartbeats.rs`, `log_watch.rs` | heartbeats while Raft waits for the disk; the pending log write |
 //! | `lateness.rs` | extends the timeouts of an overloaded node (pure) |
@@ -30,7 +31,7 @@
 //! A node's number is assigned once. When a node creates its log, it also generates an identity for that log. The
 //! membership stores the identity with the number, and every message between members carries both. So a node that
 //! returns with its old number and an empty disk is not mistaken for the member that voted and acknowledged entries. It
-//! can exchange no messages with the members, and must join under a new number.
+//! can exchange no messages with the members, until it has [rejoined](rejoin).
 
 mod asks;
 mod changes;
@@ -51,6 +52,7 @@ mod members;
 mod network;
 pub mod offline;
 mod own_lease;
+pub mod rejoin;
 pub mod replicas;
 mod reverted;
 mod running;
@@ -268,6 +270,7 @@ impl Control {
             let Options { number, log, disk, calls, network, timing } = options;
             let config = timing.config()?;
             let identity = identity(&log, &disk, number, &*network).await?;
+            let rejoins_at = rejoin::addresses(&log).map_err(|why| Error::Log(io::Error::other(why)))?;
             let dialect = Dialect::new(versions);
             let leading = Arc::new(Leading::new(timing));
             let links = Links::new(calls, dialect.clone(), timing, leading.clone(), number, identity);
@@ -303,7 +306,12 @@ impl Control {
             consensus.add(tokio::spawn(running::maintain(weak())));
             consensus.add(tokio::spawn(search::search(weak())));
             consensus.add(tokio::spawn(heartbeats::stand_in(consensus.clone(), control.0.links.clone(), timing)));
-            if control.members().addresses.keys().all(|member| *member == number) {
+            if let Some(addresses) = rejoins_at.filter(|_| !control.has_own_identity()) {
+                // The node has promised nothing that it could have forgotten.
+                consensus.set_rejoining(Some("no node has answered yet".into()));
+                verification.take_part().await;
+                consensus.add(tokio::spawn(rejoin::run(weak(), addresses)));
+            } else if control.members().addresses.keys().all(|member| *member == number) {
                 if verification.starts_alone(promises) {
                     consensus.add(tokio::spawn(reverted::verify_alone(weak(), promises)));
                 }

@@ -78,6 +78,9 @@ pub(super) enum Request {
     /// To any member: asks whether a starting node, which found `promises` on its disk, has lost any. `alone` is set if
     /// the node knows of no other voter. The previous release does not know this request, and responds with a failure.
     Started { node: u64, promises: Promises, alone: bool },
+    /// To the leader: replaces the member with the sender's number, whose log is lost, by the sender. Release 0.2.0 does not
+    /// know this request, and responds with a failure.
+    Rejoin,
 }
 
 /// Identifies an incarnation of a node.
@@ -130,7 +133,7 @@ pub(super) struct Piece {
 pub(super) enum Answer {
     Append(AppendEntriesResponse<Types>),
     Vote(VoteResponse<Types>),
-    /// The piece was accepted, and more are to come.
+    /// The piece was accepted, and more are to come. Or the sender has rejoined, and the log is to come.
     More,
     Snapshot(SnapshotResponse<Types>),
     Transfer(TransferLeaderResponse<Types>),

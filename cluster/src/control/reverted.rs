@@ -259,7 +259,7 @@ fn reverted(node: u64, by: u64, what: &str) -> String {
     format!(
         "the data directory of node {node} is older than what the node has promised its cluster, according to node {by}: {what}. \
          The directory was restored from an older copy, or its disk has lost data. Use the newer directory if you have it. Otherwise \
-         remove the node (`ringhold node remove {node}`), and let it join as a new one with an empty data directory"
+         run `ringhold node rejoin`, or remove the node (`ringhold node remove {node}`) and let it join as a new one with an empty data directory"
     )
 }
 

@@ -111,6 +111,8 @@ pub(super) struct Consensus {
     halt: Mutex<Option<Halt>>,
     /// Set when the control plane stops, after which no new instance is started.
     over: AtomicBool,
+    /// Set while the node must not campaign, because it [rejoins](super::rejoin): the reason for the wait.
+    rejoining: Mutex<Option<String>>,
     /// The tasks that supervise the running instance.
     tasks: Life,
 }
@@ -118,7 +120,14 @@ pub(super) struct Consensus {
 impl Consensus {
     pub fn new(maker: Maker, running: Running) -> Consensus {
         let (running, halt) = (Mutex::new(running), Mutex::default());
-        Consensus { maker, running, halt, over: AtomicBool::new(false), tasks: Life::default() }
+        Consensus {
+            maker,
+            running,
+            halt,
+            over: AtomicBool::new(false),
+            rejoining: Mutex::default(),
+            tasks: Life::default(),
+        }
     }
 
     /// Ties a task to the control plane, so that the task is aborted when the control plane stops.
@@ -198,8 +207,19 @@ impl Consensus {
         self.metrics(|metrics| metrics.membership_config.membership().get_node(&number).cloned())
     }
 
-    /// Allows the running Raft instance to campaign. A sole voter starts an election immediately.
+    pub fn rejoining(&self) -> Option<String> {
+        self.rejoining.lock().clone()
+    }
+
+    pub fn set_rejoining(&self, why: Option<String>) {
+        *self.rejoining.lock() = why;
+    }
+
+    /// Allows the running Raft instance to campaign, unless the node rejoins. A sole voter starts an election immediately.
     pub async fn stand_for_election(&self) {
+        if self.rejoining().is_some() {
+            return;
+        }
         self.raft().runtime_config().elect(true);
         if self.members().voters.iter().eq([&self.maker.number])
             && let Err(why) = self.raft().trigger().elect(false).await

@@ -13,7 +13,7 @@
 //! | devices, replicas and failover; the owners of shards | `devices.rs`, `shards.rs` |
 //! | settings | [`ringhold_wire::settings`], `rebalance.rs`, `copies.rs` |
 //! | join tokens and revoked certificates; tenants | `tokens.rs`, `tenants.rs` |
-//! | scheduled backups | `backups.rs` |
+//! | scheduled backups; accepted losses | `backups.rs`, `losses.rs` |
 //! | founding a cluster from the state of another | `restored.rs` |
 
 use std::collections::BTreeMap;
@@ -26,6 +26,7 @@ mod backups;
 mod command;
 mod copies;
 mod devices;
+mod losses;
 mod members;
 mod rebalance;
 mod refused;
@@ -39,6 +40,7 @@ pub use backups::{BACKUP_CLAIM_US, SCHEDULES_BACKUPS_SINCE};
 pub use command::{Admission, Command, Outcome};
 pub use copies::COPIES_SINCE;
 pub use devices::{AboutDevice, Device, REPLICAS_MAX};
+pub use losses::AcceptedLoss;
 pub use members::{Member, former_type, handler_code};
 pub use rebalance::{REBALANCES_SINCE, Rebalance};
 pub use refused::{Layout, Refused};

@@ -6,7 +6,6 @@
 //! the directory still belongs to the old cluster, and the command can be repeated.
 
 use std::fs;
-use std::io::ErrorKind;
 use std::path::PathBuf;
 use std::sync::Arc;
 
@@ -57,13 +56,7 @@ impl Remains {
         let id = lineage::successor(&self.newest_id(), network);
         let cluster = Cluster { id, name: self.cluster().0.into() };
         let state = self.state.clone().for_recovered_cluster(cluster, &terms(&self.devices));
-        let next = first.folder.next_control_path();
-        match fs::remove_dir_all(&next) {
-            Err(source) if source.kind() != ErrorKind::NotFound => {
-                return Err(ringhold_storage::folder::Error::Io { doing: "remove", path: next, source }.into());
-            }
-            _ => {}
-        }
+        let next = first.folder.begin_next_control()?;
         {
             let log = RaftLog::open(Arc::new(Reopening::open(&next)?), &next)?;
             membership::restore(&log, &state)?;

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use ringhold_cluster::control;
 use ringhold_cluster::state::{Device, DeviceNumber, NodeNumber, State, id_text};
 use ringhold_kernels::checkpoint::Record;
 use ringhold_kernels::id::ActorId;
@@ -19,7 +20,7 @@ use crate::config::DEVICES_MAX;
 use crate::device::switch::Carried;
 use crate::membership::chain::adopted;
 use crate::membership::fence::{self, Reached, Successor};
-use crate::membership::{self, StoppedMember, stopped_member};
+use crate::membership::{self, LastView, StoppedMember, stopped_member};
 
 /// Why a cluster is not recovered. Nothing has changed, or the same command can be run again.
 #[derive(Debug, thiserror::Error)]
@@ -39,6 +40,9 @@ pub enum Error {
     #[error("cannot recover from {}: its node has never received the cluster's state. Use the data directory of \
              another node", .0.display())]
     KnowsNothing(PathBuf),
+    #[error("cannot recover from {}: its Raft log is damaged, and it has no intact file MEMBER. Use the data directory of another node. If \
+             there is none, restore a backup, or run `ringhold storage export` and import the file into a new directory", .0.display())]
+    NoView(PathBuf),
     #[error("{} belongs to cluster `{name}` ({id}), and {} to another: name only directories of one cluster", path.display(), first.display())]
     OtherCluster { path: PathBuf, name: String, id: String, first: PathBuf },
     #[error("{} is the first node's of cluster `{name}` and has not been started yet: start it (`ringhold node start`)", path.display())]
@@ -76,6 +80,8 @@ pub(super) struct LeftNode {
     pub folder: DataFolder,
     pub store: Checkpoints,
     pub member: StoppedMember,
+    /// False if the Raft log is lost, so that `member` is the node's last view.
+    pub has_log: bool,
     /// Set if the node is fenced.
     pub successor: Option<Successor>,
 }
@@ -144,7 +150,10 @@ impl Remains {
     ) -> Result<Remains, Error> {
         let nodes = folders.iter().map(|path| open(path, kept)).collect::<Result<Vec<_>, _>>()?;
         let newest = nodes.iter().max_by_key(|node| node.member.known.last).expect("there is at least one folder");
-        let known = newest.member.known.clone();
+        // A view has no term, but contains only committed entries.
+        let index = |node: &LeftNode| node.member.known.last.map(|(_, index)| index);
+        let views = nodes.iter().filter(|node| !node.has_log && index(node) > index(newest));
+        let known = views.max_by_key(|node| index(node)).unwrap_or(newest).member.known.clone();
         check_quorum_is_lost(&nodes, &known.voters)?;
         let state = known.state;
         if state.devices.len() >= DEVICES_MAX {
@@ -184,7 +193,7 @@ impl Remains {
             return Err(Error::AlreadyRecovered { name, id: id_text(&node.cluster), address: node.address.clone() });
         }
         let running: Vec<&Reached> = running.iter().filter(|node| node.cluster == id).collect();
-        let stopped = self.nodes.iter().filter(|node| node.successor.is_none()).map(|node| node.member.number);
+        let stopped = self.nodes.iter().filter(|node| node.can_vote()).map(|node| node.member.number);
         let available: BTreeSet<u64> = running.iter().map(|node| node.number).chain(stopped).map(u64::from).collect();
         let votes = available.intersection(&self.voters).count();
         if 2 * votes > self.voters.len() || running.iter().any(|node| node.has_quorum) {
@@ -215,6 +224,11 @@ impl Remains {
         (&cluster.name, id_text(&cluster.id))
     }
 
+    /// Returns the directories whose Raft log is lost, so that their node's last view is used instead.
+    pub fn without_log(&self) -> impl Iterator<Item = &Path> {
+        self.nodes.iter().filter(|node| !node.has_log).map(|node| node.folder.path())
+    }
+
     /// The nodes of which nothing is used: they must not start again.
     pub fn lost_nodes(&self) -> Vec<&str> {
         let left: HashSet<NodeNumber> = self.nodes.iter().map(|node| node.member.number).collect();
@@ -233,19 +247,36 @@ fn best(copies: Vec<LeftCopy>) -> Option<LeftCopy> {
 }
 
 fn open(path: &Path, kept: usize) -> Result<LeftNode, Error> {
-    if !path.join("VERSION").exists() {
+    if !DataFolder::exists(path) {
         return Err(Error::NoFolder(path.into()));
     }
     let folder = DataFolder::open(path, || unreachable!("the folder is there, and has its id"))?;
-    let control = folder.control_path();
-    // The log is closed when this function returns, so that another can take its place.
-    let log = RaftLog::open(Arc::new(Reopening::open_from_disk(&control)?), &control)?;
-    let (member, successor) = (stopped_member(&log)?, fence::successor(&log)?);
-    let member =
-        member.filter(|member| member.known.state.cluster.is_some()).ok_or_else(|| Error::KnowsNothing(path.into()))?;
+    let (member, successor, has_log) = match (read_log(&folder), LastView::of(&folder)) {
+        (Ok((Some(member), successor)), _) => (member, successor, true),
+        (Ok((None, _)), None) => return Err(Error::KnowsNothing(path.into())),
+        (Err(why), _) if !matches!(&why, Error::Log(why) if why.is_damage()) => return Err(why),
+        (_, view) => (view.ok_or_else(|| Error::NoView(path.into()))?.into_member(), None, false),
+    };
     let blocks = Arc::new(Reopening::open_from_disk(&folder.checkpoints_path())?);
     let store = Checkpoints::open(blocks, checkpoints::Options { kept })?;
-    Ok(LeftNode { folder, store, member, successor })
+    Ok(LeftNode { folder, store, member, has_log, successor })
+}
+
+/// Reads the cluster's state from a Raft log, if it has one, and the cluster that has fenced the node. The log is closed
+/// afterwards, so that another can take its place.
+fn read_log(folder: &DataFolder) -> Result<(Option<StoppedMember>, Option<Successor>), Error> {
+    let control = folder.control_path();
+    let log = RaftLog::open(Arc::new(Reopening::open_from_disk(&control).map_err(raft_log::Error::from)?), &control)?;
+    let member = match stopped_member(&log) {
+        Err(membership::Error::Log(why)) => return Err(why.into()),
+        Err(membership::Error::Control(control::Error::Log(why))) => {
+            return Err(why
+                .downcast::<raft_log::Error>()
+                .map_or_else(|why| membership::Error::from(control::Error::Log(why)).into(), Error::Log));
+        }
+        member => member?,
+    };
+    Ok((member.filter(|member| member.known.state.cluster.is_some()), fence::successor(&log)?))
 }
 
 /// Refuses to recover a cluster that still has a quorum.
@@ -263,8 +294,7 @@ fn check_quorum_is_lost(nodes: &[LeftNode], voters: &BTreeSet<u64>) -> Result<()
             return Err(Error::NotStarted { path, name: cluster.name });
         }
     }
-    // A fenced node never starts again.
-    let vote = nodes.iter().filter(|node| node.successor.is_none() && voters.contains(&node.member.number.into()));
+    let vote = nodes.iter().filter(|node| node.can_vote() && voters.contains(&node.member.number.into()));
     let vote: Vec<String> = vote.map(LeftNode::name).collect();
     match 2 * vote.len() > voters.len() {
         true => Err(Error::HasMajority { name: first.name, nodes: vote.join(" and ") }),
@@ -273,6 +303,11 @@ fn check_quorum_is_lost(nodes: &[LeftNode], voters: &BTreeSet<u64>) -> Result<()
 }
 
 impl LeftNode {
+    /// A fenced node never starts again, and one without its log can only rejoin a quorum.
+    fn can_vote(&self) -> bool {
+        self.has_log && self.successor.is_none()
+    }
+
     fn name(&self) -> String {
         let (number, state) = (self.member.number, &self.member.known.state);
         state

@@ -183,6 +183,15 @@ pub(super) enum NodeCommand {
         yes: bool,
     },
 
+    /// Let a stopped member whose Raft log is damaged or lost return to its cluster at its next start
+    ///
+    /// Run this on the node's machine. The node keeps its number, keys and checkpoints. The other nodes must have a quorum.
+    Rejoin {
+        /// Do not ask for confirmation if the Raft log can still be read
+        #[arg(long)]
+        yes: bool,
+    },
+
     /// Change the log level of a running node, until it restarts
     Log {
         #[arg(value_parser = ["error", "warn", "info", "debug", "trace"])]
@@ -552,7 +561,7 @@ pub(super) enum StorageCommand {
     /// data
     ///
     /// Run this on the machine of the waiting node, which may be running. The decision is used once, and expires after
-    /// ten minutes.
+    /// ten minutes. A running node has ten seconds to report the loss. Every node keeps its former copy in `set-aside/`.
     AcceptLoss {
         /// The device's number, as the node's log or `ringhold health` names it
         device: u16,

@@ -107,12 +107,12 @@ fn end(result: Result<u8, Failure>, output: Output) -> ExitCode {
 /// Returns whether a command may write to a data directory.
 fn uses_data_directory(command: &Command) -> bool {
     use ClusterCommand::{Init, Recover, Restore};
-    use NodeCommand::Start;
+    use NodeCommand::{Rejoin, Start};
     use StorageCommand::{AcceptLoss, Compact, Import};
     matches!(
         command,
         Command::Storage(AcceptLoss { .. } | Compact { .. } | Import { .. })
-            | Command::Node(Start { .. })
+            | Command::Node(Rejoin { .. } | Start { .. })
             | Command::Cluster(
                 Init | Recover { .. } | Restore { part: tables::args::RestoreArgs { type_name: None, .. }, .. }
             )
@@ -133,6 +133,7 @@ fn run(cli: Cli, registry: Registry, output: Output) -> Result<u8, Failure> {
         Command::Node(NodeCommand::Remove { node, lose_shards, yes }) => {
             cluster::remove(globals, &node, lose_shards, yes, output)
         }
+        Command::Node(NodeCommand::Rejoin { yes }) => storage::rejoin(globals, yes, output),
         Command::Node(NodeCommand::Log { level }) => status::log(globals, &level, output),
         Command::Cluster(command) => cluster::run(&command, globals, &registry, output),
         Command::Status => status::status(globals, output),

@@ -1,7 +1,7 @@
 //! `cluster recover`.
 
 use std::io::{Write, stderr};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use ringhold_cluster::state::id_text;
@@ -40,6 +40,12 @@ pub fn recover(
     let remains = Remains::find(&folders, usize::MAX, registry, &mut progress_of("read"));
     let remains = remains.map_err(failure)?;
     check_running(&config, &remains)?;
+    for path in remains.without_log().map(Path::display) {
+        let _ = writeln!(
+            stderr(),
+            "warning: the Raft log in {path} is lost. The file MEMBER replaces it, and may lack the last changes of the cluster"
+        );
+    }
     let (left, missing) = (left_json(&remains), missing(&remains));
     if !yes {
         let asked = output.confirm(&left_text(&remains, &missing), "Recover the cluster from this data?");
@@ -150,7 +156,13 @@ fn left_text(remains: &Remains, missing: &[String]) -> String {
         [] => "No committed data is missing, as far as the surviving nodes know.\n".into(),
         missing => missing.iter().map(|what| format!("Missing: {what}\n")).collect::<String>(),
     };
-    let lost = remains.lost_nodes().join(", ");
+    let lost = match remains.lost_nodes().join(", ") {
+        none if none.is_empty() => none,
+        lost => format!(
+            " The nodes that are not used here ({lost}) stop permanently when they reach the recovered cluster. Keep them stopped: \
+             until then they could serve outdated data."
+        ),
+    };
     let replaced = remains.successors().next().map_or(String::new(), |successor| {
         let id = id_text(&successor.cluster);
         format!("This cluster was already recovered as cluster {id}. Recovering it again discards everything that was written there.\n")
@@ -158,8 +170,7 @@ fn left_text(remains: &Remains, missing: &[String]) -> String {
 ;
     format!(
         "The remains of cluster `{name}` ({id}):\n\n{}\n{missing}{replaced}\nDo this only if its quorum is \
-         permanently lost. The nodes that are not used here ({lost}) stop permanently when they reach the recovered \
-         cluster. Keep them stopped: until then they could serve outdated data.",
+         permanently lost.{lost}",
         table.text()
     )
 }

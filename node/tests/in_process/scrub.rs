@@ -41,12 +41,16 @@ fn is_intact(disk: &dyn Blocks, name: &str) -> bool {
         && all.iter().all(|found| found.device != name || found.damage.is_none())
 }
 
-pub async fn until_repaired(client: &Client, node: &Node) {
+async fn scrub_of(client: &Client, node: &Node) -> admin::Scrub {
     let number = node.cluster().unwrap().number();
-    let scrub = async || match client.request(Request::Cluster(admin::Request::Disks), PATIENCE).await.unwrap() {
+    match client.request(Request::Cluster(admin::Request::Disks), PATIENCE).await.unwrap() {
         Response::Cluster(admin::Response::Disks(mut disks)) => disks.scrubs.remove(&number).unwrap_or_default(),
         other => panic!("{other:?}"),
-    };
+    }
+}
+
+pub async fn until_repaired(client: &Client, node: &Node) {
+    let scrub = async || scrub_of(client, node).await;
     eventually("the repair", scrub, |scrub| scrub.repaired > 0 && scrub.unrepaired.is_empty()).await;
 }
 
@@ -83,4 +87,25 @@ async fn lost_chunks_of_an_idle_device_and_of_its_replica_are_restored() {
     eventually("the checkpoints are intact", async || is_intact(&*own, "cpu0"), |is_intact| *is_intact).await;
     let counter::Reply::Count { count } = add().await;
     assert_eq!(count, 6);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn damage_that_a_reader_meets_is_repaired_in_the_middle_of_a_scrub() {
+    let authority = authority();
+    let mut setup = Setup::new(1, &authority, types!(counter::Actor));
+    setup.config.actors.committed = vec!["counter".into()];
+    // A scrub that has read anything pauses for more than an hour.
+    (setup.config.checkpoints.scrub_interval, setup.config.checkpoints.scrub_bytes_per_second) =
+        (Duration::from_millis(100), 1);
+    let disk = setup.checkpoints.clone().unwrap();
+    let node = setup.start_member(None).await;
+    let client = Client::connect(options(&node, &authority, Role::Node).with::<counter::Actor>()).await.unwrap();
+    client.ask(7u64, counter::Message::Add { amount: 1 }).await.unwrap();
+    let read_bytes = async || scrub_of(&client, &node).await.bytes;
+    eventually("a scrub in progress", read_bytes, |bytes| *bytes > 0).await;
+
+    lose_chunks(&*disk);
+    client.snapshot().await.unwrap().close().await;
+    until_repaired(&client, &node).await;
+    assert!(is_intact(&*disk, "cpu0"));
 }

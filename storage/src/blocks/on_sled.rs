@@ -14,8 +14,8 @@
 //!   number of the last sync is stored both in sled and in a separate file.
 //! - After a failed fsync, Linux marks the pages as clean, and reads return data that is not on the disk. So a store is
 //!   reopened only after its files are dropped from the page cache.
-//! - Opening fails while an earlier handle is still closing, so it is retried. Opening can also panic on a damaged
-//!   file, and that panic is converted into an error.
+//! - Opening fails while an earlier handle is still closing, so it is retried. sled panics when it opens a damaged
+//!   file, and when an fsync fails as it closes. [`Database`] contains those panics.
 
 mod check;
 mod segment;
@@ -23,7 +23,6 @@ mod segment;
 use std::fs::{self, DirBuilder, File, OpenOptions};
 use std::io::{self, ErrorKind};
 use std::os::unix::fs::{DirBuilderExt, FileExt, MetadataExt, OpenOptionsExt};
-use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::mpsc::{SyncSender, sync_channel};
@@ -32,10 +31,11 @@ use std::thread::Builder;
 
 use super::{Blocks, Error, VALUE_BYTES_MAX, hold};
 use crate::commit_log::{Directory, LogFiles};
-use crate::opening::{is_locked, open_patiently};
+use crate::deferred_sync::DeferredSync;
+use crate::opening::{Database, contain_panic, damaged_derived_files, has_data, is_locked};
 use crate::shortage::Shortage;
 use check::Baseline;
-pub(crate) use check::{read_uncached, unreadable};
+pub(crate) use check::{find_gap, read_uncached, unreadable};
 
 /// A block store in a directory.
 ///
@@ -45,14 +45,15 @@ pub(crate) use check::{read_uncached, unreadable};
 /// | `SYNCED` | the number of the last sync, u64, and the crc32 of these eight bytes, u32; little-endian |
 pub struct Sled {
     path: PathBuf,
-    db: sled::Db,
     /// Holds the number of the last sync.
     syncs: sled::Tree,
+    db: Database,
     log: Arc<Log>,
     /// Requests a background fsync of the log while the next values are written. Sending blocks until the previous
     /// fsync is done.
     fsync: SyncSender<()>,
     synced: File,
+    synced_later: Arc<DeferredSync>,
     /// The number of the last sync. Locked during a sync, so that the numbers are written in order.
     count: Mutex<u64>,
     segment_bytes: usize,
@@ -122,33 +123,23 @@ impl Sled {
             .mode(0o700)
             .create(&directory)
             .map_err(io_at("make the directory", &directory))?;
-        let config = sled::Config::new().path(&directory).segment_size(segment_bytes).cache_capacity(CACHE_BYTES);
-        // sled's own thread would sync the file twice a second, also when nothing has changed.
-        let config = config.flush_every_ms(None);
-        let opened = catch_unwind(AssertUnwindSafe(|| {
-            let db = open_patiently(&config)?;
-            let syncs = db.open_tree(SYNCS_KEY)?;
-            let count = syncs.get(SYNCS_KEY)?;
-            Ok((db, syncs, count))
-        }));
-        let (db, syncs, count) = match opened {
-            Ok(Ok(opened)) => opened,
-            Ok(Err(error)) if is_locked(&error) => return Err(Error::InUse(path.into())),
-            Ok(Err(error)) => return Err(sled_at("open", path)(error)),
-            Err(panic) => {
-                return Err(match Shortage::in_panic(&*panic) {
-                    Some(what) => Error::Shortage { doing: "open", path: path.into(), what },
-                    None => damaged(path, "sled panicked while accessing it".into()),
-                });
-            }
+        let (file, synced_path) = (directory.join("db"), path.join("SYNCED"));
+        // Without the number of the last sync, only the file itself shows that sled is about to drop records.
+        let drops_records = lacks_sync_count(path)
+            && File::open(&file).and_then(|file| find_gap(&file, segment_bytes)).is_ok_and(|gap| gap.is_some());
+        let config = sled::Config::new().segment_size(segment_bytes).cache_capacity(CACHE_BYTES);
+        let db = match Database::open(&directory, config) {
+            Err(error) if is_locked(&error) => return Err(Error::InUse(path.into())),
+            db => db.map_err(sled_at("open", path))?,
         };
+        let syncs = contain_panic(|| db.open_tree(SYNCS_KEY)).map_err(sled_at("open", path))?;
+        let count = contain_panic(|| syncs.get(SYNCS_KEY)).map_err(sled_at("open", path))?;
         let count = match count {
             Some(bytes) => u64::from_le_bytes(
                 bytes.as_ref().try_into().map_err(|_| damaged(path, "the number of its last sync".into()))?,
             ),
             None => 0,
         };
-        let file = directory.join("db");
         let log = Arc::new(Log {
             path: path.into(),
             file: File::open(&file).map_err(io_at("open", &file))?,
@@ -159,11 +150,14 @@ impl Sled {
             #[cfg(test)]
             is_late: Default::default(),
         });
-        let synced_path = path.join("SYNCED");
         let mut options = OpenOptions::new();
         let options = options.read(true).write(true).create(true).truncate(false).mode(0o600);
         let synced = options.open(&synced_path).map_err(io_at("open", &synced_path))?;
-        let witnessed = read_sync_count(&synced).map_err(io_at("read", &synced_path))?;
+        let mut witnessed = read_sync_count(&synced).or_else(|error| unreadable(&synced_path, error).map(|_| 0))?;
+        if witnessed == 0 && (count > 0 || drops_records) {
+            witnessed = count + u64::from(drops_records);
+            synced.write_all_at(&encode_sync_count(witnessed), 0).map_err(io_at("write to", &synced_path))?;
+        }
         // sled creates and renames files only when it opens.
         sync_tree(path).map_err(io_at("sync", path))?;
         let baseline = Baseline::read(&directory, &log.file, segment_bytes).map_err(io_at("read", &directory))?;
@@ -178,6 +172,7 @@ impl Sled {
             log,
             fsync,
             synced,
+            synced_later: DeferredSync::new(synced_path),
             count: Mutex::new(count.max(witnessed)),
             segment_bytes,
             unsynced: AtomicUsize::new(0),
@@ -272,9 +267,10 @@ impl Blocks for Sled {
             return Err(Error::Gone(self.path.clone()));
         }
         *count = next;
-        // Written after the fsync, so that it never claims more than is on the disk. It need not be durable itself,
+        // Written after the fsync, so that it never claims more than is on the disk. It need not be durable yet,
         // because it detects damage, not power failures.
         let witness = self.synced.write_all_at(&encode_sync_count(next), 0);
+        self.synced_later.request();
         witness.map_err(io_at("write to", &self.path.join("SYNCED")))
     }
 
@@ -310,6 +306,20 @@ fn read_sync_count(file: &File) -> io::Result<u64> {
     Ok(if encode_sync_count(count) == bytes { count } else { 0 })
 }
 
+/// Returns the damaged or missing files of a store that hold no data. They are rebuilt when the store is opened or written.
+pub(crate) fn damaged_metadata(store: &Path) -> Vec<PathBuf> {
+    let mut paths = damaged_derived_files(&store.join("sled"));
+    paths.extend(lacks_sync_count(store).then(|| store.join("SYNCED")));
+    paths
+}
+
+/// Returns whether a store has data, but no intact number of its last sync.
+fn lacks_sync_count(store: &Path) -> bool {
+    let path = store.join("SYNCED");
+    let count = File::open(&path).and_then(|file| read_sync_count(&file));
+    has_data(&store.join("sled")) && count.map_or_else(|error| unreadable(&path, error).is_ok(), |count| count == 0)
+}
+
 /// Fsyncs everything in the directory, the directory itself, and its parent.
 fn sync_tree(path: &Path) -> io::Result<()> {
     fn sync(path: &Path) -> io::Result<()> {
@@ -323,7 +333,7 @@ fn sync_tree(path: &Path) -> io::Result<()> {
     path.parent().map_or(Ok(()), |parent| File::open(parent)?.sync_all())
 }
 
-pub(super) fn tree_bytes(path: &Path) -> u64 {
+pub(crate) fn tree_bytes(path: &Path) -> u64 {
     let Ok(metadata) = fs::symlink_metadata(path) else { return 0 };
     let within = if metadata.is_dir() { fs::read_dir(path).ok() } else { None };
     let within: u64 = within.into_iter().flatten().flatten().map(|entry| tree_bytes(&entry.path())).sum();
@@ -339,6 +349,7 @@ fn sled_at(doing: &'static str, path: &Path) -> impl FnOnce(sled::Error) -> Erro
     move |error| match error {
         sled::Error::Io(source) => io_at(doing, &path)(source),
         sled::Error::Corruption { .. } => damaged(&path, "sled found a wrong checksum".into()),
+        sled::Error::ReportableBug(what) => damaged(&path, what),
         other => damaged(&path, other.to_string()),
     }
 }
@@ -382,6 +393,34 @@ mod tests {
             hold(fsynced).clear();
             store.flush().unwrap();
             assert_eq!(!hold(fsynced).is_empty(), expected, "after {puts} puts");
+        }
+    }
+
+    #[test]
+    fn a_store_whose_segments_were_reused_loses_nothing_with_its_derived_files() {
+        const SEGMENT: usize = 64 << 10;
+        let scratch = tempfile::tempdir().unwrap();
+        let path = scratch.path().join("store");
+        let value = |key: u8, round: u8| vec![key ^ round; 500];
+        for round in 0..6u8 {
+            let store = Sled::open_sized(&path, SEGMENT).unwrap();
+            assert_eq!(store.lost_syncs(), 0);
+            for key in 0..=u8::MAX {
+                let expected =
+                    round.checked_sub(1).filter(|before| key % 6 != *before).map(|before| value(key, before));
+                assert_eq!(store.get(&[key]).unwrap(), expected, "round {round}");
+                store.put(&[key], &value(key, round)).unwrap();
+            }
+            (0..=u8::MAX).filter(|key| key % 6 == round).for_each(|key| store.remove(&[key]).unwrap());
+            store.sync().unwrap();
+            drop(store);
+            assert_eq!(damaged_metadata(&path), Vec::<PathBuf>::new());
+            if round >= 3 {
+                let files = fs::read_dir(path.join("sled")).unwrap().map(|entry| entry.unwrap().path());
+                let derived = files.filter(|file| file.is_file() && !file.ends_with("db"));
+                derived.chain([path.join("SYNCED")]).for_each(|file| fs::write(file, [7; 40]).unwrap());
+                assert_eq!(damaged_metadata(&path).len(), 3);
+            }
         }
     }
 

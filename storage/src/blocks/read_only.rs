@@ -22,7 +22,7 @@ pub struct ReadOnly {
     path: PathBuf,
     /// Declared before its directory, so that it is closed first.
     copy: Sled,
-    _scratch: Scratch,
+    scratch: Scratch,
 }
 
 impl ReadOnly {
@@ -34,7 +34,19 @@ impl ReadOnly {
             copy_tree(&path.join(name), &scratch.path().join(name))?;
         }
         let copy = Sled::open(scratch.path()).map_err(|error| about(path, error))?;
-        Ok(ReadOnly { path: path.into(), copy, _scratch: scratch })
+        Ok(ReadOnly { path: path.into(), copy, scratch })
+    }
+
+    /// Checks every record of sled's file, including the obsolete ones, and describes the first damage.
+    pub fn check(&self) -> Result<Option<String>, Error> {
+        let mut part = 0;
+        while let Some(checked) = self.copy.check(part).map_err(|error| about(&self.path, error))? {
+            if let Some(damage) = checked.damage {
+                return Ok(Some(damage.replace(&*self.scratch.path().to_string_lossy(), &self.path.to_string_lossy())));
+            }
+            part += 1;
+        }
+        Ok(None)
     }
 }
 
@@ -81,7 +93,7 @@ fn about(store: &Path, error: Error) -> Error {
 }
 
 /// Copies a file or a directory, if it exists. The copies are writable even if the originals are not.
-fn copy_tree(from: &Path, to: &Path) -> Result<(), Error> {
+pub(crate) fn copy_tree(from: &Path, to: &Path) -> Result<(), Error> {
     let metadata = match fs::metadata(from) {
         Err(error) if error.kind() == ErrorKind::NotFound => return Ok(()),
         metadata => metadata.map_err(io_at("read", from))?,

@@ -17,7 +17,10 @@ pub enum Error {
          them"
     )]
     OtherFormat { found: u32 },
-    #[error("the checkpoint directory contains unrecognized data: {0}; move it away")]
+    #[error(
+        "the checkpoint directory contains unrecognized data: {0}. Restore a backup, or move the directory away and start the \
+             node, which then waits for a replica or for `ringhold storage accept-loss`"
+    )]
     Foreign(String),
     #[error(transparent)]
     Damaged(#[from] Damage),

@@ -14,6 +14,7 @@
 //! whose chains share no data with that chain or with each other. Everything else is removed, manifests first. If a
 //! power failure interrupts the removal, the next start completes it.
 
+mod aside;
 mod catalog;
 pub mod clients;
 mod compact;

@@ -43,9 +43,8 @@ impl Checkpoints {
     /// If the disk fails, or an adoption is damaged.
     pub fn adoptions_after(&self, device: &str, number: u64) -> Result<Vec<(u64, Vec<u8>)>, Error> {
         let numbers = self.0.adoptions(device)?.into_iter().filter(|found| *found > number);
-        numbers
-            .filter_map(|number| self.0.adoption(device, number).transpose().map(|read| Ok((number, read?))))
-            .collect()
+        let read = |number| self.0.adoption(device, number).transpose().map(|read| Ok((number, read?)));
+        numbers.filter_map(read).collect::<Result<_, _>>().inspect_err(|error| self.0.report(device, error))
     }
 
     /// Returns whether any adoption of a device is stored, complete or not.
@@ -118,7 +117,7 @@ impl Store {
     }
 }
 
-fn prefix(device: &str) -> Vec<u8> {
+pub(super) fn prefix(device: &str) -> Vec<u8> {
     [b"a", device.as_bytes(), b"\0"].concat()
 }
 

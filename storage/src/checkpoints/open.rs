@@ -27,7 +27,12 @@ impl Checkpoints {
 
     /// Opens the store at `path` for reading, with all of its restore points. No file of the store changes.
     pub fn inspect(path: &Path, options: Options) -> Result<Checkpoints, Error> {
-        let store = Store::open(Arc::new(ReadOnly::open(path)?), options)?;
+        Checkpoints::inspect_in(Arc::new(ReadOnly::open(path)?), options)
+    }
+
+    /// Like [`Checkpoints::inspect`], for files that are already open.
+    pub fn inspect_in(files: Arc<ReadOnly>, options: Options) -> Result<Checkpoints, Error> {
+        let store = Store::open(files, options)?;
         hold(&store.catalog).hide_half_removed(store.options.kept);
         Ok(Checkpoints(Arc::new(store)))
     }

@@ -77,15 +77,26 @@ impl Checkpoints {
     /// As for `pin`.
     pub fn pin_after(&self, device: &str, has: Option<Mark>, adopted: u64) -> Result<Pinned, Error> {
         let chain = hold(&self.0.catalog).newest_chain(device)?;
-        let sendings = self.sendings_after(&chain, has);
-        let adoptions: VecDeque<_> = self.adoptions_after(device, adopted)?.into();
+        Ok(self.pin_chain(&chain, has, self.adoptions_after(device, adopted)?.into()))
+    }
+
+    /// Like `pin_after`, but passes over the checkpoints that are known to be damaged.
+    ///
+    /// # Errors
+    /// If the disk fails, or an adoption is damaged.
+    pub fn pin_intact_after(&self, device: &str, has: Option<Mark>, adopted: u64) -> Result<Pinned, Error> {
+        Ok(self.pin_chain(&self.newest_intact_chain(device), has, self.adoptions_after(device, adopted)?.into()))
+    }
+
+    fn pin_chain(&self, chain: &[Arc<Manifest>], has: Option<Mark>, adoptions: VecDeque<(u64, Vec<u8>)>) -> Pinned {
+        let sendings = self.sendings_after(chain, has);
         let carried: u64 = adoptions.iter().map(|(_, bytes)| bytes.len() as u64).sum();
-        Ok(Pinned {
+        Pinned {
             mark: chain.first().map(|manifest| Mark::of(manifest)),
             bytes: sendings.iter().map(Sending::bytes).sum::<u64>() + carried,
             sendings: sendings.into(),
             adoptions,
-        })
+        }
     }
 
     /// Returns the chain of a device's newest checkpoint that is not known to be damaged, or an empty chain if there is

@@ -365,7 +365,11 @@ pub enum Taken {
 impl Replica {
     /// Opens the replica of the device with this number. Reads and verifies every byte of its newest checkpoint.
     pub fn open(store: &Checkpoints, device: u16) -> Result<Replica, Error> {
-        let name = replica_name(device);
+        Replica::named(store, replica_name(device))
+    }
+
+    /// Like [`Replica::open`], for the checkpoints under any name. Those of a local device are always in term 0.
+    pub fn named(store: &Checkpoints, name: String) -> Result<Replica, Error> {
         // If the record is damaged, the agreed state still fences nodes of older terms until the next request rewrites
         // it.
         let term = store.raise_term(&name, 0)?;

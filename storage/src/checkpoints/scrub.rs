@@ -268,7 +268,7 @@ impl Store {
         }
     }
 
-    fn damaged_adoptions(&self, name: &str) -> Result<Vec<(u64, Damage)>, Error> {
+    pub(super) fn damaged_adoptions(&self, name: &str) -> Result<Vec<(u64, Damage)>, Error> {
         let mut damaged = Vec::new();
         for number in self.adoptions(name)? {
             // Retry once, because the first read also fails if the adoption is removed concurrently.

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use super::layout::{Place, chunk_key, chunk_name, unseal};
 use super::{Chain, Checkpoints, Damage, Error, Manifest, Store};
-use crate::blocks::hold;
+use crate::blocks::{self, hold};
 use crate::commit_log::{self, Window};
 
 /// After verifying this many bytes, a thread yields its core.
@@ -16,7 +16,7 @@ const YIELD_BYTES: u64 = 256 << 10;
 pub(super) type Listener = Box<dyn Fn(&Damage) + Send>;
 
 impl Checkpoints {
-    /// Sets the function that is called when a read of a stored checkpoint fails. The function must not block.
+    /// Sets the function that is called when a read of a stored checkpoint or adoption fails. The function must not block.
     pub fn on_damage(&self, listener: impl Fn(&Damage) + Send + 'static) {
         *hold(&self.0.listener) = Some(Box::new(listener));
     }
@@ -74,6 +74,20 @@ impl Store {
         let is_news = hold(&self.catalog).suspect(manifest);
         if is_news && let Some(listener) = &*hold(&self.listener) {
             listener(damage);
+        }
+    }
+
+    /// Tells the listener if a read of a value that belongs to no checkpoint has met damage.
+    pub(super) fn report(&self, device: &str, error: &Error) {
+        let damage = match error {
+            Error::Damaged(damage) => damage.clone(),
+            Error::Blocks(blocks::Error::Damaged { what, .. }) => {
+                Damage { device: device.into(), epoch: 0, what: what.clone() }
+            }
+            _ => return,
+        };
+        if let Some(listener) = &*hold(&self.listener) {
+            listener(&damage);
         }
     }
 

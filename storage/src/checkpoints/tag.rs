@@ -29,6 +29,11 @@ impl Checkpoints {
         names.find(|name| self.tag(name, cluster) == Some(number))
     }
 
+    /// Returns whether a member of a cluster has used the store. An import leaves neither tags nor replicas.
+    pub fn has_served_a_cluster(&self) -> bool {
+        !self.replicas().is_empty() || keys(&*self.0.blocks, &tag_key("")).next().is_some_and(|key| key.is_ok())
+    }
+
     /// Records the device's number durably.
     ///
     /// # Errors

@@ -107,6 +107,29 @@ impl Checkpoints {
         looked
     }
 
+    /// Describes the damage that belongs to no checkpoint: to adoptions, to the terms of replicas, and to the witnesses of
+    /// commit logs.
+    pub fn verify_other_values(&self) -> Result<Vec<String>, Error> {
+        let names: Vec<String> = hold(&self.0.catalog).devices().cloned().collect();
+        let mut found = Vec::new();
+        for name in names {
+            found.extend(
+                self.0.damaged_adoptions(&name)?.into_iter().map(|(_, damage)| format!("{name}: {}", damage.what)),
+            );
+            match self.copy_term(&name) {
+                Err(why @ Error::Term { .. }) => found.push(why.to_string()),
+                term => _ = term?,
+            }
+            let is_logged = hold(&self.0.catalog).newest_manifest(&name).is_some_and(|newest| !newest.is_in_blocks());
+            if is_logged && self.0.log(&name).lacks_witness() {
+                found.push(format!(
+                    "{name}: the witness of its commit log is damaged or missing. The next commit rewrites it"
+                ));
+            }
+        }
+        Ok(found)
+    }
+
     /// Reads all stored checkpoints and reports whether each is whole, ordered by device and epoch.
     ///
     /// `progress` receives the number of bytes processed, out of the total of all manifests.

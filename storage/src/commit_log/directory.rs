@@ -20,6 +20,7 @@ use rustix::fs::{Advice, AtFlags, CWD, StatxFlags, makedev, statx};
 use super::record::FILE_NUMBER_MAX;
 use super::{FileId, LogFiles};
 use crate::blocks::{Error, damaged, hold, io_at, read_uncached, unreadable};
+use crate::deferred_sync::DeferredSync;
 
 const LOG_DIRECTORY: &str = "log";
 const WITNESS_EXTENSION: &str = "committed";
@@ -44,6 +45,7 @@ struct OpenFile {
     /// The numbers of the device and the inode.
     identity: (u64, u64),
     length: AtomicU64,
+    deferred: Arc<DeferredSync>,
 }
 
 impl Directory {
@@ -85,8 +87,9 @@ impl Directory {
         if open.len() >= OPEN_FILES_MAX {
             open.clear();
         }
+        let deferred = DeferredSync::new(path.clone());
         // Another thread may have opened the file and extended it meanwhile.
-        Ok(open.entry(id).or_insert_with(|| Arc::new(OpenFile { path, file, identity, length })).clone())
+        Ok(open.entry(id).or_insert_with(|| Arc::new(OpenFile { path, file, identity, length, deferred })).clone())
     }
 
     fn create_log_directory(&self) -> Result<(), Error> {
@@ -189,7 +192,13 @@ impl LogFiles for Directory {
 
     fn witness(&self, file: FileId, bytes: &[u8]) -> Result<(), Error> {
         let open = self.open(file, true)?;
-        open.file.write_all_at(bytes, 0).map_err(io_at("write to", &open.path))
+        // Damage may have made the file longer.
+        if open.length.swap(0, Relaxed) > bytes.len() as u64 {
+            open.file.set_len(bytes.len() as u64).map_err(io_at("write to", &open.path))?;
+        }
+        open.file.write_all_at(bytes, 0).map_err(io_at("write to", &open.path))?;
+        open.deferred.request();
+        Ok(())
     }
 
     fn retire(&self, file: FileId) -> Result<(), Error> {

@@ -5,8 +5,8 @@
 //!
 //! A record is synced before the next one is written, so a power failure can tear only the last one. To tell that from damage,
 //! each record contains the position of its predecessor, and the position of the last record is written to a *witness* file
-//! after the sync. A position that is mentioned but not found was durable, so it is reported as lost. The witness is not synced:
-//! after a power failure it may be out of date, and damage to the very last record then looks like a torn write.
+//! after the sync. A position that is mentioned but not found was durable, so it is reported as lost. The witness is synced
+//! up to a second later. If the power fails before that, damage to the end of the log looks like a torn write.
 //!
 //! After a restart or a failed write, the log continues in a new file. So no record is ever written over a torn one.
 
@@ -55,7 +55,7 @@ pub trait LogFiles: Send + Sync {
     /// Writes at the end of a file's data, and syncs it. Offset 0 creates the file.
     fn append(&self, file: FileId, offset: u64, bytes: &[u8]) -> Result<(), Error>;
 
-    /// Replaces the content of a witness, without a sync.
+    /// Replaces the content of a witness, without waiting for a sync.
     fn witness(&self, file: FileId, bytes: &[u8]) -> Result<(), Error>;
 
     /// Durably hides a file from the next start. It can still be read until it is removed or the process exits.
@@ -91,6 +91,8 @@ struct Tail {
     is_evidence: bool,
     /// The highest epoch whose append has failed since the last one that succeeded. Its record may exist.
     failed: Option<u64>,
+    /// Whether the witness was damaged or missing when the log was opened, and has not been written since.
+    lacks_witness: bool,
 }
 
 /// Where a record is. Its file is not removed while this value exists.
@@ -190,6 +192,8 @@ fn replay(
         kept.push_back(file.clone());
         tail.number = file.number;
         for found in record::records(*file, &bytes) {
+            // The process may have been killed between its first record and the witness.
+            tail.lacks_witness = witnessed == Position::default() && found.previous != Position::default();
             let name = name.get_or_insert_with(|| found.name.to_string());
             // Files before the first one were removed because they were obsolete.
             if found.previous > tail.last && found.previous.file >= kept[0].number {
@@ -232,6 +236,29 @@ impl CommitLog {
 
     pub fn writer(&self) -> Writer<'_> {
         Writer { log: self, tail: hold(&self.tail) }
+    }
+
+    /// Returns whether the loss of the last records could go unnoticed, because the witness is damaged or missing.
+    pub fn lacks_witness(&self) -> bool {
+        hold(&self.tail).lacks_witness
+    }
+
+    /// Copies the log's files as they are, including their damage, and leaves out those that cannot be read.
+    pub fn copy_to(&self, to: &dyn LogFiles) -> Result<(), Error> {
+        let (kept, last) = {
+            let tail = hold(&self.tail);
+            (hold(&self.kept).clone(), tail.last)
+        };
+        for file in &kept {
+            match self.files.recover(**file) {
+                Err(Error::Damaged { .. }) => {}
+                bytes => to.append(**file, 0, &bytes?)?,
+            }
+        }
+        if last == Position::default() {
+            return Ok(());
+        }
+        to.witness(FileId { log: self.id, number: 0 }, &record::encode_witness(&self.name, last))
     }
 
     /// Returns the number of the newest file. No record is being appended to an earlier one.
@@ -334,7 +361,8 @@ impl Writer<'_> {
         tail.last = Position { file: file.number, end, label };
         (tail.is_open, tail.is_evidence) = (true, label.is_evidence());
         // The record is durable whether or not this succeeds.
-        let _ = log.files.witness(FileId { number: 0, ..*file }, &record::encode_witness(&log.name, tail.last));
+        let witnessed = log.files.witness(FileId { number: 0, ..*file }, &record::encode_witness(&log.name, tail.last));
+        tail.lacks_witness &= witnessed.is_err();
         Ok(Location { file, offset: offset as u32, content: (offset + content_at as u64) as u32, end })
     }
 }

@@ -347,6 +347,16 @@ fn split_text(bytes: &[u8]) -> Option<(String, &[u8])> {
     Some((String::from_utf8(text.to_vec()).ok()?, bytes))
 }
 
+impl Error {
+    /// Returns whether the stored queue is damaged, so that no retry can succeed.
+    pub fn is_damage(&self) -> bool {
+        match self {
+            Error::Store { source, .. } => !matches!(source, sled::Error::Io(_)),
+            other => matches!(other, Error::Damaged { .. }),
+        }
+    }
+}
+
 fn damaged(path: &Path, what: String) -> Error {
     Error::Damaged { path: path.into(), what }
 }

@@ -10,7 +10,7 @@
 //! flushed. So a slow or full disk blocks no caller, and loses no letter until the buffer is full.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::fs::File;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Condvar, Mutex, PoisonError};
 use std::thread::JoinHandle;
@@ -19,8 +19,9 @@ use std::time::{Duration, Instant};
 use ringhold_kernels::message::Reason;
 
 use super::{DeadLetter, DeadLetters, Error, Filter, Listed, Position, Removal, Totals, check, damaged};
-use crate::blocks::hold;
-use crate::opening::open_patiently;
+use crate::blocks::{self, copy_tree, find_gap, hold, io_at, tree_bytes};
+use crate::opening::{Database, contain_panic, has_data};
+use crate::scratch::Scratch;
 use crate::shortage::Shortage;
 
 /// A queue that is stored in a directory. See the module's documentation.
@@ -39,7 +40,7 @@ struct Shared {
     /// Signalled when a write has finished or failed.
     written: Condvar,
     /// `None` after a failure, until the database is reopened.
-    db: Mutex<Option<sled::Db>>,
+    db: Mutex<Option<Database>>,
 }
 
 #[derive(Default)]
@@ -59,6 +60,8 @@ struct State {
 /// A letter's key is its number, big-endian. Everything else is under these keys, which are longer.
 const POSITION_KEY: &[u8] = b"queue position";
 const TOTALS_KEY: &[u8] = b"queue totals";
+/// sled's default, which existing queues have.
+const SEGMENT_BYTES: usize = 512 << 10;
 const CACHE_BYTES: u64 = 16 << 20;
 /// The maximum number of bytes that are buffered while the disk rejects writes.
 const WAITING_BYTES_MAX: usize = 64 << 20;
@@ -76,9 +79,32 @@ impl Store {
         Store::open_sized(path, kept_max, WAITING_BYTES_MAX)
     }
 
+    /// Describes the letters that opening a closed queue would drop without an error, because they follow a damaged record.
+    pub fn silent_loss(path: &Path) -> Option<String> {
+        let file = path.join("db");
+        let offset = find_gap(&File::open(&file).ok()?, SEGMENT_BYTES).ok()??;
+        Some(format!("{} has an invalid record at byte {offset}, so the later dead letters are lost", file.display()))
+    }
+
+    /// Reads every letter of a closed queue from a temporary copy, and describes the first damage.
+    ///
+    /// # Errors
+    /// If the queue cannot be copied.
+    pub fn check(path: &Path) -> Result<Option<String>, blocks::Error> {
+        let silent = Store::silent_loss(path);
+        if silent.is_some() || !has_data(path) {
+            return Ok(silent);
+        }
+        let scratch = Scratch::new(tree_bytes(path), path.parent()).map_err(io_at("make a temporary copy of", path))?;
+        let copy = scratch.path().join("letters");
+        copy_tree(path, &copy)?;
+        let read = Store::open(&copy, u64::MAX).and_then(|queue| queue.list(&Filter::default(), usize::MAX));
+        Ok(read.err().map(|why| why.to_string().replace(&*copy.to_string_lossy(), &path.to_string_lossy())))
+    }
+
     pub(super) fn open_sized(path: &Path, kept_max: u64, waiting_bytes_max: usize) -> Result<Store, Error> {
         let db = open(path)?;
-        let mut position = read_position(&db, path)?;
+        let mut position = contain_panic(|| Ok(read_position(&db, path))).map_err(store("read", path))??;
         let out = position.trim(kept_max);
         let state = State { moved: !out.is_empty(), removed: out.into_iter().collect(), position, ..State::default() };
         let shared = Arc::new(Shared {
@@ -317,15 +343,9 @@ impl State {
     }
 }
 
-fn open(path: &Path) -> Result<sled::Db, Error> {
-    let config = sled::Config::new().path(path).cache_capacity(CACHE_BYTES).flush_every_ms(None);
-    match catch_unwind(AssertUnwindSafe(|| open_patiently(&config))) {
-        Ok(opened) => opened.map_err(store("opened", path)),
-        Err(panic) => Err(match Shortage::in_panic(&*panic) {
-            Some(what) => Error::Shortage { doing: "opened", path: path.into(), what },
-            None => damaged(path, "sled panicked while accessing it".into()),
-        }),
-    }
+fn open(path: &Path) -> Result<Database, Error> {
+    let config = sled::Config::new().segment_size(SEGMENT_BYTES).cache_capacity(CACHE_BYTES);
+    Database::open(path, config).map_err(store("opened", path))
 }
 
 fn read_position(db: &sled::Db, path: &Path) -> Result<Position, Error> {

@@ -78,7 +78,7 @@ impl Writing {
         match error {
             // sled also syncs in the background, and reports a failure of such a sync only as an I/O error.
             Error::Blocks(blocks::Error::NotSynced { .. } | blocks::Error::Io { .. }) => Writing::NotSynced,
-            Error::Blocks(_) | Error::Failed(_) => Writing::Failed,
+            Error::Blocks(_) | Error::Damaged { .. } | Error::Failed(_) => Writing::Failed,
             _ => self,
         }
     }
@@ -90,15 +90,17 @@ struct Snapshot {
     bytes: u64,
 }
 
+/// The way back for a node that has lost its log.
+pub const REMEDY: &str = "Run `ringhold node rejoin`, which keeps the node's keys and checkpoints, and start the node again. If \
+                          the cluster has no quorum without this node, run `ringhold cluster recover` instead";
+
 /// An error of the Raft log.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     #[error(transparent)]
-    Blocks(#[from] blocks::Error),
+    Blocks(blocks::Error),
     #[error(
-        "the node's control data in {} is damaged ({what}): this node's Raft votes and log are unknown, so it must \
-         not take part as the same member. Remove the node from the cluster, and let it join again with an empty data \
-         directory; nothing is lost as long as a quorum of the cluster's voters is healthy",
+        "the node's control data in {} is damaged ({what}): this node's Raft votes and log are unknown. {REMEDY}",
         place.display()
     )]
     Damaged { place: PathBuf, what: String },
@@ -108,7 +110,7 @@ pub enum Error {
         place.display()
     )]
     OtherFormat { place: PathBuf, found: u32 },
-    #[error("the directory of the node's control data, {}, contains unrecognized data; move it away", .0.display())]
+    #[error("the directory of the node's control data, {}, contains unrecognized data. {REMEDY}", .0.display())]
     Foreign(PathBuf),
     #[error(
         "an earlier write of the node's control data in {} has failed: the log must be reopened before the next write",
@@ -127,7 +129,21 @@ pub enum Error {
     Gap { first: u64, end: u64 },
 }
 
+impl From<blocks::Error> for Error {
+    fn from(error: blocks::Error) -> Error {
+        match error {
+            blocks::Error::Damaged { path, what } => Error::Damaged { place: path, what },
+            error => Error::Blocks(error),
+        }
+    }
+}
+
 impl Error {
+    /// Returns whether the stored log is damaged, so that no retry can succeed.
+    pub fn is_damage(&self) -> bool {
+        matches!(self, Error::Damaged { .. } | Error::Foreign(_))
+    }
+
     /// Returns whether the error is transient, so that [`RaftLog::reopen`] may succeed later.
     pub fn can_pass(&self) -> bool {
         use blocks::Error::{DiskFull, Gone, Shortage};

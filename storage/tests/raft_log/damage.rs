@@ -80,12 +80,7 @@ fn damage_says_what_to_do() {
     let mut values = disk().values();
     values.remove(&[b"e".as_slice(), &4u64.to_be_bytes(), &[0; 4]].concat());
     let told = open(&Disk::with(values)).err().unwrap().to_string();
-    for part in [
-        "/data/control",
-        "entry 4",
-        "Remove the node from the cluster",
-        "let it join again with an empty data directory",
-    ] {
+    for part in ["/data/control", "entry 4", "`ringhold node rejoin`", "`ringhold cluster recover`"] {
         assert!(told.contains(part), "{told}");
     }
 }

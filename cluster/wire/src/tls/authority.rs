@@ -71,6 +71,37 @@ impl Authority {
         Ok(())
     }
 
+    /// Replaces the damaged or missing certificates and keys in a directory that has the authority's key, and returns the errors that
+    /// it has repaired. Leaves expired certificates alone, and does nothing without that key.
+    pub fn repair(folder: &Path, network: &dyn Network) -> Vec<Error> {
+        let mut repaired = Vec::new();
+        let mut damaged = Role::ALL.map(|role| damage_of(folder, role, network));
+        // A readable `ca.pem` stays, because it may have replaced an authority whose key has leaked.
+        let is_authority_lost = matches!(&damaged[0], Some(Error::Read { path, .. } | Error::Pem { path, .. } | Error::Authority { path, .. }) if path.ends_with("ca.pem"));
+        if is_authority_lost && restore_authority(folder, network).is_some() {
+            repaired.extend(damaged[0].take());
+            damaged = Role::ALL.map(|role| damage_of(folder, role, network));
+        }
+        for (role, damage) in Role::ALL.into_iter().zip(damaged) {
+            let issue = || replace_pair(folder, role, &Authority::open(folder, role)?.issue(role, network)?, network);
+            repaired.extend(damage.filter(|_| issue().is_ok()));
+        }
+        repaired
+    }
+
+    /// Returns the damage to the files in a directory, if it exists. A node needs only its own certificate, so the others may be
+    /// absent, and so may the authority's key.
+    pub fn check(folder: &Path, network: &dyn Network) -> Vec<Error> {
+        let has_file = |role: &Role| ["pem", "key"].iter().any(|kind| folder.join(format!("{role}.{kind}")).exists());
+        let mut found: Vec<Error> =
+            Role::ALL.into_iter().filter(has_file).filter_map(|role| damage_of(folder, role, network)).collect();
+        if found.is_empty() && folder.join("ca.key").exists() {
+            let issued = Authority::open(folder, Role::Node).and_then(|authority| authority.issue(Role::Node, network));
+            found.extend(issued.err().filter(Error::is_damage));
+        }
+        found
+    }
+
     /// Creates a new authority that exists only in memory.
     pub fn in_memory(network: &dyn Network) -> Result<Authority, Error> {
         let now_s = network.wall_us() / 1_000_000;
@@ -311,6 +342,27 @@ pub fn write_folder(
         let _ = fs::remove_dir_all(&draft);
     }
     result
+}
+
+/// Returns why the files of a role cannot be used, if they or `ca.pem` are damaged or missing.
+fn damage_of(folder: &Path, role: Role, network: &dyn Network) -> Option<Error> {
+    Identity::load(Files::of(role, folder), role, network).err().filter(Error::is_damage)
+}
+
+/// Writes `ca.pem` again, if `ca.key` has signed one of the certificates in the directory. Peers know an authority by its key and
+/// its name, which follows from the key.
+fn restore_authority(folder: &Path, network: &dyn Network) -> Option<()> {
+    let read = |name: String| fs::read_to_string(folder.join(name)).ok();
+    let key = KeyPair::from_pem_and_sign_algo(&read("ca.key".into())?, &PKCS_ED25519).ok()?;
+    let authority = authority_params(&key, network).ok()?.self_signed(&key).ok()?.pem();
+    Role::ALL.into_iter().find_map(|role| {
+        let issued = Issued { certificate: read(format!("{role}.pem"))?, key: read(format!("{role}.key"))? };
+        identity_under(&authority, folder, &issued, role, network).ok()
+    })?;
+    let path = folder.join("ca.pem");
+    let draft = draft_of(&path, network);
+    write_file_of(owner_of(&path), &draft, "the authority's certificate", &authority, CERTIFICATE_MODE).ok()?;
+    fs::rename(draft, path).ok()
 }
 
 /// Returns whether both files of a role have content. A full disk may have left them empty.

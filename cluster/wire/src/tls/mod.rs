@@ -188,6 +188,16 @@ pub enum Error {
     NoIdentity,
 }
 
+impl Error {
+    /// Returns whether the content of a file is the cause, as opposed to its permissions or the time.
+    pub fn is_damage(&self) -> bool {
+        match self {
+            Error::Read { source, .. } => source.kind() != io::ErrorKind::PermissionDenied,
+            other => !matches!(other, Error::OutOfTime { .. } | Error::Clock { .. }),
+        }
+    }
+}
+
 fn read_help(error: &io::Error) -> &'static str {
     match error.kind() {
         io::ErrorKind::NotFound => "Check the path, or start a node once, which creates certificates",

@@ -12,6 +12,7 @@ mod disk_probe;
 pub mod fence;
 pub(crate) mod issue;
 mod join;
+mod last_view;
 #[doc(hidden)]
 pub mod protocol;
 mod renewal;
@@ -47,7 +48,8 @@ use tokio::sync::Notify;
 pub use clocks::{APART_MAX, ClockDiffers};
 pub use disk_probe::DiskProbe;
 pub use join::{Error, LeftOut, StoppedMember, found, has_run, restore, stopped_member};
-pub use join::{keep_devices, record_store_damage};
+pub use join::{has_stored_devices, is_member, keep_devices, record_store_damage};
+pub use last_view::{LastView, refuse_lost_log};
 pub use protocol::{BackupRequest, BackupResponse, MigrationRequest, MigrationResponse, PinnedDevice, Stage};
 pub use protocol::{
     Purpose, Reached, SnapshotRequest, SnapshotResponse, SnapshotStep, StepReached, TableRequest, TableResponse,

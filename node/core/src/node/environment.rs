@@ -5,13 +5,13 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use ringhold_cluster::jobs::{Blocking, Jobs};
-use ringhold_storage::blocks::{self, Reopening};
-use ringhold_storage::checkpoints::{self, Checkpoints};
+use ringhold_storage::blocks;
+use ringhold_storage::checkpoints::Checkpoints;
 use ringhold_storage::dead_letters::{self, DeadLetters};
 use ringhold_storage::folder::DataFolder;
 use ringhold_storage::raft_log::RaftLog;
 use ringhold_wire::network::{Network, RealNetwork};
-use ringhold_wire::tls::{Authority, Files, Identity, Role};
+use ringhold_wire::tls::{Authority, Identity, Role};
 
 use crate::config::Config;
 use crate::device::host::{Devices, RealDevices};
@@ -110,87 +110,6 @@ impl Storage {
             folder: None,
         }
     }
-
-    /// Opens the data directory, and creates any missing files.
-    pub fn open(config: &Config, network: &dyn Network) -> Result<Storage, Error> {
-        let folder = DataFolder::open(&config.node.data_dir, || {
-            let mut bytes = [0; 16];
-            network.random(&mut bytes);
-            bytes
-        })?;
-        let identity = identity(config, &folder.tls_path(), network)?;
-        let letters = dead_letters::Store::open(&folder.dead_letters_path(), config.dead_letters.kept)?;
-        let control = folder.control_path();
-        let control = RaftLog::open(Arc::new(Reopening::open_from_disk(&control)?), &control)?;
-        let checkpoints = match config.checkpoints.enabled {
-            true => Some(open_checkpoints(config, &folder, &control)?),
-            false => {
-                if folder.checkpoints_path().exists() {
-                    tracing::warn!(
-                        "checkpoints are off (checkpoints.enabled): actors start without a state, and their changes \
-                         are lost when the node stops. The checkpoints in the data directory are kept, and used once \
-                         checkpoints are on again"
-                    );
-                }
-                None
-            }
-        };
-        Ok(Storage {
-            checkpoints,
-            jobs: Arc::new(Blocking),
-            control: Arc::new(control),
-            node_id: folder.node_id().to_string(),
-            identity,
-            dead_letters: Arc::new(letters),
-            folder: Some(folder),
-        })
-    }
-}
-
-/// Opens the checkpoint store. If the store is too damaged to open and other nodes may have replicas, it is moved
-/// aside, and the node starts with an empty store that is repaired from the replicas.
-fn open_checkpoints(config: &Config, folder: &DataFolder, log: &RaftLog) -> Result<Checkpoints, Error> {
-    let open = || {
-        let blocks = Arc::new(Reopening::open_from_disk(&folder.checkpoints_path())?);
-        Checkpoints::open(blocks, checkpoints::Options { kept: config.checkpoints.kept as usize })
-    };
-    let why = match open() {
-        Err(why @ (checkpoints::Error::Blocks(blocks::Error::Damaged { .. }) | checkpoints::Error::Foreign(_))) => why,
-        opened => return Ok(opened?),
-    };
-    let has_replicas = |member: cluster::StoppedMember| {
-        member.known.state.devices.values().any(|device| device.replicas.iter().any(|node| *node != member.number))
-    };
-    if !cluster::stopped_member(log)?.is_some_and(has_replicas) {
-        return Err(why.into());
-    }
-    cluster::record_store_damage(log, "the checkpoint store was too damaged to be opened")?;
-    let aside = folder.set_checkpoints_aside()?;
-    tracing::error!(
-        "cannot open the checkpoint store, so it was moved to {}, and replicas replace it: {why}",
-        aside.display()
-    );
-    Ok(open()?)
-}
-
-/// Loads the configured certificates, or else the certificates from the node's own authority.
-fn identity(config: &Config, own: &Path, network: &dyn Network) -> Result<Identity, Error> {
-    let tls = &config.tls;
-    let files = match (&tls.ca_file, &tls.certificate_file, &tls.key_file) {
-        (Some(ca), Some(certificate), Some(key)) => {
-            Files { ca: ca.clone(), own: Some((certificate.clone(), key.clone())) }
-        }
-        // The configuration check has already refused a partial set.
-        _ => {
-            // The cluster would not trust a certificate of the node's own authority.
-            if !config.node.join.is_empty() && !own.join("ca.pem").exists() {
-                return Err(Error::NoCertificates);
-            }
-            Authority::open_or_create(own, network)?;
-            Files::node(own)
-        }
-    };
-    Ok(Identity::load(files, Role::Node, network)?)
 }
 
 /// Prepares a data directory for the first node of a new cluster, and returns the cluster's id.

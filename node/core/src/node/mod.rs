@@ -3,6 +3,7 @@
 //! | topic | file |
 //! |---|---|
 //! | the node's environment and storage | `environment.rs` |
+//! | opening the data directory, which may be damaged | `data_directory.rs` |
 //! | startup | `start.rs` |
 //! | keeping the same devices when GPUs are added or removed | `returning_devices.rs` |
 //! | creating devices and their tasks | `factory.rs` |
@@ -16,6 +17,7 @@
 pub mod adopt;
 #[doc(hidden)]
 pub mod backups;
+mod data_directory;
 mod drain;
 mod environment;
 pub mod export;

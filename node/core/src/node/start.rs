@@ -204,6 +204,7 @@ impl Node {
                 devices: Box::new(move || routes.present().cloned().collect()),
                 outlet: outlet.clone(),
                 report: router.scrubs.clone(),
+                urgency: Arc::default(),
             };
             tasks.spawn("scrubs the stored data", scrubber.run());
         }
@@ -362,6 +363,10 @@ async fn join_cluster(
     if storage.checkpoints.is_some() {
         cluster.keep_devices()?;
     }
+    if storage.folder.is_some() {
+        // A full disk must not keep the node from serving. The write is retried later.
+        cluster.store_view().await;
+    }
     Ok(numbers)
 }
 
@@ -374,6 +379,9 @@ fn spawn_membership_tasks(
     tasks: &CriticalTasks,
 ) {
     tasks.spawn("maintains the cluster membership", cluster.clone().run());
+    if storage.folder.is_some() {
+        tasks.spawn("stores the node's view of its cluster", cluster.clone().keep_view());
+    }
     tasks.spawn("compares the clocks of the nodes", cluster.clone().follow_clocks());
     if config.tls.certificate_file.is_none() && storage.identity.is_followed() {
         tasks.spawn("renews the node's certificate", cluster.clone().renew_certificate());
@@ -572,7 +580,10 @@ fn member(
         lease: config.node.lease,
         shards: SHARDS as u32,
         data_dir: storage.folder.as_ref().map(|folder| folder.path().into()),
-        held: storage.checkpoints.clone().map(|store| ReplicaStore::new(store, storage.jobs.clone())),
+        held: storage
+            .checkpoints
+            .clone()
+            .map(|store| ReplicaStore::new(store, storage.jobs.clone()).within(storage.folder.as_ref())),
     })
 }
 

@@ -6,31 +6,31 @@ use std::fs;
 use super::*;
 use crate::testkit::{StoreFile, used_bytes};
 
-const NAMES: [&str; 3] = ["a", "b", "c"];
+pub(super) const NAMES: [&str; 3] = ["a", "b", "c"];
 const ADD: [&str; 5] = ["actor", "ask", "counter", "7", r#"{"Add": {"amount": 1}}"#];
 
 /// Adds 1 to a counter, and returns its count.
 #[track_caller]
-fn add_at(node: &Node) -> u64 {
+pub(super) fn add_at(node: &Node) -> u64 {
     node.json(&[&ADD[..], &["--deadline", "110s"]].concat())["Count"]["count"].as_u64().unwrap()
 }
 
 /// Starts three nodes that all store a copy of the first node's device, which owns all shards.
-fn three(place: &Place) -> [Node; 3] {
+pub(super) fn three(place: &Place) -> [Node; 3] {
     let a = place.start("a", &[]);
     let (b, c) = (place.join("b", &a), place.join("c", &a));
     a.until("three copies", |status| in_sync(status) == [1, 2, 3] && three_voters(status));
     [a, b, c]
 }
 
-fn restart_all(place: &Place) -> [Node; 3] {
+pub(super) fn restart_all(place: &Place) -> [Node; 3] {
     std::thread::scope(|scope| {
         NAMES.map(|name| scope.spawn(|| place.start(name, &[]))).map(|node| node.join().unwrap())
     })
 }
 
 /// Modifies a file of a node's checkpoint store. `change` receives the file's bytes and the number of bytes in use.
-fn change_store(place: &Place, name: &str, file: StoreFile, change: impl Fn(&mut Vec<u8>, usize)) {
+pub(super) fn change_store(place: &Place, name: &str, file: StoreFile, change: impl Fn(&mut Vec<u8>, usize)) {
     let file = file.path(&place.folder(name));
     let mut bytes = fs::read(&file).unwrap();
     let used = used_bytes(&bytes);

@@ -197,7 +197,7 @@ fn a_node_whose_own_checkpoints_are_gone_waits_for_one_that_has_them_which_goes_
     std::fs::rename(place.folder("a").join("checkpoints"), place.folder("damaged")).unwrap();
     let a = place.start_waiting("a");
     a.until_ready("what it waits for is said", |code, stdout| {
-        code == 1 && stdout.contains("a good replica of device 0 (`cpu0`): this node has no checkpoint of the device")
+        code == 1 && stdout.contains("a good replica of device 0 (`cpu0`)") && stdout.contains("store was missing")
     });
     let b = place.start("b", &[]);
     let patient = [&add[..], &["--deadline", "20s"]].concat();

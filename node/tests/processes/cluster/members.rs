@@ -163,7 +163,9 @@ fn who_does_not_belong_is_refused_and_told_why() {
     assert!(error.contains("`counter` is `fast` here and `committed` on node 1"), "{error}");
 
     // A data directory that is used twice.
+    b.signal(Signal::STOP);
     copy(&place.folder("b"), &place.folder("twin"));
+    b.signal(Signal::CONT);
     let error = place.refused("twin", &[]);
     assert!(error.contains("another process is already running as this node"), "{error}");
 

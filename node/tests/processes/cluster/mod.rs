@@ -3,9 +3,11 @@
 mod access;
 mod addresses;
 mod balance;
+mod damaged_files;
 mod disks;
 mod failures;
 mod leaving;
+mod losses;
 mod members;
 mod recover;
 mod s3;

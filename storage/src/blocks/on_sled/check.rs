@@ -6,7 +6,7 @@
 
 use std::collections::BTreeSet;
 use std::fs::{self, File};
-use std::io;
+use std::io::{self, Read};
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::sync::Mutex;
@@ -15,7 +15,7 @@ use std::sync::atomic::Ordering;
 use rustix::fs::{Advice, Mode, OFlags};
 use rustix::io::Errno;
 
-use super::segment::{Extent, HEADER_BYTES, extent};
+use super::segment::{Extent, HEADER_BYTES, extent, gap};
 use super::{Sled, io_at, sled_at};
 use crate::blocks::{Checked, Error, hold};
 
@@ -125,6 +125,19 @@ impl Sled {
         self.log.failed.fetch_or(flushed.is_err(), Ordering::Relaxed);
         flushed.map(drop).map_err(sled_at("sync", &self.path))
     }
+}
+
+/// Returns the offset of the first invalid record that valid ones follow, in the file of a closed database. sled would drop them all.
+pub(crate) fn find_gap(file: &File, segment_bytes: usize) -> io::Result<Option<u64>> {
+    let (mut start, mut bytes) = (0, Vec::new());
+    while file.take(segment_bytes as u64).read_to_end(&mut bytes)? > 0 {
+        if let Some(offset) = gap(&bytes, segment_bytes) {
+            return Ok(Some(start + offset as u64));
+        }
+        start += segment_bytes as u64;
+        bytes.clear();
+    }
+    Ok(None)
 }
 
 /// Describes a failed read as damage, if the file or the disk caused it. Returns other failures as errors.

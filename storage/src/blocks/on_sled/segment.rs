@@ -42,6 +42,14 @@ pub(super) fn extent(bytes: &[u8], segment_bytes: usize) -> Extent {
     Extent::Full
 }
 
+/// Returns the offset of an invalid header, or of an invalid record that a valid one follows. Unlike the unwritten end of a
+/// segment, that is a loss.
+pub(super) fn gap(bytes: &[u8], segment_bytes: usize) -> Option<usize> {
+    let Extent::Until { number, offset } = extent(bytes, segment_bytes) else { return None };
+    let is_followed = |number| (offset + 1..bytes.len()).any(|at| record(&bytes[at..], number).is_some());
+    number.is_none_or(is_followed).then_some(offset)
+}
+
 /// Returns the segment's position in the log, if its header is valid.
 fn position(segment: &[u8]) -> Option<u64> {
     let (crc, fields) = segment.get(..HEADER_BYTES)?.split_first_chunk()?;
@@ -54,12 +62,15 @@ fn record(bytes: &[u8], segment: u64) -> Option<(u8, usize)> {
     let (crc, header) = bytes.split_first_chunk()?;
     let (kind, mut rest) = header.split_first()?;
     let (length, number, _page) = (varint(&mut rest)?, varint(&mut rest)?, varint(&mut rest)?);
+    if *kind == 0 || number != segment {
+        return None;
+    }
     let body = rest.get(..usize::try_from(length).ok()?)?;
     let header = &header[..header.len() - rest.len()];
     let mut hasher = crc32fast::Hasher::new();
     hasher.update(body);
     hasher.update(header);
-    let is_valid = *kind != 0 && number == segment && !u32::from_le_bytes(*crc) == hasher.finalize();
+    let is_valid = !u32::from_le_bytes(*crc) == hasher.finalize();
     is_valid.then_some((*kind, crc.len() + header.len() + body.len()))
 }
 

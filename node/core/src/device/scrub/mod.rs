@@ -2,7 +2,8 @@
 //!
 //! A scrub checks the files of the checkpoints and of the Raft log, and then the checkpoints of each device and
 //! replica. It accesses the stores only through [`ringhold_storage::scrub`]. Damaged targets are checked again, with a
-//! backoff, until they are intact. Damage that any other reader meets becomes such a target too.
+//! backoff, until they are intact. Damage that any other reader meets becomes such a target too. It interrupts
+//! a scrub, and is checked at full speed.
 
 mod repair;
 mod report;
@@ -10,14 +11,15 @@ mod report;
 use std::collections::BTreeSet;
 use std::fmt;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
 use std::time::Duration;
 
 use ringhold_cluster::jobs::{Jobs, on};
-use ringhold_storage::checkpoints::{Checkpoints, Error, replica_name};
+use ringhold_storage::checkpoints::{Checkpoints, Error, replica_name, replica_of};
 use ringhold_storage::scrub::{Files, Findings};
 use ringhold_wire::backoff::Backoff;
-use tokio::sync::watch;
-use tokio::time::{Instant, sleep, sleep_until};
+use tokio::sync::Notify;
+use tokio::time::{Instant, timeout_at};
 
 use super::{Device, Outlet};
 use crate::membership::Cluster;
@@ -27,6 +29,8 @@ pub use report::ScrubReport;
 const FIRST_DELAY_MAX: Duration = Duration::from_secs(60);
 /// The backoff before a damaged target is checked again, and before a failed scrub is repeated.
 const BACKOFF: Backoff = Backoff { first: Duration::from_millis(250), longest: Duration::from_secs(60) };
+/// How often the damage that a reader has met is checked at full speed, if it lasts. That covers about a minute.
+const URGENT_ROUNDS: u32 = 9;
 
 /// Scrubs the stores of one node.
 pub struct Scrubber {
@@ -41,6 +45,41 @@ pub struct Scrubber {
     pub devices: Box<dyn Fn() -> Vec<Arc<Device>> + Send + Sync>,
     pub outlet: Arc<dyn Outlet>,
     pub report: Arc<ScrubReport>,
+    pub urgency: Arc<Urgency>,
+}
+
+/// Lets damage that a reader has met take precedence over scrubbing.
+#[derive(Default)]
+pub struct Urgency {
+    /// Set from a reader's report until its handling begins.
+    is_due: AtomicBool,
+    /// Set during that handling.
+    is_handled: AtomicBool,
+    wake: Notify,
+}
+
+impl Urgency {
+    /// Sleeps, unless or until a reader reports damage.
+    async fn sleep_until(&self, deadline: Instant) {
+        while !self.is_due.load(SeqCst) {
+            if timeout_at(deadline, self.wake.notified()).await.is_err() {
+                return;
+            }
+        }
+    }
+}
+
+/// Why a target was not checked to its end.
+enum Unfinished {
+    /// A reader has met damage.
+    Interrupted,
+    Failed(Error),
+}
+
+impl<E: Into<Error>> From<E> for Unfinished {
+    fn from(error: E) -> Unfinished {
+        Unfinished::Failed(error.into())
+    }
 }
 
 /// A unit that is checked and repaired. Files sort first, because their repair may leave gaps in chains.
@@ -66,31 +105,40 @@ impl Scrubber {
     /// Scrubs for as long as the node runs.
     pub async fn run(self) {
         self.report.start();
-        let (met, mut has_met) = watch::channel(());
-        let report = self.report.clone();
+        let (report, urgency) = (self.report.clone(), self.urgency.clone());
         self.store.on_damage(move |damage| {
             if report.set_damaged(&Target::Chain(damage.device.clone()), &damage.to_string()) {
-                met.send_replace(());
+                urgency.is_due.store(true, SeqCst);
+                urgency.wake.notify_one();
             }
         });
+        // The start has met this damage. A damaged replica is sent again once the device's node reaches it. Until then it stays in
+        // sync, or the device could not fail over if that node is gone.
+        let known = self.store.looked().into_iter().filter_map(|found| found.damage);
+        for damage in known.filter(|damage| replica_of(&damage.device).is_none()) {
+            self.report.set_damaged(&Target::Chain(damage.device.clone()), &damage.to_string());
+        }
         let mut due = Instant::now() + self.interval.min(FIRST_DELAY_MAX);
-        let mut retries = 0;
+        let (mut retries, mut urgent_rounds) = (0, 0u32);
         loop {
             let wake = if self.report.damaged().is_empty() {
-                retries = 0;
+                (retries, urgent_rounds) = (0, 0);
                 due
             } else {
-                let backoff = BACKOFF.after(retries, 0.0);
+                let again = Instant::now() + BACKOFF.after(retries, 0.0);
                 retries = retries.saturating_add(1);
-                due.min(Instant::now() + backoff)
+                if urgent_rounds > 0 { again } else { due.min(again) }
             };
-            // The files come first, because sled would drop a repair that follows a damaged record.
-            let files = tokio::select! {
-                biased;
-                Ok(()) = has_met.changed() => Some(Target::CheckpointFiles),
-                () = sleep_until(wake) => None,
-            };
-            if Instant::now() < due {
+            self.urgency.sleep_until(wake).await;
+            let is_reported = self.urgency.is_due.swap(false, SeqCst);
+            if is_reported {
+                (retries, urgent_rounds) = (0, URGENT_ROUNDS);
+            }
+            self.urgency.is_handled.store(urgent_rounds > 0, SeqCst);
+            if urgent_rounds > 0 || Instant::now() < due {
+                urgent_rounds = urgent_rounds.saturating_sub(1);
+                // The files come first, because sled would drop a repair that follows a damaged record.
+                let files = is_reported.then_some(Target::CheckpointFiles);
                 self.scrub(self.report.damaged().into_iter().chain(files).collect()).await;
             } else if self.scrub(self.all_targets()).await {
                 self.report.complete();
@@ -120,15 +168,19 @@ impl Scrubber {
                 Target::RaftFiles => self.scrub_raft_files().await,
                 Target::Chain(name) => self.scrub_chain(&target, name).await,
             };
-            if let Err(why) = checked {
-                tracing::warn!("cannot scrub {target}: {why}");
-                is_complete = false;
+            match checked {
+                Ok(()) => {}
+                Err(Unfinished::Interrupted) => return false,
+                Err(Unfinished::Failed(why)) => {
+                    tracing::warn!("cannot scrub {target}: {why}");
+                    is_complete = false;
+                }
             }
         }
         is_complete
     }
 
-    async fn scrub_checkpoint_files(&self, targets: &mut BTreeSet<Target>) -> Result<(), Error> {
+    async fn scrub_checkpoint_files(&self, targets: &mut BTreeSet<Target>) -> Result<(), Unfinished> {
         let target = Target::CheckpointFiles;
         if let Some(damage) = self.check_files(&self.store.files()).await? {
             self.report.set_damaged(&target, &damage);
@@ -148,7 +200,7 @@ impl Scrubber {
         Ok(())
     }
 
-    async fn scrub_raft_files(&self) -> Result<(), Error> {
+    async fn scrub_raft_files(&self) -> Result<(), Unfinished> {
         let target = Target::RaftFiles;
         if let Some(damage) = self.check_files(&self.raft_log).await? {
             self.report.set_damaged(&target, &damage);
@@ -161,7 +213,7 @@ impl Scrubber {
         Ok(())
     }
 
-    async fn scrub_chain(&self, target: &Target, name: &str) -> Result<(), Error> {
+    async fn scrub_chain(&self, target: &Target, name: &str) -> Result<(), Unfinished> {
         let findings = self.check_chain(name).await?;
         let Some(damage) = findings.damage() else {
             self.report.set_intact(target);
@@ -181,7 +233,7 @@ impl Scrubber {
     }
 
     /// Returns the first damage in the files, if there is any.
-    async fn check_files(&self, files: &Files) -> Result<Option<String>, Error> {
+    async fn check_files(&self, files: &Files) -> Result<Option<String>, Unfinished> {
         let mut part = 0;
         loop {
             let files = files.clone();
@@ -189,25 +241,30 @@ impl Scrubber {
             if checked.damage.is_some() {
                 return Ok(checked.damage);
             }
-            self.pace(checked.bytes).await;
+            self.pace(checked.bytes).await?;
             part += 1;
         }
     }
 
-    async fn check_chain(&self, name: &str) -> Result<Findings, Error> {
+    async fn check_chain(&self, name: &str) -> Result<Findings, Unfinished> {
         let (store, name) = (self.store.clone(), name.to_owned());
         let mut check = on(&*self.jobs, move || store.check_chain(&name)).await;
         while !check.is_done() {
             let bytes;
             (bytes, check) = on(&*self.jobs, move || (check.step(), check)).await;
-            self.pace(bytes?).await;
+            self.pace(bytes?).await?;
         }
-        on(&*self.jobs, move || check.finish()).await
+        Ok(on(&*self.jobs, move || check.finish()).await?)
     }
 
     /// Sleeps long enough to keep the read rate within its limit.
-    async fn pace(&self, bytes: u64) {
+    async fn pace(&self, bytes: u64) -> Result<(), Unfinished> {
         self.report.add_bytes(bytes);
-        sleep(Duration::from_secs_f64(bytes as f64 / self.bytes_per_second as f64)).await;
+        if self.urgency.is_handled.load(SeqCst) {
+            return Ok(());
+        }
+        let pause = Duration::from_secs_f64(bytes as f64 / self.bytes_per_second as f64);
+        self.urgency.sleep_until(Instant::now() + pause).await;
+        if self.urgency.is_due.load(SeqCst) { Err(Unfinished::Interrupted) } else { Ok(()) }
     }
 }

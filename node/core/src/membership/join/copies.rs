@@ -47,6 +47,13 @@ impl Cluster {
         Ok(())
     }
 
+    /// Makes the next start distrust all copies on this node, unless its devices have started by then.
+    pub(in crate::membership) async fn distrust_next_start(&self, damage: &'static str) -> Result<(), raft_log::Error> {
+        let log = self.options.log.clone();
+        self.has_store_damage.store(true, SeqCst);
+        on(&*self.options.jobs, move || record_store_damage(&log, damage)).await
+    }
+
     /// Clears the record of damage, once every device that the node is to run has started from a good copy.
     pub(crate) async fn clear_store_damage(&self) {
         if !self.has_store_damage.load(SeqCst) {
@@ -70,6 +77,11 @@ impl Joining<'_> {
             let Some((own, before)) = state.by_id(&self.options.id) else { return Ok(()) };
             if before.incarnation == self.cluster.incarnation {
                 return Ok(());
+            }
+            if let Err(why) = self.cluster.set_all_aside(&state).await {
+                self.say(&format!("for {why}"));
+                sleep(PAUSE).await;
+                continue;
             }
             self.keep_former_copies(&state).await;
             let devices = match self.find_better_copies(&state, own, &mut comparisons).await {

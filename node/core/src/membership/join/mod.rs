@@ -22,10 +22,10 @@ use super::{Cluster, MembershipRecord, Options};
 use crate::runtime::signal::WaitsFor;
 pub use copies::record_store_damage;
 pub use left_out::{LeftOut, has_run};
-pub(super) use record::devices_lost;
-pub use record::keep_devices;
 pub use record::{StoppedMember, found, restore, stopped_member};
 use record::{begins_with, found_as, record};
+pub(super) use record::{devices_lost, had_devices, keep};
+pub use record::{has_stored_devices, is_member, keep_devices};
 
 /// How long a node keeps trying to join. The nodes that it contacts may still be starting.
 const JOIN_TIMEOUT: Duration = Duration::from_secs(60);
@@ -216,7 +216,11 @@ impl Joining<'_> {
             let is_known = state.by_id(&self.options.id).is_some();
             let mut waits = "for the cluster's log".to_owned();
             // A node that has just joined is already in the cluster's log, and only has to wait for that entry.
-            if is_known || belongs.founder {
+            if let Some(answers) = control.rejoining() {
+                waits = format!(
+                    "for a leader of a later release than 0.2.0 to accept its new Raft log. The other nodes answer: {answers}{MOVED}"
+                );
+            } else if is_known || belongs.founder {
                 self.compare_copies().await?;
                 self.let_devices_go().await?;
                 self.admit(belongs).await?;

@@ -29,9 +29,25 @@ pub fn devices_lost(log: &RaftLog, devices: &[(String, DeviceNumber)]) -> Result
 }
 
 /// Returns the names and numbers of the devices to which the state stored here belonged at the last start.
-pub(super) fn had_devices(log: &RaftLog) -> Result<Vec<(String, DeviceNumber)>, Error> {
+pub fn had_devices(log: &RaftLog) -> Result<Vec<(String, DeviceNumber)>, Error> {
     let Some(bytes) = log.record(DEVICES)? else { return Ok(Vec::new()) };
     protocol::decode(&bytes).map_err(Error::Record)
+}
+
+/// Returns whether the node's checkpoint store has been the home of any device, or was filled by a restore.
+///
+/// # Errors
+/// The log cannot be read.
+pub fn has_stored_devices(log: &RaftLog) -> Result<bool, Error> {
+    Ok(!had_devices(log)?.is_empty() || log.record(BEGINS_WITH)?.is_some())
+}
+
+/// Returns whether the node belongs to a cluster.
+///
+/// # Errors
+/// The log cannot be read.
+pub fn is_member(log: &RaftLog) -> Result<bool, Error> {
+    Ok(record(log)?.is_some())
 }
 
 /// Records that the state stored here belongs to the devices with these numbers.
@@ -69,7 +85,7 @@ pub(super) fn record(log: &RaftLog) -> Result<Option<MembershipRecord>, Error> {
     protocol::decode(&bytes).map(Some).map_err(Error::Record)
 }
 
-pub(super) fn keep(log: &RaftLog, belongs: &MembershipRecord) -> Result<(), Error> {
+pub fn keep(log: &RaftLog, belongs: &MembershipRecord) -> Result<(), Error> {
     let bytes = protocol::encode(belongs).map_err(Error::Record)?;
     Ok(log.set_record(RECORD, &bytes)?)
 }

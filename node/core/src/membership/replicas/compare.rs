@@ -1,12 +1,14 @@
 //! Compares this node's copy of a device with the copies on the other in-sync nodes, before the device starts. The
 //! rules are in `position.rs`.
 
+mod loss;
+
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use ringhold_cluster::failpoint;
 use ringhold_cluster::jobs::on;
-use ringhold_cluster::state::{COPIES_SINCE, DeviceNumber, NodeNumber, State};
+use ringhold_cluster::state::{AcceptedLoss, COPIES_SINCE, DeviceNumber, NodeNumber, State};
 use ringhold_storage::accepted_loss;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep_until};
@@ -31,8 +33,8 @@ pub struct Comparison {
     own: Option<Position>,
     /// The positions reported by other nodes. Nodes with damaged copies are queried again on each attempt.
     answers: BTreeMap<NodeNumber, Position>,
-    /// Whether an operator has accepted a loss.
-    is_accepted: bool,
+    /// Set once an operator has accepted a loss.
+    accepted: Option<AcceptedLoss>,
     /// Whether this node's copy was chosen.
     is_kept: bool,
 }
@@ -52,7 +54,7 @@ impl Comparison {
             began: Instant::now(),
             own: None,
             answers: BTreeMap::new(),
-            is_accepted: false,
+            accepted: None,
             is_kept: false,
         };
         all.entry(device).or_insert_with(new)
@@ -76,7 +78,7 @@ impl Comparison {
         if is_asked {
             self.ask(cluster, state, &others, &mut asks);
         }
-        let position = self.own_position(cluster, state).await?;
+        let mut position = self.own_position(cluster, state).await?;
         let mut silent = BTreeMap::new();
         let best = loop {
             let is_overdue = self.began.elapsed() >= OVERDUE_AFTER;
@@ -96,6 +98,10 @@ impl Comparison {
                 best = Some(own);
             }
             failpoint!(Failpoint::TrustsOwnDisk => best = Some(own));
+            // A salvage that has failed halfway leaves a copy that looks intact.
+            if self.accepted.is_some() && best == Some(own) {
+                best = None;
+            }
             if let Some(best) = best {
                 break best;
             }
@@ -108,7 +114,10 @@ impl Comparison {
                     Some(Some((node, Ok(answer)))) => drop(self.answers.insert(node, answer)),
                     Some(Some((node, Err(why)))) => drop(silent.insert(node, why)),
                     Some(None) => {}
-                    None => break self.without_good_copy(cluster, state, &position, &others, &silent).await?,
+                    None => {
+                        position = self.without_good_copy(cluster, state, &position, &others, &silent).await?;
+                        break own;
+                    }
                 },
                 () = sleep_until(self.began + OVERDUE_AFTER), if !is_overdue => {}
             }
@@ -141,16 +150,23 @@ impl Comparison {
     /// As for [`Comparison::best`].
     pub async fn repair(&mut self, cluster: &Cluster, state: &State) -> Result<(), String> {
         let best = self.best(cluster, state).await?;
-        let Some(held) = cluster.options.held.as_ref().filter(|_| best != cluster.number()) else { return Ok(()) };
+        if best == cluster.number() { Ok(()) } else { self.fetch(cluster, state, best).await }
+    }
+
+    /// Brings this node's copy up to the newest intact checkpoint of the copy on the node `best`.
+    async fn fetch(&mut self, cluster: &Cluster, state: &State, best: NodeNumber) -> Result<(), String> {
+        let Some(held) = &cluster.options.held else { return Ok(()) };
         // Whether or not the fetch succeeds, both copies have to be read again.
         self.own = None;
-        self.answers.remove(&best);
+        let salvages = self.answers.remove(&best).is_some_and(|answer| answer.damage.is_some());
         let (device, term, name) = (self.device, self.term, &state.nodes[&best].name);
         let failed = |why: String| format!("the replica of device {device} to be fetched from node `{name}`: {why}");
-        let mut fetching = held.begin_fetch(device, term).await.map_err(|why| failed(why.to_string()))?;
+        let mut fetching = held.begin_fetch(state, device).await.map_err(|why| failed(why.to_string()))?;
         let has = fetching.has();
         for item in 0.. {
-            let asked = Message::Replica { device, term, asked: ReplicaRequest::Fetch { has, item } };
+            let asked =
+                if salvages { ReplicaRequest::Salvage { has, item } } else { ReplicaRequest::Fetch { has, item } };
+            let asked = Message::Replica { device, term, asked };
             let bytes = match cluster.call_member(state, best, &asked, ANSWER_TIMEOUT).await {
                 Ok(Reply::Replica(ReplicaResponse::Item(Some(bytes)))) => bytes,
                 Ok(Reply::Replica(ReplicaResponse::Item(None))) => break,
@@ -205,8 +221,8 @@ impl Comparison {
         Ok(self.own.insert(position).clone())
     }
 
-    /// Returns the node with the best remaining copy if an operator has accepted the loss. Otherwise returns the reason
-    /// for waiting.
+    /// Makes this node's copy the best remaining one and returns its position, if an operator has accepted the loss.
+    /// Otherwise returns the reason for waiting.
     async fn without_good_copy(
         &mut self,
         cluster: &Cluster,
@@ -214,8 +230,8 @@ impl Comparison {
         position: &Position,
         others: &[NodeNumber],
         silent: &BTreeMap<NodeNumber, String>,
-    ) -> Result<NodeNumber, String> {
-        let (own, number, name) = (cluster.number(), self.device, &state.devices[&self.device].about.name);
+    ) -> Result<Position, String> {
+        let (number, name) = (self.device, &state.devices[&self.device].about.name);
         let mut reasons = vec![match (&position.damage, position.mark()) {
             (Some(damage), Some(mark)) => {
                 format!("the local replica is intact only up to checkpoint {}: {damage}", mark.epoch)
@@ -234,12 +250,11 @@ impl Comparison {
         let reasons = reasons.join("; ");
         let data_dir = cluster.options.data_dir.clone();
         let is_accepted = move || data_dir.is_some_and(|data_dir| accepted_loss::is_recorded(&data_dir, number));
-        self.is_accepted |= on(&*cluster.options.jobs, is_accepted).await;
-        if self.is_accepted
-            && let Some(best) = position::choose((own, position), &self.answers, others.len(), Patience::None)
-        {
-            tracing::error!(device = name, "an operator has accepted that committed data may be lost: {reasons}");
-            return Ok(best);
+        if self.accepted.is_none() && on(&*cluster.options.jobs, is_accepted).await {
+            self.accepted = Some(AcceptedLoss { device: number, at_s: cluster.now_s().into() });
+        }
+        if let Some(loss) = self.accepted {
+            return self.continue_with(loss, cluster, state, position, &reasons).await;
         }
         let remedy = if silent.is_empty() { "Restore a backup" } else { "Start the nodes that do not answer" };
         Err(format!(

@@ -1,12 +1,11 @@
 //! Repairs this node's copy of a device by receiving the missing data from a node with a better copy.
 
-use ringhold_cluster::state::DeviceNumber;
-use ringhold_storage::checkpoints::{Checkpoints, Error, Item, Mark, Replica, Taken, replica_name};
+use ringhold_storage::checkpoints::{Checkpoints, Error, Item, Mark, Replica, Taken};
 
 /// A copy that is being repaired. Every call blocks on the disk.
 pub struct Fetching {
     store: Checkpoints,
-    device: DeviceNumber,
+    name: String,
     term: u64,
     replica: Replica,
     has: Option<Mark>,
@@ -15,10 +14,10 @@ pub struct Fetching {
 }
 
 impl Fetching {
-    pub fn begin(store: Checkpoints, device: DeviceNumber, term: u64) -> Result<Fetching, Error> {
-        let mut replica = Replica::open(&store, device)?;
+    pub fn begin(store: Checkpoints, name: String, term: u64) -> Result<Fetching, Error> {
+        let mut replica = Replica::named(&store, name.clone())?;
         let has = replica.hear(term)?;
-        Ok(Fetching { store, device, term, replica, has, adoptions: Vec::new() })
+        Ok(Fetching { store, name, term, replica, has, adoptions: Vec::new() })
     }
 
     /// Returns the epoch and the time of the copy's newest checkpoint when the repair began, or `None` if everything
@@ -44,7 +43,7 @@ impl Fetching {
     }
 
     pub fn finish(self) -> Result<(), Error> {
-        let name = replica_name(self.device);
+        let name = self.name;
         self.store.forget_adoptions(&name, u64::MAX)?;
         self.adoptions.iter().try_for_each(|(number, bytes)| self.store.put_adoption(&name, *number, bytes))
     }

@@ -18,6 +18,7 @@
 //! | when a commit waits for a replica that is not in sync yet | `catch_up.rs` |
 //! | the replica's node: storing data, and rejecting stale requests | `store.rs` |
 //! | choosing the copy to start from, and repairing a worse copy | `position.rs`, `compare.rs`, `fetch.rs` |
+//! | continuing with a loss, and keeping the other copies | `compare/loss.rs`, `store/aside.rs` |
 
 mod catch_up;
 mod compare;
@@ -59,6 +60,11 @@ pub enum ReplicaRequest {
     /// Asks for one item of the data missing from a copy whose newest checkpoint is `has`. Items are numbered from 0,
     /// and must be requested in order.
     Fetch { has: Option<(u64, u64)>, item: u64 },
+    /// Like `Fetch`, for the intact part of a damaged copy. Release 0.2.0 knows neither this request nor the next.
+    Salvage { has: Option<(u64, u64)>, item: u64 },
+    /// Asks the node to set its copy aside, because an operator has accepted a loss at this time. The response is `Whole`
+    /// once the copy may be overwritten, and `Some` if it may not.
+    SetAside { accepted_s: u64 },
 }
 
 /// The response to a [`ReplicaRequest`].

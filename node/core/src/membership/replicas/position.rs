@@ -82,7 +82,7 @@ pub enum Patience {
     Waiting,
     /// Nodes that have not responded by now count as down.
     Overdue,
-    /// Use the best available copy, even if it is missing committed data.
+    /// The device has no shards, so any copy will do.
     None,
 }
 
@@ -116,6 +116,21 @@ pub fn choose(
     };
     let newer = newest(false).filter(|(_, other)| other.rank() > position.rank());
     is_known.then(|| newer.map_or(own, |(node, _)| *node))
+}
+
+/// Returns the node with the newest intact checkpoint, whether or not newer ones are damaged. `behind` contains the copies that are
+/// not in sync.
+pub fn choose_remaining(
+    (own, position): (NodeNumber, &Position),
+    in_sync: &BTreeMap<NodeNumber, Position>,
+    behind: &BTreeMap<NodeNumber, Position>,
+) -> NodeNumber {
+    let at_us = |position: &Position| position.checkpoint.map(|(_, at_us)| at_us);
+    // A higher epoch that was cut earlier belongs to a history that was abandoned.
+    let latest_us = in_sync.values().chain([position]).map(at_us).max().flatten();
+    let others = in_sync.iter().chain(behind.iter().filter(|(_, other)| at_us(other) >= latest_us));
+    let newer = others.filter(|(_, other)| other.rank() > position.rank());
+    newer.max_by_key(|(_, other)| (other.rank(), other.is_intact())).map_or(own, |(node, _)| *node)
 }
 
 #[cfg(test)]
@@ -176,7 +191,19 @@ mod tests {
     }
 
     #[test]
-    fn an_operator_can_accept_the_best_copy_that_is_left() {
+    fn an_accepted_loss_takes_the_newest_intact_checkpoint_of_any_copy() {
+        let chosen = |own: Position, in_sync: &[Position], behind: &[Position]| {
+            let numbered = |first, all: &[Position]| (first..).zip(all.iter().cloned()).collect();
+            choose_remaining((1, &own), &numbered(2, in_sync), &numbered(8, behind))
+        };
+        assert_eq!(chosen(damaged(6), &[damaged(36), at(20)], &[]), 2);
+        assert_eq!(chosen(damaged(36), &[damaged(36), damaged(6)], &[]), 1);
+        assert_eq!(chosen(damaged(6), &[damaged(20)], &[damaged(30)]), 8, "it has withdrawn because of its damage");
+        assert_eq!(chosen(damaged(6), &[], &[Position::at(Some((35, 1)))]), 1, "its history was abandoned");
+    }
+
+    #[test]
+    fn a_device_without_shards_starts_from_any_copy() {
         assert_eq!(chosen(damaged(14), &[None], Patience::None), Some(1));
         assert_eq!(chosen(damaged(14), &[Some(at(20)), None], Patience::None), Some(2));
     }

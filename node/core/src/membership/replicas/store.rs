@@ -1,8 +1,10 @@
 //! Stores this node's replicas of other nodes' devices.
 
+mod aside;
 mod recovery;
 
 use std::collections::BTreeMap;
+use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::SeqCst};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -10,7 +12,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use ringhold_cluster::control::Control;
 use ringhold_cluster::jobs::{Jobs, on};
-use ringhold_cluster::state::{COPIES_SINCE, DeviceNumber, NodeNumber, State};
+use ringhold_cluster::state::{AcceptedLoss, COPIES_SINCE, DeviceNumber, NodeNumber, State};
 use ringhold_storage::checkpoints::{Checkpoints, Error, Mark, Piece, Pinned, Replica, Taken, replica_name};
 use tokio::time::sleep;
 
@@ -32,6 +34,8 @@ pub struct ReplicaStore {
     damage: Mutex<Option<String>>,
     /// If set, the reason why checkpoints are rejected.
     refusal: Mutex<Option<String>>,
+    /// The data directory in which copies are set aside, and its node's id.
+    directory: Option<(PathBuf, [u8; 16])>,
 }
 
 /// The copy of one device's checkpoints.
@@ -94,7 +98,8 @@ struct IncomingCheckpoint {
 
 impl ReplicaStore {
     pub fn new(store: Checkpoints, jobs: Arc<dyn Jobs>) -> ReplicaStore {
-        ReplicaStore { store, jobs, copies: Mutex::default(), damage: Mutex::default(), refusal: Mutex::default() }
+        let (copies, damage, refusal) = Default::default();
+        ReplicaStore { store, jobs, copies, damage, refusal, directory: None }
     }
 
     /// Rejects checkpoints for all replicas with the reason `why`. `None` accepts them again.
@@ -162,7 +167,13 @@ impl ReplicaStore {
                     .map(ReplicaResponse::Position)
                     .map_err(|why| why.to_string());
             }
-            ReplicaRequest::Fetch { has, item } => return self.item(state, device, has, item).await,
+            ReplicaRequest::Fetch { has, item } => return self.item(state, device, has, item, false).await,
+            ReplicaRequest::Salvage { has, item } => return self.item(state, device, has, item, true).await,
+            ReplicaRequest::SetAside { accepted_s } => {
+                let done = self.set_aside(state, AcceptedLoss { device, at_s: accepted_s }).await;
+                let done = done.inspect_err(|why| tracing::warn!("the node's replica waits for {why}"));
+                return Ok(if done.is_ok() { ReplicaResponse::Whole } else { ReplicaResponse::Some });
+            }
             _ => self.refusal.lock().clone().map_or(Ok(()), Err)?,
         }
         let (mut arriving, store) = (copy.arriving.clone().lock_owned().await, self.store.clone());
@@ -235,6 +246,12 @@ impl ReplicaStore {
             let Ok(state) = control.read(READ_TIMEOUT).await else { continue };
             let unwanted = held.into_iter().zip(heard).filter(|((device, _), _)| !wants(&state, control, *device));
             for ((device, copy), heard) in unwanted {
+                if let Some(loss) = state.accepted_loss(device)
+                    && let Err(why) = self.set_aside(&state, loss).await
+                {
+                    tracing::warn!("a replica that is no longer assigned to this node waits for {why}");
+                    continue;
+                }
                 let (mut arriving, store) = (copy.arriving.clone().lock_owned().await, self.store.clone());
                 if copy.heard.load(SeqCst) != heard {
                     continue;
@@ -291,7 +308,11 @@ impl IncomingCheckpoint {
                 *confirmed.lock() = Confirmed { checkpoint: Some(newest), adoption: adoption.0 };
                 Ok(ReplicaResponse::Whole)
             }
-            ReplicaRequest::Confirm(_) | ReplicaRequest::Position | ReplicaRequest::Fetch { .. } => Ok(newest.into()),
+            ReplicaRequest::Confirm(_)
+            | ReplicaRequest::Position
+            | ReplicaRequest::Fetch { .. }
+            | ReplicaRequest::Salvage { .. }
+            | ReplicaRequest::SetAside { .. } => Ok(newest.into()),
             ReplicaRequest::Piece(bytes) => {
                 let piece = Piece::from_bytes(&bytes)?;
                 let (mark, epoch) = (piece.mark, piece.mark.epoch);

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use ringhold_cluster::jobs::on;
+use ringhold_cluster::peers::CallError;
 use ringhold_cluster::state::{COPIES_SINCE, NodeNumber};
 use ringhold_storage::checkpoints::{self, Checkpoints, Mark, Sending};
 use tokio::time::Instant;
@@ -51,6 +52,7 @@ impl Replicator {
                 Ok(_) => return Err(CopyError::There { why: "unexpected response".into(), answered }),
                 Err(why) => return Err(CopyError::There { why, answered }),
             };
+            self.have_set_aside(node).await.map_err(|why| CopyError::There { why, answered })?;
             let has_lost = self.known.lock().copies.get(&node).is_some_and(|copy| copy.has_lost(has));
             if has_lost {
                 self.put_out(node, "it has lost checkpoints", answered).await?;
@@ -76,6 +78,22 @@ impl Replicator {
                 let times = self.cluster.state().times_given_up(node);
                 self.update(node, |copy| copy.awaited = Some(times));
             }
+        }
+    }
+
+    /// Has a replica set its copy aside before that is overwritten, if the device has continued with a loss.
+    async fn have_set_aside(&self, node: NodeNumber) -> Result<(), String> {
+        let state = self.cluster.state();
+        let (Some(loss), Some(device)) = (state.accepted_loss(self.device), state.devices.get(&self.device)) else {
+            return Ok(());
+        };
+        let asked = ReplicaRequest::SetAside { accepted_s: loss.at_s };
+        let message = Message::Replica { device: self.device, term: device.term, asked };
+        match self.cluster.call_member(&state, node, &message, SILENT_MAX).await {
+            // The node has just answered another request, so it refuses this one only if its release does not know it.
+            Ok(Reply::Replica(ReplicaResponse::Whole)) | Err(CallError::Answered { .. }) => Ok(()),
+            Ok(_) => Err("it cannot set its former copy aside".into()),
+            Err(why) => Err(why.to_string()),
         }
     }
 

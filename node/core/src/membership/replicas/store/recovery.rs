@@ -15,7 +15,7 @@ use crate::membership::chain::adopted;
 /// The approximate size of an item that is fetched.
 const ITEM_BYTES: usize = 1 << 20;
 
-fn cluster_id(state: &State) -> [u8; 16] {
+pub(super) fn cluster_id(state: &State) -> [u8; 16] {
     state.cluster.as_ref().map(|cluster| cluster.id).unwrap_or_default()
 }
 
@@ -150,13 +150,15 @@ impl ReplicaStore {
         self.change(device, keep).await
     }
 
-    /// Returns an item of this node's best copy of a device, for a node whose newest checkpoint is `has`.
+    /// Returns an item of this node's best copy of a device, for a node whose newest checkpoint is `has`. A damaged
+    /// copy is refused, unless the node `salvages` its intact part.
     pub(super) async fn item(
         &self,
         state: &State,
         device: DeviceNumber,
         has: Option<(u64, u64)>,
         item: u64,
+        salvages: bool,
     ) -> Result<ReplicaResponse, String> {
         let (store, copy, cluster) = (self.store.clone(), self.copy(device), cluster_id(state));
         let arriving = copy.arriving.clone().lock_owned().await;
@@ -168,11 +170,11 @@ impl ReplicaStore {
                     let chain = position.mark().map(|mark| store.chain(&name, mark.epoch)).transpose()?;
                     let covered = chain.map(|chain| store.about(&chain[0])).transpose()?;
                     let has = has.map(|(epoch, at_us)| Mark { epoch, at_us });
-                    let pinned = store.pin_after(&name, has, covered.map_or(0, |about| adopted(&about)))?;
-                    if position.damage.is_some() {
+                    if position.damage.is_some() && !salvages {
                         return Err(Error::Piece("are damaged by now".into()));
                     }
-                    pinned
+                    let pin = if salvages { Checkpoints::pin_intact_after } else { Checkpoints::pin_after };
+                    pin(&store, &name, has, covered.map_or(0, |about| adopted(&about)))?
                 }
                 Some((pinned, next)) if next == item => pinned,
                 _ => return Err(Error::Piece("were requested out of order".into())),
@@ -184,9 +186,12 @@ impl ReplicaStore {
         read.await.map_err(|why| why.to_string())
     }
 
-    /// Begins to repair the copy of a device that is to start here, and has been [closed](ReplicaStore::close).
-    pub async fn begin_fetch(&self, device: DeviceNumber, term: u64) -> Result<Fetching, Error> {
-        let store = self.store.clone();
-        self.change(device, move |_| Fetching::begin(store, device, term)).await
+    /// Begins to repair the copy of a device that is to start here. The replica of a stand-in must be
+    /// [closed](ReplicaStore::close).
+    pub async fn begin_fetch(&self, state: &State, number: DeviceNumber) -> Result<Fetching, Error> {
+        let (store, device) = (self.store.clone(), &state.devices[&number]);
+        let (name, term) =
+            if device.adopted { (replica_name(number), device.term) } else { (device.about.name.clone(), 0) };
+        self.change(number, move |_| Fetching::begin(store, name, term)).await
     }
 }

@@ -5,19 +5,25 @@
 //! | `VERSION` | the format version of the directory |
 //! | `LOCK` | locked while a node uses the directory; contains its process id |
 //! | `NODE_ID` | this node's identity, for as long as the directory exists |
+//! | `MEMBER` | see [`Membership`] |
 //! | `tls/` | certificates and keys |
 //! | `dead-letters/` | sled: see [`crate::dead_letters`] |
 //! | `checkpoints/` | sled: see [`crate::checkpoints`] |
-//! | `checkpoints.damaged/` | the same, after it was [set aside](DataFolder::set_checkpoints_aside) |
-//! | `ACCEPT_LOSS.N` | see [`crate::accepted_loss`] |
+//! | `checkpoints.damaged/`, `dead-letters.damaged/` | the same, after they were [set aside](DataFolder::set_aside) |
+//! | `ACCEPT_LOSS.N`, `set-aside/` | see [`crate::accepted_loss`] |
 //! | `control/` | sled: the cluster's Raft log, see [`crate::raft_log`] |
 //! | `control.new/`, `control.old/` | the new and the old log of a [replacement](DataFolder::replace_control) |
 //! | `kernels/` | compiled kernels: see [`crate::kernels`] |
 //!
-//! Opening never repairs a directory. One that has another version, belongs to another program or is in use is refused
-//! and left unchanged. The exceptions are version 1, which had no checkpoints, and version 2, which had no control
+//! Opening restores a member's `VERSION` and `NODE_ID` if they are damaged. A directory that has another version, belongs to
+//! another program or is in use is refused and left unchanged.
+//! The exceptions are version 1, which had no checkpoints, and version 2, which had no control
 //! plane. They are upgraded to version 3, which changes only the version number. An older build then refuses the
 //! directory, instead of silently restarting the actors from nothing or running shards that have moved.
+
+mod membership;
+#[cfg(test)]
+mod tests;
 
 use std::ffi::OsString;
 use std::fs::{self, DirBuilder, File, OpenOptions, Permissions, TryLockError};
@@ -29,8 +35,10 @@ use std::time::Duration;
 use ringhold_backup::INCOMPLETE_PREFIX;
 use uuid::Uuid;
 
-use crate::opening::wait_until_closed;
+use crate::blocks::damaged_metadata;
+use crate::opening::{damaged_derived_files, has_data, wait_until_closed};
 use crate::shortage::Shortage;
+pub use membership::Membership;
 
 /// The format this build reads and writes.
 pub const VERSION: u32 = 3;
@@ -42,6 +50,8 @@ pub const VERSION_FILE: &str = "VERSION";
 const LOCK_FILE: &str = "LOCK";
 const NODE_ID_FILE: &str = "NODE_ID";
 const PROBE_FILE: &str = "PROBE";
+const CHECKPOINTS: &str = "checkpoints";
+const DEAD_LETTERS: &str = "dead-letters";
 const CONTROL: &str = "control";
 const NEXT_CONTROL: &str = "control.new";
 const OLD_CONTROL: &str = "control.old";
@@ -56,6 +66,8 @@ const LOCK_PAUSE: Duration = Duration::from_millis(10);
 pub struct DataFolder {
     path: PathBuf,
     node_id: Uuid,
+    membership: Option<Membership>,
+    damage: Vec<String>,
     /// Kept open for its lock, which the system releases however the process exits.
     _lock: Option<File>,
 }
@@ -74,7 +86,7 @@ pub enum Error {
     #[error(
         "the data directory {} has format version {found}, and this build of Ringhold reads {VERSION}: {}",
         path.display(),
-        if *found > VERSION { "use the newer Ringhold that wrote it, or another directory" }
+        if *found > VERSION { "use the newer Ringhold that wrote it. If there was none, its file VERSION is damaged: delete that file" }
         else { "convert it with the Ringhold that wrote it, or use another directory" }
     )]
     OtherVersion { path: PathBuf, found: u32 },
@@ -126,19 +138,31 @@ impl DataFolder {
         let path = &fs::canonicalize(path).map_err(at("resolve", path))?;
         check_ours(path)?;
         let lock = lock(path)?;
-        let found = read_version(path)?;
+        let found = Found::read(path)?;
         probe(path)?;
-        if found.is_none() {
-            // The version is written last. Without it, the leftovers of an interrupted start are ignored.
-            let node_id = uuid::Builder::from_random_bytes(random()).into_uuid();
+        let node_id = found.node_id.unwrap_or_else(|| uuid::Builder::from_random_bytes(random()).into_uuid());
+        // The version is written last. Without it, the leftovers of an interrupted start are ignored.
+        if read_node_id(path).ok() != Some(node_id) {
             write_durably(&path.join(NODE_ID_FILE), format!("{node_id}\n").as_bytes())?;
         }
-        if found != Some(VERSION) {
+        if found.version != Some(VERSION) {
             write_durably(&path.join(VERSION_FILE), format!("{VERSION}\n").as_bytes())?;
         }
-        let node_id = read_node_id(path)?;
         complete_replacement(path)?;
-        Ok(DataFolder { path: path.clone(), node_id, _lock: Some(lock) })
+        Ok(DataFolder::new(path.clone(), node_id, found, Some(lock)))
+    }
+
+    fn new(path: PathBuf, node_id: Uuid, found: Found, lock: Option<File>) -> DataFolder {
+        let Found { membership, mut damaged, .. } = found;
+        damaged.extend([CONTROL, CHECKPOINTS].iter().flat_map(|store| damaged_metadata(&path.join(store))));
+        damaged.extend(damaged_derived_files(&path.join(DEAD_LETTERS)));
+        let rebuilt =
+            damaged.iter().map(|file| format!("{} is damaged or missing, and can be rebuilt", file.display()));
+        let lost = membership.iter().flat_map(|membership| membership.lost_files(&path));
+        let lost =
+            lost.map(|file| format!("{} is missing or empty, but was there when the node last ran", file.display()));
+        let damage = rebuilt.chain(lost).collect();
+        DataFolder { path, node_id, membership, damage, _lock: lock }
     }
 
     /// Opens an existing directory without changing it, also on a read-only file system. No node can use it meanwhile.
@@ -149,8 +173,14 @@ impl DataFolder {
             Err(error) if error.kind() == ErrorKind::NotFound => None,
             file => Some(acquire(&path, file.map_err(at("open", &lock_path))?, File::try_lock_shared)?),
         };
-        read_version(&path)?.ok_or_else(|| Error::NotOurs(path.clone()))?;
-        Ok(DataFolder { node_id: read_node_id(&path)?, path, _lock: lock })
+        let found = Found::read(&path)?;
+        let node_id = found.node_id.ok_or_else(|| Error::NotOurs(path.clone()))?;
+        Ok(DataFolder::new(path, node_id, found, lock))
+    }
+
+    /// Returns whether the path is a data directory, possibly a damaged one.
+    pub fn exists(path: &Path) -> bool {
+        !fs::metadata(path.join(VERSION_FILE)).is_err_and(|error| error.kind() == ErrorKind::NotFound) || was_used(path)
     }
 
     /// Checks whether a directory can be opened, without changing anything. A missing directory passes, because it can
@@ -162,7 +192,7 @@ impl DataFolder {
             Err(error) if error.kind() == ErrorKind::NotFound => return Ok(()),
             Err(error) => return Err(at("open", path)(error)),
         }
-        if read_version(path)?.is_some() { read_node_id(path).map(drop) } else { is_new(path).map(drop) }
+        if Found::read(path)?.node_id.is_some() { Ok(()) } else { is_new(path).map(drop) }
     }
 
     /// Returns the absolute path, with links resolved.
@@ -174,16 +204,36 @@ impl DataFolder {
         self.node_id
     }
 
+    /// Returns the node's record of its cluster, unless that is missing or damaged.
+    pub fn membership(&self) -> Option<&Membership> {
+        self.membership.as_ref()
+    }
+
+    /// Returns whether the directory has a record of a cluster, even a damaged one.
+    pub fn has_membership_file(&self) -> bool {
+        self.path.join(membership::FILE).exists()
+    }
+
+    /// Describes the damaged and missing files that were found at opening. The contents of the stores are not read.
+    pub fn damage(&self) -> &[String] {
+        &self.damage
+    }
+
+    /// Returns whether the checkpoint store exists. Opening it would create an empty one.
+    pub fn has_checkpoint_store(&self) -> bool {
+        has_data(&self.checkpoints_path().join("sled"))
+    }
+
     pub fn tls_path(&self) -> PathBuf {
         self.path.join("tls")
     }
 
     pub fn dead_letters_path(&self) -> PathBuf {
-        self.path.join("dead-letters")
+        self.path.join(DEAD_LETTERS)
     }
 
     pub fn checkpoints_path(&self) -> PathBuf {
-        self.path.join("checkpoints")
+        self.path.join(CHECKPOINTS)
     }
 
     pub fn control_path(&self) -> PathBuf {
@@ -195,8 +245,17 @@ impl DataFolder {
     }
 
     /// Returns where the [replacement](DataFolder::replace_control) for `control/` is built.
-    pub fn next_control_path(&self) -> PathBuf {
+    fn next_control_path(&self) -> PathBuf {
         self.path.join(NEXT_CONTROL)
+    }
+
+    /// Removes an unfinished replacement for `control/`, and returns its path.
+    pub fn begin_next_control(&self) -> Result<PathBuf, Error> {
+        let next = self.next_control_path();
+        if next.exists() {
+            fs::remove_dir_all(&next).map_err(at("remove", &next))?;
+        }
+        Ok(next)
     }
 
     /// Replaces `control/` with `control.new/`, which must be complete and closed. The old log is kept as
@@ -210,20 +269,67 @@ impl DataFolder {
         if old.exists() {
             fs::remove_dir_all(&old).map_err(at("remove", &old))?;
         }
-        fs::rename(&control, &old).map_err(at("rename", &control))?;
+        match fs::rename(&control, &old) {
+            Err(error) if error.kind() == ErrorKind::NotFound => create(&old)?,
+            renamed => renamed.map_err(at("rename", &control))?,
+        }
         complete_replacement(&self.path)
     }
 
-    /// Renames `checkpoints/`, which must be closed, to `checkpoints.damaged/`, replacing any earlier one. Returns the
-    /// new path.
-    pub fn set_checkpoints_aside(&self) -> Result<PathBuf, Error> {
-        let (checkpoints, aside) = (self.checkpoints_path(), self.path.join("checkpoints.damaged"));
+    /// Adds `.damaged` to the name of one of the directory's stores, which must be closed. Replaces any earlier store of
+    /// that name, and returns the new path.
+    pub fn set_aside(&self, store: &Path) -> Result<PathBuf, Error> {
+        let aside = self.path.join(store).with_added_extension("damaged");
         if aside.exists() {
             fs::remove_dir_all(&aside).map_err(at("remove", &aside))?;
         }
-        fs::rename(&checkpoints, &aside).map_err(at("rename", &checkpoints))?;
+        fs::rename(store, &aside).map_err(at("rename", store))?;
         Ok(aside)
     }
+}
+
+/// The files that identify a directory.
+struct Found {
+    /// `None` if the file has to be written.
+    version: Option<u32>,
+    /// `None` in a new directory.
+    node_id: Option<Uuid>,
+    membership: Option<Membership>,
+    /// The files that can be rebuilt.
+    damaged: Vec<PathBuf>,
+}
+
+impl Found {
+    fn read(folder: &Path) -> Result<Found, Error> {
+        let is_used = was_used(folder);
+        let version = match read_version(folder) {
+            // Each store has a format number too.
+            Err(Error::Damaged { .. }) if is_used => None,
+            version => version?,
+        };
+        let mut damaged = Vec::from_iter((version.is_none() && is_used).then(|| folder.join(VERSION_FILE)));
+        let membership = Membership::read(folder).unwrap_or_else(|file| {
+            damaged.push(file);
+            None
+        });
+        let node_id = match &membership {
+            _ if version.is_none() && !is_used => None,
+            Some(membership) if read_node_id(folder).ok() != Some(membership.node_id) => {
+                damaged.push(folder.join(NODE_ID_FILE));
+                Some(membership.node_id)
+            }
+            _ => Some(read_node_id(folder)?),
+        };
+        Ok(Found { version, node_id, membership, damaged })
+    }
+}
+
+/// Returns whether a node has run in the directory, judging by other files than `VERSION`.
+fn was_used(folder: &Path) -> bool {
+    let mut entries = fs::read_dir(folder).into_iter().flatten().flatten();
+    let is_complete = !entries.any(|entry| entry.file_name().to_string_lossy().starts_with(INCOMPLETE_PREFIX));
+    let has_log = folder.join(NODE_ID_FILE).exists() && has_data(&folder.join(CONTROL).join("sled"));
+    is_complete && (has_log || matches!(Membership::read(folder), Ok(Some(_))))
 }
 
 /// Completes an interrupted [`DataFolder::replace_control`], which leaves no `control/`.
@@ -282,7 +388,7 @@ fn is_new(path: &Path) -> Result<bool, Error> {
 
 /// Checks that the directory is a data directory, or can become one.
 fn check_ours(path: &Path) -> Result<(), Error> {
-    if path.join(VERSION_FILE).exists() {
+    if DataFolder::exists(path) {
         return Ok(());
     }
     let new = is_new(path)?;
@@ -412,218 +518,4 @@ fn folder(path: &Path) -> &Path {
 
 fn user() -> u32 {
     rustix::process::geteuid().as_raw()
-}
-
-#[cfg(test)]
-mod tests {
-    use std::process::{Command, Stdio};
-
-    use super::*;
-
-    fn open(path: &Path) -> Result<DataFolder, Error> {
-        DataFolder::open(path, || [7; 16])
-    }
-
-    fn scratch() -> tempfile::TempDir {
-        tempfile::tempdir().unwrap()
-    }
-
-    #[test]
-    fn a_new_folder_is_private_and_keeps_its_node_id() {
-        let scratch = scratch();
-        let path = scratch.path().join("a/b");
-        let first = open(&path).unwrap().node_id();
-        assert_eq!(first.get_version_num(), 4);
-        let again = DataFolder::open(&path, || panic!("only a new folder needs an id")).unwrap();
-        assert_eq!(again.node_id(), first);
-        assert_eq!(fs::metadata(&path).unwrap().permissions().mode() & 0o777, 0o700);
-        assert!(!path.join(PROBE_FILE).exists());
-    }
-
-    #[test]
-    fn looking_at_a_folder_finds_what_opening_it_would_and_changes_nothing() {
-        let scratch = scratch();
-        let [new, old, foreign] = ["new", "old", "foreign"].map(|name| scratch.path().join(name));
-        assert!(DataFolder::check(&new).is_ok() && !new.exists());
-        drop(open(&old).unwrap());
-        DataFolder::check(&old).unwrap();
-        fs::write(old.join("VERSION"), "99").unwrap();
-        assert!(matches!(DataFolder::check(&old), Err(Error::OtherVersion { found: 99, .. })));
-        fs::create_dir(&foreign).unwrap();
-        DataFolder::check(&foreign).unwrap();
-        fs::write(foreign.join("file"), "mine").unwrap();
-        assert!(matches!(DataFolder::check(&foreign), Err(Error::NotOurs(_))));
-        assert!(matches!(DataFolder::check(&foreign.join("file")), Err(Error::NotAFolder(_))));
-        assert_eq!(fs::read_dir(&foreign).unwrap().count(), 1);
-    }
-
-    #[test]
-    fn an_interrupted_first_start_is_no_obstacle() {
-        let scratch = scratch();
-        for name in ["LOCK", "NODE_ID", "VERSION.new", "PROBE"] {
-            fs::write(scratch.path().join(name), "").unwrap();
-        }
-        open(scratch.path()).unwrap();
-    }
-
-    #[test]
-    fn another_version_is_refused_with_both_numbers() {
-        let scratch = scratch();
-        drop(open(scratch.path()).unwrap());
-        for (version, advice) in [("4", "newer Ringhold"), ("0", "convert it")] {
-            fs::write(scratch.path().join("VERSION"), version).unwrap();
-            let error = open(scratch.path()).unwrap_err();
-            assert!(matches!(error, Error::OtherVersion { found, .. } if found.to_string() == version));
-            let text = error.to_string();
-            assert!(text.contains(&format!("version {version}")) && text.contains("reads 3"), "{text}");
-            assert!(text.contains(advice), "{text}");
-            assert_eq!(fs::read(scratch.path().join("VERSION")).unwrap(), version.as_bytes());
-        }
-    }
-
-    #[test]
-    fn a_folder_from_before_there_were_checkpoints_or_a_control_plane_is_taken_over_as_it_is() {
-        let scratch = scratch();
-        let first = open(scratch.path()).unwrap().node_id();
-        for before in ["1\n", "2\n"] {
-            fs::write(scratch.path().join("VERSION"), before).unwrap();
-            assert_eq!(open(scratch.path()).unwrap().node_id(), first);
-            // The version number now makes an older build refuse the directory.
-            assert_eq!(fs::read_to_string(scratch.path().join("VERSION")).unwrap(), "3\n");
-        }
-    }
-
-    #[test]
-    fn damaged_files_are_named_with_what_they_hold() {
-        let scratch = scratch();
-        drop(open(scratch.path()).unwrap());
-        let says = |name: &str, bytes: &[u8], expected: &str| {
-            let good = fs::read(scratch.path().join(name)).unwrap();
-            fs::write(scratch.path().join(name), bytes).unwrap();
-            let text = open(scratch.path()).unwrap_err().to_string();
-            assert!(text.contains(name) && text.contains(expected), "{text}");
-            fs::write(scratch.path().join(name), good).unwrap();
-        };
-        says("VERSION", b"one", "holds \"one\", not a format version");
-        says("VERSION", b"", "holds \"\"");
-        says("VERSION", &[0xff, 0xfe], "not a format version");
-        says("NODE_ID", b"nobody", "not a node id");
-        open(scratch.path()).unwrap();
-    }
-
-    #[test]
-    fn a_file_and_a_folder_of_someone_else_are_refused_untouched() {
-        let scratch = scratch();
-        let file = scratch.path().join("file");
-        fs::write(&file, "mine").unwrap();
-        assert!(matches!(open(&file), Err(Error::NotAFolder(_))));
-        assert!(matches!(open(&file.join("under")), Err(Error::NotAFolder(_))));
-        assert!(matches!(open(scratch.path()), Err(Error::NotOurs(_))));
-        assert_eq!(fs::read_dir(scratch.path()).unwrap().count(), 1);
-    }
-
-    /// Not a real test: the next test runs it as a child process.
-    #[test]
-    fn holds_the_folder_named_in_the_environment() {
-        let Some(path) = std::env::var_os("RINGHOLD_TEST_HOLD") else { return };
-        let _held = open(Path::new(&path)).unwrap();
-        println!("\nheld");
-        let _ = io::stdin().read(&mut [0]);
-    }
-
-    #[test]
-    fn a_folder_held_by_another_process_names_it_until_it_dies() {
-        let scratch = scratch();
-        let mut other = Command::new(std::env::current_exe().unwrap())
-            .args(["--exact", "--nocapture", "folder::tests::holds_the_folder_named_in_the_environment"])
-            .env("RINGHOLD_TEST_HOLD", scratch.path())
-            .stdin(Stdio::piped())
-            .stdout(Stdio::piped())
-            .spawn()
-            .unwrap();
-        let mut lines = io::BufRead::lines(io::BufReader::new(other.stdout.take().unwrap()));
-        assert!(lines.any(|line| line.unwrap() == "held"));
-        let text = open(scratch.path()).unwrap_err().to_string();
-        assert!(text.contains(&format!("in use by process {}", other.id())), "{text}");
-        other.kill().unwrap();
-        other.wait().unwrap();
-        open(scratch.path()).unwrap();
-    }
-
-    #[test]
-    fn a_process_on_another_machine_is_not_taken_for_one_here() {
-        let scratch = scratch();
-        let _held = open(scratch.path()).unwrap();
-        fs::write(scratch.path().join(LOCK_FILE), "1\nelsewhere\n").unwrap();
-        let text = open(scratch.path()).unwrap_err().to_string();
-        assert!(text.contains("in use by process 1 on machine elsewhere: stop it"), "{text}");
-    }
-
-    #[test]
-    fn what_takes_the_place_of_the_control_data_does_so_though_the_process_dies_in_the_middle() {
-        let scratch = scratch();
-        let folder = open(scratch.path()).unwrap();
-        let has = |name: &str| fs::read_to_string(scratch.path().join(name).join("log")).ok();
-        let make = |path: PathBuf, text: &str| {
-            fs::create_dir(&path).unwrap();
-            fs::write(path.join("log"), text).unwrap();
-        };
-        make(folder.control_path(), "first");
-        make(folder.next_control_path(), "second");
-        folder.replace_control().unwrap();
-        assert_eq!([has("control"), has("control.old")], [Some("second".into()), Some("first".into())]);
-
-        make(folder.next_control_path(), "third");
-        drop(folder);
-        drop(open(scratch.path()).unwrap());
-        assert_eq!(has("control").unwrap(), "second", "it may not be complete");
-        fs::remove_dir_all(scratch.path().join("control.old")).unwrap();
-        fs::rename(scratch.path().join("control"), scratch.path().join("control.old")).unwrap();
-        drop(open(scratch.path()).unwrap());
-        assert_eq!([has("control"), has("control.old")], [Some("third".into()), Some("second".into())]);
-    }
-
-    #[test]
-    fn readers_share_a_directory_and_keep_a_node_out() {
-        let scratch = scratch();
-        drop(open(scratch.path()).unwrap());
-        let _readers = [(); 2].map(|()| DataFolder::inspect(scratch.path()).unwrap());
-        assert!(open(scratch.path()).unwrap_err().to_string().contains("in use by a `ringhold storage` command"));
-    }
-
-    #[test]
-    fn one_process_cannot_hold_a_folder_twice() {
-        let scratch = scratch();
-        let _held = open(scratch.path()).unwrap();
-        let text = open(scratch.path()).unwrap_err().to_string();
-        assert!(text.contains(&format!("process {}", std::process::id())), "{text}");
-    }
-
-    #[test]
-    fn a_full_disk_is_found_at_the_start() {
-        let scratch = scratch();
-        // Every write to /dev/full fails with ENOSPC, as the disk's would.
-        std::os::unix::fs::symlink("/dev/full", scratch.path().join(PROBE_FILE)).unwrap();
-        let error = open(scratch.path()).unwrap_err();
-        assert!(matches!(error, Error::DiskFull { .. }), "{error:?}");
-        assert!(error.to_string().contains("no space is left"), "{error}");
-        assert!(!scratch.path().join(VERSION_FILE).exists());
-    }
-
-    #[test]
-    fn no_permission_is_said_so() {
-        let scratch = scratch();
-        if user() == 0 {
-            // Root may write anywhere except in the kernel's own file systems.
-            let text = open(Path::new("/proc/ringhold")).unwrap_err().to_string();
-            assert!(text.contains("/proc/ringhold"), "{text}");
-        } else {
-            fs::set_permissions(scratch.path(), Permissions::from_mode(0o500)).unwrap();
-            assert!(matches!(open(&scratch.path().join("new")), Err(Error::NoPermission { .. })));
-            fs::set_permissions(scratch.path(), Permissions::from_mode(0o700)).unwrap();
-        }
-        let error = at("create", Path::new("x"))(io::Error::from_raw_os_error(13));
-        assert!(error.to_string().contains(&format!("id {}", user())), "{error}");
-        assert!(matches!(at("create", Path::new("x"))(io::Error::from_raw_os_error(30)), Error::ReadOnly(_)));
-    }
 }

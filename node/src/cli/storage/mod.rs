@@ -1,8 +1,11 @@
 //! `storage`: the checkpoints in the data directory of a stopped node.
 
+mod damage;
+mod verify;
+
 use std::collections::BTreeMap;
 use std::fs::File;
-use std::io::{BufReader, BufWriter, ErrorKind, Write, stderr};
+use std::io::{BufReader, BufWriter, Write, stderr};
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,7 +14,6 @@ use ringhold_kernels::checkpoint::Record;
 use ringhold_kernels::id::{ActorId, TypeId};
 use ringhold_kernels::json::{self, TypeNames};
 use ringhold_kernels::registry::Registry;
-use ringhold_storage::accepted_loss;
 use ringhold_storage::blocks::{self, ReadOnly, Sled};
 use ringhold_storage::checkpoints::{self, About, Checkpoints, Found, Looked, Manifest};
 use ringhold_storage::export;
@@ -32,6 +34,7 @@ use crate::progress::{Progress, Unit};
 use crate::runtime::logs;
 use crate::runtime::time::utc;
 use crate::s3::Layout;
+pub use damage::rejoin;
 
 /// Commands that finish sooner show no progress.
 const QUIET: Duration = Duration::from_secs(1);
@@ -40,7 +43,7 @@ pub fn run(command: &StorageCommand, globals: &Globals, registry: &Registry, out
     logs::start(&Log { level: logs::level_of_client(globals.verbose), format: Format::Text });
     match command {
         StorageCommand::List => list(&Store::inspect(globals)?, output),
-        StorageCommand::Verify => verify(&Store::inspect(globals)?, output),
+        StorageCommand::Verify => verify::run(globals, output),
         StorageCommand::Show { device, type_name, key, epoch } => {
             let store = Store::inspect(globals)?;
             let epoch = store.epoch(device, *epoch)?;
@@ -54,7 +57,7 @@ pub fn run(command: &StorageCommand, globals: &Globals, registry: &Registry, out
         }
         StorageCommand::Compact { device } => compact(&Store::open(globals)?, device.as_deref(), output),
         StorageCommand::Export { file, device } => export(globals, file, device.as_deref(), output),
-        StorageCommand::AcceptLoss { device, yes } => accept_loss(globals, *device, *yes, output),
+        StorageCommand::AcceptLoss { device, yes } => damage::accept_loss(globals, *device, *yes, output),
         StorageCommand::Import { file, yes } => {
             location::read(globals, file, Layout::File, |copy| import(globals, file, &copy, *yes, output))
         }
@@ -120,7 +123,7 @@ fn config_of_existing_directory(globals: &Globals) -> Result<Config, Failure> {
     let config = config::values(globals)?;
     let path = &config.node.data_dir;
     // Opening the directory reports any other problem.
-    if std::fs::metadata(path.join(VERSION_FILE)).is_err_and(|e| e.kind() == ErrorKind::NotFound) {
+    if !DataFolder::exists(path) {
         return Err(Failure::usage(format!(
             "{} is not a data directory: name the node's with --data-dir",
             path.display()
@@ -174,33 +177,6 @@ fn progress(total: u64, what: &'static str) -> impl FnMut(u64) {
     move |done| progress.at(done)
 }
 
-/// Records that a device may start from a replica that lacks committed data. The store is not opened, because the
-/// waiting node has locked it.
-fn accept_loss(globals: &Globals, device: u16, yes: bool, output: Output) -> Result<u8, Failure> {
-    let data_dir = config_of_existing_directory(globals)?.node.data_dir;
-    if !yes {
-        let what = format!(
-            "If device {device} waits for an in-sync replica on this node, it will continue from the best remaining \
-             replica. Acknowledged changes may be lost, and better replicas on nodes that return later are \
-             overwritten."
-        );
-        output.confirm(&what, "Accept the loss?")?;
-    }
-    let what = json!({"AcceptLoss": {"device": device}});
-    let change = Change::begin(Some(Arc::new(Audit::open(&data_dir))), RealNetwork.wall_us(), &By::Here, what);
-    let recorded = accepted_loss::record(&data_dir, device);
-    change.end(recorded.as_ref().map(drop).map_err(ToString::to_string));
-    recorded.map_err(|why| failed(format!("cannot record the decision in {}: {why}", data_dir.display())))?;
-    let valid_s = accepted_loss::VALID_FOR.as_secs();
-    output.result(json!({"device": device, "valid_s": valid_s}), || {
-        format!(
-            "device {device} may continue with a loss, once, within the next {} minutes. The node's log reports when it does\n",
-            valid_s / 60
-        )
-    });
-    Ok(exit::OK)
-}
-
 fn list(store: &Store, output: Output) -> Result<u8, Failure> {
     let looked = store.checkpoints.looked();
     output.result(json_of(store, &looked), || {
@@ -213,54 +189,6 @@ fn list(store: &Store, output: Output) -> Result<u8, Failure> {
         if table.is_empty() { "no checkpoints are kept\n".into() } else { table.text() + &on_disk(store, &looked) }
     });
     Ok(exit::OK)
-}
-
-fn verify(store: &Store, output: Output) -> Result<u8, Failure> {
-    let total = store.checkpoints.manifests().iter().map(|manifest| manifest.bytes()).sum();
-    let looked = store.checkpoints.verify(&mut progress(total, "read")).map_err(failed)?;
-    let costs: Vec<String> = recoveries(store, &looked);
-    let mut value = json_of(store, &looked);
-    value["whole"] = costs.is_empty().into();
-    value["costs"] = json!(costs);
-    output.result(value, || {
-        let mut table = Table::new(["DEVICE", ">EPOCH", "CUT AT (UTC)", "HOLDS", ">LANES", ">BYTES", "STATE"]);
-        for found in &looked {
-            let mut row = row(found);
-            row[6] = found.damage.as_ref().map_or("whole".into(), |damage| format!("damaged: {}", damage.what));
-            table.row(row);
-        }
-        if table.is_empty() { "no checkpoints are kept\n".into() } else { table.text() + &on_disk(store, &looked) }
-    });
-    // For programs, the list is the result.
-    costs.iter().for_each(|cost| drop(writeln!(stderr(), "error: {cost}")));
-    Ok(if costs.is_empty() { exit::OK } else { exit::FAILED })
-}
-
-/// Describes each device's loss in a recovery, if any, and whether older checkpoints are damaged.
-fn recoveries(store: &Store, looked: &[Looked]) -> Vec<String> {
-    let mut by_device: BTreeMap<&str, Vec<&Looked>> = BTreeMap::new();
-    looked.iter().for_each(|found| by_device.entry(&found.device).or_default().push(found));
-    let cost = |(device, looked): (&str, Vec<&Looked>)| {
-        let whole = looked.iter().rposition(|found| found.damage.is_none());
-        let newer = &looked[whole.map_or(0, |whole| whole + 1)..];
-        let found = Found {
-            checkpoint: whole.and_then(|whole| looked[whole].manifest.clone()),
-            newest: looked.last().map(|found| found.epoch),
-            newest_at_us: looked.last().and_then(|found| Some(found.manifest.as_ref()?.at_us)),
-            passed_over: newer.iter().rev().filter_map(|found| found.damage.clone()).collect(),
-            lost_syncs: store.checkpoints.lost_syncs(),
-        };
-        let older = whole.map_or(0, |whole| looked[..whole].iter().filter(|found| found.damage.is_some()).count());
-        let older = (older > 0)
-            .then(|| format!("Damaged, and older than the newest whole one: {}.", counted(older as u64, "checkpoint")));
-        let texts: Vec<String> = found.cost().into_iter().chain(older).collect();
-        (!texts.is_empty()).then(|| format!("{device}: {}", texts.join(" ")))
-    };
-    let mut costs: Vec<String> = by_device.into_iter().filter_map(cost).collect();
-    if costs.is_empty() && store.checkpoints.lost_syncs() > 0 {
-        costs.push(format!("the store has lost the last {} of its syncs", store.checkpoints.lost_syncs()));
-    }
-    costs
 }
 
 fn row(found: &Looked) -> [String; 7] {
