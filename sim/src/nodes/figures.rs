@@ -62,5 +62,8 @@ counters! {
         pub replaced: u64,
         pub hangs: u64,
         pub step_downs: u64,
+        /// Backups that were compared with the model, and backups that failed.
+        pub backups: u64,
+        pub backups_failed: u64,
     }
 }

@@ -194,7 +194,7 @@ impl Bias {
             plan.moves = r.per_mille(500).then_some(Moves { pause_max: ms(2_000), shards_per_mille: 300 });
         }
         if self == Bias::Tables {
-            plan.tables = Some(tables::Plan { pause_max: ms(30), edits: r.per_mille(500) });
+            plan.tables = Some(tables::Plan { pause_max: ms(30), edits: r.per_mille(500), backups: false });
             plan.moves = Some(Moves { pause_max: ms(r.pick(&[300, 3_000])), shards_per_mille: 300 });
             // Most messages are sent during the mishaps.
             plan.newcomer = Client { asks_per_mille: 900, pause_max: ms(20), ..plan.clients[0].clone() };
@@ -263,10 +263,11 @@ impl Bias {
 impl Plan {
     pub fn new(seed: u64, bias: Option<Bias>) -> Plan {
         if bias == Some(Bias::Disks) {
-            return Plan::new(seed, None).with_disk_faults(seed);
+            let plan = Plan::new(seed, None).with_disk_faults(seed);
+            return if seed % 3 == 2 { plan.with_backups() } else { plan };
         }
         if bias == Some(Bias::Damage) {
-            return Plan::new(seed, Some(Bias::Hangs)).with_damage_alone(seed);
+            return Plan::new(seed, Some(Bias::Hangs)).with_damage_alone(seed).with_backups();
         }
         let mut plan = Plan::of(seed);
         match bias {
@@ -279,7 +280,7 @@ impl Plan {
         if bias.is_none() && matches!(seed % 11, 3 | 8 | 9) {
             let r = &mut Random::new(seed, Stream::Plan, 8);
             let pause_max = Duration::from_millis(r.pick(&[30, 100, 400]));
-            plan.tables = Some(tables::Plan { pause_max, edits: r.per_mille(600) });
+            plan.tables = Some(tables::Plan { pause_max, edits: r.per_mille(600), backups: false });
         }
         plan
     }
@@ -323,6 +324,14 @@ impl Plan {
         self.clients.truncate(1);
         self.config.node.lease = Duration::from_secs(1);
         self.for_disk_faults(r)
+    }
+
+    /// Adds a client that takes backups and reads tables.
+    fn with_backups(mut self) -> Plan {
+        let tables =
+            self.tables.unwrap_or(tables::Plan { pause_max: Duration::from_millis(400), edits: false, backups: true });
+        self.tables = Some(tables::Plan { backups: true, ..tables });
+        self
     }
 
     /// Ensures that the disks have recent data to lose, and makes nodes scrub them often.

@@ -11,6 +11,13 @@ use crate::nodes::assert_every_seed_notices;
 /// The ways in which the checks report a lost message.
 const LOSS: &[&str] = &["is not there", "was done by half", "was said to be put at"];
 
+#[test]
+#[ignore = "slow"]
+fn backups_and_tables_have_every_acknowledged_message_while_disks_are_damaged() {
+    let figures = assert_passes(run(0, Options { bias: Some(Bias::Damage), ..Options::default() }));
+    assert!(figures.disks.backups > 1 && figures.tables > 1 && figures.disks.owners_damaged > 0, "{figures:?}");
+}
+
 mod long {
     use super::*;
 

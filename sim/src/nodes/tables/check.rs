@@ -91,7 +91,8 @@ impl<'a> TableJudge<'a> {
     pub fn snapshot(&mut self, taken: &Taken) {
         let checked = self.rows(taken).and_then(|()| self.moment(taken)).and_then(|()| self.cards(taken));
         if let Err(why) = checked {
-            self.violations.push(format!("the snapshot of moments {} to {}: {why}", taken.began, taken.returned));
+            let what = if taken.is_backup { "backup" } else { "snapshot" };
+            self.violations.push(format!("the {what} of moments {} to {}: {why}", taken.began, taken.returned));
         }
     }
 
@@ -202,7 +203,7 @@ impl<'a> TableJudge<'a> {
             let next = if let Does::Follow(next) = operation.does { Some(next) } else { None };
             if next.is_some_and(|next| has(next, what + 1) == Some(true))
                 && has(to, what) == Some(false)
-                && (self.is_committed(to) || self.is_never_undone(to, what))
+                && (self.is_committed(to) || !taken.is_backup && self.is_never_undone(to, what))
             {
                 return Err(format!("it has an effect without its cause, {}", word(what)));
             }
@@ -210,7 +211,8 @@ impl<'a> TableJudge<'a> {
             let answerer = next.filter(|_| operation.answered == Answered::WhatFollows);
             let is_durable = self.is_committed(answerer.unwrap_or(to));
             for (id, what) in [(to, what)].into_iter().chain(answerer.map(|next| (next, what + 1))) {
-                let is_promised = is_durable && self.is_committed(id) || self.is_never_undone(id, what);
+                let is_covered = !taken.is_backup || answered < taken.began;
+                let is_promised = is_durable && self.is_committed(id) || is_covered && self.is_never_undone(id, what);
                 if has(id, what) != Some(false) || !is_promised {
                     continue;
                 }

@@ -1,7 +1,8 @@
-//! Clients that read tables, follow changes and edit actors while nodes fail and shards move.
+//! Clients that read tables, take backups, follow changes and edit actors while nodes fail and shards move.
 //!
 //! The clients record their observations, and `check.rs` compares these with the sequential model at the end.
 
+mod backup;
 mod cards;
 mod check;
 mod feed;
@@ -44,6 +45,8 @@ pub struct Plan {
     pub pause_max: Duration,
     /// Actors are imported and deleted too.
     pub edits: bool,
+    /// Backups are taken too.
+    pub backups: bool,
 }
 
 impl Plan {
@@ -55,6 +58,8 @@ impl Plan {
 
 /// A snapshot, and the tables that could be read from it.
 struct Taken {
+    /// A backup is the state after a power failure. It may lack what `fast` actors did after it was requested.
+    is_backup: bool,
     /// When the snapshot was requested and when it was returned, on the scale of `Moments`.
     began: u64,
     returned: u64,
@@ -106,6 +111,9 @@ impl Tables {
         if plan.edits {
             working.spawn(cards::keep_editing(shared.clone(), client.clone()));
         }
+        if plan.backups {
+            working.spawn(shared.clone().keep_backing_up(client.clone()));
+        }
         let following = tokio::spawn(feed::follow(shared.clone(), client.clone()));
         Tables { shared, client, working, following }
     }
@@ -126,6 +134,11 @@ impl Tables {
             }
             Err(error) => world.violation(format!("a table failed though all was well: {error}")),
         }
+        if shared.plan.backups
+            && let Err(error) = shared.back_up(&self.client, true).await
+        {
+            world.violation(format!("a backup failed though all was well: {error}"));
+        }
         self.following.abort();
         let _ = self.client.close().await;
         let mut judge = check::TableJudge::new(evidence, std::mem::take(&mut *shared.edits.lock()));
@@ -138,6 +151,10 @@ impl Tables {
 impl Shared {
     fn now(&self) -> u64 {
         self.world.moments.lock().now()
+    }
+
+    fn is_stopping(&self) -> bool {
+        self.stops.load(Relaxed)
     }
 
     fn record(&self, taken: Taken) {
@@ -161,7 +178,7 @@ impl Shared {
                 sleep(pause).await;
                 left = left.saturating_sub(pause);
             }
-            if self.stops.load(Relaxed) {
+            if self.is_stopping() {
                 break;
             }
             let (shared, client) = (self.clone(), client.clone());
@@ -232,7 +249,10 @@ impl Shared {
             self.world.violation(format!("a snapshot that had to be whole lacks {:?}", snapshot.lacking()));
         }
         let lacking = snapshot.lacking().iter().flat_map(|lacking| lacking.shards.clone()).collect();
-        Ok((snapshot, Taken { began, returned: self.now(), is_last: false, lacking, tables: BTreeMap::new() }))
+        Ok((
+            snapshot,
+            Taken { is_backup: false, began, returned: self.now(), is_last: false, lacking, tables: BTreeMap::new() },
+        ))
     }
 
     /// Reads all actors of a type, in the layout that the nodes have.

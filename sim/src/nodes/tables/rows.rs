@@ -77,16 +77,21 @@ impl Kind {
         }
     }
 
+    /// Decodes an actor of either release.
+    pub fn found(self, handled: u64, faults: u32, state: &[u8]) -> Found {
+        let (count, state) = match self {
+            Kind::Journal => first_release(state, |state: &journal::State| state.count),
+            Kind::Sketch => first_release(state, |state: &sketch::State| state.count),
+            Kind::Card => first_release(state, |state: &card::State| state.count),
+        };
+        Found { handled, faults, count, state }
+    }
+
     /// Decodes whole rows of either release, in order.
     pub fn decode(self, rows: &Rows) -> Vec<(u64, Found)> {
         let decode = |index| {
             let row = rows.row(index).expect("no columns were selected");
-            let (count, state) = match self {
-                Kind::Journal => first_release(row.state, |state: &journal::State| state.count),
-                Kind::Sketch => first_release(row.state, |state: &sketch::State| state.count),
-                Kind::Card => first_release(row.state, |state: &card::State| state.count),
-            };
-            (row.key.0, Found { handled: row.handled, faults: row.faults, count, state })
+            (row.key.0, self.found(row.handled, row.faults, row.state))
         };
         (0..rows.len()).map(decode).collect()
     }
