@@ -368,7 +368,7 @@ impl Replica {
         Replica::named(store, replica_name(device))
     }
 
-    /// Like [`Replica::open`], for the checkpoints under any name. Those of a local device are always in term 0.
+    /// Like [`Replica::open`], for the checkpoints under any name. A local device stores no term, so pass 0.
     pub fn named(store: &Checkpoints, name: String) -> Result<Replica, Error> {
         // If the record is damaged, the agreed state still fences nodes of older terms until the next request rewrites
         // it.

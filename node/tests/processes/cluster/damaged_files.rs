@@ -18,7 +18,7 @@ enum Fault {
     Corrupt,
 }
 
-/// What an operator has to do before the node serves again.
+/// The step that an operator must take before the node serves again.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Remedy {
     Nothing,
