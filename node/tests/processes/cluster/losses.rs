@@ -42,6 +42,15 @@ fn set_aside(place: &Place, name: &str) -> u64 {
     count_in(&directory, if name == "a" { "cpu0" } else { "replica/0" })
 }
 
+/// Checks that the counter continues from a checkpoint with this count, adds 1, and returns the result. The checkpoint may also
+/// contain the next message, which was admitted but not yet handled.
+fn continues_from(node: &Node, stored: u64) -> u64 {
+    let count = node.json(&["actor", "ask", "counter", "7", "Read"])["Count"]["count"].as_u64().unwrap();
+    assert!(count == stored || count == stored + 1, "{count} after {stored}\n{}", node.log());
+    assert_eq!(add_at(node), count + 1);
+    count + 1
+}
+
 /// Accepts the loss on the node that waits for it, and returns that node's report.
 fn accept(nodes: &[&Node], has_all_answers: impl Fn(&str) -> bool) -> String {
     let asks = |node: &&&Node| node.log().lines().any(|line| line.contains("accept-loss 0`") && has_all_answers(line));
@@ -67,9 +76,9 @@ fn a_failover_takes_the_best_damaged_replica_and_the_former_node_keeps_its_bette
         let report = accept(&[&b, &c], |_| true);
         assert!(report.contains(&format!("continues from the copy on node `{better}`")), "{report}");
         assert!(report.contains("node `a` does not answer"), "{report}");
-        assert_eq!(add_at(&c), most + 1, "{}{}", b.log(), c.log());
+        let count = continues_from(&c, most);
         let a = place.start("a", &[]);
-        assert_eq!(add_at(&a), most + 2);
+        assert_eq!(add_at(&a), count + 1);
         assert_eq!(["a", better, worse].map(|name| set_aside(&place, name)), [ANSWERED, most, least]);
     }
 }
@@ -83,6 +92,6 @@ fn a_restarted_node_takes_a_better_damaged_replica_than_its_own_copy() {
     let nodes = NAMES.map(|name| place.start_waiting(name));
     let report = accept(&nodes.each_ref(), |line| !line.contains("does not answer"));
     assert!(report.contains("continues from the copy on node `c`"), "{report}");
-    assert_eq!(add_at(&nodes[1]), counts[2] + 1, "{}", nodes[0].log());
+    continues_from(&nodes[1], counts[2]);
     assert_eq!(NAMES.map(|name| set_aside(&place, name)), counts);
 }
