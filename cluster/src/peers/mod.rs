@@ -175,7 +175,7 @@ impl Peers {
     /// address.
     ///
     /// The connection is opened on demand and reused. During the back-off after a failed attempt, calls fail
-    /// immediately with that attempt's error.
+    /// immediately with that attempt's error, unless that node has connected to this one since.
     pub fn call<'a>(
         &'a self,
         address: &'a str,

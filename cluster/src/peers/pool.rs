@@ -32,6 +32,10 @@ const CONNECT_DEADLINE: Duration = Duration::from_secs(3);
 /// back-off, so reconnecting is faster than waiting for the old connection to recover.
 const SILENCE_MAX: Duration = Duration::from_secs(2);
 
+/// An attempt that is older than this begins again, once, when the node connects from its side. A younger one may be about
+/// to succeed, and otherwise repeats its first packet in time.
+const ATTEMPT_STALE: Duration = Duration::from_millis(500);
+
 /// The back-off between connection attempts.
 const BACKOFF: Backoff = Backoff { first: Duration::from_millis(50), longest: Duration::from_secs(1) };
 
@@ -99,6 +103,8 @@ struct Slot {
     address: String,
     known: Mutex<SlotState>,
     changed: Notify,
+    /// Makes the attempt in progress begin again.
+    retry: Notify,
     /// Rate-limits the log lines about this address.
     lines: LogLimit<(), 10>,
 }
@@ -138,6 +144,7 @@ impl Pool {
             address: address.into(),
             known: Mutex::new(known),
             changed: Notify::new(),
+            retry: Notify::new(),
             lines: LogLimit::new(),
         });
         self.slots.insert(address.into(), slot.clone());
@@ -221,6 +228,19 @@ pub(super) fn forget(inner: &Inner, address: &str) {
     }
 }
 
+/// Records that the node at an address has connected to this one, so that calls do not fail because it was down a moment
+/// ago. QUIC repeats an unanswered first packet so rarely that an attempt can miss a node which starts meanwhile.
+pub(super) fn has_connected(inner: &Inner, address: &str) {
+    for slot in inner.pools.iter().filter_map(|pool| pool.lock().slots.get(address).cloned()) {
+        let mut known = slot.known.lock();
+        match known.state {
+            State::Waiting { .. } => known.change(State::Idle),
+            State::Connecting if known.since.elapsed() >= ATTEMPT_STALE => slot.retry.notify_waiters(),
+            _ => {}
+        }
+    }
+}
+
 pub(super) fn stop(inner: &Inner) {
     for pool in &inner.pools {
         let mut pool = pool.lock();
@@ -267,7 +287,13 @@ pub(super) async fn link(inner: &Arc<Inner>, traffic: Traffic, address: &str) ->
 
 /// Opens a connection and stores it in the slot, or records why the attempt failed.
 async fn attempt(inner: Arc<Inner>, traffic: Traffic, slot: Arc<Slot>) {
-    let made = match timeout(CONNECT_DEADLINE, connect(&inner, traffic, &slot.address)).await {
+    let once = || timeout(CONNECT_DEADLINE, connect(&inner, traffic, &slot.address));
+    let made = tokio::select! {
+        biased;
+        made = once() => made,
+        () = slot.retry.notified() => once().await,
+    };
+    let made = match made {
         Ok(made) => made,
         Err(_) => {
             let why = format!("nothing answered within {} s", CONNECT_DEADLINE.as_secs());

@@ -12,7 +12,7 @@ use tokio::time::timeout;
 
 use super::hello::{self, PeerGreeting, PeerHello, PeerRefused};
 use super::present::Presence;
-use super::{Inner, control, request};
+use super::{Inner, control, pool, request};
 use crate::fault::{Fault, Served, control_fault};
 
 pub(super) async fn serve(
@@ -37,6 +37,7 @@ pub(super) async fn serve(
         }
         Ok(admitted) => {
             bump(&counters.peers);
+            pool::has_connected(inner, &admitted.peer.node.address);
             let _ = send.set_priority(control::CONTROL_PRIORITY);
             let greeting = PeerGreeting::Welcome { version: admitted.version, hello: admitted.about };
             wire::send(&mut send, &greeting).await.map_err(|_| None)?;

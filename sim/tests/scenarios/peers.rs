@@ -19,6 +19,15 @@ use tokio::time::{Instant, sleep, timeout};
 
 const PORT: u16 = 7400;
 const WITHIN: Duration = Duration::from_secs(2);
+const WEATHER: Weather = Weather {
+    delay_min: Duration::from_micros(200),
+    delay_max: Duration::from_millis(5),
+    loss_per_mille: 20,
+    duplicate_per_mille: 20,
+    straggle_per_mille: 10,
+    straggle: Duration::from_millis(40),
+    datagram_bytes_max: 1_400,
+};
 
 struct Echo(PeerHello);
 
@@ -49,7 +58,8 @@ struct Node {
 fn start(machine: Arc<Machine>, authority: &Authority, id: u8, incarnation: u64) -> Node {
     let network: Arc<dyn Network> = machine.clone();
     let identity = authority.identity(Role::Node, &*network).unwrap();
-    let name = PeerName { id: [id; 16], incarnation, name: format!("n{id}"), ..PeerName::default() };
+    let address = machine.socket_address(PORT).to_string();
+    let name = PeerName { id: [id; 16], incarnation, name: format!("n{id}"), address, ..PeerName::default() };
     let service: Arc<dyn PeerService> = Arc::new(Echo(PeerHello::new("simulated", name)));
     let peers = Peers::new(network.clone(), identity.clone(), Arc::downgrade(&service));
     let counters = Arc::new(Counters::default());
@@ -98,17 +108,8 @@ impl Node {
 
 async fn scenario(seed: u64) -> (u64, Duration) {
     seed_secrets(seed);
-    let weather = Weather {
-        delay_min: Duration::from_micros(200),
-        delay_max: Duration::from_millis(5),
-        loss_per_mille: 20,
-        duplicate_per_mille: 20,
-        straggle_per_mille: 10,
-        straggle: Duration::from_millis(40),
-        datagram_bytes_max: 1_400,
-    };
     let trace = Trace::new(false);
-    let net = Net::start(seed, weather, trace.clone());
+    let net = Net::start(seed, WEATHER, trace.clone());
     let machines: Vec<_> = (1..=3).map(|number| net.machine(number, 0)).collect();
     let authority = Authority::in_memory(&*machines[0]).unwrap();
     let mut nodes: Vec<_> =
@@ -180,4 +181,26 @@ fn nodes_find_each_other_again_after_cuts_and_restarts_and_a_seed_repeats() {
         assert_eq!(run(seed).0, *hash, "seed {seed} does not repeat");
     }
     assert_ne!(runs[0].0, runs[1].0);
+}
+
+/// The first node keeps calling a node that is down, which starts at every moment of the attempts and their back-off.
+#[tokio::test(start_paused = true)]
+async fn a_node_that_has_connected_is_reached_by_the_next_call() {
+    for down_ms in (50..7_000).step_by(150) {
+        let weather = Weather { loss_per_mille: 0, ..WEATHER };
+        let net = Net::start(down_ms, weather, Trace::new(false));
+        let (here, there) = (net.machine(1, 0), net.machine(2, 0));
+        let authority = Authority::in_memory(&*here).unwrap();
+        let (caller, address) = (start(here, &authority, 1, 1), there.socket_address(PORT).to_string());
+        let calls = async {
+            loop {
+                caller.peers.call(&address, None, Vec::new(), WITHIN).await.unwrap_err();
+                sleep(Duration::from_millis(10)).await;
+            }
+        };
+        let _ = timeout(Duration::from_millis(down_ms), calls).await;
+        let returned = start(there, &authority, 2, 1);
+        returned.ask(&caller, b"here").await.unwrap();
+        assert_eq!(caller.ask(&returned, b"there").await, Ok(b"there".into()), "after {down_ms} ms");
+    }
 }
