@@ -141,16 +141,26 @@ impl Control {
         })
     }
 
-    /// If this node is the leader, updates the voter set immediately instead of in the next round. Call this before the
-    /// node leaves.
-    ///
-    /// # Errors
-    /// If the change could not be committed.
-    pub fn maintain_voters(&self) -> BoxFuture<'_, Result<(), Error>> {
+    /// Returns how many nodes should vote, if fewer do, as far as this node knows.
+    pub fn lacks_voters(&self) -> Option<usize> {
+        let (state, voters) = (self.state(), self.members().voters);
+        let spare =
+            state.nodes.iter().filter(|(node, member)| !member.draining && !voters.contains(&u64::from(**node)));
+        Some(voters::wanted(voters.len(), spare.count(), state.settings.voters_max)).filter(|all| *all > voters.len())
+    }
+
+    /// If this node is the leader, updates the voter set immediately instead of in the next round, and waits until the
+    /// learners that should vote have caught up and do. Call this before the node stops, with a timeout.
+    pub fn maintain_voters(&self) -> BoxFuture<'_, ()> {
         Box::pin(async move {
-            match self.leader() == Some(self.number()) {
-                true => self.maintain_members(Duration::ZERO).await,
-                false => Ok(()),
+            while self.leader() == Some(self.number()) {
+                if let Err(why) = self.maintain_members(Duration::ZERO).await {
+                    tracing::debug!("cannot update the voters before the node stops: {why}");
+                }
+                if self.lacks_voters().is_none() {
+                    return;
+                }
+                sleep(self.0.timing.heartbeat).await;
             }
         })
     }

@@ -73,7 +73,7 @@ pub fn choose(members: &BTreeMap<u64, Candidate>, present: &BTreeSet<u64>, most:
     let mut spare: BTreeSet<u64> = able.map(|(number, _)| *number).collect();
     spare.retain(|number| !chosen.contains(number));
 
-    let target = odd_up_to((chosen.len() + spare.len()).min(most as usize));
+    let target = wanted(chosen.len(), spare.len(), most);
     if target == 0 {
         // A voter must remain to commit the removal of the last one.
         return present.clone();
@@ -103,6 +103,11 @@ pub fn choose(members: &BTreeMap<u64, Candidate>, present: &BTreeSet<u64>, most:
         chosen = others;
     }
     chosen
+}
+
+/// Returns how many nodes should vote once all have caught up. `spare` is the number of members that neither vote nor drain.
+pub fn wanted(voters: usize, spare: usize, most: u32) -> usize {
+    odd_up_to((voters + spare).min(most as usize))
 }
 
 fn odd_up_to(count: usize) -> usize {

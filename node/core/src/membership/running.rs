@@ -183,8 +183,8 @@ impl Cluster {
         }
     }
 
-    /// Prepares the node to stop: it is assigned no more work, and hands over leadership. If the node is leaving the
-    /// cluster, another node also replaces it as a voter.
+    /// Prepares the node to stop: it is assigned no more work, and hands over leadership. A leader first promotes the
+    /// learners that should vote, and is replaced as a voter if it is leaving the cluster.
     pub async fn prepare_to_end(&self) {
         let control = self.control();
         control.will_end();
@@ -192,8 +192,8 @@ impl Cluster {
         // handover.
         control.say_that_it_ends(self.this_start()).await;
         let leaves = self.state().nodes.get(&self.number()).is_some_and(|member| member.draining);
-        if leaves && let Ok(Err(why)) = timeout(HAND_OVER_TIMEOUT, control.maintain_voters()).await {
-            tracing::debug!("the cluster has not agreed on a voter to replace this node: {why}");
+        if leaves || control.lacks_voters().is_some() {
+            let _ = timeout(HAND_OVER_TIMEOUT, control.maintain_voters()).await;
         }
         let _ = timeout(HAND_OVER_TIMEOUT, self.hand_over()).await;
         control.say_that_it_ends(self.this_start()).await;

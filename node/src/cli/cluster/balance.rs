@@ -76,7 +76,7 @@ fn facts(status: &Status, balance: Option<&Balance>) -> Vec<(&'static str, Strin
 
 #[cfg(test)]
 mod tests {
-    use ringhold_wire::wire::admin::{Node, NodeShare, Setting};
+    use ringhold_wire::wire::admin::{Node, NodeShare, Role, Setting};
 
     use super::*;
 
@@ -103,5 +103,23 @@ mod tests {
         assert!(!verdict(&status("auto"), Some(&fails)).ok);
         let former = Status { settings: vec![], ..status("auto") };
         assert!(verdict(&former, None).ok && facts(&former, None).is_empty(), "a node of an earlier release");
+    }
+
+    #[test]
+    fn a_cluster_is_not_well_while_learners_should_vote() {
+        let reasons = |most: &str, roles: &[Role], draining: u32| {
+            let node = |(number, role): (u32, &Role)| {
+                let (name, draining) = (format!("n{number}"), number == draining);
+                Node { number, name, role: *role, draining, heard_ms: Some(0), ..Node::default() }
+            };
+            let settings = vec![Setting { name: "voters_max".into(), value: most.into(), ..Setting::default() }];
+            let nodes = (1..).zip(roles).map(node).collect();
+            verdict(&Status { agreed: true, nodes, settings, ..Status::default() }, None).reasons
+        };
+        let three = [Role::Leader, Role::Learner, Role::Joining];
+        let why = "the cluster has 1 of the 3 voters that it should have: nodes `n2`, `n3` vote once they answer and have caught up";
+        assert_eq!(reasons("5", &three, 0), [why]);
+        assert!(reasons("1", &three, 0).is_empty() && reasons("5", &three, 3).is_empty());
+        assert!(reasons("5", &[Role::Leader, Role::Voter, Role::Voter, Role::Learner], 0).is_empty());
     }
 }

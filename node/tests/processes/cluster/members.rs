@@ -47,6 +47,28 @@ fn three_nodes_agree_and_go_on_when_one_dies_and_comes_back() {
 
 #[test]
 #[ignore = "slow"]
+fn missing_voters_are_reported_and_a_stopping_leader_promotes_its_learners() {
+    let place = Place::new();
+    let a = place.start("a", &[]);
+    let b = place.join("b", &a);
+    a.until("a learner", |status| roles(status, "learner") == 1);
+    b.until_ready("ready, because two nodes have one voter", |code, _| code == 0);
+    b.kill();
+    a.until("b is long silent", |status| status["nodes"][1]["heard_ms"].as_u64().is_some_and(|ms| ms > 5_000));
+    let c = place.join("c", &a);
+    let lacks = "the cluster has 1 of the 3 voters that it should have";
+    c.until_ready("no voter", |code, said| code == 1 && said.contains(lacks));
+    let (code, stdout, _) = c.run(&["health", "cluster"]);
+    assert!(code == 1 && stdout.contains(lacks) && stdout.contains("`b`, `c`"), "{stdout}");
+
+    // The leader's regular check of the voters is usually still to come.
+    let _b = place.start("b", &[]);
+    a.stop();
+    c.until("another leads", |status| three_voters(status) && status["leader"] != 1);
+}
+
+#[test]
+#[ignore = "slow"]
 fn without_its_lease_a_node_answers_nobody_and_goes_on_once_it_has_it_again() {
     let place = Place::new();
     let a = place.start("a", &[]);

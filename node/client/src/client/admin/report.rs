@@ -4,8 +4,9 @@ use std::collections::BTreeMap;
 
 use ringhold_actor::histogram::Counts;
 use ringhold_actor::tenant::TENANTS_MAX;
+use ringhold_wire::voters;
 use ringhold_wire::wire::Verdict;
-use ringhold_wire::wire::admin::{Balance, Balancing, Node, NodeShare, Status};
+use ringhold_wire::wire::admin::{Balance, Balancing, Node, NodeShare, Role, Status};
 
 use super::{Latencies, NodeNumber};
 use crate::client::text::{counted, number, span};
@@ -45,12 +46,14 @@ pub fn unreachable_shards(status: &Status) -> u32 {
     silent.map(|node| node.shards).sum()
 }
 
-/// Checks that the cluster has a quorum, that all shards are reachable, and that no node has far more than its share.
+/// Checks that the cluster has a quorum and all its voters, that all shards are reachable, and that no node has far more than
+/// its share.
 pub fn verdict(status: &Status, balance: Option<&Balance>) -> Verdict {
     let mut reasons = Vec::new();
     if !status.agreed {
         reasons.push(format!("no quorum of the voters agrees: {}", status.why_not));
     }
+    reasons.extend(missing_voters(status));
     let away = unreachable_shards(status);
     if away > 0 {
         reasons.push(format!("{} of silent nodes cannot be reached", counted(away.into(), "shard")));
@@ -62,6 +65,22 @@ pub fn verdict(status: &Status, balance: Option<&Balance>) -> Verdict {
         reasons.extend(balance.shares.iter().filter(|share| share.is_far_over).map(|share| over_share(status, share)));
     }
     Verdict { ok: reasons.is_empty(), reasons }
+}
+
+/// Describes the members that do not vote yet, if the cluster has fewer voters than it should.
+fn missing_voters(status: &Status) -> Option<String> {
+    let (voting, others): (Vec<_>, Vec<_>) =
+        status.nodes.iter().partition(|node| matches!(node.role, Role::Voter | Role::Leader));
+    let spare: Vec<String> =
+        others.iter().filter(|node| !node.draining).map(|node| format!("`{}`", node.name)).collect();
+    let wanted = voters::wanted(voting.len(), spare.len(), setting(status, "voters_max")?.parse().ok()?);
+    (voting.len() < wanted).then(|| {
+        format!(
+            "the cluster has {} of the {wanted} voters that it should have: nodes {} vote once they answer and have caught up",
+            voting.len(),
+            spare.join(", ")
+        )
+    })
 }
 
 /// Describes a node that has more shards than its share.

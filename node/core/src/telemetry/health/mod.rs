@@ -40,6 +40,8 @@ pub struct Facts {
     pub letters_failed: Option<String>,
     /// The replicas of this node's checkpoints that are missing on other nodes.
     pub copies_missing: Vec<String>,
+    /// An explanation, if the node is a learner while the cluster has too few voters.
+    pub vote_missing: Option<String>,
     /// The reason why the node cannot take part in consensus, if any.
     pub interrupted: Option<String>,
     /// Problems with the distribution of the cluster's shards. The node still serves its clients.
@@ -76,15 +78,12 @@ pub fn live(loop_age: Duration, storage_age: Duration) -> Verdict {
     Verdict { ok: reasons.is_empty(), reasons }
 }
 
-/// Reports the node's health, and whether it serves clients. Missing replicas do not count against serving. They do not
-/// affect how well this node answers, and when one node of a small cluster is down, all other nodes are missing
-/// replicas.
+/// Reports the node's health, and whether it serves clients. Missing replicas and voters do not count against serving.
+/// They do not affect how well this node answers, and when one node of a small cluster is down, all other nodes are
+/// missing replicas.
 pub fn report(facts: Facts) -> Report {
     let health = judge(&facts);
-    let serving = match facts.copies_missing.is_empty() {
-        true => health.ready.clone(),
-        false => judge(&Facts { copies_missing: Vec::new(), ..facts }).ready,
-    };
+    let serving = judge(&Facts { copies_missing: Vec::new(), vote_missing: None, ..facts }).ready;
     Report { health, serving }
 }
 
@@ -110,6 +109,7 @@ fn judge(facts: &Facts) -> Health {
     }
     against.extend(facts.shedding.clone());
     against.extend(facts.copies_missing.iter().cloned());
+    against.extend(facts.vote_missing.clone());
     let interrupted = facts.interrupted.iter();
     against.extend(interrupted.map(|why| format!("the node cannot take part in consensus: {why}")));
     against.extend(facts.certificate_expired.clone());
@@ -252,6 +252,7 @@ mod tests {
             shedding: None,
             letters_failed: None,
             copies_missing: vec![],
+            vote_missing: None,
             interrupted: None,
             spread: vec![],
             certificate_expired: None,
@@ -312,6 +313,13 @@ mod tests {
         assert_eq!(serving, Verdict { ok: true, reasons: vec![] });
         let serving = report(Facts { draining: true, ..lacks }).serving;
         assert_eq!(serving, Verdict { ok: false, reasons: vec!["the node is draining".into()] });
+    }
+
+    #[test]
+    fn a_learner_that_should_vote_serves_but_is_not_ready() {
+        let Report { health, serving } = report(Facts { vote_missing: Some("no vote".into()), ..well() });
+        assert_eq!(health.ready, Verdict { ok: false, reasons: vec!["no vote".into()] });
+        assert!(serving.ok);
     }
 
     #[test]

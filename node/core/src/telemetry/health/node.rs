@@ -28,6 +28,14 @@ pub fn report(router: &Router, pulse: &Pulse) -> Report {
         copies_missing.extend(disks::waiting(&state, Some(own)));
         warnings.extend(disks::warnings(&state, Some(own)));
     }
+    let voters = cluster.control().members().voters;
+    let is_learner = !voters.contains(&own.into()) && state.nodes.get(&own).is_some_and(|member| !member.draining);
+    let vote_missing = cluster.control().lacks_voters().filter(|_| is_learner).map(|wanted| {
+        format!(
+            "the node does not vote yet: the cluster has {} of the {wanted} voters that it should have",
+            voters.len()
+        )
+    });
     super::report(Facts {
         draining: router.draining.load(SeqCst),
         no_lease: cluster.lease().is_some_and(|lease| !lease.holds()),
@@ -38,6 +46,7 @@ pub fn report(router: &Router, pulse: &Pulse) -> Report {
         shedding: router.shedder.describe(),
         letters_failed: router.letters.store().failed(),
         copies_missing,
+        vote_missing,
         warnings,
         damage: router.scrubs.read().map(|scrub| scrub.unrepaired).unwrap_or_default(),
         interrupted: cluster.interrupted(),
