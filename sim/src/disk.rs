@@ -66,6 +66,10 @@ struct DiskState {
     held: bool,
     /// The disk runs no jobs, while the rest of its machine works.
     hung: bool,
+    /// A job that reads a key which contains this text takes this much longer.
+    slow_read: Option<(String, Duration)>,
+    /// How much longer the job in progress takes.
+    job_longer: Duration,
     /// The syncs that each directory has lost to a truncation, until the directory is synced again.
     lost_syncs: BTreeMap<Vec<u8>, u64>,
     /// The power fails after this many more writes.
@@ -102,6 +106,8 @@ impl SimDisk {
             powered: false,
             held: false,
             hung: false,
+            slow_read: None,
+            job_longer: Duration::ZERO,
             lost_syncs: BTreeMap::new(),
             fails_after: None,
             off,
@@ -138,6 +144,11 @@ impl SimDisk {
     pub fn hang(&self, hung: bool) {
         self.inner.lock().hung = hung;
         self.goes_on.notify_waiters();
+    }
+
+    /// Makes each job that reads the checkpoints with this name take longer, as if they were large. `None` ends that.
+    pub fn read_slowly(&self, name_and_delay: Option<(String, Duration)>) {
+        self.inner.lock().slow_read = name_and_delay;
     }
 
     fn runs_jobs(&self) -> bool {
@@ -401,7 +412,14 @@ impl Blocks for Folder {
 
 impl Blocks for Handle {
     fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, Error> {
-        self.with("read", |inner| inner.last(key).cloned())
+        self.with("read", |inner| {
+            if let Some((name, delay)) = &inner.slow_read
+                && key.windows(name.len()).any(|part| part == name.as_bytes())
+            {
+                inner.job_longer = *delay;
+            }
+            inner.last(key).cloned()
+        })
     }
 
     fn put(&self, key: &[u8], value: &[u8]) -> Result<(), Error> {
@@ -463,10 +481,15 @@ impl Jobs for Handle {
             if !handle.has_power() {
                 return std::future::pending().await;
             }
+            handle.disk.inner.lock().job_longer = Duration::ZERO;
             job();
+            let longer = handle.disk.inner.lock().job_longer;
+            if !longer.is_zero() {
+                sleep(longer).await;
+            }
         })
     }
 
-    // A job takes no simulated time beyond the delay before it.
+    // No simulated time passes within a job.
     fn rest(&self, _: Duration) {}
 }

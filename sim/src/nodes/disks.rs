@@ -17,6 +17,7 @@ use super::site::{CHECKPOINTS, CONTROL, Order, STEP_DOWN_AFTER, Site};
 use super::{LOOK, World};
 use crate::disk::{Fault, Image};
 use crate::random::Random;
+use crate::recovery::clients::may_go_unanswered;
 
 /// A node that is down for this long returns before its lease has expired.
 pub const BRIEFLY: Duration = Duration::from_millis(30);
@@ -173,7 +174,9 @@ pub async fn hang_until_served(world: &World, node: u64) {
     world.figures.lock().disks.hangs += 1;
     site.hang(world, true);
     let mut working = JoinSet::new();
-    world.begin(world.plan.newcomer.clone(), &mut working);
+    // The node still accepts messages, and loses those of `fast` actors when it fails over. An ask that such an actor
+    // has delegated would correctly wait for its deadline, so only the mishap's other client sends those.
+    world.begin_with(world.plan.newcomer.clone(), |operation| !may_go_unanswered(operation), &mut working);
     let budget = STEP_DOWN_AFTER + world.failover_budget();
     let served = timeout(budget, world.finish(&mut working)).await;
     if served.is_err() {

@@ -14,7 +14,7 @@ use tokio::time::{sleep, timeout};
 
 use super::plan::Mishap;
 use super::site::{Order, Site};
-use super::{ADMIN_PATIENCE, World, disks, late};
+use super::{ADMIN_PATIENCE, World, disks, late, takeover};
 use crate::network::Machine;
 use crate::random::{Random, Stream};
 use crate::recovery::clients::connect;
@@ -137,6 +137,7 @@ pub async fn inject(world: Arc<World>, mishap: Mishap) {
         Mishap::Hang { node, span, restart } => disks::hang(&world, node, span, restart).await,
         Mishap::HangUntilServed { node } => disks::hang_until_served(&world, node).await,
         Mishap::MissedFailover { key } => late::miss_failover(&world, key).await,
+        Mishap::MoveBeforeStart => takeover::move_before_start(&world).await,
         Mishap::Join => join(&world).await,
         Mishap::Leave { node } => leave(&world, world.pick(node)).await,
     }
@@ -178,7 +179,7 @@ impl World {
     }
 
     /// Sends an operator's request, and returns whether it succeeded.
-    async fn ask(&self, client: &Client, request: admin::Request) -> bool {
+    pub(super) async fn ask(&self, client: &Client, request: admin::Request) -> bool {
         let request = Request::Cluster(request);
         let done = client.request(request.clone(), ADMIN_PATIENCE).await;
         self.trace.event(format_args!("{request:?} came to {:?}", done.as_ref().map_err(|e| e.to_string())));

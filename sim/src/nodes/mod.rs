@@ -9,6 +9,7 @@ pub mod plan;
 mod rally;
 mod site;
 pub mod tables;
+mod takeover;
 mod upgrade;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -419,6 +420,16 @@ impl World {
 
     /// Starts another client with this plan. Returns its machine and its log.
     fn begin(&self, plan: doing::Client, working: &mut JoinSet<Client>) -> (Arc<Machine>, Log) {
+        self.begin_with(plan, |_| true, working)
+    }
+
+    /// Like [`World::begin`]. The client sends only the operations that satisfy `sends`.
+    fn begin_with(
+        &self,
+        plan: doing::Client,
+        sends: fn(&Operation) -> bool,
+        working: &mut JoinSet<Client>,
+    ) -> (Arc<Machine>, Log) {
         let mut logs = self.logs.lock();
         let source = logs.len() as u32;
         let log = Log::default();
@@ -426,7 +437,8 @@ impl World {
         let random = Random::new(self.seed, Stream::Client, u64::from(source));
         let looks = self.plan.looks.then(|| Random::new(self.seed, Stream::ObservedTime, u64::from(source)));
         let (moments, trace) = (self.moments.clone(), self.trace.clone());
-        let driver = Driver { source, plan, random, log: log.clone(), moments, looks, hands: self.plan.hands, trace };
+        let driver =
+            Driver { source, plan, random, log: log.clone(), moments, looks, hands: self.plan.hands, sends, trace };
         drop(logs);
         working.spawn(driver.run(self.client_options(false)));
         (self.machines.lock().last().expect("the client has just been given a machine").clone(), log)

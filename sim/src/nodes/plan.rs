@@ -104,6 +104,8 @@ pub enum Mishap {
     HangUntilServed { node: u64 },
     /// The node that runs the actors with this key dies, and a client learns of it late: see `late.rs`.
     MissedFailover { key: u64 },
+    /// A node dies, and shards move before its device has started elsewhere: see `takeover.rs`.
+    MoveBeforeStart,
 }
 
 /// The number that selects the second node in a [`Mishap`].
@@ -146,6 +148,10 @@ pub enum Bias {
     Snapshots,
     /// The disk of one node after the other hangs until a new client has been served.
     Hangs,
+    /// A node dies with messages in flight, and their receivers move before its device has started on another node.
+    Takeovers,
+    /// The only upgraded node of three returns with damaged checkpoints. The good ones are on nodes that cannot run them.
+    Upgrades,
 }
 
 impl Bias {
@@ -154,7 +160,7 @@ impl Bias {
         plan.moves = None;
         plan.unlucky_per_mille = 0;
         plan.failover = None;
-        plan.upgrades = false;
+        plan.upgrades = self == Bias::Upgrades;
         plan.one_by_one = true;
         plan.weather = Weather { loss_per_mille: 0, duplicate_per_mille: 0, straggle_per_mille: 0, ..plan.weather };
         plan.config.node.lease = ms(300);
@@ -184,6 +190,14 @@ impl Bias {
             plan.job_max = Duration::ZERO;
             (plan.config.checkpoints.interval, plan.config.checkpoints.committed_interval) = (ms(10), ms(10));
         }
+        if self == Bias::Takeovers {
+            // The sender commits several times while its messages are lost.
+            (plan.weather.delay_min, plan.weather.delay_max, plan.job_max) = (ms(1), ms(2), Duration::ZERO);
+            (plan.config.checkpoints.interval, plan.config.checkpoints.committed_interval) = (ms(10), ms(10));
+            plan.config.node.lease = ms(1_000);
+            plan.clients.truncate(1);
+            (plan.clients[0].operations, plan.newcomer.operations) = (20, 20);
+        }
         if self == Bias::Settles {
             plan.rallies = true;
             plan.config.actors.committed.push("player".to_owned());
@@ -204,11 +218,13 @@ impl Bias {
             plan.clients.iter_mut().for_each(|client| client.operations = 30);
         }
         match self {
-            Bias::Late | Bias::Rollbacks | Bias::Snapshots | Bias::Hangs => plan.resize(3),
+            Bias::Late | Bias::Rollbacks | Bias::Snapshots | Bias::Hangs | Bias::Takeovers | Bias::Upgrades => {
+                plan.resize(3)
+            }
             Bias::Degraded => plan.resize(2),
             _ => {}
         }
-        if matches!(self, Bias::Rollbacks | Bias::Snapshots) {
+        if matches!(self, Bias::Rollbacks | Bias::Snapshots | Bias::Upgrades) {
             plan.config.node.lease = ms(2_000);
         }
         if self == Bias::Snapshots {
@@ -242,12 +258,20 @@ impl Bias {
                     Mishap::Damage(Damage { node: 0, fault: Fault::RollBack, whole_disk: true, age: span, moment })
                 }
                 Bias::Hangs => Mishap::HangUntilServed { node: EACH_OF_THREE[turn] },
+                Bias::Takeovers => Mishap::MoveBeforeStart,
+                // The node keeps its lease, and so its devices, while it is upgraded.
+                Bias::Upgrades if turn == 0 => Mishap::Crash { node: EACH_OF_THREE[0], write: None, down: BRIEFLY },
+                Bias::Upgrades => {
+                    let fault = r.pick(&[Fault::RollBack, Fault::FlipBits, Fault::LoseWrites, Fault::TruncateFile]);
+                    let moment = Moment::Down([BRIEFLY, PAST_LEASE][turn - 1]);
+                    Mishap::Damage(Damage { node: EACH_OF_THREE[0], fault, whole_disk: false, age: span, moment })
+                }
                 Bias::Disks | Bias::Damage => unreachable!("these biases have plans of their own"),
             };
             (ms(r.between(50, 300)), mishap)
         };
         let count = match self {
-            Bias::Late | Bias::Degraded | Bias::Snapshots => 1,
+            Bias::Late | Bias::Degraded | Bias::Snapshots | Bias::Takeovers => 1,
             _ => 3,
         };
         plan.mishaps = (0..count).map(&mut mishap).collect();

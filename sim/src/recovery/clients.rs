@@ -110,6 +110,11 @@ pub async fn connect(options: ClientOptions) -> Client {
     }
 }
 
+/// Returns whether this is an ask that a `fast` type delegates. A failure can lose it on its way to another device.
+pub fn may_go_unanswered(operation: &Operation) -> bool {
+    operation.answered == Answered::WhatFollows && operation.to.type_id == sketch::Actor::TYPE
+}
+
 /// Drives a client from its first operation to its last.
 pub struct Driver {
     pub source: u32,
@@ -122,6 +127,8 @@ pub struct Driver {
     pub looks: Option<Random>,
     /// The client's asks may be answered by an actor other than the one that it asked.
     pub hands: bool,
+    /// The client draws operations until one satisfies this.
+    pub sends: fn(&Operation) -> bool,
     pub trace: Trace,
 }
 
@@ -133,8 +140,12 @@ impl Driver {
         let client = connect(options).await;
         let mut asks = JoinSet::new();
         for seq in 1..=self.plan.operations {
-            let (operation, payload) =
-                operation(&mut self.random, self.source, seq, self.plan.asks_per_mille, self.hands);
+            let (operation, payload) = loop {
+                let drawn = operation(&mut self.random, self.source, seq, self.plan.asks_per_mille, self.hands);
+                if (self.sends)(&drawn.0) {
+                    break drawn;
+                }
+            };
             self.perform(&client, operation, payload, &mut asks).await;
             if let Some(random) = &mut self.looks
                 && random.per_mille(LOOKS_PER_MILLE)
@@ -171,11 +182,7 @@ impl Driver {
             return self.log.lock().push((operation, said));
         }
         let client = client.clone();
-        // An ask that a `fast` type delegates to another device may be lost.
-        let patience = match operation.answered {
-            Answered::WhatFollows if to.type_id == sketch::Actor::TYPE => PATIENCE / 10,
-            _ => PATIENCE,
-        };
+        let patience = if may_go_unanswered(&operation) { PATIENCE / 10 } else { PATIENCE };
         let mut asking: Asking = Box::pin(async move { said(client.ask_raw(to, &payload, patience).await) });
         // An ask is sent when it is first polled. Polling it here fixes the order.
         let first = poll_fn(|cx| Poll::Ready(asking.as_mut().poll(cx))).await;

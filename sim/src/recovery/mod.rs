@@ -234,6 +234,7 @@ impl World {
             moments: self.moments.clone(),
             looks: self.plan.looks.then(|| Random::new(self.seed, Stream::ObservedTime, u64::from(source))),
             hands: self.plan.hands,
+            sends: |_| true,
             trace: self.trace.clone(),
         };
         working.spawn(driver.run(self.client_options(site, 10 + source as u8)));

@@ -18,6 +18,13 @@ fn backups_and_tables_have_every_acknowledged_message_while_disks_are_damaged() 
     assert!(figures.disks.backups > 1 && figures.tables > 1 && figures.disks.owners_damaged > 0, "{figures:?}");
 }
 
+#[test]
+#[ignore = "slow"]
+fn an_upgraded_node_fetches_its_devices_from_nodes_that_cannot_run_them() {
+    let figures = assert_passes(run(0, Options { bias: Some(Bias::Upgrades), ..Options::default() }));
+    assert!(figures.disks.owners_damaged > 0, "{figures:?}");
+}
+
 mod long {
     use super::*;
 

@@ -147,4 +147,10 @@ mod long {
     fn a_device_that_drops_the_messages_of_a_late_client_is_noticed() {
         assert_every_seed_notices(Plant::Node(Failpoint::BeginsCaughtUp), Bias::Late, &["was sent, and is not there"]);
     }
+
+    #[test]
+    #[ignore = "long"]
+    fn shards_that_move_before_a_failed_over_device_has_started_are_noticed() {
+        assert_every_seed_notices(Plant::Node(Failpoint::MovesBeforeStart), Bias::Takeovers, &["overtook"]);
+    }
 }

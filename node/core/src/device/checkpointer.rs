@@ -343,19 +343,22 @@ impl Device {
     /// [`Unnumbered::defer`](super::gateway::Unnumbered::defer). On return, all messages that this device has numbered
     /// for these shards are in flight, and all messages that `from` had sent here are durable.
     ///
-    /// If the checkpoint that makes them durable fails, for example because there is no host, the failure is only
-    /// logged: it must not block the move.
-    pub(crate) async fn defer(&self, id: u64, shards: &ShardSet, from: u16, outlet: &dyn Outlet) {
-        let Some(checkpointer) = self.checkpointing.get() else { return };
+    /// # Errors
+    /// If messages from `from` cannot be made durable, for example because the host is restarting. After a crash of this
+    /// node they would be sent again, and could be overtaken by those that their actors send from the new device.
+    pub(crate) async fn defer(&self, id: u64, shards: &ShardSet, from: u16, outlet: &dyn Outlet) -> Result<(), Error> {
+        let Some(checkpointer) = self.checkpointing.get() else { return Ok(()) };
         let _one = checkpointer.one.lock().await;
-        let has_all = {
+        let (taken, has_all) = {
             let gateway = self.gateway.lock();
-            gateway.covered_from(from) >= gateway.lanes.taken(from) && !gateway.journal.unnumbered.has_decided()
+            let taken = gateway.lanes.taken(from);
+            (taken, gateway.covered_from(from) >= taken && !gateway.journal.unnumbered.has_decided())
         };
-        if !has_all && let Err(why) = checkpointer.checkpoint(self, outlet, None).await {
-            tracing::debug!(device = self.name, "cannot make a checkpoint before shards move: {why}");
-        }
-        self.gateway.lock().journal.unnumbered.defer(id, shards);
+        let made = if has_all { Ok(()) } else { checkpointer.checkpoint(self, outlet, None).await };
+        let mut gateway = self.gateway.lock();
+        gateway.journal.unnumbered.defer(id, shards);
+        // Messages that this device could not number are deferred like later ones, so they need not block the move.
+        if gateway.covered_from(from) >= taken { Ok(()) } else { made }
     }
 }
 

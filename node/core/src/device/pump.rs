@@ -61,6 +61,11 @@ impl Device {
         outlet.carry(self, &mut self.pump.restored.lock());
     }
 
+    /// Returns whether the numbered messages of the checkpoint that the device starts from have been sent again.
+    pub(crate) fn has_resent(&self) -> bool {
+        self.pump.restored.lock().numbered.is_empty()
+    }
+
     /// Delivers the device's output to `outlet`, for as long as the node runs.
     pub async fn pump(self: Arc<Device>, outlet: Arc<dyn Outlet>) {
         let mut out = Outcome::default();

@@ -24,7 +24,7 @@ use crate::membership::shards::ShardSet;
 use crate::membership::{MigrationRequest, MigrationResponse, Stage, has};
 use crate::messaging::arrivals::Transfer;
 
-/// How long a node waits for a backup, or for the target's other moves, to finish.
+/// How long a node waits for a backup or the target's other moves to finish, or for its devices to start.
 const BUSY_TIMEOUT: Duration = Duration::from_secs(1);
 /// The interval at which a follower polls the leading node for the stage of the move.
 const LEADER_POLL_INTERVAL: Duration = Duration::from_millis(200);
@@ -100,6 +100,9 @@ impl Migrator {
         if target.is_some() && !self.makes_checkpoints {
             return Err("it makes no checkpoints (checkpoints.enabled)".into());
         }
+        // This node must know of every failover that the leading node knows of.
+        self.router.cluster.can_move_shards().await.map_err(|why| why.to_string())?;
+        self.devices_started(BUSY_TIMEOUT).await?;
         // Use a timeout, so that two nodes that wait for each other cannot deadlock.
         let alone = timeout(BUSY_TIMEOUT, async {
             // This node may not have learned yet that an earlier move of these shards was cancelled. The messages
@@ -131,7 +134,7 @@ impl Migrator {
     /// Prepares this node for a move. Returns the adoption number if the target is a local device, and 0 otherwise.
     async fn begin(&self, following: &mut Following) -> Result<u64, String> {
         let Following { id, leader: (leader, run), shards, from, to, target, still, .. } = following;
-        self.defer(*id, shards, *from, *to).await;
+        self.defer(*id, shards, *from, *to).await?;
         // The source node may have restarted while `defer` waited for it. This node would then never learn the outcome.
         let until = Instant::now() + BUSY_TIMEOUT;
         while incarnation(&self.router.cluster.state(), *leader) != Some(*run) {

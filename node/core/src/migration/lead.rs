@@ -74,6 +74,8 @@ impl Migrator {
             return Err(Error::Node(format!("node {node} cannot convert from this node's version of `{name}`")));
         }
         cluster.can_move_shards().await.map_err(Error::Table)?;
+        let places = places(&cluster.state());
+        self.devices_started(HOLD_TIMEOUT).await.map_err(Error::Node)?;
         [Some(&source), here.as_ref()].into_iter().flatten().try_for_each(|device| movable(device))?;
         let mut id = [0; 8];
         self.router.network.random(&mut id);
@@ -88,6 +90,7 @@ impl Migrator {
             node,
             to,
             runs: (run(cluster.number()), run(node)),
+            places,
             shards,
             source_still: None,
             target_still: None,
@@ -182,6 +185,8 @@ struct Move<'a> {
     to: DeviceNumber,
     /// The incarnations of the source node and the target node.
     runs: (u64, u64),
+    /// The node of each device when the move began.
+    places: BTreeMap<DeviceNumber, NodeNumber>,
     shards: ShardSet,
     /// These guards suspend the periodic checkpoints of the source, and of the target if it is local.
     source_still: Option<OwnedMutexGuard<()>>,
@@ -276,15 +281,23 @@ impl Move<'_> {
     /// Makes all other devices and nodes hold back or block their messages for the shards. Returns the adoption number.
     async fn hold(&mut self, runs: &BTreeMap<NodeNumber, u64>) -> Result<u64, Error> {
         let state = self.cluster.state();
+        // Its former node is no longer asked to hold, and its new node may be this one.
+        let has_failed_over = |(number, node): &(&DeviceNumber, &NodeNumber)| {
+            state.devices.get(number).is_some_and(|device| device.node != **node)
+        };
+        if let Some((number, _)) = self.places.iter().find(has_failed_over) {
+            return Err(Error::Node(format!("device {number} has failed over in the meantime: try again")));
+        }
         let shards = ranges(self.shards.iter().map(|shard| shard as u32));
         let hold =
             MigrationRequest::Hold { id: self.id, run: self.runs.0, shards, from: self.source.number, to: self.to };
-        let ((), adoptions) = tokio::join!(
+        let (deferred, adoptions) = tokio::join!(
             biased;
             self.migrator.defer(self.id, &self.shards, self.source.number, self.to),
             hold_elsewhere(self.cluster, &state, &hold),
         );
         let adoptions = adoptions?;
+        deferred.map_err(Error::Node)?;
         // A node that has restarted lacks the messages that it had not made durable, and this node may notice the
         // restart only now.
         let has_restarted = |node: &&NodeNumber| {
@@ -484,6 +497,10 @@ impl Move<'_> {
         let made = device.switch(self.router, switch).await;
         made.map_err(|e| Error::Cut(device.name.clone(), e))
     }
+}
+
+fn places(state: &State) -> BTreeMap<DeviceNumber, NodeNumber> {
+    state.devices.iter().map(|(number, device)| (*number, device.node)).collect()
 }
 
 /// Locks the gateways of the source and the target, in the order in which all gateways are locked.

@@ -23,7 +23,8 @@
 //!
 //! **Why messages stay in order.** The old route is drained before the new one is used: in step 6 no message to or from
 //! the shards is in flight anywhere. If a node restarted before the move, the messages that it had not made durable are
-//! resent first. If a node restarts during the move, the move is cancelled.
+//! resent first. If a node restarts during the move, the move is cancelled. A device that has failed over resends its
+//! numbered messages when it starts, and receives those retained for it, so a move waits until every device has started.
 //!
 //! - Messages from the source's actors to the shards are in the cut, and later messages are parked.
 //! - Messages from the target's actors reached the source in step 2, and later messages are parked.
@@ -52,6 +53,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use ringhold_cluster::failpoint;
 use ringhold_cluster::state::{NodeNumber, State};
 use ringhold_kernels::outbox::{Owner, Owners};
 use ringhold_wire::network::BoxFuture;
@@ -64,6 +66,7 @@ use crate::device::{Device, checkpointer};
 use crate::membership::shards::ShardSet;
 use crate::membership::{Cluster, NotMoved, Stage};
 use crate::messaging::Router;
+use crate::runtime::failpoint::Failpoint;
 
 /// The timeout for a device's workers to consume the admitted messages.
 const TAKEN_TIMEOUT: Duration = Duration::from_secs(2);
@@ -161,18 +164,42 @@ impl Migrator {
         let _ = self.tasks.send(Box::pin(task));
     }
 
+    /// Waits until this node has resent the messages that the failovers it knows of have left behind.
+    async fn devices_started(&self, within: Duration) -> Result<(), String> {
+        let (cluster, until) = (&self.router.cluster, Instant::now() + within);
+        self.router.follow();
+        failpoint!(Failpoint::MovesBeforeStart => return Ok(()));
+        let has_started =
+            |number| self.router.routes.place_of(number).is_some_and(|place| self.router.devices()[place].has_resent());
+        loop {
+            let state = cluster.state();
+            match state.devices_of(cluster.number()).find(|(number, _)| !has_started(*number)) {
+                None => return Ok(()),
+                Some((number, _)) if Instant::now() >= until => {
+                    return Err(format!("device {number} has failed over, and has not started yet: try again"));
+                }
+                Some(_) => sleep(POLL_INTERVAL).await,
+            }
+        }
+    }
+
     /// Prepares all devices except the source and the target for a move: see [`Device::defer`].
-    async fn defer(&self, id: u64, shards: &ShardSet, from: u16, to: u16) {
+    async fn defer(&self, id: u64, shards: &ShardSet, from: u16, to: u16) -> Result<(), String> {
         // Before the devices are listed, so that a device that is added meanwhile is not missed.
         self.router.moving.undecided.lock().push((id, shards.clone()));
         let mut deferring = JoinSet::new();
         for device in self.router.routes.present().filter(|device| device.number != from && device.number != to) {
             let (device, router, shards) = (device.clone(), self.router.clone(), shards.clone());
-            deferring.spawn(async move { device.defer(id, &shards, from, &*router).await });
+            deferring.spawn(async move {
+                let deferred = device.defer(id, &shards, from, &*router).await;
+                let name = &device.name;
+                deferred.map_err(|e| {
+                    format!("device `{name}` cannot store its messages from device {from} ({e}): try again")
+                })
+            });
         }
-        while let Some(deferred) = deferring.join_next().await {
-            deferred.unwrap_or_else(|e| std::panic::resume_unwind(e.into_panic()));
-        }
+        // Wait for all, even if one fails, so that none begins to defer after the move is cancelled.
+        deferring.join_all().await.into_iter().collect()
     }
 
     /// Lets the devices number the messages that they deferred for this move, now that the shards' owner is known.

@@ -44,5 +44,7 @@ ringhold_cluster::failpoints! {
         IgnoresMinCopies,
         /// A node whose disk hangs never steps down.
         IgnoresHungDisk,
+        /// Shards move although a device has failed over and not started yet.
+        MovesBeforeStart,
     }
 }

@@ -6,7 +6,7 @@ use std::sync::atomic::Ordering::SeqCst;
 
 use ringhold_cluster::control::failover;
 use ringhold_cluster::jobs::on;
-use ringhold_cluster::state::{Command, Device, DeviceNumber, NodeNumber, State};
+use ringhold_cluster::state::{COPIES_SINCE, Command, Device, DeviceNumber, NodeNumber, State};
 use ringhold_storage::raft_log::{self, RaftLog};
 use tokio::time::sleep;
 
@@ -112,8 +112,8 @@ impl Joining<'_> {
         }
     }
 
-    /// Returns the local devices for which another node has a better replica, each with that node. If this is not known
-    /// yet, the error contains the reason to wait.
+    /// Returns the local devices for which another node has a better replica, each with that node. If that node cannot run
+    /// the device, fetches its replica instead. The error contains the reason to wait.
     async fn find_better_copies(
         &self,
         state: &State,
@@ -121,17 +121,22 @@ impl Joining<'_> {
         comparisons: &mut BTreeMap<DeviceNumber, Comparison>,
     ) -> Result<BTreeMap<DeviceNumber, NodeNumber>, String> {
         let (mut found, mut waits) = (BTreeMap::new(), Vec::new());
-        for (number, _) in state.devices_of(own) {
-            match Comparison::of(comparisons, state, number).best(self.cluster, state).await {
+        for (number, device) in state.devices_of(own) {
+            let comparison = Comparison::of(comparisons, state, number);
+            match comparison.best(self.cluster, state).await {
                 Ok(best) if best == own => {}
                 Ok(best) if failover::choose(state, own, &BTreeSet::from([best]), false).contains_key(&number) => {
                     found.insert(number, best);
                 }
-                Ok(best) => waits.push(format!(
-                    "node `{}` to be upgraded: it has the best replica of device {number}, but older versions of \
-                     actor types",
+                Ok(best) if state.nodes[&best].versions.1 < COPIES_SINCE => waits.push(format!(
+                    "node `{}` to be upgraded: it has the best replica of device {number}, but its release can neither \
+                     run nor send it",
                     state.nodes[&best].name
                 )),
+                // That node has older versions of actor types, so the device stays here. A stand-in fetches its replica
+                // when it starts.
+                Ok(_) if device.adopted => {}
+                Ok(best) => waits.extend(comparison.take_from(self.cluster, state, best).await.err()),
                 Err(why) => waits.push(why),
             }
         }

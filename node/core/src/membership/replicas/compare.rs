@@ -37,6 +37,8 @@ pub struct Comparison {
     accepted: Option<AcceptedLoss>,
     /// Whether this node's copy was chosen.
     is_kept: bool,
+    /// The last node whose copy was logged as better.
+    logged: Option<NodeNumber>,
 }
 
 impl Comparison {
@@ -56,6 +58,7 @@ impl Comparison {
             answers: BTreeMap::new(),
             accepted: None,
             is_kept: false,
+            logged: None,
         };
         all.entry(device).or_insert_with(new)
     }
@@ -122,12 +125,16 @@ impl Comparison {
                 () = sleep_until(self.began + OVERDUE_AFTER), if !is_overdue => {}
             }
         };
+        let epoch = |position: &Position| position.mark().map_or(0, |mark| mark.epoch);
         if best == own {
+            if let Some(damage) = &position.damage {
+                let (device, epoch) = (&device.about.name, epoch(&position));
+                tracing::warn!(device, epoch, "the device starts from its newest intact checkpoint: {damage}");
+            }
             self.keep(cluster, state, &position).await?;
             self.is_kept = true;
-        } else {
+        } else if self.logged.replace(best) != Some(best) {
             let (name, best_name) = (&device.about.name, &state.nodes[&best].name);
-            let epoch = |position: &Position| position.mark().map_or(0, |mark| mark.epoch);
             tracing::warn!(
                 device = name,
                 epoch_here = epoch(&position),
@@ -151,6 +158,32 @@ impl Comparison {
     pub async fn repair(&mut self, cluster: &Cluster, state: &State) -> Result<(), String> {
         let best = self.best(cluster, state).await?;
         if best == cluster.number() { Ok(()) } else { self.fetch(cluster, state, best).await }
+    }
+
+    /// Makes this node's copy of one of its own devices equal to the better copy on the node `best`, and chooses it.
+    ///
+    /// # Errors
+    /// As for [`Comparison::best`].
+    pub async fn take_from(&mut self, cluster: &Cluster, state: &State, best: NodeNumber) -> Result<(), String> {
+        let position = self.own_position(cluster, state).await?;
+        self.replace(cluster, state, &position, best).await?;
+        self.is_kept = true;
+        Ok(())
+    }
+
+    /// Replaces this node's copy, which is at `position`, by the one on the node `best`.
+    async fn replace(
+        &mut self,
+        cluster: &Cluster,
+        state: &State,
+        position: &Position,
+        best: NodeNumber,
+    ) -> Result<(), String> {
+        if position.mark().is_none() {
+            // The checkpoints may be those of an earlier device.
+            self.keep(cluster, state, position).await?;
+        }
+        self.fetch(cluster, state, best).await
     }
 
     /// Brings this node's copy up to the newest intact checkpoint of the copy on the node `best`.
@@ -267,14 +300,6 @@ impl Comparison {
     /// Prepares this node's copy for the start of the device.
     async fn keep(&self, cluster: &Cluster, state: &State, position: &Position) -> Result<(), String> {
         let Some(held) = &cluster.options.held else { return Ok(()) };
-        if let Some(damage) = &position.damage {
-            let epoch = position.mark().map_or(0, |mark| mark.epoch);
-            tracing::warn!(
-                device = state.devices[&self.device].about.name,
-                epoch,
-                "the device starts from its newest intact checkpoint: {damage}"
-            );
-        }
         let kept = held.start_from(state, self.device, position).await;
         kept.map_err(|why| format!("the damaged checkpoints of device {} to be removed: {why}", self.device))
     }

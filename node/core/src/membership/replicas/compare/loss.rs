@@ -45,11 +45,7 @@ impl Comparison {
             let distrusted =
                 cluster.distrust_next_start("the node stopped while it fetched another node's replica").await;
             distrusted.map_err(|why| format!("its Raft log to be writable: {why}"))?;
-            if position.mark().is_none() {
-                // The checkpoints may be those of an earlier device.
-                self.keep(cluster, state, position).await?;
-            }
-            self.fetch(cluster, state, best).await?;
+            self.replace(cluster, state, position, best).await?;
         }
         let name = &state.devices[&number].about.name;
         tracing::error!(device = name, "an operator has accepted that committed data may be lost: {reasons}. {report}");
