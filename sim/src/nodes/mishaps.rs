@@ -186,6 +186,15 @@ impl World {
         done.is_ok()
     }
 
+    /// Tries to move shards to a draining node. The cluster refuses at the last step, when the target and its replicas
+    /// have already stored the shards.
+    async fn move_back(&self, client: &Client, node: NodeNumber) {
+        let Some(state) = self.newest() else { return };
+        if let Some((to, _)) = state.devices_of(node).next() {
+            self.migrate(client, vec![shard_of(Key(0)) as u32], to).await;
+        }
+    }
+
     /// Moves all shards of a node to another node.
     async fn move_away(&self, client: &Client, node: NodeNumber) {
         let state = self.newest();
@@ -206,6 +215,7 @@ async fn drain(world: &World, name: &str, span: Duration) {
     let Some(node) = world.number_of(name).await else { return };
     if world.ask(&client, admin::Request::Drain { node, draining: true }).await {
         world.move_away(&client, node).await;
+        world.move_back(&client, node).await;
         sleep(span).await;
     }
     // Retry until the drain is cancelled or the node is removed.

@@ -339,6 +339,13 @@ impl Device {
         self.checkpointing.required().checkpoint(self, outlet, None).await
     }
 
+    /// Discards the adoption of a cancelled move.
+    pub(crate) async fn cancel_adoption(&self, number: u64) {
+        // If this fails, the next checkpoint deletes it.
+        let _ = self.checkpointing.on_store(move |store, name| store.forget_adoption(name, number)).await;
+        self.gateway.lock().adoptions.cancel(number);
+    }
+
     /// Prepares for shards that are about to move from the device `from` to another: see
     /// [`Unnumbered::defer`](super::gateway::Unnumbered::defer). On return, all messages that this device has numbered
     /// for these shards are in flight, and all messages that `from` had sent here are durable.

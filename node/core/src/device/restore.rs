@@ -210,6 +210,7 @@ pub(super) fn restore_gateway(
         let (_, shards) = carried.head().ok_or_else(|| no_adoption(device))?;
         if own.and(&shards).is_empty() {
             store.forget_adoption(device, number)?;
+            gateway.adoptions.cancel(number);
             continue;
         }
         gateway.begin_to_adopt(number, &shards);

@@ -289,7 +289,7 @@ impl Migrator {
     async fn release_held(&self, following: &Following) {
         let Following { id, shards, target, still, .. } = following;
         if let Some(Transfer { target, adoption, .. }) = self.router.moving.arriving.remove(*id) {
-            let _ = target.checkpointing.on_store(move |store, name| store.forget_adoption(name, adoption)).await;
+            target.cancel_adoption(adoption).await;
         }
         if let Some(target) = target {
             let _still = match still {

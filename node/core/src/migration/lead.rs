@@ -472,8 +472,7 @@ impl Move<'_> {
         }
         if let Some(target) = &self.here {
             if let Some(adoption) = self.adoption {
-                // If this fails, the next adoption or the node's next start deletes it.
-                let _ = target.checkpointing.on_store(move |store, name| store.forget_adoption(name, adoption)).await;
+                target.cancel_adoption(adoption).await;
             }
             let away = table_of(target, &self.shards, |_| AWAY);
             if (target.is_quiesced() || target.gateway.lock().link().segment().owners() != away)

@@ -27,6 +27,12 @@ impl Adoptions {
         self.taken = self.taken.max(number);
     }
 
+    /// Uses up the number of a cancelled adoption. The next checkpoint then counts as containing it, so that the replicas
+    /// delete it. Otherwise they would keep it, and seem newer than the device's own copy.
+    pub fn cancel(&mut self, number: u64) {
+        self.mark_taken(number);
+    }
+
     /// Records that a checkpoint with the adoptions up to this one is durable.
     pub(super) fn commit(&mut self, number: u64) {
         self.durable = number;
