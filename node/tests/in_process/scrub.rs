@@ -109,3 +109,24 @@ async fn damage_that_a_reader_meets_is_repaired_in_the_middle_of_a_scrub() {
     until_repaired(&client, &node).await;
     assert!(is_intact(&*disk, "cpu0"));
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_damaged_remains_of_a_completed_move_are_removed() {
+    let authority = authority();
+    let mut setups = [1, 2].map(|id| Setup::new(id, &authority, types!(counter::Actor)));
+    setups[1].config.checkpoints.scrub_interval = Duration::from_millis(100);
+    let disk = setups[1].checkpoints.clone().unwrap();
+    let source = setups[0].start_member(None).await;
+    let target = setups[1].start_member(Some(&source)).await;
+    let in_sync = async || source.cluster().unwrap().state().devices.values().all(|device| device.in_sync.len() == 2);
+    eventually("replicas in sync", in_sync, |is_so| *is_so).await;
+    source.migrator().migrate_to([4].into_iter().collect(), 1).await.unwrap();
+
+    let scratch = Arc::new(InMemory::default());
+    Checkpoints::open(scratch.clone(), Options::default()).unwrap().put_adoption("cpu0", 1, b"shards").unwrap();
+    let remains: Vec<Vec<u8>> = keys(&*scratch).into_iter().filter(|key| key[0] == b'a').collect();
+    remains.iter().for_each(|key| disk.put(key, b"damaged").unwrap());
+    let client = Client::connect(options(&source, &authority, Role::Node).with::<counter::Actor>()).await.unwrap();
+    until_repaired(&client, &target).await;
+    assert!(remains.iter().all(|key| disk.get(key).unwrap().is_none()));
+}

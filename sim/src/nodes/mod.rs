@@ -291,6 +291,12 @@ impl World {
             if let Err(why) = self.well_within(WELL_BUDGET).await {
                 self.violation(format!("{} s after the last move {why}", WELL_BUDGET.as_secs()));
             }
+            // A backup also needs the devices without shards, such as those of a node that has just returned.
+            if self.plan.tables.is_some_and(|tables| tables.backups)
+                && timeout(WELL_BUDGET, self.until_all_have_replicas()).await.is_err()
+            {
+                self.violation(format!("after {} s, a device without shards has no replica", WELL_BUDGET.as_secs()));
+            }
             self.lose_one(node).await;
         }
         if let Some(tables) = &mut tables {
@@ -536,6 +542,14 @@ impl World {
             }
         }
         Ok(())
+    }
+
+    async fn until_all_have_replicas(&self) {
+        let has_replicas =
+            |state: &State| state.devices.values().all(|device| device.in_sync.len() >= state.nodes.len().min(2));
+        while !self.newest().is_some_and(|state| has_replicas(&state)) {
+            sleep(LOOK).await;
+        }
     }
 
     /// Kills a node permanently, and checks that a new client is served soon.

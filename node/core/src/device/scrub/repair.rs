@@ -83,8 +83,11 @@ impl Scrubber {
         let is_stored_as = |device: &Arc<Device>| device.checkpointing.get().is_some_and(|own| own.stored_as == name);
         if let Some(device) = (self.devices)().into_iter().find(is_stored_as) {
             device.checkpoint_in_full(&*self.outlet).await?;
-            let store = self.store.clone();
-            return on(&*self.jobs, move || store.repair(&findings)).await.map(drop).map_err(|why| why.to_string());
+            // A disk that loses writes can bring back a part of an adoption that was deleted long ago.
+            let (store, name, contained) =
+                (self.store.clone(), name.to_owned(), device.gateway.lock().adoptions.durable());
+            let repair = move || store.forget_adoptions(&name, contained).and_then(|()| store.repair(&findings));
+            return on(&*self.jobs, repair).await.map(drop).map_err(|why| why.to_string());
         }
         let (state, own) = (self.cluster.state(), self.cluster.number());
         match replica_of(name).filter(|device| state.devices.get(device).is_none_or(|device| device.node != own)) {
