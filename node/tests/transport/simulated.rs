@@ -419,6 +419,19 @@ async fn a_client_that_cannot_be_helped_fails_for_good() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_drain_does_not_refuse_a_resent_message() {
+    let (_, node) = node();
+    let mut hello = hello();
+    hello.lane.again = 2;
+    let (mut raw, _) = node.raw_lane_as(&hello).await;
+    node.ingress.make_room(0);
+    raw.lane.write_all(&frame(0, &[tell(1), tell(2)])).await.unwrap();
+    until("they wait for room", || node.counters().held_back_room.load(Relaxed) > 0).await;
+    node.server.drain(Duration::from_secs(10)).await;
+    assert_eq!((node.ingress.dead.lock().len(), node.counters().messages_in.load(Relaxed)), (0, 0));
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_drain_answers_what_it_admitted_and_refuses_what_it_cannot_admit() {
     let (_, node) = node();
     let client = node.client().await;

@@ -1,6 +1,7 @@
 //! Admits client messages to the devices' gateways.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering::SeqCst;
 
 use ringhold_kernels::clock::{MonotonicClock, SteadyClock};
 use ringhold_kernels::id::ActorId;
@@ -202,7 +203,10 @@ impl Ingress for Router {
     }
 
     fn is_elsewhere(&self, to: ActorId) -> bool {
-        self.routes.is_elsewhere(to)
+        // A stopping node starts no more devices. It must not refuse their messages either: those may have been resent,
+        // and already be in the device's checkpoint.
+        let never_starts = || self.routes.device_of(to).is_none() && self.routes.is_owned_here(to).is_some();
+        self.routes.is_elsewhere(to) || self.draining.load(SeqCst) && never_starts()
     }
 
     fn about(&self) -> About {

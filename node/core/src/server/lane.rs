@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use quinn::{RecvStream, SendStream, WriteError};
 use ringhold_cluster::fault::{Fault, Served};
-use ringhold_kernels::message::{self, Kind, Reason};
+use ringhold_kernels::message::{self, Header, Kind, Reason};
 use ringhold_wire::counters::bump;
 use ringhold_wire::frame::{
     self, FLAG_HURRY, FLAG_MOVED, FLAG_PACKED, FLAG_STOPPING, FLAG_TRACES, FRAME_HEADER_BYTES, FrameBuffer, FrameError,
@@ -153,7 +153,7 @@ async fn wait_for_lease(shared: &Shared) -> bool {
 struct AdmittedFrame {
     /// Messages that were rejected.
     refused: u64,
-    /// Bytes at the frame's end that were not taken: the first message in them is for another node's actor.
+    /// Bytes at the frame's end that were not taken: the first message in them is for another node.
     left: usize,
 }
 
@@ -178,11 +178,18 @@ fn split(body: &[u8], taken: usize, mark: u64) -> FrameRest {
     left
 }
 
-/// Returns how many bytes at the front of a batch are for this node's actors.
-fn local_bytes(batch: &[u8], shared: &Shared) -> usize {
+/// Returns how many bytes at the front of a batch a stopping node may refuse. Its client sends the rest to another node.
+///
+/// A resent message is never refused: its client may already have the answer, from a node that died before its next
+/// checkpoint, and would not see that the message is lost.
+fn refusable_bytes(batch: &[u8], session: &Session, shared: &Shared) -> usize {
+    let is_resent = |header: &Header| {
+        !header.is(Kind::Trace) && session.comes_again(session.whole_number(frame::session_and_number(header.from()).1))
+    };
     let mut rest = batch;
     while let Some((header, _, after)) = message::split_first(rest)
         && !shared.services().ingress.is_elsewhere(header.to())
+        && !is_resent(&header)
     {
         rest = after;
     }
@@ -197,7 +204,7 @@ async fn admit(body: &[u8], session: &Arc<Session>, shared: &Shared) -> Admitted
             // A node without its lease must not consume messages, and a refusal consumes them: another node may run the devices by
             // now, and handle the same messages when the client resends them.
             wait_for_lease(shared).await;
-            let own = local_bytes(rest, shared);
+            let own = refusable_bytes(rest, session, shared);
             return AdmittedFrame { refused: refuse(&rest[..own], session, shared), left: rest.len() - own };
         }
         let taken = shared.services().ingress.admit(session, rest);
