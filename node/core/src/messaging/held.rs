@@ -24,6 +24,16 @@ pub(crate) struct MovingShards {
 }
 
 impl MovingShards {
+    /// Adds an undecided move, unless another one includes any of its shards. Returns whether it was added.
+    pub fn begin_undecided(&self, id: u64, shards: &ShardSet) -> bool {
+        let mut undecided = self.undecided.lock();
+        let is_alone = undecided.iter().all(|(_, other)| other.and(shards).is_empty());
+        if is_alone {
+            undecided.push((id, shards.clone()));
+        }
+        is_alone
+    }
+
     /// Returns whether shards are about to move between this node and others, or messages are held for such shards.
     pub fn is_under_way(&self) -> bool {
         !self.held.lock().is_empty() || !self.arriving.is_empty()
@@ -100,6 +110,15 @@ mod tests {
     use ringhold_kernels::outbox::shard_of;
 
     use super::*;
+
+    #[test]
+    fn a_shard_is_in_one_undecided_move_at_most() {
+        let moving = MovingShards::default();
+        let begins = |id, shards: [usize; 2]| moving.begin_undecided(id, &shards.into_iter().collect());
+        assert!(begins(1, [0, 1]) && begins(2, [2, 3]) && !begins(3, [3, 4]));
+        moving.undecided.lock().retain(|(id, _)| *id != 2);
+        assert!(begins(3, [3, 4]));
+    }
 
     #[test]
     fn what_is_numbered_behind_a_held_message_waits_for_every_move_that_it_waits_for() {

@@ -16,7 +16,7 @@ use tokio::sync::{OwnedMutexGuard, OwnedRwLockReadGuard, oneshot};
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use super::lead::HOLD_TIMEOUT;
-use super::{Migrator, POLL_INTERVAL, incarnation, movable, table_of, table_with, taken};
+use super::{BUSY_TIMEOUT, Migrator, POLL_INTERVAL, incarnation, movable, table_of, table_with, taken};
 use crate::device::former::Conversion;
 use crate::device::switch::{Carried, Switch};
 use crate::device::{Device, Outlet, stamps};
@@ -24,8 +24,6 @@ use crate::membership::shards::ShardSet;
 use crate::membership::{MigrationRequest, MigrationResponse, Stage, has};
 use crate::messaging::arrivals::Transfer;
 
-/// How long a node waits for a backup or the target's other moves to finish, or for its devices to start.
-const BUSY_TIMEOUT: Duration = Duration::from_secs(1);
 /// The interval at which a follower polls the leading node for the stage of the move.
 const LEADER_POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// How long the leading node may be unreachable before the target resumes its checkpoints.
@@ -50,6 +48,11 @@ struct Following {
     still: Option<OwnedMutexGuard<()>>,
     /// These guards prevent backups from starting, and the target from taking part in another move.
     _alone: (OwnedRwLockReadGuard<()>, Option<OwnedMutexGuard<()>>),
+}
+
+/// Returns whether this incarnation of a node runs the device `from`. Otherwise the cluster refuses its move.
+fn can_give(state: &State, (node, run): (NodeNumber, u64), from: DeviceNumber) -> bool {
+    incarnation(state, node) == Some(run) && state.devices.get(&from).is_some_and(|device| device.node == node)
 }
 
 impl Migrator {
@@ -105,12 +108,6 @@ impl Migrator {
         self.devices_started(BUSY_TIMEOUT).await?;
         // Use a timeout, so that two nodes that wait for each other cannot deadlock.
         let alone = timeout(BUSY_TIMEOUT, async {
-            // This node may not have learned yet that an earlier move of these shards was cancelled. The messages
-            // deferred for that move would be delivered after the ones that the target's actors send once the shards
-            // are here.
-            while target.as_ref().is_some_and(|target| target.gateway.lock().journal.unnumbered.has_deferred(&shards)) {
-                sleep(POLL_INTERVAL).await;
-            }
             let moves = self.moves.clone().read_owned().await;
             match &target {
                 Some(target) => (moves, Some(target.moves_alone().await)),
@@ -169,7 +166,11 @@ impl Migrator {
         self.router.moving.held.lock().begin(*id, shards.clone());
         let until = Instant::now() + HOLD_TIMEOUT;
         let late = || format!("messages sent to node {leader} have not arrived within {} s", HOLD_TIMEOUT.as_secs());
-        self.arrived_at((*leader, *run), || (Instant::now() >= until).then(late)).await?;
+        let gives_up = || match can_give(&self.router.cluster.state(), (*leader, *run), *from) {
+            true => (Instant::now() >= until).then(late),
+            false => Some(format!("node {leader} no longer runs device {from}")),
+        };
+        self.arrived_at((*leader, *run), gives_up).await?;
         Ok(adoption)
     }
 
@@ -181,12 +182,10 @@ impl Migrator {
         loop {
             let (seen, state) = (cluster.changes(), cluster.state());
             let Following { id, shards, from, to, .. } = &following;
-            // The cluster refuses a move whose leading node has since restarted, or no longer runs the source device.
-            let gives = state.devices.get(from).is_some_and(|device| device.node == leader);
             if has(&state, shards, *to) {
                 return self.arrive_or_release(following, &state).await;
             }
-            if !gives || !has(&state, shards, *from) || incarnation(&state, leader) != Some(run) {
+            if !can_give(&state, (leader, run), *from) || !has(&state, shards, *from) {
                 return self.release_held(&following).await;
             }
             tokio::select! {

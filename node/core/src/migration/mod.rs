@@ -70,6 +70,8 @@ use crate::runtime::failpoint::Failpoint;
 
 /// The timeout for a device's workers to consume the admitted messages.
 const TAKEN_TIMEOUT: Duration = Duration::from_secs(2);
+/// How long a node waits for a backup or other moves to finish, or a follower for its devices to start.
+const BUSY_TIMEOUT: Duration = Duration::from_secs(1);
 /// The interval at which conditions are polled.
 const POLL_INTERVAL: Duration = Duration::from_millis(1);
 /// The number of moves whose outcome a node remembers. The target of a cancelled move waits until it has learned the
@@ -185,8 +187,16 @@ impl Migrator {
 
     /// Prepares all devices except the source and the target for a move: see [`Device::defer`].
     async fn defer(&self, id: u64, shards: &ShardSet, from: u16, to: u16) -> Result<(), String> {
+        // This node may not have learned yet that an earlier move of these shards was cancelled. The messages that wait
+        // for that move would be overtaken by those sent after this one.
+        let until = Instant::now() + BUSY_TIMEOUT;
         // Before the devices are listed, so that a device that is added meanwhile is not missed.
-        self.router.moving.undecided.lock().push((id, shards.clone()));
+        while !self.router.moving.begin_undecided(id, shards) {
+            if Instant::now() >= until {
+                return Err("an earlier migration of these shards has not ended everywhere: try again".into());
+            }
+            sleep(POLL_INTERVAL).await;
+        }
         let mut deferring = JoinSet::new();
         for device in self.router.routes.present().filter(|device| device.number != from && device.number != to) {
             let (device, router, shards) = (device.clone(), self.router.clone(), shards.clone());

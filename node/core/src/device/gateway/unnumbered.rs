@@ -35,7 +35,7 @@ impl Unnumbered {
         self.undecided.retain(|(other, _)| *other != id);
     }
 
-    /// Whether messages for any of these shards are still deferred for another move.
+    /// Whether messages for any of these shards are still deferred for a move.
     pub fn has_deferred(&self, shards: &ShardSet) -> bool {
         self.undecided.iter().any(|(_, other)| !other.and(shards).is_empty())
     }
