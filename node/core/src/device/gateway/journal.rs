@@ -290,7 +290,8 @@ impl Journal {
             self.is_on() && (self.hold != Hold::Committed || self.is_committed(header) || leaves(moving, header));
         if holds {
             self.logs[ring].held.push_back(Held { in_ring, header: *header, payload: payload.to_vec() });
-        } else if !header.is(Kind::Tell) {
+        } else if !header.is(Kind::Tell) || header.is_for_gateway() {
+            // A deferred reply leaves as a tell to a gateway.
             self.answered_after = Some(self.requested);
         }
         holds

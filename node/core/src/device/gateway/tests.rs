@@ -243,3 +243,16 @@ fn what_is_sent_to_shards_that_move_gets_its_number_once_their_owner_is_known() 
     assert!(gateway.wants_checkpoint());
     assert_eq!(checkpoint(&mut gateway, 3), (false, vec![(2, 1)]));
 }
+
+#[test]
+fn a_backup_needs_a_checkpoint_after_a_deferred_reply_but_not_after_a_tell() {
+    let retention = Retention { retained_bytes_max: 1 << 20, committed: HashSet::new(), epoch: 7 };
+    let (_, mut gateway) = gateway_with(Overflow::Block, Some(retention), Arc::new(Shards::of_devices(1)));
+    let mut needed_after = |to: TypeId| {
+        let header = Header::new(Kind::Tell, ActorId::new(to, Key(1)), ActorId::new(TypeId(1), Key(2)), 0, Hlc(0));
+        assert!(!gateway.journal.hold(0, 0, &header, &[], None));
+        (header.is_for_gateway(), gateway.journal.covering_epoch())
+    };
+    assert_eq!(needed_after(TypeId(1)), (false, 0));
+    assert_eq!(needed_after(TypeId(u32::MAX)), (true, 8));
+}
