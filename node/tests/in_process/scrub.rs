@@ -130,3 +130,31 @@ async fn the_damaged_remains_of_a_completed_move_are_removed() {
     until_repaired(&client, &target).await;
     assert!(remains.iter().all(|key| disk.get(key).unwrap().is_none()));
 }
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
+async fn the_damaged_term_of_a_stand_in_is_restored() {
+    let authority = authority();
+    let setups = [1, 2, 3].map(|id| {
+        let mut setup = Setup::new(id, &authority, types!(counter::Actor));
+        setup.config.checkpoints.scrub_interval = Duration::from_millis(100);
+        setup
+    });
+    let first = setups[0].start_member(None).await;
+    let others = [setups[1].start_member(Some(&first)).await, setups[2].start_member(Some(&first)).await];
+    let control = others[0].cluster().unwrap().control();
+    let copies_and_voters = async || (control.state().devices[&0].in_sync.len(), control.members().voters.len());
+    eventually("three copies and voters", copies_and_voters, |counts| *counts == (3, 3)).await;
+    first.drain().await;
+    let runs_it = |node: &Node| node.router().devices().iter().any(|device| device.number == 0);
+    eventually("the failover", async || others.iter().any(runs_it), |has| *has).await;
+    let heir = others.iter().position(runs_it).unwrap();
+
+    let disk = setups[heir + 1].checkpoints.clone().unwrap();
+    let term = disk.get(b"treplica/0").unwrap().expect("a stand-in has a term");
+    disk.put(b"treplica/0", b"damaged").unwrap();
+    let client =
+        Client::connect(options(&others[heir], &authority, Role::Node).with::<counter::Actor>()).await.unwrap();
+    until_repaired(&client, &others[heir]).await;
+    assert_eq!(disk.get(b"treplica/0").unwrap(), Some(term));
+}

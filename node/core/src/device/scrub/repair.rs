@@ -82,6 +82,10 @@ impl Scrubber {
     pub(super) async fn repair_chain(&self, name: &str, findings: Findings) -> Result<(), String> {
         let is_stored_as = |device: &Arc<Device>| device.checkpointing.get().is_some_and(|own| own.stored_as == name);
         if let Some(device) = (self.devices)().into_iter().find(is_stored_as) {
+            // A stand-in's checkpoints are stored as a replica, which has a term.
+            if replica_of(name).is_some() {
+                self.change_replica(device.number, |_| Ok(())).await?;
+            }
             device.checkpoint_in_full(&*self.outlet).await?;
             // A disk that loses writes can bring back a part of an adoption that was deleted long ago.
             let (store, name, contained) =
