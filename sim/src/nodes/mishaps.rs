@@ -281,9 +281,25 @@ pub async fn remove(world: &World, site: &Site) {
     while let Some(node) = world.number_of(&site.name()).await
         && !world.ask(&client, admin::Request::Remove { node }).await
     {
+        upgrade_successor(world, node).await;
         sleep(AGAIN).await;
     }
     let _ = client.close().await;
+}
+
+/// Upgrades another node, if a device of this one has replicas only on nodes that cannot run its actor types.
+async fn upgrade_successor(world: &World, node: NodeNumber) -> Option<()> {
+    let state = world.newest()?;
+    let member = state.nodes.get(&node)?;
+    let is_older = |other: &NodeNumber| state.nodes[other].cannot_go_on_from(member).is_some();
+    let (_, device) = state
+        .devices_of(node)
+        .find(|(_, device)| device.in_sync.iter().all(|other| *other == node || is_older(other)))?;
+    let site = world.site_of(&state, *device.in_sync.iter().find(|other| **other != node)?)?;
+    let running = site.node()?;
+    site.order(Order::Stop { down: AGAIN });
+    site.death(&running).await;
+    Some(())
 }
 
 /// Keeps moving shards from one device to another, until `World::stays` is set.
