@@ -222,6 +222,15 @@ impl World {
         }
     }
 
+    /// Waits until every device has a replica, including the devices without shards.
+    pub(super) async fn until_all_have_replicas(&self) {
+        let has_replicas =
+            |state: &State| state.devices.values().all(|device| device.in_sync.len() >= state.nodes.len().min(2));
+        while !self.newest().is_some_and(|state| has_replicas(&state)) {
+            sleep(LOOK).await;
+        }
+    }
+
     /// Returns whether every device is in sync on a node other than these two.
     fn has_third_copies(&self, state: &State, two: [&Arc<Site>; 2]) -> bool {
         let is_third = |site: &Arc<Site>| two.iter().all(|damaged| damaged.number != site.number);

@@ -544,14 +544,6 @@ impl World {
         Ok(())
     }
 
-    async fn until_all_have_replicas(&self) {
-        let has_replicas =
-            |state: &State| state.devices.values().all(|device| device.in_sync.len() >= state.nodes.len().min(2));
-        while !self.newest().is_some_and(|state| has_replicas(&state)) {
-            sleep(LOOK).await;
-        }
-    }
-
     /// Kills a node permanently, and checks that a new client is served soon.
     async fn lose_one(&self, number: u64) {
         let members = self.members();
