@@ -5,6 +5,7 @@ mod typed;
 
 use std::fmt;
 
+use crate::suggest::excerpt;
 pub use typed::{Address, AsKey, FullKey, KeyType, Receiver};
 pub(crate) use typed::{claim_key, unpadded};
 
@@ -75,7 +76,8 @@ impl Key {
     /// says how to write each. No two texts without a prefix are the same key.
     pub fn parse(text: &str) -> Result<Key, String> {
         if let Some(name) = text.strip_prefix(NAME) {
-            return Key::name(name).ok_or_else(|| format!("`{name}` is not a valid name: a name has 1 to 8 bytes"));
+            return Key::name(name)
+                .ok_or_else(|| format!("`{}` is not a valid name: a name has 1 to 8 bytes", excerpt(name)));
         }
         if let Some(long) = text.strip_prefix(HASH) {
             return Ok(Key::hashed(long));
@@ -86,6 +88,7 @@ impl Key {
                 .split_once('/')
                 .and_then(|(group, member)| Some(Key::near(group.parse().ok()?, member.parse().ok()?)));
             return key.ok_or_else(|| {
+                let pair = excerpt(pair);
                 format!("`{pair}` is not a valid group and member: write two 32-bit numbers, as in `{GROUP}3/17`")
             });
         }
@@ -96,6 +99,7 @@ impl Key {
             let key = parse_number(text)?;
             if text.len() > 1 && text.starts_with('0') {
                 let prefix = if text.len() <= NAME_BYTES_MAX { NAME } else { HASH };
+                let text = excerpt(text);
                 return Err(format!(
                     "`{text}` begins with a zero: write `{}` for the number, or `{prefix}{text}` for the text",
                     key.number()
@@ -108,7 +112,10 @@ impl Key {
         }
         let key = Key::name(text).ok_or_else(|| match text.len() {
             0..=NAME_BYTES_MAX => "a name has 1 to 8 bytes, and none of them is a NUL".into(),
-            len => format!("`{text}` is {len} bytes: a name has 1 to 8; write `{HASH}{text}` to use its hash"),
+            len => format!(
+                "`{text}` is {len} bytes: a name has 1 to 8; write `{HASH}{text}` to use its hash",
+                text = excerpt(text)
+            ),
         })?;
         if !is_plain_name(text) {
             let (number, name) = (key.number(), format!("{NAME}{text}"));
@@ -233,9 +240,12 @@ fn is_digits(text: &str) -> bool {
 
 fn parse_number(digits: &str) -> Result<Key, String> {
     if !is_digits(digits) {
-        return Err(format!("`{digits}` is not a number: write digits only"));
+        return Err(format!("`{}` is not a number: write digits only", excerpt(digits)));
     }
-    digits.parse().map(Key).map_err(|_| format!("`{digits}` does not fit 64 bits: the largest key is {}", u64::MAX))
+    digits
+        .parse()
+        .map(Key)
+        .map_err(|_| format!("`{}` does not fit 64 bits: the largest key is {}", excerpt(digits), u64::MAX))
 }
 
 /// Returns whether this text parses as a name, so that the number that it packs into needs a prefix.

@@ -45,12 +45,16 @@ pub fn parse_timestamp(text: &str) -> Result<i128, String> {
     if input.0.is_empty() {
         return Ok(midnight);
     }
-    let time = input.time_of_day().ok_or(TIMESTAMP_FORM)?;
+    let (time, is_leap_second) = input.time_of_day().ok_or(TIMESTAMP_FORM)?;
     if input.0.is_empty() {
         return Err("the time zone is missing: append Z for UTC, or an offset such as +01:00".into());
     }
     let offset = input.offset().filter(|_| input.0.is_empty()).ok_or(TIMESTAMP_FORM)?;
-    Ok(midnight + time - i128::from(offset))
+    let micros = midnight + time - i128::from(offset);
+    if is_leap_second && micros.rem_euclid(DAY.into()) >= SECOND.into() {
+        return Err("this time does not exist: only the last minute of a day in UTC can have a second 60".into());
+    }
+    Ok(micros)
 }
 
 /// Parses numbers with units, or a duration of ISO 8601.
@@ -121,23 +125,26 @@ impl<'a> Input<'a> {
         Some((year, month, self.number(2, 99)?))
     }
 
-    fn time_of_day(&mut self) -> Option<i128> {
+    /// Also returns whether the time is a leap second.
+    fn time_of_day(&mut self) -> Option<(i128, bool)> {
         if !["T", "t", " "].iter().any(|separator| self.take(separator)) {
             return None;
         }
         let hour = self.number(2, 23)?;
         self.expect(":")?;
         let mut time = i128::from(hour * HOUR + self.number(2, 59)? * MINUTE);
+        let mut second = 0;
         if self.take(":") {
             // A leap second counts as the first second of the next minute.
-            time += i128::from(self.number(2, 60)? * SECOND);
+            second = self.number(2, 60)?;
+            time += i128::from(second * SECOND);
             let (numerator, denominator) = self.fraction()?;
             time += numerator * i128::from(SECOND) / denominator;
         }
-        Some(time)
+        Some((time, second == 60))
     }
 
-    /// Takes `Z`, `UTC`, `+01`, `+0100` or `+01:00`.
+    /// Takes `Z`, `UTC`, `+01`, `+0100` or `+01:00`. Offsets from before standard time have seconds: `+00:53:28`.
     fn offset(&mut self) -> Option<i64> {
         self.take(" ");
         if ["Z", "z", "UTC"].iter().any(|zone| self.take(zone)) {
@@ -145,7 +152,8 @@ impl<'a> Input<'a> {
         }
         let (sign, hours) = (self.sign()?, self.number(2, 23)?);
         let minutes = if self.take(":") || !self.0.is_empty() { self.number(2, 59)? } else { 0 };
-        Some(sign * (hours * HOUR + minutes * MINUTE))
+        let seconds = if self.take(":") { self.number(2, 59)? } else { 0 };
+        Some(sign * (hours * HOUR + minutes * MINUTE + seconds * SECOND))
     }
 
     /// Adds up all remaining numbers, each of which has one of these units.
@@ -209,9 +217,11 @@ mod tests {
             "2026-11-25 13:00:00+01",
             "2026-11-25T17:30:00.000000999+05:30",
             "2026-11-24 23:00:00 -1300",
+            "2026-11-25 12:53:28+00:53:28",
         ] {
             assert_eq!(text.parse(), Ok(Timestamp::from_secs(1_795_608_000)), "{text}");
         }
+        assert_eq!("2017-01-01T00:59:60+01".parse(), Ok(Timestamp::from_secs(1_483_228_800)));
         assert_eq!("1970-01-02".parse(), Ok(Timestamp::from_secs(86_400)));
         for text in ["5400s", "1.5h", "1h30m", "1h 30 min", "PT1H30M", "P0DT5400S", "5400000ms", "0.0625d"] {
             assert_eq!(text.parse(), Ok(Duration::from_mins(90)), "{text}");
@@ -224,6 +234,7 @@ mod tests {
             (Kind::Timestamp, "2026-11-25 12:00:00", "time zone is missing"),
             (Kind::Timestamp, "2026-02-29", "does not exist"),
             (Kind::Timestamp, "2026-25-11", "does not exist"),
+            (Kind::Timestamp, "2026-11-25T12:30:60Z", "does not exist"),
             (Kind::Timestamp, "11/25/2026", "write a timestamp like"),
             (Kind::Timestamp, "2026-11-25T24:00Z", "write a timestamp like"),
             (Kind::Timestamp, "+999999-01-01", "at most"),
