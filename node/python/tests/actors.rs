@@ -378,3 +378,27 @@ pub mod seat {
         ctx.reply(Reply::Taken { key: ctx.key(), times: state.times });
     }
 }
+
+/// A row of a database.
+#[ringhold::actor]
+pub mod db_row {
+    pub struct State {
+        pub cents: Option<i64>,
+        pub rate: Option<f64>,
+        pub active: Option<bool>,
+        pub note: Option<Text<24>>,
+        pub seen: Option<Timestamp>,
+        pub born: Option<Timestamp>,
+        pub idle: Option<Duration>,
+    }
+
+    pub enum Message {
+        Close,
+    }
+
+    pub fn handle(state: &mut State, message: Message, _ctx: &mut Context) {
+        match message {
+            Message::Close => state.active = Some(false),
+        }
+    }
+}

@@ -51,8 +51,8 @@ pub fn types(globals: &Globals, name: Option<&str>, registry: &Registry, output:
     })
 }
 
-pub fn tell(globals: &Globals, args: &MessageArgs, output: Output) -> Result<u8, Failure> {
-    send(globals, args, async |admin, types, (to, key), payload| {
+pub fn tell(globals: &Globals, args: &MessageArgs, tenant: Option<&str>, output: Output) -> Result<u8, Failure> {
+    send(globals, args, tenant, async |admin, types, (to, key), payload| {
         let told = async {
             admin.client().tell_raw(to, payload).await?;
             admin.client().flush().await
@@ -69,7 +69,7 @@ pub fn tell(globals: &Globals, args: &MessageArgs, output: Output) -> Result<u8,
 }
 
 pub fn ask(globals: &Globals, args: &MessageArgs, output: Output) -> Result<u8, Failure> {
-    send(globals, args, async |admin, types, (to, _), payload| {
+    send(globals, args, None, async |admin, types, (to, _), payload| {
         let reply = admin.client().ask_raw(to, payload, admin.time_left()).await.map_err(|error| match error {
             AskError::Deadline { .. } => AskError::Deadline { actor: args.actor.to_string(), waited: admin.timeout() },
             error => with_name(error, args.actor.to_string()),
@@ -86,6 +86,7 @@ pub fn ask(globals: &Globals, args: &MessageArgs, output: Output) -> Result<u8, 
 fn send(
     globals: &Globals,
     args: &MessageArgs,
+    tenant: Option<&str>,
     deliver: impl AsyncFnOnce(&Admin, &[ActorType], (ActorId, FullKey), &[u8]) -> Result<u8, Failure>,
 ) -> Result<u8, Failure> {
     // Invalid JSON is reported even if no node answers. Only the node knows the type of the key.
@@ -97,8 +98,7 @@ fn send(
         let payload = encode(found, &key, &message, &type_names(&types), admin.client().welcome().payload_bytes_max)?;
         deliver(admin, &types, (ActorId::new(found.type_id, key.key), key), &payload).await
     };
-    // A node that is full or sheds load refuses messages, so connect as an ordinary client.
-    connect::run_with(globals, |options| options.admin = false, work)
+    connect::run_with(globals, |options| connect::as_sender(options, tenant), work)
 }
 
 pub fn inspect(

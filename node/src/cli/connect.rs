@@ -32,7 +32,7 @@ pub fn run<T>(globals: &Globals, work: impl AsyncFnOnce(&Admin) -> Result<T, Fai
 /// Like [`run`], with adjusted options.
 pub fn run_with<T>(
     globals: &Globals,
-    adjust: fn(&mut Options),
+    adjust: impl FnOnce(&mut Options),
     work: impl AsyncFnOnce(&Admin) -> Result<T, Failure>,
 ) -> Result<T, Failure> {
     run_or(globals, adjust, work, |error| Err(error.into()))
@@ -41,7 +41,7 @@ pub fn run_with<T>(
 /// Like [`run_with`], for commands that treat a failure to connect as an answer.
 pub fn run_or<T>(
     globals: &Globals,
-    adjust: fn(&mut Options),
+    adjust: impl FnOnce(&mut Options),
     work: impl AsyncFnOnce(&Admin) -> Result<T, Failure>,
     not_connected: impl FnOnce(Error) -> Result<T, Failure>,
 ) -> Result<T, Failure> {
@@ -66,6 +66,15 @@ pub fn run_or<T>(
     // Closing spares the node a timeout. A failure no longer matters to the command.
     let _ = runtime.block_on(async { timeout(CLOSE_TIMEOUT, client.close()).await });
     result
+}
+
+/// Adjusts the options for sending messages to the actors of this tenant, or of the user's own.
+pub fn as_sender(options: &mut Options, tenant: Option<&str>) {
+    // A node that is full or sheds load refuses messages, so connect as an ordinary client.
+    options.admin = false;
+    if let Some(tenant) = tenant {
+        options.act_for(tenant);
+    }
 }
 
 /// Creates the single-threaded runtime of a command.

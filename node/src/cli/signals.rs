@@ -9,7 +9,7 @@ use super::exit::{self, Failure};
 
 /// Signals within this time of a request to stop are the same request. `timeout`, shells and service managers send one to a
 /// process and then to its whole group.
-const SAME_REQUEST: Duration = Duration::from_millis(500);
+pub const SAME_REQUEST: Duration = Duration::from_millis(500);
 
 /// The signals that a node has received.
 pub struct Signals {

@@ -74,6 +74,9 @@ pub const FLAG_PACKED: u8 = 16;
 ///
 /// [`Kind::Trace`]: ringhold_actor::message::Kind::Trace
 pub const PACKED_SINCE: u16 = 7;
+/// The protocol version from which on a node reports each tell of a client that becomes a dead letter. The report travels among the
+/// answers: it has the kind `DeadLetter`, the tell's number, the reason and no payload. It may be repeated on a later session.
+pub const REFUSALS_SINCE: u16 = 9;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct FrameHeader {

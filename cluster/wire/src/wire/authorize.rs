@@ -75,18 +75,7 @@ impl Request {
             _ => &None,
         };
         let Some(named) = named.as_ref().filter(|named| **named != client.grant.tenant) else { return Ok(own) };
-        OTHER_TENANTS.allows(client)?;
-        if own != Tenant::DEFAULT {
-            return Err(denied(format!("{ONLY_TENANT}{DEFAULT_TENANT}` may name actors of another tenant")));
-        }
-        match tenants.tenant(named).map_err(|why| Failed::new(Code::NotFound, why))? {
-            // A cluster without tenants maps every certificate to the default tenant, but an explicit name is a mistake.
-            Tenant::DEFAULT if named != DEFAULT_TENANT => Err(Failed::new(
-                Code::NotFound,
-                format!("there is no tenant `{named}`: the clients of this cluster share all actors"),
-            )),
-            tenant => Ok(tenant),
-        }
+        other_tenant(client, own, named, tenants)
     }
 
     /// Returns the fields that select the actors of a request that tenants may make: the type, and the tenant's number.
@@ -100,6 +89,22 @@ impl Request {
             Request::Recent(request) => (None, Some(&mut request.tenant)),
             _ => (None, None),
         }
+    }
+}
+
+/// Returns the tenant with this name, if a client of the tenant `own` may reach its actors.
+pub fn other_tenant(client: &Principal, own: Tenant, named: &str, tenants: &impl Tenants) -> Result<Tenant, Failed> {
+    OTHER_TENANTS.allows(client)?;
+    if own != Tenant::DEFAULT {
+        return Err(denied(format!("{ONLY_TENANT}{DEFAULT_TENANT}` may name actors of another tenant")));
+    }
+    match tenants.tenant(named).map_err(|why| Failed::new(Code::NotFound, why))? {
+        // A cluster without tenants maps every certificate to the default tenant, but an explicit name is a mistake.
+        Tenant::DEFAULT if named != DEFAULT_TENANT => Err(Failed::new(
+            Code::NotFound,
+            format!("there is no tenant `{named}`: the clients of this cluster share all actors"),
+        )),
+        tenant => Ok(tenant),
     }
 }
 

@@ -118,7 +118,22 @@ impl TypeLayout {
     pub fn of(schema: &Schema) -> TypeLayout {
         TypeLayout { name: schema.name.clone(), layout_hash: schema.layout_hash() }
     }
+
+    /// Creates the entry of [`Hello::types`] with which an operator connects as a client of another tenant. Every release must be
+    /// able to decode a hello, so it cannot get another field.
+    pub fn for_tenant(name: &str) -> TypeLayout {
+        TypeLayout { name: format!("{TENANT_PREFIX}{name}"), layout_hash: 0 }
+    }
+
+    /// Returns the name that was given to [`TypeLayout::for_tenant`].
+    pub fn tenant(&self) -> Option<&str> {
+        self.name.strip_prefix(TENANT_PREFIX).filter(|_| self.layout_hash == 0)
+    }
 }
+
+const TENANT_PREFIX: &str = "tenant ";
+/// The first protocol version with [`TypeLayout::for_tenant`].
+pub const TENANT_SINCE: u16 = 9;
 
 /// The answer to a hello.
 // There is only one for each connection, and it is short-lived.

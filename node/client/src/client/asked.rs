@@ -40,7 +40,7 @@ impl Asked {
         let shared = client.shared();
         let answer = poll_fn(|cx| {
             shared.asks.lock().poll(ticket, cx, |header, payload| match header.kind() {
-                Some(Kind::Reply) => decode(payload),
+                Some(Kind::Reply | Kind::Inspected) => decode(payload),
                 _ => Err(not_handled(header, payload, name())),
             })
         });

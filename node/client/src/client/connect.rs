@@ -295,8 +295,10 @@ async fn greet(
     connection: &Connection,
 ) -> Result<((SendStream, RecvStream), Greeting), ControlError> {
     let (mut send, mut recv) = open(connection, Preamble::new(StreamKind::Control)).await?;
+    // An older node would deliver the messages to the certificate's tenant, so it must refuse this client.
+    let names_tenant = options.types.iter().any(|entry| entry.tenant().is_some());
     let hello = Hello {
-        version_min: VERSION_MIN,
+        version_min: if names_tenant { wire::TENANT_SINCE } else { VERSION_MIN },
         version_max: VERSION,
         client: options.name.clone(),
         cluster: options.cluster.clone(),

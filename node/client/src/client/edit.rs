@@ -104,7 +104,7 @@ impl Client {
             return Err(EditError { done: Edited::default(), cause: TableError::Query(why) });
         }
         let mut editor = Editor::new(self, schema, tenant.map(Into::into), limit);
-        let deleted = editor.carry_out(EditStep::Delete { filter: filter.map(Into::into) }, &[]).await;
+        let deleted = editor.carry_out(EditStep::Delete { filter: filter.map(Into::into) }, &Pieces::default()).await;
         deleted.map(|()| editor.done).map_err(|cause| editor.error(cause))
     }
 
@@ -119,7 +119,7 @@ impl Client {
             state_bytes: schema.state.size(),
             rows_max: None,
             rows: 0,
-            bytes: Vec::new(),
+            bytes: Pieces::default(),
             failed: None,
         }
     }
@@ -138,7 +138,7 @@ pub struct Import {
     /// How many rows the node takes in this batch, once it has been asked.
     rows_max: Option<u64>,
     rows: u64,
-    bytes: Vec<u8>,
+    bytes: Pieces,
     /// Why a row or a batch was not imported. All later calls fail too, so that the import cannot appear complete.
     failed: Option<Error>,
 }
@@ -154,6 +154,12 @@ impl Import {
             self.failed = self.try_push(row).await.err();
         }
         self.failed.clone().map_or(Ok(()), |cause| Err(self.editor.error(cause)))
+    }
+
+    /// Returns the number of pushed rows whose batch has not been imported completely.
+    #[doc(hidden)]
+    pub fn pending(&self) -> u64 {
+        self.rows
     }
 
     /// Imports the remaining rows. Once this has returned, all rows are durable.
@@ -184,7 +190,7 @@ impl Import {
             None => *self.rows_max.insert(self.editor.rows_max().await?),
         };
         for part in [&key.0.to_le_bytes()[..], &handled.to_le_bytes(), &faults.to_le_bytes(), state] {
-            self.bytes.extend_from_slice(part);
+            self.bytes.extend(part);
         }
         self.rows += 1;
         if self.rows >= rows_max { self.import_batch().await } else { Ok(()) }
@@ -195,9 +201,38 @@ impl Import {
         self.editor.client.shared().options.network.random(&mut batch);
         let (batch, existing, source) = (u64::from_le_bytes(batch), self.existing, self.source.clone());
         self.editor.carry_out(EditStep::Import { batch, existing, source }, &self.bytes).await?;
-        self.bytes.clear();
+        self.bytes = Pieces::default();
         (self.rows, self.rows_max) = (0, None);
         Ok(())
+    }
+}
+
+/// The rows of a batch, in the pieces in which they are sent. They are kept for a retry, and compressed because states are mostly
+/// padding. Smaller batches would save memory too, but each batch makes a device rewrite all of its actors.
+#[derive(Default)]
+struct Pieces {
+    compressed: Vec<Box<[u8]>>,
+    last: Vec<u8>,
+}
+
+impl Pieces {
+    fn extend(&mut self, mut bytes: &[u8]) {
+        while let Some((fitting, rest)) = bytes.split_at_checked(IMPORT_PIECE_BYTES - self.last.len()) {
+            self.last.extend_from_slice(fitting);
+            self.compressed.push(lz4_flex::block::compress(&self.last).as_slice().into());
+            self.last.clear();
+            bytes = rest;
+        }
+        self.last.extend_from_slice(bytes);
+    }
+
+    fn len(&self) -> usize {
+        self.compressed.len() * IMPORT_PIECE_BYTES + self.last.len()
+    }
+
+    fn piece(&self, index: usize) -> Vec<u8> {
+        let Some(piece) = self.compressed.get(index) else { return self.last.clone() };
+        lz4_flex::block::decompress(piece, IMPORT_PIECE_BYTES).expect("`extend` has compressed it")
     }
 }
 
@@ -237,14 +272,14 @@ impl Editor {
 
     /// Asks how many rows the next batch may have.
     async fn rows_max(&self) -> Result<u64, Error> {
-        match self.until_answered(EditStep::Check, &[]).await? {
+        match self.until_answered(EditStep::Check, &Pieces::default()).await? {
             EditResponse::Checked { rows_max } => Ok(rows_max),
             _ => Err(unexpected()),
         }
     }
 
     /// Deletes actors, or imports a batch of these rows.
-    async fn carry_out(&mut self, step: EditStep, rows: &[u8]) -> Result<(), Error> {
+    async fn carry_out(&mut self, step: EditStep, rows: &Pieces) -> Result<(), Error> {
         let EditResponse::Ended(EditOutcome { edited, failure, .. }) = self.until_answered(step, rows).await? else {
             return Err(unexpected());
         };
@@ -253,7 +288,7 @@ impl Editor {
     }
 
     /// Repeats a step until a node has answered it, or the limit has passed since the first setback.
-    async fn until_answered(&self, step: EditStep, rows: &[u8]) -> Result<EditResponse, Error> {
+    async fn until_answered(&self, step: EditStep, rows: &Pieces) -> Result<EditResponse, Error> {
         let mut since = None;
         loop {
             match self.attempt(step.clone(), rows).await {
@@ -266,7 +301,7 @@ impl Editor {
         }
     }
 
-    async fn attempt(&self, step: EditStep, rows: &[u8]) -> Result<EditResponse, AttemptError> {
+    async fn attempt(&self, step: EditStep, rows: &Pieces) -> Result<EditResponse, AttemptError> {
         if let EditStep::Import { batch, .. } = step {
             self.stage(batch, rows).await?;
         }
@@ -291,14 +326,19 @@ impl Editor {
         }
     }
 
-    async fn stage(&self, batch: u64, rows: &[u8]) -> Result<(), AttemptError> {
+    async fn stage(&self, batch: u64, rows: &Pieces) -> Result<(), AttemptError> {
         let mut in_flight = JoinSet::new();
-        let mut pieces = (0..).zip(rows.chunks(IMPORT_PIECE_BYTES));
+        let mut pieces = 0..rows.len().div_ceil(IMPORT_PIECE_BYTES);
         // The first piece begins the batch, so it goes alone.
         let mut window = 1;
         loop {
-            for (number, piece) in pieces.by_ref().take(window - in_flight.len()) {
-                let step = EditStep::Stage { batch, batch_bytes: rows.len() as u64, number, bytes: piece.into() };
+            for index in pieces.by_ref().take(window - in_flight.len()) {
+                let step = EditStep::Stage {
+                    batch,
+                    batch_bytes: rows.len() as u64,
+                    number: index as _,
+                    bytes: rows.piece(index),
+                };
                 in_flight.spawn(self.send(step));
             }
             let Some(staged) = in_flight.join_next().await else { return Ok(()) };

@@ -33,6 +33,8 @@ mod asks;
 mod batch;
 mod connect;
 #[doc(hidden)]
+pub mod delivery;
+#[doc(hidden)]
 pub mod dynamic;
 mod edit;
 mod error;
@@ -180,6 +182,14 @@ impl Options {
     pub fn with<A: Actor>(mut self) -> Options {
         self.types.push(TypeLayout::of(&A::schema()));
         self
+    }
+
+    /// Connects as a client of this tenant. Another tenant than the certificate's requires the role `operate`.
+    #[doc(hidden)]
+    pub fn act_for(&mut self, tenant: &str) {
+        if self.identity.principal().is_none_or(|principal| principal.grant.tenant != tenant) {
+            self.types.push(TypeLayout::for_tenant(tenant));
+        }
     }
 }
 

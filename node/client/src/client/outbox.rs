@@ -12,6 +12,7 @@ use ringhold_wire::trace::TRACE_BYTES;
 use ringhold_wire::wire::{self, Denied, Failed, Owners, Welcome};
 
 use super::asks::Asks;
+use super::delivery::Refusals;
 use super::link::Link;
 use super::routes::{LinkMessages, RouteChange, Routes, Unsent, deal_out};
 use super::traces::CallerTrace;
@@ -35,6 +36,8 @@ pub(super) struct Outbox {
     pub failed: Option<Error>,
     /// The error to report while no link is connected and only nodes of a replaced cluster answer.
     pub replaced: Option<Error>,
+    /// The refused tells of the latest [delivery](super::delivery).
+    pub refusals: Option<Refusals>,
 }
 
 /// A link as seen by senders.
@@ -121,7 +124,7 @@ impl Outbox {
         self.pushed = number;
         let unsent = &mut self.links[index].unsent;
         unsent.frames.push_packed(&ClientMessage { number, heard, to, len: size as u16, kind }, write);
-        if kind == Kind::Ask {
+        if kind != Kind::Tell {
             unsent.last_ask = number;
         } else {
             unsent.tells += 1;
@@ -171,6 +174,7 @@ impl Outbox {
             gathered: u64::MAX,
             failed: None,
             replaced: None,
+            refusals: None,
         }
     }
 
@@ -273,6 +277,15 @@ impl Outbox {
     pub fn unconfirmed(&self, number: u64) -> impl Iterator<Item = usize> {
         let unconfirmed = move |out: &&Out| out.link.retained.lock().confirmed() < out.unsent.last_tell.min(number);
         self.links.iter().filter(unconfirmed).map(|out| out.link.index)
+    }
+
+    /// Returns the links with messages that may not be durable, each with the number of the first.
+    pub fn uncovered(&self) -> impl Iterator<Item = (usize, u64)> {
+        self.links.iter().filter_map(|Out { link, unsent, .. }| {
+            let retained = link.retained.lock();
+            let written = (!retained.is_empty()).then(|| retained.first());
+            Some((link.index, written.or((!unsent.frames.is_empty()).then_some(unsent.first))?))
+        })
     }
 
     /// Returns the error for a link that has made no progress for this long.

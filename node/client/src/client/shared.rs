@@ -15,7 +15,7 @@ use super::Options;
 use super::asks::{Asks as AskTable, Ticket};
 use super::error::Error;
 use super::outbox::Outbox;
-use super::traces::said;
+use super::traces::{CallerTrace, said};
 
 /// The state that a client's handles and tasks share. Locks are taken in the order of the fields.
 pub(super) struct Shared {
@@ -36,6 +36,10 @@ pub(super) struct Shared {
     /// Wakes tasks that wait for a link, a confirmation or the end of the client.
     pub changed: Notify,
     pub unconfirmed_lost: AtomicU64,
+    /// The first message that was dropped before it was known to be durable; [`u64::MAX`] if there is none.
+    pub first_abandoned: AtomicU64,
+    /// A caller waits until the retained messages are durable, so the nodes are asked for checkpoints.
+    pub hurries: AtomicBool,
     /// The latest timestamp of any answer. Every message carries it, so that this client's effects are stamped later
     /// than the answers that it has seen.
     pub heard: AtomicU64,
@@ -97,6 +101,19 @@ impl Shared {
     }
 
     pub(super) fn try_ask(&self, to: ActorId, size: usize, write: impl Fn(&mut [u8])) -> Result<Option<Ticket>, Error> {
+        self.try_ask_as(Kind::Ask, to, size, write)
+    }
+
+    /// Pushes a message of a kind that is answered. Returns `None` if there is no room.
+    #[inline(always)]
+    pub(super) fn try_ask_as(
+        &self,
+        kind: Kind,
+        to: ActorId,
+        size: usize,
+        write: impl Fn(&mut [u8]),
+    ) -> Result<Option<Ticket>, Error> {
+        let said = if kind == Kind::Ask { said() } else { CallerTrace::Nothing };
         let (ticket, link) = {
             let mut outbox = self.outbox.lock();
             outbox.check(to, size)?;
@@ -107,7 +124,7 @@ impl Shared {
             if !outbox.has_room(index, to, size) || !asks.has_room(asks_max) {
                 return Ok(None);
             }
-            let wakes = outbox.push(index, (to, size), Kind::Ask, Hlc(self.heard.load(Relaxed)), said(), write);
+            let wakes = outbox.push(index, (to, size), kind, Hlc(self.heard.load(Relaxed)), said, write);
             let ticket = asks.begin(asks_max, outbox.pushed, shard).expect("there was room just now");
             (ticket, wakes.then(|| outbox.links[index].link.clone()))
         };

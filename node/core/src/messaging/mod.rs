@@ -182,6 +182,9 @@ impl Router {
             append(&mut answers, &answer, &[]);
         }
         self.deliver(&answers);
+        for letter in letters.iter().filter(|letter| letter.header.from().is_client()) {
+            self.sessions.report_refusal(&letter.header, letter.reason);
+        }
         self.letters.append(device, letters);
     }
 

@@ -2,6 +2,7 @@
 
 mod clock;
 mod open_asks;
+mod refusals;
 mod table;
 mod timed_ask;
 mod traces;
@@ -21,7 +22,7 @@ use ringhold_kernels::hlc::Hlc;
 use ringhold_kernels::message::{Header, Kind, Reason};
 use ringhold_kernels::tenant::Tenant;
 use ringhold_wire::counters::{Counters, bump};
-use ringhold_wire::frame::{FrameBuffer, session_and_number, whole_number};
+use ringhold_wire::frame::{FrameBuffer, REFUSALS_SINCE, session_and_number, whole_number};
 use ringhold_wire::tls::Principal;
 use ringhold_wire::wire::{ANSWER_BYTES_MAX, Close, Hello, SessionStatus, Welcome};
 use tokio::sync::Notify;
@@ -111,6 +112,8 @@ pub struct Session {
 #[derive(Default)]
 struct Outgoing {
     frames: FrameBuffer,
+    /// How many messages in the frames are reports of refused tells, and not answers.
+    reports: u64,
     open: OpenAsks,
     closed: bool,
 }
@@ -405,6 +408,15 @@ impl Session {
         }
     }
 
+    fn report_refusal(&self, report: &Header) {
+        let mut outgoing = self.outgoing.lock();
+        if self.version >= REFUSALS_SINCE && !outgoing.closed {
+            outgoing.frames.push(report, &[]);
+            outgoing.reports += 1;
+            self.writer.notify_one();
+        }
+    }
+
     /// Adds an explanation to a device's over-quota refusal, which carries only the reason code, and sends it to the
     /// client.
     #[cold]
@@ -445,7 +457,9 @@ impl Session {
 
     /// Swaps the buffer of outgoing frames for an empty one.
     pub(crate) fn swap_outgoing(&self, buffer: &mut FrameBuffer) {
-        std::mem::swap(&mut self.outgoing.lock().frames, buffer);
+        let mut outgoing = self.outgoing.lock();
+        std::mem::swap(&mut outgoing.frames, buffer);
+        outgoing.reports = 0;
     }
 
     pub(crate) fn no_ask_waits(&self) -> bool {
@@ -488,7 +502,7 @@ impl Session {
         let dropped = {
             let mut outgoing = self.outgoing.lock();
             outgoing.closed = true;
-            std::mem::take(&mut outgoing.frames).messages()
+            std::mem::take(&mut outgoing.frames).messages() - std::mem::take(&mut outgoing.reports)
         };
         self.counters.answers_dropped.fetch_add(dropped, Relaxed);
         self.asks_waiting.load(SeqCst).max(0) as u64

@@ -3,11 +3,12 @@
 use quinn::{Connection, SendStream};
 use ringhold_kernels::tenant::Tenant;
 use ringhold_wire::counters::{Counters, bump};
-use ringhold_wire::tls::{self, JOIN_NAME, Principal};
+use ringhold_wire::tls::{self, Grant, JOIN_NAME, Permission, Principal};
 use ringhold_wire::wire::{self, Close, Greeting, Hello, LayoutMismatch, Refused, VERSION, VERSION_MIN, Welcome};
 use tokio::time::timeout;
 
 use super::{Services, Shared};
+use crate::messaging::catalog::Catalog;
 use crate::messaging::clients::{Arrival, Named, NumberTaken};
 use crate::messaging::session::REVOKED;
 
@@ -28,10 +29,20 @@ fn not_accepted(hello: &Hello, why: String) -> Refused {
     }
 }
 
+/// Returns the client's tenant. If the hello names another one, the session has the rights of an ordinary client of that tenant.
+fn enter_tenant(hello: &Hello, principal: &mut Principal, catalog: &Catalog) -> Result<Tenant, String> {
+    let own = catalog.tenant(&principal.grant.tenant)?;
+    let Some(named) = hello.types.iter().find_map(|entry| entry.tenant()) else { return Ok(own) };
+    tls::check_tenant(named)?;
+    let tenant = wire::other_tenant(principal, own, named, catalog).map_err(|refused| refused.text)?;
+    principal.grant = Grant { tenant: named.into(), role: Permission::Use };
+    Ok(tenant)
+}
+
 /// Checks a hello against this node's versions, actor types and limits, and admits or refuses the client.
 pub(super) fn admit_client(
     hello: &Hello,
-    principal: &Principal,
+    principal: &mut Principal,
     shared: &Shared,
 ) -> Result<(Welcome, Arrival, Tenant), Refused> {
     let counters = &shared.counters;
@@ -51,7 +62,7 @@ pub(super) fn admit_client(
     let former = catalog.former_types(&hello.types);
     let mut mismatches = Vec::new();
     let mut unknown_types = Vec::new();
-    for t in &hello.types {
+    for t in hello.types.iter().filter(|entry| entry.tenant().is_none()) {
         match node_hash(&t.name) {
             None => unknown_types.push(t.name.clone()),
             Some(node) if node != t.layout_hash && !former.has(&t.name) => {
@@ -64,7 +75,7 @@ pub(super) fn admit_client(
         bump(&counters.refused_layout);
         return Err(Refused::Layout(mismatches));
     }
-    let tenant = catalog.tenant(&principal.grant.tenant);
+    let tenant = enter_tenant(hello, principal, catalog);
     // A client that knows another cluster by this address learns of this one, whatever number the node had there.
     let is_of_this_cluster = hello.lane.before.as_ref().is_none_or(|before| before.home == home.id);
     let refused = if ingress.is_revoked(&principal.serial) {

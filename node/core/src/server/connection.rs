@@ -188,7 +188,7 @@ async fn client(
     shared: &Arc<Shared>,
 ) -> Option<Greeted> {
     let counters = &shared.counters;
-    let principal = match principal(connection, &hello) {
+    let mut principal = match principal(connection, &hello) {
         Ok(principal) => principal,
         Err(refused) => {
             bump(&counters.refused_hello);
@@ -204,7 +204,7 @@ async fn client(
     let admitted = match opened {
         true => {
             let _one = shared.arriving.lock();
-            admit_client(&hello, &principal, shared).map(|(mut welcome, arrival, tenant)| {
+            admit_client(&hello, &mut principal, shared).map(|(mut welcome, arrival, tenant)| {
                 let from = (connection.remote_address(), principal, tenant);
                 let session = begin_session(&welcome, arrival, &hello, from, shared);
                 // Read again: devices of shards that arrive from here on know that the client already had this connection.
@@ -281,6 +281,9 @@ fn begin_session(
     if arrival.resumed == Resumed::Known {
         session.expect_answers(hello.lane.waiting.len() as u32);
         ledger.attach(&session, hello.lane.first, &mut hello.lane.waiting());
+    }
+    if hello.lane.before.as_ref().is_some_and(|before| before.home == welcome.home) {
+        shared.sessions.repeat_refusals(&session);
     }
     session
 }

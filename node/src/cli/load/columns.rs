@@ -5,12 +5,13 @@ use ringhold_kernels::json::TypeNames;
 use ringhold_kernels::schema::{Field, Schema, Shape, Type};
 use ringhold_kernels::suggest::{self, excerpt};
 
-use super::args::FileArgs;
+use super::args::{FileArgs, KeyFormat};
+use super::table::is_numeric;
 
 /// The columns that tables have beside the fields.
 const OWN_COLUMNS: [&str; 5] = ["_key", "_name", "_handled", "_faults", "_shard"];
 /// How many columns an error lists.
-const LISTED_MAX: usize = 20;
+pub const LISTED_MAX: usize = 20;
 
 /// The value that each row becomes.
 pub struct Target {
@@ -33,6 +34,13 @@ pub struct Binding {
     /// The fields of a state that have no column, except for optional ones.
     pub missing: Vec<String>,
     pub unused: Vec<String>,
+}
+
+impl Binding {
+    /// Returns whether the keys are as `actor list` prints them, so that nothing needs to be inferred.
+    pub fn has_listed_keys(&self) -> bool {
+        matches!(self.columns[self.key].as_str(), "_key" | "_name")
+    }
 }
 
 pub struct Bound {
@@ -66,12 +74,16 @@ impl Target {
 
     /// Checks the arguments against the fields.
     pub fn check(&self, args: &FileArgs) -> Result<(), String> {
-        let names = || self.fields.iter().map(|field| field.name.as_str());
+        let paths = paths(&self.fields);
+        let names = || paths.iter().map(String::as_str);
         if let Some((field, _)) = args.renamed.iter().find(|(field, _)| !names().any(|name| name == field)) {
             return Err(format!("--column: there is no field `{field}`; {}", suggest::hint(field, names())));
         }
         if self.key_type.is_stored() && args.key_column.as_deref() == Some("_key") {
             return Err("--key: the column `_key` has only the hashes of this type's keys: use `_name`".into());
+        }
+        if args.key_format == Some(KeyFormat::Hash) && self.key_type != KeyType::Untyped {
+            return Err(format!("--key-format hash: this type declares its keys as `{}`", self.key_type));
         }
         Ok(())
     }
@@ -79,7 +91,8 @@ impl Target {
     /// Counts the wanted names among these columns.
     pub fn matches(&self, columns: &[String], args: &FileArgs) -> usize {
         let columns: Vec<String> = columns.iter().map(|column| folded(column)).collect();
-        let fields = self.fields.iter().map(|field| renamed(args, &field.name).unwrap_or(&field.name));
+        let paths = paths(&self.fields);
+        let fields = paths.iter().map(|path| renamed(args, path).unwrap_or(path));
         self.key_columns(args).into_iter().chain(fields).filter(|name| columns.contains(&folded(name))).count()
     }
 
@@ -105,14 +118,12 @@ impl Target {
         let wanted = self.key_columns(args);
         let Some(key) = wanted.iter().find_map(|name| header.find(name).transpose()).transpose()? else {
             let (name, listed) = (wanted[0], header.listed());
-            return Err(format!("there is no column `{name}` for the keys: name one with --key. {listed}"));
+            let is_row = columns.iter().any(|column| is_numeric(column));
+            let or_header = if is_row { ". If the file has no header, add --header" } else { "" };
+            return Err(format!("there is no column `{name}` for the keys: name one with --key. {listed}{or_header}"));
         };
         for field in &self.fields {
-            let column = renamed(args, &field.name);
-            header.bind(column.unwrap_or(&field.name), field, 0)?;
-            if let Some(column) = column.filter(|column| header.absent.iter().any(|(name, _)| name == column)) {
-                return Err(format!("there is no column `{column}`, which --column names. {}", header.listed()));
-            }
+            header.bind(&field.name, &field.name, field, 0, args)?;
         }
         let (handled, faults) = (header.find("_handled")?, header.find("_faults")?);
         let unused = header.unused();
@@ -135,6 +146,18 @@ impl Target {
         }
         Ok(Binding { columns: columns.to_vec(), key, fields: header.bound, handled, faults, missing, unused })
     }
+}
+
+/// Lists these fields and the fields of their structs, such as `limits` and `limits.daily`.
+fn paths(fields: &[Field]) -> Vec<String> {
+    let mut all = Vec::new();
+    for field in fields {
+        all.push(field.name.clone());
+        if let Shape::Struct(of) = field.ty.shape() {
+            all.extend(paths(&of.fields).iter().map(|path| format!("{}.{path}", field.name)));
+        }
+    }
+    all
 }
 
 fn renamed<'a>(args: &'a FileArgs, field: &str) -> Option<&'a str> {
@@ -172,19 +195,26 @@ impl Finder<'_> {
         }
     }
 
-    /// Binds a field to its column, or the fields of a struct to columns such as `limits.daily`.
-    fn bind(&mut self, name: &str, field: &Field, base: usize) -> Result<(), String> {
-        let (offset, prefix) = (base + field.offset as usize, format!("{}.", name.to_lowercase()));
-        match (self.find(name)?, field.ty.shape()) {
+    /// Binds the field at `path` to its column, or the fields of a struct to columns such as `limits.daily`. `name` is the column's
+    /// name, unless `--column` gives another.
+    fn bind(&mut self, path: &str, name: &str, field: &Field, base: usize, args: &FileArgs) -> Result<(), String> {
+        let (offset, name) = (base + field.offset as usize, renamed(args, path).unwrap_or(name));
+        let is_below = |part: &str, whole: &str| part.to_lowercase().starts_with(&format!("{}.", whole.to_lowercase()));
+        let has_renamed_part = args.renamed.iter().any(|(part, _)| is_below(part, path));
+        let column = if has_renamed_part { None } else { self.find(name)? };
+        match (column, field.ty.shape()) {
             (Some(column), _) => self.bound.push(Bound { column, offset, ty: field.ty.clone() }),
             (None, Shape::Struct(of))
-                if self.columns.iter().any(|column| column.to_lowercase().starts_with(&prefix)) =>
+                if has_renamed_part || self.columns.iter().any(|column| is_below(column, name)) =>
             {
                 for part in &of.fields {
-                    self.bind(&format!("{name}.{}", part.name), part, offset)?;
+                    self.bind(&format!("{path}.{}", part.name), &format!("{name}.{}", part.name), part, offset, args)?;
                 }
             }
-            (None, _) => self.absent.push((name.into(), field.ty.is_option())),
+            (None, _) if renamed(args, path).is_some() => {
+                return Err(format!("there is no column `{name}`, which --column names. {}", self.listed()));
+            }
+            (None, _) => self.absent.push((path.into(), field.ty.is_option())),
         }
         Ok(())
     }
@@ -192,7 +222,7 @@ impl Finder<'_> {
     fn unused(&self) -> Vec<String> {
         let unread = (0..self.columns.len()).filter(|at| !self.is_used[*at] && !self.is_ignored[*at]);
         let named = unread.map(|at| &self.columns[at]).filter(|name| !name.is_empty());
-        named.filter(|name| !OWN_COLUMNS.contains(&name.as_str())).cloned().collect()
+        named.filter(|name| !OWN_COLUMNS.contains(&name.as_str())).map(|name| excerpt(name).into()).collect()
     }
 
     fn listed(&self) -> String {

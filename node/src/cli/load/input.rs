@@ -4,9 +4,15 @@ use std::borrow::Cow;
 use std::io::Read;
 use std::path::Path;
 
-use serde_json::Value;
-
 use crate::cli::exit::Failure;
+use crate::cli::output::number;
+
+/// The limits of a line or JSON object, and of a cell that is read. Each grows with the size of the value that it becomes, so that
+/// the largest states can be listed and loaded again.
+pub const LINE_BYTES_MAX: usize = 2 << 20;
+pub const CELL_BYTES_MAX: usize = 64 << 10;
+pub const TEXT_BYTES_PER_BYTE: usize = 128;
+pub const COLUMNS_MAX: usize = 16_384;
 
 /// The first bytes of files that are not text, and the remedy for each.
 const BINARY: [(&[u8], &str); 4] = [
@@ -25,11 +31,11 @@ pub struct Input {
 }
 
 /// The position of a record.
-#[derive(Clone, Copy)]
+#[derive(Clone, Copy, Debug, Default)]
 pub struct Place {
-    /// Its first byte in the text, or that of the JSON array that contains it.
+    /// Its first byte in the text.
     pub offset: usize,
-    /// Its number in that array, from 1.
+    /// Its number in a JSON array, from 1.
     pub item: Option<usize>,
 }
 
@@ -42,15 +48,27 @@ pub struct Record<'a> {
 }
 
 pub enum Cell<'a> {
-    /// Unless it was quoted, the text has no spaces around it.
-    Csv {
-        text: Cow<'a, str>,
-        is_quoted: bool,
-    },
-    Json(&'a Value),
+    /// A cell of a table. Only one that was neither quoted nor escaped can be a marker of null in a column of text.
+    Csv { text: Cow<'a, str>, is_quoted: bool },
+    /// The content of a JSON string.
+    String(Cow<'a, str>),
+    /// `NaN` or an infinity, where JSON has a value.
+    NotFinite(&'a str),
+    /// The source of any other JSON value.
+    Json(&'a str),
+}
+
+impl Cell<'_> {
+    pub fn as_str(&self) -> &str {
+        match self {
+            Cell::Csv { text, .. } | Cell::String(text) => text,
+            Cell::NotFinite(text) | Cell::Json(text) => text,
+        }
+    }
 }
 
 /// A mistake in a file.
+#[derive(Debug)]
 pub struct Problem {
     pub place: Place,
     pub column: Option<String>,
@@ -64,6 +82,15 @@ impl Place {
 
     pub fn problem(self, why: impl Into<String>) -> Problem {
         Problem { place: self, column: None, why: why.into() }
+    }
+
+    pub fn too_long(self, bytes_max: usize) -> Problem {
+        let limit = number(bytes_max as u64);
+        self.problem(format!("the row exceeds the limit of {limit} bytes: close its quotes, or remove its long cells"))
+    }
+
+    pub fn too_wide(self) -> Problem {
+        self.problem(format!("the row exceeds the limit of {} cells", number(COLUMNS_MAX as u64)))
     }
 }
 
@@ -85,7 +112,7 @@ impl Input {
         let mut text = decode(bytes)?;
         text.replace_range(..text.len() - text.trim_start_matches('\u{feff}').len(), "");
         if let Some(at) = text.find('\0') {
-            let line = line_at(text.as_bytes(), at);
+            let line = line_at(&text, at);
             return Err(format!("line {line} contains a NUL character: remove it, or save the file as UTF-8"));
         }
         if text.trim().is_empty() {
@@ -99,9 +126,14 @@ impl Input {
         Ok(Input { name: name.into(), text, is_json })
     }
 
+    /// Returns the offset after this many lines. Returns `None` if no text follows.
+    pub fn after_lines(&self, lines: usize) -> Option<usize> {
+        (0..lines).try_fold(0, |at, _| Some(at + line_length(&self.text[at..])).filter(|at| *at < self.text.len()))
+    }
+
     /// Returns the line of a place, from 1. It reads the text up to there, so call it only to report something.
     pub fn line(&self, place: Place) -> usize {
-        line_at(self.text.as_bytes(), place.offset)
+        line_at(&self.text, place.offset)
     }
 
     pub fn describe(&self, place: Place) -> String {
@@ -119,7 +151,8 @@ fn decode(bytes: Vec<u8>) -> Result<String, String> {
         [0xfe, 0xff, ..] => u16::from_be_bytes,
         _ => {
             return String::from_utf8(bytes).map_err(|error| {
-                let line = line_at(error.as_bytes(), error.utf8_error().valid_up_to());
+                let valid = String::from_utf8_lossy(&error.as_bytes()[..error.utf8_error().valid_up_to()]);
+                let line = line_at(&valid, valid.len());
                 format!("line {line} is not UTF-8: save the file as CSV UTF-8, or convert it with `iconv -t UTF-8`")
             });
         }
@@ -130,7 +163,13 @@ fn decode(bytes: Vec<u8>) -> Result<String, String> {
 }
 
 /// Counts the lines up to an offset. A line ends with LF, CRLF or CR.
-fn line_at(text: &[u8], offset: usize) -> usize {
-    let ends_line = |at: &usize| text[*at] == b'\n' || (text[*at] == b'\r' && text.get(at + 1) != Some(&b'\n'));
-    (0..offset).filter(ends_line).count() + 1
+pub fn line_at(text: &str, offset: usize) -> usize {
+    let lone_returns = text[..offset].match_indices('\r').filter(|(at, _)| !text[at + 1..].starts_with('\n'));
+    text[..offset].matches('\n').count() + lone_returns.count() + 1
+}
+
+/// Returns the length of the first line, including its end.
+pub fn line_length(text: &str) -> usize {
+    let end = text.bytes().position(|byte| byte == b'\n' || byte == b'\r');
+    end.map_or(text.len(), |end| end + 1 + usize::from(text[end..].starts_with("\r\n")))
 }

@@ -1,27 +1,27 @@
 //! Turns the records of a file into keys and encoded values, and reports every mistake with its line and column.
 
-use std::collections::{BTreeSet, HashMap};
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
 
 use ringhold_kernels::id::Key;
 use ringhold_kernels::json;
 use ringhold_kernels::schema::Type;
-use ringhold_table::CsvText;
-use serde_json::json;
+use ringhold_kernels::suggest::excerpt;
+use serde_json::{Value, json};
 
-use super::args::FileArgs;
-use super::columns::{Binding, Target, folded};
-use super::input::{Cell, Input, Place, Problem, Record};
-use super::number::{Mark, Number};
-use super::objects;
-use super::table::Header;
-use super::value::{Style, scalar_of};
+use super::args::{FileArgs, Format};
+use super::columns::{Binding, LISTED_MAX, Target, folded};
+use super::input::{CELL_BYTES_MAX, Cell, Input, LINE_BYTES_MAX, Place, Problem, Record, TEXT_BYTES_PER_BYTE};
+use super::survey::{Formats, Slot, Survey};
+use super::table::{Repeats, Table};
+use super::value::{Style, is_text, without_option};
+use super::{header, keys, objects};
 use crate::cli::exit::Failure;
-use crate::cli::output::{counted, printable};
+use crate::cli::output::{counted, number, printable};
 use crate::client::Code;
 
 /// How many mistakes an error describes.
-const PROBLEMS_SHOWN_MAX: usize = 10;
+pub const PROBLEMS_SHOWN_MAX: usize = 10;
 /// A last row with one of these keys is most likely the sum of a spreadsheet.
 const TOTALS: [&str; 7] = ["total", "totals", "grandtotal", "subtotal", "sum", "summe", "gesamt"];
 
@@ -31,8 +31,12 @@ pub struct Loader {
     target: Target,
     args: FileArgs,
     /// `None` for JSON, where each object names its columns.
-    header: Option<Header>,
+    table: Option<Table>,
+    /// The offset after `--skip-lines`.
+    start: usize,
+    /// The conventions of the whole file, and those of each column.
     style: Style,
+    formats: Formats,
 }
 
 /// A row as a message or a state.
@@ -52,110 +56,152 @@ pub struct Checked {
 }
 
 impl Loader {
-    /// Finds the header and the decimal separator.
-    pub fn new(input: Input, target: Target, args: FileArgs) -> Result<Loader, Failure> {
+    /// Finds the header, and the format of each column. `progress` receives the number of bytes that are done.
+    pub fn new(input: Input, target: Target, args: FileArgs, progress: &mut dyn FnMut(u64)) -> Result<Loader, Failure> {
         target.check(&args).map_err(Failure::usage)?;
-        let text = if args.no_escape { CsvText::Unchanged } else { CsvText::Escaped };
-        let style = Style { text, mark: args.decimal, prefers_point: true };
-        let mut loader = Loader { input, target, args, header: None, style };
-        if !loader.input.is_json {
+        let is_json = args.format.map_or(input.is_json, |format| format == Format::Json);
+        if is_json && !args.header.is_empty() {
+            return Err(Failure::usage("--header is not for JSON: rename fields with --column, or add --format csv"));
+        }
+        let start = input.after_lines(args.skip_lines.unwrap_or(0));
+        let start = start.ok_or_else(|| Failure::usage(format!("--skip-lines skips all of {}", input.name)))?;
+        let style = Style::new(&args, None, false);
+        let mut loader = Loader { input, target, args, table: None, start, style, formats: Formats::default() };
+        if !is_json {
             loader.read_header().map_err(|problem| loader.failure(&[problem], 1))?;
         }
+        loader.formats = loader
+            .survey(progress)
+            .map_err(|all| loader.failure(&all[..all.len().min(PROBLEMS_SHOWN_MAX)], all.len() as u64))?;
         Ok(loader)
     }
 
     fn read_header(&mut self) -> Result<(), Problem> {
-        let header = Header::find(&self.input.text, |columns| self.target.matches(columns, &self.args))?;
-        let binding = self.target.bind(&header.columns, &self.args).map_err(|why| header.place.problem(why))?;
-        if self.style.mark.is_none() {
-            let [point, comma] = self.marks_shown(&header, &binding)?;
-            self.style.mark = (point != comma).then_some(if point { Mark::Point } else { Mark::Comma });
-            self.style.prefers_point = header.delimiter == b',' && !comma;
+        let Loader { input, target, args, .. } = &*self;
+        let mut table = header::find(&input.text, self.start, args, self.line_bytes_max(), &|columns| {
+            target.matches(columns, args)
+        })?;
+        let binding = target.bind(&table.columns, args).map_err(|why| table.place.problem(why))?;
+        if table.has_header || args.skip_lines.is_none() {
+            let is_invalid_row = binding.fields.iter().any(|bound| !is_text(without_option(&bound.ty)));
+            table.repeats = Some(Repeats { key: table.columns[binding.key].clone(), is_invalid_row });
         }
-        self.header = Some(header);
+        self.style = Style::new(args, Some(&table), binding.has_listed_keys());
+        self.table = Some(table);
         Ok(())
     }
 
-    /// Returns whether some number needs a decimal point, and whether some number needs a decimal comma.
-    fn marks_shown(&self, header: &Header, binding: &Binding) -> Result<[bool; 2], Problem> {
-        let numeric = binding.fields.iter().filter(|bound| scalar_of(&bound.ty).is_some());
-        let (columns, mut shown): (Vec<usize>, _) = (numeric.map(|bound| bound.column).collect(), [false; 2]);
-        header.each(&self.input.text, &mut |record| {
-            let Ok(cells) = record.cells else { return ControlFlow::Continue(()) };
-            for column in &columns {
-                if let Cell::Csv { text, .. } = &cells[*column]
-                    && text.contains(['.', ','])
-                    && let Ok(Number { shows: Some(mark), .. }) = Number::parse(self.style.text.read(text).trim(), None)
-                {
-                    shown[usize::from(mark == Mark::Comma)] = true;
-                }
+    fn line_bytes_max(&self) -> usize {
+        LINE_BYTES_MAX.max(self.target.ty.size() * TEXT_BYTES_PER_BYTE)
+    }
+
+    /// Decides the formats from the rows that can be read. [`Loader::check`] reports the others.
+    fn survey(&self, progress: &mut dyn FnMut(u64)) -> Result<Formats, Vec<Problem>> {
+        let (mut survey, mut reading) = (Survey::new(&self.style, self.target.key_type), Reading::new(self));
+        let read = self.records(&mut |record| {
+            let place = record.place;
+            progress(place.offset as u64);
+            if let Ok((binding, cells)) = reading.cells(record) {
+                survey.observe(place, binding, &cells);
             }
             ControlFlow::Continue(())
-        })?;
-        Ok(shown)
+        });
+        read.map_err(|problem| vec![problem])?;
+        if let Some(place) = reading.total {
+            return Err(vec![
+                place.problem("the last row looks like a total: delete it or, if it is an actor, move it up"),
+            ]);
+        }
+        survey.decide(&self.input)
     }
 
     /// Checks every row. `progress` receives the number of bytes that are done.
     pub fn check(&self, progress: &mut dyn FnMut(u64)) -> Result<Checked, Failure> {
-        let (mut problems, mut problem_count, mut rows) = (Vec::new(), 0u64, 0u64);
-        let mut report = |problem: Problem| {
-            problem_count += 1;
-            if problems.len() < PROBLEMS_SHOWN_MAX {
-                problems.push(problem);
-            }
-        };
-        // A message may go to one actor many times, but two states for one actor contradict each other.
-        let (mut seen, mut repeated) = (HashMap::<u64, Place>::new(), 0);
-        let read = self.each(&mut |row| {
+        let (mut problems, mut problem_count, mut rows, mut keys) = (Vec::new(), 0u64, 0u64, Vec::new());
+        let notes = self.each(&mut |row| {
             rows += 1;
             match row {
                 Ok(row) => {
                     progress(row.place.offset as u64);
-                    if let Some(earlier) =
-                        self.target.tag.is_none().then(|| seen.insert(row.key.0, row.place)).flatten()
-                    {
-                        // Counting lines reads the file, so do it only for the mistakes that may be shown.
-                        repeated += 1;
-                        let earlier = (repeated <= PROBLEMS_SHOWN_MAX).then(|| self.input.describe(earlier));
-                        let earlier = earlier.unwrap_or_default();
-                        report(row.place.problem(format!("{earlier} is for the same actor: keep one of the rows")));
-                    }
+                    // A message may go to one actor many times, but two states for one actor contradict each other.
+                    keys.extend(self.target.tag.is_none().then_some(row.key));
                 }
-                Err(problem) => report(problem),
+                Err(problem) => {
+                    problem_count += 1;
+                    problems.extend((problems.len() < PROBLEMS_SHOWN_MAX).then_some(problem));
+                }
             }
             ControlFlow::Continue(())
-        });
-        let notes = read.unwrap_or_else(|problem| {
-            report(problem);
-            Vec::new()
-        });
+        })?;
+        problem_count += self.find_repeated(keys, &mut problems)?;
+        problems.sort_by_key(|problem| problem.place.offset);
+        problems.truncate(PROBLEMS_SHOWN_MAX);
         if problem_count > 0 { Err(self.failure(&problems, problem_count)) } else { Ok(Checked { rows, notes }) }
+    }
+
+    /// Counts the rows whose key an earlier row has, and describes some. A map of all keys would be larger than the file.
+    fn find_repeated(&self, mut keys: Vec<Key>, problems: &mut Vec<Problem>) -> Result<u64, Failure> {
+        keys.sort_unstable();
+        let runs = || keys.chunk_by(Key::eq).filter(|run| run.len() > 1);
+        let mut shown: BTreeMap<Key, Option<Place>> =
+            runs().take(PROBLEMS_SHOWN_MAX).map(|run| (run[0], None)).collect();
+        self.each(&mut |row| {
+            if let Ok(Encoded { key, place, .. }) = row
+                && let Some(earlier) = shown.get_mut(&key).and_then(|first| first.replace(place))
+            {
+                shown.remove(&key);
+                let earlier = self.input.describe(earlier);
+                problems.push(place.problem(format!("{earlier} is for the same actor: keep one of the rows")));
+            }
+            if shown.is_empty() { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
+        })?;
+        Ok(runs().map(|run| run.len() as u64 - 1).sum())
     }
 
     /// Encodes the rows of a file that has been checked.
     pub fn encode(&self, visit: &mut dyn FnMut(Encoded) -> ControlFlow<()>) -> Result<(), Failure> {
-        let read = self.each(&mut |row| row.map_or(ControlFlow::Break(()), &mut *visit));
-        read.map(drop).map_err(|problem| self.failure(&[problem], 1))
+        self.each(&mut |row| visit(row.expect("the rows have been checked"))).map(drop)
     }
 
-    /// Visits each row or its first mistake. Returns the notes, or a mistake that concerns more than a row.
-    fn each(&self, visit: &mut dyn FnMut(Result<Encoded, Problem>) -> ControlFlow<()>) -> Result<Vec<String>, Problem> {
-        let mut reading = Reading { loader: self, binding: None, missing: None, unused: BTreeSet::new(), total: None };
-        let mut encode = |record: Record<'_>| visit(reading.encode(record));
-        match &self.header {
-            Some(header) => header.each(&self.input.text, &mut encode)?,
-            None => objects::each(&self.input.text, &mut encode)?,
+    /// Finds these rows, counted from 0, in a file that has been checked.
+    pub fn places(&self, rows: &[u64]) -> BTreeMap<u64, Place> {
+        let (mut places, mut row, last) = (BTreeMap::new(), 0, rows.iter().max().copied().unwrap_or(0));
+        let _ = self.records(&mut |record| {
+            places.extend(rows.contains(&row).then_some((row, record.place)));
+            row += 1;
+            if row > last { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
+        });
+        places
+    }
+
+    /// Visits the records. Returns the number of repeated headers, or a mistake that concerns more than a row.
+    fn records(&self, visit: &mut dyn FnMut(Record<'_>) -> ControlFlow<()>) -> Result<u64, Problem> {
+        match &self.table {
+            Some(table) => table.each(&self.input.text, visit),
+            None => objects::each(&self.input.text, self.start, self.line_bytes_max(), visit).map(|()| 0),
         }
-        if let Some(place) = reading.total {
-            return Err(place.problem("the last row looks like a total: delete it or, if it is an actor, move it up"));
+    }
+
+    /// Visits each row or its first mistake. Returns the notes.
+    fn each(&self, visit: &mut dyn FnMut(Result<Encoded, Problem>) -> ControlFlow<()>) -> Result<Vec<String>, Failure> {
+        let (mut reading, mut notes) = (Reading::new(self), self.formats.notes.clone());
+        let repeated =
+            self.records(&mut |record| visit(reading.encode(record))).map_err(|problem| self.failure(&[problem], 1))?;
+        if let Some(Table { place, dialect, .. }) = &self.table {
+            if !self.input.text[self.start..place.offset].trim().is_empty() {
+                notes.push(format!("skipped the lines above the header in {}", self.input.describe(*place)));
+            }
+            if dialect.is_postgres && self.args.format.is_none() {
+                notes.push("the file is read in PostgreSQL's text format; --format changes that".into());
+            }
         }
-        let mut notes = Vec::new();
-        let above = self.header.as_ref().filter(|header| !self.input.text[..header.place.offset].trim().is_empty());
-        if let Some(header) = above {
-            notes.push(format!("skipped the lines above the header in {}", self.input.describe(header.place)));
+        if repeated > 0 {
+            notes.push(format!("skipped {} of the header", counted(repeated, "repetition")));
         }
         if !reading.unused.is_empty() {
-            notes.push(format!("columns that are not read: {}", Vec::from_iter(reading.unused).join(", ")));
+            let more = if reading.unused.len() > LISTED_MAX { ", …" } else { "" };
+            let listed: Vec<_> = reading.unused.into_iter().take(LISTED_MAX).collect();
+            notes.push(format!("columns that are not read: {}{more}", listed.join(", ")));
         }
         if let Some(missing) = reading.missing.filter(|missing| !missing.is_empty()) {
             notes.push(format!("fields without a column, which become zero or empty: {}", missing.join(", ")));
@@ -163,15 +209,17 @@ impl Loader {
         Ok(notes.iter().map(|note| printable(note)).collect())
     }
 
+    pub fn problem_json(&self, Problem { place, column, why }: &Problem) -> Value {
+        json!({"line": self.input.line(*place), "item": place.item, "column": column, "message": why})
+    }
+
     /// Describes the first mistakes of `count`.
     fn failure(&self, problems: &[Problem], count: u64) -> Failure {
         let mut text = format!("cannot load {}, and nothing was changed:", self.input.name);
-        let mut details = Vec::new();
+        let details: Vec<_> = problems.iter().map(|problem| self.problem_json(problem)).collect();
         for Problem { place, column, why } in problems {
             let in_column = column.as_ref().map(|name| format!(", column `{name}`")).unwrap_or_default();
             text += &format!("\n  {}", printable(&format!("{}{in_column}: {why}", self.input.describe(*place))));
-            details
-                .push(json!({"line": self.input.line(*place), "item": place.item, "column": column, "message": why}));
         }
         if count > problems.len() as u64 {
             text += &format!("\n  and {}", counted(count - problems.len() as u64, "more mistake"));
@@ -193,41 +241,69 @@ struct Reading<'a> {
     total: Option<Place>,
 }
 
-impl Reading<'_> {
-    fn encode(&mut self, Record { place, columns, cells }: Record<'_>) -> Result<Encoded, Problem> {
-        let Loader { target, style, .. } = self.loader;
+impl<'a> Reading<'a> {
+    fn new(loader: &'a Loader) -> Reading<'a> {
+        Reading { loader, binding: None, missing: None, unused: BTreeSet::new(), total: None }
+    }
+
+    /// Matches the cells of a record with the fields, and checks their lengths.
+    fn cells<'c>(
+        &mut self,
+        Record { place, columns, cells }: Record<'c>,
+    ) -> Result<(&Binding, Vec<Cell<'c>>), Problem> {
         self.total = None;
         let cells = cells.map_err(|why| place.problem(why))?;
-        let binding = match self.binding.take().filter(|binding| binding.columns == columns) {
-            Some(binding) => binding,
-            None => self.bind(columns).map_err(|why| place.problem(why))?,
-        };
+        let binding =
+            match self.binding.take().filter(|binding| self.loader.table.is_some() || binding.columns == columns) {
+                Some(binding) => binding,
+                None => self.bind(columns).map_err(|why| place.problem(why))?,
+            };
         let binding = &*self.binding.insert(binding);
-        let wrong = |column: usize, why: String| Problem { place, column: Some(columns[column].clone()), why };
-        let bytes_of = |column: usize, ty: &Type| {
-            let value = style.value(&cells[column], ty).map_err(|why| wrong(column, why))?;
-            json::to_bytes(ty, &value, &target.names).map_err(|error| wrong(column, error.to_string()))
-        };
-
-        let (key_cell, key_column) = (&cells[binding.key], columns[binding.key].as_str());
-        if let Cell::Csv { text, .. } = key_cell
-            && !key_column.starts_with('_')
+        for (column, cell) in cells.iter().enumerate().filter(|(_, cell)| cell.as_str().len() > CELL_BYTES_MAX) {
+            let field = binding.fields.iter().find(|bound| bound.column == column);
+            let is_read =
+                field.is_some() || [Some(binding.key), binding.handled, binding.faults].contains(&Some(column));
+            let limit = CELL_BYTES_MAX.max(field.map_or(0, |bound| bound.ty.size() * TEXT_BYTES_PER_BYTE));
+            if is_read && cell.as_str().len() > limit {
+                let why = format!("the cell exceeds the limit of {} bytes", number(limit as u64));
+                return Err(Problem { place, column: Some(excerpt(&columns[column]).into()), why });
+            }
+        }
+        if let Cell::Csv { text, .. } = &cells[binding.key]
+            && !columns[binding.key].starts_with('_')
+            && !text.contains(|c: char| c.is_ascii_digit())
             && TOTALS.contains(&folded(text).as_str())
         {
             self.total = Some(place);
         }
-        let key = style.key(key_cell, target.key_type, key_column == "_key").map_err(|why| wrong(binding.key, why))?;
+        Ok((binding, cells))
+    }
+
+    fn encode(&mut self, record: Record<'_>) -> Result<Encoded, Problem> {
+        let Loader { target, style, formats, .. } = self.loader;
+        let Record { place, columns, .. } = record;
+        let (binding, cells) = self.cells(record)?;
+        let style_of = |slot: Slot| formats.styles.get(&slot).unwrap_or(style);
+        let wrong = |column: usize, why: String| Problem { place, column: Some(excerpt(&columns[column]).into()), why };
+        let bytes_of = |column: usize, ty: &Type, style: &Style| {
+            let value = style.value(&cells[column], ty).map_err(|why| wrong(column, why))?;
+            json::to_bytes(ty, &value, &target.names).map_err(|error| wrong(column, error.to_string()))
+        };
+
+        let key = keys::read(&cells[binding.key], &columns[binding.key], target.key_type, style_of(None));
+        let key = key.map_err(|why| wrong(binding.key, why))?;
         let mut bytes = vec![0; target.ty.size()];
         if let Some(tag) = target.tag {
             bytes[..4].copy_from_slice(&tag.to_le_bytes());
         }
         for bound in &binding.fields {
-            bytes[bound.offset..][..bound.ty.size()].copy_from_slice(&bytes_of(bound.column, &bound.ty)?);
+            let field = bytes_of(bound.column, &bound.ty, style_of(Some(bound.offset)))?;
+            bytes[bound.offset..][..field.len()].copy_from_slice(&field);
         }
         key.write(&target.ty, &mut bytes);
         let count = |column: Option<usize>| -> Result<u64, Problem> {
             let Some(column) = column else { return Ok(0) };
-            Ok(u64::from_le_bytes(bytes_of(column, &Type::U64)?.try_into().expect("a u64 has eight bytes")))
+            Ok(u64::from_le_bytes(bytes_of(column, &Type::U64, style)?.try_into().expect("a u64 has eight bytes")))
         };
         let (handled, faults) = (count(binding.handled)?, count(binding.faults)?);
         Ok(Encoded { place, key: key.key, handled, faults: u32::try_from(faults).unwrap_or(u32::MAX), bytes })
@@ -243,7 +319,9 @@ impl Reading<'_> {
                 "only one of this object and the first has `{name}`: give all objects the same fields"
             ));
         }
-        self.unused.extend(binding.unused.iter().cloned());
+        if self.unused.len() <= LISTED_MAX {
+            self.unused.extend(binding.unused.iter().cloned());
+        }
         Ok(binding)
     }
 }

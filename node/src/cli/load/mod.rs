@@ -1,17 +1,25 @@
 //! Loads a file of CSV or JSON lines: `actor tell --file` sends a message for each row, and `actor import FILE` sets a state.
 //!
-//! The file is read twice. The first pass checks every row, so a mistake changes nothing. The second encodes the rows again, in
-//! batches, so that memory does not grow with the size of the states. Both run on a thread, which keeps the connection alive.
+//! The text is read three times. The first pass decides the format of each column. The second checks every row, so a mistake changes
+//! nothing. The third encodes the rows again, in batches, so that memory does not grow with the size of the states. All run on a
+//! thread, which keeps the connection alive.
 
 pub mod args;
 mod columns;
+mod decimal;
+mod header;
 mod input;
+mod keys;
 mod loader;
 mod number;
 mod objects;
+mod report;
+mod stop;
+mod survey;
 mod table;
 #[cfg(test)]
 mod tests;
+mod time;
 mod value;
 
 use std::ops::ControlFlow;
@@ -23,38 +31,45 @@ use ringhold_kernels::schema::Schema;
 use ringhold_table::Row;
 use serde_json::json;
 use tokio::sync::mpsc;
+use tokio::time::timeout;
 
 use super::exit::{self, Failure};
 use super::output::{self, Output, counted};
 use super::tables::args::ImportArgs;
 use super::tables::import::{check_rights, options, outcome, source};
 use super::tables::scope::Scope;
-use super::tables::waiting::{confirm, edit, interruptible, note, on_thread};
+use super::tables::waiting::{note, on_thread};
 use super::{ActorArgs, Globals, MessageArgs, actor, backup, connect};
 use crate::client::admin::Admin;
+use crate::client::delivery::Delivery;
 use crate::client::dynamic::{find_type, type_names};
-use crate::client::{Existing, ImportOptions, Messages};
+use crate::client::{Edited, Existing, Import, ImportOptions, Options};
 use crate::progress::Unit;
 use args::{FileArgs, TellArgs};
 use columns::Target;
 use input::Input;
 use loader::{Checked, Encoded, Loader};
+use report::Refused;
+use stop::Stop;
 
-/// The most rows and bytes in a batch. The nodes confirm each batch of messages before the next is sent.
+/// The most rows and bytes that the encoding thread hands over at a time.
 const BATCH_ROWS_MAX: usize = 8_192;
-const BATCH_BYTES_MAX: usize = 4 << 20;
+const BATCH_BYTES_MAX: usize = 1 << 20;
+/// The messages for one node that may wait to become durable. This bounds the memory, and the uncertain rows after a failure.
+const RETAINED_BYTES_MAX: usize = 4 << 20;
 
 /// Sends one message, or one for each row of a file.
 pub fn tell(globals: &Globals, args: TellArgs, output: Output) -> Result<u8, Failure> {
-    let TellArgs { type_name, key_or_message, message, file, read } = args;
+    let TellArgs { type_name, key_or_message, message, file, tenant, read } = args;
     let Some(path) = file else {
         if read != FileArgs::default() {
             return Err(Failure::usage("--key and the other options for a file need --file"));
         }
         let one =
             MessageArgs { actor: ActorArgs { type_name, key: key_or_message }, message: message.unwrap_or_default() };
-        return actor::tell(globals, &one, output);
+        return actor::tell(globals, &one, tenant.as_deref(), output);
     };
+    let mut stop = Stop::listen(output)?;
     let (input, message) = (Input::read(&path)?, key_or_message);
     let work = async |admin: &Admin| {
         let types = admin.actor_types().await?;
@@ -64,60 +79,66 @@ pub fn tell(globals: &Globals, args: TellArgs, output: Output) -> Result<u8, Fai
         if read.dry_run {
             return Ok(report_check(&loader, rows, output));
         }
-        send(admin, &loader, found.type_id, rows).await?;
-        let sent = json!({"type": type_name, "message": message, "sent": rows});
+        let warning = send(admin, &loader, found.type_id, rows, &mut stop).await?.warning();
+        warning.iter().for_each(|line| note(line));
+        let sent = json!({"type": type_name, "message": message, "sent": rows, "refused": 0, "refused_exact": warning.is_none()});
         output.result(sent, || format!("sent {} to actors of `{type_name}`\n", counted(rows, "message")));
         Ok(exit::OK)
     };
-    // A node that is full or sheds load refuses messages, so connect as an ordinary client.
-    connect::run_with(globals, |connection| connection.admin = false, work)
+    let adjust = |options: &mut Options| {
+        connect::as_sender(options, tenant.as_deref());
+        options.retained_bytes = RETAINED_BYTES_MAX;
+    };
+    connect::run_with(globals, adjust, work)
 }
 
-/// Sends the messages. A failure reports how far the nodes had got, because repeating the command would repeat messages.
-async fn send(admin: &Admin, loader: &Arc<Loader>, type_id: TypeId, total: u64) -> Result<(), Failure> {
-    let (client, mut progress) = (admin.client(), progress("messages sent"));
-    // The number of confirmed rows, and the rows in flight with the places of the first and the last.
-    let (mut accepted, mut in_flight) = (0u64, None);
-    let sending = each_batch(loader, async |rows: Vec<Encoded>| {
-        in_flight = rows.first().zip(rows.last()).map(|(first, last)| (rows.len(), first.place, last.place));
-        let batch = Batch { type_id, rows };
-        client.tell_many(&batch).await.map_err(|failed| failed.error)?;
-        client.flush().await?;
-        (accepted, in_flight) = (accepted + batch.rows.len() as u64, None);
-        progress(total, accepted);
-        Ok(())
-    });
-    let Err(failure) = interruptible(sending).await else { return Ok(()) };
-    let unknown = in_flight.map(|(_, first, last)| {
-        format!(
-            " The rows from {} to {} may have been sent.",
-            loader.input.describe(first),
-            loader.input.describe(last)
-        )
-    });
-    let (done, unknown) = (counted(accepted, "row"), unknown.unwrap_or_default());
-    let details = Some(json!({"sent": accepted, "unconfirmed": in_flight.map_or(0, |(rows, ..)| rows)}));
-    let line = format!("The nodes have accepted the first {done}.{unknown} No later row was sent");
-    Err(Failure { details, ..failure.and(&line) })
-}
-
-struct Batch {
+/// Sends the messages, and waits until they are durable and handled. A failure reports how far the load got, because repeating the
+/// command would repeat messages.
+async fn send(
+    admin: &Admin,
+    loader: &Arc<Loader>,
     type_id: TypeId,
-    rows: Vec<Encoded>,
-}
-
-impl Messages for Batch {
-    fn rows(&self) -> usize {
-        self.rows.len()
+    total: u64,
+    stop: &mut Stop,
+) -> Result<Refused, Failure> {
+    let mut delivery = Delivery::new(admin.client());
+    let sending = async {
+        let mut progress = progress("messages sent");
+        let tell = async |rows: Vec<Encoded>| {
+            for row in &rows {
+                delivery.tell(ActorId::new(type_id, row.key), &row.bytes).await?;
+            }
+            progress(total, delivery.sent());
+            Ok(())
+        };
+        each_batch(loader, tell).await?;
+        Ok(delivery.finish().await?)
+    };
+    let ended = stop.or(sending).await;
+    if ended.is_err() && stop.is_requested() {
+        note("waiting until the sent rows are durable; interrupt again to stop at once");
+        // The report describes whatever this achieves.
+        let _ = timeout(admin.timeout(), stop.or(async { Ok(delivery.finish().await?) })).await;
     }
-
-    fn to(&self, row: usize) -> (ActorId, usize) {
-        (ActorId::new(self.type_id, self.rows[row].key), self.rows[row].bytes.len())
-    }
-
-    fn write(&self, row: usize, payload: &mut [u8]) {
-        payload.copy_from_slice(&self.rows[row].bytes);
-    }
+    let (durable, sent, refused) = (delivery.durable(), delivery.sent(), Refused::of(&delivery));
+    let failure = match (ended, refused.code()) {
+        (Ok(()), None) => return Ok(refused),
+        (Ok(()), Some(code)) => {
+            let text = format!(
+                "some rows of {} were refused; the others of its {} are durable",
+                loader.input.name,
+                output::number(total)
+            );
+            report::with_details(
+                Failure { code: exit::ACTOR, ..Failure::coded(code, text) },
+                json!({"sent": total, "unconfirmed": 0}),
+            )
+        }
+        (Err(failure), _) => report::progress(failure, loader, [durable, sent, total]),
+    };
+    let failure = refused.add_to(failure, loader);
+    // The code is that of one message, but a retry would repeat them all.
+    Err(if sent > 0 { report::with_details(failure, json!({"retry_safe": false})) } else { failure })
 }
 
 /// Sets the state of an actor for each row of a file.
@@ -128,6 +149,7 @@ pub fn import(globals: &Globals, args: &ImportArgs, path: &Path, output: Output)
             "cannot import {path}: name the actors' type with --type, or name an export's directory"
         )));
     };
+    let mut stop = Stop::listen(output)?;
     let input = Input::read(path)?;
     connect::run(globals, async |admin| {
         let scope = Scope::of(admin, args.tenant.as_deref()).await?;
@@ -138,27 +160,12 @@ pub fn import(globals: &Globals, args: &ImportArgs, path: &Path, output: Output)
             return Ok(report_check(&loader, rows, output));
         }
         if !args.yes && rows > 0 {
-            confirm(output, question(&scope, schema, rows, args.replace), "Import them?").await?;
+            let what = question(&scope, schema, rows, args.replace);
+            on_thread(move || output.confirm(&what, "Import them?")).await?;
         }
         let existing = if args.replace { Existing::Replace } else { Existing::Keep };
         let options = ImportOptions { existing, source: source("file", &args.folder), ..options(&scope) };
-        let edited = edit(async {
-            let (mut import, mut progress, mut done) =
-                (scope.client.import(schema, options), progress("actors sent"), 0);
-            each_batch(&loader, async |batch: Vec<Encoded>| {
-                for row in &batch {
-                    import
-                        .push(Row { key: row.key, handled: row.handled, faults: row.faults, state: &row.bytes })
-                        .await?;
-                }
-                done += batch.len() as u64;
-                progress(rows, done);
-                Ok(())
-            })
-            .await?;
-            Ok(import.finish().await?)
-        });
-        let edited = edited.await?;
+        let edited = set_states(scope.client.import(schema, options), &loader, rows, &mut stop).await?;
         let (created, replaced, kept) = (edited.created, edited.replaced, edited.kept);
         let value = json!({
             "tenant": scope.tenant,
@@ -174,6 +181,29 @@ pub fn import(globals: &Globals, args: &ImportArgs, path: &Path, output: Output)
     })
 }
 
+/// Imports the rows. A failure reports how far the load got.
+async fn set_states(mut import: Import, loader: &Arc<Loader>, total: u64, stop: &mut Stop) -> Result<Edited, Failure> {
+    let (mut durable, mut sent) = (0, 0);
+    let importing = async {
+        let mut progress = progress("actors sent");
+        let push = async |batch: Vec<Encoded>| {
+            for Encoded { key, handled, faults, bytes, .. } in batch {
+                sent += 1;
+                import.push(Row { key, handled, faults, state: &bytes }).await?;
+                durable = sent - import.pending();
+            }
+            progress(total, sent);
+            Ok(())
+        };
+        each_batch(loader, push).await?;
+        Ok(import.finish().await?)
+    };
+    let ended = stop.or(importing).await;
+    ended.map_err(|failure| {
+        report::progress(failure, loader, [durable, sent, total]).and("An import can be repeated safely")
+    })
+}
+
 fn question(scope: &Scope<'_>, schema: &Schema, rows: u64, replaces: bool) -> String {
     let existing = if replaces { "lose their present state" } else { "are kept as they are" };
     let (actors, place) = (scope.counted(rows, schema), scope.exact_place());
@@ -183,12 +213,12 @@ fn question(scope: &Scope<'_>, schema: &Schema, rows: u64, replaces: bool) -> St
 /// Checks all rows, and prints the notes. Returns the number of rows.
 async fn check(input: Input, target: Target, args: FileArgs) -> Result<(Arc<Loader>, u64), Failure> {
     let checking = on_thread(move || {
-        let loader = Loader::new(input, target, args)?;
-        let (total, mut progress) = (loader.input.text.len() as u64, backup::progress("checked"));
-        let checked = loader.check(&mut |done| progress(total, done))?;
+        let (total, mut progress) = (input.text.len() as u64, backup::progress("checked"));
+        let loader = Loader::new(input, target, args, &mut |done| progress(total, done / 2))?;
+        let checked = loader.check(&mut |done| progress(total, total.midpoint(done)))?;
         Ok((loader, checked))
     });
-    let (loader, Checked { rows, notes }) = interruptible(checking).await?;
+    let (loader, Checked { rows, notes }) = checking.await?;
     for line in &notes {
         note(line);
     }

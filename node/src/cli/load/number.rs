@@ -39,7 +39,7 @@ impl Error {
 
 impl Mark {
     /// Returns the decimal separator, and the thousands separator that goes with it.
-    fn signs(self) -> (char, char) {
+    pub fn signs(self) -> (char, char) {
         match self {
             Mark::Point => ('.', ','),
             Mark::Comma => (',', '.'),
@@ -110,6 +110,20 @@ impl<'a> Number<'a> {
         Ok(if self.is_negative { -value } else { value })
     }
 
+    /// Returns the value times ten to the power of `decimals`, without its fraction. Returns `None` if that is too large.
+    pub fn truncated(&self, decimals: i64) -> Option<i128> {
+        let digits = format!("0{}{}", self.whole, self.fraction);
+        let shift = i64::from(self.exponent) - self.fraction.len() as i64 + decimals;
+        let kept: i128 = digits[..(digits.len() as i64 + shift.min(0)).max(1) as usize].parse().ok()?;
+        let value = kept.checked_mul(10i128.checked_pow(shift.max(0).try_into().ok()?)?)?;
+        Some(if self.is_negative { -value } else { value })
+    }
+
+    /// Returns whether the number is written with decimals or an exponent.
+    pub fn is_float(&self) -> bool {
+        !self.fraction.is_empty() || self.exponent != 0
+    }
+
     /// Returns the number as Rust parses floats.
     pub fn plain(&self) -> String {
         let sign = if self.is_negative { "-" } else { "" };
@@ -117,7 +131,7 @@ impl<'a> Number<'a> {
     }
 }
 
-fn is_digits(text: &str) -> bool {
+pub fn is_digits(text: &str) -> bool {
     text.bytes().all(|byte| byte.is_ascii_digit())
 }
 

@@ -1,73 +1,146 @@
-//! Converts a cell to the JSON of a field, or to a key.
+//! Converts a cell to the JSON of a field.
 
-use std::borrow::Cow;
-
-use ringhold_kernels::id::{FullKey, KeyType};
+use jiff::tz::TimeZone;
 use ringhold_kernels::json;
 use ringhold_kernels::schema::{Scalar, Shape, Type};
 use ringhold_kernels::suggest::excerpt;
+use ringhold_kernels::time::Kind;
 use ringhold_table::CsvText;
 use serde_json::Value;
 
+use super::args::{FileArgs, KeyFormat};
 use super::input::Cell;
 use super::number::{self, Mark, Number};
+use super::table::{BACKSLASH_NULL, Table};
+use super::time;
 
-/// The words with which databases and statistics programs write a missing number.
-const NULLS: [&str; 6] = ["null", "none", "na", "n/a", "#n/a", "\\n"];
+/// The words with which databases and statistics programs write a missing value.
+const NULLS: [&str; 9] = ["null", "none", "na", "n/a", "#n/a", "<na>", "nan", "nat", "\\n"];
 /// How tables print a timer that is set. An import clears timers.
 const TIMER: &str = "a timer";
+/// R writes 15 digits, so it rounds no smaller number.
+const EXACT_IN_R: i128 = 1_000_000_000_000_000;
 
-/// The conventions of one file.
-#[derive(Clone, Copy)]
+/// The conventions of a file, or of one of its columns.
+#[derive(Clone)]
 pub struct Style {
-    pub text: CsvText,
-    /// The decimal separator, if the user has named it or the file shows it.
+    escapes: CsvText,
+    /// The decimal separator, if the user has named it or a cell depends on it.
     pub mark: Option<Mark>,
-    /// Whether `1.234` is a fraction unless `mark` says otherwise. Programs that separate cells with commas write it so.
+    /// Whether `1.234` is a fraction unless other cells disagree. Programs that write JSON or separate cells with commas write it so.
     pub prefers_point: bool,
+    /// The cells that are null in a field of any type.
+    pub nulls: Vec<String>,
+    /// The marker of null is not known for certain.
+    pub guesses_nulls: bool,
+    /// The file is quoted as R does that.
+    pub is_from_r: bool,
+    pub may_be_postgres: bool,
+    pub keys: Option<KeyFormat>,
+    zone: Option<TimeZone>,
+    unit: Option<String>,
 }
 
 impl Style {
+    /// Returns the conventions of a table, or of JSON. `is_listed` is for the output of `actor list`.
+    pub fn new(args: &FileArgs, table: Option<&Table>, is_listed: bool) -> Style {
+        let is_postgres = table.is_some_and(|table| table.dialect.is_postgres);
+        let nulls: &[&str] = match (&args.null, table) {
+            (Some(marker), _) => &[marker],
+            (None, None) => &[],
+            _ if is_postgres => &[BACKSLASH_NULL],
+            _ if is_listed => &[""],
+            _ => &["", BACKSLASH_NULL],
+        };
+        Style {
+            escapes: if args.no_escape || is_postgres { CsvText::Unchanged } else { CsvText::Escaped },
+            mark: args.decimal,
+            prefers_point: is_postgres || table.is_none_or(|table| table.dialect.delimiter == b','),
+            nulls: nulls.iter().map(|null| null.to_string()).collect(),
+            guesses_nulls: args.null.is_none() && !is_postgres && !is_listed,
+            is_from_r: table.is_some_and(|table| table.is_quoted),
+            may_be_postgres: table.is_some_and(|table| table.dialect.may_be_postgres),
+            keys: args.key_format,
+            zone: args.time_zone.clone(),
+            unit: args.time_unit.clone(),
+        }
+    }
+
+    /// Returns the text of a cell of a table, or of a JSON string.
+    pub fn text<'a>(&self, cell: &'a Cell<'_>) -> Option<&'a str> {
+        match cell {
+            Cell::Csv { text, .. } => Some(self.escapes.read(text)),
+            Cell::String(text) => Some(text),
+            Cell::NotFinite(_) | Cell::Json(_) => None,
+        }
+    }
+
+    /// Returns whether a cell is a marker of null. In a column of text, quotes make it text.
+    pub fn is_null(&self, cell: &Cell<'_>, is_text: bool) -> bool {
+        !(is_text && matches!(cell, Cell::Csv { is_quoted: true, .. }))
+            && self.nulls.iter().any(|null| null == cell.as_str())
+    }
+
     /// Converts a cell for a field of this type. The JSON encoder checks ranges, lengths and nested values.
-    pub fn value<'a>(self, cell: &'a Cell<'_>, ty: &Type) -> Result<Cow<'a, Value>, String> {
-        let mut value = match cell {
-            Cell::Csv { text, is_quoted } => Cow::Owned(self.of_text(self.text.read(text), *is_quoted, ty)?),
-            Cell::Json(Value::String(text)) if scalar_of(ty).is_some() => Cow::Owned(self.of_text(text, true, ty)?),
-            Cell::Json(value) => Cow::Borrowed(*value),
+    pub fn value(&self, cell: &Cell<'_>, ty: &Type) -> Result<Value, String> {
+        let inner = without_option(ty);
+        if self.is_null(cell, matches!(inner.shape(), Shape::Text(_))) {
+            if json::may_be_null(ty) {
+                return Ok(Value::Null);
+            }
+            if !cell.as_str().is_empty() {
+                let (marker, name) = (excerpt(cell.as_str()), ty.name());
+                return Err(format!(
+                    "`{marker}` means null, but {name} is not an Option: fill the cell, or name another marker with --null"
+                ));
+            }
+        }
+        let mut value = match (cell, inner.shape()) {
+            (Cell::Csv { text, .. }, _) => self.of_text(self.escapes.read(text), ty)?,
+            (Cell::String(_) | Cell::NotFinite(_), Shape::Scalar(_) | Shape::Time(_)) => {
+                self.of_text(cell.as_str(), ty)?
+            }
+            (Cell::String(text), _) => text.as_ref().into(),
+            (Cell::NotFinite("NaN"), _) => Value::Null,
+            (Cell::Json(raw), Shape::Time(kind)) if raw.ends_with(|c: char| c.is_ascii_digit()) => {
+                self.time(raw, kind, Some(Mark::Point))?
+            }
+            (Cell::Json(raw) | Cell::NotFinite(raw), _) => parse_json(raw)?,
         };
         if mentions_timer(&value) {
-            clear_timers(value.to_mut(), ty);
+            clear_timers(&mut value, ty);
         }
         Ok(value)
     }
 
-    fn of_text(self, text: &str, is_quoted: bool, ty: &Type) -> Result<Value, String> {
+    fn of_text(&self, text: &str, ty: &Type) -> Result<Value, String> {
         let word = text.trim();
         Ok(match ty.shape() {
             Shape::Text(_) => text.into(),
             // `{"Some": null}` is JSON even around a number.
             Shape::Option(some) if !(json::may_be_null(&some.ty) && word.starts_with('{')) => {
-                let is_null = match some.ty.shape() {
-                    Shape::Text(_) => text.is_empty() && !is_quoted,
-                    Shape::Scalar(_) => word.is_empty() || NULLS.iter().any(|null| word.eq_ignore_ascii_case(null)),
-                    _ => word.is_empty(),
-                };
-                if is_null { Value::Null } else { self.of_text(text, is_quoted, &some.ty)? }
+                let is_empty = word.is_empty() && !matches!(some.ty.shape(), Shape::Text(_));
+                let is_null =
+                    is_empty || (!is_text(without_option(&some.ty)) && null_word(word, Some(&some.ty)).is_some());
+                if is_null { Value::Null } else { self.of_text(text, &some.ty)? }
             }
             Shape::ActorId if word.is_empty() => Value::Null,
             _ if word.is_empty() => {
                 return Err(format!("the cell is empty, but needs a value of the type {}", ty.name()));
             }
             Shape::Scalar(Scalar::Bool) => match word.to_lowercase().as_str() {
-                "true" | "yes" | "1" => Value::Bool(true),
-                "false" | "no" | "0" => Value::Bool(false),
+                "true" | "t" | "yes" | "y" | "1" | "1.0" => Value::Bool(true),
+                "false" | "f" | "no" | "n" | "0" | "0.0" => Value::Bool(false),
                 _ => return Err(format!("`{}` is neither true nor false", excerpt(word))),
             },
             Shape::Scalar(scalar) if scalar.is_float() => self.float(word, scalar)?,
             Shape::Scalar(scalar) => self.integer(word, scalar)?,
-            _ if word.starts_with(['{', '[']) => {
-                json::parse(word).map_err(|error| format!("invalid JSON: {error} of the cell"))?
+            Shape::Time(kind) => self.time(word, kind, self.mark)?,
+            // PostgreSQL writes an array of numbers in braces.
+            Shape::Array(..) | Shape::Ring(_) if word.starts_with('{') && !word.contains('"') => {
+                parse_json(&word.replace('{', "[").replace('}', "]").replace("NULL", "null"))?
             }
+            _ if word.starts_with(['{', '[']) => parse_json(word)?,
             Shape::Enum(of) => {
                 let mut alike = of.variants.iter().filter(|variant| variant.name.eq_ignore_ascii_case(word));
                 match (alike.next(), alike.next()) {
@@ -75,14 +148,35 @@ impl Style {
                     _ => word.into(),
                 }
             }
-            // Times are text in JSON too.
             _ => word.into(),
         })
     }
 
-    fn integer(self, word: &str, scalar: Scalar) -> Result<Value, String> {
-        let value = word.parse::<i128>().or_else(|_| Number::parse(word, self.mark)?.integer());
-        let value = value.map_err(|error| self.not_a_number(word, error))?;
+    fn time(&self, word: &str, kind: Kind, mark: Option<Mark>) -> Result<Value, String> {
+        let micros = match (Number::parse(word, mark), kind) {
+            (Ok(number), _) => time::in_units(&number, self.unit.as_deref()),
+            (Err(_), Kind::Timestamp) => time::timestamp(word, self.zone.as_ref()),
+            (Err(_), Kind::Duration) => time::duration(word),
+        };
+        Ok(kind.format(micros.map_err(|why| format!("`{}` is not a {}: {why}", excerpt(word), kind.name()))?).into())
+    }
+
+    pub fn whole_number(&self, word: &str) -> Result<i128, String> {
+        let value = word.parse::<i128>().or_else(|_| {
+            let number = Number::parse(word, self.mark)?;
+            match number.integer() {
+                // Spreadsheets write a capital E.
+                Err(error @ number::Error::Rounded) if self.is_from_r && word.contains('e') => {
+                    number.truncated(0).filter(|value| value.abs() < EXACT_IN_R).ok_or(error)
+                }
+                value => value,
+            }
+        });
+        value.map_err(|error| self.not_a_number(word, error))
+    }
+
+    fn integer(&self, word: &str, scalar: Scalar) -> Result<Value, String> {
+        let value = self.whole_number(word)?;
         if let Some(range) = scalar.range().filter(|range| !range.contains(&value)) {
             let (least, most, name) = (range.start(), range.end(), scalar.name());
             return Err(format!("`{}` is not from {least} to {most} ({name})", excerpt(word)));
@@ -90,27 +184,21 @@ impl Style {
         Ok(if value < 0 { Value::from(value as i64) } else { Value::from(value as u64) })
     }
 
-    fn float(self, word: &str, scalar: Scalar) -> Result<Value, String> {
+    fn float(&self, word: &str, scalar: Scalar) -> Result<Value, String> {
         match word.to_lowercase().as_str() {
             "nan" => return Ok("NaN".into()),
             "inf" | "infinity" => return Ok("inf".into()),
             "-inf" | "-infinity" => return Ok("-inf".into()),
             _ => {}
         }
-        let number = match Number::parse(word, self.mark) {
-            Err(number::Error::Ambiguous) if self.prefers_point && word.contains('.') => {
-                Number::parse(word, Some(Mark::Point))
-            }
-            number => number,
-        };
-        let plain = number.map_err(|error| self.not_a_number(word, error))?.plain();
+        let plain = Number::parse(word, self.mark).map_err(|error| self.not_a_number(word, error))?.plain();
         // Rounding to f64 first could miss the nearest f32.
         let float = if scalar == Scalar::F32 { plain.parse::<f32>().map(f64::from) } else { plain.parse::<f64>() };
         let finite = float.ok().and_then(serde_json::Number::from_f64).map(Value::Number);
         finite.ok_or_else(|| format!("`{}` is too large for {}", excerpt(word), scalar.name()))
     }
 
-    fn not_a_number(self, word: &str, error: number::Error) -> String {
+    pub fn not_a_number(&self, word: &str, error: number::Error) -> String {
         let with = match self.mark.filter(|_| error == number::Error::Invalid && word.contains(['.', ','])) {
             Some(Mark::Point) => " with a decimal point",
             Some(Mark::Comma) => " with a decimal comma",
@@ -118,41 +206,30 @@ impl Style {
         };
         format!("`{}` {}{with}", excerpt(word), error.why())
     }
-
-    /// Converts a cell to a key. `is_number` is for the column `_key`, whose digits are never a name.
-    pub fn key(self, cell: &Cell<'_>, key_type: KeyType, is_number: bool) -> Result<FullKey, String> {
-        let text = match cell {
-            Cell::Csv { text, .. } => self.text.read(text),
-            Cell::Json(Value::String(text)) => text.as_str(),
-            Cell::Json(Value::Null) => "",
-            Cell::Json(value) => return key_type.of_json(value),
-        };
-        if text.is_empty() {
-            return Err("the key is empty".into());
-        }
-        if is_number {
-            return key_type.number(text.parse().map_err(|_| format!("`{}` is not a whole number", excerpt(text)))?);
-        }
-        if matches!(cell, Cell::Csv { .. }) && text.contains(['.', ',']) {
-            // These would be accepted as names, and reach other actors than the numbers that they once were.
-            match Number::parse(text, None).and_then(|number| number.integer()) {
-                Err(error @ number::Error::Rounded) => return Err(format!("`{text}` {}", error.why())),
-                Ok(whole) if matches!(key_type, KeyType::Untyped) => {
-                    return Err(format!("`{text}` is ambiguous: write `{whole}` for the number, or `name:{text}`"));
-                }
-                _ => {}
-            }
-        }
-        key_type.parse(text)
-    }
 }
 
-/// Returns the number or boolean that a field stores, with or without an `Option` around it.
-pub fn scalar_of(ty: &Type) -> Option<Scalar> {
-    match ty.shape() {
-        Shape::Option(some) => some.ty.scalar(),
-        _ => ty.scalar(),
-    }
+pub fn without_option(ty: &Type) -> &Type {
+    if let Shape::Option(some) = ty.shape() { &some.ty } else { ty }
+}
+
+/// Returns whether any word is a value of the type.
+pub fn is_text(ty: &Type) -> bool {
+    matches!(ty.shape(), Shape::Text(_)) && !ty.is_uuid()
+}
+
+/// Returns the entry of [`NULLS`] for a word, unless the word names a variant or a float of this type.
+pub fn null_word(word: &str, ty: Option<&Type>) -> Option<&'static str> {
+    let null = *NULLS.iter().find(|null| word.eq_ignore_ascii_case(null))?;
+    let is_value = match ty.map(|ty| without_option(ty).shape()) {
+        Some(Shape::Enum(of)) => of.variants.iter().any(|variant| variant.name.eq_ignore_ascii_case(word)),
+        Some(Shape::Scalar(scalar)) => scalar.is_float() && null == "nan",
+        _ => false,
+    };
+    (!is_value).then_some(null)
+}
+
+fn parse_json(text: &str) -> Result<Value, String> {
+    json::parse(text).map_err(|error| format!("invalid JSON: {error} of the cell"))
 }
 
 fn mentions_timer(value: &Value) -> bool {

@@ -1,6 +1,7 @@
 //! The command line from a user's point of view: the real binary, its exit codes, stdout and stderr.
 
 mod devices;
+mod load;
 mod node;
 mod released;
 mod start;

@@ -21,31 +21,31 @@ use super::released::{each_release, unpack};
 use super::{Ran, command, run, scratch};
 use crate::testkit::{self, Node, PATIENCE};
 
-const CONFIG: &str = "[[devices]]\nkind = \"cpu\"\nworkers = 1\n[checkpoints]\ninterval = \"100ms\"\n";
+pub(super) const CONFIG: &str = "[[devices]]\nkind = \"cpu\"\nworkers = 1\n[checkpoints]\ninterval = \"100ms\"\n";
 /// The first key of a range of accounts whose balance in cents is their position in the range, counted from 1.
 const FIRST: u64 = 1_000;
 const ACCOUNTS: u64 = 150;
 
 /// A user who runs commands in a directory against a node's cluster.
-struct User<'a> {
-    folder: &'a Path,
+pub(super) struct User<'a> {
+    pub(super) folder: &'a Path,
     to: Vec<String>,
 }
 
 impl<'a> User<'a> {
-    fn operator(folder: &'a Path, node: &Node) -> User<'a> {
+    pub(super) fn operator(folder: &'a Path, node: &Node) -> User<'a> {
         let to = ["--address", &node.address, "--data-dir", node.folder.to_str().unwrap()];
         User { folder, to: to.map(String::from).into() }
     }
 
-    fn with_role(&self, tenant: &str, role: &str) -> User<'a> {
+    pub(super) fn with_role(&self, tenant: &str, role: &str) -> User<'a> {
         let tls = format!("{tenant}-{role}");
         self.run(&format!("cluster certificate --role {role} --tenant {tenant} --out {tls}")).ends(0);
         User { folder: self.folder, to: [&self.to[..], &["--tls".into(), tls]].concat() }
     }
 
     /// Splits a line at its spaces, except within single quotes.
-    fn args<'b>(&'b self, line: &'b str) -> Vec<&'b str> {
+    pub(super) fn args<'b>(&'b self, line: &'b str) -> Vec<&'b str> {
         let parts = line.split('\'').enumerate();
         let words =
             parts.flat_map(|(at, part)| if at % 2 == 1 { vec![part] } else { part.split_whitespace().collect() });
@@ -53,22 +53,22 @@ impl<'a> User<'a> {
         words.chain(self.to.iter().map(String::as_str)).chain(deadline.iter().copied()).collect()
     }
 
-    fn run(&self, line: &str) -> Ran {
+    pub(super) fn run(&self, line: &str) -> Ran {
         run(self.folder, &self.args(line))
     }
 
     #[track_caller]
-    fn json(&self, line: &str) -> Value {
+    pub(super) fn json(&self, line: &str) -> Value {
         self.run(&format!("{line} --json")).ends(0).json()
     }
 
     #[track_caller]
-    fn count(&self, what: &str) -> u64 {
+    pub(super) fn count(&self, what: &str) -> u64 {
         self.run(&format!("actor count {what}")).ends(0).stdout.trim().parse().unwrap()
     }
 
     #[track_caller]
-    fn deposit(&self, key: &str, cents: i64) -> i64 {
+    pub(super) fn deposit(&self, key: &str, cents: i64) -> i64 {
         let reply = self.json(&format!("actor ask account {key} '{{\"Deposit\": {{\"cents\": {cents}}}}}'"));
         reply["Balance"]["cents"].as_i64().unwrap()
     }
@@ -112,7 +112,7 @@ impl Drop for Following {
 
 /// Starts a node in a directory named after it. `node` adds keys to the `[node]` table of the configuration, or further
 /// tables.
-fn start(folder: &Path, name: &str, node: &str, joins: Option<(&User, &Node)>) -> Node {
+pub(super) fn start(folder: &Path, name: &str, node: &str, joins: Option<(&User, &Node)>) -> Node {
     let (config, data) = (format!("{name}.toml"), folder.join(name));
     fs::write(folder.join(&config), format!("[node]\nname = \"{name}\"\nlease = \"3s\"\n{node}")).unwrap();
     let mut start = command(folder, &["node", "start", "--json", "--listen", "127.0.0.1:0", "--config", &config]);
@@ -124,7 +124,7 @@ fn start(folder: &Path, name: &str, node: &str, joins: Option<(&User, &Node)>) -
 }
 
 #[track_caller]
-fn audited(nodes: &[&Node], words: &[&str]) {
+pub(super) fn audited(nodes: &[&Node], words: &[&str]) {
     let has = |node: &&Node| {
         let log = fs::read_to_string(node.folder.join("audit.log")).unwrap_or_default();
         log.lines().any(|line| words.iter().all(|word| line.contains(word)))
@@ -432,60 +432,5 @@ fn a_device_without_checkpoints_is_named() {
     let user = User::operator(folder.path(), &node);
     for line in ["actor list account", "actor count account", "actor export --out all"] {
         assert_eq!(user.run(line).ends(1).says("cpu0").says("checkpoints").stdout, "");
-    }
-}
-
-#[test]
-#[ignore = "slow"]
-fn files_are_checked_whole_and_then_loaded() {
-    const ROWS: u64 = 20_000;
-    let folder = scratch();
-    let node = start(folder.path(), "a", CONFIG, None);
-    let user = User::operator(folder.path(), &node);
-    let write = |name: &str, text: &str| fs::write(user.folder.join(name), text).unwrap();
-    // More rows than one batch, and two for each account.
-    let rows: String = (0..ROWS).map(|row| format!("number:{};{},00\r\n", row / 2, row % 2 + 1)).collect();
-    let tell = "actor tell account Deposit --file payments.csv --key id";
-    write("payments.csv", &format!("\u{feff}Payments\r\n\r\nID;Cents\r\n{rows}7;zwei\r\n"));
-    let error = user.run(&format!("{tell} --json")).ends(2).says("line 20004, column `Cents`").json();
-    assert_eq!(error["error"]["problems"][0]["line"], ROWS + 4);
-    let text = fs::read_to_string(user.folder.join("payments.csv")).unwrap();
-    write("payments.csv", &text.replace("zwei", "0"));
-    assert_eq!((&user.json(&format!("{tell} --dry-run"))["checked"], user.count("account")), (&json!(ROWS + 1), 0));
-    user.run(tell).ends(0).prints("sent 20,001 messages").says("skipped the lines above the header in line 3");
-    testkit::until("all deposits are made", || {
-        (user.count("account --where 'balance = 3'") == ROWS / 2 && user.count("account --where 'operations = 3'") == 1)
-            .then_some(())
-    });
-
-    // The output of `actor list` comes back unchanged, in each format.
-    user.deposit("name:=1+1", -7);
-    let list = |format: &str| user.run(&format!("actor list account --sort _key {format}")).ends(0).stdout;
-    let before = list("--format csv");
-    for (name, format) in [("all.CSV", "--format csv --bom"), ("all.jsonl", "--format jsonl"), ("all", "--json")] {
-        write(name, &list(format));
-        user.json("actor delete account --all --yes");
-        user.run(&format!("actor import {name} --type account"))
-            .ends(2)
-            .says("10,001 actors of `account`")
-            .says("--yes");
-        assert_eq!(user.json(&format!("actor import {name} --type account --yes"))["created"], ROWS / 2 + 1);
-        assert!(list("--format csv") == before, "{name}");
-    }
-    audited(&[&node], &["account", "all.jsonl"]);
-
-    write("some.csv", "id,balance\n7,70\nalice,5\n");
-    let import = "actor import some.csv --type account --key id --yes";
-    user.run(import).ends(0).prints("1 created, 1 existed").says("become zero or empty: operations");
-    assert_eq!((&user.json(&format!("{import} --replace"))["replaced"], user.deposit("7", 0)), (&json!(2), 70));
-    for (line, says) in [
-        ("actor import some.csv --key id", "--type"),
-        ("actor import none.csv --type account --key id", "cannot read none.csv"),
-        ("actor import some.csv --type account --yes", "name one with --key"),
-        ("actor tell account Deposit --file some.csv --key id", "there is no column `cents`"),
-        ("actor tell account 7 Read --key id", "need --file"),
-        ("actor tell account 7", "required arguments"),
-    ] {
-        user.run(line).ends(2).says(says);
     }
 }

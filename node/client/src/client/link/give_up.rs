@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::{Relaxed, SeqCst};
 use std::task::Waker;
 
+use ringhold_wire::frame::client_messages;
 use ringhold_wire::transport::Lost;
 
 use super::Link;
@@ -32,6 +33,11 @@ pub(super) fn give_up_written(
         let tells = retained.unconfirmed_tells().saturating_sub(stray_tells);
         // Report the loss before it counts as confirmed.
         report(shared, link, tells, lost);
+        let mut messages = retained.buffers().flat_map(|written| client_messages(&written.frames));
+        if let Some((first, _)) = messages.find(|(message, _)| routes.of(message.to.key) == link.index) {
+            shared.first_abandoned.fetch_min(first.number, SeqCst);
+        }
+        drop(messages);
         retained.clear_but(strays);
         (retained.written(), tells)
     };
@@ -46,6 +52,9 @@ pub(super) fn give_up_written(
 pub(super) fn give_up_unsent(shared: &Shared, outbox: &mut Outbox, index: usize, lost: &Lost) {
     let out = &mut outbox.links[index];
     let tells = std::mem::take(&mut out.unsent.tells);
+    if !out.unsent.frames.is_empty() {
+        shared.first_abandoned.fetch_min(out.unsent.first, SeqCst);
+    }
     out.unsent.frames.clear();
     report(shared, &out.link, tells, lost);
 }

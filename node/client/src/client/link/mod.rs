@@ -169,6 +169,8 @@ pub(super) async fn connect_first(options: Options) -> Result<(Arc<Shared>, Sess
         gather_us: AtomicU64::new(0),
         changed: Notify::new(),
         unconfirmed_lost: Default::default(),
+        first_abandoned: AtomicU64::new(u64::MAX),
+        hurries: AtomicBool::new(false),
         heard: Default::default(),
         closing: AtomicBool::new(false),
         over: AtomicBool::new(false),

@@ -9,7 +9,7 @@ use quinn::{Connection, RecvStream, SendStream};
 use ringhold_actor::message::{self, Header, Kind, Reason};
 use ringhold_wire::frame::{
     FLAG_HURRY, FLAG_MOVED, FLAG_STOPPING, FLAG_TRACES, FRAME_HEADER_BYTES, FrameBuffer, FrameError, FrameHeader,
-    FrameReader, LaneError, Spare, client_messages, readable_by,
+    FrameReader, LaneError, Spare, client_messages, readable_by, whole_number,
 };
 use ringhold_wire::transport::Lost;
 use ringhold_wire::wire::Close;
@@ -151,11 +151,14 @@ struct Reached {
 }
 
 impl Reached {
-    /// Returns a frame without messages that releases the answers which have arrived since the last frame, if there are any.
-    fn release(&mut self, shared: &Shared) -> Option<[u8; FRAME_HEADER_BYTES]> {
+    /// Returns a frame without messages, if answers have arrived since the last frame or the client needs a checkpoint.
+    fn release(&mut self, shared: &Shared, link: &Link) -> Option<[u8; FRAME_HEADER_BYTES]> {
         let settled = shared.asks.lock().settled();
         let is_new = settled > std::mem::replace(&mut self.released, settled);
-        is_new.then(|| FrameHeader { mark: self.last, release: settled, ..FrameHeader::default() }.to_bytes())
+        let hurries = shared.hurries.load(SeqCst) && self.last > 0 && !link.retained.lock().is_empty();
+        let flags = if hurries { FLAG_HURRY } else { 0 };
+        let header = FrameHeader { flags, mark: self.last, release: settled, ..FrameHeader::default() };
+        (hurries || (is_new && self.last_ask > 0)).then(|| header.to_bytes())
     }
 }
 
@@ -193,8 +196,8 @@ async fn write(
             Next::Wait => tokio::select! {
                 biased;
                 () = link.writer.notified() => {}
-                _ = release_due.tick(), if reached.released < reached.last_ask => {
-                    if let Some(frame) = reached.release(shared) {
+                _ = release_due.tick(), if reached.released < reached.last_ask || shared.hurries.load(SeqCst) => {
+                    if let Some(frame) = reached.release(shared, link) {
                         send.write_all(&frame).await?;
                     }
                 }
@@ -262,7 +265,7 @@ fn next(
     let (first, end, tells) = (unsent.first, unsent.last(), std::mem::take(&mut unsent.tells));
     *reached = Reached { last: end, last_ask: unsent.last_ask, released: settled };
     let decides = std::mem::take(&mut unsent.decides);
-    let hurry = kept + buffer.len() >= bytes_max / 2;
+    let hurry = kept + buffer.len() >= bytes_max / 2 || shared.hurries.load(Relaxed);
     let flags = if hurry { FLAG_HURRY } else { 0 } | if decides { FLAG_TRACES } else { 0 };
     buffer.seal(settled, flags);
     let frames = std::mem::replace(buffer, FrameBuffer::reuse(spare)).into_bytes(spare);
@@ -288,7 +291,7 @@ async fn read(
     frames: &AtomicU64,
 ) -> Result<Read, LaneError> {
     let mut reader = FrameReader::default();
-    let (mut wakers, mut lost) = (Vec::new(), Vec::new());
+    let (mut wakers, mut lost, mut refused) = (Vec::new(), Vec::new(), Vec::new());
     while let Some((header, body)) = reader.next(recv).await? {
         frames.fetch_add(1, Relaxed);
         let mut rest = &*body;
@@ -297,11 +300,15 @@ async fn read(
             let mut heard = 0;
             for _ in 0..header.count {
                 let (header, payload, after) = message::split_first(rest).ok_or(FrameError::Overrun)?;
+                rest = after;
                 match header.kind() {
                     Some(Kind::Reply | Kind::Error | Kind::Inspected) => {}
+                    Some(Kind::DeadLetter) => {
+                        refused.push(header);
+                        continue;
+                    }
                     kind => return Err(FrameError::Kind(kind.map_or(0, |k| k as u8)).into()),
                 }
-                rest = after;
                 heard = heard.max(header.hlc);
                 if header.reason() == Some(Reason::ConnectionLost) {
                     lost.push(header);
@@ -311,6 +318,11 @@ async fn read(
             }
             // Set this before the lock is released: a task that takes an answer then sends with a later timestamp.
             shared.heard.fetch_max(heard, Relaxed);
+        }
+        for report in refused.drain(..) {
+            let mut outbox = shared.outbox.lock();
+            let number = whole_number(outbox.pushed, ticket_of(&report));
+            outbox.refused(number, report.reason().unwrap_or(Reason::Malformed));
         }
         wakers.extend(complete_lost(shared, link, lost.drain(..)));
         if !rest.is_empty() {

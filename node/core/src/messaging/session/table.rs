@@ -7,11 +7,15 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use parking_lot::{Mutex, RwLock};
 use ringhold_cluster::fault::Fault;
-use ringhold_kernels::message::{self, Header};
+use ringhold_kernels::hlc::Hlc;
+use ringhold_kernels::id::ActorId;
+use ringhold_kernels::message::{self, Header, Kind, Reason};
 use ringhold_wire::counters::{Counters, bump};
 use ringhold_wire::frame::session_and_number;
 use ringhold_wire::wire::{Close, SessionStatus};
+use tokio::time::Instant;
 
+use super::refusals::RecentRefusals;
 use super::{REVOKED, Session};
 use crate::messaging::clients::{Client, Clients, Gone};
 use crate::messaging::observed::Observed;
@@ -32,6 +36,7 @@ pub struct Sessions {
     counters: Arc<Counters>,
     observed: Arc<Observed>,
     tenants: Arc<Tenants>,
+    refusals: Mutex<RecentRefusals>,
 }
 
 impl Sessions {
@@ -94,6 +99,21 @@ impl Sessions {
                 }
             }
         }
+    }
+
+    /// Reports to a client that its tell has become a dead letter.
+    pub(crate) fn report_refusal(&self, tell: &Header, reason: Reason) {
+        let report = Header::new(Kind::DeadLetter, tell.from(), ActorId::default(), 0, Hlc(0)).with_reason(reason);
+        // Recorded first: a session that begins meanwhile is either found below, or finds the record.
+        self.refusals.lock().push(Instant::now(), report);
+        if let Some(session) = self.get(session_and_number(report.to()).0) {
+            session.report_refusal(&report);
+        }
+    }
+
+    /// Sends a client's recent reports to its new session.
+    pub(crate) fn repeat_refusals(&self, session: &Session) {
+        self.refusals.lock().of(Instant::now(), session.number()).for_each(|report| session.report_refusal(report));
     }
 
     pub fn status(&self) -> Vec<SessionStatus> {

@@ -1,15 +1,19 @@
 //! Files as people save them give the rows of a clean file, or an error that names the cause.
 
+mod formats;
+
 use std::ops::ControlFlow;
 
+use clap::{Args, Command, FromArgMatches};
 use ringhold_kernels::actor::Actor;
+use ringhold_kernels::id::Key;
 use ringhold_kernels::json::{self, TypeNames};
 use ringhold_kernels::schema::Schema;
 use serde_json::{Value, json};
 
 use super::args::FileArgs;
 use super::columns::Target;
-use super::input::Input;
+use super::input::{CELL_BYTES_MAX, Input, LINE_BYTES_MAX};
 use super::loader::Loader;
 use super::number::Mark;
 use crate::shipped::account;
@@ -35,6 +39,8 @@ pub mod member {
         pub credit: Option<u32>,
         pub note: Option<Text<8>>,
         pub limits: Limits,
+        pub seen: Option<Timestamp>,
+        pub idle: Duration,
     }
 
     pub enum Message {
@@ -59,6 +65,13 @@ fn by_id() -> FileArgs {
     FileArgs { key_column: Some("id".into()), ..FileArgs::default() }
 }
 
+/// Parses options, which follow `--key id`.
+fn with(options: &str) -> FileArgs {
+    let words = ["load", "--key", "id"].into_iter().chain(options.split_whitespace());
+    FileArgs::from_arg_matches(&FileArgs::augment_args(Command::new("load")).try_get_matches_from(words).unwrap())
+        .unwrap()
+}
+
 /// Returns the key and the value of each row: a message with this name, or a state.
 fn load(schema: &Schema, message: Option<&str>, name: &str, file: &[u8], args: FileArgs) -> Loaded {
     let target = match message {
@@ -66,7 +79,7 @@ fn load(schema: &Schema, message: Option<&str>, name: &str, file: &[u8], args: F
         None => Target::state(schema, TypeNames::default()),
     };
     let (ty, input) = (target.ty.clone(), Input::new(name, file.to_vec())?);
-    let loader = Loader::new(input, target, args).map_err(|failure| failure.message)?;
+    let loader = Loader::new(input, target, args, &mut |_| ()).map_err(|failure| failure.message)?;
     let (checked, mut rows) = (loader.check(&mut |_| ()).map_err(|failure| failure.message)?, Vec::new());
     let encoded = loader.encode(&mut |row| {
         let key = if message.is_some() {
@@ -149,6 +162,7 @@ fn files_as_people_save_them_give_the_same_rows() {
         ("a trailing minus", CLEAN.replace("-3", "3-")),
         ("brackets", CLEAN.replace("-3", "(3)")),
         ("a title", format!("Payments, \"March\n\n{CLEAN}")),
+        ("a title with a date", format!("As of January 31, 2026\n{CLEAN}")),
         ("details above", format!("# exported today\nid,17\nrate,daily\n\n{CLEAN}")),
         ("two header rows", format!("Who,Payment,\n{CLEAN}")),
         ("letter case", header("ID,Cents,RATE")),
@@ -267,6 +281,7 @@ fn each_kind_of_field_is_read_from_its_cell() {
         ("rate", "nan", json!("NaN")),
         ("rate", "-Infinity", json!("-inf")),
         ("active", "TRUE", json!(true)),
+        ("active", "f", json!(false)),
         ("tier", "gold", json!("Gold")),
         ("credit", "", Value::Null),
         ("credit", "N/A", Value::Null),
@@ -311,6 +326,6 @@ fn untyped_keys_are_read_as_tables_print_them() {
     // 27494 is also the name `fk`.
     assert_eq!(accounts("_key,_name\n27494,fk\n", FileArgs::default()).unwrap()[0].0, "27494");
     assert_eq!(accounts("_name\n7\n", FileArgs::default()).unwrap()[0].0, "7");
-    refused(accounts("id\n12.0\n", by_id()), "write `12` for the number");
+    assert_eq!(accounts("id\n12.0\n", by_id()).unwrap()[0].0, "12");
     refused(accounts("id\nann@example.com\n", by_id()), "hash:");
 }

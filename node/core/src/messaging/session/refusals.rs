@@ -1,0 +1,56 @@
+//! The newest reports of clients' tells that became dead letters.
+//!
+//! A report is lost if its session ends first, or if the client has not connected yet, as after a failover. So each new session
+//! receives its client's recent reports again. Clients discard the duplicates.
+
+use std::collections::VecDeque;
+use std::time::Duration;
+
+use ringhold_kernels::message::Header;
+use ringhold_wire::frame::session_and_number;
+use tokio::time::Instant;
+
+/// How many reports a node keeps for all clients together.
+const KEPT_MAX: usize = 16_384;
+/// Older reports are not repeated, because their client's number may have been assigned again.
+const AGE_MAX: Duration = Duration::from_secs(120);
+
+#[derive(Default)]
+pub(super) struct RecentRefusals(VecDeque<(Instant, Header)>);
+
+impl RecentRefusals {
+    pub fn push(&mut self, now: Instant, report: Header) {
+        if self.0.len() == KEPT_MAX {
+            self.0.pop_front();
+        }
+        self.0.push_back((now, report));
+    }
+
+    /// Returns the reports for a client, the newest first.
+    pub fn of(&self, now: Instant, client: u32) -> impl Iterator<Item = &Header> {
+        let recent = self.0.iter().rev().take_while(move |(at, _)| now - *at < AGE_MAX);
+        recent.map(|(_, report)| report).filter(move |report| session_and_number(report.to()).0 == client)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use ringhold_kernels::hlc::Hlc;
+    use ringhold_kernels::id::ActorId;
+    use ringhold_kernels::message::Kind;
+    use ringhold_wire::frame::client_id;
+
+    use super::*;
+
+    #[test]
+    fn a_client_gets_only_its_own_recent_reports() {
+        let (mut recent, now) = (RecentRefusals::default(), Instant::now());
+        for number in 0..2 * KEPT_MAX as u32 {
+            let to = client_id(number % 2 + 1, number);
+            recent.push(now, Header::new(Kind::DeadLetter, to, ActorId::default(), 0, Hlc(0)));
+        }
+        let numbers = recent.of(now, 1).map(|report| session_and_number(report.to()).1 as usize);
+        assert!(numbers.eq((KEPT_MAX..2 * KEPT_MAX).step_by(2).rev()));
+        assert_eq!((recent.of(now, 3).count(), recent.of(now + AGE_MAX, 1).count()), (0, 0));
+    }
+}

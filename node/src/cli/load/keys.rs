@@ -1,0 +1,168 @@
+//! Reads the column of keys. A column of numbers holds numbers, however they are formatted.
+
+use ringhold_kernels::id::{FullKey, Key, KeyType};
+use ringhold_kernels::json;
+use ringhold_kernels::suggest::excerpt;
+
+use super::args::KeyFormat;
+use super::input::{Cell, Input, Place, Problem};
+use super::number::{self, Mark, Number};
+use super::survey::Tally;
+use super::value::{Style, null_word};
+
+/// An untyped key with one of these prefixes has only one reading.
+const PREFIXES: [&str; 4] = ["number:", "name:", "hash:", "group:"];
+/// From here on, a float cannot store every integer.
+const EXACT_FLOAT_LIMIT: i128 = 1 << 53;
+
+/// The kinds of cells in a column of keys.
+#[derive(Default)]
+pub struct KeyCells {
+    /// Whole numbers in any format.
+    numbers: Tally,
+    /// The numbers with more than digits, such as `12.0`, `1e+05` and `1,234`.
+    formatted: Tally,
+    /// The first number that is also the key of a name, as 65 is that of `A`.
+    ambiguous: Tally,
+    /// Digits with a leading zero.
+    padded: Tally,
+    /// Cells that occur in columns of numbers, but can only be names: `1.5`, `-3`, `1E3`, `NA`.
+    strays: Tally,
+    names: Tally,
+    /// Some cell is a JSON string, which its writer has meant as text.
+    has_strings: bool,
+}
+
+impl KeyCells {
+    pub fn observe(&mut self, place: Place, cell: &Cell<'_>, style: &Style) {
+        self.has_strings |= matches!(cell, Cell::String(_));
+        let Some(text) = style.text(cell) else { return self.numbers.add(place, cell.as_str()) };
+        if text.is_empty() || has_prefix(text) {
+            return;
+        }
+        if number::is_digits(text) {
+            if text.len() > 1 && text.starts_with('0') {
+                return self.padded.add(place, text);
+            }
+            if !self.ambiguous.any() && text.parse::<u64>().is_ok() && Key::parse(text).is_err() {
+                self.ambiguous.add(place, text);
+            }
+            return self.numbers.add(place, text);
+        }
+        let readings =
+            [Mark::Point, Mark::Comma].map(|mark| Number::parse(text, Some(mark)).map(|number| number.integer()));
+        let is_whole = readings.iter().any(|reading| matches!(reading, Ok(Ok(0..) | Err(number::Error::Rounded))));
+        // Codes look like `1E3` and `12_345`, and telephone numbers like `+4915`. Programs write no number so.
+        let is_code = text.starts_with('+') || text.chars().all(|c| c.is_ascii_alphanumeric() || c == '_');
+        if is_whole && !is_code {
+            self.numbers.add(place, text);
+            self.formatted.add(place, text);
+        } else if readings.iter().any(Result::is_ok) || null_word(text, None).is_some() {
+            self.strays.add(place, text);
+        } else {
+            self.names.add(place, text);
+        }
+    }
+
+    /// Returns the format of all keys, or `None` if each is read as on the command line.
+    pub fn decide(&self, key_type: KeyType, input: &Input) -> Result<Option<KeyFormat>, Problem> {
+        let KeyCells { numbers, formatted, ambiguous, padded, strays, names, has_strings } = self;
+        let either = "add --key-format number or --key-format text";
+        let contradiction = |number: &Tally, other: &Tally| {
+            let remedy = "add --key-format text, or correct the cell; the prefixes number: and name: allow both kinds";
+            Err(other.problem(format!("is not a numeric key like {}: {remedy}", number.cited(input))))
+        };
+        match key_type {
+            KeyType::Text(_) if formatted.any() && !(names.any() || strays.any() || padded.any() || *has_strings) => {
+                // A rounded id gets a better error from its cell.
+                if is_rounded(&formatted.text) {
+                    Ok(None)
+                } else {
+                    Err(formatted.problem(format!("may be a formatted number: {either}")))
+                }
+            }
+            KeyType::Text(_) | KeyType::Uuid => Ok(None),
+            KeyType::U64 if padded.any() => {
+                Err(padded.problem("begins with a zero: add --key-format number to drop it".into()))
+            }
+            KeyType::U64 => Ok(Some(KeyFormat::Number)),
+            KeyType::Untyped if padded.any() => Err(padded.problem(format!("begins with a zero: {either}"))),
+            KeyType::Untyped if !numbers.any() => Ok(None),
+            KeyType::Untyped if names.any() && formatted.any() => contradiction(formatted, names),
+            KeyType::Untyped if names.any() && ambiguous.any() => contradiction(ambiguous, names),
+            KeyType::Untyped if names.any() => Ok(None),
+            KeyType::Untyped if strays.any() => contradiction(numbers, strays),
+            KeyType::Untyped if formatted.any() && *has_strings => {
+                Err(formatted.problem(format!("may be a formatted number: {either}")))
+            }
+            KeyType::Untyped => Ok(Some(KeyFormat::Number)),
+        }
+    }
+}
+
+/// Converts a cell of the column with this name to a key.
+pub fn read(cell: &Cell<'_>, column: &str, key_type: KeyType, style: &Style) -> Result<FullKey, String> {
+    let text = style.text(cell).unwrap_or(cell.as_str());
+    if text.is_empty() || matches!(cell, Cell::Json("null")) {
+        return Err("the key is empty".into());
+    }
+    if style.is_null(cell, true) || matches!(cell, Cell::NotFinite(_)) {
+        return Err(format!(
+            "the key `{}` means null: delete the row, or name another marker with --null",
+            excerpt(text)
+        ));
+    }
+    let is_untyped = key_type == KeyType::Untyped;
+    // The digits in `_key` are never a name.
+    let format = if column == "_key" { Some(KeyFormat::Number) } else { style.keys };
+    let text = match cell {
+        Cell::Json(raw) if raw.starts_with('{') => {
+            return Err(
+                "expected a key, found an object: write an object for each row, in pandas with orient=\"records\""
+                    .into(),
+            );
+        }
+        Cell::Json(raw) => {
+            let value = json::parse(raw).map_err(|error| error.to_string())?;
+            if format.is_none() {
+                return key_type
+                    .of_json(&value)
+                    .map_err(|why| if value.is_u64() { why + ", or add --key-format number" } else { why });
+            }
+            &KeyType::U64.of_json(&value)?.key.0.to_string()
+        }
+        _ => text,
+    };
+    match format {
+        Some(KeyFormat::Number) if is_untyped && has_prefix(text) => key_type.parse(text),
+        Some(KeyFormat::Number) if key_type.is_stored() => key_type.parse(&whole_number(text, style)?.to_string()),
+        Some(KeyFormat::Number) => key_type.number(whole_number(text, style)?),
+        Some(KeyFormat::Text) if is_untyped => {
+            key_type.parse(&format!("name:{text}")).map_err(|why| why + "; --key-format hash takes any length")
+        }
+        Some(KeyFormat::Hash) => key_type.parse(&format!("hash:{text}")),
+        Some(KeyFormat::Text) => key_type.parse(text),
+        None if matches!(cell, Cell::Csv { .. }) && column != "_name" && is_rounded(text) => {
+            Err(style.not_a_number(text, number::Error::Rounded))
+        }
+        None => key_type.parse(text).map_err(|why| {
+            if is_untyped { why + ". For the whole column, add --key-format text or --key-format hash" } else { why }
+        }),
+    }
+}
+
+fn whole_number(text: &str, style: &Style) -> Result<u64, String> {
+    let value = style.whole_number(text.trim())?;
+    if value >= EXACT_FLOAT_LIMIT && Number::parse(text.trim(), style.mark).is_ok_and(|number| number.is_float()) {
+        return Err(format!("`{}` may have lost digits as a float: export the column as integers", excerpt(text)));
+    }
+    u64::try_from(value).map_err(|_| format!("`{}` is not a key from 0 to {}", excerpt(text), u64::MAX))
+}
+
+fn is_rounded(text: &str) -> bool {
+    Number::parse(text, None).and_then(|number| number.integer()) == Err(number::Error::Rounded)
+}
+
+fn has_prefix(text: &str) -> bool {
+    text.contains(':') && PREFIXES.iter().any(|prefix| text.starts_with(prefix))
+}
