@@ -19,7 +19,7 @@ use ringhold_wire::wire::{
 use tokio::runtime::Handle;
 use tokio::sync::Notify;
 use tokio::task::JoinSet;
-use tokio::time::{Instant, timeout};
+use tokio::time::{Instant, sleep_until, timeout};
 
 use super::hello::{self, PeerGreeting, PeerHello, PeerRefused};
 use super::present::Presence;
@@ -32,9 +32,10 @@ const CONNECT_DEADLINE: Duration = Duration::from_secs(3);
 /// back-off, so reconnecting is faster than waiting for the old connection to recover.
 const SILENCE_MAX: Duration = Duration::from_secs(2);
 
-/// An attempt that is older than this begins again, once, when the node connects from its side. A younger one may be about
-/// to succeed, and otherwise repeats its first packet in time.
-const ATTEMPT_STALE: Duration = Duration::from_millis(500);
+/// If the node connects from its side during an attempt, the attempt begins again, once, when it is this old. A younger one
+/// may be about to succeed. QUIC would repeat a lost first packet after a second, by when a restarted leader has declared
+/// this node dead.
+const ATTEMPT_STALE: Duration = Duration::from_millis(200);
 
 /// The back-off between connection attempts.
 const BACKOFF: Backoff = Backoff { first: Duration::from_millis(50), longest: Duration::from_secs(1) };
@@ -235,7 +236,7 @@ pub(super) fn has_connected(inner: &Inner, address: &str) {
         let mut known = slot.known.lock();
         match known.state {
             State::Waiting { .. } => known.change(State::Idle),
-            State::Connecting if known.since.elapsed() >= ATTEMPT_STALE => slot.retry.notify_waiters(),
+            State::Connecting => slot.retry.notify_waiters(),
             _ => {}
         }
     }
@@ -288,10 +289,15 @@ pub(super) async fn link(inner: &Arc<Inner>, traffic: Traffic, address: &str) ->
 /// Opens a connection and stores it in the slot, or records why the attempt failed.
 async fn attempt(inner: Arc<Inner>, traffic: Traffic, slot: Arc<Slot>) {
     let once = || timeout(CONNECT_DEADLINE, connect(&inner, traffic, &slot.address));
+    let stale_at = Instant::now() + ATTEMPT_STALE;
+    let stale = async {
+        slot.retry.notified().await;
+        sleep_until(stale_at).await;
+    };
     let made = tokio::select! {
         biased;
         made = once() => made,
-        () = slot.retry.notified() => once().await,
+        () = stale => once().await,
     };
     let made = match made {
         Ok(made) => made,

@@ -629,3 +629,18 @@ async fn garbage_between_nodes_ends_the_connection_with_a_reason() {
     }
     assert_eq!(a.ask(&b, b"still there").await.unwrap(), b"still there");
 }
+
+#[tokio::test(start_paused = true)]
+async fn an_attempt_whose_first_packet_was_lost_begins_again_when_the_node_connects() {
+    let (memory, a, b) = pair_in_memory();
+    b.echo.hello.lock().node.address = b.address();
+    memory.unplug(b.server.address());
+    let began = Instant::now();
+    let returns = async {
+        sleep(Duration::from_millis(20)).await;
+        memory.plug_in();
+        b.ask(&a, b"back").await
+    };
+    tokio::try_join!(a.ask(&b, b"lease"), returns).unwrap();
+    assert!(began.elapsed() < Duration::from_millis(500), "{:?}", began.elapsed());
+}
