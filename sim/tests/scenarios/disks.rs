@@ -21,8 +21,10 @@ fn backups_and_tables_have_every_acknowledged_message_while_disks_are_damaged() 
 #[test]
 #[ignore = "slow"]
 fn an_upgraded_node_fetches_its_devices_from_nodes_that_cannot_run_them() {
-    let figures = assert_passes(run(0, Options { bias: Some(Bias::Upgrades), ..Options::default() }));
-    assert!(figures.disks.owners_damaged > 0, "{figures:?}");
+    let options = Options { bias: Some(Bias::Upgrades), ..Options::default() };
+    // In some seeds the damage hits only a replica.
+    let damages_an_owner = |seed| assert_passes(run(seed, options)).disks.owners_damaged > 0;
+    assert!((0..6).any(damages_an_owner), "no seed damages an owner");
 }
 
 mod long {
