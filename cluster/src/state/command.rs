@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::ops::Range;
 
+use ringhold_wire::wire::admin::TokenRecord;
 use serde::{Deserialize, Serialize};
 
 use super::{AboutDevice, Cluster, DeviceNumber, Member, NodeNumber, Quota, State};
@@ -64,6 +65,8 @@ pub enum Command {
     ClaimBackup { node: NodeNumber, now_us: u64 },
     /// Releases a node's claim. `good_us` is the start time of its backup, if the backup was completed.
     ReleaseBackup { node: NodeNumber, good_us: Option<u64> },
+    /// Records issued access tokens, and forgets expired ones. `now_s`: as in `UseToken`.
+    RecordTokens { records: Vec<TokenRecord>, now_s: u64 },
 }
 
 /// A node's request for admission.

@@ -12,7 +12,7 @@
 //! | nodes and their actor types; how a node is admitted | `members.rs`, `admission.rs` |
 //! | devices, replicas and failover; the owners of shards | `devices.rs`, `shards.rs` |
 //! | settings | [`ringhold_wire::settings`], `rebalance.rs`, `copies.rs` |
-//! | join tokens and revoked certificates; tenants | `tokens.rs`, `tenants.rs` |
+//! | join tokens and revoked certificates; access tokens; tenants | `tokens.rs`, `access.rs`, `tenants.rs` |
 //! | scheduled backups; accepted losses | `backups.rs`, `losses.rs` |
 //! | founding a cluster from the state of another | `restored.rs` |
 
@@ -21,6 +21,7 @@ use std::collections::BTreeMap;
 use ringhold_wire::settings::{MIN_COPIES, REBALANCE};
 use serde::{Deserialize, Serialize};
 
+mod access;
 mod admission;
 mod backups;
 mod command;
@@ -35,6 +36,7 @@ mod shards;
 mod tenants;
 mod tokens;
 
+pub use access::RECORDS_TOKENS_SINCE;
 pub use admission::{DEVICES_MAX, NAME_BYTES_MAX, NODES_MAX, TYPES_MAX};
 pub use backups::{BACKUP_CLAIM_US, SCHEDULES_BACKUPS_SINCE};
 pub use command::{Admission, Command, Outcome};
@@ -66,7 +68,9 @@ pub use tokens::{REVOKED_MAX, REVOKES_SINCE, TOKENS_MAX};
 ///
 /// Version 4 adds the setting `min_copies`, [`Command::ClaimBackup`] and [`Command::ReleaseBackup`], and keeps the
 /// former node of a device [in sync](Device::in_sync) after a failover.
-pub const VERSION: u16 = 4;
+///
+/// Version 5 adds [`Command::RecordTokens`].
+pub const VERSION: u16 = 5;
 /// The oldest version that this build still reads. Logs and snapshots contain entries in old versions long after all
 /// nodes read a newer one, so a build reads every version before its own.
 pub const VERSION_MIN: u16 = 1;
@@ -153,6 +157,7 @@ impl State {
             Command::LimitTenant { number, actors } => self.limit_tenant(number, actors),
             Command::ClaimBackup { node, now_us } => Ok(self.claim_backup(node, now_us)),
             Command::ReleaseBackup { node, good_us } => Ok(self.release_backup(node, good_us)),
+            Command::RecordTokens { records, now_s } => Ok(self.record_tokens(&records, now_s)),
         }
     }
 

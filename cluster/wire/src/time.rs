@@ -9,11 +9,12 @@ pub fn span_text(ms: u64) -> String {
     format!("{}{unit}", ms / unit_ms)
 }
 
-/// Parses a duration such as `250ms`, `30s`, `5m` or `1h` into milliseconds.
+/// Parses a duration such as `250ms`, `30s`, `5m`, `1h` or `30d` into milliseconds.
 pub fn span_ms(text: &str) -> Option<u64> {
     let digits = text.find(|c: char| !c.is_ascii_digit())?;
     let (number, unit) = text.split_at(digits);
-    let (_, unit_ms) = UNITS.into_iter().find(|(name, _)| *name == unit)?;
+    // Days are read but never written, because earlier releases do not know them.
+    let (_, unit_ms) = UNITS.into_iter().chain([("d", 86_400_000)]).find(|(name, _)| *name == unit)?;
     number.parse::<u64>().ok()?.checked_mul(unit_ms)
 }
 

@@ -40,11 +40,11 @@ function readerOf(type, key) {
   /** @type {(signal: AbortSignal) => Promise<Actor | null>} */
   async function read(signal) {
     await learnKeyTypes(type, signal);
-    const { path, where } = locate(type, key);
+    const { path, parameters, where } = locate(type, key);
     if (!isBusy || performance.now() > busyUntilMs) {
       isBusy = false;
       try {
-        const actor = await get(`${path}?${ofTenant({ timeout: "1s" })}`, signal);
+        const actor = await get(`${path}?${ofTenant({ ...parameters, timeout: "1s" })}`, signal);
         length = json(actor.state).length;
         return actor;
       } catch (error) {
@@ -144,16 +144,17 @@ function stateOf(actor, typed) {
 /**
  * Makes the button that deletes an actor after a confirmation.
  * @param {string} name
- * @param {() => Promise<string>} path
+ * @param {() => Promise<import("./keys.js").Location>} find
  * @param {() => void} done
  */
-function deleteButton(name, path, done) {
+function deleteButton(name, find, done) {
   const effects = [
     `Its state in the tenant \`${session.tenant || session.you.tenant}\` is deleted. This cannot be undone.`,
     "Its timers become dead letters. A later message creates the actor again.",
   ];
   const run = async () => {
-    await remove(`${await path()}?${ofTenant()}`);
+    const { path, parameters } = await find();
+    await remove(`${path}?${ofTenant(parameters)}`);
     return ["The actor was deleted."];
   };
   const onclick = () => confirmation(() => ({ title: `Delete ${name}`, effects }), run).then(done);
@@ -168,7 +169,7 @@ function deleteButton(name, path, done) {
 export function show(root, [type, ...segments], signal) {
   const key = segments.join("/");
   const typePath = `/actors/${encodeURIComponent(type)}`;
-  const path = () => learnKeyTypes(type, signal).then(() => locate(type, key).path);
+  const find = () => learnKeyTypes(type, signal).then(() => locate(type, key));
   const trail = [el("a", { href: "#/actors" }, "Actors"), " / ", el("a", { href: address(type) }, type)];
   const title = el("h1", null, `${type} `, el("bdi", { class: "key" }, key));
   const history = el("div", { class: "history", tabindex: 0 }, historyTable([]));
@@ -196,9 +197,9 @@ export function show(root, [type, ...segments], signal) {
   const needs = session.tenant ? `of the tenant \`${session.tenant}\`` : "with the role `use`";
   const form =
     may("use") && !session.tenant
-      ? once(signal, typePath, (of) => [messageForm(of.message, locate(type, key, of.key).path, state.refresh)])
+      ? once(signal, typePath, (of) => [messageForm(of.message, locate(type, key, of.key), state.refresh)])
       : el("p", { class: "empty" }, prose(`Sending messages needs a token or a certificate ${needs}.`));
-  const deletion = may("use") && el("div", { class: "row end" }, deleteButton(`${type} ${key}`, path, state.refresh));
+  const deletion = may("use") && el("div", { class: "row end" }, deleteButton(`${type} ${key}`, find, state.refresh));
   const send = section("Ask or tell", "An ask waits for the actor's reply. A tell does not.", form);
   const side = el("div", { class: "stack" }, send, section("History", about, history));
   const columns = el("div", { class: "columns top" }, section("State", null, state.element, deletion), side);

@@ -4,7 +4,7 @@ import { valueOf } from "./actor.js";
 import { downloadCsv, get, lines } from "./api.js";
 import { el, failure, fill, prose, section, table } from "./dom.js";
 import { bytes, count, plural, time } from "./format.js";
-import { actorLink, address, learnKeyTypes } from "./keys.js";
+import { actorLink, address, keyHint, learnKeyTypes } from "./keys.js";
 import { live, once, tablePauseMs } from "./live.js";
 import { ofTenant, session } from "./main.js";
 
@@ -19,7 +19,7 @@ import { ofTenant, session } from "./main.js";
  * @property {number | null} handled_per_s
  * @property {number | null} faults
  */
-/** @typedef {{name: string, about: string, state: {Struct?: {size: number, fields: Field[]}}}} Schema */
+/** @typedef {{name: string, about: string, key: string, state: {Struct?: {size: number, fields: Field[]}}}} Schema */
 
 const PAGE_ROWS = 50;
 const FIELD_BYTES_MAX = 1024;
@@ -42,7 +42,7 @@ export function show(root, [type], signal) {
   const types = live(signal, 2000, async (signal) => [typeTable(await get("/console/types", signal))]);
   const about = "An actor has a type, a key and a private state. It handles one message at a time.";
   const totals = session.cluster?.other_tenants.length ? " These figures include all tenants." : "";
-  const open = once(signal, "/actors", (/** @type {Schema[]} */ all) => [opener(all.map(({ name }) => name))]);
+  const open = once(signal, "/actors", (/** @type {Schema[]} */ all) => [opener(all)]);
   root.append(el("h1", null, "Actors"), section("Types", about + totals, types.element), openSection(open));
 }
 
@@ -69,20 +69,23 @@ function typeTable(types) {
 
 /** @param {HTMLElement} form */
 function openSection(form) {
-  const about = "By a name of up to 8 bytes, by a number, or by `hash:` and longer text. It need not exist yet.";
-  return section("Open an actor", prose(about), form);
+  return section("Open an actor", "It need not exist yet.", form);
 }
 
 /**
  * Makes the form that goes to an actor's page.
- * @param {string[]} types
+ * @param {Schema[]} types
  */
 function opener(types) {
   const type = el(
     "select",
     { "aria-label": "Type" },
-    types.map((name) => el("option", null, name)),
+    types.map(({ name }) => el("option", null, name)),
   );
+  const hint = el("p", { class: "muted" });
+  const explain = () => fill(hint, prose(keyHint(types[type.selectedIndex]?.key ?? "untyped")));
+  type.addEventListener("change", explain);
+  explain();
   const key = el("input", { ...TEXT, required: true });
   /** @param {Event} event */
   const onsubmit = (event) => {
@@ -90,7 +93,8 @@ function opener(types) {
     location.hash = address(type.value, key.value);
   };
   const labels = [types.length > 1 && el("label", null, "Type", type), el("label", null, "Key", key)];
-  return el("form", { class: "row", onsubmit }, labels, el("button", null, "Open"));
+  const form = el("form", { class: "row", onsubmit }, labels, el("button", null, "Open"));
+  return el("div", { class: "stack" }, form, hint);
 }
 
 /**
@@ -223,7 +227,7 @@ function typePage(schema, signal) {
   const about = "Filter and sort as with `ringhold actor list`. The more actors, the less often it is refreshed.";
   return [
     el("p", { class: "about" }, prose(schema.about)),
-    openSection(opener([schema.name])),
+    openSection(opener([schema])),
     section("Table", prose(about), form, saved, el("div", { class: "rows" }, rows.element)),
   ];
 }

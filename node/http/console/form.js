@@ -175,10 +175,11 @@ function randomHex(bytes) {
 /**
  * Makes the form that asks or tells one actor.
  * @param {Type} messages
- * @param {string} path The actor's path in requests.
+ * @param {import("./keys.js").Location} actor
  * @param {() => void} sent Is called after each message that may have reached the actor.
  */
-export function messageForm(messages, path, sent) {
+export function messageForm(messages, { path, parameters }, sent) {
+  const query = parameters.key ? `?${new URLSearchParams(parameters)}` : "";
   const message = editor(messages, "");
   const outcome = el("div", { class: "stack", role: "status", "aria-label": "Reply" });
   const ask = el("button", { class: "primary", value: "ask" }, "Ask");
@@ -203,7 +204,7 @@ export function messageForm(messages, path, sent) {
       const startMs = performance.now();
       // Leaving the page does not abort it: that would only leave open whether it was sent.
       const headers = { traceparent: `00-${trace}-${randomHex(8)}-01` };
-      const reply = await post(`${path}/${verb}`, body, undefined, headers);
+      const reply = await post(`${path}/${verb}${query}`, body, undefined, headers);
       const took = duration(Math.round(performance.now() - startMs) * 1000);
       const said = verb === "ask" ? `The reply came after ${took}. ` : "The actor's node has accepted the message. ";
       fill(outcome, verb === "ask" && el("pre", null, json(reply, 2)), el("p", { class: "muted" }, said, link));

@@ -5,6 +5,7 @@ import { el } from "./dom.js";
 import { session } from "./main.js";
 
 /** @typedef {{type: string, key: string | number | bigint, tenant?: string | null, key_is?: "text" | "hash"}} ActorId */
+/** @typedef {{path: string, parameters: Record<string, string>}} Location */
 
 const NAME_BYTES_MAX = 8;
 
@@ -29,7 +30,7 @@ function hasTextKeys(type) {
 }
 
 /**
- * Returns an actor's path in the API, and the filter that finds it in a table.
+ * Returns an actor's path and parameters in the API, and the filter that finds it in a table.
  * @param {string} type
  * @param {string} key The key in the page's address.
  * @param {string} declared The type of the key.
@@ -37,10 +38,22 @@ function hasTextKeys(type) {
 export function locate(type, key, declared = keyTypes.get(type) ?? "untyped") {
   const sent = declared === "untyped" ? explicit(key) : key;
   const literal = declared === "u64" && /^\d+$/.test(key) ? key : `'${sent.replaceAll("'", "''")}'`;
+  /** @type {Record<string, string>} A browser would remove these keys from a path. */
+  const parameters = sent === "." || sent === ".." ? { key: sent } : {};
   return {
-    path: `/actors/${encodeURIComponent(type)}/${encodeURIComponent(sent)}`,
+    path: `/actors/${encodeURIComponent(type)}/${parameters.key ? "-" : encodeURIComponent(sent)}`,
+    parameters,
     where: `${hasTextKeys(type) ? "_name" : "_key"} = ${literal}`,
   };
+}
+
+/**
+ * Explains how to write a key.
+ * @param {string} declared The type of the key.
+ */
+export function keyHint(declared) {
+  if (declared === "untyped") return "The key is a name of up to 8 bytes, a number, or `hash:` and longer text.";
+  return `The key has the type \`${declared}\`: write it as it is, without a prefix.`;
 }
 
 /**

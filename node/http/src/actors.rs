@@ -13,9 +13,13 @@ use serde_json::{Value, json};
 use tokio::time::timeout;
 
 use super::body::{self, Request, Response};
-use super::callers::Caller;
+use super::caller::Caller;
 use super::error::{Error, Kind};
 use super::query::Query;
+
+/// The parameters of the paths with a key, and of batches.
+const OF_ONE_ACTOR: &[&str] = &["tenant", "timeout", "integers", "key"];
+pub const OF_BATCH: &[&str] = &["tenant", "timeout", "integers"];
 
 /// Answers with all types, or with the one that is named.
 pub async fn types(caller: &Caller, request: Request, name: Option<&str>) -> Result<Response, Error> {
@@ -45,7 +49,8 @@ pub fn without_hidden_counts(mut described: Value, tenancy: Option<&Tenancy>) ->
 }
 
 pub async fn state(caller: &Caller, request: Request, type_name: &str, typed: &str) -> Result<Response, Error> {
-    let query = Query::parse(request.uri(), &["tenant", "timeout", "integers"])?;
+    let query = Query::parse(request.uri(), OF_ONE_ACTOR)?;
+    let typed = query.key(typed)?;
     let (limit, session) = (query.timeout(caller.deadline)?, caller.cluster.session()?);
     let admin = session.client.admin().within(limit);
     // Nodes convert messages to the layouts of the session, but not states.
@@ -60,7 +65,8 @@ pub async fn state(caller: &Caller, request: Request, type_name: &str, typed: &s
 
 /// Deletes an actor's state. Its timers and its messages to itself become dead letters.
 pub async fn delete(caller: &Caller, request: Request, type_name: &str, typed: &str) -> Result<Response, Error> {
-    let query = Query::parse(request.uri(), &["tenant", "timeout", "integers"])?;
+    let query = Query::parse(request.uri(), OF_ONE_ACTOR)?;
+    let typed = query.key(typed)?;
     let (limit, session) = (query.timeout(caller.deadline)?, caller.cluster.session()?);
     let (found, admin) = (session.find(type_name)?, session.client.admin().within(limit));
     let tenant = query.other_tenant(&admin).await?.map(String::from);
@@ -72,7 +78,8 @@ pub async fn delete(caller: &Caller, request: Request, type_name: &str, typed: &
 }
 
 pub async fn ask(caller: &Caller, mut request: Request, type_name: &str, typed: &str) -> Result<Response, Error> {
-    let (text, limit, query) = read(caller, &mut request).await?;
+    let (text, limit, query) = read(caller, &mut request, OF_ONE_ACTOR).await?;
+    let typed = query.key(typed)?;
     let session = caller.cluster.session()?;
     let found = session.find(type_name)?;
     let (key, names) = (parse_key(found, typed)?, query.names(&session.names)?);
@@ -82,7 +89,8 @@ pub async fn ask(caller: &Caller, mut request: Request, type_name: &str, typed: 
 }
 
 pub async fn tell(caller: &Caller, mut request: Request, type_name: &str, typed: &str) -> Result<Response, Error> {
-    let (text, limit, query) = read(caller, &mut request).await?;
+    let (text, limit, query) = read(caller, &mut request, OF_ONE_ACTOR).await?;
+    let typed = query.key(typed)?;
     let session = caller.cluster.session()?;
     let found = session.find(type_name)?;
     let (key, names) = (parse_key(found, typed)?, query.names(&session.names)?);
@@ -93,9 +101,13 @@ pub async fn tell(caller: &Caller, mut request: Request, type_name: &str, typed:
 }
 
 /// Returns the body of a request with messages, how long it may wait for the cluster, and its parameters.
-pub async fn read(caller: &Caller, request: &mut Request) -> Result<(String, Duration, Query), Error> {
+pub async fn read(
+    caller: &Caller,
+    request: &mut Request,
+    known: &[&'static str],
+) -> Result<(String, Duration, Query), Error> {
     let text = body::text(request).await?;
-    let query = Query::parse(request.uri(), &["tenant", "timeout", "integers"])?;
+    let query = Query::parse(request.uri(), known)?;
     let limit = query.timeout(caller.deadline)?;
     if query.text("tenant").is_some() {
         let admin = caller.cluster.session()?.client.admin().within(limit);

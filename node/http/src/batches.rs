@@ -10,7 +10,7 @@ use serde_json::{Deserializer, Value, json};
 
 use super::actors;
 use super::body::{self, JSON, JSON_LINES, Request, Response};
-use super::callers::Caller;
+use super::caller::Caller;
 use super::error::{Error, Kind};
 
 /// How many lines are converted before other requests get their turn.
@@ -19,7 +19,7 @@ const LINES_AT_ONCE: usize = 256;
 const FORM: &str = r#"write {"key": "alice", "message": …} on each line, or an array of such objects"#;
 
 pub async fn tell(caller: &Caller, mut request: Request, type_name: &str) -> Result<Response, Error> {
-    let (text, limit, query) = actors::read(caller, &mut request).await?;
+    let (text, limit, query) = actors::read(caller, &mut request, actors::OF_BATCH).await?;
     let session = caller.cluster.session()?;
     query.names(&session.names)?;
     let batch = Batch::parse(&session, session.find(type_name)?, &text).await?;
@@ -36,7 +36,7 @@ pub async fn tell(caller: &Caller, mut request: Request, type_name: &str) -> Res
 
 /// Answers each message, in their order, in the form of the request, and with the key as it was sent.
 pub async fn ask(caller: &Caller, mut request: Request, type_name: &str) -> Result<Response, Error> {
-    let (text, limit, query) = actors::read(caller, &mut request).await?;
+    let (text, limit, query) = actors::read(caller, &mut request, actors::OF_BATCH).await?;
     let session = caller.cluster.session()?;
     let (found, names) = (session.find(type_name)?.clone(), query.names(&session.names)?);
     let batch = Batch::parse(&session, &found, &text).await?;

@@ -88,15 +88,15 @@ pub fn streamed<F>(content_type: &'static str, produce: impl FnOnce(Writer) -> F
 where
     F: Future<Output = Result<(), Error>> + Send + 'static,
 {
-    let ((to, chunks), mut task) = (mpsc::channel(1), JoinSet::new());
+    let ((to, chunks), mut tasks) = (mpsc::channel(1), JoinSet::new());
     let producing = produce(Writer(to.clone()));
-    task.spawn(async move {
+    tasks.spawn(async move {
         match producing.await {
             Ok(()) => drop(to.send(None).await),
             Err(error) => tracing::warn!("a response was broken off: {}", error.message),
         }
     });
-    response(content_type, Body::Streamed { chunks, _task: task })
+    response(content_type, Body::Streamed { chunks, tasks })
 }
 
 fn response(content_type: &'static str, body: Body) -> Response {
@@ -120,8 +120,20 @@ pub enum Body {
     /// The last of the chunks is `None`.
     Streamed {
         chunks: mpsc::Receiver<Option<Bytes>>,
-        _task: JoinSet<()>,
+        tasks: JoinSet<()>,
     },
+}
+
+impl Body {
+    /// Keeps a value alive until a streamed body has ended.
+    pub fn hold(&mut self, value: impl Send + 'static) {
+        if let Body::Streamed { tasks, .. } = self {
+            tasks.spawn(async move {
+                let _held = value;
+                std::future::pending().await
+            });
+        }
+    }
 }
 
 impl hyper::body::Body for Body {

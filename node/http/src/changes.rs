@@ -9,17 +9,19 @@ use ringhold_client::client::dynamic::{KeyRows, lacking_json, ranges_json, with_
 use ringhold_client::client::{Change, Changes, Start, Untyped};
 use ringhold_table::{Rows, Selection};
 use serde_json::json;
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout};
 
 use super::body::{Request, Response};
-use super::callers::Caller;
+use super::caller::Caller;
 use super::error::{Error, Kind};
 use super::query::Query;
 use super::sse::{self, Events};
-use super::tables;
+use super::{bearer, tables};
 
 /// How often a cursor is sent that has advanced without a change. One that is too old would begin with the whole table.
 const QUIET_PROGRESS_INTERVAL: Duration = Duration::from_secs(5);
+/// How long the status of a feed waits for silent devices.
+const CHECK_TIMEOUT: Duration = Duration::from_secs(5);
 /// Precedes the cursor in the id of a permanent failure. An `EventSource` reconnects with that id, and is refused.
 const FAILED: &str = "failed:";
 
@@ -44,10 +46,19 @@ pub async fn follow(caller: &Caller, request: Request, type_name: &str) -> Resul
     if let Some(tenant) = query.other_tenant(&session.client.admin()).await? {
         feed = feed.tenant(tenant);
     }
+    // `Start::Now` asks all devices anyway. Other feeds may begin while devices are unavailable.
+    if start != Start::Now
+        && let Ok(checked) = timeout(caller.deadline.min(CHECK_TIMEOUT), feed.check()).await
+    {
+        checked.map_err(Error::from).or_else(|error| if error.is_temporary() { Ok(()) } else { Err(error) })?;
+    }
+    let has_token = caller.has_token();
     let (keys, mut changes) = (KeyRows::new(schema), feed.start(start).await?);
     Ok(sse::stream(caller, |events| async move {
         let Err(error) = forward(&mut changes, &keys, &names, &events).await;
-        let id = (!error.is_temporary()).then(|| format!("{FAILED}{}", changes.cursor()));
+        let error = if has_token { bearer::reword(error) } else { error };
+        let id = (!error.is_temporary() && error.kind != Kind::Unauthorized)
+            .then(|| format!("{FAILED}{}", changes.cursor()));
         events.send("failed", id.as_deref(), error.to_json().to_string()).await;
     }))
 }

@@ -59,13 +59,15 @@ pub struct Error {
     pub message: String,
     /// Set if the error comes from the cluster or its client.
     pub code: Option<Code>,
+    /// The value of `WWW-Authenticate`, if the error concerns the token.
+    challenge: Option<&'static str>,
     /// Further fields for programs.
     details: Vec<(String, Value)>,
 }
 
 impl Error {
     pub fn new(kind: Kind, message: impl Into<String>) -> Error {
-        Error { kind, message: message.into(), code: None, details: Vec::new() }
+        Error { kind, message: message.into(), code: None, challenge: None, details: Vec::new() }
     }
 
     /// Creates the error that the table of [`Code`]s prescribes.
@@ -87,6 +89,10 @@ impl Error {
     pub fn with(mut self, name: &str, value: impl Into<Value>) -> Error {
         self.details.push((name.into(), value.into()));
         self
+    }
+
+    pub fn with_challenge(self, challenge: &'static str) -> Error {
+        Error { challenge: Some(challenge), ..self }
     }
 
     pub fn status(&self) -> StatusCode {
@@ -116,9 +122,7 @@ impl Error {
         if matches!(self.kind, Kind::Overloaded | Kind::Unreachable) {
             response.headers_mut().insert(RETRY_AFTER, HeaderValue::from_static("1"));
         }
-        if self.kind == Kind::Unauthorized {
-            response.headers_mut().insert(WWW_AUTHENTICATE, HeaderValue::from_static("Bearer realm=\"Ringhold\""));
-        }
+        response.headers_mut().extend(self.challenge.map(|value| (WWW_AUTHENTICATE, HeaderValue::from_static(value))));
         response
     }
 }

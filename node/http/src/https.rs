@@ -52,24 +52,36 @@ impl HttpsFiles {
 
 pub struct Https {
     files: HttpsFiles,
-    loaded: Mutex<(Stamps, TlsAcceptor)>,
+    loaded: Mutex<Loaded>,
+}
+
+struct Loaded {
+    stamps: Stamps,
+    acceptor: TlsAcceptor,
+    /// Why newer files are unusable, once that is logged.
+    failure: Option<String>,
 }
 
 impl Https {
     pub fn load(files: HttpsFiles) -> Result<Https, String> {
-        let loaded = Mutex::new((files.stamps(), files.load()?));
+        let loaded = Mutex::new(Loaded { stamps: files.stamps(), acceptor: files.load()?, failure: None });
         Ok(Https { files, loaded })
     }
 
-    /// Returns the acceptor for a new connection. While changed files are unusable, the previous certificate stays in use.
+    /// Returns the acceptor for a new connection. While changed files are unusable, the previous certificate stays in use, and each
+    /// connection tries them again: correcting their permissions does not change their stamps.
     pub fn acceptor(&self) -> TlsAcceptor {
         let (stamps, mut loaded) = (self.files.stamps(), self.loaded.lock());
-        if std::mem::replace(&mut loaded.0, stamps) != stamps {
+        if loaded.stamps != stamps {
             match self.files.load() {
-                Ok(acceptor) => loaded.1 = acceptor,
-                Err(why) => tracing::warn!("the previous HTTPS certificate stays in use: {why}"),
+                Ok(acceptor) => *loaded = Loaded { stamps, acceptor, failure: None },
+                Err(why) if loaded.failure.as_ref() == Some(&why) => {}
+                Err(why) => {
+                    tracing::warn!("the previous HTTPS certificate stays in use: {why}");
+                    loaded.failure = Some(why);
+                }
             }
         }
-        loaded.1.clone()
+        loaded.acceptor.clone()
     }
 }

@@ -1,7 +1,7 @@
 //! The HTTP gateway of a Ringhold cluster, with its web console. `ringhold http` runs it.
 //!
 //! The gateway is an ordinary client. Without a login it has one certificate, with which every request acts, so it listens only on local
-//! addresses. With a login, each request carries a token, and acts with the certificate in that token (`callers.rs`). Run the gateway on
+//! addresses. With a login, each request carries a token, and acts with the certificate in that token (`token.rs`). Run the gateway on
 //! a single-threaded runtime, so that an ask is never handed from thread to thread.
 //!
 //! Read [`Gateway`] first. `routes.rs` lists the paths.
@@ -11,7 +11,9 @@
 mod accept;
 mod actors;
 mod batches;
+mod bearer;
 mod body;
+mod caller;
 mod callers;
 mod changes;
 mod console;
@@ -29,6 +31,7 @@ mod snapshots;
 mod sse;
 mod stall;
 mod tables;
+mod token;
 
 use std::convert::Infallible;
 use std::path::PathBuf;
@@ -61,7 +64,7 @@ pub struct Options {
     pub allowed_origins: Vec<Origin>,
     /// How long a connection stays open between requests.
     pub idle_timeout: Duration,
-    /// The most open connections, including streams. Further ones are answered with 503.
+    /// The most open connections, including streams. Further ones are answered with 503, except for monitoring.
     pub max_connections: u16,
     /// The directory for the backups and certificates that are created in the console.
     pub files: PathBuf,
@@ -153,7 +156,7 @@ impl Gateway {
     pub async fn serve(&self) -> Infallible {
         tokio::select! {
             never = self.server.accept(&self.listener) => never,
-            never = self.server.callers.sweep() => never,
+            never = self.server.callers.report_own_losses() => never,
         }
     }
 

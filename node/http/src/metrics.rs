@@ -55,8 +55,11 @@ pub fn scrape(server: &Server) -> Response {
     let mut registry = Registry::with_prefix("ringhold_http");
     registry.register("requests", "Requests that were answered", server.metrics.requests.clone());
     registry.register("request_seconds", "The time until a response began", server.metrics.durations.clone());
+    let abandoned = server.callers.abandoned_tells();
+    registry.register("abandoned_tells", "Tells that were dropped before they were known to be durable", abandoned);
     for (name, help, value) in [
         ("ready", "Whether the gateway reaches the cluster", usize::from(is_ready(server))),
+        ("nodes", "Nodes whose addresses the gateway has learned", server.callers.own.cluster.members().len()),
         ("connections", "Open connections, including streams", server.open_connections()),
         ("connections_max", "The limit of --max-connections", usize::from(server.connections_max)),
         ("tokens", "Tokens that have connections to the cluster", server.callers.tokens_in_use()),

@@ -85,6 +85,14 @@ impl Query {
         Ok(self.value("timeout", parse)?.unwrap_or(default))
     }
 
+    /// Returns the parameter `key`, or else the key in the path. Browsers remove `.` and `..` from paths, however they are encoded.
+    pub fn key<'a>(&'a self, in_path: &'a str) -> Result<&'a str, Error> {
+        match self.text("key") {
+            Some(_) if in_path != "-" => Err(wrong("key", "the path has a key too: write `-` in its place")),
+            key => Ok(key.unwrap_or(in_path)),
+        }
+    }
+
     /// Checks the parameter `tenant`. Returns `None` for the client's own tenant.
     pub async fn other_tenant(&self, admin: &Admin) -> Result<Option<&str>, Error> {
         let Some(name) = self.text("tenant") else { return Ok(None) };

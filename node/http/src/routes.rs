@@ -9,11 +9,11 @@ use ringhold_wire::trace::Traceparent;
 use serde_json::json;
 
 use super::body::{self, Request, Response};
-use super::callers::{self, Caller};
+use super::caller::Caller;
 use super::error::{Error, Kind};
 use super::query::{self, Query};
 use super::server::Server;
-use super::{actors, batches, changes, console, metrics, openapi, tables};
+use super::{actors, batches, bearer, changes, console, metrics, openapi, tables};
 
 /// The first segments of all paths.
 pub const ROUTES: [&str; 7] = ["actors", "tables", "changes", "console", "openapi.json", "ready", "metrics"];
@@ -66,13 +66,18 @@ async fn authenticate(server: &Server, request: Request) -> Result<Response, Err
         }
         _ => {}
     }
-    let caller = if server.site.has_login {
-        let token = callers::token_of(&request, path.first() == Some(&"changes"))?;
-        server.callers.of_token(token).await?
-    } else {
-        server.callers.own.clone()
-    };
-    route(server, &caller, request, &method, &path).await.map_err(|error| caller.explain(error))
+    if !server.site.has_login {
+        return route(server, &server.callers.own, request, &method, &path).await;
+    }
+    let token = server.callers.token(&bearer::token_of(&request, path.first() == Some(&"changes"))?).await?;
+    match route(server, token.caller().await?, request, &method, &path).await {
+        Ok(mut response) => {
+            bearer::mark_private(&uri, &mut response);
+            response.body_mut().hold(token);
+            Ok(response)
+        }
+        Err(error) => Err(Box::pin(token.explain(error, method == Method::GET)).await),
+    }
 }
 
 /// Handlers of anything but single messages are boxed, so that the future of every request stays small.

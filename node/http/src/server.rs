@@ -26,7 +26,8 @@ use super::metrics::Metrics;
 use super::site::{self, Site};
 use super::{Options, accept, routes, sse};
 
-/// How many connections beyond the limit may wait for their 503. Further ones are closed without an answer.
+/// How many connections beyond the limit may send one request, which gets 503 unless it is for monitoring.
+/// Further ones are closed without an answer.
 const REFUSALS_MAX: usize = 64;
 /// How long a refused connection may take to send its request, and a finished one to stop sending.
 const LINGER: Duration = Duration::from_secs(2);
@@ -159,12 +160,15 @@ impl Server {
     }
 
     async fn answer(&self, request: Request, has_room: bool) -> Response {
-        let (began, route) = (Instant::now(), routes::name(self.site.local_path(request.uri().path())));
+        let path = self.site.local_path(request.uri().path());
+        let (began, route) = (Instant::now(), routes::name(path));
         let is_event_source = route == "changes" && accept::names(request.headers(), sse::EVENT_STREAM);
         let (answered, origin) = match self.site.check(&request) {
             Err(refused) => (Err(refused), None),
-            Ok(origin) if !has_room => (Err(self.full()), origin),
-            Ok(origin @ Some(_)) if request.method() == Method::OPTIONS => (Ok(site::preflight()), origin),
+            Ok(origin @ Some(_)) if request.method() == Method::OPTIONS => {
+                (Ok(site::preflight(request.headers())), origin)
+            }
+            Ok(origin) if !has_room && !matches!(path, "/ready" | "/metrics") => (Err(self.full()), origin),
             Ok(origin) => (routes::answer(self, request).await, origin),
         };
         let status: StatusCode = answered.as_ref().map_or_else(Error::status, Response::status);

@@ -9,7 +9,8 @@ use std::net::{Ipv4Addr, Ipv6Addr};
 
 use hyper::header::{
     ACCESS_CONTROL_ALLOW_HEADERS, ACCESS_CONTROL_ALLOW_METHODS, ACCESS_CONTROL_ALLOW_ORIGIN,
-    ACCESS_CONTROL_EXPOSE_HEADERS, ACCESS_CONTROL_MAX_AGE, HOST, HeaderMap, HeaderName, HeaderValue, ORIGIN, VARY,
+    ACCESS_CONTROL_EXPOSE_HEADERS, ACCESS_CONTROL_MAX_AGE, ACCESS_CONTROL_REQUEST_HEADERS, HOST, HeaderMap, HeaderName,
+    HeaderValue, ORIGIN, VARY,
 };
 use hyper::{Method, Request, StatusCode, Uri, Version};
 
@@ -24,7 +25,7 @@ const FETCH_SITE: HeaderName = HeaderName::from_static("sec-fetch-site");
 pub struct Origin(String);
 
 impl Origin {
-    /// Parses `https://HOST` or `http://HOST`, with an optional port.
+    /// Parses `SCHEME://HOST`, with an optional port. Apps and browser extensions have schemes of their own.
     pub fn parse(text: &str) -> Result<Origin, String> {
         match split_url(text) {
             Some((origin, path)) if path.is_empty() => Ok(origin),
@@ -44,7 +45,9 @@ pub struct PublicUrl {
 impl PublicUrl {
     /// Parses an `https` or `http` URL, with an optional path.
     pub fn parse(text: &str) -> Result<PublicUrl, String> {
-        let (origin, prefix) = split_url(text).ok_or("write a URL such as https://example.com/ringhold")?;
+        let is_web = |(origin, _): &(Origin, String)| matches!(origin.0.split_once(':'), Some(("http" | "https", _)));
+        let (origin, prefix) =
+            split_url(text).filter(is_web).ok_or("write a URL such as https://example.com/ringhold")?;
         // A proxy may or may not remove the prefix, so it must differ from the gateway's own paths.
         match prefix.split('/').nth(1).filter(|first| first.is_empty() || ROUTES.contains(first)) {
             Some(first) => Err(format!("the path cannot begin with `/{first}/`: choose another, such as /ringhold")),
@@ -74,7 +77,9 @@ fn split_url(text: &str) -> Option<(Origin, String)> {
     let default_port = match scheme.as_str() {
         "http" => ":80",
         "https" => ":443",
-        _ => return None,
+        // Local files have the origin `null`, which any page can take on.
+        "file" => return None,
+        _ => "",
     };
     let host = host.strip_suffix(default_port).unwrap_or(&host);
     Some((Origin(format!("{scheme}://{host}")), url.path().trim_end_matches('/').into()))
@@ -160,20 +165,20 @@ impl Site {
     }
 }
 
-/// Answers the CORS preflight of an allowed origin.
-pub fn preflight() -> Response {
+/// Answers the CORS preflight of an allowed origin. Its pages may send any header, like any other client.
+pub fn preflight(request: &HeaderMap) -> Response {
     let mut response = body::empty(StatusCode::NO_CONTENT);
-    let (headers, names) =
-        (response.headers_mut(), "authorization, content-type, last-event-id, traceparent, tracestate");
+    let headers = response.headers_mut();
+    let known = HeaderValue::from_static("authorization, content-type, last-event-id, traceparent, tracestate");
     headers.insert(ACCESS_CONTROL_ALLOW_METHODS, HeaderValue::from_static("GET, HEAD, POST, DELETE"));
-    headers.insert(ACCESS_CONTROL_ALLOW_HEADERS, HeaderValue::from_static(names));
+    headers.insert(ACCESS_CONTROL_ALLOW_HEADERS, request.get(ACCESS_CONTROL_REQUEST_HEADERS).cloned().unwrap_or(known));
     headers.insert(ACCESS_CONTROL_MAX_AGE, HeaderValue::from_static("600"));
     response
 }
 
 /// Lets the pages of an allowed origin read a response.
 pub fn allow(origin: HeaderValue, headers: &mut HeaderMap) {
-    let exposed = "retry-after, ringhold-at-us, ringhold-matching";
+    let exposed = "allow, retry-after, ringhold-at-us, ringhold-matching, www-authenticate";
     headers.insert(ACCESS_CONTROL_ALLOW_ORIGIN, origin);
     headers.insert(ACCESS_CONTROL_EXPOSE_HEADERS, HeaderValue::from_static(exposed));
     headers.insert(VARY, HeaderValue::from_static("origin"));
@@ -253,12 +258,24 @@ mod tests {
     }
 
     #[test]
+    fn apps_and_extensions_can_be_allowed() {
+        for origin in ["capacitor://localhost", "tauri://localhost", "chrome-extension://abcdefghijklmnop"] {
+            let site = Site { allowed_origins: vec![Origin::parse(origin).unwrap()], ..Site::default() };
+            let from = |origin| check(&site, "/actors", &[("host", "localhost"), ("origin", origin)]);
+            assert_eq!(from(origin).unwrap().unwrap(), origin);
+            assert!(from("other://localhost").is_err());
+        }
+    }
+
+    #[test]
     fn wrong_urls_and_origins_are_refused() {
         for wrong in ["", "example.com", "ftp://a", "https://a/b?c", "https://me@a", "https://a/actors", "https://a//b"]
         {
             assert!(PublicUrl::parse(wrong).is_err(), "{wrong}");
         }
-        for wrong in ["*", "null", "https://*.example.com", "https://example.com/app"] {
+        for wrong in
+            ["*", "null", "file://localhost", "localhost:3000", "https://*.example.com", "https://example.com/app"]
+        {
             assert!(Origin::parse(wrong).is_err(), "{wrong}");
         }
     }

@@ -10,7 +10,7 @@ use tokio::sync::mpsc;
 use tokio::time::timeout;
 
 use super::body::{self, Response};
-use super::callers::Caller;
+use super::caller::Caller;
 use super::error::Error;
 
 pub const EVENT_STREAM: &str = "text/event-stream";
@@ -31,7 +31,7 @@ impl Events {
     }
 }
 
-/// Answers with the events of a task, until it returns, the reader leaves, its token expires or the server stops.
+/// Answers with the events of a task, until it returns, the reader leaves, its token is refused or the server stops.
 pub fn stream<F>(caller: &Caller, produce: impl FnOnce(Events) -> F) -> Response
 where
     F: Future<Output = ()> + Send + 'static,
@@ -48,7 +48,11 @@ where
         };
         tokio::select! {
             done = async { tokio::try_join!(forwarding, async { producing.await; Ok(()) }) } => done.map(drop),
-            () = ended => Ok(()),
+            refusal = ended => match refusal {
+                // Without an id, so that the reader can resume with another token.
+                Some(error) => writer.write(event("failed", None, error.to_json().to_string().as_bytes())).await,
+                None => Ok(()),
+            },
         }
     });
     // Otherwise nginx holds the events back until its buffer is full.

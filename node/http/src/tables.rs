@@ -10,7 +10,7 @@ use serde_json::json;
 
 use super::accept;
 use super::body::{self, JSON, JSON_LINES, Request, Response};
-use super::callers::Caller;
+use super::caller::Caller;
 use super::error::{Error, Kind};
 use super::query::Query;
 

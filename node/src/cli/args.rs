@@ -308,6 +308,10 @@ pub(super) enum ClusterCommand {
         /// audit log
         #[arg(value_name = "FILE|TOKEN|SERIAL")]
         which: String,
+
+        /// Accepted for scripts: the command never asks for confirmation
+        #[arg(long)]
+        yes: bool,
     },
 
     /// List the certificates that were revoked and have not expired

@@ -26,6 +26,8 @@ pub struct AccessToken {
 impl AccessToken {
     /// The start of every token.
     pub const PREFIX: &str = "rhat1-";
+    /// Ends the subject of a token's certificate, so that the audit log tells it from a certificate of the same holder.
+    pub const SUBJECT_SUFFIX: &str = " (token)";
 
     /// Combines a certificate with its key. Returns `None` unless [`make_key`](super::make_key) has generated the key.
     pub fn new(issued: &Issued) -> Option<AccessToken> {
@@ -51,19 +53,20 @@ impl AccessToken {
         self.facts.not_after_s
     }
 
-    /// Verifies the token against the authorities that `trusting` trusts, and returns the identity to connect with.
+    /// Verifies the token against the authorities that `trusting` trusts, and returns the identity to connect with. That identity
+    /// follows changes of these authorities.
     ///
     /// # Errors
     /// If the key does not belong to the certificate, or none of these authorities vouches for the certificate now.
     pub fn identity(&self, trusting: &Identity, network: &dyn Network) -> Result<Identity, String> {
-        trusting.refresh(network);
+        let version = trusting.refresh(network);
         let key = PrivatePkcs8KeyDer::from([&KEY_PREFIX[..], &self.key[..]].concat());
         let own = Some((vec![CertificateDer::from(self.certificate.clone())], key.into()));
         let pair = Pair { authorities: trusting.pair().authorities.clone(), own };
         let name = PathBuf::from("(the token)");
         let files = Files { ca: trusting.files.ca.clone(), own: Some((name.clone(), name)) };
         match pair.check(&files, Role::Client, network) {
-            Ok(()) => Ok(Identity::fixed(files, pair)),
+            Ok(()) => Ok(Identity::with_authorities_of(trusting, version, files, pair)),
             Err(Error::OutOfTime { detail, .. }) => Err(format!("the token is not valid now: {detail}")),
             // The other errors name files, which are no business of the token's sender.
             Err(_) => Err("the token is damaged, or belongs to another cluster".into()),
@@ -105,6 +108,22 @@ mod tests {
     use crate::network::RealNetwork;
     use crate::secret::redacted;
     use crate::tls::{Authority, Permission};
+
+    #[test]
+    fn the_identity_of_a_token_learns_of_a_new_authority() {
+        let directory = tempfile::tempdir().unwrap();
+        let [old, new] = [(); 2].map(|()| Authority::in_memory(&RealNetwork).unwrap());
+        let ca = directory.path().join("ca.pem");
+        std::fs::write(&ca, old.certificate()).unwrap();
+        let trusting = Identity::load(Files { ca: ca.clone(), own: None }, Role::Client, &RealNetwork).unwrap();
+        let token = AccessToken::new(&old.issue(Role::Client, &RealNetwork).unwrap()).unwrap();
+        let identity = token.identity(&trusting, &RealNetwork).unwrap();
+
+        std::fs::write(&ca, [new.certificate(), old.certificate()].concat()).unwrap();
+        identity.refresh(&RealNetwork);
+        assert_eq!(identity.pair().authorities.len(), 2);
+        assert_eq!(hex(&identity.principal().unwrap().serial), token.serial());
+    }
 
     #[test]
     fn only_an_unchanged_token_of_the_same_authority_is_accepted() {

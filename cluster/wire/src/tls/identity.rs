@@ -31,8 +31,17 @@ pub struct Identity {
 #[derive(Debug)]
 struct Followed {
     now: Mutex<Loaded>,
-    /// The role that the certificate must have, if it was read from files.
-    read_for: Option<Role>,
+    source: Source,
+}
+
+/// The origin of an identity's changes.
+#[derive(Debug)]
+enum Source {
+    Fixed,
+    /// Its files, whose certificate must have this role.
+    Files(Role),
+    /// The authorities of another identity. Its own certificate never changes.
+    AuthoritiesOf(Identity),
 }
 
 #[derive(Debug)]
@@ -70,26 +79,33 @@ impl Identity {
         let stamps = stamps(&files);
         let pair = Pair::read(&files)?;
         pair.check(&files, role, network)?;
-        Ok(Identity::holding(files, pair, stamps, Some(role)))
+        Ok(Identity::holding(files, pair, stamps, Source::Files(role)))
     }
 
     /// Creates an identity that follows no files.
     pub(super) fn fixed(files: Files, pair: Pair) -> Identity {
-        Identity::holding(files, pair, Stamps::new(), None)
+        Identity::holding(files, pair, Stamps::new(), Source::Fixed)
     }
 
-    fn holding(files: Files, pair: Pair, stamps: Stamps, read_for: Option<Role>) -> Identity {
+    /// Creates an identity that follows the authorities of `other`, from this version on.
+    pub(super) fn with_authorities_of(other: &Identity, version: u64, files: Files, pair: Pair) -> Identity {
+        let identity = Identity::holding(files, pair, Stamps::new(), Source::AuthoritiesOf(other.clone()));
+        identity.followed.now.lock().version = version;
+        identity
+    }
+
+    fn holding(files: Files, pair: Pair, stamps: Stamps, source: Source) -> Identity {
         let now = Loaded { pair: Arc::new(pair), version: 0, stamps, unusable: None };
-        Identity { files, followed: Arc::new(Followed { now: Mutex::new(now), read_for }) }
+        Identity { files, followed: Arc::new(Followed { now: Mutex::new(now), source }) }
     }
 
     /// Returns an identity with this certificate and with `other`'s trust anchors, for example while one authority replaces
     /// another.
     #[must_use]
     pub fn believing(self, other: &Identity) -> Identity {
-        let own = self.pair().own.as_ref().map(|(chain, key)| (chain.clone(), key.clone_key()));
+        let pair = self.pair().trusting(other);
         let files = Files { ca: other.files.ca.clone(), ..self.files };
-        Identity::fixed(files, Pair { authorities: other.pair().authorities.clone(), own })
+        Identity::fixed(files, pair)
     }
 
     pub(super) fn pair(&self) -> Arc<Pair> {
@@ -110,7 +126,7 @@ impl Identity {
 
     /// Returns whether it follows its files.
     pub fn is_followed(&self) -> bool {
-        self.followed.read_for.is_some()
+        matches!(self.followed.source, Source::Files(_))
     }
 
     /// Returns the last second at which its whole certificate chain is valid, since the Unix epoch.
@@ -149,7 +165,17 @@ impl Identity {
             let now = self.followed.now.lock();
             (now.version, now.stamps.clone())
         };
-        let Some(role) = self.followed.read_for else { return version };
+        let role = match &self.followed.source {
+            Source::Fixed => return version,
+            Source::Files(role) => *role,
+            Source::AuthoritiesOf(other) => {
+                let (version, mut now) = (other.refresh(network), self.followed.now.lock());
+                if version > now.version {
+                    (now.pair, now.version) = (Arc::new(now.pair.trusting(other)), version);
+                }
+                return now.version;
+            }
+        };
         let found = stamps(&self.files);
         if found == known {
             return version;
@@ -179,6 +205,12 @@ impl Identity {
 }
 
 impl Pair {
+    /// Returns a copy with the authorities of `other`.
+    fn trusting(&self, other: &Identity) -> Pair {
+        let own = self.own.as_ref().map(|(chain, key)| (chain.clone(), key.clone_key()));
+        Pair { authorities: other.pair().authorities.clone(), own }
+    }
+
     fn read(files: &Files) -> Result<Pair, Error> {
         let authorities = certificates(&files.ca, "the authority's certificate")?;
         let own = match &files.own {

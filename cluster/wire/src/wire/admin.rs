@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use super::plan::{Move, Plan};
 use crate::numbers::{DeviceNumber, NodeNumber};
-use crate::tls::SigningRequest;
+use crate::tls::{Grant, SigningRequest};
 use crate::wire;
 
 /// A question about the cluster, or a change to it.
@@ -69,6 +69,8 @@ pub enum Request {
     Disks,
     /// The results of the node's own scrubbing. For the same nodes as `Disks`.
     Scrub,
+    /// The recorded access tokens, as a quorum confirms them.
+    AccessTokens,
 }
 
 /// The answer to a [`Request`].
@@ -111,6 +113,7 @@ pub enum Response {
     Disks(Disks),
     /// `None` if the node makes no checkpoints.
     Scrub(Option<Scrub>),
+    AccessTokens(Vec<TokenRecord>),
 }
 
 /// The state of a cluster's disks.
@@ -212,6 +215,20 @@ pub struct TenantCount {
     pub shards: Vec<Range<u32>>,
     /// Whether the quota lets one of these devices create an actor of the tenant.
     pub may_create: bool,
+}
+
+/// The public facts about an access token. The agreed state stores this encoding.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct TokenRecord {
+    /// In hexadecimal.
+    pub serial: String,
+    pub name: String,
+    pub grant: Grant,
+    /// When it was issued, in RFC 3339, and at whose request.
+    pub issued: String,
+    pub by: String,
+    /// Seconds since the Unix epoch.
+    pub expires_s: u64,
 }
 
 /// A revoked certificate.

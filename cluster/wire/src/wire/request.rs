@@ -107,6 +107,7 @@ impl Request {
     /// Returns the first protocol version that has this request.
     pub const fn since(&self) -> u16 {
         match self {
+            Request::Cluster(admin::Request::AccessTokens) => 9,
             Request::OfActor { .. } | Request::BusyOfTenants(_) | Request::Cluster(admin::Request::Balancing) => 8,
             Request::Cluster(admin::Request::Disks | admin::Request::Scrub) => 8,
             Request::Tenancy | Request::Table(_) | Request::Edit(_) | Request::Recent(_) => 8,

@@ -209,6 +209,7 @@ rules! {
         admin::Request::Certificate(_) => Rule::operate("issue a certificate"),
         admin::Request::Revoke { .. } => Rule::operate("revoke a certificate"),
         admin::Request::Revoked => Rule::observe("list revoked certificates"),
+        admin::Request::AccessTokens => Rule::new("list the gateway's tokens", Permission::Operate, false),
         admin::Request::SetTenant { .. } => Rule::operate("add a tenant, or change its quota"),
         admin::Request::Tenants => Rule::observe("list tenants"),
         admin::Request::RemoveTenant { .. } => Rule::operate("remove a tenant"),

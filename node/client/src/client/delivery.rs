@@ -144,8 +144,7 @@ impl Delivery {
 
     async fn until_durable(&self) -> Result<(), Error> {
         let shared = self.client.shared();
-        shared.hurries.store(true, SeqCst);
-        shared.outbox.lock().links.iter().for_each(|out| out.link.writer.notify_one());
+        shared.hurry();
         let durable = async {
             while self.durable() < self.sent {
                 self.check()?;

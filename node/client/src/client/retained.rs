@@ -102,6 +102,11 @@ impl Retained {
         all.map(|(message, _)| message.number).filter(|number| numbers.contains(number)).collect()
     }
 
+    /// Counts the tells that are not known to be durable.
+    pub fn tells(&self) -> u64 {
+        self.buffers.iter().map(|written| written.tells).sum()
+    }
+
     /// Counts the tells that the node is not known to have taken. A buffer counts as a whole.
     pub fn unconfirmed_tells(&self) -> u64 {
         self.buffers.iter().filter(|written| written.end > self.confirmed).map(|written| written.tells).sum()

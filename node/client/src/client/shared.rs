@@ -38,6 +38,10 @@ pub(super) struct Shared {
     pub unconfirmed_lost: AtomicU64,
     /// The first message that was dropped before it was known to be durable; [`u64::MAX`] if there is none.
     pub first_abandoned: AtomicU64,
+    /// The tells that were dropped before they were known to be durable, even if a node had admitted them.
+    pub abandoned_tells: AtomicU64,
+    /// How often a node has closed a session and asked for a new one, as it does when the certificate's rights change.
+    pub dismissals: AtomicU64,
     /// A caller waits until the retained messages are durable, so the nodes are asked for checkpoints.
     pub hurries: AtomicBool,
     /// The latest timestamp of any answer. Every message carries it, so that this client's effects are stamped later
@@ -154,6 +158,12 @@ impl Shared {
         if self.wants_room.swap(false, SeqCst) {
             self.room.notify_waiters();
         }
+    }
+
+    /// Asks the nodes for checkpoints, until `hurries` is cleared.
+    pub(super) fn hurry(&self) {
+        self.hurries.store(true, SeqCst);
+        self.outbox.lock().links.iter().for_each(|out| out.link.writer.notify_one());
     }
 
     pub(super) fn begin_close(&self) {

@@ -69,24 +69,7 @@ impl Audit {
 
     /// Reads up to `limit` lines from the end of the log, the newest first. It blocks on the disk.
     pub fn last_lines(&self, issued_only: bool, limit: usize) -> io::Result<Vec<String>> {
-        let path = self.data_dir.join(if issued_only { ISSUED_FILE } else { FILE });
-        let mut bytes_left = (limit as u64).saturating_mul(READ_BYTES_PER_LINE).min(FILE_BYTES_MAX);
-        let mut lines = Vec::new();
-        for path in [path.clone(), rotated(&path, 1)] {
-            let mut file = match File::open(path) {
-                Err(why) if why.kind() == ErrorKind::NotFound => continue,
-                file => file?,
-            };
-            let (start, mut bytes) = (file.metadata()?.len().saturating_sub(bytes_left), Vec::new());
-            file.seek(SeekFrom::Start(start))?;
-            bytes_left -= file.take(bytes_left).read_to_end(&mut bytes)? as u64;
-            let text = String::from_utf8_lossy(&bytes);
-            // The read may have begun within a line.
-            let whole = if start == 0 { &*text } else { text.split_once('\n').map_or("", |(_, rest)| rest) };
-            lines.extend(whole.lines().rev().map(String::from));
-        }
-        lines.truncate(limit);
-        Ok(lines)
+        last_lines(&self.data_dir, issued_only, limit)
     }
 
     fn add(&self, line: String, is_issue: bool) {
@@ -104,6 +87,28 @@ impl Drop for Audit {
             let _ = self.ended.get_mut().recv_timeout(END_TIMEOUT);
         }
     }
+}
+
+/// Like [`Audit::last_lines`], for the log in a data directory.
+pub(super) fn last_lines(data_dir: &Path, issued_only: bool, limit: usize) -> io::Result<Vec<String>> {
+    let path = data_dir.join(if issued_only { ISSUED_FILE } else { FILE });
+    let mut bytes_left = (limit as u64).saturating_mul(READ_BYTES_PER_LINE).min(FILE_BYTES_MAX);
+    let mut lines = Vec::new();
+    for path in [path.clone(), rotated(&path, 1)] {
+        let mut file = match File::open(path) {
+            Err(why) if why.kind() == ErrorKind::NotFound => continue,
+            file => file?,
+        };
+        let (start, mut bytes) = (file.metadata()?.len().saturating_sub(bytes_left), Vec::new());
+        file.seek(SeekFrom::Start(start))?;
+        bytes_left -= file.take(bytes_left).read_to_end(&mut bytes)? as u64;
+        let text = String::from_utf8_lossy(&bytes);
+        // The read may have begun within a line.
+        let whole = if start == 0 { &*text } else { text.split_once('\n').map_or("", |(_, rest)| rest) };
+        lines.extend(whole.lines().rev().map(String::from));
+    }
+    lines.truncate(limit);
+    Ok(lines)
 }
 
 /// The files of an audit log.
@@ -247,6 +252,11 @@ impl Change {
     /// Adds a field that is known only now.
     pub fn add(&mut self, name: &str, value: Value) {
         self.line.insert(name.into(), value);
+    }
+
+    /// Returns the line so far.
+    pub(crate) fn line(&self) -> Value {
+        self.line.clone().into()
     }
 
     /// Writes the line with the outcome.

@@ -6,7 +6,8 @@ use std::time::Duration;
 use ringhold_cluster::control::{self, Members};
 use ringhold_cluster::placement::settings::{Groups, Weights};
 use ringhold_cluster::state::{
-    Command, NodeNumber, REBALANCES_SINCE, REVOKES_SINCE, Refused, SETTINGS, State, TENANTS_SINCE, id_text, ranges,
+    Command, NodeNumber, REBALANCES_SINCE, RECORDS_TOKENS_SINCE, REVOKES_SINCE, Refused, SETTINGS, State,
+    TENANTS_SINCE, id_text, ranges,
 };
 use ringhold_wire::tls::{SigningRequest, hex, unhex};
 use ringhold_wire::wire::admin::{
@@ -74,6 +75,11 @@ impl ClusterAdmin<'_> {
                 let good_still = state.revoked().filter(|(_, expires_s)| *expires_s >= now_s);
                 let revoked = good_still.map(|(serial, expires_s)| Revoked { serial: hex(serial), expires_s });
                 Ok(Response::Revoked(revoked.collect()))
+            }
+            Request::AccessTokens => {
+                self.require_version(RECORDS_TOKENS_SINCE, "nodes of an earlier release do not share their tokens")?;
+                let state = self.0.control().read(CHANGE_TIMEOUT).await.map_err(|why| control_failure(&why))?;
+                Ok(Response::AccessTokens(state.access_tokens().collect()))
             }
             // `Admin::about_cluster` answers these: it knows the node's devices.
             Request::Statuses

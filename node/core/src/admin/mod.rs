@@ -13,9 +13,10 @@
 //! | removing a node safely | `removal.rs` |
 //! | removing a tenant | `tenant_removal.rs` |
 //! | recent metrics, slow asks and traces of all nodes | `recent.rs` |
-//! | the audit log | `audit.rs` |
+//! | the audit log; the records of access tokens | `audit.rs`, `access_tokens.rs` |
 //! | forwarding a request to another node | `peers.rs` |
 
+pub(crate) mod access_tokens;
 mod actors;
 pub mod audit;
 mod balancing;
@@ -63,6 +64,7 @@ pub struct Admin {
     snapshots: Snapshots,
     pub(crate) tables: Tables,
     pub(crate) recent: Arc<Recent>,
+    pub(crate) token_recorder: Arc<access_tokens::TokenRecorder>,
     pulse: Arc<Pulse>,
     /// Notified when an operator asks the node to stop.
     pub drain_asked: Notify,
@@ -83,6 +85,7 @@ impl Admin {
             tables: Tables::new(router.clone(), migrator.clone(), jobs.clone(), snapshots.clone()),
             letters: Letters::new(router.clone(), jobs),
             recent: Arc::new(Recent::new(router.clone())),
+            token_recorder: Arc::default(),
             snapshots,
             router,
             migrator,
@@ -107,6 +110,10 @@ impl Admin {
 }
 
 impl Requests for Admin {
+    fn record_token(&self, token: ringhold_wire::wire::admin::TokenRecord) -> BoxFuture<'_, ()> {
+        Box::pin(self.token_recorder.record(&self.router.cluster, token))
+    }
+
     fn request(&self, request: Request) -> BoxFuture<'_, Response> {
         Box::pin(async move {
             match request {

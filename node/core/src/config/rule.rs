@@ -153,7 +153,7 @@ impl Span {
 impl Rule<Duration> for Span {
     fn text(&self) -> String {
         let (min, max) = (span_text(self.min_ms), span_text(self.max_ms));
-        format!("a length of time from \"{min}\" to \"{max}\" (units: ms, s, m, h)")
+        format!("a length of time from \"{min}\" to \"{max}\" (units: ms, s, m, h, d)")
     }
 
     fn read(&self, found: &DeValue<'_>) -> Result<Duration, Option<String>> {

@@ -166,7 +166,7 @@ fn every_rule_names_field_line_value_rule_and_fix() {
         "[supervision]\nrestart_backoff_min = \"20s\"\nstalled_after = \"1ms\"\n",
         &[
             "3 | supervision.stalled_after | \"1ms\" | \
-             a length of time from \"100ms\" to \"1h\" (units: ms, s, m, h) | write \"100ms\"",
+             a length of time from \"100ms\" to \"1h\" (units: ms, s, m, h, d) | write \"100ms\"",
             "- | supervision.restart_backoff_max | \"10s\" | \
              no less than supervision.restart_backoff_min, which is \"20s\" | write \"20s\"",
         ],
@@ -197,7 +197,7 @@ fn deadlines_by_actor_type_are_a_table_or_its_lines() {
     let inline = load("[actors]\ndeadlines = { \"bank.account\" = \"500ms\", counter = \"120s\" }\n").unwrap();
     assert_eq!(table, inline);
     assert_eq!(table.actors.deadlines["bank.account"], Duration::from_millis(500));
-    let rule = "names with, for each, a length of time from \"100ms\" to \"1h\" (units: ms, s, m, h)";
+    let rule = "names with, for each, a length of time from \"100ms\" to \"1h\" (units: ms, s, m, h, d)";
     let bad = |value: &str, fix: &str| {
         says(
             &format!("[actors]\ndeadlines = {value}\n"),
@@ -248,7 +248,7 @@ fn wrong_types_and_unknown_names_are_told_with_their_lines() {
             "4 | queues.high_water_percent | 80.5 | a whole number from 2 to 100 | write, for example, 80",
             "5 | queues.slot_byte | 64 | the name of a field of this section | did you mean `slot_bytes`?",
             "6 | queues.listen | \"x\" | the name of a field of this section | `listen` belongs in [node]",
-            "9 | node.drain_timeout | 30 | a length of time from \"0s\" to \"1h\" (units: ms, s, m, h) | write \"30s\"",
+            "9 | node.drain_timeout | 30 | a length of time from \"0s\" to \"1h\" (units: ms, s, m, h, d) | write \"30s\"",
             "10 | node.listen | { port = 1 } | an IP address and a port from 1 to 65535, \"IP:PORT\" | \
              write, for example, \"127.0.0.1:7420\"",
             "11 | lgo |  | the name of a section | did you mean [log]?",

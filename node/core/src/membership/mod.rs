@@ -136,6 +136,11 @@ pub trait Requests: Send + Sync {
     /// Answers a request. The server itself fills in the sessions, transport and address of a
     /// [`Status`](ringhold_wire::wire::Status).
     fn request(&self, request: Request) -> BoxFuture<'_, Response>;
+
+    /// Has the cluster record an access token that a request has just issued.
+    fn record_token(&self, _token: ringhold_wire::wire::admin::TokenRecord) -> BoxFuture<'_, ()> {
+        Box::pin(async {})
+    }
 }
 
 /// Accepts messages and requests from other nodes for this node's actors.

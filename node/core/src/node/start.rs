@@ -181,6 +181,8 @@ impl Node {
         tasks.spawn("moves shards", moving);
         tasks.spawn("balances the cluster while the node leads it", admin.clone().balance());
         tasks.spawn("drops the dead letters of removed tenants", admin.clone().drop_letters_of_removed());
+        let data_dir = storage.folder.as_ref().map(|folder| folder.path().into());
+        tasks.spawn("records access tokens", admin.token_recorder.clone().run(self.cluster.clone(), data_dir));
         tasks.spawn("retires stand-in devices that are no longer needed", migrator.clone().retire_stand_ins());
         tasks.spawn("starts the devices that the cluster assigns to the node", adopter.run());
     }

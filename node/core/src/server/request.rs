@@ -17,6 +17,7 @@ use tokio::time::timeout;
 
 use super::connection::too_slow;
 use super::{Shared, audited};
+use crate::admin::access_tokens::token_in;
 use crate::admin::audit::{By, Change};
 use crate::messaging::catalog::Catalog;
 use crate::messaging::session::Session;
@@ -107,7 +108,11 @@ pub(super) async fn request(
             Response::Edit(edited) => audited::outcome(&mut change, edited),
             _ => Ok(()),
         };
+        let token = token_in(&change.line());
         change.end(outcome);
+        if let Some(token) = token {
+            shared.services().requests.record_token(token).await;
+        }
     }
     if let Response::Status(status) = &mut response {
         status.address = shared.address.to_string();

@@ -27,7 +27,7 @@ use tokio::sync::{Mutex, RwLock};
 use tokio::time::Instant;
 
 use super::body::{self, Request, Response};
-use super::callers::Caller;
+use super::caller::Caller;
 use super::error::{Error, Kind};
 use super::query::Query;
 pub use files::{file, page};

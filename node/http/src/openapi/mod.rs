@@ -12,7 +12,7 @@ use ringhold_table::Selection;
 use serde_json::{Map, Value, json};
 
 use super::body::{self, JSON, JSON_LINES, Request, Response};
-use super::callers::Caller;
+use super::caller::Caller;
 use super::error::Error;
 use super::query::Query;
 use super::site::Site;

@@ -56,7 +56,7 @@ pub fn run(command: &ClusterCommand, globals: &Globals, registry: &Registry, out
         ClusterCommand::Recover { also, yes } => recover::recover(globals, also, *yes, registry, output),
         ClusterCommand::Token { valid, authority } => token(globals, *valid, *authority, output),
         ClusterCommand::Certificate(options) => certificate::issue(globals, options, output),
-        ClusterCommand::Revoke { which } => certificate::revoke(globals, which, output),
+        ClusterCommand::Revoke { which, .. } => certificate::revoke(globals, which, output),
         ClusterCommand::Tenant(options) => tenant::tenant(globals, options, output),
         ClusterCommand::Revoked => certificate::revoked(globals, output),
     }

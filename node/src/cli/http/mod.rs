@@ -8,6 +8,7 @@ use std::time::Duration;
 use clap::{Args, Subcommand};
 use ringhold_http::{Gateway, HttpsFiles, Listen, Origin, PublicUrl};
 use ringhold_kernels::registry::Registry;
+use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use serde_json::json;
 
 use super::exit::{self, Failure};
@@ -83,6 +84,9 @@ pub fn run(options: &Options, globals: &Globals, registry: Registry, output: Out
     }
     let level = if globals.verbose == 0 { Level::Warn } else { logs::level_of_client(globals.verbose) };
     logs::start(&Log { level, format: Format::Text });
+    // Each token has a socket for each node, so the usual limit of 1,024 files is too low.
+    let files_max = getrlimit(Resource::Nofile).maximum;
+    let _ = setrlimit(Resource::Nofile, Rlimit { current: files_max, maximum: files_max });
     let (login, https) = (options.login, options.https_certificate.clone().zip(options.https_key.clone()));
     let options = ringhold_http::Options {
         listen: options.listen.clone(),

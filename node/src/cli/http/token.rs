@@ -38,6 +38,10 @@ pub enum Command {
         /// The token's name, its serial number, or the token itself
         #[arg(value_name = "TOKEN")]
         which: String,
+
+        /// Accepted for scripts: the command never asks for confirmation
+        #[arg(long)]
+        yes: bool,
     },
 }
 
@@ -68,7 +72,7 @@ pub fn run(command: &Command, globals: &Globals, output: Output) -> Result<u8, F
     match command {
         Command::Create(options) => create(options, globals, output)?,
         Command::List => list(globals, output)?,
-        Command::Revoke { which } => revoke(which.trim(), globals, output)?,
+        Command::Revoke { which, .. } => revoke(which.trim(), globals, output)?,
     }
     Ok(exit::OK)
 }
@@ -95,17 +99,21 @@ fn create(options: &Create, globals: &Globals, output: Output) -> Result<(), Fai
     Ok(())
 }
 
-/// The tokens in the records of the nodes that answer, each with its state.
+/// The tokens in the cluster's records and in the logs of the nodes that answer, each with its state.
 struct Tokens {
     all: Vec<(IssuedCertificate, &'static str)>,
-    /// A line for each node whose tokens are missing.
+    /// A line for each node that does not answer.
     warnings: Vec<String>,
+    /// Why the cluster's records cannot be read.
+    no_records: Option<client::Error>,
 }
 
 async fn tokens(options: client::Options, admin: &Admin) -> Result<Tokens, Failure> {
     let nodes = Nodes::new(options);
     nodes.keep_alive(Ok(admin.client().clone()))?;
-    let ((issued, answers), revoked) = (nodes.issued_certificates().await?, admin.revoked().await?);
+    let (revoked, recorded) = (admin.revoked().await?, admin.access_tokens().await);
+    let no_records = recorded.as_ref().err().cloned();
+    let (issued, answers) = nodes.issued_certificates_with(recorded.unwrap_or_default()).await?;
     let now_s = RealNetwork.wall_us() / 1_000_000;
     let with_state = |token: IssuedCertificate| {
         let is_revoked = revoked.iter().any(|one| one.serial == token.serial);
@@ -117,18 +125,19 @@ async fn tokens(options: client::Options, admin: &Admin) -> Result<Tokens, Failu
         };
         (token, state)
     };
-    let silent = answers.silent.iter();
-    Ok(Tokens {
-        all: issued.into_iter().filter(|one| one.is_token).map(with_state).collect(),
-        warnings: silent
-            .map(|(node, why)| format!("the tokens created through node {node} are missing: {}", explain(why)))
-            .collect(),
-    })
+    let warn = |(node, why)| match no_records {
+        Some(_) => format!("the tokens created through node {node} are missing: {}", explain(why)),
+        None => {
+            format!("node {node} does not answer: of its tokens, only those that the cluster has recorded are known")
+        }
+    };
+    let warnings = answers.silent.iter().map(warn).collect();
+    Ok(Tokens { all: issued.into_iter().filter(|one| one.is_token).map(with_state).collect(), warnings, no_records })
 }
 
 fn list(globals: &Globals, output: Output) -> Result<(), Failure> {
     let options = connect::options(globals)?;
-    let Tokens { all, warnings } = connect::run(globals, async |admin| tokens(options, admin).await)?;
+    let Tokens { all, warnings, .. } = connect::run(globals, async |admin| tokens(options, admin).await)?;
     let (mut rows, mut table) = (Vec::new(), Table::new(["NAME", "TENANT", "ROLE", "STATE", "EXPIRES", "SERIAL"]));
     for (IssuedCertificate { serial, name, grant, issued, by, expires_s, .. }, state) in all {
         let (tenant, role) = grant.map(|grant| (grant.tenant, grant.role.to_string())).unwrap_or_default();
@@ -165,11 +174,14 @@ fn revoke(which: &str, globals: &Globals, output: Output) -> Result<(), Failure>
 }
 
 /// Returns the only valid token with a name.
-fn named(name: &str, Tokens { all, warnings }: Tokens) -> Result<IssuedCertificate, Failure> {
+fn named(name: &str, Tokens { all, warnings, no_records }: Tokens) -> Result<IssuedCertificate, Failure> {
     // Another token of this name could remain valid unnoticed.
-    if !warnings.is_empty() {
+    if let Some(cause) = no_records.filter(|_| !warnings.is_empty()) {
         let why = format!("cannot look up `{name}` while nodes do not answer: give the serial number or the token");
-        return Err(Failure::coded(Code::Unavailable, why).and(&warnings.join("\n")));
+        return Err(Failure::coded(Code::Unavailable, why).and(&warnings.join("\n")).and(&explain(&cause)));
+    }
+    for warning in warnings {
+        let _ = writeln!(stderr(), "warning: {warning}");
     }
     let valid = all.into_iter().filter(|(token, state)| token.name == name && *state == "valid");
     let mut valid: Vec<_> = valid.map(|(token, _)| token).collect();

@@ -36,6 +36,7 @@ fn a_cluster_of_the_last_release_is_upgraded_node_by_node_while_it_works() {
         });
     } else {
         testkit::until("the list of tokens", || (a.run(&["http", "token", "list"]).0 == 0).then_some(()));
+        a.json(&["http", "token", "create", "--name", "early", "--role", "use"]);
     }
 
     let runtime = Runtime::new().unwrap();
@@ -105,4 +106,16 @@ fn a_cluster_of_the_last_release_is_upgraded_node_by_node_while_it_works() {
         add_to_all(&client, rounds + 1).await;
         client.close().await.unwrap();
     });
+
+    if !is_from_0_1 {
+        let [(_, a), (_, b), _c] = nodes;
+        let operator = Identity::load(Files::operator(&b.folder.join("tls")), Role::Operator, &RealNetwork).unwrap();
+        let admin = runtime.block_on(Client::connect(Options::new(b.address.clone(), operator))).unwrap().admin();
+        testkit::until("the record of the old release's token", || runtime.block_on(admin.access_tokens()).ok()?.pop());
+        a.stop();
+        testkit::until("its revocation by name", || {
+            b.run(&["http", "token", "revoke", "early"]);
+            runtime.block_on(admin.revoked()).ok()?.pop()
+        });
+    }
 }

@@ -21,6 +21,9 @@ pub fn messages(http: &Http, node: &Node) {
     };
     assert_eq!(http.get("/actors/account/alice").json(200), cli(&["actor", "inspect", "account", "alice"]));
     assert_eq!(http.get("/actors/rod").json(200), cli(&["actor", "types", "rod"]));
+    assert_eq!(http.post("/actors/account/-/ask?key=alice", "Read").json(200), read);
+    assert_eq!(http.get("/actors/account/-?key=alice").json(200)["state"]["balance"], 300);
+    http.get("/actors/account/bob?key=alice").fails(400, "invalid", "write `-`");
     for (in_url, typed) in [
         ("ask", "ask"),
         ("group:3%2F17", "group:3/17"),

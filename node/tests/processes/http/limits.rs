@@ -52,6 +52,8 @@ pub fn connections(node: &Node) {
     let http = Http::start(node, &["--max-connections", "2"]);
     let feeds = [(); 2].map(|()| http.until("/changes/account", 200));
     http.get("/actors").fails(503, "unreachable", "--max-connections");
+    http.get("/ready").json(200);
+    assert!(http.get("/metrics").text(200).contains("ringhold_http_connections 2\n"));
     drop(feeds);
     // Both feed slots are free again, although there was no change to write.
     let _feeds = [(); 2].map(|()| http.until("/changes/account", 200));
@@ -83,7 +85,7 @@ fn slow_requests_and_tables_without_checkpoints_are_refused() {
     let http = Http::start(&node, &[]);
     let mut slow_head = http.connect();
     slow_head.write_all(b"GET / HTTP/1.1\r\n").unwrap();
-    for path in ["/tables/account", "/changes/account"] {
+    for path in ["/tables/account", "/changes/account", "/changes/account?start=all"] {
         http.get(path).fails(409, "conflict", "checkpoints.enabled");
     }
     let slow_body = "POST /actors/account/a/ask HTTP/1.1\r\nHost: localhost\r\nContent-Length: 9\r\n\r\nRe";

@@ -56,7 +56,7 @@ fn strangers(http: &Http, node: &Node, folder: &Path, valid: &str) {
     Authority::open_or_create(&other, &RealNetwork).unwrap();
     let create = ["http", "token", "create", "--name", "x", "--role", "operate"];
     let made = |more: &[&str]| cli(node, &[&create[..], more].concat())["token"].as_str().unwrap().to_owned();
-    let foreign = made(&["--authority", other.to_str().unwrap()]);
+    let foreign = made(&["--authority", other.to_str().unwrap(), "--valid", "30d"]);
     for (token, words) in
         [("hunter2", "not an access token"), (&valid[..200], "truncated"), (&foreign[..], "another cluster")]
     {
@@ -86,6 +86,9 @@ fn tenants_and_roles(http: &Http, node: &Node, till: &str, bank: &str) {
     assert!(actors(&till).is_null() && actors(&bank).is_u64(), "a tenant sees no count that includes others");
     http.send("GET", "/tables/account?tenant=default", &till, "").fails(403, "denied", "`shop`");
     http.send("GET", "/tables/account?tenant=shop", &bank, "").fails(403, "denied", "`operate`");
+    let feed = http.send("GET", "/changes/account?tenant=shop&start=all", &bank, "");
+    assert!(feed.header("www-authenticate").unwrap().ends_with("error=\"insufficient_scope\""));
+    feed.fails(403, "denied", "`operate`");
     http.send("POST", &format!("{ASK}?tenant=shop"), &till, "Read").json(200);
     http.send("POST", &format!("{ASK}?tenant=shop"), &bank, "Read").fails(403, "denied", "own tenant");
     http.send("GET", "/console/events", &bank, "").fails(403, "denied", "`operate`");
@@ -113,8 +116,12 @@ fn origins(http: &Http, token: &str) {
     let preflight = http.send("OPTIONS", ASK, page, "");
     assert_eq!(preflight.status, 204);
     assert!(preflight.header("access-control-allow-headers").unwrap().contains("authorization"));
+    let traced =
+        http.send("OPTIONS", ASK, &format!("{page}Access-Control-Request-Headers: authorization,baggage\r\n"), "");
+    assert_eq!(traced.header("access-control-allow-headers"), Some("authorization,baggage"));
     for (headers, status) in [(page.to_owned(), 401), (format!("{page}{}", bearer(token)), 200)] {
         let answer = http.send("POST", ASK, &headers, "Read");
+        assert!(answer.header("access-control-expose-headers").unwrap().contains("www-authenticate"));
         assert_eq!(
             (answer.status, answer.header("access-control-allow-origin")),
             (status, Some("https://app.example.com"))
@@ -204,7 +211,10 @@ fn other_addresses_need_a_login_and_encryption_and_https_follows_its_files() {
     assert_eq!(document(&first)["servers"][0]["url"], "https://localhost");
     fs::copy(second.join("node.pem"), &certificate).unwrap();
     document(&first);
+    // As after `chmod`, the key becomes usable, but keeps its time, length and inode.
+    let modified = fs::metadata(&key).unwrap().modified().unwrap();
     fs::copy(second.join("node.key"), &key).unwrap();
+    fs::File::open(&key).unwrap().set_modified(modified).unwrap();
     document(&second);
 }
 

@@ -8,6 +8,7 @@ mod login;
 mod outages;
 mod proxy;
 mod tables;
+mod tokens;
 mod wire;
 
 use std::net::TcpStream;
@@ -17,6 +18,7 @@ use std::process::Command;
 use serde_json::Value;
 use tempfile::TempDir;
 
+use crate::testkit::net::free_address;
 use crate::testkit::{self, Node, PATIENCE};
 use wire::Answer;
 
@@ -38,6 +40,17 @@ fn cli(node: &Node, args: &[&str]) -> Value {
     let (code, stdout, stderr) = testkit::run(&mut command(&node.address, &node.folder, args));
     assert_eq!(code, 0, "{args:?}: {stderr}");
     serde_json::from_str(&stdout).unwrap()
+}
+
+/// Adds a node to a cluster. `settings` continues the section `[node]` of its configuration.
+fn join(folder: &Path, name: &str, settings: &str, member: &Node) -> Node {
+    let [config, token, log] = ["toml", "token", "log"].map(|end| folder.join(name).with_extension(end));
+    std::fs::write(&token, cli(member, &["cluster", "token"])["token"].as_str().unwrap()).unwrap();
+    std::fs::write(&config, format!("[node]\nname = \"{name}\"\n{settings}")).unwrap();
+    let mut join = testkit::ringhold();
+    join.args(["node", "start", "--json", "--listen", &free_address().to_string(), "--join", &member.address]);
+    join.arg("--token").arg(token).arg("--config").arg(config).arg("--data-dir").arg(folder.join(name));
+    Node::spawn(&mut join, log, folder.join(name)).unwrap()
 }
 
 fn token(node: &Node, name: &str, role: &str, tenant: &str) -> String {

@@ -10,7 +10,7 @@ use rustix::process::{Pid, Signal, WaitOptions, waitpid};
 use serde_json::json;
 use tokio::runtime::Runtime;
 
-use super::{CONFIG, Http, cli};
+use super::{CONFIG, Http, cli, join};
 use crate::testkit::net::free_address;
 use crate::testkit::{self, Node};
 
@@ -52,16 +52,10 @@ fn a_table_breaks_off_with_its_node_and_the_server_comes_back_with_it() {
 #[ignore = "slow"]
 fn a_dead_node_delays_no_tell_to_a_healthy_one() {
     let folder = tempfile::tempdir().unwrap();
-    let [config, token, data] = ["b.toml", "b.token", "b"].map(|name| folder.path().join(name));
     let healthy = Node::start_at(folder.path(), CONFIG, &free_address().to_string());
     // Without replicas, the dead node keeps its shards.
     cli(&healthy, &["cluster", "settings", "--yes", "rebalance=manual", "replication_factor=1"]);
-    std::fs::write(&token, cli(&healthy, &["cluster", "token"])["token"].as_str().unwrap()).unwrap();
-    std::fs::write(&config, format!("[node]\nname = \"b\"\n{CONFIG}")).unwrap();
-    let mut join = testkit::ringhold();
-    join.args(["node", "start", "--json", "--listen", &free_address().to_string(), "--join", &healthy.address]);
-    join.arg("--token").arg(token).arg("--config").arg(config).arg("--data-dir").arg(&data);
-    let dying = Node::spawn(&mut join, folder.path().join("b.log"), data).unwrap();
+    let dying = join(folder.path(), "b", CONFIG, &healthy);
     let runtime = Runtime::new().unwrap();
     let admin = runtime.block_on(healthy.client()).admin();
     let owners: Vec<u32> = testkit::until("shards on both nodes", || {

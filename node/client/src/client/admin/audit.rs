@@ -1,14 +1,15 @@
 //! Reading the audit logs of nodes, and the certificates and tokens that they record.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use ringhold_wire::wire::admin::{self, TokenRecord};
 use ringhold_wire::wire::{Request, Response};
 use serde::Serialize;
 use serde_json::Value;
 
-use super::certificates::TOKEN_SUFFIX;
 use super::nodes::{Answers, Nodes};
-use super::{Admin, Grant};
+use super::{AccessToken, Admin, Grant};
 use crate::client::Error;
 
 /// The most issued certificates that are read from one node.
@@ -44,6 +45,21 @@ impl Admin {
         Ok(self.audit_lines(true, ISSUED_MAX).await?.iter().flat_map(issued_in).collect())
     }
 
+    /// Lists the tokens that the cluster has recorded, whichever node has issued them. Requires a quorum, and the role `operate`.
+    pub async fn access_tokens(&self) -> Result<Vec<IssuedCertificate>, Error> {
+        let records = call_cluster!(self, admin::Request::AccessTokens, admin::Response::AccessTokens(all) => all)?;
+        let issued = |TokenRecord { serial, name, grant, issued, by, expires_s }| IssuedCertificate {
+            serial,
+            name,
+            is_token: true,
+            grant: Some(grant),
+            issued,
+            by,
+            expires_s: Some(expires_s),
+        };
+        Ok(records.into_iter().map(issued).collect())
+    }
+
     async fn audit_lines(&self, issued_only: bool, limit: u32) -> Result<Vec<Value>, Error> {
         let lines = call!(self, Request::Audit { issued_only, limit }, Response::Audit(lines) => lines)?;
         // A crash may have truncated a line.
@@ -56,8 +72,18 @@ impl Nodes {
     pub async fn issued_certificates(
         self: &Arc<Self>,
     ) -> Result<(Vec<IssuedCertificate>, Answers<Vec<IssuedCertificate>>), Error> {
+        let recorded = self.any(|admin| async move { admin.access_tokens().await }).await;
+        self.issued_certificates_with(recorded.unwrap_or_default()).await
+    }
+
+    /// Like [`Nodes::issued_certificates`], for a caller that has the result of [`Admin::access_tokens`].
+    pub async fn issued_certificates_with(
+        self: &Arc<Self>,
+        recorded: Vec<IssuedCertificate>,
+    ) -> Result<(Vec<IssuedCertificate>, Answers<Vec<IssuedCertificate>>), Error> {
         let mut answers = self.each(|admin| async move { admin.issued_certificates().await }).await.at_least_one()?;
-        let mut all: Vec<_> = std::mem::take(&mut answers.answered).into_values().flatten().collect();
+        let (logged, mut serials) = (std::mem::take(&mut answers.answered).into_values().flatten(), BTreeSet::new());
+        let mut all: Vec<_> = logged.chain(recorded).filter(|one| serials.insert(one.serial.clone())).collect();
         all.sort_by(|a, b| b.issued.cmp(&a.issued));
         Ok((all, answers))
     }
@@ -68,8 +94,8 @@ fn issued_in(line: &Value) -> Vec<IssuedCertificate> {
     let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
     let one = |serial: &Value, name: &str, grant: Option<Grant>| IssuedCertificate {
         serial: text(serial),
-        name: name.strip_suffix(TOKEN_SUFFIX).unwrap_or(name).into(),
-        is_token: name.ends_with(TOKEN_SUFFIX),
+        name: name.strip_suffix(AccessToken::SUBJECT_SUFFIX).unwrap_or(name).into(),
+        is_token: name.ends_with(AccessToken::SUBJECT_SUFFIX),
         grant,
         issued: text(&line["time"]),
         by: text(&line["subject"]),

@@ -13,8 +13,6 @@ use serde_json::{Value, json};
 use super::{AccessToken, Admin, Grant, Permission, Revoked};
 use crate::client::{Code, Error, blocking, invalid, refusal};
 
-/// Ends the subject of an access token, so that the audit log tells it from a certificate of the same holder.
-pub(super) const TOKEN_SUFFIX: &str = " (token)";
 /// The longest name of a token. With the suffix, it fills a certificate's subject.
 const TOKEN_NAME_BYTES_MAX: usize = 56;
 
@@ -58,7 +56,7 @@ impl TokenRequest {
         if name.is_empty() || name.len() > TOKEN_NAME_BYTES_MAX {
             return Err(invalid(format!("a token's name must have 1 to {TOKEN_NAME_BYTES_MAX} bytes")));
         }
-        let subject = format!("{name}{TOKEN_SUFFIX}");
+        let subject = format!("{name}{}", AccessToken::SUBJECT_SUFFIX);
         let (request, key) = SigningRequest::new(&subject, Some(grant), &RealNetwork).map_err(invalid)?;
         Ok(TokenRequest { request: SigningRequest { valid_s: Some(valid.as_secs().max(1)), ..request }, key })
     }

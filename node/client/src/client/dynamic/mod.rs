@@ -4,6 +4,7 @@ mod keys;
 mod letters;
 mod rows;
 mod session;
+mod supervisor;
 
 use ringhold_actor::id::{FullKey, Key};
 use ringhold_actor::json::{self, TypeNames};
@@ -18,7 +19,8 @@ use super::{AskError, Code, Error, invalid, refusal};
 pub use keys::{check_owner, check_target, inspect, key_from_json, look_up_key, parse_key};
 pub use letters::{DecodedLetter, letter_filter, parse_reason};
 pub use rows::{KEYS, KeyRows, lacking_json, ranges_json, with_keys};
-pub use session::{PROBE_TIMEOUT, Session, Supervisor};
+pub use session::Session;
+pub use supervisor::{PROBE_TIMEOUT, Supervisor};
 
 /// How much of an invalid message an error quotes on each side of the mistake.
 const QUOTED_BYTES_AROUND: usize = 60;

@@ -38,7 +38,9 @@ pub(super) fn give_up_written(
             shared.first_abandoned.fetch_min(first.number, SeqCst);
         }
         drop(messages);
+        let tells_before = retained.tells();
         retained.clear_but(strays);
+        shared.abandoned_tells.fetch_add(tells_before.saturating_sub(retained.tells()), Relaxed);
         (retained.written(), tells)
     };
     let is_lost = |number: u64| number <= written || waiting.contains(&number);
@@ -56,6 +58,7 @@ pub(super) fn give_up_unsent(shared: &Shared, outbox: &mut Outbox, index: usize,
         shared.first_abandoned.fetch_min(out.unsent.first, SeqCst);
     }
     out.unsent.frames.clear();
+    shared.abandoned_tells.fetch_add(tells, Relaxed);
     report(shared, &out.link, tells, lost);
 }
 
@@ -70,7 +73,7 @@ fn report(shared: &Shared, link: &Link, tells: u64, lost: &Lost) {
 }
 
 /// Stops the client: nothing can be sent any more, and nothing will be answered.
-pub(super) fn end(shared: &Shared, failed: Error, lost: &Lost) {
+pub(in crate::client) fn end(shared: &Shared, failed: Error, lost: &Lost) {
     let links: Vec<Arc<Link>> = {
         let mut outbox = shared.outbox.lock();
         outbox.fail(failed);

@@ -28,7 +28,9 @@ use super::retained::Retained;
 use super::shared::ClientState;
 use super::visited::Visited;
 use super::{BACKOFF, CLOSE_DEADLINE, Error, Options, Shared};
-use give_up::{end, give_up_unsent, give_up_written};
+pub(super) use give_up::end;
+use give_up::{give_up_unsent, give_up_written};
+pub(super) use owners::refresh_owners;
 use owners::{ask_others, ask_while_connecting, learn};
 pub(super) use request::{request, request_at, request_name};
 use session::{SessionEnd, run};
@@ -170,6 +172,8 @@ pub(super) async fn connect_first(options: Options) -> Result<(Arc<Shared>, Sess
         changed: Notify::new(),
         unconfirmed_lost: Default::default(),
         first_abandoned: AtomicU64::new(u64::MAX),
+        abandoned_tells: Default::default(),
+        dismissals: Default::default(),
         hurries: AtomicBool::new(false),
         heard: Default::default(),
         closing: AtomicBool::new(false),
@@ -265,6 +269,9 @@ async fn keep(shared: &Arc<Shared>, link: &Arc<Link>, first: Option<Session>) ->
             SessionEnd::Moved => {}
             SessionEnd::Lost(why) => {
                 tracing::warn!(address = link.address(), "connection lost: {why}");
+                if matches!(why, Lost::Closed { close: Some(Close::Again), .. }) {
+                    shared.dismissals.fetch_add(1, Relaxed);
+                }
                 shared.changed.notify_waiters();
                 if shared.closing.load(SeqCst) {
                     return Stop::Closed(Some(why));

@@ -102,6 +102,14 @@ fn pause_after(rounds: usize) -> Duration {
     (UNRESPONSIVE_INTERVAL * (1 + rounds / 20) as u32).min(SILENT_LONG)
 }
 
+/// Fetches and applies the table of a connected node. A client that sends nothing would otherwise never learn of new nodes.
+pub(in crate::client) async fn refresh_owners(shared: &Arc<Shared>) -> Option<Owners> {
+    let (connection, version) = shared.outbox.lock().connected().find_map(|link| link.spoken())?;
+    let owners = ask_owners(&connection, version).await?;
+    learn(shared, &connection, &owners);
+    Some(owners)
+}
+
 /// Asks a node for the shard owners.
 pub(super) async fn ask_owners(connection: &Connection, version: u16) -> Option<Owners> {
     match timeout(OWNERS_TIMEOUT, exchange(connection, version, &Request::Owners)).await {

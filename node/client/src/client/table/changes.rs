@@ -140,6 +140,30 @@ impl<A> Feed<A> {
         self
     }
 
+    /// Asks each device for no changes, to find a refusal that [`Changes::next`] would report later. Skips unavailable devices.
+    #[doc(hidden)]
+    pub async fn check(&self) -> Result<(), TableError> {
+        let mut reads = JoinSet::new();
+        for (device, _) in list_devices(&self.from).await?.iter().filter(|(_, owns_shards)| *owns_shards) {
+            let read =
+                Read::Changes { since: Position::default(), wanted: Vec::new(), from_now: true, unmatched: false };
+            let mut reader = DeviceReader::new(&self.from, device, Vec::new(), &self.query, read);
+            reads.spawn(async move {
+                while reader.page().await?.is_some() {}
+                Ok(())
+            });
+        }
+        while let Some(Ok(read)) = reads.join_next().await {
+            match read {
+                Err(TableError::Client(error)) if error.is_final() && !is_overloaded(&error) => {
+                    return Err(error.into());
+                }
+                _ => {}
+            }
+        }
+        Ok(())
+    }
+
     /// Begins to follow the changes. From [`Start::Now`], none is missed that is made after this has returned.
     ///
     /// # Errors
@@ -266,6 +290,14 @@ fn unknown_shards(cursor: &Cursor) -> Vec<Run> {
     Run::pack((0..SHARDS).filter(|shard| !is_known[*shard]).map(|shard| (shard, 0)))
 }
 
+/// Returns all devices, each with whether it owns shards.
+async fn list_devices(client: &Client) -> Result<Vec<(Device, bool)>, TableError> {
+    match client.ask_table(Request::Devices, DEVICES_TIMEOUT).await? {
+        Response::Devices(devices) => Ok(devices),
+        _ => Err(client.broken("a list of devices")),
+    }
+}
+
 /// The task that asks the devices.
 struct Follower {
     client: Client,
@@ -350,9 +382,7 @@ impl Follower {
     /// Returns the devices that own shards or have some in their position, and forgets the positions of removed
     /// devices.
     async fn devices(&mut self) -> Result<Vec<(Device, bool)>, TableError> {
-        let Response::Devices(devices) = self.client.ask_table(Request::Devices, DEVICES_TIMEOUT).await? else {
-            return Err(self.client.broken("a list of devices"));
-        };
+        let devices = list_devices(&self.client).await?;
         self.cursor.retain_devices(|number| devices.iter().any(|(device, _)| device.number == number));
         let had_some =
             |device: &Device| self.cursor.devices.get(&device.number).is_some_and(|at| !at.shards.is_empty());

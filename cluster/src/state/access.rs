@@ -1,0 +1,106 @@
+//! The records of the gateway's access tokens, so that any quorum can list them and revoke them by name.
+//!
+//! Each encoded record is a key of the [token map](State::tokens), and its expiry is the value. A record grants nothing: a token is
+//! valid without one.
+
+use ringhold_wire::tls::unhex;
+use ringhold_wire::wire;
+use ringhold_wire::wire::admin::TokenRecord;
+
+use super::tokens::{FACT, TOKEN_KEPT_S};
+use super::{Outcome, State};
+
+/// The first version in which a cluster records access tokens.
+pub const RECORDS_TOKENS_SINCE: u16 = 5;
+/// The most records, so that a restored state fits into one entry of the log. Those of revoked tokens make room, and then
+/// those that expire first.
+const RECORDS_MAX: usize = 10_000;
+
+const RECORD: [u8; 2] = [FACT, 32];
+/// The length that precedes an encoded value.
+const LENGTH_BYTES: usize = 4;
+
+impl State {
+    /// Returns the recorded access tokens. Some may have expired, or be revoked.
+    pub fn access_tokens(&self) -> impl Iterator<Item = TokenRecord> {
+        self.records().filter_map(|(key, _)| decode(key))
+    }
+
+    pub(super) fn record_tokens(&mut self, records: &[TokenRecord], now_s: u64) -> Outcome {
+        for record in records {
+            let Ok(encoded) = wire::encode(record) else { continue };
+            self.tokens.insert([&RECORD[..], &encoded[LENGTH_BYTES..]].concat(), record.expires_s);
+        }
+        self.tokens
+            .retain(|key, expires_s| !key.starts_with(&RECORD) || expires_s.saturating_add(TOKEN_KEPT_S) > now_s);
+        if self.records().count() > RECORDS_MAX {
+            let mut all: Vec<_> =
+                self.records().map(|(key, expires_s)| (!self.is_of_revoked(key), *expires_s, key.clone())).collect();
+            all.sort();
+            for (_, _, key) in &all[..all.len() - RECORDS_MAX] {
+                self.tokens.remove(key);
+            }
+        }
+        Outcome::Done
+    }
+
+    fn is_of_revoked(&self, key: &[u8]) -> bool {
+        decode(key).and_then(|record| unhex(&record.serial)).is_some_and(|serial| self.has_revoked(&serial))
+    }
+
+    fn records(&self) -> impl Iterator<Item = (&Vec<u8>, &u64)> {
+        self.tokens.range(RECORD.to_vec()..).take_while(|(key, _)| key.starts_with(&RECORD))
+    }
+}
+
+fn decode(key: &[u8]) -> Option<TokenRecord> {
+    wire::decode(&key[RECORD.len()..]).ok()
+}
+
+#[cfg(test)]
+mod tests {
+    use ringhold_wire::tls::{Grant, Permission};
+
+    use super::super::{Cluster, Command};
+    use super::*;
+
+    fn record(expires_s: u64) -> TokenRecord {
+        TokenRecord {
+            serial: format!("7f{expires_s:030x}"),
+            name: "billing".into(),
+            grant: Grant::new(Permission::Use),
+            issued: "2026-01-01T00:00:00Z".into(),
+            by: "operator".into(),
+            expires_s,
+        }
+    }
+
+    fn add(state: &mut State, expiries_s: impl IntoIterator<Item = u64>, now_s: u64) {
+        state.apply(Command::RecordTokens { records: expiries_s.into_iter().map(record).collect(), now_s }).unwrap();
+    }
+
+    #[test]
+    fn a_token_is_recorded_once_until_it_expires_and_is_restored_with_its_cluster() {
+        let mut state = State::default();
+        state.apply(Command::Revoke { serial: vec![5], expires_s: 1, now_s: 0 }).unwrap();
+        add(&mut state, [10, 20], 0);
+        add(&mut state, [20], 0);
+        assert!(state.access_tokens().eq([10, 20].map(record)));
+        add(&mut state, [30], TOKEN_KEPT_S + 10);
+        let restored = state.for_new_cluster(Cluster { id: [1; 16], name: "new".into() });
+        assert!(restored.access_tokens().eq([20, 30].map(record)));
+        assert!(restored.has_revoked(&[5]) && restored.tenants().is_empty());
+    }
+
+    #[test]
+    fn revoked_tokens_make_room_and_then_those_that_expire_first() {
+        let (mut state, most) = (State::default(), RECORDS_MAX as u64);
+        add(&mut state, 2..2 + most, 0);
+        add(&mut state, [1, 2 + most], 0);
+        assert!(state.access_tokens().eq((3..3 + most).map(record)));
+        let serial = unhex(&record(2 + most).serial).unwrap();
+        state.apply(Command::Revoke { serial, expires_s: 2 + most, now_s: 0 }).unwrap();
+        add(&mut state, [2], 0);
+        assert!(state.access_tokens().eq((2..2 + most).map(record)));
+    }
+}
