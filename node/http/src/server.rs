@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::Duration;
 
+use hyper::body::Body;
 use hyper::header::{CACHE_CONTROL, CONNECTION, HeaderName, HeaderValue, X_CONTENT_TYPE_OPTIONS};
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
@@ -163,6 +164,7 @@ impl Server {
         let path = self.site.local_path(request.uri().path());
         let (began, route) = (Instant::now(), routes::name(path));
         let is_event_source = route == "changes" && accept::names(request.headers(), sse::EVENT_STREAM);
+        let has_body = !request.body().is_end_stream();
         let (answered, origin) = match self.site.check(&request) {
             Err(refused) => (Err(refused), None),
             Ok(origin @ Some(_)) if request.method() == Method::OPTIONS => {
@@ -173,6 +175,8 @@ impl Server {
         };
         let status: StatusCode = answered.as_ref().map_or_else(Error::status, Response::status);
         self.metrics.record(route, status, began.elapsed());
+        // The gateway's own refusals may leave the body unread. hyper would then close the connection unannounced.
+        let closes = !has_room || (has_body && answered.as_ref().is_err_and(|error| error.code.is_none()));
         let mut response = match answered {
             Ok(response) => response,
             Err(error) if is_event_source && error.is_temporary() => sse::retry_later(&error),
@@ -184,10 +188,10 @@ impl Server {
         if let Some(origin) = origin {
             site::allow(origin, headers);
         }
-        if has_room {
-            headers.insert(KEEP_ALIVE, self.keep_alive.clone());
-        } else {
+        if closes {
             headers.insert(CONNECTION, HeaderValue::from_static("close"));
+        } else {
+            headers.insert(KEEP_ALIVE, self.keep_alive.clone());
         }
         response
     }

@@ -92,11 +92,11 @@ impl Token {
     /// Rewords the error of a request. A message that may have been handled keeps its status, because 401 invites a retry.
     pub async fn explain(&self, error: Error, is_read: bool) -> Error {
         let mut error = bearer::reword(error);
-        if !error.status().is_server_error() {
+        if !error.status().is_server_error() && error.kind != Kind::Unauthorized {
             return error;
         }
         match self.caller().await {
-            Err(refusal) if is_read || error.kind == Kind::Unreachable => return refusal,
+            Err(refusal) if is_read || matches!(error.kind, Kind::Unreachable | Kind::Unauthorized) => return refusal,
             Err(refusal) => error.message = format!("{}. Meanwhile, {}", error.message, refusal.message),
             Ok(_) => {}
         }

@@ -49,6 +49,7 @@ fn strangers(http: &Http, node: &Node, folder: &Path, valid: &str) {
     }
     http.get(&format!("/actors?access_token={valid}")).fails(401, "unauthorized", "has no token");
     http.post("/console/operate/backup", "{}").fails(401, "unauthorized", "has no token");
+    assert_eq!(http.post(ASK, "Read").header("connection"), Some("close"), "the body is not read");
     http.send("GET", "/", "Accept: text/html\r\n", "").text(200);
     http.get("/console/main.js").text(200);
 

@@ -8,12 +8,13 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use ringhold_wire::numbers::NodeNumber;
 use ringhold_wire::transport::Lost;
-use ringhold_wire::wire::{ActorType, Refused};
+use ringhold_wire::wire::{ActorType, Close, Refused};
 use tokio::time::{Instant, sleep, timeout};
 
 use super::session::{Session, layouts};
+use crate::client::link::{self, Refreshed};
 use crate::client::text::explain;
-use crate::client::{Client, Code, Error, Options, link, refusal};
+use crate::client::{Client, Code, Error, Options, refusal};
 
 const PROBE_INTERVAL: Duration = Duration::from_secs(1);
 /// The cluster counts as unavailable if no node answers for this long.
@@ -186,6 +187,19 @@ impl Supervisor {
         }
     }
 
+    /// Also leaves a silent node if another answers. Requests would otherwise wait for it until its connection times out.
+    async fn refresh_members(&self) {
+        let Some(session) = self.current() else { return };
+        match link::refresh_owners(session.client.shared()).await {
+            Some(Refreshed::Owners(owners)) => self.state.lock().members = owners.nodes,
+            Some(Refreshed::Silent(connection)) if self.connect_elsewhere(&session).await.is_ok() => {
+                tracing::warn!(address = %connection.remote_address(), "a node does not answer: requests go to another");
+                connection.close(Close::Again.code(), b"");
+            }
+            Some(Refreshed::Silent(_)) | None => {}
+        }
+    }
+
     /// Connects to any node but the one that the probes ask. A client needs longer than a probe to notice that this one has died.
     async fn connect_elsewhere(&self, session: &Session) -> Result<Client, Error> {
         let asked = session.client.welcome().number;
@@ -248,14 +262,7 @@ async fn supervise(supervisor: Weak<Supervisor>) {
     loop {
         sleep(PROBE_INTERVAL).await;
         let Some(supervisor) = supervisor.upgrade().filter(|it| !it.state.lock().is_aborted) else { return };
-        let refresh = async {
-            if let Some(session) = supervisor.current()
-                && let Some(owners) = link::refresh_owners(session.client.shared()).await
-            {
-                supervisor.state.lock().members = owners.nodes;
-            }
-        };
-        tokio::join!(refresh, async { supervisor.record(supervisor.probe().await) });
+        tokio::join!(supervisor.refresh_members(), async { supervisor.record(supervisor.probe().await) });
     }
 }
 

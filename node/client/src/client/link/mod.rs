@@ -30,7 +30,7 @@ use super::visited::Visited;
 use super::{BACKOFF, CLOSE_DEADLINE, Error, Options, Shared};
 pub(super) use give_up::end;
 use give_up::{give_up_unsent, give_up_written};
-pub(super) use owners::refresh_owners;
+pub(super) use owners::{Refreshed, refresh_owners};
 use owners::{ask_others, ask_while_connecting, learn};
 pub(super) use request::{request, request_at, request_name};
 use session::{SessionEnd, run};

@@ -102,12 +102,24 @@ fn pause_after(rounds: usize) -> Duration {
     (UNRESPONSIVE_INTERVAL * (1 + rounds / 20) as u32).min(SILENT_LONG)
 }
 
-/// Fetches and applies the table of a connected node. A client that sends nothing would otherwise never learn of new nodes.
-pub(in crate::client) async fn refresh_owners(shared: &Arc<Shared>) -> Option<Owners> {
+/// The result of [`refresh_owners`].
+pub(in crate::client) enum Refreshed {
+    Owners(Owners),
+    /// The node has not even acknowledged the request.
+    Silent(Connection),
+}
+
+/// Fetches and applies the table of the node that gets the client's requests. A client that sends no messages would otherwise never
+/// learn of new nodes.
+pub(in crate::client) async fn refresh_owners(shared: &Arc<Shared>) -> Option<Refreshed> {
     let (connection, version) = shared.outbox.lock().connected().find_map(|link| link.spoken())?;
-    let owners = ask_owners(&connection, version).await?;
+    let received = connection.stats().udp_rx.datagrams;
+    let Some(owners) = ask_owners(&connection, version).await else {
+        let is_silent = connection.close_reason().is_none() && connection.stats().udp_rx.datagrams == received;
+        return is_silent.then_some(Refreshed::Silent(connection));
+    };
     learn(shared, &connection, &owners);
-    Some(owners)
+    Some(Refreshed::Owners(owners))
 }
 
 /// Asks a node for the shard owners.
