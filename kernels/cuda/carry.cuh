@@ -26,7 +26,7 @@ RH_OUTLINE void carry_hands(Memory memory) {
     }
 }
 
-// Copies the tenants' usage to the host, and their quotas from the host.
+// Copies the tenants' usage and counters to the host, and their quotas from the host.
 RH_OUTLINE void carry_tenants(Memory memory) {
     u64* const there = memory.host<u64>(shape::segment_tenants + segment::tenants::of);
     u64* const here = &memory.tenant(0).actors;
@@ -34,6 +34,12 @@ RH_OUTLINE void carry_tenants(Memory memory) {
     for (u32 word = thread_index(); word < segment::tenants_max * sizeof(OfTenant) / 8; word += shape::threads) {
         if (word % 4 < 2) store_relaxed_sys(there + word, load_relaxed_gpu(here + word));
         else store_relaxed_gpu(here + word, load_relaxed_sys(there + word));
+    }
+    constexpr u32 words_each = shape::types * sizeof(TypeCounts) / 8;
+    const u32 end = (memory.control().last_tenant + 1) * words_each;
+    for (u32 word = words_each + thread_index(); word < end; word += shape::threads) {
+        const u64 count = load_relaxed_gpu(memory.at<u64>(arena::tenant_counts, word));
+        store_relaxed_sys(memory.host<u64>(shape::segment_tenant_counts) + word, count);
     }
 }
 
@@ -104,7 +110,7 @@ RH_OUTLINE void carry(Memory memory, bool last) {
         // `Pulse`: idle 1, busy 2, stopped 3. Release, at sys scope: pairs with the acquire in `Link::read_worker`.
         store_release_sys(memory.told<u32>(worker, told::pulse), last ? 3u : idle ? 1u : 2u);
     }
-    if (memory.control().has_tenants) carry_tenants(memory);
+    if (memory.control().last_tenant != 0) carry_tenants(memory);
     const u64* const timings = reinterpret_cast<const u64*>(&memory.timings());
     for (u32 word = thread_index(); word < sizeof(Timings) / 8; word += shape::threads) {
         store_relaxed_sys(memory.host_worker(0, segment::worker::timings) + word, load_relaxed_gpu(timings + word));

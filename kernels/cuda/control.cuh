@@ -119,7 +119,7 @@ RH_OUTLINE void run_control(const Memory& memory, IoShared& shared) {
             }
             if (keeps && loaded) wishes = begin_cut(memory, cuts, wishes);
             // Relaxed, at sys scope: like the next word, it publishes nothing else. The block reads it after a barrier.
-            control.has_tenants = load_relaxed_sys(memory.host<u64>(shape::segment_tenants + segment::tenants::any)) != 0;
+            control.last_tenant = (u32)load_relaxed_sys(memory.host<u64>(shape::segment_tenants + segment::tenants::any));
             // Relaxed, at sys scope: the word publishes nothing else.
             const bool asks = load_relaxed_sys(memory.host<u32>(shape::segment_node + segment::node::asks)) != 0;
             wishes = asks ? wishes | wish::ask : wishes & ~wish::ask;

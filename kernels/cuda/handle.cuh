@@ -94,7 +94,7 @@ RH_OUTLINE void take_back(Slot& slot, u32 place, Fault fault, u32 out, u32 later
     worker.entries().cut(shared.sent[thread].later, later, shared.sent[thread].spare);
     slot.faults++;
     add_shared(&shared.faults, (u64)1);
-    worker.count_type(slot.type_index, &TypeCounts::faults, 1);
+    worker.count_type(type_index_of(slot), &TypeCounts::faults, 1);
     const Reason reason = cause == division_by_zero      ? fault_division_by_zero
                           : cause == index_out_of_bounds ? fault_index_out_of_bounds
                           : cause == other_key           ? key_collision

@@ -166,8 +166,8 @@ struct Control {
     // The offset from `nanoseconds()` to nanoseconds since the Unix epoch.
     Line<u64> epoch_offset_ns;
     Line<PagePool> pages;
-    // There are tenants other than the default one. Private to the control block.
-    bool has_tenants;
+    // The highest number of a tenant. Private to the control block.
+    u32 last_tenant;
     // Cuts begun. Written after the newest cut's parameters: its epoch, and whether it includes all actors.
     Line<u32> cuts;
     u64 epoch;
@@ -318,7 +318,8 @@ static constexpr u64 lists = aligned(owners + 4096 * sizeof(u16));
 static constexpr u64 slabs = aligned(lists + (u64)shape::workers * destinations * sizeof(List));
 static constexpr u64 suspects = aligned(slabs + (u64)shape::workers * shape::types * sizeof(Slab));
 static constexpr u64 tenants = aligned(suspects + suspects_max * sizeof(Suspect));
-static constexpr u64 shared_types = aligned(tenants + segment::tenants_max * sizeof(OfTenant));
+static constexpr u64 tenant_counts = aligned(tenants + segment::tenants_max * sizeof(OfTenant));
+static constexpr u64 shared_types = aligned(tenant_counts + segment::tenants_max * shape::types * sizeof(TypeCounts));
 static constexpr u64 staged = aligned(shared_types + segment::shared_types_max * sizeof(u32));
 static constexpr u64 in_hand = aligned(staged + shape::workers * sizeof(Staged));
 static constexpr u64 fed = aligned(in_hand + shape::ring_pairs * sizeof(InHand));
@@ -393,6 +394,8 @@ struct Memory {
     RH_MEMBER TypeCounts& type_counts(u32 worker, u32 type) const {
         return *at<TypeCounts>(arena::type_counts, (u64)worker * shape::types + type);
     }
+    // The counters of a tenant's actors of one type, on all workers.
+    RH_MEMBER TypeCounts& tenant_counts(u32 type_index) const { return *at<TypeCounts>(arena::tenant_counts, type_index); }
     RH_MEMBER OfTenant& tenant(u32 number) const { return *at<OfTenant>(arena::tenants, number); }
     // Returns whether all tenants share the actors of a type.
     RH_MEMBER bool is_shared(u32 type) const {

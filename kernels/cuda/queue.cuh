@@ -87,7 +87,7 @@ RH_OUTLINE Known get_to_know(u32 place) {
     if (known.where == worker.number) {
         known.slot = worker.table().find(known.key, known.type_id);
         if (known.slot == nullptr) return known;
-        known.where |= known.slot->type_index << 16;
+        known.where |= type_index_of(*known.slot) << 16;
     }
     return known_place(known.key, known.type_id) = known;
 }
@@ -105,6 +105,7 @@ struct Queue {
     // 1, is timed. The queue is not empty.
     RH_MEMBER Served serve(u32 most, u32 timed, u32 type_index) {
         Served served{0, 0, 0, false, type_index, 0};
+        u32 own_type = type_index % shape::types;
         for (;;) {
             const u32 place = head % queue_places;
             const Header header = staged.place[place].header;
@@ -127,10 +128,11 @@ struct Queue {
                 served.stuck = false;
                 served.count_type();
                 served.type_index = known.where >> 16;
-                if (is_timed) timed_last = Timed{served.type_index, header.hlc, nanoseconds(), 0};
+                own_type = served.type_index % shape::types;
+                if (is_timed) timed_last = Timed{own_type, header.hlc, nanoseconds(), 0};
             }
             Turned turned{Outcome::declined, tail, 0};
-            with_own_type(served.type_index, [&](auto tag) {
+            with_own_type(own_type, [&](auto tag) {
                 typedef typename decltype(tag)::Actor A;
                 if constexpr (A::threads_per_actor == 1) {
                     turned = handle<A>(Turn{known.slot, hand, place, Places{tail, head + queue_places}, false});

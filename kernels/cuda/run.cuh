@@ -138,7 +138,7 @@ RH_OUTLINE void run(u32 from, u32 to) {
     }
     // Relaxed, at gpu scope: as in `hold`.
     store_relaxed_gpu(&worker.memory.hand(worker.number, thread_index()).type, (u64)0);
-    worker.count_type(type_index, &TypeCounts::handled, progress.handled);
+    worker.count_type(shared.meta[from] >> 16, &TypeCounts::handled, progress.handled);
     if (progress.replies != 0) shared.replies.add(progress.replies);
     shared.slot[from] = running.slot;
     shared.stopped[from] = running.gone;

@@ -65,6 +65,11 @@ RH_FN u32 type_id_of(u32 type_index) {
     return type_index == no_type ? 0 : id ^ mark_of(type_index / shape::types);
 }
 
+// Returns the type index of an actor. Its slot stores only the type's position.
+RH_FN u32 type_index_of(const Slot& slot) {
+    return tenant_of(slot.type_id ^ type_id_of(slot.type_index)) * shape::types + slot.type_index;
+}
+
 template <class A>
 RH_FN constexpr u32 slot_bytes_of() {
     // A handler's undo memory follows the state, if it is too large for a thread.
@@ -375,8 +380,13 @@ struct Worker {
         for (u32 i = 0; i < count; i++) to[24 + i] = bytes[from + i];
     }
 
+    // Counts for a type, and for the tenant in the type index.
     RH_MEMBER void count_type(u32 type_index, u64 TypeCounts::* which, u64 by) {
-        // Relaxed, at gpu scope: a count for the host, which the control block carries there.
+        // Relaxed, at gpu scope, both: counts for the host, which the control block carries there.
+        if (RH_RARELY(type_index >= shape::types)) {
+            add_relaxed_gpu(&(memory.tenant_counts(type_index).*which), by);
+            type_index %= shape::types;
+        }
         add_relaxed_gpu(&(memory.type_counts(number, type_index).*which), by);
     }
 
@@ -463,7 +473,7 @@ struct Worker {
         Worker worker;
         add_shared(by == 1 ? &worker.shared.created : &worker.shared.stopped_count, (u64)1);
         add_shared(&worker.shared.actors, by);
-        worker.count_type(slot.type_index, &TypeCounts::actors, by);
+        worker.count_type(type_index_of(slot), &TypeCounts::actors, by);
         worker.count_for_tenant(slot.type_id, slot.type_index, by);
     }
     RH_OUTLINE_MEMBER void remove(Slot* gone) {

@@ -12,8 +12,8 @@ use super::{Outcome, State};
 
 /// The first version in which a cluster records access tokens.
 pub const RECORDS_TOKENS_SINCE: u16 = 5;
-/// The most records, so that a restored state fits into one entry of the log. Those of revoked tokens make room, and then
-/// those that expire first.
+/// The most records, so that a restored state fits into one entry of the log. Revoked tokens are dropped first, and then
+/// the tokens that expire soonest.
 const RECORDS_MAX: usize = 10_000;
 
 const RECORD: [u8; 2] = [FACT, 32];

@@ -218,6 +218,7 @@ fn sizes(text: &mut String, registry: &Registry, shape: &Shape, plan: &Plan) {
         ("staging_bytes", u64::from(shape.staging_bytes)),
         ("segment_suspects", offsets.suspects as u64),
         ("segment_tenants", offsets.tenants as u64),
+        ("segment_tenant_counts", offsets.tenant_counts as u64),
         ("segment_staging", offsets.staging as u64),
         ("segment_staging_rings", offsets.staging_rings as u64),
         ("segment_node", offsets.node as u64),

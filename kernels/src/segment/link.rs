@@ -9,12 +9,13 @@ use ringhold_actor::id::Key;
 use ringhold_actor::message::{Header, Kind};
 use ringhold_actor::outbox::{Owners, PARKED};
 use ringhold_actor::queue::parts;
+use ringhold_actor::tenant::Tenant;
 
 use crate::checkpoint::Record;
 use crate::segment::bell::{Bell, park, wake};
 use crate::segment::ring::{Consumer, Producer};
 use crate::segment::staging::{self, Reader, Writer};
-use crate::segment::telemetry::{Pulse, Telemetry};
+use crate::segment::telemetry::{Pulse, Telemetry, TypeCounts};
 use crate::segment::{Framing, STOP_AT_ONCE, Segment, SegmentRing};
 
 /// The node's access to one device's segment. One thread uses it at a time.
@@ -95,7 +96,7 @@ pub struct RingPairQueue {
     pub is_throttled: bool,
 }
 
-/// The counters of an actor type; see [`TypeCounts`](crate::segment::telemetry::TypeCounts).
+/// The counters of an actor type; see [`TypeCounts`].
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct TypeFigures {
     /// Actors that exist now.
@@ -109,6 +110,15 @@ pub struct TypeFigures {
 }
 
 impl TypeFigures {
+    fn read(counts: &TypeCounts) -> TypeFigures {
+        TypeFigures {
+            actors: counts.actors.load(Relaxed),
+            handled: counts.handled.load(Relaxed),
+            faults: counts.faults.load(Relaxed),
+            busy_ns: counts.busy_ns.load(Relaxed),
+        }
+    }
+
     /// Adds another worker's counters.
     pub fn add(&mut self, other: &TypeFigures) {
         self.actors += other.actors;
@@ -330,15 +340,15 @@ impl Link {
         let mut sums = vec![TypeFigures::default(); self.segment.shape().types as usize];
         for worker in 0..self.workers.len() {
             for (sum, counts) in sums.iter_mut().zip(self.segment.type_counts(worker)) {
-                sum.add(&TypeFigures {
-                    actors: counts.actors.load(Relaxed),
-                    handled: counts.handled.load(Relaxed),
-                    faults: counts.faults.load(Relaxed),
-                    busy_ns: counts.busy_ns.load(Relaxed),
-                });
+                sum.add(&TypeFigures::read(counts));
             }
         }
         sums
+    }
+
+    /// Returns a tenant's part of [`Link::type_counts`]. See [`Segment::tenant_counts`].
+    pub fn tenant_counts(&self, tenant: Tenant) -> Vec<TypeFigures> {
+        self.segment.tenant_counts(tenant).iter().map(TypeFigures::read).collect()
     }
 
     /// Returns how long messages have waited and how long their handlers have run, since the host started.

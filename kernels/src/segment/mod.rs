@@ -16,6 +16,7 @@
 //! | 12288 | the shard table: 4096 × u16, each the owning worker, or [`AWAY`](ringhold_actor::outbox::AWAY), or [`PARKED`](ringhold_actor::outbox::PARKED); the node rewrites it for a cut that is a switch |
 //! | 20480 | a [`WorkerBlock`] for each worker |
 //! | then | for each worker, a [`TypeCounts`] for each actor type |
+//! | then | the same for each tenant, summed over the workers |
 //! | then, 4096-aligned | [`Traces`]: the events of traced messages |
 //! | then, 4096-aligned | ingress rings, one per ring pair, then egress rings, one per ring pair |
 //! | then, 4096-aligned | for each ring pair [`StagingWords`], then for each ring pair a staging ring up and one down |
@@ -45,7 +46,7 @@ use ringhold_actor::id::TypeId;
 use ringhold_actor::message::payload_bytes_max;
 use ringhold_actor::outbox::{Owner, Owners, SHARDS};
 use ringhold_actor::registry::TYPES_MAX;
-use ringhold_actor::tenant::Tenant;
+use ringhold_actor::tenant::{TENANTS_MAX, Tenant};
 use rustix::fs::{MemfdFlags, SealFlags};
 use rustix::mm::{MapFlags, ProtFlags};
 
@@ -61,7 +62,7 @@ pub use words::{
 
 const MAGIC: u64 = u64::from_le_bytes(*b"ringhold");
 /// Incremented with every change of the layout. Both ends must come from the same build.
-const VERSION: u32 = 9;
+const VERSION: u32 = 10;
 
 const NODE_LINE: usize = 256;
 const DEVICE_LINE: usize = 384;
@@ -222,8 +223,13 @@ impl Shape {
         (self.types as usize * size_of::<TypeCounts>()).next_multiple_of(128)
     }
 
+    fn tenant_counts_offset(&self, tenant: usize) -> usize {
+        let first = self.types_offset() + self.workers as usize * self.types_bytes();
+        first + tenant * self.types as usize * size_of::<TypeCounts>()
+    }
+
     fn traces_offset(&self) -> usize {
-        (self.types_offset() + self.workers as usize * self.types_bytes()).next_multiple_of(PAGE)
+        self.tenant_counts_offset(TENANTS_MAX).next_multiple_of(PAGE)
     }
 
     fn rings_offset(&self) -> usize {
@@ -256,6 +262,7 @@ impl Shape {
             egress_bytes: self.ring_bytes(self.egress_slots),
             suspects: SUSPECTS,
             tenants: TENANTS,
+            tenant_counts: self.tenant_counts_offset(0),
             staging: self.staging_offset(),
             staging_rings: self.staging_rings_offset(),
         }
@@ -292,6 +299,7 @@ pub(crate) struct Offsets {
     pub egress_bytes: usize,
     pub suspects: usize,
     pub tenants: usize,
+    pub tenant_counts: usize,
     pub staging: usize,
     pub staging_rings: usize,
 }
@@ -424,6 +432,17 @@ impl Segment {
         unsafe { std::slice::from_raw_parts(self.base.add(offset).as_ptr().cast(), self.shape.types as usize) }
     }
 
+    /// Returns a tenant's counters for each actor type. The default tenant's counters and `busy_ns` stay zero.
+    ///
+    /// # Panics
+    /// If no tenant can have this number.
+    pub fn tenant_counts(&self, Tenant(number): Tenant) -> &[TypeCounts] {
+        assert!(usize::from(number) < TENANTS_MAX);
+        let offset = self.shape.tenant_counts_offset(number.into());
+        // SAFETY: as for `type_counts`.
+        unsafe { std::slice::from_raw_parts(self.base.add(offset).as_ptr().cast(), self.shape.types as usize) }
+    }
+
     /// Returns the ring of trace events.
     pub fn traces(&self) -> &Traces {
         // SAFETY: as for `type_counts`.
@@ -475,7 +494,7 @@ impl Segment {
         let of = &self.tenants().of[usize::from(number)];
         of.actors_max.store(actors_max, Ordering::Relaxed);
         of.bytes_max.store(bytes_max, Ordering::Relaxed);
-        self.tenants().any.0.store(1, Ordering::Relaxed);
+        self.tenants().any.0.fetch_max(number.into(), Ordering::Relaxed);
     }
 
     /// Returns the types whose actors all tenants share.
@@ -561,6 +580,10 @@ impl Segment {
         for of in &self.tenants().of {
             of.actors.store(0, Ordering::Relaxed);
             of.bytes.store(0, Ordering::Relaxed);
+        }
+        for counts in Tenant::all().flat_map(|tenant| self.tenant_counts(tenant)) {
+            // SAFETY: integers, all of which may be stored to as atomics.
+            unsafe { clear(counts) };
         }
         for worker in 0..self.shape.workers as usize {
             // SAFETY: integers, all of which may be stored to as atomics.

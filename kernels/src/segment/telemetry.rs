@@ -73,7 +73,7 @@ pub struct Telemetry {
     pub from_future: AtomicU64,
 }
 
-/// A worker's counters for one actor type.
+/// A worker's or a tenant's counters for one actor type.
 #[repr(C)]
 pub struct TypeCounts {
     /// Actors that exist now.

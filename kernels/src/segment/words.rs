@@ -147,7 +147,7 @@ const _: () = assert!(size_of::<SuspectWords>() == 32 && SUSPECTS + size_of::<Su
 /// The tenants' settings, which the node writes, and the usage of their actors, which the device writes.
 #[repr(C, align(128))]
 pub struct Tenants {
-    /// Non-zero if there are tenants other than the default one. Written by the node.
+    /// The highest number of a tenant, so zero if there is only the default one. Written by the node.
     pub any: Line<AtomicU64>,
     /// The types whose actors all tenants share, followed by zeros. Written by the node, before the host starts.
     pub shared_types: [AtomicU32; TYPES_MAX],

@@ -1,6 +1,7 @@
 //! Each tenant has its own actors, up to its quota.
 
-use ringhold_kernels::tenant::Tenant;
+use ringhold_kernels::link::TypeFigures;
+use ringhold_kernels::tenant::{TENANTS_MAX, Tenant};
 
 use super::*;
 
@@ -61,6 +62,40 @@ fn actors_reach_those_of_their_own_tenant() {
         bench.push(Kind::Tell, of(2, talker::id(2u64)), 0, talker::Message::Talk { rounds: 7, listeners: 3 });
         bench.run_until_quiet();
         assert_eq!(heard(&mut bench, 0, 2), 7, "{engine:?}: the host that ended took the others along");
+    }
+}
+
+#[test]
+fn each_tenant_has_its_own_counts_for_each_type() {
+    for engine in ENGINES {
+        let mut bench = Bench::new(engine, small(2));
+        let tenants = [0, 1, TENANTS_MAX as u8 - 1];
+        tenants[1..].iter().rev().for_each(|tenant| bench.segment.limit_tenant(Tenant(*tenant), u64::MAX, u64::MAX));
+        // A ring kernel runs these in batches, and the asks one by one.
+        for (tenant, actors) in tenants.into_iter().zip([10u64, 20, 30]) {
+            (0..actors).for_each(|key| bench.push(Kind::Tell, of(tenant, odd::id(key)), 0, odd::Message::Silent));
+        }
+        bench.run_until_quiet();
+        for tenant in tenants.repeat(4) {
+            bench.ask(of(tenant, odd::id(3u64)), odd::Message::Read).unwrap();
+        }
+        assert!(bench.ask(of(1, odd::id(3u64)), odd::Message::Divide { by: 0 }).is_err());
+        bench.ask(of(tenants[2], odd::id(3u64)), odd::Message::Stop).unwrap();
+        heard(&mut bench, 1, 0);
+        bench.run_until_quiet();
+        has(&mut bench, 1);
+
+        let used = |types: Vec<TypeFigures>| {
+            let mut used: Vec<_> = types.iter().map(|of| [of.actors, of.handled, of.faults]).collect();
+            used.retain(|counts| *counts != [0; 3]);
+            used.sort_unstable();
+            used
+        };
+        let counts = |bench: &Bench| [1, 2, tenants[2]].map(|tenant| used(bench.link.tenant_counts(Tenant(tenant))));
+        assert_eq!(counts(&bench), [vec![[1, 1, 0], [20, 25, 1]], vec![], vec![[29, 35, 0]]], "{engine:?}");
+        assert_eq!(used(bench.link.type_counts()), [[1, 1, 0], [59, 74, 1]], "{engine:?}");
+        bench.relaunch();
+        assert!(counts(&bench).iter().all(Vec::is_empty), "{engine:?}: a new host starts from zero");
     }
 }
 

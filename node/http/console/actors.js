@@ -10,14 +10,14 @@ import { ofTenant, session } from "./main.js";
 
 /** @typedef {import("./form.js").Field} Field */
 /**
- * @typedef {object} Totals A type's figures, summed over the nodes. Only the tenant `default` gets them.
+ * @typedef {object} Totals A type's figures, summed over the nodes.
  * @property {string} name
  * @property {string} about
- * @property {number | null} actors
- * @property {number | null} memory_bytes
- * @property {number | null} handled
+ * @property {number} actors
+ * @property {number} memory_bytes
+ * @property {number} handled
  * @property {number | null} handled_per_s
- * @property {number | null} faults
+ * @property {number} faults
  */
 /** @typedef {{name: string, about: string, key: string, state: {Struct?: {size: number, fields: Field[]}}}} Schema */
 

@@ -7,8 +7,7 @@ use ringhold_actor::id::{ActorId, FullKey, Key};
 use ringhold_actor::json::{TypeNames, from_bytes};
 use ringhold_client::client::dynamic::{self, parse_key, parse_message};
 use ringhold_client::client::{self, AskError, Client};
-use ringhold_wire::tls::DEFAULT_TENANT;
-use ringhold_wire::wire::{ActorType, NamedActor, Tenancy};
+use ringhold_wire::wire::{ActorType, NamedActor};
 use serde_json::{Value, json};
 use tokio::time::timeout;
 
@@ -25,27 +24,12 @@ pub const OF_BATCH: &[&str] = &["tenant", "timeout", "integers"];
 pub async fn types(caller: &Caller, request: Request, name: Option<&str>) -> Result<Response, Error> {
     let limit = Query::parse(request.uri(), &["timeout"])?.timeout(caller.deadline)?;
     let admin = caller.cluster.session()?.client.admin().within(limit);
-    let (types, tenancy) = tokio::join!(admin.actor_types(), admin.tenancy());
-    let types = types?;
-    let describe = |found: &ActorType| {
-        without_hidden_counts(dynamic::type_json(found, (caller.type_version)(found)), tenancy.as_ref().ok())
-    };
+    let types = admin.actor_types().await?;
+    let describe = |found: &ActorType| dynamic::type_json(found, (caller.type_version)(found));
     Ok(body::json(&match name {
         Some(name) => describe(dynamic::find_type(&types, name)?),
         None => types.iter().map(describe).collect(),
     }))
-}
-
-/// Replaces a type's counters by null if the nodes hide them, which they do from tenants other than the default one.
-pub fn without_hidden_counts(mut described: Value, tenancy: Option<&Tenancy>) -> Value {
-    if tenancy.is_some_and(|tenancy| tenancy.own != DEFAULT_TENANT) {
-        for name in ["actors", "memory_bytes", "handled", "handled_per_s", "faults"] {
-            if let Some(count) = described.get_mut(name) {
-                *count = Value::Null;
-            }
-        }
-    }
-    described
 }
 
 pub async fn state(caller: &Caller, request: Request, type_name: &str, typed: &str) -> Result<Response, Error> {

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import array
 import sys
+import warnings
 from collections.abc import Callable, Iterable
 from typing import Any, NamedTuple, overload
 
@@ -43,8 +44,16 @@ def prepare(actors: _native.ActorType, keys: Any, message: object, frame: Any, f
         raise TypeError(f"column({named[0]!r}) needs a frame: pass one as the third argument")
     columns = {name: column for name, value in fields.items() if (column := _column(value))}
     if columns and isinstance(keys, set | frozenset):
-        raise TypeError("cannot pair a set of keys with a column, because a set has no order: pass a list")
+        _warn("a set has no order, so its keys may get the wrong rows of a column: pass a list")
     return _native.Batch(actors, _keys(keys), message, fields, list(columns.items()))
+
+
+def _warn(text: str) -> None:
+    """Points a warning at the code that has called the package."""
+    frame, level = sys._getframe(), 1
+    while frame.f_back and frame.f_globals.get("__package__") == __package__:
+        frame, level = frame.f_back, level + 1
+    warnings.warn(text, stacklevel=level)
 
 
 def _resolved(value: Any, columns: dict[str, Any]) -> Any:

@@ -176,11 +176,13 @@ def test_a_chunked_array_with_a_schema_is_a_column(sampler):
     assert [reply.recent for reply in sampler.ask_many(fresh(2), "Push", value=Chunked())] == [[1], [2]]
 
 
-def test_a_set_of_keys_is_not_paired_with_a_column(counter):
+def test_a_set_of_keys_beside_a_column_warns_and_is_sent_in_its_own_order(counter):
     keys = set(fresh(2).tolist())
     assert len(counter.ask_many(keys, "Add", amount=1)) == 2
-    with pytest.raises(TypeError, match="no order"):
-        counter.tell_many(keys, "Add", amount=[1, 2])
+    with pytest.warns(UserWarning, match="no order") as caught:
+        counter.tell_many(keys, "Add", amount=[10, 20])
+    assert [warning.filename for warning in caught] == [__file__]
+    assert [counter[key].ask("Add", amount=0).count for key in keys] == [11, 21]
 
 
 @pytest.mark.parametrize("source", ["reader", "relation", "lazy frame", "parquet"])

@@ -26,17 +26,7 @@ use crate::client::{AskError, Code};
 pub fn types(globals: &Globals, name: Option<&str>, registry: &Registry, output: Output) -> Result<u8, Failure> {
     connect::run(globals, async |admin| {
         let types = admin.actor_types().await?;
-        // The node hides its counts from other tenants than the default one. A node that cannot report the tenant hides nothing.
-        let has_counts = admin.tenancy().await.ok().is_none_or(|tenancy| tenancy.own == DEFAULT_TENANT);
-        let describe = |found: &ActorType| {
-            let mut value = type_json(found, version(found, registry));
-            if !has_counts {
-                for count in ["actors", "handled", "faults"] {
-                    value[count] = Value::Null;
-                }
-            }
-            value
-        };
+        let describe = |found: &ActorType| type_json(found, version(found, registry));
         match name {
             Some(name) => {
                 let found = find_type(&types, name)?;
@@ -44,7 +34,7 @@ pub fn types(globals: &Globals, name: Option<&str>, registry: &Registry, output:
             }
             None => {
                 let all: Vec<Value> = types.iter().map(describe).collect();
-                output.result(all, || types_text(&types, registry, has_counts));
+                output.result(all, || types_text(&types, registry));
             }
         }
         Ok(exit::OK)
@@ -247,8 +237,7 @@ pub fn version(found: &ActorType, registry: &Registry) -> Option<u32> {
     registry.by_name(&found.schema.name)?.version_of(found.layout_hash)
 }
 
-fn types_text(types: &[ActorType], registry: &Registry, has_counts: bool) -> String {
-    let count = |count: u64| if has_counts { number(count) } else { String::new() };
+fn types_text(types: &[ActorType], registry: &Registry) -> String {
     let mut table =
         Table::new(["TYPE", "ID", "LAYOUT", ">VERSION", ">STATE BYTES", ">ACTORS", ">HANDLED", ">FAULTS", "ABOUT"]);
     for found in types {
@@ -258,14 +247,11 @@ fn types_text(types: &[ActorType], registry: &Registry, has_counts: bool) -> Str
             format!("{:016x}", found.layout_hash),
             version(found, registry).map_or("?".into(), |version| version.to_string()),
             number(found.schema.state.size() as u64),
-            count(found.actors),
-            count(found.handled),
-            count(found.faults),
+            number(found.actors),
+            number(found.handled),
+            number(found.faults),
             found.schema.about.clone(),
         ]);
-    }
-    for heading in ["ACTORS", "HANDLED", "FAULTS"] {
-        table.drop_if_empty(heading);
     }
     if table.is_empty() { "the node has no actor types: register some in its `main`\n".into() } else { table.text() }
 }

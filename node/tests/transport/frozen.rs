@@ -349,3 +349,6 @@ enums! {
         Tenancy { 0: admin::Tenancy }, Table { 0: _ }, Edit { 0: _ }, Recent { 0: _ }, Audit { 0: Vec<String> },
     }
 }
+
+// Programs for the release before 0.2.0 may call this method. The node does not.
+const _: fn(&ringhold::membership::ReplicaStore, &str) -> bool = ringhold::membership::ReplicaStore::has;

@@ -41,8 +41,16 @@ const _: () = assert!(MARK.wrapping_mul(INVERSE) == 1);
 
 impl TypeId {
     /// Returns whether `id` is this type's id for some tenant.
+    #[inline]
     pub const fn is_type_of(self, id: TypeId) -> bool {
-        (((self.0 ^ id.0).wrapping_mul(INVERSE)) as usize) < TENANTS_MAX
+        self.tenant_of(id).is_some()
+    }
+
+    /// Returns the tenant for which `id` is this type's id.
+    #[inline]
+    pub const fn tenant_of(self, id: TypeId) -> Option<Tenant> {
+        let number = (self.0 ^ id.0).wrapping_mul(INVERSE);
+        if (number as usize) < TENANTS_MAX { Some(Tenant(number as u8)) } else { None }
     }
 
     /// Returns the type's id for a tenant's actors. Applied to such an id, it returns the type's own id.

@@ -1,18 +1,17 @@
 //! Runs one message: finds or creates its actor, calls the handler, and finishes the run.
 
 use std::ptr::NonNull;
-use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
 
 use ringhold_actor::hlc::Hlc;
-use ringhold_actor::id::{ActorId, TypeId};
+use ringhold_actor::id::ActorId;
 use ringhold_actor::message::{Header, Kind, Reason};
 use ringhold_actor::outbox::RunFlags;
 use ringhold_actor::queue::{PLACES_AHEAD, parts};
 use ringhold_actor::registry::{Run, RunResult};
 
 use super::{Hot, Worker};
-use crate::cpu::table::{SLOT_BYTES, Slot, state_of};
+use crate::cpu::table::{Slot, state_of};
 use crate::segment::suspects::{self, Suspect};
 use crate::segment::telemetry::Telemetry;
 
@@ -157,6 +156,9 @@ impl Worker {
     fn run_for_tenant(&mut self, slot: NonNull<Slot>, at: NonNull<Header>) {
         // SAFETY: as for `run_on`.
         let (held, header) = unsafe { (slot.as_ref(), at.as_ref()) };
+        if let Some(tenant) = self.other_tenant(held.type_id, held.type_index as usize) {
+            self.handled_for_tenants.count(held.type_index as usize, tenant);
+        }
         let actor = &self.hot[held.type_index as usize];
         self.outbox.mark = held.type_id.0 ^ actor.type_id.0;
         match header.len_and_reason() == actor.plain {
@@ -258,33 +260,6 @@ impl Worker {
             (Some(Kind::Inspect), Some(offset)) => self.inspect(header, u32::from_le_bytes(*offset)),
             _ => self.not_handled(at, Reason::Malformed, None),
         }
-    }
-
-    /// Updates a tenant's usage for an actor that was created or freed.
-    #[inline]
-    pub(super) fn count_for_tenant(&self, type_id: TypeId, type_index: usize, made: bool) {
-        if type_id == self.hot[type_index].type_id {
-            return;
-        }
-        let Some(tenant) = self.registry.tenant_of(type_id) else { return };
-        let of = &self.segment.tenants().of[usize::from(tenant.0)];
-        let add = |count: &AtomicU64, by: u64| {
-            _ = if made { count.fetch_add(by, Relaxed) } else { count.fetch_sub(by, Relaxed) }
-        };
-        add(&of.actors, 1);
-        add(&of.bytes, self.actor_bytes(type_index));
-    }
-
-    fn actor_bytes(&self, type_index: usize) -> u64 {
-        (SLOT_BYTES + self.registry.types()[type_index].state_bytes.next_multiple_of(8)) as u64
-    }
-
-    /// Returns whether the tenant's quota forbids creating this actor.
-    fn is_over_quota(&self, type_id: TypeId, type_index: usize) -> bool {
-        type_id != self.hot[type_index].type_id
-            && self.registry.tenant_of(type_id).is_some_and(|tenant| {
-                self.segment.tenants().of[usize::from(tenant.0)].is_full(self.actor_bytes(type_index))
-            })
     }
 }
 

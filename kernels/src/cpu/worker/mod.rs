@@ -14,6 +14,7 @@ mod reject;
 mod report;
 mod stop;
 mod switch;
+mod tenants;
 mod timers;
 mod watch;
 
@@ -71,6 +72,7 @@ pub struct Worker {
     inspection: Option<Inspection>,
     watch: Watch,
     counts: Counts,
+    handled_for_tenants: tenants::Handled,
 }
 
 // SAFETY: the telemetry is atomics in the segment, which is shared between threads and processes.
@@ -162,6 +164,7 @@ pub fn workers(segment: &Arc<Segment>, registry: &Arc<Registry>, bells: &Bells) 
         inspection: None,
         watch: Watch::default(),
         counts: Counts::default(),
+        handled_for_tenants: tenants::Handled::new(registry.types().len()),
     };
     (0..count).map(worker).collect()
 }

@@ -25,6 +25,7 @@ impl Worker {
         held.faults += 1;
         self.hot[held.type_index as usize].faults += 1;
         self.counts.faults += 1;
+        self.count_fault_for_tenant(held.type_id, held.type_index as usize);
         // The handler has not run. If it cannot fault, the outbox has no marks to undo to.
         if fault.kind == FaultKind::KeyCollision {
             return self.not_handled(at, Reason::KeyCollision, None);

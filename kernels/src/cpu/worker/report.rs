@@ -25,7 +25,8 @@ pub(super) struct Counts {
 impl Worker {
     /// Publishes the counters. `accepted` and `finished` are published after each message. The pulse is written last, so that a
     /// reader that sees an idle worker also sees current counters.
-    pub(super) fn report(&self, idle: bool) {
+    pub(super) fn report(&mut self, idle: bool) {
+        self.handled_for_tenants.publish(&self.segment);
         let telemetry = self.telemetry();
         let counts = &self.counts;
         telemetry.hand_hlc.store(0, Relaxed);

@@ -36,6 +36,8 @@ use std::time::Duration;
 
 use ringhold_cluster::jobs::Jobs;
 use ringhold_kernels::id::ActorId;
+use ringhold_kernels::link::TypeFigures;
+use ringhold_kernels::tenant::Tenant;
 use ringhold_wire::network::BoxFuture;
 use ringhold_wire::wire::{BusyActors, BusyOfTenants, Code, Failed, Health, LetterRequest, Request, Response};
 use tokio::sync::Notify;
@@ -110,6 +112,10 @@ impl Admin {
 }
 
 impl Requests for Admin {
+    fn tenant_counts(&self, tenant: Tenant) -> Vec<TypeFigures> {
+        snapshot::tenant_counts(&self.router, tenant)
+    }
+
     fn record_token(&self, token: ringhold_wire::wire::admin::TokenRecord) -> BoxFuture<'_, ()> {
         Box::pin(self.token_recorder.record(&self.router.cluster, token))
     }

@@ -36,6 +36,8 @@ use ringhold_cluster::jobs::Jobs;
 use ringhold_cluster::peers::lane::LaneStream;
 use ringhold_cluster::peers::{PeerState, PeerStatus, Peers};
 use ringhold_cluster::state::{AboutDevice, Command, DeviceNumber, Member, NodeNumber, Shard, State, id_text};
+use ringhold_kernels::link::TypeFigures;
+use ringhold_kernels::tenant::Tenant;
 use ringhold_storage::checkpoints;
 use ringhold_storage::raft_log::RaftLog;
 use ringhold_wire::log_limit::LogLimit;
@@ -136,6 +138,11 @@ pub trait Requests: Send + Sync {
     /// Answers a request. The server itself fills in the sessions, transport and address of a
     /// [`Status`](ringhold_wire::wire::Status).
     fn request(&self, request: Request) -> BoxFuture<'_, Response>;
+
+    /// Returns the counters of a tenant other than the default one, in the order of [`Response::ActorTypes`].
+    fn tenant_counts(&self, _tenant: Tenant) -> Vec<TypeFigures> {
+        Vec::new()
+    }
 
     /// Has the cluster record an access token that a request has just issued.
     fn record_token(&self, _token: ringhold_wire::wire::admin::TokenRecord) -> BoxFuture<'_, ()> {

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use ringhold_cluster::state;
 use ringhold_kernels::id::TypeId;
+use ringhold_kernels::link::TypeFigures;
 use ringhold_kernels::registry::Registry;
 use ringhold_kernels::tenant::Tenant;
 use ringhold_wire::tls::DEFAULT_TENANT;
@@ -48,11 +49,11 @@ impl Catalog {
         Tenancy { own: own.unwrap_or_default(), others: Vec::new(), shared }
     }
 
-    /// Zeroes the counts that a client of this tenant may not see. Devices count each type over all tenants, so other
-    /// tenants than the default one see only the counts of shared types.
-    pub fn hide_counts(&self, types: &mut [ActorType], tenant: Tenant) {
-        for of in types.iter_mut().filter(|of| tenant != Tenant::DEFAULT && !self.shared.contains(&of.type_id)) {
-            (of.actors, of.handled, of.faults) = (0, 0, 0);
+    /// Replaces the counts of all tenants by one tenant's `own`, except for the shared types.
+    pub fn narrow_counts(&self, types: &mut [ActorType], own: &[TypeFigures]) {
+        for (index, of) in types.iter_mut().enumerate().filter(|(_, of)| !self.shared.contains(&of.type_id)) {
+            let own = own.get(index).copied().unwrap_or_default();
+            (of.actors, of.handled, of.faults) = (own.actors, own.handled, own.faults);
         }
     }
 

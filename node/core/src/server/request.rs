@@ -6,6 +6,7 @@ use std::time::Duration;
 use quinn::{RecvStream, SendStream};
 use ringhold_cluster::fault::{Served, control_fault};
 use ringhold_kernels::id::Key;
+use ringhold_kernels::tenant::Tenant;
 use ringhold_wire::counters::bump;
 use ringhold_wire::network::joined;
 use ringhold_wire::tls::{Token, expiry_of_pem, hex, serial_of_pem};
@@ -119,8 +120,10 @@ pub(super) async fn request(
         status.sessions = shared.sessions.status();
         status.transport = counters.snapshot();
     }
-    if let Response::ActorTypes(types) = &mut response {
-        shared.services().catalog.hide_counts(types, session.tenant());
+    if let Response::ActorTypes(types) = &mut response
+        && session.tenant() != Tenant::DEFAULT
+    {
+        catalog.narrow_counts(types, &shared.services().requests.tenant_counts(session.tenant()));
     }
     let is_written = answer(&mut send, &response).await;
     if !is_written && let Response::Table(wire::table::Response::Snapshot(snapshot)) = response {

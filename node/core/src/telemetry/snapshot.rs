@@ -6,8 +6,10 @@ use std::time::Duration;
 use ringhold_kernels::link::TypeFigures;
 use ringhold_kernels::message::payload_bytes_max;
 use ringhold_kernels::table::Slot;
+use ringhold_kernels::tenant::Tenant;
 use ringhold_wire::wire::{ActorType, NodeState, Status};
 
+use crate::device::gateway::DeviceGateway;
 use crate::messaging::Router;
 
 /// Returns the node's status, `uptime` after its start. The server fills in its address.
@@ -45,13 +47,23 @@ pub fn actor_types(router: &Router) -> Vec<ActorType> {
     type_figures(router).into_iter().map(|(about, ..)| about).collect()
 }
 
+/// Returns a tenant's counters for each actor type, in the order of [`actor_types`].
+pub(crate) fn tenant_counts(router: &Router, tenant: Tenant) -> Vec<TypeFigures> {
+    sum_over_devices(router, |gateway| gateway.tenant_counts(tenant))
+}
+
+fn sum_over_devices(router: &Router, counts: impl Fn(&DeviceGateway) -> Vec<TypeFigures>) -> Vec<TypeFigures> {
+    let mut sums = vec![TypeFigures::default(); router.registry.types().len()];
+    for device in router.devices() {
+        let counts = counts(&device.gateway.lock());
+        sums.iter_mut().zip(&counts).for_each(|(sum, counts)| sum.add(counts));
+    }
+    sums
+}
+
 /// Returns each actor type with all counters of the node's devices, and the memory size of one actor.
 pub(super) fn type_figures(router: &Router) -> Vec<(ActorType, TypeFigures, u64)> {
-    let mut figures = vec![TypeFigures::default(); router.registry.types().len()];
-    for device in router.devices() {
-        let counts = device.gateway.lock().type_counts();
-        figures.iter_mut().zip(&counts).for_each(|(sum, counts)| sum.add(counts));
-    }
+    let figures = sum_over_devices(router, DeviceGateway::type_counts);
     let types = router.registry.types().iter().zip(figures);
     types
         .map(|(t, figures)| {

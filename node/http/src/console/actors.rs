@@ -17,7 +17,6 @@ use tokio::time::Instant;
 
 use super::keys::{Keys, Reported, with_key};
 use super::{Answer, RECENT, silent_json};
-use crate::actors::without_hidden_counts;
 use crate::query::Query;
 
 const BUSY_SHOWN: u32 = 20;
@@ -36,7 +35,6 @@ pub async fn types(nodes: &Arc<Nodes>, earlier: &Mutex<Earlier>) -> Answer {
     let asked = Instant::now();
     let now = nodes.each(|admin| async move { admin.actor_types().await }).await;
     let now = now.at_least_one()?.answered;
-    let tenancy = nodes.any(|admin| async move { admin.tenancy().await }).await.ok();
     let before = earlier.lock().await.replace((asked, now.clone())).filter(|(at, _)| at.elapsed() < RECENT);
     let mut by_name: BTreeMap<&str, Vec<(NodeNumber, &ActorType)>> = BTreeMap::new();
     for (node, types) in &now {
@@ -61,7 +59,7 @@ pub async fn types(nodes: &Arc<Nodes>, earlier: &Mutex<Earlier>) -> Answer {
             "faults": sum(|of| of.faults),
         })
     };
-    Ok(by_name.iter().map(describe).map(|of| without_hidden_counts(of, tenancy.as_ref())).collect())
+    Ok(by_name.iter().map(describe).collect())
 }
 
 pub async fn busy(nodes: &Arc<Nodes>) -> Answer {

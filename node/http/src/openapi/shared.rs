@@ -93,8 +93,7 @@ fn problem(schemas: &mut Schemas) -> Value {
 fn actor_type() -> Value {
     let texts = ["name", "about", "key", "type_id", "layout_hash"].map(|name| (name, text()));
     let counts = ["state_bytes", "message_bytes", "reply_bytes", "threads_per_actor"];
-    let hidden = json!({"type": ["integer", "null"], "description": "Null for tenants other than `default`."});
-    let totals = ["actors", "handled", "faults"].map(|name| (name, hidden.clone()));
+    let totals = ["actors", "handled", "faults"].map(|name| (name, count()));
     let layouts = ["state", "message", "reply"].map(|name| (name, json!({"description": "The binary layout."})));
     let others =
         [("version", json!({"type": ["integer", "null"]})), ("examples", array(json!({"description": "A message."})))];

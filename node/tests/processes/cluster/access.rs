@@ -106,11 +106,13 @@ fn tenants_have_actors_of_their_own_and_no_more_than_they_may() {
     assert!(code != 0 && stderr.contains("needs the role `operate`"), "{stderr}");
     let counters = |client: &Tenant| {
         let (_, stdout, stderr) = client.run(&["actor", "types", "counter", "--json"]);
-        serde_json::from_str::<Value>(&stdout).unwrap_or_else(|_| panic!("{stderr}"))["actors"].clone()
+        let found = serde_json::from_str::<Value>(&stdout).unwrap_or_else(|_| panic!("{stderr}"));
+        ["actors", "handled", "faults"].map(|name| found[name].as_u64().unwrap())
     };
-    assert_eq!((counters(&shop), counters(&all).is_u64()), (Value::Null, true));
+    testkit::until("the tenant has its own counts", || (counters(&shop) == [2, 2, 0]).then_some(()));
+    testkit::until("the default tenant has the totals", || (counters(&all)[0] == 4).then_some(()));
     let types = shop.run(&["actor", "types"]).1;
-    assert!(types.contains("counter") && !types.contains("HANDLED"), "{types}");
+    assert!(types.contains("counter") && types.contains("HANDLED"), "{types}");
 
     // The role `use` deletes one actor, as it does many, but stops none.
     let (code, _, stderr) = all.run(&["actor", "stop", "counter", "8", "--yes"]);
@@ -148,6 +150,15 @@ fn tenants_have_actors_of_their_own_and_no_more_than_they_may() {
     let tenant = &listed["tenants"][0];
     assert!(listed["silent"] == serde_json::json!([]) && tenant["quota"]["actors"] == 6, "{listed}");
     assert!(tenant["uses"]["actors"].as_u64().is_some_and(|actors| actors >= 6), "{listed}");
+
+    // The counts continue with the next device host.
+    let (before, host) = (counters(&shop), || a.json(&["devices"])["devices"][0]["pid"].as_i64());
+    let killed = host().unwrap();
+    kill_process(Pid::from_raw(killed as i32).unwrap(), Signal::KILL).unwrap();
+    testkit::until("another host has loaded the actors", || {
+        (host()? != killed && counters(&shop)[0] == before[0]).then_some(())
+    });
+    assert!(counters(&shop)[1] >= before[1]);
 
     // A tenant's data survives a crash like all other data.
     let (shop, all) = (shop.tls, all.tls);

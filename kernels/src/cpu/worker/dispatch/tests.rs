@@ -5,7 +5,7 @@ use std::sync::Arc;
 use rand_chacha::ChaCha8Rng;
 use rand_core::{RngCore, SeedableRng};
 use ringhold_actor::actor::Actor as _;
-use ringhold_actor::id::Key;
+use ringhold_actor::id::{Key, TypeId};
 use ringhold_actor::outbox::Owners;
 use ringhold_actor::plain::Plain;
 use ringhold_actor::queue::Queue;

@@ -1,6 +1,9 @@
 //! A device's cumulative counters across all of its hosts.
 
+use std::collections::BTreeMap;
+
 use ringhold_kernels::link::{Link, Reading, TimingCounts, TypeFigures};
+use ringhold_kernels::tenant::Tenant;
 
 use super::{DeviceGateway, Totals};
 
@@ -9,20 +12,29 @@ pub struct Past {
     totals: Totals,
     /// In the registry's order.
     types: Vec<TypeFigures>,
+    /// The same for each tenant that has had messages, except the default one.
+    tenants: BTreeMap<Tenant, Vec<TypeFigures>>,
     timings: TimingCounts,
 }
 
 impl Past {
     pub fn new(types: usize) -> Past {
         let types = vec![TypeFigures::default(); types];
-        Past { totals: Totals::default(), types, timings: TimingCounts::default() }
+        Past { totals: Totals::default(), types, tenants: BTreeMap::new(), timings: TimingCounts::default() }
     }
 
     /// Adds the counters of the current host, which has exited.
     pub fn add(&mut self, link: &Link, readings: &[Reading]) {
         readings.iter().for_each(|r| self.totals.add(r));
-        for (past, lost) in self.types.iter_mut().zip(link.type_counts()) {
-            past.add(&TypeFigures { actors: 0, ..lost });
+        let add = |past: &mut [TypeFigures], lost: Vec<TypeFigures>| {
+            past.iter_mut().zip(lost).for_each(|(past, lost)| past.add(&TypeFigures { actors: 0, ..lost }));
+        };
+        add(&mut self.types, link.type_counts());
+        for tenant in Tenant::all() {
+            let lost = link.tenant_counts(tenant);
+            if lost.iter().any(|lost| lost.handled > 0) {
+                add(self.tenants.entry(tenant).or_insert_with(|| vec![TypeFigures::default(); lost.len()]), lost);
+            }
         }
         self.timings.add(&link.timings());
     }
@@ -40,6 +52,16 @@ impl DeviceGateway {
     pub fn type_counts(&self) -> Vec<TypeFigures> {
         let mut counts = self.link.type_counts();
         counts.iter_mut().zip(&self.past.types).for_each(|(now, past)| now.add(past));
+        counts
+    }
+
+    /// Returns the part of [`DeviceGateway::type_counts`] that belongs to a tenant other than the default one.
+    pub fn tenant_counts(&self, tenant: Tenant) -> Vec<TypeFigures> {
+        let mut counts = self.link.tenant_counts(tenant);
+        counts
+            .iter_mut()
+            .zip(self.past.tenants.get(&tenant).into_iter().flatten())
+            .for_each(|(now, past)| now.add(past));
         counts
     }
 

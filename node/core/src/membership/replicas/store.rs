@@ -118,6 +118,11 @@ impl ReplicaStore {
         on(&*self.jobs, move || job(std::mem::take(&mut *arriving).replica.map_or(0, |replica| replica.term()))).await
     }
 
+    /// Returns whether the store has a checkpoint under this name.
+    pub fn has(&self, name: &str) -> bool {
+        self.store.newest(name).is_some()
+    }
+
     /// Returns the devices in `devices` that had never had a replica here when the node started.
     ///
     /// # Errors
