@@ -102,8 +102,10 @@ impl Query {
 }
 
 /// Starts three nodes with a third of the shards each, and imports the accounts. `committed` is the grade of the cells.
-pub async fn cluster(accounts: u64, committed: bool) -> Result<Cluster, Failure> {
-    let cluster = Cluster::start(3, Settings::new(Duration::from_secs(3), committed)).await?;
+pub async fn cluster(accounts: u64, committed: bool, quick: bool) -> Result<Cluster, Failure> {
+    // A quick run may share the machine, so it has a longer lease than the default.
+    let lease = Duration::from_millis(if quick { 3_000 } else { 400 });
+    let cluster = Cluster::start(3, Settings::new(lease, committed)).await?;
     cluster.deal().await?;
     let client = cluster.client(&[0, 1, 2]).await?;
     import(&client, accounts).await.map_err(|why| cluster.with_logs(why))?;

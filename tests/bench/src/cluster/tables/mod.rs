@@ -49,7 +49,7 @@ pub async fn run(quick: bool, report: &mut Report) -> Result<(), Failure> {
         false => Plan { accounts: 1_000_000, turns: 5, span: Duration::from_secs(5) },
     };
     let (large, committed) = (later(plan.accounts * 10, false, quick), later(plan.accounts, true, quick));
-    let fast = accounts::cluster(plan.accounts, false).await?;
+    let fast = accounts::cluster(plan.accounts, false, quick).await?;
     let measured = async {
         beside_postgres(&fast, plan, report).await?;
         growth(&fast, large.await?, plan, report).await?;
@@ -64,9 +64,10 @@ pub async fn run(quick: bool, report: &mut Report) -> Result<(), Failure> {
 }
 
 /// Starts a cluster when it is awaited, so that it disturbs no earlier measurement. A quick run starts it at once, which saves seconds.
-fn later(accounts: u64, committed: bool, at_once: bool) -> impl Future<Output = Result<Cluster, Failure>> {
-    let start = move || spawn_blocking(move || Handle::current().block_on(accounts::cluster(accounts, committed)));
-    let started = at_once.then(start);
+fn later(accounts: u64, committed: bool, quick: bool) -> impl Future<Output = Result<Cluster, Failure>> {
+    let start =
+        move || spawn_blocking(move || Handle::current().block_on(accounts::cluster(accounts, committed, quick)));
+    let started = quick.then(start);
     async move { started.unwrap_or_else(start).await? }
 }
 
