@@ -2,7 +2,7 @@
 //! writes.
 //!
 //! `cargo run --release -p ringhold-kernels --example states`. One actor sends itself a chain of messages; the figure is the processor time of
-//! a message in the fastest of five chains. `tests/README.md` has the results.
+//! a message in the fastest of five chains.
 
 use std::sync::Arc;
 use std::time::Duration;

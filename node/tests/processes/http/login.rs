@@ -84,7 +84,8 @@ fn tenants_and_roles(http: &Http, node: &Node, till: &str, bank: &str) {
     assert_eq!(http.send("GET", "/tables/account?columns=balance", &till, "").lines(), [json!({"balance": 5})]);
     assert_eq!(http.send("GET", "/tables/account?columns=balance", &bank, "").lines(), [json!({"balance": 700})]);
     let actors = |token: &str| http.send("GET", "/actors/account", token, "").json(200)["actors"].take();
-    assert_eq!([actors(&till), actors(&bank)], [1, 2], "only the default tenant's count includes others");
+    testkit::until("the default tenant counts all actors", || (actors(&bank) == 2).then_some(()));
+    assert_eq!(actors(&till), 1, "a tenant sees no count that includes others");
     http.send("GET", "/tables/account?tenant=default", &till, "").fails(403, "denied", "`shop`");
     http.send("GET", "/tables/account?tenant=shop", &bank, "").fails(403, "denied", "`operate`");
     let feed = http.send("GET", "/changes/account?tenant=shop&start=all", &bank, "");
