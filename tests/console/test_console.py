@@ -283,8 +283,8 @@ def test_the_shards_of_a_killed_node_move_on_the_map(console, page, demo, pytest
     expect(owners).to_contain_text(f"{name}: 0 shards")
     expect(region(page, "Moves")).to_contain_text(f"from {name.lower()}")
     if pytestconfig.option.picture:
-        # By then the checkpoints have their copies again.
-        expect(page.get_by_role("list", name="Problems").get_by_role("listitem")).to_have_count(1)
+        # Two nodes cannot hold three copies, so these problems remain.
+        expect(page.get_by_role("list", name="Problems")).to_contain_text(re.compile(r"@\d+ has its checkpoints on 2"))
         picture = Image.open(io.BytesIO(page.screenshot(full_page=True))).convert("RGB")
         picture.quantize(method=Image.Quantize.MAXCOVERAGE).save(pytestconfig.option.picture, optimize=True)
     assert drawn.inner_html() != before
