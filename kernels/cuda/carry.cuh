@@ -1,13 +1,25 @@
 // The control block copies the workers' counters and activity to the host.
+//
+// It stores only the words that have changed. Each store is a PCIe transaction, and the ingress blocks' loads wait behind them. The
+// host's words and the copies in the arena both begin at zero.
 #ifndef RH_CARRY
 #define RH_CARRY
 
 namespace rh {
 
+// Stores a word to the host, unless it equals the last one. Relaxed, at sys scope: `run_control` releases the whole pass.
+RH_FN void store_changed(u64* to, u64& last, u64 value) {
+    if (value != last) store_relaxed_sys(to, last = value);
+}
+
+// Returns whether workers overwrite their pulses and hands in host memory, which outdates the copies: see `say_hand`.
+RH_FN bool is_careful(const Memory& memory) { return memory.control().careful_until_ns != 0; }
+
 // Reports to the host one actor that each worker is running. Each warp covers different workers.
 RH_OUTLINE void carry_hands(Memory memory) {
     for (u32 worker = warp_index(); worker < shape::workers; worker += warps) {
-        u64 type = 0, key = 0, hlc = 0, hash = 0;
+        u32 type = 0;
+        u64 key = 0, hlc = 0, hash = 0;
         for (u32 thread = warp_lane_index(); thread < shape::threads && type == 0; thread += warp_threads) {
             const Hand& hand = memory.hand(worker, thread);
             type = load_relaxed_gpu(&hand.type);
@@ -18,10 +30,12 @@ RH_OUTLINE void carry_hands(Memory memory) {
         const u32 found = ballot(type != 0);
         if (warp_lane_index() != (found == 0 ? 0 : lowest(found))) continue;
         // There is none between two batches.
-        store_relaxed_sys(memory.told<u64>(worker, segment::telemetry::hand_hlc), found == 0 ? 0 : hlc);
+        u64& last_hlc = memory.last_told(worker, segment::telemetry::hand_hlc);
+        if (found == 0 && last_hlc == 0 && !is_careful(memory)) continue;
+        store_relaxed_sys(memory.told<u64>(worker, segment::telemetry::hand_hlc), last_hlc = found == 0 ? 0 : hlc);
         if (found == 0) continue;
         store_relaxed_sys(memory.told<u64>(worker, segment::telemetry::hand_hash), hash);
-        store_relaxed_sys(memory.told<u32>(worker, segment::telemetry::hand_type), (u32)type);
+        store_relaxed_sys(memory.told<u32>(worker, segment::telemetry::hand_type), type);
         store_relaxed_sys(memory.told<u64>(worker, segment::telemetry::hand_key), key);
     }
 }
@@ -32,16 +46,19 @@ RH_OUTLINE void carry_tenants(Memory memory) {
     u64* const here = &memory.tenant(0).actors;
     // Relaxed, at both scopes: the words publish nothing else.
     for (u32 word = thread_index(); word < segment::tenants_max * sizeof(OfTenant) / 8; word += shape::threads) {
-        if (word % 4 < 2) store_relaxed_sys(there + word, load_relaxed_gpu(here + word));
+        if (word % 4 < 2) store_changed(there + word, *memory.at<u64>(arena::last_tenants, word), load_relaxed_gpu(here + word));
         else store_relaxed_gpu(here + word, load_relaxed_sys(there + word));
     }
     constexpr u32 words_each = shape::types * sizeof(TypeCounts) / 8;
     const u32 end = (memory.control().last_tenant + 1) * words_each;
     for (u32 word = words_each + thread_index(); word < end; word += shape::threads) {
         const u64 count = load_relaxed_gpu(memory.at<u64>(arena::tenant_counts, word));
-        store_relaxed_sys(memory.host<u64>(shape::segment_tenant_counts) + word, count);
+        store_changed(memory.host<u64>(shape::segment_tenant_counts) + word, *memory.at<u64>(arena::last_tenant_counts, word), count);
     }
 }
+
+// How often an idle worker gets a heartbeat.
+static constexpr u64 idle_beat_us = 1000;
 
 // Copies the counters to the host. Each thread covers different workers.
 RH_OUTLINE void carry(Memory memory, bool last) {
@@ -49,7 +66,9 @@ RH_OUTLINE void carry(Memory memory, bool last) {
     const u64 now_us = (nanoseconds() + load_relaxed_gpu(&memory.control().epoch_offset_ns.word)) / 1000;
     for (u32 worker = thread_index(); worker < shape::workers; worker += shape::threads) {
         const Counters& counters = memory.counters(worker);
-        const auto tell = [&](u64 offset, u64 value) { store_relaxed_sys(memory.told<u64>(worker, offset), value); };
+        const auto tell = [&](u64 offset, u64 value) {
+            store_changed(memory.told<u64>(worker, offset), memory.last_told(worker, offset), value);
+        };
         // Acquire, at gpu scope: pairs with the release in `publish`. The rest is relaxed: the counts are for monitoring, and for
         // the node's check that the device is quiet, which reads them twice.
         const u64 said = load_acquire_gpu(&counters.idle);
@@ -58,7 +77,7 @@ RH_OUTLINE void carry(Memory memory, bool last) {
         // Any progress counts as a heartbeat: a step, or a message within a step.
         const u64 beat = load_relaxed_gpu(&counters.steps) << 32 | load_relaxed_gpu(&counters.progress.word);
         Noted& noted = memory.noted(worker);
-        if (beat != noted.beat || idle) {
+        if (beat != noted.beat || (idle && now_us - memory.last_told(worker, told::beat_us) >= idle_beat_us)) {
             tell(told::beat_us, now_us);
             noted.beat = beat;
         }
@@ -100,20 +119,25 @@ RH_OUTLINE void carry(Memory memory, bool last) {
             const u64 free = load_relaxed_gpu(&Table{memory, worker}.slab(type).free);
             with_type(type, [&](auto tag) { free_bytes += free * slot_bytes_of<typename decltype(tag)::Actor>(); });
             const TypeCounts& counts = memory.type_counts(worker, type);
+            TypeCounts& copy = *memory.at<TypeCounts>(arena::last_type_counts, (u64)worker * shape::types + type);
             const u64 at = shape::segment_types + worker * shape::segment_types_bytes + type * segment::type_counts::bytes;
-            store_relaxed_sys(memory.host<u64>(at + segment::type_counts::actors), load_relaxed_gpu(&counts.actors));
-            store_relaxed_sys(memory.host<u64>(at + segment::type_counts::handled), load_relaxed_gpu(&counts.handled));
-            store_relaxed_sys(memory.host<u64>(at + segment::type_counts::faults), load_relaxed_gpu(&counts.faults));
-            store_relaxed_sys(memory.host<u64>(at + segment::type_counts::busy_ns), load_relaxed_gpu(&counts.busy_ns));
+            store_changed(memory.host<u64>(at + segment::type_counts::actors), copy.actors, load_relaxed_gpu(&counts.actors));
+            store_changed(memory.host<u64>(at + segment::type_counts::handled), copy.handled, load_relaxed_gpu(&counts.handled));
+            store_changed(memory.host<u64>(at + segment::type_counts::faults), copy.faults, load_relaxed_gpu(&counts.faults));
+            store_changed(memory.host<u64>(at + segment::type_counts::busy_ns), copy.busy_ns, load_relaxed_gpu(&counts.busy_ns));
         }
         tell(told::free_bytes, free_bytes);
         // `Pulse`: idle 1, busy 2, stopped 3. Release, at sys scope: pairs with the acquire in `Link::read_worker`.
-        store_release_sys(memory.told<u32>(worker, told::pulse), last ? 3u : idle ? 1u : 2u);
+        const u32 pulse = last ? 3u : idle ? 1u : 2u;
+        u64& last_pulse = memory.last_told(worker, told::pulse);
+        if (pulse != last_pulse || is_careful(memory)) store_release_sys(memory.told<u32>(worker, told::pulse), pulse);
+        last_pulse = pulse;
     }
     if (memory.control().last_tenant != 0) carry_tenants(memory);
     const u64* const timings = reinterpret_cast<const u64*>(&memory.timings());
     for (u32 word = thread_index(); word < sizeof(Timings) / 8; word += shape::threads) {
-        store_relaxed_sys(memory.host_worker(0, segment::worker::timings) + word, load_relaxed_gpu(timings + word));
+        u64* const to = memory.host_worker(0, segment::worker::timings) + word;
+        store_changed(to, *memory.at<u64>(arena::last_timings, word), load_relaxed_gpu(timings + word));
     }
 }
 

@@ -173,8 +173,8 @@ RH_OUTLINE void free_gone(Slot* slot) {
     Worker worker;
     const u32 type_index = slot->type_index;
     with_type(type_index, [&](auto tag) {
-        const bool emptied = worker.table().free(slot, type_index, slot_bytes_of<typename decltype(tag)::Actor>());
-        if (emptied) exchange_shared(&worker.shared.emptied, 1);
+        worker.table().free(slot, type_index, slot_bytes_of<typename decltype(tag)::Actor>());
+        if (worker.table().is_page_empty(slot)) exchange_shared(&worker.shared.emptied, 1);
     });
 }
 

@@ -15,6 +15,16 @@ struct Places {
 // In the queue, a message's lap word is its destination, or this: that of its actor.
 static constexpr u32 to_its_actor = ~0u;
 
+// Adds or removes a tenant's mark in a type id, unless all tenants share the type.
+RH_OUTLINE u32 with_mark(u32 type_id, u32 mark) { return Worker().is_shared(type_id) ? type_id : type_id ^ mark; }
+
+// Begins the dead letter of a message whose receiver has another type. The caller writes the payload.
+RH_OUTLINE Message* send_to_wrong_type(ActorId to, u32 mark, ActorId from, u32 len) {
+    Worker worker;
+    add_shared(&worker.shared.dead, (u64)1);
+    return worker.send(to_away, dead_letter, wrong_type, make_id(with_mark(to.type, mark), to.key), from, len, 0);
+}
+
 // See `context.cuh`. `A` is the actor type.
 template <class A>
 struct RunContext {
@@ -53,15 +63,18 @@ struct RunContext {
 
     // Returns the tenant's mark in this actor's type id. Handlers see ids without it.
     RH_MEMBER u32 mark() const { return header.to_type ^ A::type; }
-    RH_MEMBER ActorId marked(ActorId id) const {
-        if (RH_RARELY(mark() != 0) && !worker.memory.is_shared(id.type)) id.type ^= mark();
-        return id;
+    // Returns the id of the actor that receives an `M` at this key.
+    template <class M>
+    RH_MEMBER ActorId receiver(u64 key) const {
+        return make_id(M::actor_type ^ (worker.is_shared(M::actor_type) ? 0 : mark()), key);
     }
     RH_MEMBER ActorId self() const { return make_id(header.to_type, header.to_key); }
     RH_MEMBER ActorId from() const { return make_id(header.from_type, header.from_key); }
 
     RH_MEMBER ActorId id() const { return make_id(A::type, header.to_key); }
-    RH_MEMBER ActorId sender() const { return header.from_type == 0 ? from() : marked(from()); }
+    RH_MEMBER ActorId sender() const {
+        return RH_RARELY((header.from_type != 0) & (mark() != 0)) ? make_id(with_mark(header.from_type, mark()), header.from_key) : from();
+    }
     RH_MEMBER u64 now() const { return stamp; }
     RH_MEMBER void stop() { stopped = true; }
 
@@ -75,7 +88,7 @@ struct RunContext {
                 store(place.payload(), value);
                 // The first has its stamp already, so that it need not wait for one.
                 const u64 sent = enqueued++ == 0 ? stamp + 1 : worker.next_stamp();
-                place.header = Header{destination, (u16)V::size, kind, 0, to.key, to.type, header.to_type, header.to_key, sent};
+                place.set_header(Header{destination, (u16)V::size, kind, 0, to.key, to.type, header.to_type, header.to_key, sent});
                 return true;
             }
         }
@@ -143,7 +156,7 @@ struct RunContext {
             worker.answer_asker(who, self(), error, wrong_type, 0);
         } else if constexpr (M::size + behind_bytes <= payload_bytes_max) {
             pass_on_askers(value);
-            Message* message = worker.send(worker.destination_of(to), tell, (Reason)0, marked(to), self(), M::size + behind_bytes, 0);
+            Message* message = worker.send(worker.destination_of(to), tell, (Reason)0, receiver<M>(to.key), self(), M::size + behind_bytes, 0);
             if (message == nullptr) return;
             store(message->payload(), value);
             write_behind(message->payload() + M::size, who.key, who.type);
@@ -162,13 +175,13 @@ struct RunContext {
         static_assert(M::size <= payload_bytes_max, "a message is larger than the slots of the device allow");
         pass_on_askers(value);
         const bool fits = to.type == M::actor_type;
+        const ActorId target = receiver<M>(to.key);
         if (delay_us == 0) {
             places.end = fits & (span == 0) ? places.end : places.next;
-            if (enqueue(to_its_actor, tell, marked(to), value)) return;
+            if (enqueue(to_its_actor, tell, target, value)) return;
         }
-        if (!fits) add_shared(&worker.shared.dead, (u64)1);
-        Message* message = fits ? worker.send(worker.destination_of(to), tell, (Reason)0, marked(to), self(), M::size, delay_us)
-                                : worker.send(to_away, dead_letter, wrong_type, marked(to), self(), M::size, 0);
+        Message* message = fits ? worker.send(worker.destination_of(to), tell, (Reason)0, target, self(), M::size, delay_us)
+                                : send_to_wrong_type(to, mark(), self(), M::size);
         if (message == nullptr) return;
         store(message->payload(), value);
         if (span != 0 && fits && traced++ < segment::traced_per_ms) {

@@ -339,9 +339,10 @@ RH_LOADS(gpu)
 RH_LOADS(sys)
 #undef RH_LOADS
 
-RH_FN u64 add_relaxed_gpu(u64* at, u64 value) { return __atomic_fetch_add(at, value, __ATOMIC_RELAXED); }
+RH_FN void add_relaxed_gpu(u64* at, u64 value) { __atomic_fetch_add(at, value, __ATOMIC_RELAXED); }
+RH_FN u64 fetch_add_relaxed_gpu(u64* at, u64 value) { return __atomic_fetch_add(at, value, __ATOMIC_RELAXED); }
 RH_FN void add_relaxed_gpu(u32* at, u32 value) { __atomic_fetch_add(at, value, __ATOMIC_RELAXED); }
-RH_FN u32 add_release_gpu(u32* at, u32 value) { return __atomic_fetch_add(at, value, __ATOMIC_RELEASE); }
+RH_FN void add_release_gpu(u32* at, u32 value) { __atomic_fetch_add(at, value, __ATOMIC_RELEASE); }
 RH_FN void fence_gpu() { __atomic_thread_fence(__ATOMIC_ACQ_REL); }
 RH_FN void fence_sys() { fence_gpu(); }
 RH_FN u32 compare_swap_acquire_gpu(u32* at, u32 expected, u32 desired) {

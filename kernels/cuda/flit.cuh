@@ -90,6 +90,12 @@ struct alignas(16) MessageOf {
     RH_MEMBER u8* payload() { return reinterpret_cast<u8*>(word + 10); }
     RH_MEMBER const u8* payload() const { return reinterpret_cast<const u8*>(word + 10); }
 
+    // Assigns the header with three stores instead of one for each field.
+    RH_MEMBER void set_header(const Header& of) {
+        quad[0] = Flit{{of.lap, of.len | (u32)of.kind << 16 | (u32)of.reason << 24, (u32)of.to_key, (u32)(of.to_key >> 32)}};
+        quad[1] = Flit{{of.to_type, of.from_type, (u32)of.from_key, (u32)(of.from_key >> 32)}};
+        header.hlc = of.hlc;
+    }
     // Copies as much of another message as both have room for.
     template <class Other>
     RH_MEMBER void copy(const Other& other) {

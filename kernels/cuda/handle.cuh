@@ -9,6 +9,8 @@ namespace rh {
 struct Turn {
     Slot* slot;
     Hand* hand;
+    // The first of two stamps that the caller has reserved.
+    u64 stamp;
     u32 place;
     Places places;
     // `admit` has seen the message, so it need not be plain.
@@ -36,7 +38,7 @@ RH_FN void hold(Hand& hand, const Header& header) {
     // Relaxed, at gpu scope: its reader, the control block, takes it as a hint.
     store_relaxed_gpu(&hand.key, header.to_key);
     store_relaxed_gpu(&hand.hlc, header.hlc);
-    store_relaxed_gpu(&hand.type, (u64)header.to_type);
+    store_relaxed_gpu(&hand.type, header.to_type);
 }
 
 // The special properties of a message that is not plain.
@@ -149,12 +151,10 @@ RH_OUTLINE Turned handle(Turn turn) {
         worker.read(turn.place, message);
     }
     const Header& header = message.header;
-    const u64 handled = slot.handled + 1, stamp = worker.next_stamp(2);
-    const bool unchanged = (slot.marks & marked::changed) < shared.keeps;
-    const u32 out = shared.sent[thread_index()].out.tail, later = shared.sent[thread_index()].later.tail;
     const bool asked = header.kind == ask, plain = (message.what() == what_of(size, tell)) | (message.what() == what_of(size, ask));
     typename A::Message value;
     const bool valid = load(value, message.payload()) && !is_forged<A>(header, value);
+    hold(*turn.hand, header);
 
     Unusual unusual{};
     if (RH_RARELY(!plain | !valid)) {
@@ -162,12 +162,15 @@ RH_OUTLINE Turned handle(Turn turn) {
         unusual = prepare(slot, turn.place, size, valid, A::uses_askers);
         if (unusual.rejected) return Turned{Outcome::handled, turn.places.next, 0};
     }
-    hold(*turn.hand, header);
+    // These loads overlap with the handler's first load from the state.
+    const u64 handled = slot.handled + 1;
+    const bool unchanged = (slot.marks & marked::changed) < shared.keeps;
+    const u32 out = shared.sent[thread_index()].out.tail, later = shared.sent[thread_index()].later.tail;
 
     const ActorId forwarded = A::uses_askers ? unusual.forwarded : make_id(0u, 0ull);
     const bool handed_on = A::uses_askers && unusual.handed_on;
     const ActorId waiting = A::uses_askers && asked ? make_id(Memory::shard_of(header.to_key) + 1u, header.from_key) : forwarded;
-    RunContext<A> context{worker, header, turn.places, 0, stamp, false, false, unusual.span, 0, waiting, {},
+    RunContext<A> context{worker, header, turn.places, 0, turn.stamp, false, false, unusual.span, 0, waiting, {},
                           handed_on, 0, {}, 0, 0, Dice{handled, message.payload(), 0, false}};
     const Fault fault = run_handler<A>(slot, value, context);
     slot.handled = handled;

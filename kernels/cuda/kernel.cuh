@@ -34,7 +34,8 @@ RH_FN void ring_kernel(const Memory& memory, u64 epoch_offset_ns) {
         }
         const u32* const shared = memory.host<u32>(shape::segment_tenants + segment::tenants::shared_types);
         for (u32 i = thread_index(); i < segment::shared_types_max; i += shape::threads) {
-            memory.at<u32>(arena::shared_types)[i] = load_relaxed_sys(shared + i);
+            const u32 type = own_type_index_of(load_relaxed_sys(shared + i));
+            if (type != no_type) memory.is_shared(type) = true;
         }
         carry_tenants(memory);
         if (thread_index() == 0) {

@@ -29,7 +29,7 @@ RH_OUTLINE Lookout<worker_sources> run_lone_messages(Lookout<worker_sources> loo
     const bool is_first = warp_lane_index() == 0;
     Queue queue{worker.memory, worker.number, &worker.memory.hand(worker.number, 0), 0, 0};
     const Intake<worker_sources> intake{queue.memory, queue.worker};
-    for (u32 quiet = 0, type_index = 0;;) {
+    for (u32 quiet = 0;;) {
         // Relaxed, at gpu scope, both: as in `begin_step`. They are used after the poll, when they have arrived.
         const u32 wishes = load_relaxed_gpu(&queue.memory.control().wishes.word);
         const u64 epoch_offset_ns = load_relaxed_gpu(&queue.memory.control().epoch_offset_ns.word);
@@ -55,13 +55,12 @@ RH_OUTLINE Lookout<worker_sources> run_lone_messages(Lookout<worker_sources> loo
             sync_warp();
             const u32 fetches_own = (seen.ready & (0u - seen.ready) & watches_own) != 0;
             Served served{};
-            if (is_first) served = queue.serve(own_waiting == fetches_own ? runs_max : fetches, timed, type_index);
+            if (is_first) served = queue.serve(own_waiting == fetches_own ? runs_max : fetches, timed);
             // A fetched message that has not run is still in its ring.
             const u32 took = ballot(served.ran != 0) != 0 ? fetches : 0;
             // Nor does its stamp count yet.
             if (is_first && fetches != took) shared.hlc = hlc;
             if (is_first) account(worker, served, took, timed);
-            type_index = served.type_index;
             queue.head = shuffle(queue.head, 0) + (fetches - took);
             queue.tail = shuffle(queue.tail, 0);
             sync_warp();

@@ -110,15 +110,17 @@ RH_LOADS(gpu, "gpu")
 RH_LOADS(sys, "sys")
 #undef RH_LOADS
 
-RH_FN u64 add_relaxed_gpu(u64* at, u64 value) {
+RH_FN u64 fetch_add_relaxed_gpu(u64* at, u64 value) {
     u64 old;
     asm volatile("atom.relaxed.gpu.global.add.u64 %0, [%1], %2;" : "=l"(old) : "l"(at), "l"(value) : "memory");
     return old;
 }
-RH_FN u32 add_release_gpu(u32* at, u32 value) {
-    u32 old;
-    asm volatile("atom.release.gpu.global.add.u32 %0, [%1], %2;" : "=r"(old) : "l"(at), "r"(value) : "memory");
-    return old;
+// These are reductions, which return nothing. The next call would wait for an atomic's result even if it is unused.
+RH_FN void add_release_gpu(u32* at, u32 value) {
+    asm volatile("red.release.gpu.global.add.u32 [%0], %1;" ::"l"(at), "r"(value) : "memory");
+}
+RH_FN void add_relaxed_gpu(u64* at, u64 value) {
+    asm volatile("red.relaxed.gpu.global.add.u64 [%0], %1;" ::"l"(at), "l"(value) : "memory");
 }
 RH_FN void add_relaxed_gpu(u32* at, u32 value) {
     asm volatile("red.relaxed.gpu.global.add.u32 [%0], %1;" ::"l"(at), "r"(value) : "memory");

@@ -89,7 +89,7 @@ static constexpr u64 idle_mark = 1ull << 32;
 // The message that a worker's thread is running; type 0 for none. `hash` is set if its actor is suspected: see `suspects.cuh`.
 struct Hand {
     u64 key;
-    u64 type;
+    u32 type;
     u64 hlc;
     u64 hash;
 };
@@ -320,7 +320,13 @@ static constexpr u64 suspects = aligned(slabs + (u64)shape::workers * shape::typ
 static constexpr u64 tenants = aligned(suspects + suspects_max * sizeof(Suspect));
 static constexpr u64 tenant_counts = aligned(tenants + segment::tenants_max * sizeof(OfTenant));
 static constexpr u64 shared_types = aligned(tenant_counts + segment::tenants_max * shape::types * sizeof(TypeCounts));
-static constexpr u64 staged = aligned(shared_types + segment::shared_types_max * sizeof(u32));
+// The control block's copies of the counters as the host has them.
+static constexpr u64 last_told = aligned(shared_types + shape::types);
+static constexpr u64 last_type_counts = aligned(last_told + shape::workers * segment::telemetry::bytes);
+static constexpr u64 last_timings = aligned(last_type_counts + (u64)shape::workers * shape::types * sizeof(TypeCounts));
+static constexpr u64 last_tenants = aligned(last_timings + sizeof(Timings));
+static constexpr u64 last_tenant_counts = aligned(last_tenants + segment::tenants_max * sizeof(OfTenant));
+static constexpr u64 staged = aligned(last_tenant_counts + segment::tenants_max * shape::types * sizeof(TypeCounts));
 static constexpr u64 in_hand = aligned(staged + shape::workers * sizeof(Staged));
 static constexpr u64 fed = aligned(in_hand + shape::ring_pairs * sizeof(InHand));
 static constexpr u64 eaten = aligned(fed + shape::ring_pairs * sizeof(Line<u64>));
@@ -397,14 +403,10 @@ struct Memory {
     // The counters of a tenant's actors of one type, on all workers.
     RH_MEMBER TypeCounts& tenant_counts(u32 type_index) const { return *at<TypeCounts>(arena::tenant_counts, type_index); }
     RH_MEMBER OfTenant& tenant(u32 number) const { return *at<OfTenant>(arena::tenants, number); }
-    // Returns whether all tenants share the actors of a type.
-    RH_MEMBER bool is_shared(u32 type) const {
-        const u32* shared = at<u32>(arena::shared_types);
-        for (u32 i = 0; i < segment::shared_types_max && shared[i] != 0; i++) {
-            if (shared[i] == type) return true;
-        }
-        return false;
-    }
+    // The values that the control block has last stored into a worker's telemetry, by their offsets.
+    RH_MEMBER u64& last_told(u32 worker, u64 offset) const { return *at<u64>(arena::last_told + worker * segment::telemetry::bytes + offset); }
+    // Whether all tenants share the actors of the type at this position.
+    RH_MEMBER bool& is_shared(u32 type) const { return *at<bool>(arena::shared_types, type); }
     RH_MEMBER Timings& timings() const { return *at<Timings>(arena::timings); }
     // The slots that are on a worker's list of changes, as `Table` knows them.
     RH_MEMBER u32* changes(u32 worker) const { return at<u32>(arena::changes, (u64)worker * shape::changes); }

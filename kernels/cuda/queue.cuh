@@ -92,6 +92,15 @@ RH_OUTLINE Known get_to_know(u32 place) {
     return known_place(known.key, known.type_id) = known;
 }
 
+// The first message of the queue: its lap word, and its actor unless `differs` is set.
+struct Front {
+    u32 lap;
+    u32 differs;
+    Known known;
+    // The queue is empty or too long, or a message has gone into an entry.
+    bool needs_step;
+};
+
 // The queue, and the addresses that serving it needs. It is in the registers of the first thread.
 struct Queue {
     Memory memory;
@@ -101,54 +110,79 @@ struct Queue {
     u32 head;
     u32 tail;
 
+    // Looks the first message up. The result is meaningless if the queue is empty.
+    RH_MEMBER Front peek() const {
+        const Header header = staged.place[head % queue_places].header;
+        const Known known = known_place(header.to_key, header.to_type);
+        return Front{header.lap, known.differs(header), known, (bool)((tail - head - 1 >= few) | (worker_shared.sent[0].out.head != 0))};
+    }
+
+    // Runs the first message, and the following ones for known actors of the same type, until `most` have run. Each type has a copy
+    // of this loop, so that a hop needs one branch and no choice of handler. `slot` receives the last actor.
+    template <class A>
+    RH_MEMBER Outcome run_type(Front& front, Served& served, u32 most, Slot*& slot) {
+        WorkerShared& shared = worker_shared;
+        const u32 where = front.known.where;
+        const u64 hlc = shared.hlc + 1;
+        u32 ticks = shared.ticks;
+        Turned turned;
+        do {
+            // No other thread takes stamps, so they need no atomic.
+            shared.ticks = ticks + 2;
+            slot = front.known.slot;
+            turned = handle<A>(Turn{slot, hand, hlc + ticks, head % queue_places, Places{tail, head + queue_places}, false});
+            head++;
+            tail = turned.next;
+            served.replies += turned.replies;
+            front = peek();
+            ticks = shared.ticks;
+            // Relaxed, at gpu scope: as in `run_through`.
+            store_relaxed_gpu(&memory.counters(worker).progress.word, ++served.ran);
+        } while (((front.differs | (front.known.where ^ where) | (u32)turned.outcome) == 0) & (front.lap != to_replies) &
+                 !front.needs_step & (served.ran != most));
+        head -= turned.outcome == Outcome::declined;
+        served.ran -= turned.outcome == Outcome::declined;
+        return turned.outcome;
+    }
+
     // Runs and forwards messages in their order, until the queue is empty or `most` have run. The one with the number `timed`, from
     // 1, is timed. The queue is not empty.
-    RH_MEMBER Served serve(u32 most, u32 timed, u32 type_index) {
-        Served served{0, 0, 0, false, type_index, 0};
-        u32 own_type = type_index % shape::types;
-        for (;;) {
+    RH_MEMBER Served serve(u32 most, u32 timed) {
+        Served served{};
+        for (Front front = peek();;) {
             const u32 place = head % queue_places;
-            const Header header = staged.place[place].header;
-            const bool must_end = (served.ran == most) | (tail - head > few) | (worker_shared.sent[0].out.head != 0);
-            const bool is_timed = served.ran + 1 == timed, is_reply = header.lap == to_replies;
-            // No actor is where this says, if anything else is out of the ordinary.
-            const u32 usual = must_end | is_timed | is_reply ? ~1u : served.type_index << 16 | worker;
-            Known known = known_place(header.to_key, header.to_type);
-            if (RH_RARELY((known.differs(header) | (known.where ^ usual)) != 0)) {
-                if (RH_RARELY(!is_reply & (known.differs(header) != 0))) known = get_to_know(place);
-                const u32 destination = is_reply ? to_replies : known.destination();
-                if ((destination != worker) & (header.lap != fetched)) {
+            const bool is_reply = front.lap == to_replies, is_timed = served.ran + 1 == timed;
+            const bool must_end = (served.ran == most) | front.needs_step;
+            if (RH_RARELY(is_reply | is_timed | must_end | (front.differs != 0) | (front.known.slot == nullptr))) {
+                if (RH_RARELY(!is_reply & (front.differs != 0))) front.known = get_to_know(place);
+                const u32 destination = is_reply ? to_replies : front.known.destination();
+                if ((destination != worker) & (front.lap != fetched)) {
                     forward(memory, worker, place, destination);
                     served.forwarded += destination < shape::workers;
                     if (++head == tail) break;
+                    front = peek();
                     continue;
                 }
                 served.stuck = served.ran != most;
-                if (must_end || known.slot == nullptr) break;
+                if (must_end || front.known.slot == nullptr) break;
                 served.stuck = false;
-                served.count_type();
-                served.type_index = known.where >> 16;
-                own_type = served.type_index % shape::types;
-                if (is_timed) timed_last = Timed{own_type, header.hlc, nanoseconds(), 0};
+                if (is_timed) timed_last = Timed{(front.known.where >> 16) % shape::types, staged.place[place].header.hlc, nanoseconds(), 0};
             }
-            Turned turned{Outcome::declined, tail, 0};
-            with_own_type(own_type, [&](auto tag) {
+            served.count_type();
+            served.type_index = front.known.where >> 16;
+            const u32 until = is_timed ? timed : (served.ran < timed) & (timed <= most) ? timed - 1 : most;
+            Outcome outcome = Outcome::declined;
+            Slot* slot = nullptr;
+            with_own_type(served.type_index % shape::types, [&](auto tag) {
                 typedef typename decltype(tag)::Actor A;
-                if constexpr (A::threads_per_actor == 1) {
-                    turned = handle<A>(Turn{known.slot, hand, place, Places{tail, head + queue_places}, false});
-                }
+                if constexpr (A::threads_per_actor == 1) outcome = run_type<A>(front, served, until, slot);
             });
-            const u32 ran = turned.outcome != Outcome::declined;
-            tail = turned.next;
-            head += ran;
-            served.replies += turned.replies;
-            // Relaxed, at gpu scope: as in `run_through`.
-            store_relaxed_gpu(&memory.counters(worker).progress.word, served.ran += ran);
-            if (RH_RARELY((turned.outcome != Outcome::handled) | is_timed | (head == tail))) {
+            if (RH_RARELY((outcome != Outcome::handled) | is_timed | (head == tail))) {
                 if (is_timed) timed_last.ended_ns = nanoseconds();
-                if (turned.outcome == Outcome::stopped) remove_now(known.slot);
-                served.stuck = ran == 0;
+                if (outcome == Outcome::stopped) remove_now(slot);
+                served.stuck = outcome == Outcome::declined;
                 if (served.stuck | (head == tail)) break;
+                front = peek();
             }
         }
         return served;
@@ -173,7 +207,7 @@ RH_FN void account(Worker& worker, Served& served, u32 took, u32 timed) {
     const u64 sent = shared.pool.sent.earlier, replies = shared.replies.earlier, finished = shared.finished, steps = shared.steps;
     const u32 taken = shared.taken, delays = shared.delays;
     // Relaxed, at gpu scope: as in `hold`.
-    store_relaxed_gpu(&worker.memory.hand(worker.number, 0).type, (u64)0);
+    store_relaxed_gpu(&worker.memory.hand(worker.number, 0).type, 0u);
     served.count_type();
     shared.pool.sent.earlier = sent + (served.ran - took + served.forwarded);
     shared.replies.earlier = replies + served.replies;
@@ -188,7 +222,7 @@ RH_FN void account(Worker& worker, Served& served, u32 took, u32 timed) {
     }
     shared.watch.count(served.ran - until, served.ran - until, steps);
     if (RH_RARELY(delays != 0)) start_timers(worker.now_us(), 1);
-    publish(false);
+    publish_briefly(worker);
 }
 
 }  // namespace rh

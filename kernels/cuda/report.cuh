@@ -5,12 +5,18 @@
 
 namespace rh {
 
+// Publishes how far the worker has read its rings. Relaxed, at gpu scope, both: they are approximate levels.
+RH_FN void publish_levels(const WorkerShared& shared, Counters& to) {
+    const u32 taken = shared.taken, level = (u32)intake_shared.head[ingress_source] - shared.backlog - shared.pool.own_waiting;
+    store_relaxed_gpu(&to.taken, taken);
+    store_relaxed_gpu(&to.level, level);
+}
+
 // Publishes the worker's counters.
 RH_OUTLINE void publish(bool idle) {
     Worker worker;
     WorkerShared& shared = worker.shared;
     Counters& to = worker.memory.counters(worker.number);
-    const u32 taken = shared.taken, level = (u32)intake_shared.head[ingress_source] - shared.backlog - shared.pool.own_waiting;
     // All are loaded before the first is stored, so that the loads overlap.
     const u64 sent = shared.pool.sent.total(), replies = shared.replies.total(), spilled = shared.pool.spilled.total();
     const struct {
@@ -40,12 +46,24 @@ RH_OUTLINE void publish(bool idle) {
     // Relaxed, at gpu scope, all: while a worker is busy, its counts are for monitoring and for approximate levels.
 #pragma unroll
     for (u32 i = 0; i < sizeof(counts) / sizeof(counts[0]); i++) store_relaxed_gpu(counts[i].at, counts[i].value);
-    store_relaxed_gpu(&to.taken, taken);
-    store_relaxed_gpu(&to.level, level);
+    publish_levels(shared, to);
+    shared.published_ns = nanoseconds();
     // Release, at gpu scope: pairs with the acquire in `carry` and the fence in `is_at_rest`. A reader that sees an idle worker
     // sees its counters, and the tails of all that it has sent.
-    if (idle) store_release_gpu(&to.idle, idle_mark | taken);
+    if (idle) store_release_gpu(&to.idle, idle_mark | shared.taken);
     else store_relaxed_gpu(&to.idle, (u64)0);
+}
+
+// About one pass of the control block.
+static constexpr u64 publish_interval_ns = 50000;
+
+// Reports between two lone messages. The worker cannot poll meanwhile, so most counters wait until they are due, or until it is idle.
+RH_FN void publish_briefly(Worker& worker) {
+    if (RH_RARELY(nanoseconds() - worker.shared.published_ns > publish_interval_ns)) return publish(false);
+    Counters& to = worker.memory.counters(worker.number);
+    publish_levels(worker.shared, to);
+    // Relaxed, at gpu scope: as in `publish`.
+    store_relaxed_gpu(&to.idle, (u64)0);
 }
 
 // Returns whether the worker holds messages that are in no ring.

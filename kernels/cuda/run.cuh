@@ -90,7 +90,8 @@ RH_FN Outcome run_through(u32 type_index, Slot* slot, Progress& progress, u32 to
             // The next place is loaded while this message runs.
             const u32 place = meta & 0xffffu;
             meta = *++metas;
-            const Turned turned = handle<typename decltype(tag)::Actor>(Turn{slot, hand, place, Places{0, 0}, admitted});
+            const Turn turn{slot, hand, worker.next_stamp(2), place, Places{0, 0}, admitted};
+            const Turned turned = handle<typename decltype(tag)::Actor>(turn);
             outcome = turned.outcome;
             progress.replies += turned.replies;
             // Relaxed, at gpu scope: the control block only watches it change.
@@ -137,7 +138,7 @@ RH_OUTLINE void run(u32 from, u32 to) {
         if (RH_RARELY(outcome == Outcome::stopped)) running.stop();
     }
     // Relaxed, at gpu scope: as in `hold`.
-    store_relaxed_gpu(&worker.memory.hand(worker.number, thread_index()).type, (u64)0);
+    store_relaxed_gpu(&worker.memory.hand(worker.number, thread_index()).type, 0u);
     worker.count_type(shared.meta[from] >> 16, &TypeCounts::handled, progress.handled);
     if (progress.replies != 0) shared.replies.add(progress.replies);
     shared.slot[from] = running.slot;

@@ -29,7 +29,7 @@ RH_OUTLINE void say_hand(Memory memory, u32 worker, const Hand& hand) {
     store_relaxed_sys(memory.told<u64>(worker, segment::telemetry::hand_key), hand.key);
     store_relaxed_sys(memory.told<u64>(worker, segment::telemetry::hand_hlc), hand.hlc);
     store_relaxed_sys(memory.told<u64>(worker, segment::telemetry::hand_hash), hand.hash);
-    store_relaxed_sys(memory.told<u32>(worker, segment::telemetry::hand_type), (u32)hand.type);
+    store_relaxed_sys(memory.told<u32>(worker, segment::telemetry::hand_type), hand.type);
     store_release_sys(memory.told<u32>(worker, segment::telemetry::pulse), 2u);
 }
 

@@ -166,14 +166,13 @@ struct Table {
             return false;
         }
         const u32 listed = gone->marks & marked::changed;
-        const bool emptied = free(gone, type_index, slot_bytes);
+        free(gone, type_index, slot_bytes);
         gone->faults = listed;
-        return emptied;
+        return is_page_empty(gone);
     }
 
     // Frees the slot of an actor that is not in the index. Several threads may call it at once, while none creates an actor.
-    // Returns whether its page is now empty.
-    RH_MEMBER bool free(Slot* gone, u32 type_index, u32 slot_bytes) const {
+    RH_MEMBER void free(Slot* gone, u32 type_index, u32 slot_bytes) const {
         u64* words = reinterpret_cast<u64*>(gone);
         for (u32 i = 0; i < slot_bytes / 8; i++) words[i] = 0;
         Page& page = page_of(gone);
@@ -182,8 +181,10 @@ struct Table {
         if (exchange_block(&page.open, 1) == 0) page.next = exchange_block(&slab(type_index).open, number);
         // Relaxed, at gpu scope, both: only this block changes these counts.
         add_relaxed_gpu(&slab(type_index).free, 1);
-        return add_relaxed_gpu(&page.live, ~0ull) == 1;
+        add_relaxed_gpu(&page.live, ~0ull);
     }
+    // Returns whether the page of a freed slot is empty. Relaxed, at gpu scope: the last thread to free a slot sees its own count.
+    RH_MEMBER bool is_page_empty(Slot* freed) const { return load_relaxed_gpu(&page_of(freed).live) == 0; }
 };
 
 }  // namespace rh

@@ -47,7 +47,7 @@ enum TraceKind : u64 { trace_handled = 1, trace_sent = 2, trace_sent_later = 3, 
 // Writes a record for the host. If the ring has wrapped around, the host may read halves of two different records. That makes one
 // trace wrong, and harms nothing else.
 RH_OUTLINE void write_trace(Memory memory, u64 about, u64 span, u64 key, u64 sent, u64 begun_ns, u64 ended_ns) {
-    const u64 number = add_relaxed_gpu(&memory.control().traces.word, 1);
+    const u64 number = fetch_add_relaxed_gpu(&memory.control().traces.word, 1);
     u64* const to = memory.host<u64>(shape::segment_traces + 128 + number % segment::trace_records * 64);
     store_relaxed_sys(to, (u64)0);
     store_relaxed_sys(to + 1, about);

@@ -154,6 +154,10 @@ struct WorkerShared {
     u32 restored;
     u64 suspects;
     u64 careful_until_ns;
+    // When the counters were last published.
+    u64 published_ns;
+    // A bit for each type whose actors all tenants share.
+    u32 shared_types[shape::types / 32 + 1];
     Pool pool;
     Timers timers;
     u64 steps;
@@ -195,6 +199,8 @@ struct Worker {
         for (u32 to = me; to < outlet_count; to += shape::threads) {
             outlets[to] = Outlet{0, 0, route_to(memory, number, to).ring.slots()};
         }
+        // The place after the queue's last message is loaded ahead.
+        for (u32 place = me; place < queue_places; place += shape::threads) staged.place[place].header = Header{};
         if (me < batch_max) shared.sent[me] = Sent{};
         if (me == 0) {
             shared.timers = Timers{memory.at<Timer>(arena::timers, (u64)number * shape::timers), 0};
@@ -204,7 +210,7 @@ struct Worker {
             shared.table_bytes = shape::index_slots * sizeof(u64);
             shared.ticks = shared.inspects = shared.taken = shared.backlog = shared.wishes = shared.stirred = 0;
             shared.cuts = shared.cut = shared.changes = shared.restored = shared.kept = shared.emptied = 0;
-            shared.fillings = shared.stops = shared.delays = 0;
+            shared.published_ns = shared.fillings = shared.stops = shared.delays = 0;
             shared.watch = Watch{};
         }
     }
@@ -215,6 +221,14 @@ struct Worker {
         shared.keeps = control.keeps;
         shared.suspects = control.suspects;
         shared.careful_until_ns = control.careful_until_ns;
+        for (u32& bits : shared.shared_types) bits = 0;
+        for (u32 type = 0; type < shape::types; type++) shared.shared_types[type / 32] |= (u32)memory.is_shared(type) << type % 32;
+    }
+
+    // Returns whether all tenants share the actors of a type. For a constant type, it needs one load and no branch.
+    RH_MEMBER bool is_shared(u32 type_id) const {
+        const u32 type = own_type_index_of(type_id);
+        return type != no_type && (shared.shared_types[type / 32] >> type % 32 & 1) != 0;
     }
 
     RH_MEMBER u64 now_us() const { return (nanoseconds() + shared.epoch_offset_ns) / 1000; }
@@ -263,19 +277,27 @@ struct Worker {
         return entry;
     }
 
-    // Appends a message to this thread's output. Its payload is zeroed, and the caller writes it.
-    RH_MEMBER Message* send(u32 destination, Kind kind, Reason reason, ActorId to, ActorId from, u32 len, u64 delay_us) {
-        const u32 taken = take_entry();
+    // Appends an entry to this thread's output, and stamps its message. It is not inlined, because every send would repeat its code.
+    RH_OUTLINE_MEMBER Message* append(u32 destination, Header header, u64 delay_us) {
+        Worker worker;
+        const u32 taken = worker.take_entry();
         if (taken == 0) return nullptr;
-        Entry& entry = entries()[taken];
+        Entry& entry = worker.entries()[taken];
+        Sent& sent = worker.shared.sent[thread_index()];
+        header.hlc = worker.next_stamp();
         entry.destination = destination;
         entry.delay_us = delay_us;
-        Header& header = entry.message.header;
-        header = Header{0, (u16)len, kind, reason, to.key, to.type, from.type, from.key, next_stamp()};
-        for (u32 i = 10; i < 10 + (len + 7) / 8 * 2; i++) entry.message.word[i] = 0;
-        if (delay_us > 0) exchange_shared(&shared.delays, 1u);
-        entries().append(delay_us > 0 ? shared.sent[thread_index()].later : shared.sent[thread_index()].out, taken);
+        entry.message.set_header(header);
+        if (delay_us > 0) exchange_shared(&worker.shared.delays, 1u);
+        worker.entries().append(delay_us > 0 ? sent.later : sent.out, taken);
         return &entry.message;
+    }
+
+    // Appends a message to this thread's output. Its payload is zeroed, and the caller writes it.
+    RH_MEMBER Message* send(u32 destination, Kind kind, Reason reason, ActorId to, ActorId from, u32 len, u64 delay_us) {
+        Message* message = append(destination, Header{0, (u16)len, kind, reason, to.key, to.type, from.type, from.key, 0}, delay_us);
+        for (u32 i = 0; message != nullptr && i < (len + 7) / 8; i++) put<u64>(message->payload() + 8 * i, 0);
+        return message;
     }
 
     RH_MEMBER u32 destination_of(ActorId to) const {

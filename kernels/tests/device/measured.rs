@@ -93,3 +93,18 @@ fn some_messages_are_timed_and_count_for_all() {
         assert!(bench.link.type_counts()[3].busy_ns > 0 && reading.busy_ns > 0, "{engine:?}: {reading:?}");
     }
 }
+
+#[test]
+fn a_kernel_writes_only_the_counters_that_have_changed() {
+    let mut bench = Bench::new(Engine::Emulated(32), small(1));
+    let segment = bench.segment.clone();
+    let (telemetry, passes) = (&segment.worker(0).telemetry, &segment.kernel().passes);
+    wait_until(&mut bench, "no pass", |_| passes.load(Acquire) > 0);
+    let untouched = [&telemetry.faults, &segment.type_counts(0)[0].handled];
+    untouched.iter().for_each(|counter| counter.store(77, Release));
+    telemetry.replies.store(77, Release);
+    bench.push(Kind::Ask, odd::id(1u64), 0, odd::Message::Read);
+    bench.run_until_quiet();
+    assert_eq!(telemetry.replies.load(Acquire), 1);
+    assert_eq!(untouched.map(|counter| counter.load(Acquire)), [77, 77]);
+}
