@@ -210,6 +210,23 @@ fn memory_that_is_not_there_is_said_to_be_missing() {
 }
 
 #[test]
+fn a_stack_must_fit_for_every_thread_that_the_gpu_can_hold() {
+    let bench = Bench::new("stack", &["STACK=131280", "FREE_MIB=20480"]);
+    let error = bench.why_not(&empty_code(&bench));
+    assert!(matches!(error, Error::Stack { fits_unused_gpu: true, .. }), "{error}");
+    let said = error.to_string();
+    assert!(
+        said.contains("needs 129 KiB of stack for each thread, but cuda:0 (Fake H100) has room for 78 KiB"),
+        "{said}"
+    );
+    let bench = Bench::new("stack-fits", &["STACK=131280"]);
+    bench.start(&empty_code(&bench)).unwrap();
+    let bench = Bench::new("stack-limit", &["STACK=600000", "MULTIPROCESSORS=8"]);
+    let error = bench.why_not(&empty_code(&bench));
+    assert!(matches!(error, Error::Stack { limit_bytes: launch::STACK_BYTES_MAX, .. }), "{error}");
+}
+
+#[test]
 fn a_call_that_fails_before_the_launch_is_the_drivers_error() {
     let bench = Bench::new("call", &["PIN=1"]);
     let error = bench.why_not(&empty_code(&bench));

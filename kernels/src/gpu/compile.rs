@@ -13,6 +13,7 @@ use libloading::Library;
 use super::driver::Version;
 use super::library::{self, NotFound, number_of, symbols};
 use super::needs::{COMPILER_MIN, Toolchain};
+use super::pip;
 use super::program::{Place, Program};
 use crate::ring_kernel::cuda::NVRTC_OPTIONS;
 
@@ -20,8 +21,8 @@ use crate::ring_kernel::cuda::NVRTC_OPTIONS;
 pub const DIRECTORY_VARIABLE: &str = "RINGHOLD_NVRTC";
 
 /// How to get the compiler.
-pub const HOW_TO_GET_IT: &str = "install the CUDA toolkit, or the compiler alone (`pip install --target DIR \
-     'nvidia-cuda-nvrtc-cu12==12.9.*'`), and set RINGHOLD_NVRTC to the directory that contains libnvrtc.so.12";
+pub const HOW_TO_GET_IT: &str = "install the CUDA toolkit, or the compiler alone (`pip install \
+     'nvidia-cuda-nvrtc-cu12==12.9.*'`); if it is not found, set RINGHOLD_NVRTC to the directory that contains libnvrtc.so.12";
 
 /// Oldest first, because its output runs on the most drivers.
 const LIBRARIES: [&str; 3] = ["libnvrtc.so.12", "libnvrtc.so.13", "libnvrtc.so"];
@@ -134,8 +135,8 @@ pub struct Complaint {
 
 impl Compiler {
     /// Loads the compiler from the directory that `RINGHOLD_NVRTC` names. If that is not set, it uses the compiler that the loader
-    /// finds (in `LD_LIBRARY_PATH` or the system's libraries), or that of a CUDA toolkit in its usual place. It picks a compiler
-    /// that is too old for the ring kernel only if there is no other.
+    /// finds (in `LD_LIBRARY_PATH` or the system's libraries), that of a CUDA toolkit in its usual place, or one that pip has
+    /// installed. It picks a compiler that is too old for the ring kernel only if there is no other.
     pub fn find() -> Result<Compiler, Absent> {
         let names = LIBRARIES.map(PathBuf::from);
         let Some(folder) = std::env::var_os(DIRECTORY_VARIABLE).map(PathBuf::from) else {
@@ -143,7 +144,7 @@ impl Compiler {
             let toolkit = toolkit.chain([PathBuf::from("/usr/local/cuda")]).map(|folder| folder.join("lib64"));
             let files =
                 names.clone().into_iter().chain(toolkit.flat_map(|folder| names.clone().map(|n| folder.join(n))));
-            return Compiler::first(files, Absent::NoLibrary);
+            return Compiler::first(files.chain(pip::libraries()), Absent::NoLibrary);
         };
         let files = names.map(|name| folder.join(name));
         Compiler::first(files, |looked| Absent::NotInFolder { folder, looked })
@@ -304,7 +305,10 @@ impl fmt::Display for Refused {
         match first {
             Some(Complaint { place: Some(place), text, .. }) => write!(f, ": {place}: {text}")?,
             Some(Complaint { line, text, .. }) => write!(f, ": line {line} of the device's own code: {text}")?,
-            None => write!(f, ": {}", self.log.trim())?,
+            // The assembler's errors name no line of the source, and may follow warnings.
+            None => {
+                write!(f, ": {}", self.log.lines().find(|line| line.contains("error")).unwrap_or(&self.log).trim())?
+            }
         }
         match self.complaints.len() {
             0 | 1 => {}

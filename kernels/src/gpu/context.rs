@@ -30,6 +30,7 @@ symbols! {
         cuModuleUnload,
         cuModuleGetFunction,
         cuModuleGetGlobal_v2,
+        cuFuncGetAttribute,
         cuOccupancyMaxActiveBlocksPerMultiprocessor,
         cuStreamCreate,
         cuStreamDestroy_v2,
@@ -113,6 +114,12 @@ impl Context {
         Ok((free as u64, total as u64))
     }
 
+    /// Returns the most threads that one multiprocessor can hold.
+    pub fn threads_per_multiprocessor(&self) -> Result<u32, Error> {
+        let which = sys::CUdevice_attribute::CU_DEVICE_ATTRIBUTE_MAX_THREADS_PER_MULTIPROCESSOR;
+        self.driver.attribute(self.device, which).map(|threads| threads.max(0) as u32)
+    }
+
     /// Allocates uninitialised device memory.
     pub fn allocate(self: &Rc<Context>, bytes: u64) -> Result<Memory, Error> {
         let mut address = 0;
@@ -191,6 +198,14 @@ impl Module {
 }
 
 impl Kernel<'_> {
+    /// Returns the size of one thread's stack.
+    pub fn stack_bytes(&self) -> Result<u64, Error> {
+        let Context { driver, calls, .. } = &*self.module.context;
+        let (mut bytes, which) = (0, sys::CUfunction_attribute::CU_FUNC_ATTRIBUTE_LOCAL_SIZE_BYTES);
+        call!(driver, calls, cuFuncGetAttribute(&mut bytes, which, self.handle))?;
+        Ok(bytes.max(0) as u64)
+    }
+
     /// Returns how many blocks of `threads` threads one multiprocessor runs at once.
     pub fn blocks_per_multiprocessor(&self, threads: u32) -> Result<u32, Error> {
         let Context { driver, calls, .. } = &*self.module.context;

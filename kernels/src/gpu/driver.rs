@@ -82,6 +82,8 @@ pub struct Gpu {
     pub capability: Capability,
     /// The total size of its memory.
     pub memory_bytes: u64,
+    /// Whether its memory is the machine's RAM, as on a Jetson or a DGX Spark.
+    pub integrated: bool,
     /// Streaming multiprocessors.
     pub multiprocessors: u32,
     /// `0000:3b:00.0`
@@ -135,7 +137,26 @@ pub struct Error {
     pub said: String,
 }
 
+impl Gpu {
+    /// Corrects the free memory that the driver reports. For an integrated GPU, the driver counts the page cache as used.
+    pub(super) fn available_bytes(&self, free_bytes: u64) -> u64 {
+        let meminfo = self.integrated.then(|| std::fs::read_to_string("/proc/meminfo").ok()).flatten();
+        let available = meminfo.as_deref().and_then(available_ram_bytes).unwrap_or(0);
+        free_bytes.max(available.min(self.memory_bytes))
+    }
+}
+
+fn available_ram_bytes(meminfo: &str) -> Option<u64> {
+    let line = meminfo.lines().find_map(|line| line.strip_prefix("MemAvailable:"))?;
+    line.split_whitespace().next()?.parse::<u64>().ok().map(|kib| kib << 10)
+}
+
 impl Error {
+    /// Returns whether the call failed for lack of memory.
+    pub fn is_out_of_memory(&self) -> bool {
+        self.code == OUT_OF_MEMORY
+    }
+
     /// Returns whether the error is sticky: after a kernel's error, every later call in this process returns that error too.
     pub fn is_sticky(&self) -> bool {
         matches!(self.code, 214 | 220 | 226 | 700 | 702 | 709 | 710 | 714..=719)
@@ -220,10 +241,7 @@ impl Driver {
         call!(self, self.calls, cuDeviceGetPCIBusId(bus_id.as_mut_ptr().cast(), 63, device))?;
         let mut memory_bytes = 0;
         call!(self, self.calls, cuDeviceTotalMem_v2(&mut memory_bytes, device))?;
-        let attribute = |which| {
-            let mut value = 0;
-            call!(self, self.calls, cuDeviceGetAttribute(&mut value, which, device)).map(|()| value)
-        };
+        let attribute = |which| self.attribute(device, which);
         let pci_bus_id = text(&bus_id).to_ascii_lowercase();
         Ok(Gpu {
             number: number as u32,
@@ -233,6 +251,7 @@ impl Driver {
                 minor: attribute(Attribute::CU_DEVICE_ATTRIBUTE_COMPUTE_CAPABILITY_MINOR)? as u32,
             },
             memory_bytes: memory_bytes as u64,
+            integrated: attribute(Attribute::CU_DEVICE_ATTRIBUTE_INTEGRATED)? != 0,
             multiprocessors: attribute(Attribute::CU_DEVICE_ATTRIBUTE_MULTIPROCESSOR_COUNT)? as u32,
             pci_bus_id,
             driver: self.version,
@@ -256,7 +275,12 @@ impl Driver {
             call!(self, self.calls, cuCtxPopCurrent_v2(&mut context)).and(asked)
         });
         call!(self, self.calls, cuDevicePrimaryCtxRelease_v2(device)).and(asked)?;
-        Ok(free as u64)
+        Ok(gpu.available_bytes(free as u64))
+    }
+
+    pub(super) fn attribute(&self, device: CUdevice, which: Attribute) -> Result<c_int, Error> {
+        let mut value = 0;
+        call!(self, self.calls, cuDeviceGetAttribute(&mut value, which, device)).map(|()| value)
     }
 
     /// Loads a further table of functions, which discovering the GPUs does not need.
@@ -307,6 +331,12 @@ fn text(bytes: &[u8]) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn available_memory_includes_the_page_cache() {
+        assert_eq!(available_ram_bytes("MemFree:  100 kB\nMemAvailable:    2048 kB\n"), Some(2 << 20));
+        assert_eq!(available_ram_bytes("MemFree:  100 kB\n"), None);
+    }
 
     #[test]
     fn versions_are_read_as_cuda_writes_them() {

@@ -14,7 +14,7 @@ use crate::ring_kernel::clock_map::Options;
 use crate::ring_kernel::cuda::Source;
 use crate::ring_kernel::pump::Pump;
 use crate::ring_kernel::{self, ARENA_BYTES, KERNEL, Plan};
-use crate::segment::bell::Bell;
+use crate::segment::bell::{Bell, EventBell};
 use crate::segment::{Segment, Shape};
 
 /// Why a device did not start, or has failed.
@@ -52,7 +52,17 @@ pub enum Error {
     RestoreOutOfMemory,
     #[error("the ring kernel exited unexpectedly, with reason {0}")]
     KernelFailed(u32),
+    #[error(
+        "the ring kernel needs {} KiB of stack for each thread, but {gpu} has room for {} KiB, because its driver reserves a stack \
+         for each of {threads} threads", needs_bytes.div_ceil(1024), limit_bytes >> 10
+    )]
+    Stack { gpu: String, needs_bytes: u64, limit_bytes: u64, threads: u64, fits_unused_gpu: bool },
 }
+
+/// The largest stack that a GPU's thread can have.
+pub const STACK_BYTES_MAX: u64 = 512 << 10;
+/// The stack that a new context has already reserved for each thread.
+const STACK_BYTES_RESERVED: u64 = 1 << 10;
 
 /// The kernel that reads the GPU's clock, so that the host can measure the offset from its own.
 const CLOCK: &str = "rh_clock";
@@ -142,11 +152,20 @@ impl Device {
         }
 
         let needs_bytes = module.constant(ARENA_BYTES).map_err(classify_call)?;
-        let (free_bytes, _) = context.memory_bytes().map_err(classify_call)?;
+        let free_bytes = gpu.available_bytes(context.memory_bytes().map_err(classify_call)?.0);
         let arena = context.allocate(needs_bytes).map_err(|error| match error.code {
             OUT_OF_MEMORY => Error::Memory { gpu: name(), needs_bytes, free_bytes, error },
             _ => classify_call(error),
         })?;
+        // Without this check, the launch would fail with "out of memory" or "invalid value", which do not name the cause.
+        let stack_bytes = kernel.stack_bytes().map_err(classify_call)?;
+        let threads = u64::from(context.threads_per_multiprocessor().map_err(classify_call)? * gpu.multiprocessors);
+        let limit =
+            |free: u64| (STACK_BYTES_RESERVED + free.saturating_sub(needs_bytes) / threads.max(1)).min(STACK_BYTES_MAX);
+        if stack_bytes > limit(free_bytes) {
+            let (limit_bytes, fits_unused_gpu) = (limit(free_bytes), stack_bytes <= limit(gpu.memory_bytes));
+            return Err(Error::Stack { gpu: name(), needs_bytes: stack_bytes, limit_bytes, threads, fits_unused_gpu });
+        }
         let bytes = segment.shape().bytes();
         // SAFETY: the mapping is page-aligned and lives as long as the segment, which outlives the device. Everything that both
         // sides write is atomic, or a slot that the ring protocol gives to one of them.
@@ -174,6 +193,11 @@ impl Device {
             pump,
             segment: segment.clone(),
         })
+    }
+
+    /// Waits between two polls: see [`Pump::wait`].
+    pub fn wait(&mut self, bell: &EventBell, pause: Duration) {
+        self.pump.wait(bell, pause);
     }
 
     /// Checks whether the kernel is still running, and does the work that the kernel cannot do itself: see [`Pump`].

@@ -4,14 +4,15 @@ use std::fmt;
 
 use serde::Serialize;
 
+use super::budget::FREE_BYTES_MIN;
 use super::compile::HOW_TO_GET_IT;
 use super::driver::{Capability, Gpu, Version};
 
 /// The oldest GPUs that can run the ring kernel: Volta's.
 pub const CAPABILITY_MIN: Capability = Capability { major: 7, minor: 0 };
 
-/// The oldest compiler that accepts the ring kernel, whose 16-byte accesses (`.b128`) need PTX 8.3.
-pub const COMPILER_MIN: Version = Version { major: 12, minor: 3 };
+/// The oldest compiler that accepts the ring kernel, whose 16-byte accesses to host memory need PTX 8.4.
+pub const COMPILER_MIN: Version = Version { major: 12, minor: 4 };
 
 /// The memory that every device needs for its tables, its queues and the first actors.
 pub const MEMORY_BYTES_MIN: u64 = 1 << 30;
@@ -47,6 +48,7 @@ pub enum Unmet {
     Architecture { has: Capability, compiler: Toolchain },
     KernelTimeout,
     ComputeProhibited,
+    FreeMemory { has_bytes: u64 },
 }
 
 /// Lists everything that keeps the GPU from running a device.
@@ -113,6 +115,7 @@ impl Unmet {
             Unmet::Architecture { .. } => "architecture",
             Unmet::KernelTimeout => "kernel_timeout",
             Unmet::ComputeProhibited => "compute_prohibited",
+            Unmet::FreeMemory { .. } => "free_memory",
         }
     }
 }
@@ -136,6 +139,12 @@ impl fmt::Display for Unmet {
                 "it has {} MiB of memory and a device needs {} MiB: use a larger GPU",
                 mib(has_bytes),
                 mib(needs_bytes)
+            ),
+            Unmet::FreeMemory { has_bytes } => write!(
+                f,
+                "it has {} MiB of free memory and a device needs {} MiB: stop other programs on it (`nvidia-smi` lists them)",
+                mib(has_bytes),
+                mib(&FREE_BYTES_MIN)
             ),
             Unmet::NoCompiler => {
                 write!(f, "this machine has no compiler (NVRTC) for the GPU's code: install one")
@@ -162,7 +171,7 @@ impl fmt::Display for Unmet {
             Unmet::KernelTimeout => write!(
                 f,
                 "it drives a display, so its driver kills kernels after a few seconds, but a ring kernel runs for as long as the \
-                 node: use a GPU without a display, or run the machine without one"
+                 node: use a GPU without a display, or set `Option \"Interactive\" \"off\"` for it in xorg.conf"
             ),
             Unmet::ComputeProhibited => {
                 write!(f, "its compute mode prohibits all use: `nvidia-smi -i GPU -c DEFAULT` changes that")
@@ -194,6 +203,7 @@ mod tests {
             name: "NVIDIA H100 80GB HBM3".into(),
             capability: Capability { major: 9, minor: 0 },
             memory_bytes: 80 << 30,
+            integrated: false,
             multiprocessors: 132,
             pci_bus_id: "0000:3b:00.0".into(),
             driver: CUDA_13_0,
@@ -259,10 +269,10 @@ mod tests {
             let compiler = Toolchain { version: Version { major: 12, minor }, architectures: vec![50] };
             check(&h100(), &Needs { compiler: Some(compiler), ..needs() })
         };
-        let unmet = of(2);
-        assert_eq!(unmet, [Unmet::OldCompiler { has: Version { major: 12, minor: 2 } }]);
-        assert!(unmet[0].to_string().contains("is from CUDA 12.2, but at least 12.3 is required"), "{}", unmet[0]);
-        assert!(matches!(of(3)[..], [Unmet::Architecture { .. }]));
+        let unmet = of(3);
+        assert_eq!(unmet, [Unmet::OldCompiler { has: Version { major: 12, minor: 3 } }]);
+        assert!(unmet[0].to_string().contains("is from CUDA 12.3, but at least 12.4 is required"), "{}", unmet[0]);
+        assert!(matches!(of(4)[..], [Unmet::Architecture { .. }]));
     }
 
     #[test]

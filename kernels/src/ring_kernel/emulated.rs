@@ -20,7 +20,7 @@ use crate::ring_kernel::clock_map::Options;
 use crate::ring_kernel::cuda::HOST_OPTIONS;
 use crate::ring_kernel::pump::Pump;
 use crate::segment::Segment;
-use crate::segment::bell::Bell;
+use crate::segment::bell::{Bell, EventBell};
 
 /// Why an emulated device could not be created.
 #[derive(Debug, thiserror::Error)]
@@ -109,6 +109,21 @@ impl Program {
     /// # Errors
     /// If a thread cannot be started.
     pub fn start(self: &Arc<Program>, segment: &Arc<Segment>, node: Arc<dyn Bell>) -> Result<Host, Error> {
+        let bell = EventBell::new().map_err(|error| Error::Io {
+            what: "cannot create a bell for",
+            path: "the device".into(),
+            error,
+        })?;
+        self.start_with_bell(segment, node, Arc::new(bell))
+    }
+
+    /// Works like [`Program::start`], for a node that rings `own` after a push: see [`Pump::wait`].
+    pub fn start_with_bell(
+        self: &Arc<Program>,
+        segment: &Arc<Segment>,
+        node: Arc<dyn Bell>,
+        own: Arc<EventBell>,
+    ) -> Result<Host, Error> {
         let (program, served) = (self.clone(), segment.clone());
         let thread = |error| Error::Io { what: "cannot start a thread for", path: "the device".into(), error };
         // Create the pump before the kernel starts, so that the kernel never reports unmapped time.
@@ -132,7 +147,8 @@ impl Program {
             .name("pump".into())
             .spawn(move || {
                 while !kernel.is_finished() {
-                    std::thread::sleep(pump.look());
+                    let pause = pump.look();
+                    pump.wait(&own, pause);
                 }
                 pump.look();
                 kernel.join().map_err(|_| "the emulated ring kernel panicked".to_owned())?

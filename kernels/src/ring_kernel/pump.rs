@@ -2,13 +2,16 @@
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering::{Acquire, Relaxed, Release};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use crate::ring_kernel::clock_host::ClockHost;
 use crate::ring_kernel::clock_map::Options;
 use crate::segment::Segment;
-use crate::segment::bell::{Bell, wake};
+use crate::segment::bell::{Bell, EventBell, wake};
 use crate::segment::ring::Consumer;
+
+/// How long the pump spins for a reply after a push. A GPU should answer in a few microseconds, far less than the shortest sleep.
+const SPIN: Duration = Duration::from_micros(20);
 
 /// Polls a segment on behalf of the ring kernel that serves it. It is a state machine: the thread that waits for the kernel to
 /// end calls [`Pump::look`] repeatedly.
@@ -29,6 +32,7 @@ impl Pump {
     /// Creates a pump. `options` describe the device's clock.
     pub fn new(segment: Arc<Segment>, node: Arc<dyn Bell>, options: Options) -> Pump {
         segment.device().pid.store(std::process::id(), Release);
+        segment.worker(0).parked.0.store(1, Relaxed);
         let clock = ClockHost::new(segment.clone(), Box::new(segment.host_clock()), options);
         Pump { segment, node, clock, up: false, freed: 0, staged: 0, idle: 0 }
     }
@@ -55,7 +59,7 @@ impl Pump {
             wake(&self.segment.node().parked, &*self.node);
         }
         let behind = u64::from(self.segment.node().parked.load(Relaxed)).saturating_sub(1);
-        if ring_pairs.clone().any(|ring_pair| Consumer::attach(self.segment.egress(ring_pair)).has(behind)) {
+        if self.has_output(behind) {
             self.idle = 0;
             wake(&self.segment.node().parked, &*self.node);
         }
@@ -69,5 +73,58 @@ impl Pump {
         // Poll often soon after activity, when more is likely. When idle, poll so rarely that it costs next to nothing.
         let rest = Duration::from_micros(if self.idle < 100 { 50 } else { 1_000 });
         rest.min(Duration::from_nanos(self.clock.idle_ns()))
+    }
+
+    /// Waits for the pause that [`Pump::look`] returned, or until the node pushes a message. `bell` is the first worker's.
+    pub fn wait(&mut self, bell: &EventBell, pause: Duration) {
+        bell.wait(Some(pause));
+        // The word stays set between waits. The node clears it when it rings, so a push either rings or precedes this swap.
+        if self.segment.worker(0).parked.0.swap(1, Relaxed) != 0 {
+            return;
+        }
+        self.idle = 0;
+        let began = Instant::now();
+        while !self.has_output(0) && began.elapsed() < SPIN {
+            std::hint::spin_loop();
+        }
+    }
+
+    /// Returns whether an egress ring holds more than `behind` messages.
+    fn has_output(&self, behind: u64) -> bool {
+        (0..self.segment.shape().ring_pairs())
+            .any(|ring_pair| Consumer::attach(self.segment.egress(ring_pair)).has(behind))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use ringhold_actor::hlc::Hlc;
+    use ringhold_actor::id::{ActorId, Key, TypeId};
+    use ringhold_actor::message::{Header, Kind};
+    use ringhold_actor::outbox::Owners;
+
+    use super::*;
+    use crate::segment::link::Link;
+    use crate::segment::{Framing, Shape};
+
+    #[test]
+    fn a_push_to_any_ring_pair_wakes_the_pump() {
+        let shape = Shape { workers: 2, ring_pairs: 2, framing: Framing::Flits as u32, ..Shape::default() };
+        let segment = Segment::create(shape, 0, &Owners::all_here(2)).unwrap();
+        let [first, second, node] = [(); 3].map(|()| Arc::new(EventBell::new().unwrap()));
+        let mut link = Link::new(segment.clone(), Arc::new(vec![first.clone(), second]));
+        link.begin_term();
+        let mut pump = Pump::new(segment, node, Options::default());
+        let (actor, pause) = (ActorId::new(TypeId(1), Key(1)), Duration::from_secs(120));
+        for ring_pair in [1, 0, 1] {
+            pump.idle = 1_000;
+            pump.wait(&first, Duration::ZERO);
+            assert_eq!(pump.idle, 1_000, "a timeout is no activity");
+            link.push_to(ring_pair, &Header::new(Kind::Tell, actor, actor, 0, Hlc(0)), &[]).unwrap();
+            link.ring();
+            let began = Instant::now();
+            pump.wait(&first, pause);
+            assert!(began.elapsed() < pause && pump.idle == 0);
+        }
     }
 }

@@ -273,10 +273,11 @@ impl Link {
         self.egress[ring_pair].taken()
     }
 
-    /// Wakes the workers that were pushed to, if they are parked.
+    /// Wakes the workers that were pushed to, if they are parked. For a ring kernel it wakes the pump, which has the first bell.
     pub fn ring(&mut self) {
-        for (worker, pushed) in self.pushed.iter_mut().enumerate() {
+        for (ring_pair, pushed) in self.pushed.iter_mut().enumerate() {
             if std::mem::take(pushed) {
+                let worker = if self.segment.shape().framing == Framing::Flits as u32 { 0 } else { ring_pair };
                 wake(&self.segment.worker(worker).parked.0, &*self.workers[worker]);
             }
         }

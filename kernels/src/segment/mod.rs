@@ -1,6 +1,6 @@
 //! The shared memory through which a node and a device host communicate. They share nothing else.
 //!
-//! It is a memfd, so it has no name, outlives the device host, and disappears with the node. Everything in it has one writer. Every
+//! It is a memfd, so it has no name, outlives the device host, and disappears with the node. Most words have one writer. Every
 //! word that both sides access while running is atomic and on a dedicated cache line.
 //!
 //! | offset | content |

@@ -19,6 +19,21 @@
 #ifndef GIB
 #define GIB 80
 #endif
+/* Its free memory. With none, a query fails. */
+#ifndef FREE_MIB
+#define FREE_MIB (GIB * 1024 * 79 / 80)
+#endif
+/* The memory that another program takes while the working directory has a file `neighbour`. */
+#ifndef NEIGHBOUR_MIB
+#define NEIGHBOUR_MIB 0
+#endif
+#ifndef INTEGRATED
+#define INTEGRATED 0
+#endif
+/* The stack of a kernel's thread. */
+#ifndef STACK
+#define STACK 344
+#endif
 /* Not zero for a GPU in disorder: a call that needs it does not come back. */
 #ifndef HANGS
 #define HANGS 0
@@ -54,6 +69,8 @@ int cuDeviceGetAttribute(int* value, int attribute, int device) {
     switch (attribute) {
         case 16: *value = first ? MULTIPROCESSORS : 20; return 0; /* multiprocessors */
         case 17: *value = !first; return 0;           /* drives a display */
+        case 18: *value = INTEGRATED; return 0;
+        case 39: *value = 2048; return 0;             /* threads per multiprocessor */
         case 20: *value = 0; return 0;                /* compute mode */
         case 75: *value = first ? 9 : 6; return 0;    /* compute capability */
         case 76: *value = first ? 0 : 1; return 0;
@@ -76,8 +93,10 @@ int cuCtxPushCurrent_v2(void* context) { current = context; return 0; }
 int cuCtxPopCurrent_v2(void** context) { *context = current; current = NULL; return 0; }
 int cuMemGetInfo_v2(size_t* free, size_t* total) {
     while (HANGS) pause();
-    if (current != (void*)10) return 2; /* out of memory */
-    *free = (size_t)79 << 30;
-    *total = (size_t)80 << 30;
+    if (current != (void*)10) return 999;
+    if (FREE_MIB == 0) return 2; /* out of memory */
+    *free = (size_t)(FREE_MIB - (access("neighbour", F_OK) == 0 ? NEIGHBOUR_MIB : 0)) << 20;
+    *total = (size_t)GIB << 30;
     return 0;
 }
+int cuFuncGetAttribute(int* value, int attribute, void* kernel) { *value = STACK; return attribute == 3 && kernel ? 0 : 1; }

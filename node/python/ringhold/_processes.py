@@ -8,6 +8,7 @@ import shutil
 import signal
 import socket
 import subprocess
+import sys
 import tempfile
 import time
 from collections.abc import Mapping
@@ -211,6 +212,10 @@ class Processes:
         sections = {**self._sections, "node": {**self._sections["node"], "name": name}}
         file.write_text("".join(f"{_toml(key)} = {_toml(value)}\n" for key, value in sections.items()), "utf-8")
         command = [str(self.binary), "node", "start", "--json", "--config", str(file)]
+        # If Python is a service of systemd, its nodes must not report in its name.
+        environment = {key: value for key, value in os.environ.items() if key != "NOTIFY_SOCKET"}
+        # A node looks for NVRTC among this interpreter's packages.
+        environment["PYTHONPATH"] = os.pathsep.join(map(str, sys.path))
         try:
             with log.open("ab") as stderr:
                 return subprocess.Popen(
@@ -219,8 +224,7 @@ class Processes:
                     stdout=subprocess.PIPE,
                     stderr=stderr,
                     process_group=self._watchdog.pid,
-                    # If Python is a service of systemd, its nodes must not report in its name.
-                    env={key: value for key, value in os.environ.items() if key != "NOTIFY_SOCKET"},
+                    env=environment,
                 )
         except OSError as error:
             raise Error(f"`{self.binary}` cannot be run: {error.strerror}") from None

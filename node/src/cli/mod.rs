@@ -66,7 +66,7 @@ pub fn main(registry: Registry) -> ExitCode {
     let mut arguments = std::env::args_os().skip(1).map(|text| text.to_string_lossy().into_owned());
     match arguments.next().as_deref() {
         Some(host::ROLE) => return end(node::device_host(arguments, registry), Output { json: false }),
-        Some(cuda::PROBE) => return ExitCode::from(node::gpu_probe()),
+        Some(cuda::PROBE) => return ExitCode::from(node::gpu_probe(arguments.collect())),
         _ => {}
     }
     let cli = match Cli::try_parse() {

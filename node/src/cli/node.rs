@@ -22,7 +22,7 @@ use super::{Globals, config};
 use crate::backup::Schedule;
 use crate::config::rule::span_ms;
 use crate::config::{Config, DeviceKind, Log, Overrides};
-use crate::device::cuda::Place;
+use crate::device::cuda::{ALL_GPUS, Place};
 use crate::device::host;
 use crate::device::machine::Machine;
 use crate::node::{Environment, Error, Node, OpenStores, preflight, reporter};
@@ -416,8 +416,9 @@ fn inherited(fd: RawFd) -> Option<OwnedFd> {
 }
 
 /// Reports this machine's GPUs to the node that started this process.
-pub fn gpu_probe() -> u8 {
-    let machine = serde_json::to_string(&Machine::look(false)).expect("a machine is maps with text for keys");
+pub fn gpu_probe(measured: Vec<String>) -> u8 {
+    let machine = Machine::inspect(|number| measured.iter().any(|gpu| gpu == ALL_GPUS || gpu.parse() == Ok(number)));
+    let machine = serde_json::to_string(&machine).expect("a machine is maps with text for keys");
     output::print(&machine);
     exit::OK
 }

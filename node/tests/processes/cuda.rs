@@ -139,6 +139,39 @@ fn a_program_that_does_not_compile_is_told_at_once() {
 }
 
 #[test]
+fn a_device_takes_its_budget_from_the_free_memory() {
+    let machine = Machine::new(&["FREE_MIB=5000"]);
+    machine.library("libnvrtc.so.12", "nvrtc_run.c", &["REFUSES=1"]);
+    let stderr = machine.refuses();
+    assert!(stderr.contains("cuda:0 has 5000 MiB of free memory; the device's budget is 3072 MiB"), "{stderr}");
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_device_that_runs_out_of_memory_gets_a_new_budget() {
+    let machine = Machine::new(&["GIB=2", "NEIGHBOUR_MIB=1024", "MEMORY=100"]);
+    let neighbour = machine.folder.path().join("neighbour");
+    fs::write(&neighbour, "").unwrap();
+    let mut child = machine
+        .command(&["node", "start", "--config", "node.toml", "--listen", "127.0.0.1:0"])
+        .stderr(fs::File::create(machine.folder.path().join("log")).unwrap())
+        .spawn()
+        .unwrap();
+    machine.wait_for("the device's budget is 256 MiB");
+    fs::remove_file(neighbour).unwrap();
+    machine.wait_for("the device's budget is 1536 MiB");
+    child.kill().unwrap();
+    child.wait().unwrap();
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_stack_that_does_not_fit_is_refused_before_the_launch() {
+    let stderr = Machine::new(&["GIB=1", "STACK=131280"]).refuses();
+    assert!(stderr.contains("has failed permanently") && stderr.contains("needs 129 KiB of stack"), "{stderr}");
+}
+
+#[test]
 #[ignore = "slow"]
 fn a_gpu_that_does_not_answer_ends_its_host_before_a_kernel_runs() {
     let machine = Machine::new(&["GIB=1", "HANGS=1"]);

@@ -43,7 +43,8 @@ impl Device {
             &mut self.memory_bytes,
             Optional(Range::new(32 << 20, 1 << 40), "17179869184"),
             "The memory that a cuda device takes from its GPU, for actors, waiting messages, timers and checkpoints. \
-             Unset: three quarters of it, shared with the other devices on it. An emulated device takes 1 GiB.",
+             Unset: about three quarters of its free memory, or one quarter on an integrated GPU, shared with the other \
+             devices on it. An emulated device takes 1 GiB.",
         );
         v.field(
             "cores",

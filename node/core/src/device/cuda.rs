@@ -12,7 +12,8 @@ use std::sync::mpsc::{self, RecvTimeoutError};
 use std::time::{Duration, Instant};
 
 use ringhold_cluster::placement;
-use ringhold_kernels::bell::Bell;
+use ringhold_kernels::bell::{Bell, EventBell};
+use ringhold_kernels::gpu::budget::{self, Capacity};
 use ringhold_kernels::gpu::class::Class;
 use ringhold_kernels::gpu::compile::{self, Compiler, options};
 use ringhold_kernels::gpu::driver::{self, Driver, Gpu};
@@ -30,21 +31,21 @@ use tracing::{error, info, warn};
 use super::exit_reason::ExitReason;
 use super::gpu_monitor::GpuMonitor;
 use super::host::{EMULATED_BYTES, Planned, workers};
+use super::machine::FREE_MEMORY_TIMEOUT;
 use super::topology;
 use crate::config::{self, Cores, DeviceKind, Fallback, Host};
 use crate::runtime::logs;
 use crate::runtime::program::own_program;
 
-/// The name of the hidden role that lists the machine's GPUs, by printing a [`super::machine::Machine`] as JSON.
+/// The name of the hidden role that lists the machine's GPUs, by printing a [`super::machine::Machine`] as JSON. Its
+/// arguments are the numbers of the GPUs whose free memory it measures, or [`ALL_GPUS`].
 pub const PROBE: &str = "gpu-probe";
+pub const ALL_GPUS: &str = "all";
 
 /// The timeout for the driver to answer: a base, plus an amount for each GPU. Unless the driver is kept loaded
 /// (`nvidia-persistenced`), it initializes each GPU again, which takes 1 to 3 s.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(20);
 const PROBE_LIMIT_OF_GPU: Duration = Duration::from_secs(4);
-
-/// Blocks of a ring kernel that are not workers: one for control, and two for each of four ring pairs.
-const BLOCKS_BESIDE: u32 = 9;
 
 /// How long to wait for a GPU to report the cause of a driver error.
 const REPORT_TIMEOUT: Duration = Duration::from_millis(500);
@@ -69,6 +70,8 @@ struct Probed {
 struct ProbedGpu {
     name: String,
     memory_bytes: u64,
+    memory_free_bytes: Option<u64>,
+    integrated: bool,
     multiprocessors: u32,
     usable: bool,
     unmet: Vec<Reason>,
@@ -86,6 +89,11 @@ struct Reason {
 }
 
 impl ProbedGpu {
+    fn capacity(&self) -> Capacity {
+        let ProbedGpu { memory_bytes, memory_free_bytes, integrated, multiprocessors, .. } = *self;
+        Capacity { total_bytes: memory_bytes, free_bytes: memory_free_bytes, integrated, multiprocessors }
+    }
+
     fn why_not(&self) -> Option<String> {
         let unmet = || self.unmet.iter().map(|unmet| unmet.reason.as_str()).collect::<Vec<_>>().join("; ");
         (!self.usable).then(|| self.error.clone().unwrap_or_else(unmet))
@@ -99,7 +107,11 @@ pub fn plan(devices: &config::Devices) -> Vec<Planned> {
         DeviceKind::Auto => device.host == Host::Process,
         kind => kind == DeviceKind::Cuda,
     };
-    let probed = if devices.0.iter().any(on_a_gpu) { probe() } else { Probed::default() };
+    // Measuring free memory takes some of it, which could disturb other programs on GPUs that this node does not use.
+    let budgeted = devices.0.iter().filter(|device| on_a_gpu(device) && device.memory_bytes.is_none());
+    let measured =
+        budgeted.map(|device| if device.kind == DeviceKind::Auto { ALL_GPUS.into() } else { device.gpu.to_string() });
+    let probed = if devices.0.iter().any(on_a_gpu) { probe(measured.collect()) } else { Probed::default() };
     let mut planned = decide(devices, &probed, &topology::of_this_process());
     settle_cores(&mut planned, Path::new(topology::SYSTEM), &topology::allowed());
     take_turns(&planned, &probed).iter().for_each(|why| warn!("{why}"));
@@ -193,7 +205,7 @@ fn one(
 ) -> Planned {
     let workers = |gpu: u32, sharers: u32| {
         let blocks = probed.gpus.get(gpu as usize).map_or(0, |gpu| gpu.multiprocessors) / sharers.max(1);
-        if blocks == 0 { WORKERS_UNSEEN } else { blocks.saturating_sub(BLOCKS_BESIDE).max(1) }
+        if blocks == 0 { WORKERS_UNSEEN } else { budget::workers(blocks) }
     };
     let mut planned = Planned { device: device.clone(), unusable: None, fallbacks: Vec::new(), place: cpus.clone() };
     if device.kind == DeviceKind::Cuda {
@@ -204,8 +216,9 @@ fn one(
             (None, None) => Some(format!("this machine has {count}, numbered from 0")),
         };
         planned.device.workers.get_or_insert(workers(number, sharers(all, number)));
-        let has = probed.gpus.get(number as usize).map(|gpu| gpu.memory_bytes).filter(|bytes| *bytes > 0);
-        let takes = has.map(|bytes| share_bytes(bytes, sharers(all, number)));
+        // For a GPU that becomes usable later, its host makes the budget.
+        let gpu = probed.gpus.get(number as usize).filter(|gpu| gpu.usable && gpu.memory_bytes > 0);
+        let takes = gpu.map(|gpu| gpu.capacity().share_bytes(sharers(all, number)));
         planned.device.memory_bytes = device.memory_bytes.or(takes);
         planned.place = probed.gpus.get(number as usize).map(|gpu| gpu.place.clone()).unwrap_or_default();
     }
@@ -223,13 +236,6 @@ fn one(
     planned
 }
 
-/// Returns how much of its GPU's memory a device takes by default. This is a fraction of the total rather than of the
-/// free memory, so that the program's source, and with it the cache key, is the same at every start. A quarter is left
-/// for the driver and other programs.
-fn share_bytes(memory_bytes: u64, sharers: u32) -> u64 {
-    memory_bytes / 4 * 3 / u64::from(sharers.max(1))
-}
-
 /// Returns how many of the devices share this GPU.
 pub fn sharers(devices: &config::Devices, gpu: u32) -> u32 {
     devices.0.iter().filter(|device| device.kind == DeviceKind::Cuda && device.gpu == gpu).count() as u32
@@ -237,9 +243,9 @@ pub fn sharers(devices: &config::Devices, gpu: u32) -> u32 {
 
 /// Probes for GPUs in a child process of this binary. If the probe fails, its error becomes the reason why there are no
 /// GPUs.
-fn probe() -> Probed {
+fn probe(measured: Vec<String>) -> Probed {
     let none = |why: String| Probed { no_gpus: Some(why), ..Probed::default() };
-    let probed = match ask().map(|text| serde_json::from_str::<Probed>(&text)) {
+    let probed = match ask(measured).map(|text| serde_json::from_str::<Probed>(&text)) {
         Ok(Ok(probed)) => probed,
         Ok(Err(_)) => none("the GPU probe process gave an invalid answer".into()),
         Err(why) => none(why),
@@ -269,11 +275,12 @@ fn gpus_in(system: &Path) -> u32 {
     gpus.count() as u32
 }
 
-fn ask() -> Result<String, String> {
-    let limit = PROBE_TIMEOUT + PROBE_LIMIT_OF_GPU * gpus_in(Path::new(topology::SYSTEM));
+fn ask(measured: Vec<String>) -> Result<String, String> {
+    let limit = PROBE_TIMEOUT + (PROBE_LIMIT_OF_GPU + FREE_MEMORY_TIMEOUT) * gpus_in(Path::new(topology::SYSTEM));
     let failed = |e: std::io::Error| format!("cannot run the GPU probe process: {e}");
     let mut child = Command::new(own_program().map_err(failed)?)
         .arg(PROBE)
+        .args(measured)
         .stdin(Stdio::null())
         .stdout(Stdio::piped())
         .spawn()
@@ -330,6 +337,8 @@ impl From<launch::Error> for Failed {
             Error::Absent(absent) => return absent.clone().into(),
             Error::Driver(error) => ExitReason::Driver(Class::of(error.code)),
             Error::Refused { .. } => ExitReason::LaunchRefused,
+            Error::Stack { fits_unused_gpu: true, .. } => ExitReason::OutOfMemory,
+            Error::Stack { .. } => ExitReason::StackTooLarge,
             Error::Memory { .. } | Error::Pin { .. } | Error::KernelOutOfMemory | Error::RestoreOutOfMemory => {
                 ExitReason::OutOfMemory
             }
@@ -350,13 +359,14 @@ pub struct Place {
     pub memory_bytes: Option<u64>,
 }
 
-/// Serves the segment on a GPU until the node asks the host to stop, or `node_gone` is set.
+/// Serves the segment on a GPU until the node asks the host to stop, or `node_gone` is set. The node rings `own` after a push.
 pub fn serve(
     place: Place,
     segment: &Arc<Segment>,
     registry: &Registry,
     kernels: &Path,
     node: Arc<dyn Bell>,
+    own: &EventBell,
     node_gone: &AtomicBool,
 ) -> Result<(), Failed> {
     let driver = Driver::open()?;
@@ -366,8 +376,20 @@ pub fn serve(
     // before relying on it: first with a context and a query, and after compilation with small launches that precede
     // the kernel's.
     let asked = answering(&gpu, "how much of its memory is free", || driver.memory_free_bytes(&gpu));
-    asked.map_err(|e| no_answer(gpu.number, e))?;
-    let bytes = place.memory_bytes.unwrap_or_else(|| share_bytes(gpu.memory_bytes, place.sharers));
+    let free_bytes = asked.map_err(|e| no_answer(gpu.number, e))?;
+    let Gpu { memory_bytes: total_bytes, integrated, multiprocessors, .. } = gpu;
+    let capacity = Capacity { total_bytes, free_bytes: Some(free_bytes), integrated, multiprocessors };
+    if place.memory_bytes.is_none() && free_bytes < budget::FREE_BYTES_MIN {
+        let why = needs::Unmet::FreeMemory { has_bytes: free_bytes };
+        return Err(Failed::new(ExitReason::OutOfMemory, format!("cuda:{} ({}): {why}", gpu.number, gpu.name)));
+    }
+    let bytes = place.memory_bytes.unwrap_or_else(|| capacity.late_share_bytes(place.sharers));
+    info!(
+        "cuda:{} has {} MiB of free memory; the device's budget is {} MiB",
+        gpu.number,
+        free_bytes >> 20,
+        bytes >> 20
+    );
     let threads = ring_kernel::threads(registry, THREADS_MIN);
     let plan = Plan::divide(bytes, threads, registry, segment.shape());
     segment.kernel().table_bytes_max.store(plan.table_bytes(segment.shape().workers), Ordering::Relaxed);
@@ -375,7 +397,8 @@ pub fn serve(
 
     let watch = GpuMonitor::start(&gpu, segment);
     // The driver's error for a lost GPU differs from call to call, so prefer the GPU's own report.
-    let explain = |error: launch::Error| watch.fatal(REPORT_TIMEOUT).map_or_else(|| error.into(), untrusted);
+    let explain =
+        |error: launch::Error| watch.fatal(REPORT_TIMEOUT).map_or_else(|| with_actor(error, registry), untrusted);
     // SAFETY: the code was compiled, now or earlier, for this segment's shape and this plan, as its hash confirms.
     let start = || unsafe { launch::Device::start(driver, &gpu, &code, &plan, segment, node) };
     let device =
@@ -385,7 +408,7 @@ pub fn serve(
     let mut alone: Option<Instant> = None;
     loop {
         match device.look() {
-            Ok(Look::Runs(pause)) => std::thread::sleep(pause),
+            Ok(Look::Runs(pause)) => device.wait(own, pause),
             Ok(Look::Ended) => break,
             Err(error) => return Err(explain(error)),
         }
@@ -405,6 +428,17 @@ pub fn serve(
     // SAFETY: the device is not used again, and its kernel has exited.
     unsafe { ManuallyDrop::drop(&mut device) };
     Ok(())
+}
+
+/// Adds the actor type that causes an error, if there is one. All handlers share a thread's stack, so the largest determines its size.
+fn with_actor(error: launch::Error, registry: &Registry) -> Failed {
+    let launch::Error::Stack { needs_bytes, .. } = error else { return error.into() };
+    let largest = registry.types().iter().filter(|actor| actor.stack_bytes > 0).max_by_key(|actor| actor.stack_bytes);
+    let actor = largest.map_or("the actor types".into(), |actor| format!("actor type `{}`", actor.schema.name));
+    let or_memory = if needs_bytes <= launch::STACK_BYTES_MAX { ", or lower the device's `memory_bytes`" } else { "" };
+    let message =
+        format!("cannot run {actor}: {error}; keep large arrays in the state and use references to them{or_memory}");
+    Failed { message, ..error.into() }
 }
 
 fn untrusted(xid: Xid) -> Failed {

@@ -28,6 +28,8 @@ pub enum ExitReason {
     NoKernel,
     /// The compiler rejects the device's program, and a retry would not help.
     NoKernelEver,
+    /// A handler needs more stack than the GPU has room for.
+    StackTooLarge,
     /// The driver has not returned from a call.
     NoAnswer,
     /// The kernel failed with a sticky error, after which no CUDA call works in its process. Contains the driver's code
@@ -51,6 +53,7 @@ const DRIVER_PROGRAMMER: i32 = 75;
 const DRIVER_FATAL: i32 = 76;
 const NO_ANSWER: i32 = 77;
 const NO_KERNEL_EVER: i32 = 78;
+const STACK_TOO_LARGE: i32 = 79;
 const STICKY: i32 = 80;
 const XID: i32 = 110;
 /// Each fatal Xid has a dedicated exit code.
@@ -97,6 +100,7 @@ impl ExitReason {
             ExitReason::OutOfMemory => OUT_OF_MEMORY,
             ExitReason::NoKernel => NO_KERNEL,
             ExitReason::NoKernelEver => NO_KERNEL_EVER,
+            ExitReason::StackTooLarge => STACK_TOO_LARGE,
             ExitReason::NoAnswer => NO_ANSWER,
             ExitReason::Sticky(code) if OF_KERNELS.contains(&code) => code - OF_KERNELS.start + OF_KERNELS_FROM,
             ExitReason::Sticky(code) if OF_HARDWARE.contains(&code) => code,
@@ -121,7 +125,7 @@ impl ExitReason {
                 Some(Class::Resource)
             }
             ExitReason::Sticky(code) => Some(Class::of(code)),
-            ExitReason::NoKernelEver | ExitReason::Xid(_) => Some(Class::Fatal),
+            ExitReason::NoKernelEver | ExitReason::StackTooLarge | ExitReason::Xid(_) => Some(Class::Fatal),
         }
     }
 }
@@ -162,6 +166,7 @@ impl From<i32> for ExitReason {
             OUT_OF_MEMORY => ExitReason::OutOfMemory,
             NO_KERNEL => ExitReason::NoKernel,
             NO_KERNEL_EVER => ExitReason::NoKernelEver,
+            STACK_TOO_LARGE => ExitReason::StackTooLarge,
             NO_ANSWER => ExitReason::NoAnswer,
             STICKY => ExitReason::Sticky(0),
             XID => ExitReason::Xid(0),
@@ -210,6 +215,9 @@ impl fmt::Display for ExitReason {
             ExitReason::NoKernelEver => {
                 write!(f, "the compiler refuses the device's program for the GPU; its log has the compiler's output")
             }
+            ExitReason::StackTooLarge => {
+                write!(f, "a handler needs too much stack for the GPU; its log names the actor")
+            }
             ExitReason::NoAnswer => write!(f, "the GPU does not answer; its log has the unanswered call"),
             ExitReason::Sticky(0) => write!(f, "the kernel ended in {}; its log has the code", meaning(0)),
             ExitReason::Sticky(code) => write!(f, "the kernel ended in {} (CUDA error {code})", meaning(*code)),
@@ -237,6 +245,7 @@ mod tests {
             ExitReason::OutOfMemory,
             ExitReason::NoKernel,
             ExitReason::NoKernelEver,
+            ExitReason::StackTooLarge,
             ExitReason::NoAnswer,
             ExitReason::Sticky(0),
             ExitReason::Xid(0),

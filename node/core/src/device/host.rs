@@ -76,6 +76,9 @@ pub trait DeviceHost: Send {
     fn switches(&self) -> bool {
         true
     }
+
+    /// Lets the hosts make a new memory budget once one has run out of memory. The GPU's free memory may have changed.
+    fn allow_new_budget(&mut self) {}
 }
 
 /// A device's configuration, with every automatic choice resolved.
@@ -219,6 +222,8 @@ impl NodeBell for FdBell {
 struct ProcessHost {
     kind: DeviceKind,
     place: Place,
+    /// See [`DeviceHost::allow_new_budget`].
+    allows_new_budget: bool,
     /// The cores that the host runs on. `None` means all cores that the node may use.
     cores: Option<CpuSet>,
     kernels: PathBuf,
@@ -244,7 +249,17 @@ impl ProcessHost {
     ) -> io::Result<ProcessHost> {
         let own = (0..workers).map(|_| EventBell::new().map(Arc::new)).collect::<io::Result<_>>()?;
         let kernels = std::path::absolute(if kernels.as_os_str().is_empty() { Path::new(".") } else { kernels })?;
-        Ok(ProcessHost { kind, place, cores, kernels, own, node: Arc::new(FdBell::new()?), child: None, pipe: None })
+        Ok(ProcessHost {
+            kind,
+            place,
+            allows_new_budget: false,
+            cores,
+            kernels,
+            own,
+            node: Arc::new(FdBell::new()?),
+            child: None,
+            pipe: None,
+        })
     }
 }
 
@@ -293,7 +308,12 @@ impl DeviceHost for ProcessHost {
         Box::pin(async {
             let Some(child) = &mut self.child else { return std::future::pending().await };
             let over = match child.wait().await {
-                Ok(status) => describe(status),
+                Ok(status) => {
+                    if self.allows_new_budget && status.code().map(ExitReason::from) == Some(ExitReason::OutOfMemory) {
+                        self.place.memory_bytes = None;
+                    }
+                    describe(status)
+                }
                 Err(e) => format!("ended, and its exit status cannot be read: {e}").into(),
             };
             (self.child, self.pipe) = (None, None);
@@ -306,6 +326,10 @@ impl DeviceHost for ProcessHost {
             // This fails only if the process has already exited.
             let _ = child.start_kill();
         }
+    }
+
+    fn allow_new_budget(&mut self) {
+        self.allows_new_budget = true;
     }
 
     fn switches(&self) -> bool {
@@ -374,7 +398,7 @@ pub fn serve(
                 wait_for_end_of_node();
                 told.store(true, Release);
             });
-            return cuda::serve(place, &segment, &registry, kernels, node, &gone);
+            return cuda::serve(place, &segment, &registry, kernels, node, &own[0], &gone);
         }
         DeviceKind::Auto | DeviceKind::Cpu | DeviceKind::Emulated => std::thread::spawn(|| {
             wait_for_end_of_node();
@@ -387,7 +411,8 @@ pub fn serve(
         segment.kernel().table_bytes_max.store(plan.table_bytes(segment.shape().workers), Relaxed);
         let source = ring_kernel::source(&registry, segment.shape(), &plan).map_err(|e| failed(e.to_string()))?;
         let program = Program::compile(&source, &[], kernels).map_err(|e| failed(e.to_string()))?;
-        let host = Arc::new(program).start(&segment, node).map_err(|e| failed(e.to_string()))?;
+        let host =
+            Arc::new(program).start_with_bell(&segment, node, own[0].clone()).map_err(|e| failed(e.to_string()))?;
         return host.join().map_err(|e| match e {
             Failure::OutOfMemory | Failure::RestoreOutOfMemory => Failed::new(ExitReason::OutOfMemory, e.to_string()),
             Failure::Kernel(_) | Failure::Host(_) => failed(e.to_string()),

@@ -2,8 +2,11 @@
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
+use std::sync::{Arc, mpsc};
+use std::time::Duration;
 
 use ringhold_cluster::placement::Place;
+use ringhold_kernels::gpu::budget::FREE_BYTES_MIN;
 use ringhold_kernels::gpu::compile::Compiler;
 use ringhold_kernels::gpu::driver::{Driver, Error, Gpu, Version};
 use ringhold_kernels::gpu::needs::{self, MEMORY_BYTES_MIN, Needs, Toolchain, Unmet};
@@ -11,6 +14,9 @@ use ringhold_kernels::gpu::nvml::{self, Health, Nvml};
 use serde::Serialize;
 
 use super::topology;
+
+/// How long to wait for a GPU's free memory. A GPU that hangs must not hide the others.
+pub(super) const FREE_MEMORY_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// A machine's CPU, GPUs, GPU driver and GPU compiler.
 #[derive(Clone, Debug, Serialize)]
@@ -87,6 +93,11 @@ impl Machine {
     ///
     /// Measuring a GPU's free memory briefly allocates some of it, so that is done only if `free` is set.
     pub fn look(free: bool) -> Machine {
+        Machine::inspect(|_| free)
+    }
+
+    /// Works like [`Machine::look`], and measures the free memory of the GPUs whose numbers satisfy `free`.
+    pub fn inspect(free: impl Fn(usize) -> bool) -> Machine {
         let cores = std::thread::available_parallelism().map_or(1, |n| n.get());
         let (compiler, no_compiler) = match Compiler::find() {
             Ok(compiler) => {
@@ -101,14 +112,14 @@ impl Machine {
         };
         let driver = Driver::open();
         let gpus = driver.as_ref().map_err(Clone::clone).and_then(Driver::gpus);
-        let driver = driver.ok();
+        let driver = driver.ok().map(Arc::new);
         // NVML has nothing to report on a machine without GPUs.
         let nvml = gpus.is_ok().then(Nvml::open);
         let no_nvml = nvml.as_ref().and_then(|nvml| nvml.as_ref().err().map(nvml::Absent::to_string));
         let nvml = nvml.and_then(Result::ok);
         let (gpus, no_gpus) = match (&driver, gpus) {
             (Some(driver), Ok(gpus)) => {
-                let found = |(number, gpu)| found(driver, nvml.as_ref(), number, gpu, &needs, free);
+                let found = |(number, gpu)| found(driver, nvml.as_ref(), number, gpu, &needs, free(number));
                 (gpus.into_iter().enumerate().map(found).collect(), None)
             }
             (_, Err(absent)) => (Vec::new(), Some(absent.to_string())),
@@ -116,7 +127,7 @@ impl Machine {
         };
         Machine {
             cpu: Cpu { name: cpu_name(), cores, numa_node: topology::of_this_process().numa_node },
-            driver: driver.map(|driver| DriverFacts { cuda: driver.version, release: driver.release }),
+            driver: driver.map(|driver| DriverFacts { cuda: driver.version, release: driver.release.clone() }),
             compiler,
             gpus,
             no_gpus,
@@ -127,7 +138,7 @@ impl Machine {
 }
 
 fn found(
-    driver: &Driver,
+    driver: &Arc<Driver>,
     nvml: Option<&Nvml>,
     number: usize,
     gpu: Result<Gpu, Error>,
@@ -136,8 +147,10 @@ fn found(
 ) -> Found {
     match gpu {
         Ok(gpu) => {
-            let unmet = needs::check(&gpu, needs);
-            let memory_free_bytes = free.then(|| driver.memory_free_bytes(&gpu).ok()).flatten();
+            let mut unmet = needs::check(&gpu, needs);
+            let memory_free_bytes = free.then(|| free_bytes(driver, &gpu)).flatten();
+            let too_little = memory_free_bytes.filter(|bytes| *bytes < FREE_BYTES_MIN);
+            unmet.extend(too_little.map(|has_bytes| Unmet::FreeMemory { has_bytes }));
             let (health, no_health) = match nvml.map(|nvml| nvml.health(&gpu.pci_bus_id)) {
                 Some(Ok(health)) => (Some(health), None),
                 Some(Err(e)) => (None, Some(e.to_string())),
@@ -153,6 +166,16 @@ fn found(
             Found::Gpu { usable, gpu, memory_free_bytes, unmet, health, no_health, place, no_nvlinks }
         }
         Err(error) => Found::Broken { number, error: error.to_string() },
+    }
+}
+
+fn free_bytes(driver: &Arc<Driver>, gpu: &Gpu) -> Option<u64> {
+    let (driver, gpu, (sender, answer)) = (driver.clone(), gpu.clone(), mpsc::channel());
+    std::thread::spawn(move || sender.send(driver.memory_free_bytes(&gpu)));
+    match answer.recv_timeout(FREE_MEMORY_TIMEOUT).ok()? {
+        Ok(bytes) => Some(bytes),
+        // A full GPU has no room for the context that the query needs.
+        Err(error) => error.is_out_of_memory().then_some(0),
     }
 }
 

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ringhold_cluster::jobs::Jobs;
+use ringhold_kernels::gpu::budget;
 use ringhold_kernels::id::TypeId;
 use ringhold_kernels::registry::Registry;
 use ringhold_kernels::ring_kernel::{Plan, THREADS_MIN};
@@ -29,6 +30,8 @@ use crate::runtime::critical::CriticalTasks;
 /// The dependencies needed to create a device.
 pub struct DeviceFactory {
     pub config: Config,
+    /// The devices before they were planned. Those in `config` also have their automatic choices.
+    pub configured: Vec<DeviceConfig>,
     pub makers: Arc<dyn Devices>,
     pub registry: Arc<Registry>,
     pub network: Arc<dyn Network>,
@@ -155,7 +158,10 @@ impl DeviceFactory {
         let workers = workers(backend.workers);
         let sharers = sharers(&self.config.devices, backend.gpu).max(1);
         let host = self.makers.host(backend, sharers, workers, &self.registry);
-        let host = host.map_err(|e| device::Error::Bells(name.into(), e))?;
+        let mut host = host.map_err(|e| device::Error::Bells(name.into(), e))?;
+        if self.configured.iter().all(|device| device.memory_bytes != backend.memory_bytes) {
+            host.allow_new_budget();
+        }
         let can_be_killed = host.can_be_killed();
         let leave_timeout = if host.switches() { Duration::ZERO } else { LEAVE_TIMEOUT };
         let supervision = &self.config.supervision;
@@ -213,7 +219,8 @@ pub fn shape(config: &Config, registry: &Registry, kind: DeviceKind, workers: us
     let workers = workers as u32;
     let (ring_pairs, framing) = match kind {
         DeviceKind::Auto | DeviceKind::Cpu => (workers, Framing::Slots),
-        DeviceKind::Cuda | DeviceKind::Emulated => (workers.min(KERNEL_RING_PAIRS_MAX), Framing::Flits),
+        DeviceKind::Cuda => (budget::ring_pairs(workers), Framing::Flits),
+        DeviceKind::Emulated => (workers.min(EMULATED_RING_PAIRS_MAX), Framing::Flits),
     };
     Shape {
         workers,
@@ -244,8 +251,8 @@ pub fn actors_bytes(config: &Config, registry: &Registry, device: &DeviceConfig)
     }
 }
 
-/// The maximum number of ring pairs between a node and a ring kernel, which has many workers.
-const KERNEL_RING_PAIRS_MAX: u32 = 4;
+/// The maximum number of ring pairs of an emulated device.
+const EMULATED_RING_PAIRS_MAX: u32 = 4;
 
 /// The size of each staging ring of a ring pair.
 const STAGING_BYTES: u32 = 1 << 20;

@@ -66,6 +66,7 @@ impl Node {
         Box::pin(async move {
             check_actor_types(config, &registry)?;
             let Environment { network, devices: makers, storage } = environment;
+            let configured = config.devices.0.clone();
             let (config, planned) = plan_devices(config, &*makers, &storage)?;
             let config = &config;
             let by_type = by_type(config, &registry)?;
@@ -88,6 +89,7 @@ impl Node {
             let shards = Arc::new(Shards::new(&cluster.state().shards, numbers.clone()));
             let maker = Arc::new(DeviceFactory {
                 config: config.clone(),
+                configured,
                 makers,
                 registry,
                 network: network.clone(),

@@ -158,12 +158,58 @@ fn every_gpu_is_listed_with_what_keeps_it_from_running_a_device() {
 
 #[test]
 fn a_compiler_that_is_too_old_for_the_ring_kernel_is_named() {
-    let machine = Machine::new().driver(&[]).compiler(&["MINOR=2"]);
+    let machine = Machine::new().driver(&[]).compiler(&["MINOR=3"]);
     let first = machine.json()["gpus"][0].clone();
     assert_eq!((&first["usable"], &first["unmet"][0]["kind"]), (&json!(false), &json!("old_compiler")));
-    let said = "cuda:0: the compiler (NVRTC) on this machine is from CUDA 12.2, but at least 12.3 is required: install";
+    let said = "cuda:0: the compiler (NVRTC) on this machine is from CUDA 12.3, but at least 12.4 is required: install";
     let text = machine.run(&[]);
     assert!(text.contains(said), "{text}");
+}
+
+#[test]
+fn a_gpu_that_other_programs_have_filled_is_not_usable() {
+    for free in [0, 300] {
+        let machine = Machine::new().driver(&[&format!("FREE_MIB={free}")]).compiler(&[]);
+        assert_eq!(machine.json()["gpus"][0]["usable"], false);
+        let text = machine.run(&[]);
+        assert!(
+            text.contains(&format!("cuda:0: it has {free} MiB of free memory and a device needs 512 MiB")),
+            "{text}"
+        );
+    }
+}
+
+#[test]
+fn an_integrated_gpu_counts_the_machines_available_memory_as_free() {
+    let gpu = Machine::new().driver(&["INTEGRATED=1", "FREE_MIB=1"]).json()["gpus"][0].clone();
+    assert!(gpu["integrated"] == true && gpu["memory_free_bytes"].as_u64() > Some(1 << 20), "{gpu}");
+}
+
+#[test]
+fn a_compiler_that_pip_installed_is_found() {
+    if Path::new("/usr/local/cuda").exists() {
+        return skipped("this machine has a driver or a CUDA toolkit");
+    }
+    let places = [
+        ("PATH", "venv/bin", "venv/lib/python3.12/site-packages/nvidia/cuda_nvrtc/lib/libnvrtc.so.12"),
+        ("PATH", "usr/local/bin", "usr/local/lib/python3.11/dist-packages/nvidia/cu13/lib/libnvrtc.so.13"),
+        ("HOME", "home", "home/.local/lib/python3.13/site-packages/nvidia/cuda_nvrtc/lib/libnvrtc.so.12"),
+        ("PYTHONPATH", "target", "target/nvidia/cuda_nvrtc/lib/libnvrtc.so.12"),
+    ];
+    for (variable, directory, library) in places {
+        // The system's own compiler is too old.
+        let machine = Machine::new().compiler(&["MINOR=3"]);
+        let (root, library) = (machine.0.path(), machine.0.path().join(library));
+        fs::create_dir_all(library.parent().unwrap()).unwrap();
+        compile_library(&fake("nvrtc.c"), &library, &[]);
+        let found = |value: &Path| {
+            let mut command = Command::new(env!("CARGO_BIN_EXE_ringhold"));
+            command.arg("gpu-probe").current_dir(root).env_clear().env("LD_LIBRARY_PATH", root).env(variable, value);
+            serde_json::from_slice::<Value>(&command.output().unwrap().stdout).unwrap()["compiler"]["file"].take()
+        };
+        assert_eq!(found(&root.join(directory)), json!(library));
+        assert_eq!(found(Path::new(directory)), "libnvrtc.so.12", "a relative directory is ignored");
+    }
 }
 
 #[test]

@@ -9,6 +9,7 @@ use std::time::{Duration, Instant};
 use ringhold::rt::{Actor, MessageOf};
 use ringhold_kernels::bell::Bell;
 use ringhold_kernels::emulated;
+use ringhold_kernels::gpu::budget;
 use ringhold_kernels::gpu::compile::{Compiler, options};
 use ringhold_kernels::gpu::driver::{Driver, Gpu};
 use ringhold_kernels::gpu::launch::{self, Look};
@@ -111,10 +112,9 @@ impl Sizes {
         let (slots, slot_bytes) = (16_384, 128);
         match machine {
             Machine::Emulated => Sizes { workers: 2, ring_pairs: 1, threads: 32, slots, slot_bytes, memory: 1 << 30 },
-            // One of a GPU's blocks is for control, and each ring pair takes two.
             Machine::Cuda { gpu, .. } => {
-                let ring_pairs = 4.min(gpu.multiprocessors / 4).max(1);
-                let workers = gpu.multiprocessors.saturating_sub(1 + 2 * ring_pairs).max(ring_pairs);
+                let workers = budget::workers(gpu.multiprocessors);
+                let ring_pairs = budget::ring_pairs(workers);
                 let threads = ring_kernel::threads(&actors::for_kernels(), THREADS_MIN);
                 Sizes { workers, ring_pairs, threads, slots, slot_bytes, memory: gpu.memory_bytes / 2 }
             }

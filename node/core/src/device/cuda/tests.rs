@@ -35,7 +35,7 @@ fn auto_is_every_usable_gpu_and_otherwise_the_cpu() {
     assert_eq!(planned(auto(), vec![]), [("cpu0".into(), 0, None)]);
     assert_eq!(planned(auto(), vec![old()]), [("cpu0".into(), 0, None)]);
     let two = vec![usable(132), old(), usable(16)];
-    assert_eq!(planned(auto(), two), [("cuda0".into(), 0, Some(123)), ("cuda1".into(), 2, Some(7))]);
+    assert_eq!(planned(auto(), two), [("cuda0".into(), 0, Some(123)), ("cuda1".into(), 2, Some(13))]);
     let inside = config::Device { host: Host::InProcess, ..config::Device::default() };
     assert_eq!(planned(vec![inside], vec![usable(132)]), [("cpu0".into(), 0, None)]);
 }
@@ -43,7 +43,7 @@ fn auto_is_every_usable_gpu_and_otherwise_the_cpu() {
 #[test]
 fn devices_on_one_gpu_divide_its_multiprocessors() {
     let two = vec![device(DeviceKind::Cuda), device(DeviceKind::Cuda), device(DeviceKind::Cpu)];
-    let expected = [("cuda0".into(), 0, Some(57)), ("cuda1".into(), 0, Some(57)), ("cpu0".into(), 0, None)];
+    let expected = [("cuda0".into(), 0, Some(61)), ("cuda1".into(), 0, Some(61)), ("cpu0".into(), 0, None)];
     assert_eq!(planned(two, vec![usable(132)]), expected);
     let few = config::Device { workers: Some(3), ..device(DeviceKind::Cuda) };
     assert_eq!(planned(vec![few], vec![usable(132)]), [("cuda0".into(), 0, Some(3))]);
@@ -57,6 +57,9 @@ fn a_device_takes_three_quarters_of_its_gpus_memory_with_the_others_on_it_unless
     let takes = |gpus| decided(devices.clone(), gpus).iter().map(|p| p.device.memory_bytes).collect::<Vec<_>>();
     assert_eq!(takes(vec![of(80), of(16)]), [Some(30 << 30), Some(30 << 30), Some(5 << 30), None]);
     assert_eq!(takes(vec![]), [None, None, Some(5 << 30), None], "not known");
+    let busy = ProbedGpu { memory_free_bytes: Some(20 << 30), ..of(80) };
+    assert_eq!(takes(vec![busy])[..2], [Some(6 << 30); 2]);
+    assert_eq!(takes(vec![ProbedGpu { integrated: true, ..of(128) }])[..2], [Some(16 << 30); 2]);
 }
 
 #[test]
@@ -134,7 +137,7 @@ fn a_gpu_that_fails_is_followed_by_one_that_no_device_is_on_and_then_by_the_cpu(
     };
     let gpus = || vec![usable(132), usable(132), old(), usable(16)];
     let cpu = (DeviceKind::Cpu, 0, None);
-    let others = [(DeviceKind::Cuda, 0, Some(123)), (DeviceKind::Cuda, 3, Some(7)), cpu];
+    let others = [(DeviceKind::Cuda, 0, Some(123)), (DeviceKind::Cuda, 3, Some(13)), cpu];
     assert_eq!(fallbacks(Fallback::Auto, DeviceKind::Cuda, gpus()), others);
     assert_eq!(fallbacks(Fallback::Cpu, DeviceKind::Cuda, gpus()), [cpu]);
     assert_eq!(fallbacks(Fallback::None, DeviceKind::Cuda, gpus()), []);
@@ -165,4 +168,39 @@ fn devices_get_the_cores_that_they_are_near_to_or_that_were_asked_for() {
     assert_eq!(places, [Some(1), Some(0), Some(3), Some(0)], "one without cores of its own is where its node is");
     assert_eq!(planned[1].device.workers, Some(2));
     assert!(planned[3].fallbacks.iter().all(|fallback| fallback.cores == listed("0-7")));
+}
+
+#[ringhold::actor]
+pub mod copier {
+    pub struct State {
+        pub cells: [u64; 8192],
+    }
+
+    pub enum Message {
+        Reverse,
+    }
+
+    pub fn handle(state: &mut State, _message: Message, _ctx: &mut Context) {
+        let copy = state.cells;
+        for i in 0..8192u32 {
+            state.cells[i] = copy[8191 - i];
+        }
+    }
+}
+
+#[test]
+fn an_oversized_stack_names_its_actor() {
+    let mut registry = Registry::new();
+    registry.register::<copier::Actor>().unwrap();
+    crate::shipped::register(&mut registry).unwrap();
+    let error = launch::Error::Stack {
+        gpu: "cuda:0".into(),
+        needs_bytes: 65_800,
+        limit_bytes: 9_000,
+        threads: 2_048,
+        fits_unused_gpu: false,
+    };
+    let Failed { ending, message } = with_actor(error, &registry);
+    assert_eq!(ending, ExitReason::StackTooLarge);
+    assert!(message.starts_with("cannot run actor type `copier`: the ring kernel needs 65 KiB"), "{message}");
 }
