@@ -2,3 +2,4 @@
 
 pub mod differential;
 pub mod interpreted;
+pub mod machine_code;

@@ -1,8 +1,12 @@
 //! The cost of each instruction on an H200, which is used to predict how long a kernel takes.
 //!
-//! A warp issues its instructions in order, at most one per cycle. An instruction that accesses memory, branches or
-//! synchronizes waits for the results that it needs. Arithmetic is assumed to be scheduled so well that it never delays
-//! another instruction. Each block has a dedicated multiprocessor.
+//! A warp issues its instructions in order. After each, it waits for the *stall counts* of the machine instructions that
+//! the assembler has made of it (`Module::calibrate`). An instruction that accesses memory, branches or synchronizes also
+//! waits for the results that it needs. Each block has a dedicated multiprocessor. Without stall counts, a warp issues an
+//! instruction in every cycle, which is 20 to 30 % too fast for a single thread.
+//!
+//! Stall counts are charged by PTX line, so code that the assembler duplicates counts more than once, and skipped code
+//! that it guards counts too little.
 //!
 //! Each constant names its source, or is marked as assumed. The sources measured GPUs of the same architecture at lower
 //! clock rates. Their cycle counts are assumed to hold at the H200's clock rate.
@@ -36,6 +40,8 @@ pub const ARITHMETIC: u64 = 4;
 /// Cycles from a taken branch to the instruction at its target: a loop of 16 dependent operations takes 71 (H100, 1).
 /// Calls and returns are assumed to take the same.
 pub const TAKEN: u64 = 10;
+/// Cycles of a taken branch beyond its stall count: the shortest loop takes 29, and its stall counts add up to 23 (H100, 1).
+pub const TAKEN_BEYOND_STALL: u64 = 6;
 /// Additional cycles until the result of a comparison can guard an instruction. The value is fitted so that the
 /// shortest loop takes 29 cycles (H100, 1).
 pub const GUARD: u64 = 10;

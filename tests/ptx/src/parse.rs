@@ -139,6 +139,19 @@ impl Module {
         Ok(parser.module)
     }
 
+    /// Gives the time model the stall counts of the program's machine code, added up by PTX line.
+    pub fn calibrate(&mut self, mut stall_counts: HashMap<u32, u32>) {
+        let mut code: Vec<_> = self.functions.iter_mut().flat_map(|function| &mut function.code).collect();
+        code.sort_by_key(|instruction| instruction.line);
+        // The code of a declaration or a label belongs to the next instruction.
+        let mut from = 0;
+        for instruction in code {
+            instruction.stall_count =
+                Some((from..=instruction.line).filter_map(|line| stall_counts.remove(&line)).sum());
+            from = instruction.line;
+        }
+    }
+
     /// Numbers the instructions, and finds out which results are used.
     fn lay_out(&mut self) {
         let mut position = 0;
@@ -396,8 +409,19 @@ impl Parser {
     fn push(&mut self, scope: &mut Names, line: u32, guard: Option<(u32, bool)>, op: Op) {
         let (reads, writes) = (std::mem::take(&mut self.reads).into(), std::mem::take(&mut self.writes).into());
         let (source, issues) = (self.source, model::issues(&op) as u32);
-        let instruction =
-            Instruction { guard, op, line, source, reads, writes, is_used: false, number: 0, issues, position: 0 };
+        let instruction = Instruction {
+            guard,
+            op,
+            line,
+            source,
+            reads,
+            writes,
+            is_used: false,
+            number: 0,
+            issues,
+            position: 0,
+            stall_count: None,
+        };
         scope.function.code.push(instruction);
     }
 

@@ -38,6 +38,8 @@ pub struct Instruction {
     /// instructions before it in the program.
     pub issues: u32,
     pub position: u32,
+    /// The sum of the stall counts of those machine instructions, if the module has been calibrated.
+    pub stall_count: Option<u32>,
 }
 
 /// The threads for which a memory access is ordered.

@@ -3,6 +3,7 @@
 pub mod driver;
 pub mod engine;
 pub mod paths;
+pub mod players;
 pub mod seeds;
 
 // The device scenarios of the checkpoint tests of `ringhold-kernels`.

@@ -5,76 +5,26 @@
 
 use std::fmt::Write;
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 
-use ringhold::rt::MessageOf;
+use ringhold::rt::{Actor, MessageOf};
 use ringhold_kernels::bell::Bell;
 use ringhold_kernels::checkpoint;
+use ringhold_kernels::gpu::budget::ring_pairs;
 use ringhold_kernels::hlc::Hlc;
 use ringhold_kernels::id::{ActorId, Key};
 use ringhold_kernels::link::Link;
 use ringhold_kernels::message::{Header, Kind};
 use ringhold_kernels::outbox::{AWAY, Owners, shard_of};
-use ringhold_kernels::registry::Registry;
 use ringhold_kernels::ring_kernel::{self, Plan, THREADS_MIN};
 use ringhold_kernels::segment::{Framing, Segment, Shape};
-use ringhold_ptx::{Counts, Options, Pace, Spent};
+use ringhold_ptx::{Counts, Module, Options, Pace, Spent};
 use serde::Serialize;
 
-use super::Launched;
-use super::engine::compile;
-
-/// Passes a ball between two actors, or among many, and tells the host when that is over.
-#[ringhold::actor]
-pub mod player {
-    /// An actor whose shard belongs to the host.
-    pub const HOST: u64 = 1025;
-
-    pub struct State {
-        pub caught: u64,
-        pub rest: [u64; 31],
-    }
-
-    pub enum Message {
-        /// Passes the ball back and forth between `one` and `other`.
-        Pass {
-            left: u32,
-            one: u64,
-            other: u64,
-        },
-        /// Passes the ball to a different one of `of` actors each time.
-        Roam {
-            left: u32,
-            of: u64,
-        },
-        Catch {
-            last: bool,
-        },
-        Count,
-        Over,
-    }
-
-    pub enum Reply {
-        Caught { balls: u64 },
-    }
-
-    pub fn handle(state: &mut State, message: Message, ctx: &mut Context) {
-        state.caught += 1;
-        match message {
-            Message::Pass { left: 0, .. } | Message::Roam { left: 0, .. } | Message::Catch { last: true } => {
-                ctx.send(id(HOST), Message::Over);
-            }
-            Message::Pass { left, one, other } => {
-                ctx.send(id(one), Message::Pass { left: left - 1, one: other, other: one });
-            }
-            Message::Roam { left, of } => {
-                let next = 1 + (ctx.id().key() * 7 + left as u64) % of;
-                ctx.send(id(next), Message::Roam { left: left - 1, of });
-            }
-            Message::Count => ctx.reply(Reply::Caught { balls: state.caught }),
-            Message::Catch { .. } | Message::Over => {}
-        }
-    }
-}
+use super::players::{self, ping, player};
+use super::{ARCHITECTURE, Launched};
+use crate::differential::nvrtc::Nvrtc;
+use crate::machine_code::{Assembled, stall_counts};
 
 /// The cost of one message on a path, or of one actor in a checkpoint.
 #[derive(Clone, Debug, Default, Serialize)]
@@ -214,6 +164,7 @@ impl Bell for NoBell {
 /// How often the host polls.
 const LOOK_NS: u64 = 20;
 const MEMORY_BYTES_A_WORKER: u64 = 32 << 20;
+const IDLE_PASSES: u64 = 20;
 const ASKS: u64 = 200;
 /// For each worker, the number of actors that talk to each other, and of messages that are always in flight among them.
 const CROWD: u32 = 512;
@@ -222,7 +173,6 @@ const TOKENS: u32 = 256;
 /// A kernel as a node configures it, and the host's side of its segment.
 struct Bench {
     launched: Launched,
-    source: String,
     link: Link,
     workers: u32,
 }
@@ -240,21 +190,40 @@ fn keys(workers: u32, holds: impl Fn(u32) -> bool) -> impl Iterator<Item = u64> 
     })
 }
 
-/// Returns how many ring pairs a device has: four as on a GPU, unless it is small.
-fn ring_pairs(workers: u32) -> u32 {
-    (workers / 2).clamp(1, 4)
+/// A compiled kernel, with the stall counts of its machine code.
+struct Kernel {
+    shape: Shape,
+    layout_hash: u64,
+    source: String,
+    module: Arc<Module>,
+}
+
+impl Kernel {
+    fn new(workers: u32) -> Result<Kernel, String> {
+        let registry = players::registry().map_err(|e| e.to_string())?;
+        let types = registry.types().len() as u32;
+        let shape = Shape {
+            workers,
+            types,
+            ring_pairs: ring_pairs(workers),
+            framing: Framing::Flits as u32,
+            ..Shape::default()
+        };
+        let plan = Plan::divide(MEMORY_BYTES_A_WORKER * u64::from(workers), THREADS_MIN, &registry, &shape);
+        let source = ring_kernel::source(&registry, &shape, &plan).map_err(|e| e.to_string())?;
+        let ptx = Nvrtc::find().ok_or("there is no NVRTC")?.ptx(&source, ARCHITECTURE)?;
+        let mut module = Module::read(&String::from_utf8_lossy(&ptx))?;
+        module.calibrate(stall_counts(&Assembled::new(&ptx, ARCHITECTURE)?.instructions()?));
+        Ok(Kernel { shape, layout_hash: registry.layout_hash(), source, module: Arc::new(module) })
+    }
 }
 
 impl Bench {
-    fn new(workers: u32, keeps: bool) -> Result<Bench, String> {
-        let mut registry = Registry::new();
-        registry.register::<player::Actor>().map_err(|e| e.to_string())?;
-        let shape =
-            Shape { workers, ring_pairs: ring_pairs(workers), framing: Framing::Flits as u32, ..Shape::default() };
-        let plan = Plan::divide(MEMORY_BYTES_A_WORKER * u64::from(workers), THREADS_MIN, &registry, &shape);
-        let source = ring_kernel::source(&registry, &shape, &plan).map_err(|e| e.to_string())?;
-        let segment = Segment::create(shape, registry.layout_hash(), &Owners::from_fn(|shard| owner(shard, workers)))
-            .map_err(|e| e.to_string())?;
+    fn new(kernel: &Kernel, keeps: bool) -> Result<Bench, String> {
+        let workers = kernel.shape.workers;
+        let segment =
+            Segment::create(kernel.shape, kernel.layout_hash, &Owners::from_fn(|shard| owner(shard, workers)))
+                .map_err(|e| e.to_string())?;
         let bell: Arc<dyn Bell> = Arc::new(NoBell);
         let mut link = Link::new(segment.clone(), Arc::new(vec![bell; workers as usize]));
         if keeps {
@@ -266,8 +235,8 @@ impl Bench {
             link.begin_term();
         }
         let options = Options { pace: Pace::Model, seed: 1, late_stores: false, start_ns: 2_000_000_000_000_000_000 };
-        let launched = Launched::new(compile(&source)?, THREADS_MIN, &segment, options);
-        let mut bench = Bench { launched, source, link, workers };
+        let launched = Launched::new(kernel.module.clone(), THREADS_MIN, &segment, options);
+        let mut bench = Bench { launched, link, workers };
         bench.run_until(|bench| bench.link.is_running())?;
         Ok(bench)
     }
@@ -319,7 +288,7 @@ impl Bench {
 
     fn push<M: MessageOf>(&mut self, kind: Kind, to: u64, message: M) -> Result<(), String> {
         let from = ActorId::new(Default::default(), Key(1));
-        let header = Header::new(kind, player::id(to), from, M::SIZE, Hlc(0));
+        let header = Header::new(kind, ActorId::new(<M::Actor as Actor>::TYPE, Key(to)), from, M::SIZE, Hlc(0));
         self.link.push(&header, &message.to_bytes()).map_err(|refused| format!("{refused:?}"))
     }
 
@@ -353,11 +322,11 @@ impl Bench {
         Ok(more.more_than(&less, u64::from(many - few)))
     }
 
-    /// Passes a ball between two actors.
-    fn hop(&mut self, blocks: &[u32], one: u64, other: u64) -> Result<Cost, String> {
+    /// Passes a ball between two actors. `ball` makes the first message from the number of passes.
+    fn hop<M: MessageOf>(&mut self, blocks: &[u32], one: u64, ball: impl Fn(u32) -> M) -> Result<Cost, String> {
         let pass = |bench: &mut Bench, left| {
             bench.launched.machine.record_calls(HANDLER);
-            bench.push(Kind::Tell, one, player::Message::Pass { left, one: other, other: one })
+            bench.push(Kind::Tell, one, ball(left))
         };
         // The first messages create the actors.
         self.time(&[], 1, |bench| pass(bench, 20))?;
@@ -396,6 +365,15 @@ impl Bench {
         Ok((span, finished(self)? - before))
     }
 
+    /// Returns the cost of one pass of the control block while no messages come.
+    fn idle_pass(&mut self) -> Result<Cost, String> {
+        let passes = |bench: &Bench| bench.link.segment().kernel().passes.load(Relaxed);
+        self.run_until(|bench| bench.link.is_quiet())?;
+        let (before, first) = (self.now(&[self.workers]), passes(self));
+        self.run_until(|bench| passes(bench) == first + IDLE_PASSES)?;
+        Ok(self.since(&[self.workers], &before).more_than(&Span::default(), IDLE_PASSES))
+    }
+
     /// Cuts the device and returns how long it paused.
     fn cut(&mut self, epoch: u64) -> Result<Span, String> {
         let before = self.now(&[FIRST]);
@@ -422,16 +400,21 @@ const HANDLER: &str = "6handleI";
 /// # Errors
 /// If there is no NVRTC, or the kernel misbehaves.
 pub fn all(workers: u32) -> Result<Paths, String> {
-    let mut bench = Bench::new(workers, false)?;
+    let kernel = Kernel::new(workers)?;
+    let mut bench = Bench::new(&kernel, false)?;
     let keys_of = |worker: u32| keys(workers, move |owner| owner == worker);
     let [one, other, there] = [(FIRST, 0), (FIRST, 1), (SECOND, 0)]
         .map(|(worker, number)| keys_of(worker).nth(number).expect("there are many"));
     let (ingress, egress) = (workers + 1, workers + 1 + ring_pairs(workers));
+    let pass_to = |other| move |left| player::Message::Pass { left, one: other, other: one };
     let mut costs = vec![
-        ("hop in a block", bench.hop(&[FIRST], one, other)?),
-        ("hop to another block", bench.hop(&[FIRST, SECOND], one, there)?),
+        ("hop in a block", bench.hop(&[FIRST], one, pass_to(other))?),
+        ("hop to another type", bench.hop(&[FIRST], one, |left| ping::Message::Pass { left, host: player::HOST })?),
+        ("hop to another block", bench.hop(&[FIRST, SECOND], one, pass_to(there))?),
         ("ask from the host", bench.ask(&[FIRST, ingress, egress], one)?),
     ];
+
+    costs.push(("pass of the control block, when idle", bench.idle_pass()?));
 
     let hot = |bench: &mut Bench, balls| {
         (1..=balls).try_for_each(|ball| bench.push(Kind::Tell, one, player::Message::Catch { last: ball == balls }))
@@ -455,17 +438,16 @@ pub fn all(workers: u32) -> Result<Paths, String> {
     busy.predicted_ns *= f64::from(workers);
     costs.push(("message among many, in a worker", busy));
 
-    let mut bench = Bench::new(workers, true)?;
-    let make = |bench: &mut Bench, from: u32, to: u32| {
-        bench.time(&[], (to - from) as usize, |bench| {
-            let mut keys = keys_of(FIRST).skip(from as usize).take((to - from) as usize);
-            keys.try_for_each(|key| bench.push(Kind::Ask, key, player::Message::Count))
-        })
+    let mut bench = Bench::new(&kernel, true)?;
+    let mut cut_after_changing = |epoch: u64, actors: usize| {
+        bench.time(&[], actors, |bench| {
+            keys_of(FIRST).take(actors).try_for_each(|key| bench.push(Kind::Ask, key, player::Message::Count))
+        })?;
+        bench.cut(epoch)
     };
-    make(&mut bench, 0, 1_000)?;
-    let few = bench.cut(1)?;
-    make(&mut bench, 1_000, 4_000)?;
-    let many = bench.cut(2)?;
+    // Only the first cut is a full one.
+    cut_after_changing(1, 1)?;
+    let (few, many) = (cut_after_changing(2, 1_000)?, cut_after_changing(3, 4_000)?);
     costs.push(("actor of 256 bytes in a checkpoint, in a worker", many.more_than(&few, 3_000)));
-    Ok(Paths { costs, source: bench.source })
+    Ok(Paths { costs, source: kernel.source })
 }

@@ -53,13 +53,17 @@ impl Warp {
         let (issued, op) = (self.clock, &instruction.op);
         let mut issues = u64::from(instruction.issues);
         let mut ready = self.needed(frame, instruction);
+        let stall_count = instruction.stall_count.map(u64::from);
         if issues > 0 {
             let mut busy = 0;
             ready = match (level, op) {
                 (Some(level), _) => self.access(level, instruction, &mut issues, &mut busy, core),
                 (None, Op::Shuffle { .. } | Op::Match { .. }) => issued + model::SHARED,
+                // Stall counts include the latency of arithmetic, unless it has to wait for memory first.
+                (None, _) if stall_count.is_some() && ready <= issued => 0,
                 (None, _) => ready.max(issued) + issues - 1 + model::ARITHMETIC,
             };
+            issues = issues.min(stall_count.unwrap_or(issues));
             core.multiprocessor.issued[self.scheduler()] = issued + issues;
             if mask != 0 {
                 busy = busy.max(jump(instruction, frame, core));
@@ -75,6 +79,7 @@ impl Warp {
             }
             self.clock = issued + issues.max(busy);
         }
+        self.clock = self.clock.max(issued + stall_count.unwrap_or(0));
         for register in &instruction.writes {
             // An instruction that no thread ran does not end the wait for an earlier result.
             let own = &mut self.ready[frame.registers + *register as usize];
@@ -181,13 +186,20 @@ impl Warp {
 
 /// Returns the cycles from an instruction that some threads have run to the next one, if it jumps.
 fn jump(instruction: &Instruction, frame: &Frame, core: &Core<'_>) -> u64 {
+    let taken = instruction.stall_count.map_or(model::TAKEN, |count| u64::from(count) + model::TAKEN_BEYOND_STALL);
     match instruction.op {
         Op::Branch(to) => {
             let target = core.module.functions[frame.function].code[to].position;
             let ahead = target.checked_sub(instruction.position).map(u64::from);
-            ahead.filter(|ahead| *ahead <= 1 + model::GUARDED_MAX).unwrap_or(model::TAKEN)
+            let guarded = ahead.filter(|ahead| *ahead <= 1 + model::GUARDED_MAX);
+            match instruction.stall_count {
+                None => guarded.unwrap_or(taken),
+                // The assembler has removed the branch.
+                Some(0) => guarded.unwrap_or(0),
+                Some(_) => taken,
+            }
         }
-        Op::Call { .. } | Op::Return => model::TAKEN,
+        Op::Call { .. } | Op::Return => taken,
         _ => 0,
     }
 }

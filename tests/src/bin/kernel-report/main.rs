@@ -3,17 +3,19 @@
 //!
 //! `cargo run -p ringhold-tests --bin kernel-report -- [--source] [ARCHITECTURE]...`, as in `70 90`. The default is all.
 //!
-//! NVRTC compiles the kernel (`RINGHOLD_NVRTC` names its directory) and `ptxas` assembles it (`RINGHOLD_PTXAS` is its path). Without
-//! them the program reports that it skips, and exits with 0. It exits with 1 if a kernel is refused, if a block does not fit a
-//! multiprocessor, or if a register spills in the kernel of the shipped actors that are not wide.
+//! It needs NVRTC (`RINGHOLD_NVRTC` names its directory), `ptxas` and `nvdisasm` (`RINGHOLD_PTXAS` and `RINGHOLD_NVDISASM` are their
+//! paths). Without them the program reports that it skips, and exits with 0. It exits with 1 if a kernel is refused, or if a block does
+//! not fit a multiprocessor. In the kernel without wide actors, it also refuses spilled registers, large sends and needless atomics.
 
-use std::path::{Path, PathBuf};
-use std::process::{Command, ExitCode};
+mod sends;
+
+use std::process::ExitCode;
 
 use ringhold_kernels::registry::Registry;
 use ringhold_kernels::ring_kernel::{self, Plan, THREADS_MIN};
 use ringhold_kernels::segment::{Framing, Shape};
 use ringhold_tests::differential::nvrtc::{HOW_TO_GET_IT, Nvrtc};
+use ringhold_tests::machine_code::{self, Assembled, HOW_TO_GET_THEM, INSTRUCTION_BYTES};
 
 /// The architectures that Ringhold supports. The report covers those that the compiler knows.
 const ARCHITECTURES: [u32; 8] = [70, 75, 80, 86, 89, 90, 100, 120];
@@ -72,7 +74,7 @@ pub mod widest {
     }
 }
 
-/// Registers the shipped actors that have one thread each.
+/// Registers the shipped actors that have one thread each, and those that measure a send.
 fn register_narrow(registry: &mut Registry) -> Result<(), ringhold_kernels::registry::Error> {
     use ringhold::shipped::flights::{aircraft, airport, carrier};
     use ringhold::shipped::{account, counter};
@@ -81,6 +83,8 @@ fn register_narrow(registry: &mut Registry) -> Result<(), ringhold_kernels::regi
     registry.register::<aircraft::Actor>()?;
     registry.register::<airport::Actor>()?;
     registry.register::<carrier::Actor>()?;
+    registry.register::<sends::sends_once::Actor>()?;
+    registry.register::<sends::sends_thrice::Actor>()?;
     Ok(())
 }
 
@@ -132,17 +136,15 @@ fn main() -> ExitCode {
         println!("skipped: no NVRTC ({HOW_TO_GET_IT})");
         return ExitCode::SUCCESS;
     };
-    let Some(ptxas) = std::env::var_os("RINGHOLD_PTXAS").map(PathBuf::from) else {
-        println!(
-            "skipped: no ptxas (pip install --target DIR 'nvidia-cuda-nvcc-cu12==12.9.*', then set RINGHOLD_PTXAS)"
-        );
+    if !machine_code::has_tools() {
+        println!("skipped: no ptxas or nvdisasm ({HOW_TO_GET_THEM})");
         return ExitCode::SUCCESS;
-    };
+    }
     let known = nvrtc.architectures();
     wanted.retain(|architecture| known.contains(architecture));
     println!("actors      arch    threads  registers  stack  spilled  shared");
     let all_fit = std::thread::scope(|scope| {
-        let compiling = kernels.each_ref().map(|kernel| scope.spawn(|| rows(&nvrtc, &ptxas, &wanted, kernel)));
+        let compiling = kernels.each_ref().map(|kernel| scope.spawn(|| rows(&nvrtc, &wanted, kernel)));
         compiling.map(|rows| {
             let (rows, fit) = rows.join().expect("it says what is wrong");
             print!("{rows}");
@@ -153,20 +155,22 @@ fn main() -> ExitCode {
 }
 
 /// Returns a row for each architecture with one kernel's resource use, and whether all are within the limits.
-fn rows(
-    nvrtc: &Nvrtc,
-    ptxas: &Path,
-    architectures: &[u32],
-    (actors, may_spill, (threads, source)): &Kernel,
-) -> (String, bool) {
+fn rows(nvrtc: &Nvrtc, architectures: &[u32], (actors, may_spill, (threads, source)): &Kernel) -> (String, bool) {
     let (mut rows, mut all_fit) = (String::new(), true);
     for architecture in architectures {
-        let row = match report(nvrtc, ptxas, source, *architecture) {
-            Ok(Used { registers, stack, spilled, shared }) => {
+        let assembled = nvrtc.ptx(source, *architecture).and_then(|ptx| Assembled::new(&ptx, *architecture));
+        let checked = assembled.and_then(|assembled| {
+            let code = if *may_spill || *architecture < 75 { String::new() } else { check_code(&assembled)? };
+            Ok((resources(&assembled.report), code))
+        });
+        let row = match checked {
+            Ok((Used { registers, stack, spilled, shared }, code)) => {
                 let fits = registers * u64::from(*threads) <= REGISTERS && shared <= SHARED;
                 all_fit &= fits && (spilled == 0 || *may_spill);
                 let says = if fits { "" } else { "  a block does not fit" };
-                format!("{architecture:<5} {threads:>6} {registers:>10} {stack:>6} {spilled:>8} {shared:>7}{says}")
+                format!(
+                    "{architecture:<5} {threads:>6} {registers:>10} {stack:>6} {spilled:>8} {shared:>7}{code}{says}"
+                )
             }
             Err(said) => {
                 all_fit = false;
@@ -186,20 +190,20 @@ struct Used {
     shared: u64,
 }
 
-fn report(nvrtc: &Nvrtc, ptxas: &Path, source: &str, architecture: u32) -> Result<Used, String> {
-    let ptx = nvrtc.ptx(source, architecture)?;
-    let folder = tempfile::tempdir().map_err(|e| format!("no temporary folder: {e}"))?;
-    let (input, output) = (folder.path().join("kernel.ptx"), folder.path().join("kernel.cubin"));
-    std::fs::write(&input, ptx).map_err(|e| format!("{}: {e}", input.display()))?;
-    let done = Command::new(ptxas)
-        .args(["-v", &format!("-arch=sm_{architecture}"), "-o"])
-        .args([&output, &input])
-        .output()
-        .map_err(|e| format!("{}: {e}", ptxas.display()))?;
-    let said = String::from_utf8_lossy(&done.stderr).into_owned();
-    if !done.status.success() {
-        return Err(said);
+/// Checks the machine code, and describes its size.
+fn check_code(assembled: &Assembled) -> Result<String, String> {
+    let instructions = assembled.instructions()?;
+    // The next call waits for an atomic's trip to the L2 cache, even if the result goes to the zero register.
+    if let Some(atomic) = instructions.iter().find(|of| of.text.contains("ATOMG.E.ADD") && of.text.contains(" PT, RZ,"))
+    {
+        return Err(format!("{} ignores the result of `{}`: use a reduction", atomic.function, atomic.text));
     }
+    let kib = (instructions.len() * INSTRUCTION_BYTES) >> 10;
+    Ok(format!("  {kib} KiB of code, {} bytes for each send", sends::bytes(&instructions)?))
+}
+
+/// Parses the assembler's report.
+fn resources(said: &str) -> Used {
     // A function that is called through a pointer saves its caller's registers, which ptxas counts as spills. The only such
     // functions are the iterations of a wide actor's loop.
     let of_the_kernel = said.split("Function properties for ").skip(1).filter(|text| !text.contains("run_iterations"));
@@ -209,10 +213,10 @@ fn report(nvrtc: &Nvrtc, ptxas: &Path, source: &str, architecture: u32) -> Resul
         let number = |at: usize| said[..at].trim_end().rsplit(|c: char| !c.is_ascii_digit()).next()?.parse().ok();
         said.match_indices(what).filter_map(|(at, _)| number(at)).max().unwrap_or(0)
     };
-    Ok(Used {
-        registers: before(&said, " registers"),
-        stack: before(&said, " bytes stack frame"),
+    Used {
+        registers: before(said, " registers"),
+        stack: before(said, " bytes stack frame"),
         spilled: before(&of_the_kernel, " bytes spill stores").max(before(&of_the_kernel, " bytes spill loads")),
-        shared: before(&said, " bytes smem"),
-    })
+        shared: before(said, " bytes smem"),
+    }
 }

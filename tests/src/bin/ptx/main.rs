@@ -3,7 +3,7 @@
 //!
 //! As `ptx demo` it also acts as the shipped binary, for a test that gives it a fake driver.
 //!
-//! It exits with 0 if no seed failed, with 1 if one did, and with 2 if there is no compiler or no kernel.
+//! It exits with 0 if no seed failed, with 1 if one did, and with 2 if there is no compiler, no assembler or no kernel.
 
 use std::ops::Range;
 use std::process::ExitCode;
@@ -12,6 +12,7 @@ use clap::Parser;
 use ringhold::device::{cuda, host};
 use ringhold_tests::differential::nvrtc::{self, Nvrtc};
 use ringhold_tests::interpreted::{driver, paths, seeds};
+use ringhold_tests::machine_code;
 use serde_json::{Map, json};
 
 /// Runs the GPU code of ring kernels in an interpreter, and reports the cost of a message.
@@ -59,6 +60,10 @@ fn main() -> ExitCode {
     let Arguments { seeds, plant, workers, lines, json } = Arguments::parse();
     if Nvrtc::look().is_none() {
         eprintln!("there is no NVRTC, which compiles the kernels: {}", nvrtc::HOW_TO_GET_IT);
+        return ExitCode::from(2);
+    }
+    if !machine_code::has_tools() {
+        eprintln!("cannot predict times without ptxas and nvdisasm: {}", machine_code::HOW_TO_GET_THEM);
         return ExitCode::from(2);
     }
     // The reason for a seed's failure is printed below.
