@@ -124,7 +124,9 @@ if os.fork() == 0:
 os.wait()
 try:
     print(cluster.nodes[0].pid, cluster.data_dir.parent, flush=True)
-    time.sleep(600)
+    # Python handles a signal that arrives just before a sleep only after that sleep.
+    for _ in range(6000):
+        time.sleep(0.1)
 except KeyboardInterrupt:
     print(cluster.actors("counter")[1].ask("Add", amount=7).count, flush=True)
 sys.stdin.read()

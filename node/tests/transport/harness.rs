@@ -108,6 +108,8 @@ pub struct EchoIngress {
     /// Whether to record messages in `taken`. Otherwise only `count` is updated.
     pub record: AtomicBool,
     pub count: AtomicUsize,
+    /// The value of `count` when the last ask was taken.
+    pub count_at_ask: AtomicUsize,
     /// The number of messages that there is room for, or `usize::MAX` for no limit.
     pub slots: AtomicUsize,
     pub room: Notify,
@@ -157,6 +159,7 @@ impl Default for EchoIngress {
             taken: Mutex::default(),
             record: AtomicBool::new(true),
             count: AtomicUsize::new(0),
+            count_at_ask: AtomicUsize::new(0),
             slots: AtomicUsize::new(usize::MAX),
             room: Notify::new(),
             hold: AtomicBool::new(false),
@@ -276,6 +279,7 @@ impl Ingress for EchoIngress {
                 self.taken.lock().push((session.number(), header.to().key.0, number(payload)));
             }
             if header.kind() == Some(Kind::Ask) {
+                self.count_at_ask.store(self.count.load(SeqCst), SeqCst);
                 if self.hold.load(SeqCst) {
                     self.held.lock().push((session.clone(), header, payload.to_vec()));
                 } else {

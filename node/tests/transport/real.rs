@@ -6,7 +6,7 @@ use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::{Relaxed, SeqCst};
 use std::time::{Duration, Instant};
 
-use ringhold::client::{AskError, Client, Error, Options};
+use ringhold::client::{AskError, Client, Error, OUTBOX_BYTES_MAX, Options};
 use ringhold_kernels::actor::Actor;
 use ringhold_kernels::hlc::Hlc;
 use ringhold_kernels::id::{ActorId, Key, TypeId};
@@ -430,15 +430,17 @@ async fn one_ask_among_millions_of_tells_is_not_delayed() {
     });
     let mut among = Vec::new();
     while !teller.is_finished() {
-        let started = Instant::now();
+        let before = node.ingress.count.load(SeqCst);
         client.ask(2, Number(1)).await.unwrap();
-        among.push(started.elapsed());
+        among.push(node.ingress.count_at_ask.load(SeqCst) - before);
     }
     teller.await.unwrap();
     client.flush().await.unwrap();
     among.sort();
-    // An ask waits behind at most one outbox and the flow-control windows, which take milliseconds to drain.
-    assert!(among[among.len() / 2] < Duration::from_millis(500), "{:?}", among[among.len() / 2]);
+    // An ask waits behind the stream's window, the outbox, and the frames that are being written and read.
+    let tells_max =
+        (transport::STREAM_WINDOW_BYTES as usize + 2 * OUTBOX_BYTES_MAX + FRAME_BYTES_MAX) / size_of::<u64>();
+    assert!(among[among.len() / 2] <= tells_max, "the asks waited behind {among:?} tells");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

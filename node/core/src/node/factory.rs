@@ -30,7 +30,7 @@ use crate::runtime::critical::CriticalTasks;
 /// The dependencies needed to create a device.
 pub struct DeviceFactory {
     pub config: Config,
-    /// The devices before they were planned. Those in `config` also have their automatic choices.
+    /// The devices as the user configured them. `config` contains the planned devices.
     pub configured: Vec<DeviceConfig>,
     pub makers: Arc<dyn Devices>,
     pub registry: Arc<Registry>,
