@@ -12,6 +12,7 @@ use std::time::{Duration, Instant};
 use ringhold::client::{AskError, Client, Options};
 use ringhold::config;
 use ringhold::config::{Config, DeviceKind, Fallback};
+use ringhold::device::host::RealDevices;
 use ringhold::node::{Environment, Node};
 use ringhold::rt::MessageOf;
 use ringhold::shipped::counter;
@@ -73,12 +74,10 @@ struct Bench {
 impl Bench {
     /// Starts a node with `devices` devices. If they run on a GPU, they share it.
     fn start(suite: &Suite, devices: usize, change: impl FnOnce(&mut Config)) -> Result<Bench, Failed> {
-        // Steps run one at a time, so they can reuse the kernel that the previous one compiled.
+        // Each step has a new node.
         let folder = suite.folder.join("node");
-        // They must not reuse its actors.
-        let kept = folder.join("checkpoints");
-        if kept.exists() {
-            std::fs::remove_dir_all(&kept).map_err(|e| format!("{}: {e}", kept.display()))?;
+        if folder.exists() {
+            std::fs::remove_dir_all(&folder).map_err(|e| format!("cannot delete {}: {e}", folder.display()))?;
         }
         let mut config = Config::default();
         config.node.data_dir = folder.clone();
@@ -96,7 +95,9 @@ impl Bench {
         change(&mut config);
         let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build().map_err(failed)?;
         let (node, client) = runtime.block_on(async {
-            let environment = Environment::real(&config).map_err(failed)?;
+            let mut environment = Environment::real(&config).map_err(failed)?;
+            // Steps run one at a time, so they can reuse the kernel that the previous one compiled.
+            environment.devices = Arc::new(RealDevices { kernels: suite.folder.join("node-kernels") });
             let node = Node::start(&config, actors::for_nodes(), environment).await.map_err(failed)?;
             // Shards move only when the suite moves them.
             let manual = state::Command::Set { name: "rebalance".into(), value: "manual".into() };
