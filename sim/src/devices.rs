@@ -53,6 +53,8 @@ pub struct Fallback {
     pub mishaps: VecDeque<Mishap>,
     /// When one of the device's own hosts dies, it reports that no other such host should be started.
     pub untrusted: bool,
+    /// How long the device's own hosts compile before they start, until one has finished.
+    pub compile: Duration,
 }
 
 /// A failure of one host of a device.
@@ -204,6 +206,7 @@ impl Devices for SimDevices {
             random: Random::new(self.seed, Stream::Device, u64::from(device) << 32 | u64::from(config.gpu)),
             backend: config.gpu,
             untrusted: untrusted(&plan),
+            compile: Arc::new(Mutex::new(plan.fallback.as_ref().map_or(Duration::ZERO, |fallback| fallback.compile))),
             plan,
             registry: registry.clone(),
             own: (0..workers).map(|_| Arc::default()).collect(),
@@ -223,6 +226,8 @@ struct SimHost {
     backend: u32,
     /// See [`Fallback::untrusted`].
     untrusted: bool,
+    /// See [`Fallback::compile`].
+    compile: Arc<Mutex<Duration>>,
     registry: Arc<Registry>,
     own: Vec<Arc<NotifyBell>>,
     node: Arc<NotifyBell>,
@@ -371,8 +376,20 @@ impl DeviceHost for SimHost {
             workers: Arc::new(self.own.iter().map(|own| bell(own) as Arc<dyn Bell>).collect()),
             node: bell(&self.node),
         };
-        let start_up = Duration::from_millis(self.random.between(1, 30));
+        let compile = *self.compile.lock();
+        let start_up = compile + Duration::from_millis(self.random.between(1, 30));
         let mut tasks = JoinSet::new();
+        if !compile.is_zero() {
+            let (segment, remaining) = (segment.clone(), self.compile.clone());
+            tasks.spawn(async move {
+                for progress in 1..=10 {
+                    segment.device().compiling.store(progress, Relaxed);
+                    sleep(compile / 10).await;
+                }
+                segment.device().compiling.store(0, Relaxed);
+                *remaining.lock() = Duration::ZERO;
+            });
+        }
         for (worker, own) in workers(segment, &self.registry, &bells).into_iter().zip(&self.own) {
             let runner = Runner {
                 bell: own.clone(),

@@ -442,6 +442,11 @@ impl Link {
         self.read().iter().all(|worker| worker.pulse != Pulse::Starting)
     }
 
+    /// Returns the compiler's progress, in no particular unit, while the host compiles its kernel.
+    pub fn compiling(&self) -> Option<u32> {
+        Some(self.segment.device().compiling.load(Relaxed)).filter(|progress| *progress != 0)
+    }
+
     /// Returns the process id of the device host.
     pub fn pid(&self) -> u32 {
         self.segment.device().pid.load(Relaxed)

@@ -577,6 +577,7 @@ impl Segment {
         kernel.passes.store(0, Ordering::Relaxed);
         kernel.leaving.store(0, Ordering::Relaxed);
         self.device().throttled.store(0, Ordering::Relaxed);
+        self.device().compiling.store(0, Ordering::Relaxed);
         for of in &self.tenants().of {
             of.actors.store(0, Ordering::Relaxed);
             of.bytes.store(0, Ordering::Relaxed);

@@ -51,6 +51,8 @@ pub struct DeviceLine {
     pub running_term: AtomicU32,
     /// How many workers accept nothing new from outside, because their queues are past the high-water mark.
     pub throttled: AtomicU32,
+    /// Not zero while the host compiles its kernel. It grows while the compiler uses processor time.
+    pub compiling: AtomicU32,
 }
 
 /// The words a ring kernel writes.

@@ -3,6 +3,7 @@
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
+#include <unistd.h>
 
 /* Whether it refuses every program. */
 #ifndef REFUSES
@@ -38,6 +39,8 @@ int nvrtcCompileProgram(void* of, int count, const char* const* options) {
     int for_90 = 0;
     for (int i = 0; i < count; i++) for_90 |= strcmp(options[i], "--gpu-architecture=sm_90") == 0;
     if (!for_90) return 5;
+    /* It takes as long as the working directory has this file. */
+    while (access("slow-compiler", F_OK) == 0) usleep(10000);
     if (REFUSES) {
         program.log = strdup("actors.cu(1): error: it is not to be\n");
         return 6;

@@ -23,7 +23,7 @@ use super::observe::{self, Observed};
 use super::reference::Reference;
 use super::report::Run;
 use crate::client::{self, Client};
-use crate::config::{Config, DeviceKind};
+use crate::config::{Config, DeviceKind, Fallback};
 use crate::node::{self, Environment, Node};
 use crate::shipped::counter;
 use crate::shipped::flights::{aircraft, airport, carrier};
@@ -224,6 +224,10 @@ async fn with_node(flights: &[Flight], options: &Options, registry: Registry) ->
     config.node.data_dir = folder.path().into();
     config.node.listen = SocketAddr::from((Ipv4Addr::LOCALHOST, 0));
     config.devices.0[0].kind = options.device.unwrap_or(DeviceKind::Auto);
+    if matches!(config.devices.0[0].kind, DeviceKind::Auto | DeviceKind::Cuda) {
+        // Otherwise the demo would finish on the CPU while the GPU's kernel is being compiled.
+        config.devices.0[0].fallback = Fallback::None;
+    }
     if options.chaos {
         // The host failures are injected, so restart hosts without a growing backoff, and detect hangs quickly.
         config.supervision.stalled_after = STALLED_AFTER;

@@ -54,6 +54,18 @@ impl Machine {
         }
     }
 
+    /// Keeps the device from running on the CPU, also while its kernel is being compiled.
+    fn forbid_fallback(&self) {
+        let file = self.folder.path().join("node.toml");
+        fs::write(&file, fs::read_to_string(&file).unwrap() + "fallback = \"none\"\n").unwrap();
+    }
+
+    /// Starts a node that must fail to start because its kernel does not run, and returns its error output.
+    fn fails_without_fallback(&self) -> String {
+        self.forbid_fallback();
+        self.refuses()
+    }
+
     /// Starts a node that must fail to start, and returns its error output.
     fn refuses(&self) -> String {
         let args = ["node", "start", "--config", "node.toml", "--listen", "127.0.0.1:0"];
@@ -67,7 +79,16 @@ impl Machine {
         fs::read_to_string(self.folder.path().join("log")).unwrap()
     }
 
+    /// Starts a node, and waits until its kernel is compiled.
     fn node(&self) -> Node<'_> {
+        let node = self.start();
+        if self.log().contains("running on the CPU until") {
+            node.wait_for_gpu();
+        }
+        node
+    }
+
+    fn start(&self) -> Node<'_> {
         let args = ["node", "start", "--config", "node.toml", "--listen", "127.0.0.1:0", "--json"];
         let started = Node::spawn(&mut self.command(&args), self.folder.path().join("log"), self);
         started.unwrap_or_else(|why| panic!("it did not start: {why}"))
@@ -83,6 +104,11 @@ impl Node<'_> {
         let stderr = String::from_utf8_lossy(&output.stderr);
         assert_eq!(output.status.code(), Some(0), "{args:?}: {stderr}\n{}", self.log());
         serde_json::from_slice(&output.stdout).unwrap()
+    }
+
+    fn wait_for_gpu(&self) {
+        self.folder.wait_for("device has recovered from cpu on cuda:0");
+        testkit::until("the GPU", || (self.json(&["status"])["state"] != "degraded").then_some(()));
     }
 
     fn end(mut self) -> ExitStatus {
@@ -132,7 +158,7 @@ fn a_gpu_that_cannot_be_had_is_told_at_once() {
 fn a_program_that_does_not_compile_is_told_at_once() {
     let machine = Machine::new(&["GIB=1"]);
     machine.library("libnvrtc.so.12", "nvrtc_run.c", &["REFUSES=1"]);
-    let stderr = machine.refuses();
+    let stderr = machine.fails_without_fallback();
     let why =
         "device `cuda0` has failed permanently: fatal error: the compiler refuses the device's program for the GPU";
     assert!(stderr.contains(why) && stderr.contains("line 1 of the device's own code: it is not to be"), "{stderr}");
@@ -142,7 +168,7 @@ fn a_program_that_does_not_compile_is_told_at_once() {
 fn a_device_takes_its_budget_from_the_free_memory() {
     let machine = Machine::new(&["FREE_MIB=5000"]);
     machine.library("libnvrtc.so.12", "nvrtc_run.c", &["REFUSES=1"]);
-    let stderr = machine.refuses();
+    let stderr = machine.fails_without_fallback();
     assert!(stderr.contains("cuda:0 has 5000 MiB of free memory; the device's budget is 3072 MiB"), "{stderr}");
 }
 
@@ -150,6 +176,7 @@ fn a_device_takes_its_budget_from_the_free_memory() {
 #[ignore = "slow"]
 fn a_device_that_runs_out_of_memory_gets_a_new_budget() {
     let machine = Machine::new(&["GIB=2", "NEIGHBOUR_MIB=1024", "MEMORY=100"]);
+    machine.forbid_fallback();
     let neighbour = machine.folder.path().join("neighbour");
     fs::write(&neighbour, "").unwrap();
     let mut child = machine
@@ -167,7 +194,7 @@ fn a_device_that_runs_out_of_memory_gets_a_new_budget() {
 #[test]
 #[ignore = "slow"]
 fn a_stack_that_does_not_fit_is_refused_before_the_launch() {
-    let stderr = Machine::new(&["GIB=1", "STACK=131280"]).refuses();
+    let stderr = Machine::new(&["GIB=1", "STACK=131280"]).fails_without_fallback();
     assert!(stderr.contains("has failed permanently") && stderr.contains("needs 129 KiB of stack"), "{stderr}");
 }
 
@@ -264,6 +291,7 @@ fn ends_twice(machine: &Machine, said: &[&str]) {
 #[ignore = "slow"]
 fn a_kernel_that_crashes_costs_its_device_host_whose_end_names_the_error() {
     let machine = Machine::new(&["GIB=1", "CRASH=700"]);
+    machine.forbid_fallback();
     ends_twice(&machine, &["the kernel ended in an access to an illegal address (CUDA error 700)"]);
 }
 
@@ -271,6 +299,7 @@ fn a_kernel_that_crashes_costs_its_device_host_whose_end_names_the_error() {
 fn a_compiler_that_fails_with_a_code_of_tomorrow_is_quoted() {
     let machine = Machine::new(&["GIB=1"]);
     machine.library("libnvrtc.so.12", "nvrtc.c", &["CODE=4711"]);
+    machine.forbid_fallback();
     ends_twice(&machine, &["nvrtcCreateProgram failed with 4711", "there is no kernel for the GPU"]);
 }
 
@@ -314,7 +343,7 @@ fn a_gpu_that_falls_off_the_bus_is_followed_by_the_cpu_and_is_back_when_somebody
 
     machine.report(31);
     assert_eq!(node.json(&["devices", "retry", "cuda0"]), json!({"device": "cuda0", "backends": ["cuda:0"]}));
-    machine.wait_for("moving from cpu to cuda:0");
+    node.wait_for_gpu();
     assert_eq!(node.json(&DEPOSIT), json!({"Balance": {"cents": 20}}));
     assert!(node.end().success(), "{}", machine.log());
 }
@@ -360,8 +389,7 @@ fn a_node_that_is_given_a_gpu_starts_with_what_it_had_and_moves_it_there_when_to
 fn a_gpu_that_falls_off_the_bus_costs_a_device_without_a_fallback_and_the_node_says_so() {
     let machine = Machine::new(&["GIB=1"]);
     machine.library("libnvidia-ml.so.1", "nvml.c", &[]);
-    let config = "[[devices]]\nkind = \"cuda\"\nworkers = 2\nfallback = \"none\"\n";
-    fs::write(machine.folder.path().join("node.toml"), config).unwrap();
+    machine.forbid_fallback();
     let node = machine.node();
     assert_eq!(node.json(&DEPOSIT), json!({"Balance": {"cents": 5}}));
     machine.report(79);
@@ -388,7 +416,7 @@ fn what_a_gpu_reports_explains_its_drivers_error() {
     machine.report(79);
     let said =
         "device `cuda0` has failed permanently: fatal error: the GPU reported Xid 79, the GPU has fallen off the bus";
-    let stderr = machine.refuses();
+    let stderr = machine.fails_without_fallback();
     assert!(stderr.contains(said), "{stderr}");
 }
 
@@ -399,7 +427,7 @@ fn a_host_whose_driver_does_not_answer_ends_when_its_gpu_has_reported_why() {
     machine.library("libnvidia-ml.so.1", "nvml.c", &[]);
     // The driver now asks for a reset.
     machine.report("154 1");
-    let stderr = machine.refuses();
+    let stderr = machine.fails_without_fallback();
     assert!(stderr.contains("the driver asks for a reset of cuda:0"), "{stderr}");
     assert!(
         stderr.contains("device `cuda0` has failed permanently: fatal error: the GPU reported Xid 154,"),
@@ -411,7 +439,64 @@ fn a_host_whose_driver_does_not_answer_ends_when_its_gpu_has_reported_why() {
 #[ignore = "slow"]
 fn a_memory_error_that_cannot_be_corrected_is_fatal_without_nvml_too() {
     let machine = Machine::new(&["GIB=1", "CRASH=214"]);
-    let stderr = machine.refuses();
+    let stderr = machine.fails_without_fallback();
     let said = "fatal error: the kernel ended in an uncorrectable memory error (CUDA error 214)";
     assert!(stderr.contains(&format!("device `cuda0` has failed permanently: {said}")), "{stderr}");
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_node_serves_from_its_cpu_while_its_kernel_is_compiled() {
+    let machine = Machine::new(&["GIB=1"]);
+    let slow = machine.folder.path().join("slow-compiler");
+    fs::write(&slow, "").unwrap();
+    let node = machine.start();
+    assert_eq!(node.json(&DEPOSIT), json!({"Balance": {"cents": 5}}));
+    assert_eq!(node.json(&["health", "ready"])["ready"], true);
+    let device = node.json(&["status"])["devices"][0].clone();
+    assert_eq!((&device["backend"], &device["restarts"]), (&json!("cpu"), &json!(0)));
+    assert_eq!(device["backends"][0]["why"], "its ring kernel is being compiled");
+
+    // The compiler outlives the device's host.
+    machine.wait_for("starting a trial of cuda:0");
+    kill_process(Pid::from_raw(device["pid"].as_i64().unwrap() as i32).unwrap(), Signal::KILL).unwrap();
+    assert_eq!(node.json(&DEPOSIT), json!({"Balance": {"cents": 10}}));
+    fs::remove_file(slow).unwrap();
+    node.wait_for_gpu();
+    assert!(machine.log().contains("ring kernel for sm_90 found"), "{}", machine.log());
+    assert_eq!(node.json(&DEPOSIT), json!({"Balance": {"cents": 15}}));
+    assert!(node.end().success(), "{}", machine.log());
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_node_whose_compiler_fails_late_stays_on_its_cpu_and_says_why() {
+    let machine = Machine::new(&["GIB=1"]);
+    machine.library("libnvrtc.so.12", "nvrtc_run.c", &["REFUSES=1"]);
+    let slow = machine.folder.path().join("slow-compiler");
+    fs::write(&slow, "").unwrap();
+    let node = machine.start();
+    fs::remove_file(slow).unwrap();
+    let why = || node.json(&["status"])["devices"][0]["backends"][0]["why"].to_string();
+    testkit::until("the reason", || why().contains("the compiler refuses").then_some(()));
+    assert_eq!(node.json(&DEPOSIT), json!({"Balance": {"cents": 5}}));
+    assert!(node.end().success(), "{}", machine.log());
+}
+
+#[test]
+fn a_gpu_check_that_measures_nothing_says_why() {
+    let cases = [
+        ("INIT=100", "0", "sees no GPU"),
+        ("GIB=1", "1", "its compute capability is 6.1"),
+        ("GIB=1", "2", "the driver sees 2 GPUs"),
+        ("FREE_MIB=300", "0", "it has 300 MiB of free memory"),
+        ("FREE_MIB=0", "0", "it has 0 MiB of free memory"),
+    ];
+    for (define, gpu, why) in cases {
+        let machine = Machine::new(&[define]);
+        let output = machine.command(&["gpu-check", "--gpu", gpu, "--json"]).output().unwrap();
+        let message = serde_json::from_slice::<Value>(&output.stdout).unwrap()["error"]["message"].to_string();
+        assert!(message.contains("nothing was measured") && message.contains(why), "{message}");
+        assert_eq!(output.status.code(), Some(2));
+    }
 }

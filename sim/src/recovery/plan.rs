@@ -137,6 +137,7 @@ impl Plan {
                         workers: r.between(1, 3) as u32,
                         mishaps: if r.per_mille(300) { other } else { [].into() },
                         untrusted: r.per_mille(300),
+                        compile: ms(if seed % 5 == 2 { r.pick(&[50, 500, 3_000]) } else { 0 }),
                     });
                     devices::Plan { pause_per_mille, pause_max, mishaps: own, fallback, stands: stand[device as usize] }
                 };

@@ -124,6 +124,23 @@ impl Breakers {
         Verdict::Move(self.current)
     }
 
+    /// Leaves the current backend for `to`, unless that has failed, and makes it due for a trial at once. This counts as no failure.
+    pub fn defer(&mut self, to: usize, now: Duration, why: &str) -> Verdict {
+        if to <= self.current || self.breakers[to].state != State::Closed {
+            return Verdict::Stay;
+        }
+        self.breakers[self.current].state = State::Open { why: why.into(), until: Some(now) };
+        self.take(to);
+        Verdict::Move(to)
+    }
+
+    /// Makes a backend whose breaker is open due for a trial.
+    pub fn make_due(&mut self, backend: usize, now: Duration) {
+        if let State::Open { until, .. } = &mut self.breakers[backend].state {
+            *until = Some(now);
+        }
+    }
+
     fn may_be_used(&self, backend: usize, now: Duration) -> bool {
         match &self.breakers[backend].state {
             State::Closed => true,

@@ -28,6 +28,7 @@ use ringhold_storage::kernels::{Kernels, Recipe};
 use serde::Deserialize;
 use tracing::{error, info, warn};
 
+use super::compilation::{REPORT_INTERVAL, with_progress};
 use super::exit_reason::ExitReason;
 use super::gpu_monitor::GpuMonitor;
 use super::host::{EMULATED_BYTES, Planned, workers};
@@ -393,7 +394,12 @@ pub fn serve(
     let threads = ring_kernel::threads(registry, THREADS_MIN);
     let plan = Plan::divide(bytes, threads, registry, segment.shape());
     segment.kernel().table_bytes_max.store(plan.table_bytes(segment.shape().workers), Ordering::Relaxed);
-    let code = code(&compiler, &gpu, registry, segment, &plan, kernels)?;
+    let compile = || code(&compiler, &gpu, registry, segment, &plan, kernels);
+    let code = with_progress(&segment.device().compiling, REPORT_INTERVAL, compile)?;
+    if node_gone.load(Ordering::Acquire) {
+        // The node's successor may need the GPU's memory.
+        return Ok(());
+    }
 
     let watch = GpuMonitor::start(&gpu, segment);
     // The driver's error for a lost GPU differs from call to call, so prefer the GPU's own report.

@@ -4,6 +4,7 @@
 pub mod breaker;
 pub mod checkpointer;
 mod checkpointing;
+mod compilation;
 pub(crate) mod condition;
 pub mod cuda;
 pub(crate) mod edit;
@@ -362,6 +363,11 @@ impl Device {
 
     pub fn is_running(&self) -> bool {
         self.report.lock().state == DeviceState::Running
+    }
+
+    /// Returns the compiler's progress while the device's host compiles its kernel.
+    pub(crate) fn compiling(&self) -> Option<u32> {
+        self.gateway.lock().link().compiling()
     }
 
     /// Whether the device runs on a fallback instead of its configured backend.

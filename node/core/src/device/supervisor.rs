@@ -19,7 +19,7 @@ pub struct Limits {
     pub stalled_after: Duration,
     /// The actor types that override `stalled_after`.
     pub deadlines: BTreeMap<TypeId, Duration>,
-    /// The timeout for a host's workers to come up, counted from the last part of its initial state that it was sent.
+    /// The timeout for a host's workers to come up, counted from its last [`Event::Restoring`].
     pub start_timeout: Duration,
     /// How long a host has to exit once it is asked to. Zero means that it is killed without being asked.
     pub leave_timeout: Duration,
@@ -62,7 +62,7 @@ pub enum Event {
     /// The host was launched, but is not up yet.
     Launched,
     LaunchFailed(Over),
-    /// The host has received more of its initial state.
+    /// The host has received more of its initial state, or its compiler has made progress.
     Restoring,
     /// All workers run.
     Up,

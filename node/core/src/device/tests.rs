@@ -47,27 +47,32 @@ impl Outlet for NoOutlet {
     fn committed(&self, _: &Device) {}
 }
 
-/// Returns a device without a host, which keeps checkpoints in memory.
-fn device() -> Arc<Device> {
-    let registry = Arc::new(Registry::new());
+const START_TIMEOUT: Duration = Duration::from_secs(5);
+
+fn backend(kind: config::DeviceKind, host: impl DeviceHost + 'static) -> Backend {
     let limits = Limits {
-        stalled_after: Duration::ZERO,
+        stalled_after: START_TIMEOUT,
         deadlines: Default::default(),
-        start_timeout: Duration::ZERO,
+        start_timeout: START_TIMEOUT,
         leave_timeout: Duration::ZERO,
         can_be_killed: true,
         backoff_min: Duration::ZERO,
         backoff_max: Duration::ZERO,
     };
-    let backend = Backend {
+    Backend {
         shared_types: Arc::new([]),
         name: "x".into(),
-        kind: config::DeviceKind::Cpu,
+        kind,
         shape: Shape { types: 0, ..Shape::default() },
-        host: Box::new(NoHost),
+        host: Box::new(host),
         limits,
         unusable: None,
-    };
+    }
+}
+
+/// Returns a device without a host, which keeps checkpoints in memory.
+fn device() -> Arc<Device> {
+    let (registry, backend) = (Arc::new(Registry::new()), backend(config::DeviceKind::Cpu, NoHost));
     let shards = Arc::new(Shards::of_devices(1));
     let store = Checkpoints::open(Arc::new(InMemory::default()), Default::default()).unwrap();
     let (jobs, interval) = (Arc::new(ringhold_cluster::jobs::Blocking), Duration::from_secs(1));
@@ -120,4 +125,62 @@ fn a_status_tells_what_the_host_knows_of_its_devices_clock() {
 
     segment.reset_telemetry();
     assert_eq!(device.status().clock, None, "the next host does not know yet");
+}
+
+/// A host whose segment the test writes to, until the host is killed.
+#[derive(Clone, Default)]
+struct ManualHost {
+    segment: Arc<parking_lot::Mutex<Option<Arc<Segment>>>>,
+    killed: Arc<tokio::sync::Notify>,
+    kills: Arc<std::sync::atomic::AtomicU32>,
+}
+
+impl DeviceHost for ManualHost {
+    fn bells(&self) -> DeviceBells {
+        NoHost.bells()
+    }
+
+    fn start(&mut self, segment: &Arc<Segment>) -> std::io::Result<Option<u32>> {
+        *self.segment.lock() = Some(segment.clone());
+        Ok(None)
+    }
+
+    fn over(&mut self) -> BoxFuture<'_, Over> {
+        Box::pin(async {
+            self.killed.notified().await;
+            "killed".into()
+        })
+    }
+
+    fn kill(&mut self) {
+        *self.segment.lock() = None;
+        self.killed.notify_one();
+        self.kills.fetch_add(1, Relaxed);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_host_has_no_time_limit_while_its_compiler_makes_progress() {
+    for has_fallback in [false, true] {
+        let (device, gpu, cpu) = (device(), ManualHost::default(), ManualHost::default());
+        let mut backends = vec![backend(config::DeviceKind::Cuda, gpu.clone())];
+        backends.extend(has_fallback.then(|| backend(config::DeviceKind::Cpu, cpu.clone())));
+        let long = START_TIMEOUT * 100;
+        let limits = breaker::Limits { failures: 5, window: long, retry_min: long, retry_max: long };
+        let task = tokio::spawn(device.clone().supervise(backends, limits, Arc::new(NoOutlet), Default::default()));
+        for progress in 1..30 {
+            tokio::time::sleep(START_TIMEOUT / 5).await;
+            if let Some(segment) = &*gpu.segment.lock() {
+                segment.device().compiling.store(progress, Relaxed);
+            }
+            if let Some(segment) = &*cpu.segment.lock() {
+                segment.device().running_term.store(segment.node().term.load(Acquire) as u32, Release);
+            }
+        }
+        let kills = u32::from(has_fallback);
+        assert_eq!((device.is_running(), gpu.kills.load(Relaxed)), (has_fallback, kills));
+        tokio::time::sleep(START_TIMEOUT * 3 / 2).await;
+        assert_eq!(gpu.kills.load(Relaxed), kills + 1, "a compiler that hangs is ended");
+        task.abort();
+    }
 }

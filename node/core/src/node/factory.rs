@@ -73,7 +73,7 @@ pub struct NewDevice {
     pub backends: Vec<Backend>,
 }
 
-/// Returns the timeout for a device's workers to start. It is longer if a ring kernel may have to be compiled.
+/// Returns the timeout for a device's workers to start, counted from the last progress of their host.
 pub fn start_timeout(kind: DeviceKind) -> Duration {
     Duration::from_secs(match kind {
         DeviceKind::Auto | DeviceKind::Cpu => 20,

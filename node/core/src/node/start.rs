@@ -217,14 +217,17 @@ impl Node {
     fn wait_until_up(&self, limit: Duration) -> BoxFuture<'_, Result<(), Error>> {
         Box::pin(async move {
             let restored = || self.router.devices().iter().map(|d| d.checkpointing.restored()).sum::<u64>();
-            let (mut deadline, mut before) = (Instant::now() + limit, 0);
+            let compiled = || self.router.devices().iter().filter_map(|d| d.compiling()).max();
+            let (mut deadline, mut before) = (Instant::now() + limit, (0, None));
             while !self.router.devices().iter().all(|d| d.is_running()) {
                 if let Some((name, why)) = self.router.devices().iter().find_map(|d| Some((&d.name, d.given_up()?))) {
                     return Err(Error::GivenUp(name.clone(), why));
                 }
-                // Restoring a large state takes time, so extend the deadline while there is progress.
-                if restored() != before {
-                    (deadline, before) = (Instant::now() + limit, restored());
+                // Compiling a kernel and restoring a large state take time, so extend the deadline while there is progress.
+                // A compiler that keeps failing at the same point makes none.
+                let progress = (restored(), compiled().max(before.1));
+                if progress != before {
+                    (deadline, before) = (Instant::now() + limit, progress);
                 }
                 if Instant::now() >= deadline {
                     return Err(Error::NotUp(limit.as_secs()));

@@ -50,6 +50,12 @@ pub fn cgroup_limit() -> Option<Limit> {
     least_limit(Path::new(CGROUPS), &own).map(|bytes| Limit { bytes, set_by: SetBy::Cgroup })
 }
 
+/// Returns the size of the machine's RAM, or the limit of this process's control groups if that is lower.
+pub(crate) fn total_bytes() -> u64 {
+    let system = rustix::system::sysinfo();
+    (system.totalram * u64::from(system.mem_unit)).min(cgroup_limit().map_or(u64::MAX, |limit| limit.bytes))
+}
+
 /// Returns the lowest limit among the cgroup that `own` (`/proc/self/cgroup`) names and its ancestors. Inside a
 /// container the name may be the host's name for the group, whose directory is not visible. The visible root is then
 /// the container's own group.

@@ -7,6 +7,8 @@
 //! Meanwhile a preferred backend is retried: its host is started *beside* the current one, in a separate segment. Once
 //! that host is waiting for its initial state, the device is cut, the checkpoint is made durable, and the new host
 //! takes over. The old host's output after the cut was held, and is produced again.
+//!
+//! A host that must first compile its kernel is replaced by one on the CPU, and becomes such a trial.
 
 mod losses;
 mod trial;
@@ -73,6 +75,8 @@ enum HostEvent {
     Request(Request),
     /// The device must quiesce, because its shards move or its actors are edited.
     Quiesce,
+    /// The starting host's compiler has made progress.
+    Compiling,
 }
 
 struct Supervision {
@@ -88,11 +92,15 @@ struct Supervision {
     /// The backend of the next host, if the device is to change backends.
     next: Option<usize>,
     recovering: Option<Recovering>,
-    /// Whether the device has been up, or has earlier state. A device that has never run starts only on its configured
-    /// backend.
+    /// Whether the device has been up, or has earlier state. A device that has never run does not fall back after a
+    /// failure.
     has_run: bool,
     origin: Instant,
     restored: u64,
+    /// The last progress of the starting host's compiler.
+    compiled: Option<u32>,
+    /// The backend whose next trial has a kernel to compile.
+    deferred: Option<usize>,
     /// How the last host exited.
     ended_how: String,
     /// How often the current host was paused because its device's clock was wrong.
@@ -130,6 +138,8 @@ impl Device {
             recovering: None,
             origin: Instant::now(),
             restored: 0,
+            compiled: None,
+            deferred: None,
             ended_how: String::new(),
             clock_pauses: 0,
             next_start: "node_start",
@@ -206,6 +216,11 @@ impl Supervision {
                         self.quiesce().await;
                         Event::Tick
                     }
+                    HostEvent::Compiling if self.use_cpu_while_compiling().await => {
+                        (effects, resumes) = (vec![Effect::Launch], false);
+                        continue;
+                    }
+                    HostEvent::Compiling => Event::Restoring,
                 },
             };
             if let (Event::Up, State::Starting { since }) = (&event, self.supervisor.state()) {
@@ -234,7 +249,13 @@ impl Supervision {
             Some(Step::Resume) => return HostEvent::Event(Event::Resume),
             None => {}
         }
-        let pause = match (self.supervisor.state(), &self.trial) {
+        if matches!(self.supervisor.state(), State::Starting { .. }) {
+            let compiled = self.device.compiling();
+            if std::mem::replace(&mut self.compiled, compiled) < compiled {
+                return HostEvent::Compiling;
+            }
+        }
+        let pause = match (self.supervisor.state(), self.trial.as_ref().filter(|trial| !trial.is_compiling())) {
             (State::Running { .. } | State::Stuck { .. } | State::Quiescence | State::GivenUp { .. }, None) => {
                 HEARTBEAT_INTERVAL
             }
@@ -283,7 +304,9 @@ impl Supervision {
             drop(gateway);
             self.outlet.carry(&device, &mut out);
         }
-        self.abandon_trial().await;
+        if !self.trial.as_ref().is_some_and(Trial::is_compiling) {
+            self.abandon_trial().await;
+        }
         self.next_start = device.quiescence.cause().start_reason();
         self.supervisor.mark_quiesced();
         tracing::info!(device = device.name, "the host has ended: {}", device.quiescence.cause().detail());

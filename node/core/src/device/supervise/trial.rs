@@ -8,11 +8,20 @@ use ringhold_kernels::link::Link;
 use ringhold_wire::wire::DeviceState;
 use tokio::task::JoinHandle;
 
+use super::super::breaker::Verdict;
 use super::super::checkpointer;
 use super::super::checkpointer::CutToMove;
 use super::super::gateway::Outcome;
 use super::super::supervisor::{Over, PROVEN_AFTER, State};
 use super::{Recovering, Supervision, end, restore};
+use crate::config::DeviceKind;
+use crate::runtime::memory;
+
+/// The reason why a GPU is not in use yet.
+const COMPILING: &str = "its ring kernel is being compiled";
+/// A device waits for its kernel if its checkpoint exceeds this part of the RAM. A machine may have eight such devices, and a node
+/// that ran out of memory would never finish compiling.
+const RAM_PARTS: u64 = 16;
 
 /// A host of another backend, started beside the one that runs the device.
 pub(super) struct Trial {
@@ -20,8 +29,10 @@ pub(super) struct Trial {
     pub link: Link,
     pub term: u64,
     pub pid: Option<u32>,
-    /// When the trial host was started or, once the cut has begun, when the cut began.
+    /// When the trial host last made progress or, once the cut has begun, when the cut began.
     pub since: Duration,
+    /// The progress of the host's compiler, if it is known to need one.
+    compiled: Option<u32>,
     /// The task that makes the trial host's starting checkpoint. No other checkpoint is made until the task's result is
     /// dropped.
     pub cut: Option<JoinHandle<Result<CutToMove, checkpointer::Error>>>,
@@ -29,7 +40,48 @@ pub(super) struct Trial {
     pub wanted: Arc<AtomicBool>,
 }
 
+impl Trial {
+    /// Whether ending the host now could waste its compiler's work. If that happened whenever shards move, it might never finish.
+    pub fn is_compiling(&self) -> bool {
+        self.compiled.is_some() && !self.link.is_there()
+    }
+}
+
 impl Supervision {
+    /// Ends the starting host, which has begun to compile, if the device can run on the CPU meanwhile. Returns whether it did. The
+    /// caller then launches the next host.
+    pub(super) async fn use_cpu_while_compiling(&mut self) -> bool {
+        let (device, from, cpu) = (self.device.clone(), self.breakers.current(), self.backends.len() - 1);
+        // A quiesced device's migration holds the lock that another launch needs.
+        let may_move = self.backends[cpu].kind == DeviceKind::Cpu && !device.is_quiesced() && self.fits_ram();
+        if !may_move || self.breakers.defer(cpu, self.now(), COMPILING) == Verdict::Stay {
+            return false;
+        }
+        let name = &self.backends[from].name;
+        tracing::info!(device = device.name, "running on the CPU until the ring kernel for {name} is compiled");
+        self.backends[from].host.kill();
+        self.backends[from].host.over().await;
+        let mut out = Outcome::default();
+        {
+            let _carry = device.pump.hold();
+            device.gateway.lock().lose(&mut out);
+            self.outlet.carry(&device, &mut out);
+        }
+        device.checkpointing.wake_collector();
+        self.supervisor.taken_over(self.observed.look(self.now()), self.backends[cpu].limits.clone());
+        (self.next, self.next_start, self.deferred) = (Some(cpu), "backend_changed", Some(from));
+        // If the CPU fails, the device returns to its GPU.
+        self.has_run = true;
+        true
+    }
+
+    fn fits_ram(&self) -> bool {
+        let Some(checkpointer) = self.device.checkpointing.get() else { return false };
+        let epoch = self.device.gateway.lock().journal.epoch();
+        let chain = checkpointer.options.store.chain(&checkpointer.stored_as, epoch).unwrap_or_default();
+        chain.iter().map(|manifest| manifest.bytes()).sum::<u64>() <= memory::total_bytes() / RAM_PARTS
+    }
+
     /// Starts a host of a preferred backend if a trial is due, and moves the device to it once it is up.
     pub(super) async fn follow_trial(&mut self) {
         let now = self.now();
@@ -46,12 +98,20 @@ impl Supervision {
             return;
         };
         let start_timeout = self.backends[trial.backend].limits.start_timeout;
-        if trial.term <= self.device.gateway.lock().link().term() {
-            // The current host has been replaced, and its successor has taken the trial's term.
+        let compiled = trial.link.compiling();
+        if compiled > trial.compiled {
+            (trial.compiled, trial.since) = (compiled, now);
+        }
+        // The current host's successor has taken the trial's term, or shards have moved since the trial's segment was created.
+        let is_outdated = trial.term <= self.device.gateway.lock().link().term()
+            || *trial.link.owners() != self.device.deal(trial.link.segment().shape().workers);
+        if is_outdated && !trial.is_compiling() {
+            let Trial { backend, compiled, .. } = *trial;
             self.abandon_trial().await;
-        } else if *trial.link.owners() != self.device.deal(trial.link.segment().shape().workers) {
-            // Shards have moved since the trial's segment was created.
-            self.abandon_trial().await;
+            if compiled.is_some() {
+                // The next host finds the kernel in the cache.
+                self.breakers.make_due(backend, now);
+            }
         } else if let Some(cut) = trial.cut.take_if(|cut| cut.is_finished()) {
             match cut.await.map_err(|e| e.to_string()).and_then(|made| made.map_err(|e| e.to_string())) {
                 Ok(cut) => self.move_to_trial(cut).await,
@@ -60,7 +120,7 @@ impl Supervision {
                     self.abandon_trial().await;
                 }
             }
-        } else if trial.cut.is_none() && trial.link.is_there() {
+        } else if trial.cut.is_none() && !is_outdated && trial.link.is_there() {
             trial.since = now;
             let cut = self.device.clone().cut_to_move(self.outlet.clone(), trial.wanted.clone());
             trial.cut = Some(tokio::spawn(cut));
@@ -86,7 +146,8 @@ impl Supervision {
             Ok((link, term, pid)) => {
                 tracing::info!(device = device.name, pid, "starting a trial of {}", self.backends[backend].name);
                 let wanted = Arc::new(AtomicBool::new(true));
-                self.trial = Some(Trial { backend, link, term, pid, since, cut: None, wanted });
+                let compiled = self.deferred.take_if(|deferred| *deferred == backend).map(|_| 0);
+                self.trial = Some(Trial { backend, link, term, pid, since, compiled, cut: None, wanted });
             }
             Err(why) => self.retry_failed(backend, why.into()),
         }
@@ -122,7 +183,7 @@ impl Supervision {
     /// Moves the device to the trial host, which starts from the checkpoint that was just made.
     async fn move_to_trial(&mut self, cut: CutToMove) {
         let device = self.device.clone();
-        let Trial { backend, link, term, pid, since, .. } = self.trial.take().expect("the caller has looked");
+        let Trial { backend, link, term, pid, since, compiled, .. } = self.trial.take().expect("the caller has looked");
         let from = self.breakers.current();
         let mut out = Outcome::default();
         // Set this before the device is reported on the new backend, because the old host is still running.
@@ -149,6 +210,7 @@ impl Supervision {
             since: self.origin + since,
             from: from_name.clone(),
             why: match backend < from {
+                true if compiled.is_some() => format!("the ring kernel for {to} is compiled"),
                 true => format!("{to} is available again"),
                 false => format!("asked to leave {from_name}"),
             },
