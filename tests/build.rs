@@ -14,7 +14,7 @@ use programs::Program;
 #[allow(dead_code)]
 #[path = "src/differential/programs/mod.rs"]
 mod programs;
-#[path = "src/differential/random.rs"]
+#[path = "../node/src/gpu_check/random.rs"]
 mod random;
 
 const PROGRAMS: u64 = 200;
@@ -26,7 +26,7 @@ const FIRST_SEED: u64 = 1;
 fn main() {
     println!("cargo::rerun-if-changed=build.rs");
     println!("cargo::rerun-if-changed=src/differential/programs");
-    println!("cargo::rerun-if-changed=src/differential/random.rs");
+    println!("cargo::rerun-if-changed=../node/src/gpu_check/random.rs");
     let out = std::env::var("OUT_DIR").expect("cargo gives a build script a folder");
     let out = Path::new(&out);
     let first = number("RINGHOLD_PROGRAM_SEED", FIRST_SEED);

@@ -40,8 +40,7 @@
 
 #![deny(missing_docs)]
 
-// The code that `#[ringhold::actor]` generates in tests names this crate.
-#[cfg(test)]
+// The code that `#[ringhold::actor]` generates names this crate.
 extern crate self as ringhold;
 
 pub mod backup;
@@ -52,6 +51,8 @@ mod columns;
 pub mod demo;
 #[doc(hidden)]
 pub mod export;
+#[doc(hidden)]
+pub mod gpu_check;
 mod progress;
 mod s3;
 pub mod testing;

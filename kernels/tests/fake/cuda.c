@@ -27,6 +27,10 @@
 #ifndef NEIGHBOUR_MIB
 #define NEIGHBOUR_MIB 0
 #endif
+/* Whether it drives a display. */
+#ifndef WATCHDOG
+#define WATCHDOG 0
+#endif
 #ifndef INTEGRATED
 #define INTEGRATED 0
 #endif
@@ -68,7 +72,7 @@ int cuDeviceGetAttribute(int* value, int attribute, int device) {
     int first = device == 10;
     switch (attribute) {
         case 16: *value = first ? MULTIPROCESSORS : 20; return 0; /* multiprocessors */
-        case 17: *value = !first; return 0;           /* drives a display */
+        case 17: *value = !first || WATCHDOG; return 0; /* drives a display */
         case 18: *value = INTEGRATED; return 0;
         case 39: *value = 2048; return 0;             /* threads per multiprocessor */
         case 20: *value = 0; return 0;                /* compute mode */

@@ -5,8 +5,10 @@
 
 #include <pthread.h>
 #include <stdint.h>
+#include <stdio.h>
 #include <stdlib.h>
 #include <sys/mman.h>
+#include <time.h>
 
 typedef struct { uint64_t from, to; int is_host; } Range;
 
@@ -16,6 +18,7 @@ typedef struct {
     void* (*load)(const char* ptx);
     void (*unload)(void* module);
     uint64_t (*variable)(void* module, const char* name, size_t* bytes);
+    int (*parameters)(void* module, const char* kernel);
     int (*run)(void* module, const char* kernel, unsigned blocks, unsigned threads, const uint64_t* arguments, const Range* ranges);
 } Program;
 static const Program* program(void) { return (const Program*)strtoull(getenv("FAKE_PTX"), NULL, 10); }
@@ -42,6 +45,9 @@ static size_t forget(uint64_t from) {
 
 int cuCtxSetCurrent(void* context) { current = context; return 0; }
 int cuMemAlloc_v2(uint64_t* address, size_t bytes) {
+    size_t used = bytes;
+    for (int i = 0; i < 8; i++) used += ranges[i].is_host ? 0 : ranges[i].to - ranges[i].from;
+    if (used > (size_t)FREE_MIB << 20) return 2;
     void* memory = mmap(NULL, bytes, PROT_READ | PROT_WRITE, MAP_PRIVATE | MAP_ANONYMOUS | MAP_NORESERVE, -1, 0);
     if (memory == MAP_FAILED) return 2;
     *address = (uint64_t)memory;
@@ -81,10 +87,17 @@ int cuOccupancyMaxActiveBlocksPerMultiprocessor(int* blocks, void* kernel, int t
     return 0;
 }
 
-static struct { Kernel* kernel; unsigned blocks, threads; uint64_t arguments[3]; int started, done, result; pthread_t thread; } launched;
+static struct { Kernel* kernel; unsigned blocks, threads; uint64_t arguments[5]; int started, done, result; pthread_t thread; } launched;
 static void* run(void* nothing) {
     launched.result =
         program()->run(launched.kernel->module, launched.kernel->name, launched.blocks, launched.threads, launched.arguments, ranges);
+    /* The limit is the real driver's, but in processor time, so that it does not depend on the machine's load. */
+    struct timespec ran;
+    clock_gettime(CLOCK_THREAD_CPUTIME_ID, &ran);
+    if (WATCHDOG && ran.tv_sec >= 7) {
+        fputs("the watchdog has fired\n", stderr);
+        launched.result = 702;
+    }
     __atomic_store_n(&launched.done, 1, __ATOMIC_RELEASE);
     return nothing;
 }
@@ -111,8 +124,8 @@ int cuLaunchCooperativeKernel(void* kernel, unsigned x, unsigned y, unsigned z, 
     launched.kernel = kernel;
     launched.blocks = x;
     launched.threads = threads;
-    /* The ring kernel has three, the others the first of them. */
-    const int count = strcmp(launched.kernel->name, "rh_ring_kernel") == 0 ? 3 : 1;
+    const int count = program()->parameters(launched.kernel->module, launched.kernel->name);
+    if (count > 5) return 1;
     for (int i = 0; i < count; i++) launched.arguments[i] = *(uint64_t*)arguments[i];
     launched.started = 1;
     launched.done = 0;

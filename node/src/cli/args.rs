@@ -10,7 +10,7 @@ use clap_complete::Shell;
 use super::load::args::TellArgs;
 use super::tables::args::{ChangesArgs, CountArgs, DeleteArgs, ExportArgs, ImportArgs, ListArgs, RestoreArgs};
 use super::values::{location, path, time};
-use super::{certificate, cluster, exit, http, top};
+use super::{certificate, cluster, exit, gpu_check, http, top};
 use crate::config::{Location, rule};
 
 /// Actors that live on GPUs: runs nodes, and talks to them.
@@ -84,6 +84,12 @@ pub(super) enum Command {
         #[command(subcommand)]
         command: Option<DevicesCommand>,
     },
+
+    /// Check and measure Ringhold on a GPU of this machine, in about two minutes; needs no node
+    ///
+    /// It compares results with the CPU's, times the main paths, and prints a short report. It also works on a GPU that
+    /// drives a display. The exit code is 1 if a step fails, and 2 if nothing was measured.
+    GpuCheck(gpu_check::Options),
 
     /// Show whether the node is live or ready, or how healthy its devices are; the exit code is 1 if the answer is no
     Health {

@@ -17,6 +17,7 @@ mod demo;
 mod deployed;
 mod devices;
 mod exit;
+mod gpu_check;
 mod health;
 mod http;
 mod left_out;
@@ -145,6 +146,7 @@ fn run(cli: Cli, registry: Registry, output: Output) -> Result<u8, Failure> {
         Command::Devices { command: Some(DevicesCommand::Retry { device }) } => {
             devices::retry(globals, &device, output)
         }
+        Command::GpuCheck(options) => gpu_check::run(options, output),
         Command::Health { of } => health::run(globals, of, output),
         Command::DeadLetter(command) => deadletter::run(&command, globals, output),
         Command::Actor(ActorCommand::Types { name }) => actor::types(globals, name.as_deref(), &registry, output),

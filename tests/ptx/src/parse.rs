@@ -99,6 +99,11 @@ struct Declared {
 }
 
 impl Module {
+    /// Returns the number of a kernel's parameters.
+    pub fn parameters(&self, kernel: &str) -> Option<usize> {
+        Some(self.functions[*self.by_name.get(kernel)?].params.len())
+    }
+
     /// Returns the address and size of a variable.
     pub fn variable(&self, name: &str) -> Option<(u64, usize)> {
         self.globals.get(name).copied()

@@ -11,8 +11,8 @@ pub mod device;
 pub mod host;
 pub mod nvrtc;
 pub mod programs;
-pub mod random;
-pub mod values;
+
+pub use ringhold::gpu_check::{random, values};
 
 pub use compare::{Mismatch, Plan, Tally, compare};
 pub use host::Library;

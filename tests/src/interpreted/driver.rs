@@ -15,8 +15,10 @@ use crate::differential::nvrtc::Nvrtc;
 /// The environment variables through which the driver finds [`FUNCTIONS`], and those functions find NVIDIA's compiler.
 const FUNCTIONS_VARIABLE: &str = "FAKE_PTX";
 const NVRTC_VARIABLE: &str = "FAKE_PTX_NVRTC";
-/// Few enough for the interpreter to handle.
-const MULTIPROCESSORS: u32 = 12;
+/// The variable that plants a fault: a text in the C++, and on a second line its replacement.
+pub const PLANTED_VARIABLE: &str = "FAKE_PTX_PLANTED";
+/// The driver logs this when a launch exceeds its watchdog's limit.
+pub const WATCHDOG_FIRED: &str = "the watchdog has fired";
 
 /// `Range` of `ptx.c`. Some entries of the list are empty.
 #[repr(C)]
@@ -33,10 +35,11 @@ struct Functions {
     load: unsafe extern "C" fn(*const c_char) -> *const Module,
     unload: unsafe extern "C" fn(*const Module),
     variable: unsafe extern "C" fn(*const Module, *const c_char, *mut usize) -> u64,
+    parameters: unsafe extern "C" fn(*const Module, *const c_char) -> c_int,
     run: unsafe extern "C" fn(*const Module, *const c_char, u32, u32, *const u64, *const Given) -> c_int,
 }
 
-static FUNCTIONS: Functions = Functions { compile, load, unload, variable, run };
+static FUNCTIONS: Functions = Functions { compile, load, unload, variable, parameters, run };
 
 /// The driver's error code for an illegal operation in a kernel, and the compiler's error code for a rejected program.
 const ILLEGAL_ADDRESS: c_int = 700;
@@ -52,16 +55,16 @@ pub unsafe fn serve() {
 }
 
 /// Writes the driver and the compiler to a directory, and makes a command load them from there. The command must call
-/// [`serve`]. `nvrtc` is the directory with NVIDIA's compiler.
+/// [`serve`]. `nvrtc` is the directory with NVIDIA's compiler, and `defines` describe the GPU.
 ///
 /// # Panics
 /// If there is no C compiler.
-pub fn install(folder: &Path, nvrtc: &Path, command: &mut Command) {
+pub fn install(folder: &Path, nvrtc: &Path, defines: &[&str], command: &mut Command) {
     let nvrtc = nvrtc.canonicalize().unwrap_or_else(|e| panic!("{}: {e}", nvrtc.display()));
     let library = folder.join("libcuda.so.1");
     let compiled = Command::new("cc")
-        .args(["-shared", "-fPIC", "-pthread", "-DGIB=1"])
-        .arg(format!("-DMULTIPROCESSORS={MULTIPROCESSORS}"))
+        .args(["-shared", "-fPIC", "-pthread"])
+        .args(defines.iter().map(|define| format!("-D{define}")))
         .arg("-o")
         .arg(&library)
         .arg(concat!(env!("CARGO_MANIFEST_DIR"), "/../kernels/tests/fake/ptx.c"))
@@ -85,6 +88,9 @@ pub const COMPILER: &str = "compile-ptx";
 pub fn compile_here() -> ExitCode {
     let mut source = String::new();
     let read = std::io::stdin().read_to_string(&mut source).map_err(|e| e.to_string());
+    if let Some((text, instead)) = std::env::var(PLANTED_VARIABLE).unwrap_or_default().split_once('\n') {
+        source = source.replace(text, instead);
+    }
     let nvrtc = read.and_then(|_| Nvrtc::look().ok_or_else(|| "there is no NVRTC".to_owned()));
     let (said, status) = match nvrtc.and_then(|nvrtc| nvrtc.ptx(&source, ARCHITECTURE)) {
         Ok(ptx) => (ptx, ExitCode::SUCCESS),
@@ -141,6 +147,12 @@ unsafe extern "C" fn variable(module: *const Module, name: *const c_char, bytes:
     at
 }
 
+unsafe extern "C" fn parameters(module: *const Module, kernel: *const c_char) -> c_int {
+    // SAFETY: the driver passes a loaded module and a C string.
+    let (module, kernel) = unsafe { (&*module, CStr::from_ptr(kernel).to_string_lossy()) };
+    module.parameters(&kernel).unwrap_or(0) as c_int
+}
+
 unsafe extern "C" fn run(
     module: *const Module,
     kernel: *const c_char,
@@ -149,11 +161,11 @@ unsafe extern "C" fn run(
     arguments: *const u64,
     given: *const Given,
 ) -> c_int {
-    // SAFETY: the driver passes a module that stays loaded until the kernel ends, a C string, three arguments, and its
+    // SAFETY: the driver passes a module that stays loaded until the kernel ends, a C string, five arguments, and its
     // list of memory.
     let (module, kernel, arguments, given) = unsafe {
         Arc::increment_strong_count(module);
-        let (arguments, given) = (std::slice::from_raw_parts(arguments, 3), std::slice::from_raw_parts(given, GIVEN));
+        let (arguments, given) = (std::slice::from_raw_parts(arguments, 5), std::slice::from_raw_parts(given, GIVEN));
         (Arc::from_raw(module), CStr::from_ptr(kernel).to_string_lossy(), arguments, given)
     };
     let range = |given: &Given| Range { from: given.from, to: given.to, is_host: given.is_host != 0 };

@@ -1,5 +1,7 @@
 //! Runs the GPU code that NVIDIA's compiler generates for a ring kernel in an interpreter.
 
+mod gpu_check;
+
 use std::path::Path;
 use std::process::{Command, Stdio};
 
@@ -70,7 +72,7 @@ fn the_demos_flights_come_to_what_they_are_to() {
     };
     let folder = tempfile::tempdir().unwrap();
     let mut command = Command::new(env!("CARGO_BIN_EXE_ptx"));
-    driver::install(folder.path(), Path::new(&nvrtc), &mut command);
+    driver::install(folder.path(), Path::new(&nvrtc), &["GIB=1", "MULTIPROCESSORS=12"], &mut command);
     let output = command
         .args(["demo", "--nodes", "1", "--device", "cuda", "--flights", "5000", "--json"])
         .current_dir(folder.path())

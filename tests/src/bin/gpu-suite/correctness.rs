@@ -1,5 +1,9 @@
 //! Checks a device's guarantees on the device under test.
 
+use ringhold::gpu_check::correctness::{Checked, compare, rod_message};
+use ringhold::gpu_check::device::Device;
+use ringhold::gpu_check::model::Model;
+use ringhold::gpu_check::{Failed, expect};
 use ringhold::rt::Actor;
 use ringhold::shipped::flights::{aircraft, airport, carrier};
 use ringhold::shipped::{account, counter, rod};
@@ -10,11 +14,6 @@ use ringhold_tests::differential::values;
 
 use super::Suite;
 use super::actors::{circle, echo, listener, row, slab, talker};
-use super::device::{Device, Failed, Kernel, expect};
-use super::model::Model;
-
-/// A check's observations as text, or the reason for its failure.
-pub type Checked = Result<String, Failed>;
 
 /// Compiles the kernels for the later steps, in parallel.
 pub fn compile(suite: &Suite) -> Checked {
@@ -101,7 +100,7 @@ fn wide_is_native(
     let mut said = Vec::new();
     for &threads in suite.size(BLOCKS_EMULATED, BLOCKS) {
         let kernel = suite.wide_kernel(threads)?;
-        let compared = compare(&kernel, model(), suite.asks(), next);
+        let compared = compare(&kernel, model(), suite.asks()..=suite.asks(), next);
         said.push(format!("blocks of {threads}: {}", compared.map_err(|why| format!("blocks of {threads}: {why}"))?));
     }
     Ok(said.join("; "))
@@ -121,17 +120,7 @@ pub fn row_is_native(suite: &Suite) -> Checked {
 }
 
 pub fn rod_is_native(suite: &Suite) -> Checked {
-    use rod::Message;
-    let model = || Model::default().with::<rod::Actor>();
-    wide_is_native(suite, model, |random| {
-        let message = match random.below(4) {
-            // Sometimes beyond the rod's end: a fault.
-            0 | 1 => Message::Warm { cell: random.below(1100) as u32, millidegrees: random.bits() as i32 >> 8 },
-            2 => Message::Flow { steps: random.below(9) as u32 },
-            _ => Message::Read,
-        };
-        (rod::id(random.below(4) as u64), message.to_bytes())
-    })
+    wide_is_native(suite, || Model::default().with::<rod::Actor>(), rod_message)
 }
 
 pub fn slab_is_native(suite: &Suite) -> Checked {
@@ -158,41 +147,12 @@ pub fn shipped_are_native(suite: &Suite) -> Checked {
         let model = Model::default().with::<account::Actor>().with::<counter::Actor>().with::<aircraft::Actor>();
         let model = model.with::<airport::Actor>().with::<carrier::Actor>();
         let own = schema.type_id();
-        let compared = compare(&kernel, model, suite.asks(), |random| {
+        let compared = compare(&kernel, model, suite.asks()..=suite.asks(), |random| {
             (ActorId::new(own, Key(random.below(4) as u64)), values::value(&schema.message, &[own], random))
         })?;
         said.push(format!("{}: {compared}", schema.name));
     }
     Ok(said.join("; "))
-}
-
-/// Sends the same asks to the device and to the native handlers, one at a time. Checks that the answers and the final states of
-/// all actors are equal.
-fn compare(
-    kernel: &Kernel,
-    mut model: Model,
-    asks: u32,
-    mut next: impl FnMut(&mut Random) -> (ActorId, Vec<u8>),
-) -> Checked {
-    let mut device = Device::start(kernel)?;
-    let mut random = Random::new(7);
-    for ask in 0..asks {
-        let (to, message) = next(&mut random);
-        let (native, ours) = (model.ask(to, &message), device.ask_bytes(to, &message)?);
-        if native != ours {
-            return Err(format!("ask {ask} of {to:?}, {message:02x?}: native {native:02x?}, the device {ours:02x?}"));
-        }
-    }
-    let handled = device.sum(|r| r.finished);
-    expect(handled == model.messages, || {
-        format!("the device has handled {handled} messages, the native handlers {}", model.messages)
-    })?;
-    for (id, native) in &model.states {
-        let ours = device.inspect(*id, model.state_bytes(id.type_id))?;
-        expect(ours == *native, || format!("{id:?} ends as {native:02x?} natively, as {ours:02x?} on the device"))?;
-    }
-    device.end()?;
-    Ok(format!("{asks} asks, {handled} messages, {} states", model.states.len()))
 }
 
 const LAUNCHES: u64 = 50;

@@ -9,20 +9,13 @@ use std::process::Command;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Mutex, PoisonError};
 
+use ringhold::gpu_check::device::NoBell;
+use ringhold::gpu_check::kernel::Text;
 use ringhold_kernels::bell::Bell;
 use ringhold_kernels::link::Link;
 use ringhold_kernels::segment::Segment;
 use ringhold_tests::differential::nvrtc::Nvrtc;
 use ringhold_tests::interpreted::ARCHITECTURE;
-
-use super::device::NoBell;
-
-/// The kernel's C++, and the code that the driver was given.
-#[derive(Clone)]
-pub struct Text {
-    pub source: Arc<str>,
-    pub cubin: Option<Arc<[u8]>>,
-}
 
 /// The devices that this process has run.
 static DEVICES: Mutex<Vec<(Arc<Segment>, Text)>> = Mutex::new(Vec::new());

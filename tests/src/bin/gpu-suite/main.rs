@@ -7,13 +7,10 @@
 //! Each step runs in its own process, so that a hang or a crash loses only that step's result: see [`steps`].
 
 mod actors;
-mod by_hand;
-mod ceilings;
 mod correctness;
-mod device;
 mod evidence;
 mod latency;
-mod model;
+mod machine;
 mod nodes;
 mod place;
 mod programs;
@@ -28,8 +25,10 @@ use std::process::ExitCode;
 
 use clap::Parser;
 use ringhold::device::{cuda, host};
+use ringhold::gpu_check::Failed;
+use ringhold::gpu_check::kernel::{Kernel, Sizes};
 
-use device::{Failed, Kernel, Machine, Sizes};
+use machine::Machine;
 use report::{Outcome, Report};
 
 /// Tests the ring kernel on a GPU, or on the emulated device.
@@ -91,7 +90,7 @@ impl Suite {
 
     /// Returns the sizes that most steps use.
     fn usual(&self) -> Sizes {
-        Sizes::usual(&self.machine)
+        self.machine.sizes()
     }
 
     /// Returns sizes with which every ring has 16 slots, and so is soon full.
@@ -100,12 +99,12 @@ impl Suite {
     }
 
     fn kernel(&self, sizes: Sizes) -> Result<Kernel, Failed> {
-        Kernel::compile(&self.machine, actors::for_kernels(), sizes, &self.folder)
+        self.machine.compile(actors::for_kernels(), sizes, &self.folder)
     }
 
     /// Compiles a kernel for wide actors, with `threads` threads per block.
     fn wide_kernel(&self, threads: u32) -> Result<Kernel, Failed> {
-        Kernel::compile(&self.machine, actors::wide(), Sizes { threads, ..self.usual() }, &self.folder)
+        self.machine.compile(actors::wide(), Sizes { threads, ..self.usual() }, &self.folder)
     }
 
     fn is_emulated(&self) -> bool {
@@ -192,7 +191,8 @@ mod tests {
             ("wide actors", kernel((actors::wide(), Sizes { threads: 1024, ..USUAL }))),
             ("its nodes' actors", kernel((actors::for_nodes(), USUAL))),
             ("random programs", kernel(programs::tests::first(4, USUAL))),
-            ("the ceilings", ceilings::program()),
+            ("gpu-check", kernel((ringhold::gpu_check::steps::registry(), Sizes { threads: 128, ..USUAL }))),
+            ("the ceilings", ringhold::gpu_check::ceilings::program()),
         ];
         for (name, program) in programs {
             let began = Instant::now();

@@ -13,6 +13,9 @@ use ringhold::client::{AskError, Client, Options};
 use ringhold::config;
 use ringhold::config::{Config, DeviceKind, Fallback};
 use ringhold::device::host::RealDevices;
+use ringhold::gpu_check::correctness::Checked;
+use ringhold::gpu_check::figure::Figure;
+use ringhold::gpu_check::{Failed, expect, failed};
 use ringhold::node::{Environment, Node};
 use ringhold::rt::MessageOf;
 use ringhold::shipped::counter;
@@ -25,9 +28,6 @@ use serde_json::Value;
 use tokio::runtime::Runtime;
 
 use super::actors::{self, endless, listener, talker, wild};
-use super::correctness::Checked;
-use super::device::{Failed, expect, failed};
-use super::report::Figure;
 use super::steps::Found;
 use super::{DEMO, Suite, Which};
 

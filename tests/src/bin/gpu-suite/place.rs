@@ -5,16 +5,18 @@ use std::path::Path;
 
 use ringhold::device::topology;
 use ringhold::device::topology::SYSTEM;
+use ringhold::gpu_check::Failed;
+use ringhold::gpu_check::kernel::Card;
 use ringhold_cluster::placement::Place;
 use ringhold_kernels::gpu::nvml::Nvml;
 use ringhold_kernels::gpu::pci;
 
 use super::Suite;
-use super::device::{Failed, Machine};
+use super::machine::Machine;
 
 /// Returns the known parts of the location.
 pub fn of(machine: &Machine) -> Place {
-    let Machine::Cuda { gpu, .. } = machine else { return topology::of_this_process() };
+    let Some(Card { gpu, .. }) = machine.card() else { return topology::of_this_process() };
     let nvlinks = Nvml::open().ok().and_then(|nvml| nvml.nvlinks(&gpu.pci_bus_id).ok());
     topology::of_gpu(Path::new(SYSTEM), &gpu.pci_bus_id, nvlinks.unwrap_or_default())
 }
@@ -22,7 +24,7 @@ pub fn of(machine: &Machine) -> Place {
 /// Checks that the driver, NVML and the system agree on the GPU's location.
 pub fn is_known(suite: &Suite) -> Result<String, Failed> {
     let place = of(&suite.machine);
-    let Machine::Cuda { gpu, .. } = &suite.machine else { return Ok(described(&place)) };
+    let Some(Card { gpu, .. }) = suite.machine.card() else { return Ok(described(&place)) };
     let said = match Nvml::open() {
         Ok(nvml) => {
             let address = nvml.address(&gpu.pci_bus_id).map_err(|e| e.to_string());

@@ -13,6 +13,10 @@ use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::sync::mpsc;
 use std::time::{Duration, Instant};
 
+use ringhold::gpu_check::correctness::Checked;
+use ringhold::gpu_check::device::Device;
+use ringhold::gpu_check::kernel::{Kernel, Sizes};
+use ringhold::gpu_check::{Failed, expect, failed};
 use ringhold::rt::Actor;
 use ringhold_kernels::hlc::Hlc;
 use ringhold_kernels::id::{ActorId, Key, TypeId};
@@ -29,8 +33,6 @@ use ringhold_tests::differential::random::Random;
 use ringhold_tests::differential::values;
 
 use super::Suite;
-use super::correctness::Checked;
-use super::device::{Device, Failed, Kernel, Sizes, expect, failed};
 
 /// A program, and the means to register it with a device.
 pub struct Specimen {
@@ -120,7 +122,7 @@ struct Tally {
 
 fn compile(suite: &Suite, specimens: &[Specimen]) -> Result<Kernel, Failed> {
     let (registry, sizes) = recipe(specimens, suite.usual())?;
-    Kernel::compile(&suite.machine, registry, sizes, &suite.folder)
+    suite.machine.compile(registry, sizes, &suite.folder)
 }
 
 /// Returns the registry and sizes for a kernel with one worker and these programs.

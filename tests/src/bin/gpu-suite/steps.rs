@@ -7,9 +7,12 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
-use super::device::{Failed, Machine};
-use super::report::{Figure, Outcome, Report};
-use super::{Suite, Which, ceilings, correctness, evidence, latency, nodes, place, programs, speed};
+use ringhold::gpu_check::figure::Figure;
+use ringhold::gpu_check::{self, Failed};
+
+use super::machine::Machine;
+use super::report::{Outcome, Report};
+use super::{Suite, Which, correctness, evidence, latency, nodes, place, programs, speed};
 
 /// The results of a step: a description, and figures.
 pub type Found = Result<(String, Vec<Figure>), Failed>;
@@ -21,12 +24,15 @@ pub struct Step {
     pub run: fn(&Suite) -> Found,
 }
 
-/// A check returns only a description, and a measurement only figures.
+/// A check returns only a description, and a measurement only figures. `shared` is a measurement of `ringhold gpu-check`.
 macro_rules! step {
+    (shared $name:literal, $limit:literal, $run:path) => {
+        Step { name: $name, limit_s: $limit, run: |suite| Ok((String::new(), $run(&suite.kernel(suite.usual())?)?)) }
+    };
     (check $name:literal, $limit:literal, $run:path) => {
         Step { name: $name, limit_s: $limit, run: |suite| Ok(($run(suite)?, Vec::new())) }
     };
-    (measure $name:literal, $limit:literal, $run:path) => {
+    (measure $name:expr, $limit:literal, $run:path) => {
         Step { name: $name, limit_s: $limit, run: |suite| $run(suite).map(|figures| (String::new(), figures)) }
     };
     (both $name:literal, $limit:literal, $run:path) => {
@@ -34,19 +40,22 @@ macro_rules! step {
     };
 }
 
+const CEILINGS: &str = "the machine's ceilings";
+
 /// The most valuable steps come first, because GPU time is short: whether the kernel runs correctly, then the five main
 /// figures, then the rest of its speed, then the steps that are slow or need whole nodes. The report has the figures in this order.
-const STEPS: [Step; 29] = [
+const STEPS: [Step; 30] = [
     step!(check "where the GPU is", 30, place::is_known),
     step!(check "compile the ring kernels", 120, correctness::compile),
     step!(check "shipped actors equal to native", 90, correctness::shipped_are_native),
     step!(check "ordering and spill", 90, correctness::ordering_and_spill),
-    step!(measure "latency", 60, latency::idle),
-    step!(measure "one hot actor", 60, speed::hot),
-    step!(measure "host ask round trip", 60, speed::ask),
-    step!(measure "actor to actor, to anyone", 60, speed::to_anyone),
-    step!(measure "the machine's ceilings", 60, ceilings::measure),
+    step!(shared "latency", 60, gpu_check::latency::idle),
+    step!(shared "one hot actor", 60, gpu_check::speed::hot),
+    step!(shared "host ask round trip", 60, gpu_check::speed::ask),
+    step!(shared "actor to actor, to anyone", 60, gpu_check::speed::between_all),
+    step!(measure CEILINGS, 60, speed::ceilings),
     step!(check "wide actor of 256 threads", 90, correctness::rod_is_native),
+    step!(shared "checkpoint", 60, gpu_check::speed::checkpoint),
     step!(measure "ingest", 90, speed::ingest),
     step!(measure "egress", 90, speed::egress),
     step!(both "killed host comes back", 120, nodes::killed_host),
@@ -100,7 +109,7 @@ pub fn run_all(which: Which, only: &str, out: &Path, report: &mut Report) {
 
     for step in STEPS.iter().filter(|step| step.name.contains(only)) {
         let left = LIMIT.saturating_sub(began.elapsed());
-        if report.emulated && step.name == ceilings::NAME {
+        if report.emulated && step.name == CEILINGS {
             let why = "the emulated device has no ceilings of its own: not measured";
             report.check(step.name, Outcome::Skipped, why.into(), Duration::ZERO);
         } else if left.is_zero() {

@@ -1,7 +1,7 @@
 //! Interprets the GPU code that NVIDIA's compiler generates for ring kernels. It runs any number of seeds, each with a different
 //! schedule. `docs/internals/ring-kernel.md` explains the checks and the paths.
 //!
-//! As `ptx demo` it also acts as the shipped binary, for a test that gives it a fake driver.
+//! As `ptx demo` and `ptx gpu-check` it also acts as the shipped binary, for tests that give it a fake driver.
 //!
 //! It exits with 0 if no seed failed, with 1 if one did, and with 2 if there is no compiler, no assembler or no kernel.
 
@@ -42,8 +42,8 @@ fn range(text: &str) -> Result<Range<u64>, String> {
     if from < to { Ok(from..to) } else { Err(wrong()) }
 }
 
-/// The roles in which a node starts this program, and the command that runs a node.
-const ROLES: [&str; 3] = [host::ROLE, cuda::PROBE, "demo"];
+/// The roles in which a node starts this program, and the commands that use a GPU.
+const ROLES: [&str; 4] = [host::ROLE, cuda::PROBE, "demo", "gpu-check"];
 
 fn main() -> ExitCode {
     let role = std::env::args().nth(1).unwrap_or_default();

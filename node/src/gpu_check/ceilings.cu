@@ -31,8 +31,11 @@ __device__ void store_sys(u64* at, u64 value) {
     asm volatile("st.relaxed.sys.global.u64 [%0], %1;" ::"l"(at), "l"(value) : "memory");
 }
 
+// Counts a poll, and returns whether the time is over. It reads the clock rarely, so as not to slow the polls down.
+__device__ bool is_late(u32& polls, u64 until_ns) { return ++polls % 1024 == 0 && nanoseconds() > until_ns; }
+
 // Copies `count` units of 16 bytes, `rounds` times.
-extern "C" __global__ void suite_copy(const uint4* from, uint4* to, u64 count, u64 rounds) {
+extern "C" __global__ void check_copy(const uint4* from, uint4* to, u64 count, u64 rounds) {
     const u64 step = (u64)gridDim.x * blockDim.x, first = (u64)blockIdx.x * blockDim.x + threadIdx.x;
     for (u64 round = 0; round < rounds; round++) {
         for (u64 i = first; i < count; i += step) to[i] = from[i];
@@ -41,7 +44,7 @@ extern "C" __global__ void suite_copy(const uint4* from, uint4* to, u64 count, u
 
 // One thread chases pointers through `count` words (a power of two), which stay in the cache. Each sample takes `steps` loads.
 // `out` gets the total cycles and nanoseconds, followed by the cycles of each sample.
-extern "C" __global__ void suite_chase(u64* words, u64 count, u64 steps, u64* out, u64 samples) {
+extern "C" __global__ void check_chase(u64* words, u64 count, u64 steps, u64* out, u64 samples) {
     // Visits every word once before it repeats: Hull and Dobell, "Random number generators", 1962.
     for (u64 i = 0; i < count; i++) store_gpu(words + i, (u64)(words + ((i * 1664525u + 1013904223u) & (count - 1))));
     const u64* at = words;
@@ -59,10 +62,12 @@ extern "C" __global__ void suite_chase(u64* words, u64 count, u64 steps, u64* ou
 }
 
 // Two blocks of one thread, on two multiprocessors: the first raises a flag, the second answers with another. `out` as above.
-extern "C" __global__ void suite_flags(u64* flags, u64* out, u64 samples) {
+extern "C" __global__ void check_flags(u64* flags, u64* out, u64 samples, u64 patience_ns) {
+    const u64 until_ns = nanoseconds() + patience_ns;
+    u32 polls = 0;
     if (blockIdx.x != 0) {
         for (u64 sample = 1; sample <= samples; sample++) {
-            while (load_gpu(flags) != sample) {}
+            while (load_gpu(flags) != sample) if (is_late(polls, until_ns)) return;
             store_gpu(flags + 16, sample);
         }
         return;
@@ -71,17 +76,19 @@ extern "C" __global__ void suite_flags(u64* flags, u64* out, u64 samples) {
     for (u64 sample = 1; sample <= samples; sample++) {
         const u64 before = cycles();
         store_gpu(flags, sample);
-        while (load_gpu(flags + 16) != sample) {}
+        while (load_gpu(flags + 16) != sample) if (is_late(polls, until_ns)) return;
         store_sys(out + 1 + sample, cycles() - before);
     }
     store_sys(out, cycles() - began);
     store_sys(out + 1, nanoseconds() - began_ns);
 }
 
-// The host raises a flag in host memory, and one thread answers with another flag there.
-extern "C" __global__ void suite_bounce(u64* flags, u64 samples) {
-    for (u64 sample = 1; sample <= samples; sample++) {
-        while (load_sys(flags) != sample) {}
-        store_sys(flags + 16, sample);
+// The host raises a flag in host memory, and one thread answers with another flag there. A flag with all bits set is the last.
+extern "C" __global__ void check_bounce(u64* flags, u64 patience_ns) {
+    const u64 until_ns = nanoseconds() + patience_ns;
+    u32 polls = 0;
+    for (u64 answered = 0; answered != ~0ull && !is_late(polls, until_ns);) {
+        const u64 flag = load_sys(flags);
+        if (flag != answered) store_sys(flags + 16, answered = flag);
     }
 }

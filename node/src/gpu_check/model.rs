@@ -2,19 +2,20 @@
 
 use std::collections::{HashMap, VecDeque};
 
-use ringhold::rt::Actor;
 use ringhold_kernels::hlc::Hlc;
 use ringhold_kernels::id::{ActorId, Key, TypeId};
 use ringhold_kernels::message::Reason;
 use ringhold_kernels::plain::Plain;
-use ringhold_kernels::trial::Delivery;
-use ringhold_tests::differential::Subject;
+use ringhold_kernels::trial::{self, Delivery, Outcome};
 
 use super::device::Answer;
+use crate::rt::Actor;
+
+type Handler = fn(&mut [u8], &[u8], Delivery) -> Outcome;
 
 #[derive(Default)]
 pub struct Model {
-    subjects: HashMap<TypeId, (Subject, usize)>,
+    types: HashMap<TypeId, (Handler, usize)>,
     /// The state of every actor that has received a message, or `None` once it has stopped.
     pub states: HashMap<ActorId, Option<Vec<u8>>>,
     pub messages: u64,
@@ -22,13 +23,13 @@ pub struct Model {
 
 impl Model {
     pub fn with<A: Actor>(mut self) -> Model {
-        self.subjects.insert(A::TYPE, (Subject::of::<A>(), A::State::SIZE));
+        self.types.insert(A::TYPE, (trial::deliver::<A>, A::State::SIZE));
         self
     }
 
     /// Returns the size of a type's state.
     pub fn state_bytes(&self, of: TypeId) -> usize {
-        self.subjects[&of].1
+        self.types[&of].1
     }
 
     /// Runs an ask and all its consequences. The actors must send only to types in the model, without delay, and draw no random
@@ -38,10 +39,10 @@ impl Model {
         let mut waiting = VecDeque::from([(client, to, message.to_vec())]);
         let mut answer = None;
         while let Some((from, to, message)) = waiting.pop_front() {
-            let (subject, state_bytes) = &self.subjects[&to.type_id];
+            let (handler, state_bytes) = &self.types[&to.type_id];
             let held = self.states.entry(to).or_default();
             let state = held.get_or_insert_with(|| vec![0; *state_bytes]);
-            let outcome = (subject.run)(state, &message, Delivery::ask(to, from, Hlc(1)));
+            let outcome = handler(state, &message, Delivery::ask(to, from, Hlc(1)));
             if outcome.stopped {
                 *held = None;
             }

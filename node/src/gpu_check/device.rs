@@ -1,198 +1,35 @@
 //! A ring kernel under test, emulated or on a GPU, and the node's end of it.
 
-use std::path::Path;
+use std::ops::RangeInclusive;
 use std::sync::Arc;
-use std::sync::atomic::Ordering::Acquire;
+use std::sync::atomic::Ordering::{Acquire, Relaxed, Release};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
-use ringhold::rt::{Actor, MessageOf};
 use ringhold_kernels::bell::Bell;
+use ringhold_kernels::checkpoint::{self, Cut};
 use ringhold_kernels::emulated;
-use ringhold_kernels::gpu::budget;
-use ringhold_kernels::gpu::compile::{Compiler, options};
 use ringhold_kernels::gpu::driver::{Driver, Gpu};
 use ringhold_kernels::gpu::launch::{self, Look};
-use ringhold_kernels::gpu::needs::{self, MEMORY_BYTES_MIN, Needs};
-use ringhold_kernels::gpu::program::Program;
 use ringhold_kernels::hlc::Hlc;
 use ringhold_kernels::id::{ActorId, Key};
 use ringhold_kernels::link::{Link, Reading, Refused};
 use ringhold_kernels::message::{Header, Inspected, Kind, Reason};
-use ringhold_kernels::outbox::{AWAY, Owner, Owners, SHARDS};
+use ringhold_kernels::outbox::Owners;
 use ringhold_kernels::plain::Plain;
-use ringhold_kernels::registry::Registry;
-use ringhold_kernels::ring_kernel::{self, Plan, THREADS_MIN};
-use ringhold_kernels::segment::{Framing, Segment, Shape};
-use ringhold_storage::kernels::{Kernels, Recipe};
+use ringhold_kernels::ring_kernel::Plan;
+use ringhold_kernels::segment::{STOP_AT_ONCE, Segment};
 
-use super::{actors, evidence};
+use super::kernel::{Code, Kernel, Launches};
+use super::rounds::Rounds;
+use super::{Failed, expect, failed};
+use crate::rt::{Actor, MessageOf};
 
 /// How long a device may take to start, to become idle, or to end.
-const LIMIT: Duration = Duration::from_secs(60);
+pub const TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Why a check failed or could not run. A failure ends the check's process, and whatever that was running.
-pub type Failed = String;
-
-/// Fails unless `holds`.
-pub fn expect(holds: bool, said: impl FnOnce() -> String) -> Result<(), Failed> {
-    if holds { Ok(()) } else { Err(said()) }
-}
-
-/// Converts any error into a failure.
-pub fn failed(error: impl std::fmt::Display) -> Failed {
-    error.to_string()
-}
-
-/// The GPU or the emulation that runs the ring kernels.
-pub enum Machine {
-    Emulated,
-    Cuda { gpu: Gpu, compiler: Box<Compiler> },
-}
-
-impl Machine {
-    /// Opens the GPU with this number.
-    ///
-    /// # Errors
-    /// If it cannot run a device.
-    pub fn cuda(number: u32) -> Result<Machine, String> {
-        let driver = Driver::open().map_err(|e| e.to_string())?;
-        let mut gpus = driver.gpus().map_err(|e| e.to_string())?;
-        if number as usize >= gpus.len() {
-            return Err(format!("this machine has {} GPUs, numbered from 0", gpus.len()));
-        }
-        let gpu = gpus.swap_remove(number as usize).map_err(|e| e.to_string())?;
-        let compiler = Compiler::find().map_err(|e| e.to_string())?;
-        let needs = Needs { memory_bytes: MEMORY_BYTES_MIN, compiler: Some(compiler.toolchain().clone()) };
-        let unmet: Vec<_> = needs::check(&gpu, &needs).iter().map(ToString::to_string).collect();
-        if unmet.is_empty() { Ok(Machine::Cuda { gpu, compiler: Box::new(compiler) }) } else { Err(unmet.join("; ")) }
-    }
-
-    pub fn is_emulated(&self) -> bool {
-        matches!(self, Machine::Emulated)
-    }
-
-    pub fn name(&self) -> String {
-        match self {
-            Machine::Emulated => "emulated".into(),
-            Machine::Cuda { gpu, .. } => format!("cuda:{} ({})", gpu.number, gpu.name),
-        }
-    }
-
-    /// Returns the GPU's free memory, in bytes.
-    pub fn free_bytes(&self) -> Option<u64> {
-        let Machine::Cuda { gpu, .. } = self else { return None };
-        Driver::open().ok()?.memory_free_bytes(gpu).ok()
-    }
-}
-
-enum Code {
-    Emulated(Arc<emulated::Program>),
-    Cuda { gpu: Gpu, cubin: Arc<[u8]> },
-}
-
-/// The sizes that a kernel is compiled for.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Sizes {
-    pub workers: u32,
-    pub ring_pairs: u32,
-    /// Threads per block.
-    pub threads: u32,
-    /// Slots of each ring to and from the host, and `inbox_slots`, from which the rings between blocks get their sizes.
-    pub slots: u32,
-    /// Bytes per slot.
-    pub slot_bytes: u32,
-    /// Device memory, in bytes.
-    pub memory: u64,
-}
-
-impl Sizes {
-    /// Returns the sizes that a node would choose, except for the memory.
-    pub fn usual(machine: &Machine) -> Sizes {
-        let (slots, slot_bytes) = (16_384, 128);
-        match machine {
-            Machine::Emulated => Sizes { workers: 2, ring_pairs: 1, threads: 32, slots, slot_bytes, memory: 1 << 30 },
-            Machine::Cuda { gpu, .. } => {
-                let workers = budget::workers(gpu.multiprocessors);
-                let ring_pairs = budget::ring_pairs(workers);
-                let threads = ring_kernel::threads(&actors::for_kernels(), THREADS_MIN);
-                Sizes { workers, ring_pairs, threads, slots, slot_bytes, memory: gpu.memory_bytes / 2 }
-            }
-        }
-    }
-
-    /// Returns the shape and the plan for these sizes and actors.
-    pub fn divide(&self, registry: &Registry) -> (Shape, Plan) {
-        let shape = Shape {
-            workers: self.workers,
-            ring_pairs: self.ring_pairs,
-            framing: Framing::Flits as u32,
-            types: registry.types().len() as u32,
-            slot_bytes: self.slot_bytes,
-            ingress_slots: self.slots,
-            egress_slots: self.slots,
-            inbox_slots: self.slots,
-            ..Shape::default()
-        };
-        (shape, Plan::divide(self.memory, self.threads, registry, &shape))
-    }
-}
-
-/// A compiled ring kernel.
-pub struct Kernel {
-    code: Code,
-    registry: Registry,
-    shape: Shape,
-    plan: Plan,
-    text: evidence::Text,
-    pub compile_time: Duration,
-}
-
-impl Kernel {
-    /// Compiles the kernel, or reuses the one cached in `folder` for the same source.
-    ///
-    /// # Errors
-    /// The compiler's message.
-    pub fn compile(machine: &Machine, registry: Registry, sizes: Sizes, folder: &Path) -> Result<Kernel, Failed> {
-        let (shape, plan) = sizes.divide(&registry);
-        let began = Instant::now();
-        let (code, text) = match machine {
-            Machine::Emulated => {
-                let source = ring_kernel::source(&registry, &shape, &plan).map_err(failed)?;
-                let program = emulated::Program::compile(&source, &[], folder).map_err(failed)?;
-                (Code::Emulated(Arc::new(program)), evidence::Text { source: source.into(), cubin: None })
-            }
-            Machine::Cuda { gpu, compiler } => {
-                let program = launch::program(&registry, &shape, &plan).map_err(failed)?;
-                let cubin: Arc<[u8]> = cubin(gpu, compiler, &program, folder)?.into();
-                let text = evidence::Text { source: program.text().into(), cubin: Some(cubin.clone()) };
-                (Code::Cuda { gpu: gpu.clone(), cubin }, text)
-            }
-        };
-        Ok(Kernel { code, registry, shape, plan, text, compile_time: began.elapsed() })
-    }
-
-    /// Returns a shard table in which the device owns all shards, or only half of them with `half_away`.
-    pub fn owners(&self, half_away: bool) -> Owners {
-        let workers = self.shape.workers as usize;
-        Owners::from_fn(|shard| if half_away && shard >= SHARDS / 2 { AWAY } else { (shard % workers) as Owner })
-    }
-}
-
-/// Compiles a program to a GPU's machine code, or reuses the code cached in `folder`.
-pub fn cubin(gpu: &Gpu, compiler: &Compiler, program: &Program, folder: &Path) -> Result<Vec<u8>, Failed> {
-    let toolchain = compiler.toolchain();
-    let architecture = needs::architecture(gpu.capability, &toolchain.architectures)
-        .ok_or("the compiler knows no architecture of this GPU")?;
-    let recipe = Recipe {
-        source: program.text(),
-        options: &options(architecture),
-        compiler: &format!("NVRTC {}", toolchain.version),
-        architecture,
-    };
-    let made = || compiler.compile(program, architecture).map(|compiled| compiled.cubin).map_err(failed);
-    Ok(Kernels::new(folder).get(&recipe, made)?.code)
-}
+/// How long the driver may take to release a device.
+const LEAVE_TIMEOUT: Duration = Duration::from_secs(10);
 
 pub struct NoBell;
 
@@ -203,7 +40,7 @@ impl Bell for NoBell {
 enum Host {
     Emulated(emulated::Host),
     /// The thread that owns the GPU.
-    Cuda(JoinHandle<Result<(), String>>),
+    Cuda(JoinHandle<Result<(), Failed>>),
 }
 
 impl Host {
@@ -230,7 +67,8 @@ pub enum Answer {
     Error(Reason),
 }
 
-/// A running device. Call [`Device::end`] when done: dropping a device leaves it running.
+/// A running device. Call [`Device::end`] when done. A device without a launch timeout keeps running when it is dropped, so that its
+/// failure can be examined.
 pub struct Device<'a> {
     kernel: &'a Kernel,
     pub link: Link,
@@ -238,6 +76,23 @@ pub struct Device<'a> {
     host: Option<Host>,
     pub answers: Vec<(Header, Vec<u8>)>,
     pub start_time: Duration,
+    up_since: Instant,
+    checkpoints: bool,
+}
+
+impl Drop for Device<'_> {
+    fn drop(&mut self) {
+        let Some(timeout) = self.kernel.launch_timeout else { return };
+        self.link.stop_at_once();
+        let began = Instant::now();
+        while self.host.as_ref().is_some_and(|host| !host.is_over()) {
+            if began.elapsed() > timeout + LEAVE_TIMEOUT {
+                self.kernel.launches.fatal.get_or_init(|| "the ring kernel does not stop");
+                return;
+            }
+            std::thread::sleep(Duration::from_millis(1));
+        }
+    }
 }
 
 impl<'a> Device<'a> {
@@ -246,46 +101,87 @@ impl<'a> Device<'a> {
     }
 
     pub fn start_with(kernel: &'a Kernel, owners: &Owners) -> Result<Device<'a>, Failed> {
+        Device::new(kernel, owners, false)
+    }
+
+    /// Starts a device that can be cut.
+    pub fn with_checkpoints(kernel: &'a Kernel) -> Result<Device<'a>, Failed> {
+        Device::new(kernel, &kernel.owners(false), true)
+    }
+
+    fn new(kernel: &'a Kernel, owners: &Owners, checkpoints: bool) -> Result<Device<'a>, Failed> {
         let segment = Segment::create(kernel.shape, kernel.registry.layout_hash(), owners);
         let segment = segment.map_err(failed)?;
         let bell: Arc<dyn Bell> = Arc::new(NoBell);
         let link = Link::new(segment.clone(), Arc::new(vec![bell; kernel.shape.workers as usize]));
+        let (start_time, up_since) = (Duration::ZERO, Instant::now());
         let mut device =
-            Device { kernel, link, segment, host: None, answers: Vec::new(), start_time: Duration::default() };
+            Device { kernel, link, segment, host: None, answers: Vec::new(), start_time, up_since, checkpoints };
         device.launch()?;
         Ok(device)
     }
 
     pub fn launch(&mut self) -> Result<(), Failed> {
         let began = Instant::now();
-        self.link.begin_term();
-        evidence::note(&self.segment, &self.kernel.text);
+        if self.checkpoints {
+            self.link.begin_restored_term(0);
+            let mut empty = Vec::new();
+            checkpoint::push_cut(&mut empty, &Cut::default());
+            for ring_pair in 0..self.link.ring_pairs() {
+                self.link.send_down(ring_pair, &empty);
+            }
+        } else {
+            self.link.begin_term();
+        }
+        (self.kernel.on_launch)(&self.segment, &self.kernel.text);
         self.host = Some(match &self.kernel.code {
             Code::Emulated(program) => Host::Emulated(program.start(&self.segment, Arc::new(NoBell)).map_err(failed)?),
             Code::Cuda { gpu, cubin } => {
                 let (gpu, cubin, plan) = (gpu.clone(), cubin.clone(), self.kernel.plan);
-                let segment = self.segment.clone();
-                Host::Cuda(std::thread::spawn(move || serve(&gpu, &cubin, &plan, &segment)))
+                let (segment, timeout) = (self.segment.clone(), self.kernel.launch_timeout);
+                let launches = self.kernel.launches.clone();
+                Host::Cuda(std::thread::spawn(move || serve(&gpu, &cubin, &plan, &segment, timeout, &launches)))
             }
         });
         while !self.link.is_running() {
             self.pause(began, "start")?;
         }
-        self.start_time = began.elapsed();
+        (self.start_time, self.up_since) = (began.elapsed(), Instant::now());
         Ok(())
+    }
+
+    /// Returns whether this launch has time for more work.
+    pub fn has_time(&self) -> bool {
+        self.up_since.elapsed() < self.kernel.work_time
+    }
+
+    /// Returns the sizes of as many rounds of work as fit into this launch.
+    pub fn rounds(&self, sizes: RangeInclusive<u64>) -> Rounds {
+        Rounds::new(sizes, self.up_since, self.kernel.work_time)
+    }
+
+    /// Describes how far the kernel has come.
+    fn progress(&self) -> String {
+        format!(
+            "{} control passes, {} messages taken, {} sent, {} handled",
+            self.segment.kernel().passes.load(Relaxed),
+            self.consumed(),
+            self.sum(|r| r.sent),
+            self.sum(|r| r.finished)
+        )
     }
 
     /// Waits a moment for the device. Fails if the event that has been awaited since `began` is overdue.
     pub fn pause(&mut self, began: Instant, what: &str) -> Result<(), Failed> {
         if self.host.as_ref().is_none_or(Host::is_over) {
-            let why = self.host.take().map(Host::join);
-            return Err(format!("the device has ended by itself: {why:?}"));
+            let why = self.host.take().and_then(|host| host.join().err()).unwrap_or("the kernel exited".into());
+            return Err(format!("the device did not {what}: {why} ({})", self.progress()));
         }
         self.wait(began, what)
     }
 
     fn wait(&self, began: Instant, what: &str) -> Result<(), Failed> {
-        expect(began.elapsed() < LIMIT, || format!("the device does not {what}: {:?}", self.link.read()))?;
+        expect(began.elapsed() < TIMEOUT, || format!("the device did not {what} ({})", self.progress()))?;
         match self.kernel.code {
             Code::Emulated(_) => std::thread::sleep(Duration::from_micros(50)),
             Code::Cuda { .. } => std::hint::spin_loop(),
@@ -348,7 +244,7 @@ impl<'a> Device<'a> {
             if self.link.is_quiet() {
                 return Ok(());
             }
-            self.pause(began, "come to rest")?;
+            self.pause(began, "become idle")?;
         }
     }
 
@@ -445,14 +341,37 @@ impl<'a> Device<'a> {
     }
 }
 
-/// Starts the kernel on the GPU and serves it until it ends.
-fn serve(gpu: &Gpu, cubin: &[u8], plan: &Plan, segment: &Arc<Segment>) -> Result<(), String> {
-    let driver = Driver::open().map_err(|e| e.to_string())?;
+/// Starts the kernel on the GPU and serves it until it ends, which is before `timeout`.
+fn serve(
+    gpu: &Gpu,
+    cubin: &[u8],
+    plan: &Plan,
+    segment: &Arc<Segment>,
+    timeout: Option<Duration>,
+    launches: &Launches,
+) -> Result<(), Failed> {
+    let driver = Driver::open().map_err(failed)?;
     // SAFETY: the compiler generated all of the code, from the program for this segment's shape and this plan.
     let device = unsafe { launch::Device::start(driver, gpu, cubin, plan, segment, Arc::new(NoBell)) };
-    let mut device = device.map_err(|e| e.to_string())?;
-    while let Look::Runs(pause) = device.look().map_err(|e| e.to_string())? {
+    let fatal = |why, error| {
+        launches.fatal.get_or_init(|| why);
+        failed(error)
+    };
+    let explain = |error| match error {
+        launch::Error::Sticky(_) => fatal("the driver refuses all calls after that error", error),
+        _ => failed(error),
+    };
+    let mut device = device.map_err(|error| fatal("the ring kernel cannot be launched", error))?;
+    let (began, mut result) = (Instant::now(), Ok(()));
+    launches.count.fetch_add(1, Relaxed);
+    while let Look::Runs(pause) = device.look().map_err(explain)? {
+        // The kernel needs the rest of the time to exit.
+        if let Some(timeout) = timeout.filter(|timeout| began.elapsed() > *timeout / 10 * 9) {
+            segment.node().stop.store(STOP_AT_ONCE, Release);
+            result = Err(format!("its launch reached --launch-timeout {timeout:?}"));
+        }
         std::thread::sleep(pause);
+        launches.longest_ms.fetch_max(began.elapsed().as_millis() as u64, Relaxed);
     }
-    Ok(())
+    result
 }
