@@ -25,7 +25,7 @@ static_assert(RH_OFFSET(Header, len) == 4 && RH_OFFSET(Header, to_key) == 8 && R
                   RH_OFFSET(Header, from_key) == 24 && RH_OFFSET(Header, hlc) == 32,
               "layout of Header");
 
-enum Kind : u8 { tell = 1, ask = 2, answer = 3, error = 4, dead_letter = 5, inspect = 6, inspected = 7 };
+enum Kind : u8 { tell = 1, ask = 2, answer = 3, error = 4, dead_letter = 5, inspect = 6, inspected = 7, every = 9 };
 
 enum Reason : u8 {
     unknown_type = 1,

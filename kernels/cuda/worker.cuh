@@ -350,7 +350,7 @@ struct Worker {
             if (reason != poison) return;
         }
         add_shared(&worker.shared.dead, (u64)1);
-        Message* letter = worker.send(to_away, dead_letter, reason, make_id(header.to_type, header.to_key),
+        Message* letter = worker.send(to_away, header.kind == every ? every : dead_letter, reason, make_id(header.to_type, header.to_key),
                                make_id(header.from_type, header.from_key), header.len, 0);
         if (letter == nullptr) return;
         letter->header.hlc = header.hlc;

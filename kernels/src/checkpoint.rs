@@ -111,6 +111,7 @@ impl<'a> Record<'a> {
             Some(MessageKind::Reply | MessageKind::Inspected | MessageKind::Error) => {
                 (header.with_kind(MessageKind::Error), &payload[..0])
             }
+            Some(MessageKind::Every) => (header, &payload[..payload_bytes_max]),
             _ => (header.with_kind(MessageKind::DeadLetter), &payload[..payload_bytes_max]),
         };
         let reason = header.reason().filter(|_| header.is(MessageKind::DeadLetter)).unwrap_or(Reason::TooLarge);

@@ -104,3 +104,7 @@ struct Embedding;
 #[cfg(doctest)]
 #[doc = include_str!("../../docs/keys.md")]
 struct Keys;
+
+#[cfg(doctest)]
+#[doc = include_str!("../../docs/broadcasts.md")]
+struct Broadcasts;

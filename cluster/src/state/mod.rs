@@ -69,7 +69,7 @@ pub use tokens::{REVOKED_MAX, REVOKES_SINCE, TOKENS_MAX};
 /// Version 4 adds the setting `min_copies`, [`Command::ClaimBackup`] and [`Command::ReleaseBackup`], and keeps the
 /// former node of a device [in sync](Device::in_sync) after a failover.
 ///
-/// Version 5 adds [`Command::RecordTokens`].
+/// Version 5 adds [`Command::RecordTokens`], and lets checkpoints contain the messages of broadcasts.
 pub const VERSION: u16 = 5;
 /// The oldest version that this build still reads. Logs and snapshots contain entries in old versions long after all
 /// nodes read a newer one, so a build reads every version before its own.

@@ -57,6 +57,23 @@ const POINTER: u64 = (1 << 48) - 1;
 #[derive(Clone, Copy)]
 pub struct Guess(*const Slot);
 
+/// A position in a pass over the slots of one type. Actors may be created and removed during the pass, but [`Table::tidy`]
+/// invalidates it. The pass omits the slots that had never been used at its start.
+pub struct Cursor {
+    type_index: usize,
+    chunks: std::ops::Range<usize>,
+    slot: usize,
+    /// The address of the newest chunk at the start, and its used slots. All earlier chunks are used completely.
+    newest: (usize, usize),
+}
+
+impl Cursor {
+    /// Returns whether the pass is complete.
+    pub fn is_at_end(&self) -> bool {
+        self.chunks.is_empty()
+    }
+}
+
 /// Maps the ids of a worker's actors to their slots.
 pub struct Table {
     index: Vec<Entry>,
@@ -340,6 +357,31 @@ impl Table {
     /// actor.
     pub fn sweep(&self) -> impl Iterator<Item = NonNull<Slot>> + '_ {
         self.slabs.iter().flat_map(|slab| slab.chunks.iter().flat_map(|chunk| slab.live_slots(*chunk)))
+    }
+
+    /// Starts a pass over the actors of a type, in memory order.
+    pub fn cursor(&self, type_index: usize) -> Cursor {
+        let slab = &self.slabs[type_index];
+        // SAFETY: a slab's chunks are initialised.
+        let newest = slab.newest.map_or((0, 0), |chunk| (chunk.addr().get(), unsafe { chunk.as_ref() }.used));
+        Cursor { type_index, chunks: 0..slab.chunks.len(), slot: 0, newest }
+    }
+
+    /// Advances a cursor that is not at its end by at most `most` slots, and returns them. Free slots are included.
+    #[inline]
+    pub fn advance(&self, cursor: &mut Cursor, most: usize) -> impl Iterator<Item = NonNull<Slot>> + use<> {
+        let slab = &self.slabs[cursor.type_index];
+        let chunk = slab.chunks[cursor.chunks.start];
+        // SAFETY: a slab's chunks are initialised.
+        let (used, first, bytes) = (unsafe { chunk.as_ref() }.used, slab.slot(chunk, 0), slab.slot_bytes);
+        let used = if chunk.addr().get() == cursor.newest.0 { cursor.newest.1 } else { used };
+        let numbers = cursor.slot..used.min(cursor.slot + most);
+        cursor.slot = numbers.end;
+        if cursor.slot == used {
+            (cursor.chunks.start, cursor.slot) = (cursor.chunks.start + 1, 0);
+        }
+        // SAFETY: the chunk has `used` slots.
+        numbers.map(move |number| unsafe { first.byte_add(number * bytes) })
     }
 
     /// Returns the bytes of memory held: the index, used slots and free slots.

@@ -18,6 +18,7 @@ mod callers;
 mod changes;
 mod console;
 mod error;
+mod every;
 mod https;
 mod listen;
 mod malformed;

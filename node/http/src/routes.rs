@@ -13,7 +13,7 @@ use super::caller::Caller;
 use super::error::{Error, Kind};
 use super::query::{self, Query};
 use super::server::Server;
-use super::{actors, batches, bearer, changes, console, metrics, openapi, tables};
+use super::{actors, batches, bearer, changes, console, every, metrics, openapi, tables};
 
 /// The first segments of all paths.
 pub const ROUTES: [&str; 7] = ["actors", "tables", "changes", "console", "openapi.json", "ready", "metrics"];
@@ -28,7 +28,7 @@ pub fn name(path: &str) -> &'static str {
     let mut segments = path.split('/').skip(1);
     match (segments.next(), segments.last()) {
         (Some("actors"), Some("ask")) => "ask",
-        (Some("actors"), Some("tell")) => "tell",
+        (Some("actors"), Some("tell" | "tell-every" | "step-every")) => "tell",
         (first, _) => ROUTES.into_iter().find(|route| Some(*route) == first).unwrap_or("other"),
     }
 }
@@ -93,6 +93,8 @@ async fn route(
         (&Method::POST, ["actors", of, key, "tell"]) => actors::tell(caller, request, of, key).await,
         (&Method::POST, ["actors", of, "ask"]) => Box::pin(batches::ask(caller, request, of)).await,
         (&Method::POST, ["actors", of, "tell"]) => Box::pin(batches::tell(caller, request, of)).await,
+        (&Method::POST, ["actors", of, "tell-every"]) => Box::pin(every::tell(caller, request, of)).await,
+        (&Method::POST, ["actors", of, "step-every"]) => Box::pin(every::step(caller, request, of)).await,
         (_, ["console", below @ ..]) => Box::pin(console::answer(caller, request, below)).await,
         (&Method::GET, [""]) => index(server, &request),
         (&Method::GET, ["openapi.json"]) => openapi::serve(&server.site, caller, &request),
@@ -105,7 +107,9 @@ async fn route(
         (&Method::GET, ["changes", of]) => Box::pin(changes::follow(caller, request, of)).await,
         (_, ["actors", _, _, "ask" | "tell"]) => Err(Error::method(method, POST)),
         // An actor may have the name `ask`.
-        (_, ["actors", _, "ask" | "tell"]) => Err(Error::method(method, "GET, HEAD, POST, DELETE")),
+        (_, ["actors", _, "ask" | "tell" | "tell-every" | "step-every"]) => {
+            Err(Error::method(method, "GET, HEAD, POST, DELETE"))
+        }
         (_, ["actors", _, _]) => Err(Error::method(method, "GET, HEAD, DELETE")),
         (_, ["openapi.json" | "actors"] | ["actors" | "tables" | "changes", _] | ["tables", _, "count"]) => {
             Err(Error::method(method, GET))

@@ -96,3 +96,15 @@ class Actors(BaseActors):
     def ask_many(self, keys: Any, message: Message, frame: Any = None, /, **fields: Any) -> Replies:
         """Sends messages as `tell_many` does, and returns their replies. Rows that failed are in its `errors`."""
         return Replies(_batch.prepare(self._type, keys, message, frame, fields).ask().wait())
+
+    def tell_every(self, message: Message, /, **fields: Any) -> None:
+        """Sends a message to every existing actor: `tell_every("Heat", watts=5)`. It waits as `Actor.tell` does."""
+        self._type.tell_every(message, fields).wait()
+
+    def step_every(self, message: Message, ticks: int = 1, /, **fields: Any) -> None:
+        """Sends a message to every existing actor and settles, `ticks` times: `step_every("Heat", 100, watts=5)`.
+
+        The timeout of `within` applies to each tick. If an actor faults, the others finish the tick, and `Fault` is
+        raised. The error's `ticks_done` counts the earlier ticks.
+        """
+        self._type.step_every(message, ticks, fields).wait()

@@ -112,6 +112,14 @@ class Actors(BaseActors):
         """Sends messages as `tell_many` does, and returns their replies. Rows that failed are in its `errors`."""
         return Replies(await _run((await self._prepare(keys, message, frame, fields)).ask()))
 
+    async def tell_every(self, message: Message, /, **fields: Any) -> None:
+        """Sends a message to every existing actor. If this is cancelled, all of them receive it or none."""
+        await _run(self._type.tell_every(message, fields))
+
+    async def step_every(self, message: Message, ticks: int = 1, /, **fields: Any) -> None:
+        """Runs steps as `ringhold.Actors.step_every` does. Cancelling begins no further tick."""
+        await _run(self._type.step_every(message, ticks, fields))
+
     async def _prepare(self, keys: Any, message: Message, frame: Any, fields: dict[str, Any]) -> _native.Batch:
         if _frames.is_lazy(frame):
             return await asyncio.to_thread(_batch.prepare, self._type, keys, message, frame, fields)

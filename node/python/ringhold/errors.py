@@ -25,6 +25,9 @@ class Error(Exception):
     sent: int = 0
     """If a batch has ended early, the number of its rows that were sent."""
 
+    ticks_done: int = 0
+    """If `step_every` has failed, the number of ticks before the failed one."""
+
 
 class UnknownType(Error, LookupError):
     """The cluster has no actor type of this name."""

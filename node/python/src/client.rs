@@ -229,6 +229,35 @@ impl ActorType {
         }
     }
 
+    fn tell_every(&self, message: &Bound<'_, PyAny>, fields: &Bound<'_, PyDict>) -> PyResult<Call> {
+        let payload = values::message(&self.schema().message, message, fields, self.names())?;
+        let (client, session, of) = (self.client()?, self.session()?.clone(), self.schema().type_id());
+        let work =
+            async move { session.while_open(client.tell_every_raw(of, &payload)).await.unwrap_or(Err(Error::Closed)) };
+        Ok(Call::new(work, none).brief())
+    }
+
+    fn step_every(
+        &self,
+        message: &Bound<'_, PyAny>,
+        ticks: &Bound<'_, PyAny>,
+        fields: &Bound<'_, PyDict>,
+    ) -> PyResult<Call> {
+        let invalid =
+            |_| PyValueError::new_err(format!("the number of ticks is a non-negative integer, not {ticks:?}"));
+        let ticks: u64 = ticks.extract().map_err(invalid)?;
+        let payload = values::message(&self.schema().message, message, fields, self.names())?;
+        let (client, session, of, limit) =
+            (self.client()?, self.session()?.clone(), self.schema().clone(), self.ask_deadline);
+        let work = async move { session.while_open(client.step_every_raw(&of, &payload, ticks, &|| limit)).await };
+        Ok(Call::new(work, |py, stepped| {
+            let Err(error) = stepped.ok_or_else(errors::closed)? else { return Ok(py.None()) };
+            let exception = errors::coded(py, error.code(), error.to_string());
+            exception.value(py).setattr("ticks_done", error.ticks_done())?;
+            Err(exception)
+        }))
+    }
+
     fn state(&self, key: &Key) -> PyResult<Call> {
         let (client, key, limit, learned) = (self.client()?, key.0.clone(), self.ask_deadline, self.learned.clone());
         let work = async move {

@@ -21,7 +21,7 @@ use crate::client::dynamic::{
     self, check_target, encode, examples, find_type, look_up_key, parse_key, parse_message, state_json, type_json,
     type_names, with_name,
 };
-use crate::client::{AskError, Code};
+use crate::client::{AskError, Code, Error};
 
 pub fn types(globals: &Globals, name: Option<&str>, registry: &Registry, output: Output) -> Result<u8, Failure> {
     connect::run(globals, async |admin| {
@@ -43,19 +43,24 @@ pub fn types(globals: &Globals, name: Option<&str>, registry: &Registry, output:
 
 pub fn tell(globals: &Globals, args: &MessageArgs, tenant: Option<&str>, output: Output) -> Result<u8, Failure> {
     send(globals, args, tenant, async |admin, types, (to, key), payload| {
-        let told = async {
-            admin.client().tell_raw(to, payload).await?;
-            admin.client().flush().await
-        };
-        timeout(admin.time_left(), told).await.map_err(|_| {
-            let waited = admin.timeout().as_millis();
-            let message = format!("the node did not accept the message within {waited} ms; it may still do so");
-            Failure::coded(Code::DeadlineExceeded, message)
-        })??;
+        admitted(admin, admin.client().tell_raw(to, payload)).await?;
         let sent = json!({"sent": {"type": args.actor.type_name, "key": key.to_json(&type_names(types))}});
         output.result(sent, || format!("sent to {}\n", args.actor));
         Ok(exit::OK)
     })
+}
+
+/// Sends a tell, and waits until it is admitted.
+pub(super) async fn admitted(admin: &Admin, tell: impl Future<Output = Result<(), Error>>) -> Result<(), Failure> {
+    let told = async {
+        tell.await?;
+        admin.client().flush().await
+    };
+    Ok(timeout(admin.time_left(), told).await.map_err(|_| {
+        let waited = admin.timeout().as_millis();
+        let message = format!("the node did not accept the message within {waited} ms; it may still do so");
+        Failure::coded(Code::DeadlineExceeded, message)
+    })??)
 }
 
 pub fn ask(globals: &Globals, args: &MessageArgs, output: Output) -> Result<u8, Failure> {
@@ -119,7 +124,7 @@ pub fn busy(globals: &Globals, type_name: Option<&str>, limit: u32, output: Outp
         let mut keys = Vec::new();
         for (actor, tenant) in &found.actors {
             keys.push(match types.iter().find(|of| of.type_id == actor.type_id) {
-                Some(of) => look_up_key(admin, of, actor.key.into(), tenant.as_deref()).await,
+                Some(of) => look_up_key(admin, &of.schema, actor.key.into(), tenant.as_deref()).await,
                 None => names.key_type(actor.type_id).without_text(actor.key.into()),
             });
         }
@@ -217,7 +222,7 @@ impl fmt::Display for ActorArgs {
 }
 
 /// Reads a message from the argument or from stdin.
-fn message(argument: &str) -> Result<Value, Failure> {
+pub(super) fn message(argument: &str) -> Result<Value, Failure> {
     let mut text = argument.to_string();
     if argument == "-" {
         text.clear();

@@ -358,6 +358,19 @@ pub(super) enum ActorCommand {
     /// Send a message and print the reply
     Ask(MessageArgs),
 
+    /// Send a message to every existing actor of a type
+    TellEvery(EveryArgs),
+
+    /// Send a message to every existing actor of a type, and wait for all messages that follow from it
+    StepEvery {
+        #[command(flatten)]
+        every: EveryArgs,
+
+        /// How often to do that. --deadline applies to each tick
+        #[arg(long, value_name = "N", default_value_t = 1)]
+        ticks: u64,
+    },
+
     /// Show the state of an actor
     Inspect {
         #[command(flatten)]
@@ -437,6 +450,19 @@ pub(super) struct StopArgs {
     /// Do not ask for confirmation
     #[arg(long)]
     pub yes: bool,
+}
+
+#[derive(Args)]
+pub(super) struct EveryArgs {
+    /// The actors' type: see `ringhold actor types`
+    #[arg(value_name = "TYPE")]
+    pub type_name: String,
+
+    /// The message: '{"Deposit": {"cents": 5}}', '"Read"' or Read; - reads it from stdin
+    pub message: String,
+
+    #[command(flatten)]
+    pub of: TenantArgs,
 }
 
 #[derive(Args)]

@@ -16,6 +16,7 @@ mod demo;
 #[cfg(test)]
 mod deployed;
 mod devices;
+mod every;
 mod exit;
 mod gpu_check;
 mod health;
@@ -152,6 +153,8 @@ fn run(cli: Cli, registry: Registry, output: Output) -> Result<u8, Failure> {
         Command::Actor(ActorCommand::Types { name }) => actor::types(globals, name.as_deref(), &registry, output),
         Command::Actor(ActorCommand::Tell(args)) => load::tell(globals, args, output),
         Command::Actor(ActorCommand::Ask(message)) => actor::ask(globals, &message, output),
+        Command::Actor(ActorCommand::TellEvery(args)) => every::tell(globals, &args, output),
+        Command::Actor(ActorCommand::StepEvery { every, ticks }) => every::step(globals, &every, ticks, output),
         Command::Actor(ActorCommand::Inspect { actor, of }) => actor::inspect(globals, &actor, &of, &registry, output),
         Command::Actor(ActorCommand::Busy { type_name, limit }) => {
             actor::busy(globals, type_name.as_deref(), limit, output)

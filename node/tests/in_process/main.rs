@@ -5,6 +5,7 @@ mod busy;
 mod delivery;
 mod edits;
 mod embedded;
+mod every;
 mod fuzz;
 mod many;
 mod migration;

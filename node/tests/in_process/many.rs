@@ -83,7 +83,7 @@ async fn connected() -> (Node, Client) {
     (node, Client::connect(options).await.unwrap())
 }
 
-async fn values(client: &Client, keys: impl IntoIterator<Item = u64>) -> Vec<u64> {
+pub async fn values(client: &Client, keys: impl IntoIterator<Item = u64>) -> Vec<u64> {
     let mut values = Vec::new();
     let note = |_, worker::Reply::Has { value }| values.push(value);
     client.ask_all(keys, worker::Message::Read, Duration::MAX, note).await.unwrap();

@@ -312,7 +312,7 @@ impl Checked {
     #[inline(always)]
     fn take(&mut self, message: &ClientMessage, payload_bytes_max: u32) -> Result<(), FrameError> {
         match message.kind {
-            Kind::Tell => {}
+            Kind::Tell | Kind::Every => {}
             Kind::Ask | Kind::Inspect => self.asks += 1,
             Kind::Trace if usize::from(message.len) == TRACE_BYTES => {}
             kind => return Err(FrameError::Kind(kind as u8)),

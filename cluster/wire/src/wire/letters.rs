@@ -41,6 +41,16 @@ pub struct LettersDone {
     pub left: Vec<(u8, u64)>,
 }
 
+/// The actors of one node that have not handled a broadcast.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct BroadcastFailures {
+    /// One of the actors, and its [`Reason`] as a number.
+    pub key: Key64,
+    pub reason: u8,
+    /// How many actors the node remembers. There may be more.
+    pub count: u64,
+}
+
 /// The most dead letters in one answer.
 pub const LETTERS_MAX: u32 = 1_000;
 

@@ -218,6 +218,9 @@ rules! {
         admin::Request::BackupPart { .. } => Rule::part_of("fetch a part of a backup"),
         admin::Request::EndBackup { .. } => Rule::part_of("end a backup"),
     }
+    through {
+        admin::Request::MayBroadcast | admin::Request::BroadcastFailures { .. } => MESSAGES,
+    }
 }
 
 #[cfg(test)]

@@ -421,6 +421,10 @@ impl Outbox {
     #[inline(always)]
     pub(crate) fn reply<R: Plain>(&mut self, asked: &Header, reply: &R) {
         if self.done.0 & (RunFlags::ASKED | RunFlags::REPLIED | RunFlags::HANDED_ON).0 != RunFlags::ASKED.0 {
+            if !self.done.any(RunFlags::ASKED) || self.done.any(RunFlags::REPLIED) {
+                self.replies_unasked += 1;
+                return;
+            }
             return self.reply_to_asker(asked, reply.to_bytes());
         }
         self.done = self.done | RunFlags::REPLIED;
@@ -435,10 +439,6 @@ impl Outbox {
     #[cold]
     #[inline(never)]
     fn reply_to_asker(&mut self, asked: &Header, reply: Vec<u8>) {
-        if !self.done.any(RunFlags::ASKED) || self.done.any(RunFlags::REPLIED) {
-            self.replies_unasked += 1;
-            return;
-        }
         self.done = self.done | RunFlags::REPLIED;
         self.answer(asked.to(), self.asker, (Kind::Reply, None), &reply);
     }

@@ -197,6 +197,19 @@ impl Key {
         Key::unmix((shard as u64) << (64 - SHARDS.trailing_zeros()))
     }
 
+    /// Returns the receiver of a broadcast's message to this shard. Only the message's kind makes it a broadcast. The key is merely
+    /// unusual, so that reports can show it as a shard.
+    #[doc(hidden)]
+    pub const fn of_broadcast(shard: usize) -> Key {
+        Key::unmix((shard as u64) << (64 - SHARDS.trailing_zeros()) | 0x0005_d1c3_9b6f_27e1)
+    }
+
+    /// Inverts [`Key::of_broadcast`].
+    #[doc(hidden)]
+    pub fn broadcast_shard(self) -> Option<usize> {
+        Some(shard_of(self)).filter(|shard| self == Key::of_broadcast(*shard))
+    }
+
     /// Inverts [`Key::mix`].
     const fn unmix(mixed: u64) -> Key {
         let x = mixed.wrapping_mul(0x96de_1b17_3f11_9089);

@@ -73,6 +73,9 @@ pub enum Kind {
     Inspected = 7,
     /// Tells a node that its client's next message is traced. The payload is that message's trace context. No device sees it.
     Trace = 8,
+    /// One shard's part of a broadcast: a tell for every existing actor of the receiver's type in the receiver's shard. As a dead
+    /// letter it keeps this kind, so that a retry creates no actor.
+    Every = 9,
 }
 
 impl Kind {
@@ -87,8 +90,15 @@ impl Kind {
             6 => Kind::Inspect,
             7 => Kind::Inspected,
             8 => Kind::Trace,
+            9 => Kind::Every,
             _ => return None,
         })
+    }
+
+    /// Returns whether handlers run messages of this kind, and no sender waits for an answer.
+    #[inline(always)]
+    pub const fn is_one_way(self) -> bool {
+        matches!(self, Kind::Tell | Kind::Every)
     }
 }
 
@@ -293,6 +303,11 @@ impl Header {
     #[inline(always)]
     pub fn is(&self, kind: Kind) -> bool {
         self.kind == kind as u8
+    }
+
+    /// Returns whether the payload is a message of the receiver's type, on its way to a handler.
+    pub fn is_for_handlers(&self) -> bool {
+        matches!(self.kind(), Some(Kind::Tell | Kind::Ask | Kind::Every))
     }
 
     /// Returns the reason of an error or a dead letter.

@@ -44,6 +44,8 @@ pub(super) struct Barriers {
     pub(super) handed_over: HandedOver,
     /// Workers that have loaded their initial state.
     ready: AtomicU64,
+    /// Workers that are in a sweep now. Others read it only as a hint.
+    pub(super) sweeping: AtomicU64,
 }
 
 impl Barriers {
@@ -82,6 +84,8 @@ pub(super) struct Cuts {
     /// those messages may belong to another worker by now, so nothing else is admitted until the messages have run.
     restored: u64,
     up_yet: bool,
+    /// Whether the requested cut waits for a sweep.
+    pub(super) is_deferred: bool,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -123,6 +127,7 @@ impl Cuts {
             loading: (node.restores.load(Acquire) != 0).then(Loading::default),
             restored: 0,
             up_yet: false,
+            is_deferred: false,
         }
     }
 
@@ -182,7 +187,10 @@ impl Worker {
         }
         self.stream(now_us);
         let wanted = self.segment.node().epoch.load(Acquire);
-        if wanted == self.cuts.epoch {
+        // A checkpoint cannot describe half a sweep. Other workers keep running meanwhile, to take the sweep's messages.
+        let is_sweeping = self.cuts.meeting.sweeping.load(Relaxed) > 0;
+        self.cuts.is_deferred = wanted != self.cuts.epoch && self.cuts.stage == Stage::Running && is_sweeping;
+        if wanted == self.cuts.epoch || self.cuts.is_deferred {
             return None;
         }
         let switches = self.segment.node().switch.load(Relaxed) == wanted;

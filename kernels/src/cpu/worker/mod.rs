@@ -5,7 +5,7 @@
 //!
 //! A step first takes part in a cut, if one is requested (see `cut.rs`), and fires due timers. It runs at most a batch from its own
 //! queue, then messages from other workers, and then messages from outside, unless the queue is past its high-water mark. Finally
-//! it delivers the handlers' output. `dispatch.rs` runs each message.
+//! it delivers the handlers' output. `dispatch.rs` runs each message, and `sweep.rs` a broadcast.
 
 mod cut;
 mod dispatch;
@@ -13,6 +13,7 @@ mod inspect;
 mod reject;
 mod report;
 mod stop;
+mod sweep;
 mod switch;
 mod tenants;
 mod timers;
@@ -25,7 +26,7 @@ use std::sync::atomic::Ordering::{Acquire, Relaxed, Release};
 
 use ringhold_actor::hlc::Hlc;
 use ringhold_actor::id::TypeId;
-use ringhold_actor::message::{HEADER_BYTES, Reason};
+use ringhold_actor::message::{HEADER_BYTES, Kind, Reason};
 use ringhold_actor::outbox::{Outbox, Owner, PARKED, RunFlags};
 use ringhold_actor::queue::Queue;
 use ringhold_actor::registry::{ActorType, Registry, Run};
@@ -39,6 +40,7 @@ use crate::segment::{LocalRing, STOP_AT_ONCE, Segment, SegmentRing};
 use cut::{Barriers, Changes, Cuts};
 use inspect::Inspection;
 use report::Counts;
+use sweep::Sweep;
 use timers::Due;
 use watch::{From, Watch};
 
@@ -70,6 +72,7 @@ pub struct Worker {
     cuts: Cuts,
     suspects: Vec<Suspect>,
     inspection: Option<Inspection>,
+    sweep: Option<Box<Sweep>>,
     watch: Watch,
     counts: Counts,
     handled_for_tenants: tenants::Handled,
@@ -162,6 +165,7 @@ pub fn workers(segment: &Arc<Segment>, registry: &Arc<Registry>, bells: &Bells) 
         changes: Changes::new(segment),
         cuts: Cuts::new(meeting.clone(), segment, index),
         inspection: None,
+        sweep: None,
         watch: Watch::default(),
         counts: Counts::default(),
         handled_for_tenants: tenants::Handled::new(registry.types().len()),
@@ -191,9 +195,14 @@ impl Worker {
             return still;
         }
         self.fire_timers(now_us);
-        let ran = match self.is_backlog_full() {
-            true => self.shed_queued(),
-            false => self.run_batches(),
+        let ran = if self.sweep.is_some() {
+            self.step_sweep(now_us)
+        } else if self.cuts.is_deferred {
+            self.run_between_batches(0)
+        } else if self.is_backlog_full() {
+            self.shed_queued()
+        } else {
+            self.run_batches()
         };
         self.start_timers(now_us);
         self.flush();
@@ -202,12 +211,12 @@ impl Worker {
             self.admits();
         }
         // If cuts are made, the slots that they list must not move until the next cut.
-        if self.table.needs_tidying() && self.changes.generation == 0 {
+        if self.table.needs_tidying() && self.changes.generation == 0 && self.sweep.is_none() {
             self.table.tidy();
         }
         self.watch.worked = ran > 0;
 
-        let idle = self.nothing_queued() && self.inbox.is_empty() && self.ingress.is_empty();
+        let idle = self.nothing_queued() && self.inbox.is_empty() && self.ingress.is_empty() && self.sweep.is_none();
         self.report(idle);
         let idle = idle && !self.cuts.are_due(&self.segment);
         Step { ran, idle, next_timer_us: self.timers.peek().map(|due| due.at_us) }
@@ -270,13 +279,24 @@ impl Worker {
     /// Runs a batch from each source of messages.
     fn run_batches(&mut self) -> usize {
         let batch = self.segment.shape().batch as usize;
-        let mut ran = self.run_queued(batch);
-        let behind = self.cuts.runs_restored(&self.outbox.here);
+        let has_restored = self.cuts.runs_restored(&self.outbox.here);
+        let mut ran = if has_restored { self.run_restored(batch) } else { self.run_queued(batch) };
+        let behind = has_restored && (self.cuts.runs_restored(&self.outbox.here) || self.sweep.is_some());
         if !behind {
             ran += self.run_inbox(batch);
         }
         if !behind && self.admits() {
             ran += self.run_ingress(batch);
+        }
+        ran
+    }
+
+    /// Like [`Worker::run_queued`], while the run queue has restored messages. Only these can belong to a broadcast.
+    #[cold]
+    fn run_restored(&mut self, batch: usize) -> usize {
+        let mut ran = 0;
+        while ran < batch && !self.outbox.here.is_empty() && !self.begin_restored_sweep() {
+            ran += self.run_queued(1);
         }
         ran
     }
@@ -296,7 +316,9 @@ impl Worker {
         let shape = *self.segment.shape();
         let mut given_up = 0;
         while given_up < shape.batch as usize && self.outbox.away.len() < shape.waiting_max as usize {
-            if let Some(front) = self.outbox.here.front() {
+            if self.begin_restored_sweep() {
+                break;
+            } else if let Some(front) = self.outbox.here.front() {
                 self.not_handled(front.message, Reason::OutOfMemory, None);
                 self.outbox.here.pop(front);
             } else if let Some(at) = self.inbox.next(|at| at) {
@@ -368,6 +390,11 @@ impl Worker {
             let begun = &self.segment.worker(self.index).ingress.0.begun;
             // Release: a reader that sees the count after this host dies treats the message as begun, not as waiting.
             begun.store(self.ingress.taken(), Release);
+            // SAFETY: a whole message lies there until it is published.
+            if unsafe { at.as_ref() }.is(Kind::Every) {
+                self.begin_sweep(at);
+                break;
+            }
             self.counts.accepted += 1;
             self.telemetry().accepted.store(self.counts.accepted, Relaxed);
             if large {
@@ -377,7 +404,7 @@ impl Worker {
             ran += 1;
         }
         self.watch.leave(ran);
-        if ran > 0 {
+        if ran > 0 && self.sweep.is_none() {
             self.ingress.publish();
             self.room_made += ran as u64;
             let wants_room = &self.segment.node().wants_room;

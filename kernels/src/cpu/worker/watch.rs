@@ -96,7 +96,7 @@ impl Watch {
         }
     }
 
-    fn now_ns(&self) -> u64 {
+    pub(super) fn now_ns(&self) -> u64 {
         self.clock.map_or(self.step_us * 1_000, |clock| clock.now_ns())
     }
 

@@ -13,6 +13,7 @@ use ringhold_wire::wire::{self, Denied, Failed, Owners, Welcome};
 
 use super::asks::Asks;
 use super::delivery::Refusals;
+use super::every::Broadcasts;
 use super::link::Link;
 use super::routes::{LinkMessages, RouteChange, Routes, Unsent, deal_out};
 use super::traces::CallerTrace;
@@ -38,6 +39,7 @@ pub(super) struct Outbox {
     pub replaced: Option<Error>,
     /// The refused tells of the latest [delivery](super::delivery).
     pub refusals: Option<Refusals>,
+    pub broadcasts: Broadcasts,
 }
 
 /// A link as seen by senders.
@@ -124,7 +126,7 @@ impl Outbox {
         self.pushed = number;
         let unsent = &mut self.links[index].unsent;
         unsent.frames.push_packed(&ClientMessage { number, heard, to, len: size as u16, kind }, write);
-        if kind != Kind::Tell {
+        if !kind.is_one_way() {
             unsent.last_ask = number;
         } else {
             unsent.tells += 1;
@@ -175,6 +177,7 @@ impl Outbox {
             failed: None,
             replaced: None,
             refusals: None,
+            broadcasts: Broadcasts::default(),
         }
     }
 

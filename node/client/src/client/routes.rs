@@ -185,7 +185,7 @@ fn write<'a>(messages: impl Iterator<Item = (ClientMessage, &'a [u8])>) -> Vec<W
             (first, tells) = (message.number, 0);
         }
         buffer.push_packed(&message, |to| to.copy_from_slice(payload));
-        tells += u64::from(message.kind == Kind::Tell);
+        tells += u64::from(message.kind.is_one_way());
         end = message.number;
         if buffer.len() >= BUFFER_BYTES {
             close(&mut buffer, first, end, tells);
@@ -242,7 +242,7 @@ fn leave(link: usize, LinkMessages { retained, unsent }: &mut LinkMessages<'_>, 
     let (mut first, mut tells) = (0, 0);
     for (message, payload) in own(unsent.sealed(), link, routes) {
         first = if frames.is_empty() { message.number } else { first };
-        tells += u64::from(message.kind == Kind::Tell);
+        tells += u64::from(message.kind.is_one_way());
         frames.push_packed(&message, |to| to.copy_from_slice(payload));
     }
     (unsent.frames, unsent.first, unsent.tells) = (frames, first, tells);
@@ -271,7 +271,7 @@ fn note_last(retained: &Retained, unsent: &mut Unsent) {
     let unsent_frames = Bytes::copy_from_slice(unsent.sealed());
     for (message, _) in kept.chain(client_messages(&unsent_frames)) {
         match message.kind {
-            Kind::Tell => last_tell = message.number,
+            Kind::Tell | Kind::Every => last_tell = message.number,
             _ => last_ask = message.number,
         }
     }

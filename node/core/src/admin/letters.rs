@@ -102,7 +102,8 @@ impl Letters {
         if from.is_client() {
             from = client_id(OWN_SESSION, 0);
         }
-        let mut header = Header::new(Kind::Tell, to, from, payload.len(), self.router.now());
+        let kind = if letter.header.is(Kind::Every) { Kind::Every } else { Kind::Tell };
+        let mut header = Header::new(kind, to, from, payload.len(), self.router.now());
         if letter.reason == Reason::Poison {
             // Otherwise it would be quarantined immediately, like other messages of its kind.
             header = header.sent_again();
@@ -145,6 +146,10 @@ impl Letters {
 
     /// Sends a letter to the node that owns its actor.
     fn send_away(&self, header: &Header, payload: &[u8]) -> Result<(), Reason> {
+        // Lanes between nodes carry only tells.
+        if header.is(Kind::Every) {
+            return Err(Reason::NoDevice);
+        }
         let mut letters = Vec::new();
         self.router.send_elsewhere(Envelope::default(), header, payload, &mut letters);
         letters.first().map_or(Ok(()), |letter| Err(letter.reason))

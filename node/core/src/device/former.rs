@@ -161,8 +161,7 @@ impl Conversion {
         if header.is(Kind::Reply) || header.is_for_gateway() {
             return Ok(self.reply(header, payload));
         }
-        let is_message = header.is(Kind::Tell) || header.is(Kind::Ask);
-        let Some(of) = self.version(header.to().type_id).filter(|_| is_message) else { return Ok(None) };
+        let Some(of) = self.version(header.to().type_id).filter(|_| header.is_for_handlers()) else { return Ok(None) };
         let payload = match of.message(payload) {
             Ok(payload) => payload,
             // The payload was never a valid message. The device refuses it, as it would have before.

@@ -92,7 +92,7 @@ impl PendingAsks {
                     self.stray += 1;
                 }
             }
-            Some(Kind::DeadLetter) => {
+            Some(Kind::DeadLetter | Kind::Every) => {
                 let reason = header.reason().unwrap_or(Reason::Malformed);
                 self.count(reason);
                 out.letters.push(Undelivered::new(header, payload, reason));

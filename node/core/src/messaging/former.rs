@@ -75,7 +75,7 @@ impl FormerTypes {
             let is_plain = read_answer(header, &payload).is_some_and(|(answer, _)| answer.version().is_none());
             return (is_plain && mark_answer(&mut payload, Some(version.version))).then_some(payload);
         }
-        let version = self.version(header.to().type_id).filter(|_| header.is(Kind::Tell) || header.is(Kind::Ask))?;
+        let version = self.version(header.to().type_id).filter(|_| header.is_for_handlers())?;
         Some(version.message(payload).unwrap_or_else(|why| {
             tracing::warn!(actor = version.schema.name, version = version.version, "a message is refused: {why}");
             Vec::new()

@@ -17,7 +17,7 @@ pub trait Ingress: Send + Sync + 'static {
     /// Admits whole messages from the front of `batch`, in order, and returns the number of bytes consumed. Stops at a
     /// message that has no room, or whose actor [is elsewhere](Ingress::is_elsewhere). Never blocks.
     ///
-    /// The server has validated the messages. They are tells, asks and inspects with payloads within the limit. Their
+    /// The server has validated the messages. They are tells, asks, inspects and broadcasts with payloads within the limit. Their
     /// sender is the [`client_id`] of the session and the message's number, and their `hlc` is zero, to be stamped here
     /// with [`Session::time`]. A message may be a duplicate from an earlier connection of the same client.
     ///
@@ -104,7 +104,7 @@ pub fn fail_asks(session: &Session, batch: &[u8], reason: Reason) -> u64 {
         if header.is(Kind::Trace) {
             continue;
         }
-        if !header.is(Kind::Tell) {
+        if !header.kind().is_some_and(Kind::is_one_way) {
             session.answer(Header::new(Kind::Error, header.from(), header.to(), 0, Hlc(0)).with_reason(reason), &[]);
         }
         messages += 1;

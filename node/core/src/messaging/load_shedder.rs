@@ -42,7 +42,8 @@ impl LoadShedder {
     /// message.
     #[inline]
     pub fn pass(level: Level, header: &Header) -> Result<Header, Reason> {
-        if level < Level::Creation {
+        // A client could not repeat a broadcast that only some shards have refused.
+        if level < Level::Creation || header.is(Kind::Every) {
             return Ok(*header);
         }
         if level >= if header.is(Kind::Tell) { Level::Tells } else { Level::Asks } {

@@ -46,5 +46,7 @@ ringhold_cluster::failpoints! {
         IgnoresHungDisk,
         /// Shards move although a device has failed over and not started yet.
         MovesBeforeStart,
+        /// A device assumes that it has already run a broadcast that a client resends.
+        DropsResentBroadcasts,
     }
 }

@@ -181,7 +181,7 @@ fn split(body: &[u8], taken: usize, mark: u64) -> FrameRest {
 /// Returns how many bytes at the front of a batch a stopping node may refuse. Its client sends the rest to another node.
 ///
 /// A resent message is never refused: its client may already have the answer, from a node that died before its next
-/// checkpoint, and would not see that the message is lost.
+/// checkpoint, and would not see that the message is lost. Nor is a broadcast, which other nodes have accepted.
 fn refusable_bytes(batch: &[u8], session: &Session, shared: &Shared) -> usize {
     let is_resent = |header: &Header| {
         !header.is(Kind::Trace) && session.comes_again(session.whole_number(frame::session_and_number(header.from()).1))
@@ -190,6 +190,7 @@ fn refusable_bytes(batch: &[u8], session: &Session, shared: &Shared) -> usize {
     while let Some((header, _, after)) = message::split_first(rest)
         && !shared.services().ingress.is_elsewhere(header.to())
         && !is_resent(&header)
+        && !header.is(Kind::Every)
     {
         rest = after;
     }

@@ -77,6 +77,10 @@ pub(super) async fn request(
             shared.services().requests.request(request).await
         }
         Request::Tenancy => Response::Tenancy(shared.services().catalog.tenancy(session.tenant())),
+        Request::Cluster(admin::Request::MayBroadcast) => shared.services().requests.request(request).await,
+        Request::Cluster(admin::Request::BroadcastFailures { first, age_ms }) => Response::Cluster(
+            admin::Response::BroadcastFailures(shared.sessions.broadcast_failures(session, first, age_ms)),
+        ),
         Request::Audit { issued_only, limit } => audit_lines(shared, issued_only, limit).await,
         Request::Owners => Response::Owners(shared.services().ingress.owners()),
         Request::Table(wire::table::Request::Keep { .. } | wire::table::Request::Close { .. }) => {

@@ -38,7 +38,7 @@ impl Keys {
                     let wanted = wanted.clone();
                     async move {
                         let (of, (_, key, tenant)) = &*wanted;
-                        Ok(look_up_key(&admin, of, *key, tenant.as_deref()).await)
+                        Ok(look_up_key(&admin, &of.schema, *key, tenant.as_deref()).await)
                     }
                 });
                 Some((actor, timeout(LOOKUP_TIMEOUT, found).await.ok()?.ok()?))

@@ -101,6 +101,7 @@ impl Document {
         self.ids.extend(parts(&id));
         let segment = utf8_percent_encode(&of.name, ESCAPED).to_string();
         self.add_actors(of, &id, &segment);
+        self.add_broadcasts(of, &id, &segment);
         self.add_tables(of, &id, &segment);
     }
 
@@ -167,6 +168,19 @@ impl Document {
             format!("/actors/{segment}"),
             Operation::get(format!("describe_{id}"), "Describe the type", &["timeout"], about),
         );
+    }
+
+    fn add_broadcasts(&mut self, of: &Schema, id: &str, segment: &str) {
+        let request = Some(json!({JSON: {"schema": self.schemas.of(&of.name, &of.message)}}));
+        let admitted = answer("The nodes have admitted it. It is handled later.", JSON, reference("SentEvery"));
+        // `tell_every_x` would be the id of a tell to the type `every_x`.
+        let tell = Operation::get(format!("broadcast_{id}"), "Send a message to every actor", &["timeout"], admitted);
+        let tell = Operation { method: "post", request: request.clone(), status: "202", ..tell };
+        self.path(&of.name, format!("/actors/{segment}/tell-every"), tell);
+        let settled = answer("All ticks have finished.", JSON, reference("Stepped"));
+        let summary = "Send a message to every actor, and wait for all messages that follow";
+        let step = Operation::get(format!("step_every_{id}"), summary, &["ticks", "timeout"], settled);
+        self.path(&of.name, format!("/actors/{segment}/step-every"), Operation { method: "post", request, ..step });
     }
 
     fn add_tables(&mut self, of: &Schema, id: &str, segment: &str) {

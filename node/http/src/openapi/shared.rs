@@ -52,6 +52,10 @@ pub fn schemas() -> Schemas {
     schemas.define("Lacking", object([("device", text()), ("node", text()), ("shards", shards), ("why", text())]));
     schemas.define("RowKey", object([("_key", count()), ("_name", json!({"type": ["string", "null"]}))]));
     schemas.define("Count", object([("type", text()), ("at_us", count()), ("count", count())]));
+    let what = schemas.define("SentEvery.What", object([("type", text())]));
+    schemas.define("SentEvery", object([("sent", what)]));
+    let what = schemas.define("Stepped.What", object([("type", text()), ("ticks", count())]));
+    schemas.define("Stepped", object([("stepped", what)]));
     for (name, field) in [("Sent", ("key", reference("Key"))), ("SentMany", ("count", count()))] {
         let what = schemas.define(&format!("{name}.What"), object([("type", text()), field]));
         schemas.define(name, object([("sent", what)]));
@@ -77,6 +81,7 @@ fn problem(schemas: &mut Schemas) -> Value {
         "parameter": about("The parameter that is wrong."),
         "line": {"type": "integer", "description": "The line of a batch that is wrong, from 1."},
         "index": {"type": "integer", "description": "The message of a batch that is wrong, from 0."},
+        "ticks_done": {"type": "integer", "description": "How many ticks were completed before the failed one."},
         "path": about("Where a message is wrong, such as `Deposit.cents`."),
         "expected": about("What should be there."),
         "found": about("What is there."),
@@ -123,6 +128,7 @@ pub fn parameters() -> Map<String, Value> {
         ("tenant", "query", text(), "Another tenant than the caller's. It needs the role `operate`."),
         ("where", "query", text(), "A filter, such as `balance < 0 and not closed`."),
         ("sort", "query", text(), "An order, such as `balance desc, _name`. Without it the order is not defined."),
+        ("ticks", "query", count(), "How many steps to run, one after the other. The default is 1."),
         ("limit", "query", count(), "The most rows."),
         ("columns", "query", text(), "The columns, such as `_name,balance`; `*` stands for all fields of the state."),
         (

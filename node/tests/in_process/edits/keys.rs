@@ -103,7 +103,7 @@ async fn text_keys_are_stored_with_their_actors_and_collisions_are_refused() {
     let actor = NamedActor { type_id: customer::Actor::TYPE, key: hash.into(), typed: SECOND.into(), tenant: None };
     let refused = dynamic::check_target(&admin, &types[0], &key(SECOND), &actor).await.unwrap_err();
     assert_eq!(refused.code(), Code::KeyCollision);
-    assert_eq!(dynamic::look_up_key(&admin, &types[0], hash, None).await, key(FIRST));
+    assert_eq!(dynamic::look_up_key(&admin, &types[0].schema, hash, None).await, key(FIRST));
 
     assert!(import(&client, &[(hash, SECOND)]).await.unwrap_err().contains("the same 64-bit hash"));
     assert!(import(&client, &[(hash, FIRST), (hash, SECOND)]).await.unwrap_err().contains("the same 64-bit hash"));

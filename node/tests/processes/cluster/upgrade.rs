@@ -74,6 +74,11 @@ fn a_cluster_of_the_last_release_is_upgraded_node_by_node_while_it_works() {
     // The first node is rolled back once, after it has stored commits.
     for (at, binary) in [(0, &new), (0, &old), (0, &new), (1, &new), (2, &new)] {
         asked_by_both([&nodes[0].1, &nodes[1].1, &nodes[2].1]);
+        let (code, stdout, stderr) = nodes[0].1.run(&["actor", "tell-every", "counter", add, "--json"]);
+        assert!(
+            code == 1 && [&stdout, &stderr].iter().any(|text| text.contains("upgrade_required")),
+            "{stdout}{stderr}"
+        );
         // The node's address must be free before it restarts.
         let (name, node) = &mut nodes[at];
         node.signal(Signal::TERM);
@@ -103,7 +108,8 @@ fn a_cluster_of_the_last_release_is_upgraded_node_by_node_while_it_works() {
     let rounds = runtime.block_on(load).unwrap();
     assert!(rounds > 10, "{rounds}");
     runtime.block_on(async {
-        add_to_all(&client, rounds + 1).await;
+        client.tell_every(counter::Message::Add { amount: 1 }).await.unwrap();
+        add_to_all(&client, rounds + 2).await;
         client.close().await.unwrap();
     });
 

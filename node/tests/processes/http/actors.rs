@@ -60,6 +60,31 @@ pub fn batches(http: &Http) {
     assert!(http.post("/actors/rod/ask", "").lines().is_empty());
 }
 
+/// Also tests the same calls of the command line.
+pub fn every(http: &Http, node: &Node) {
+    let cli = |args: &[&str]| testkit::run(&mut command(&node.address, &node.folder, &[&["actor"], args].concat()));
+    let add = r#"{"Add": {"amount": 1}}"#;
+    let count = || http.post("/actors/counter/every/ask", "Read").json(200)["Count"]["count"].clone();
+    assert_eq!(count(), 0);
+    assert_eq!(http.post("/actors/counter/tell-every", add).json(202), json!({"sent": {"type": "counter"}}));
+    let stepped = http.post("/actors/counter/step-every?ticks=3", add).json(200);
+    assert_eq!(stepped, json!({"stepped": {"type": "counter", "ticks": 3}}));
+    assert_eq!(cli(&["tell-every", "counter", add]).0, 0);
+    assert_eq!(
+        serde_json::from_str::<Value>(&cli(&["step-every", "counter", add, "--ticks", "3"]).1).unwrap(),
+        stepped
+    );
+
+    http.post("/actors/counter/step-every?ticks=-1", add).fails(400, "invalid", "ticks");
+    http.post("/actors/counter/tell-every", "Reed").fails(400, "invalid", "did you mean `Read`");
+    assert_eq!(cli(&["tell-every", "countr", add]).0, 2);
+    assert_eq!(count(), 8);
+
+    let warm = r#"{"Warm": {"cell": 5000, "millidegrees": 1}}"#;
+    assert_eq!(http.post("/actors/rod/step-every?ticks=2", warm).fails(422, "fault", "`rod` bar")["ticks_done"], 0);
+    assert_eq!(cli(&["step-every", "rod", warm]).0, 5);
+}
+
 pub fn batch_forms(http: &Http) {
     let add = |amount: u64| json!({"key": "forms", "message": {"Add": {"amount": amount}}});
     let count = |count: u64| json!({"key": "forms", "reply": {"Count": {"count": count}}});

@@ -62,12 +62,12 @@ pub async fn check_target(admin: &Admin, of: &ActorType, key: &FullKey, actor: &
 
 /// Completes a key of which a node has reported only the 64 bits, as in traces. The text comes from the actor's state, and remains
 /// unknown if that cannot be read.
-pub async fn look_up_key(admin: &Admin, of: &ActorType, key: Key, tenant: Option<&str>) -> FullKey {
-    let bare = of.schema.key_type().without_text(key);
-    if !of.schema.key_type().is_stored() {
+pub async fn look_up_key(admin: &Admin, of: &Schema, key: Key, tenant: Option<&str>) -> FullKey {
+    let bare = of.key_type().without_text(key);
+    if !of.key_type().is_stored() {
         return bare;
     }
     let (typed, tenant) = (bare.to_string(), tenant.map(String::from));
-    let found = admin.inspect(NamedActor { type_id: of.type_id, key: key.into(), typed, tenant }).await;
-    found.map_or(bare, |found| of.schema.key_in_state(key, &found.state))
+    let found = admin.inspect(NamedActor { type_id: of.type_id(), key: key.into(), typed, tenant }).await;
+    found.map_or(bare, |found| of.key_in_state(key, &found.state))
 }

@@ -61,6 +61,7 @@ impl DecodedLetter {
         let id = |id: ActorId, key: &FullKey| {
             (!id.is_client()).then(|| json!({"type": names.name(id.type_id), "key": key.to_json(&names)}))
         };
+        let shard = receiver.key.broadcast_shard().filter(|_| sender.is_client());
         let history =
             letter.history.iter().map(|crash| json!({"at_us": crash.at_us, "host": crash.term, "how": crash.how}));
         DecodedLetter {
@@ -78,7 +79,10 @@ impl DecodedLetter {
                 "history": history.collect::<Value>(),
             }),
             from: text(sender, &from),
-            to: text(receiver, &to),
+            to: shard.map_or_else(
+                || text(receiver, &to),
+                |shard| format!("every {} in shard {shard}", names.name(letter.to_type)),
+            ),
             message: message
                 .map_or_else(|| counted(letter.payload.len() as u64, "byte"), |message| message.to_string()),
             key: to,

@@ -92,6 +92,11 @@ pub fn encode(
     Ok(payload)
 }
 
+/// Returns the key with which a message to every actor of a type is [encoded](encode).
+pub fn no_key(of: &ActorType) -> FullKey {
+    of.schema.key_type().without_text(Key(0))
+}
+
 fn too_large(name: &str, bytes: usize, max: usize) -> String {
     let fix = match (6..=12).map(|log2| 1usize << log2).find(|slot| payload_bytes_max(*slot) >= bytes) {
         Some(slot) => format!("set queues.slot_bytes to {slot} in the node's configuration and restart it"),

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use quinn::Connection;
 use ringhold_wire::transport::Lost;
-use ringhold_wire::wire::{self, Code, ControlError, Failed, Preamble, Request, Response, StreamKind};
+use ringhold_wire::wire::{self, Code, ControlError, Failed, Preamble, Request, Response, StreamKind, admin};
 
 use super::Link;
 use crate::client::connect::open;
@@ -25,6 +25,9 @@ pub(in crate::client) fn request_name(request: &Request) -> &'static str {
         Request::DropDeadLetters { .. } => "the removal of dead letters",
         Request::Drain { .. } => "a drain",
         Request::Owners => "the shard owners",
+        Request::Cluster(admin::Request::MayBroadcast | admin::Request::BroadcastFailures { .. }) => {
+            "messages to every actor"
+        }
         Request::Cluster(_) => "cluster information",
         Request::LeaveBackend { .. } => "a device's fallback",
         Request::Busy(_) | Request::BusyOfTenants(_) => "its busiest actors",

@@ -322,7 +322,9 @@ async fn read(
         for report in refused.drain(..) {
             let mut outbox = shared.outbox.lock();
             let number = whole_number(outbox.pushed, ticket_of(&report));
-            outbox.refused(number, report.reason().unwrap_or(Reason::Malformed));
+            let reason = report.reason().unwrap_or(Reason::Malformed);
+            outbox.refused(number, reason);
+            outbox.broadcasts.refused(number, report.from().key, reason);
         }
         wakers.extend(complete_lost(shared, link, lost.drain(..)));
         if !rest.is_empty() {

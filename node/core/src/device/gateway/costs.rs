@@ -40,10 +40,13 @@ impl Costs {
     #[inline]
     pub fn of(&mut self, id: TypeId) -> u64 {
         if self.last.0 != id {
-            let found = self.types.iter().find(|of| of.id.is_type_of(id));
-            self.last = (id, found.map_or(UNKNOWN_NS, |of| of.ns));
+            self.last = (id, self.index_of(id).map_or(UNKNOWN_NS, |index| self.types[index].ns));
         }
         self.last.1
+    }
+
+    pub fn index_of(&self, id: TypeId) -> Option<usize> {
+        self.types.iter().position(|of| of.id.is_type_of(id))
     }
 
     /// Updates the costs from the device's counters, unless they were read very recently.

@@ -139,7 +139,18 @@ impl FlowControl {
     /// Counts an admitted message to an actor with this type id.
     #[inline]
     pub fn count(&mut self, ring_pair: usize, to: TypeId) {
-        let (cost, ring_pair) = (self.costs.of(to), &mut self.ring_pairs[ring_pair]);
+        let cost = self.costs.of(to);
+        self.count_cost(ring_pair, cost);
+    }
+
+    /// Returns the position of a type among the device's counters.
+    pub(super) fn type_index(&self, id: TypeId) -> Option<usize> {
+        self.costs.index_of(id)
+    }
+
+    #[inline]
+    pub(super) fn count_cost(&mut self, ring_pair: usize, cost: u64) {
+        let ring_pair = &mut self.ring_pairs[ring_pair];
         ring_pair.left = ring_pair.left.saturating_sub(cost);
         ring_pair.backlog.add(cost);
     }

@@ -15,6 +15,7 @@ impl DeviceGateway {
     /// that are still in the ingress rings stay there for the next host.
     pub fn lose(&mut self, out: &mut Outcome) -> Loss {
         self.has_host = false;
+        self.broadcasts.forget_slice();
         while self.collect(out) > 0 {}
         let readings = self.link.read();
         self.journal.lose_host();
@@ -112,6 +113,7 @@ impl DeviceGateway {
         assert!(!self.has_host, "a device runs in one segment at a time");
         self.journal.switch_segment(&link);
         self.queues.switch_segment(&link);
+        self.broadcasts.forget_slice();
         if link.term() < self.link.term() {
             link.set_term(self.link.term());
         }

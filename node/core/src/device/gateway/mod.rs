@@ -7,6 +7,7 @@
 
 mod adoptions;
 mod backlog;
+mod broadcasts;
 mod costs;
 mod cuts;
 pub mod flow_control;
@@ -38,6 +39,7 @@ use super::poison::Poison;
 use crate::config::Overflow;
 use crate::membership::shards::Shards;
 pub use adoptions::Adoptions;
+use broadcasts::Pacer;
 pub use cuts::Noted;
 use flow_control::{Entry, Policy};
 pub use journal::{Journal, Retention};
@@ -72,6 +74,7 @@ pub struct DeviceGateway {
     refuses_actors: bool,
     /// Shards that are about to leave or arrive.
     moving: Option<ShardMove>,
+    broadcasts: Pacer,
     pending: PendingAsks,
     /// The maximum number of pending asks, chosen so that the egress rings always have room for all answers.
     asks_max: usize,
@@ -119,6 +122,7 @@ impl DeviceGateway {
             again_in: None,
             refuses_actors: false,
             moving: None,
+            broadcasts: Pacer::default(),
             pending: PendingAsks::default(),
             lanes: DeviceLanes::default(),
             asks_max: (shape.egress_slots / 2) as usize,
@@ -218,6 +222,9 @@ impl DeviceGateway {
         }
         if self.is_shard_closed(header) {
             return Admitted::Full;
+        }
+        if header.is(Kind::Every) {
+            return self.admit_broadcast(header, payload, sender, now);
         }
         let asks = is_ask(header);
         if asks && self.pending.asks.len() >= self.asks_max {

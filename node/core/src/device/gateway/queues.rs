@@ -3,11 +3,12 @@
 
 use ringhold_kernels::id::{ActorId, TypeId};
 use ringhold_kernels::link::{Link, Refused};
-use ringhold_kernels::message::Header;
+use ringhold_kernels::message::{Header, Kind};
 use ringhold_kernels::queue::Queue;
 use ringhold_wire::frame::session_and_number;
 
 use super::Sender;
+use super::costs::LEAST_NS;
 use super::flow_control::{Entry, FlowControl, LOOKED_AT, Policy};
 use super::journal::Journal;
 use crate::membership::shards::ShardSet;
@@ -141,6 +142,13 @@ impl AdmissionQueues {
         self.transit.is_empty() && self.waiting.is_empty()
     }
 
+    /// Whether a message of this client waits in the queue of the drop-oldest policy.
+    pub(super) fn has_waiting_from(&self, client: u32) -> bool {
+        let mut found = false;
+        self.waiting.for_each(|header, _| found |= session_and_number(header.from()).0 == client);
+        found
+    }
+
     /// Returns how many messages wait, in all three queues.
     pub(super) fn len(&self) -> usize {
         self.undroppable() + self.waiting.len()
@@ -242,7 +250,11 @@ fn push(
 ) -> Result<(), Refused> {
     let ring = link.ring_pair_of(header.to().key).ok_or(Refused::NotHere)?;
     journal.push(link, ring, header, payload)?;
-    flow.count(ring, header.to().type_id);
+    if header.is(Kind::Every) {
+        flow.count_cost(ring, LEAST_NS);
+    } else {
+        flow.count(ring, header.to().type_id);
+    }
     Ok(())
 }
 

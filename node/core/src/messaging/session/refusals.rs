@@ -3,11 +3,13 @@
 //! A report is lost if its session ends first, or if the client has not connected yet, as after a failover. So each new session
 //! receives its client's recent reports again. Clients discard the duplicates.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
+use ringhold_kernels::id::SHARDS;
 use ringhold_kernels::message::Header;
 use ringhold_wire::frame::session_and_number;
+use ringhold_wire::wire::{BroadcastFailures, Key64};
 use tokio::time::Instant;
 
 /// How many reports a node keeps for all clients together.
@@ -30,6 +32,21 @@ impl RecentRefusals {
     pub fn of(&self, now: Instant, client: u32) -> impl Iterator<Item = &Header> {
         let recent = self.0.iter().rev().take_while(move |(at, _)| now - *at < AGE_MAX);
         recent.map(|(_, report)| report).filter(move |report| session_and_number(report.to()).0 == client)
+    }
+
+    /// Summarizes the reports about a broadcast that a client sent `age` ago. `first` is the number of its first message.
+    pub fn of_broadcast(&self, now: Instant, client: u32, first: u64, age: Duration) -> Option<BroadcastFailures> {
+        let belongs = |report: &&Header| {
+            let (sender, number) = session_and_number(report.to());
+            sender == client && number.wrapping_sub(first as u32) < SHARDS as u32
+        };
+        let recent = self.0.iter().rev().take_while(|(at, _)| now - *at < age.saturating_add(AGE_MAX));
+        // An actor is reported again if its device replays the broadcast.
+        let actors =
+            recent.map(|(_, report)| report).filter(belongs).map(|report| (report.from().key.0, report.reason()));
+        let actors: BTreeMap<_, _> = actors.collect();
+        let (key, reason) = actors.first_key_value()?;
+        Some(BroadcastFailures { key: Key64(*key), reason: (*reason)? as u8, count: actors.len() as u64 })
     }
 }
 

@@ -4,15 +4,15 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
 
 use parking_lot::{Mutex, RwLock};
 use ringhold_cluster::fault::Fault;
 use ringhold_kernels::hlc::Hlc;
-use ringhold_kernels::id::ActorId;
 use ringhold_kernels::message::{self, Header, Kind, Reason};
 use ringhold_wire::counters::{Counters, bump};
 use ringhold_wire::frame::session_and_number;
-use ringhold_wire::wire::{Close, SessionStatus};
+use ringhold_wire::wire::{BroadcastFailures, Close, SessionStatus};
 use tokio::time::Instant;
 
 use super::refusals::RecentRefusals;
@@ -103,12 +103,17 @@ impl Sessions {
 
     /// Reports to a client that its tell has become a dead letter.
     pub(crate) fn report_refusal(&self, tell: &Header, reason: Reason) {
-        let report = Header::new(Kind::DeadLetter, tell.from(), ActorId::default(), 0, Hlc(0)).with_reason(reason);
+        let report = Header::new(Kind::DeadLetter, tell.from(), tell.to(), 0, Hlc(0)).with_reason(reason);
         // Recorded first: a session that begins meanwhile is either found below, or finds the record.
         self.refusals.lock().push(Instant::now(), report);
         if let Some(session) = self.get(session_and_number(report.to()).0) {
             session.report_refusal(&report);
         }
+    }
+
+    /// Returns the recent failures of a client's broadcast, which began with the message `first`.
+    pub(crate) fn broadcast_failures(&self, session: &Session, first: u64, age_ms: u64) -> Option<BroadcastFailures> {
+        self.refusals.lock().of_broadcast(Instant::now(), session.number(), first, Duration::from_millis(age_ms))
     }
 
     /// Sends a client's recent reports to its new session.

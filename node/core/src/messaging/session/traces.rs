@@ -56,7 +56,7 @@ impl Traces {
             return tracer.samples(header.span(), Caller::Recorded(context));
         }
         let caller = if self.decides.load(Relaxed) { Caller::NotRecorded } else { Caller::InNoTrace };
-        tracer.samples(header.span(), caller).filter(|_| !header.is(Kind::Inspect))
+        tracer.samples(header.span(), caller).filter(|_| !header.is(Kind::Inspect) && !header.is(Kind::Every))
     }
 
     /// Remembers the span of a traced ask until its answer.

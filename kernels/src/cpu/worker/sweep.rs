@@ -1,0 +1,258 @@
+//! Runs a broadcast.
+//!
+//! A client sends one message of the kind [`Kind::Every`] to each shard. The worker gathers consecutive ones with equal type and
+//! payload, and then passes once over the type's slots in memory order. Each actor in the gathered shards runs an ordinary tell,
+//! with the sender and the stamp of its shard's message. So faults, dead letters and poison strikes name that actor, and do not
+//! depend on which shards were gathered together.
+//!
+//! A sweep takes many steps. Cuts and later messages from outside wait for its end. Messages between actors run meanwhile, so that
+//! they do not pile up.
+
+use std::ptr::NonNull;
+use std::sync::atomic::Ordering::{Relaxed, Release};
+
+use ringhold_actor::id::{ActorId, Key, SHARDS, shard_of};
+use ringhold_actor::message::{HEADER_BYTES, Header, Kind};
+use ringhold_actor::queue::parts;
+
+use super::Worker;
+use crate::cpu::table::{Cursor, Slot, state_of};
+use crate::segment::bell::wake;
+
+/// How many slots are examined before their actors run. They stay in the first-level cache in between.
+const GROUP_SLOTS: usize = 64;
+/// How many groups a step examines at most, if few of their actors are wanted.
+const GROUPS_MAX: usize = 256;
+/// A worker waits for further shards for about as long as another pass would take, up to a limit.
+const SLOTS_PER_US: u64 = 256;
+const GATHER_MAX_US: u64 = 1_000;
+/// While the backlog exceeds this part of its limit, a sweep runs one batch per interval. It must not stop, because the backlog may
+/// be waiting for a cut.
+const CROWDED_PARTS: usize = 16;
+const CROWDED_INTERVAL_US: u64 = 1_000;
+
+/// A broadcast that a worker is gathering or running.
+pub(super) struct Sweep {
+    /// The first message's header, as that of a tell.
+    header: Header,
+    /// The running tell: a header and the payload, aligned to words.
+    message: Vec<u64>,
+    wanted: [bool; SHARDS],
+    /// The sender's key and the stamp of each wanted shard's message.
+    origins: Box<[(Key, u64)]>,
+    /// How many of the worker's shards are not wanted.
+    missing: usize,
+    /// When the last shard arrived; `None` once no more are accepted.
+    gathered_us: Option<u64>,
+    /// When the last batch began.
+    batch_us: u64,
+    /// `None` if the type is not registered, and so has no actors.
+    pass: Option<Pass>,
+}
+
+struct Pass {
+    type_index: usize,
+    cursor: Cursor,
+    key_text: Option<KeyText>,
+}
+
+/// Where a `Text` or `Uuid` key is stored. Each tell carries its receiver's key.
+#[derive(Clone, Copy)]
+struct KeyText {
+    in_state: usize,
+    in_message: usize,
+    bytes: usize,
+}
+
+impl Sweep {
+    fn payload(&mut self) -> &mut [u8] {
+        // SAFETY: `message` was sized for the header and the payload.
+        unsafe {
+            let payload = self.message.as_mut_ptr().cast::<u8>().add(HEADER_BYTES);
+            std::slice::from_raw_parts_mut(payload, self.header.len.into())
+        }
+    }
+
+    /// Adds the shard of the message at `at`, if the message continues this broadcast. Returns whether it does.
+    fn add(&mut self, at: NonNull<Header>) -> bool {
+        // SAFETY: as for `run` in `dispatch.rs`.
+        let (header, payload) = unsafe { parts(at) };
+        let shard = shard_of(header.to().key);
+        let is_alike = header.is(Kind::Every) && header.to().type_id == self.header.to().type_id;
+        let continues = is_alike && !self.wanted[shard] && payload == self.payload();
+        if continues {
+            (self.wanted[shard], self.origins[shard]) = (true, (header.from().key, header.hlc));
+            self.missing = self.missing.saturating_sub(1);
+        }
+        continues
+    }
+}
+
+impl Worker {
+    /// Starts a sweep with a message from outside.
+    #[cold]
+    #[inline(never)]
+    pub(super) fn begin_sweep(&mut self, first: NonNull<Header>) {
+        let mut sweep = self.new_sweep(first);
+        sweep.add(first);
+        sweep.gathered_us = Some(self.watch.step_us);
+        self.sweep = Some(sweep);
+    }
+
+    /// Starts a sweep if the run queue begins with a broadcast. Returns whether it did.
+    pub(super) fn begin_restored_sweep(&mut self) -> bool {
+        let first = self.outbox.here.front().map(|front| front.message);
+        // SAFETY: the queue returns a whole message, which stays where it is until it is popped.
+        let Some(first) = first.filter(|first| unsafe { first.as_ref() }.is(Kind::Every)) else { return false };
+        let mut sweep = self.new_sweep(first);
+        while let Some(front) = self.outbox.here.front()
+            && sweep.add(front.message)
+        {
+            self.outbox.here.pop(front);
+            self.counts.moved += 1;
+        }
+        self.sweep = Some(sweep);
+        true
+    }
+
+    /// Creates a sweep without shards for messages like this one.
+    fn new_sweep(&self, like: NonNull<Header>) -> Box<Sweep> {
+        // SAFETY: as for `run` in `dispatch.rs`.
+        let (header, payload) = unsafe { parts(like) };
+        let pass = self.registry.index_of(header.to().type_id).map(|type_index| {
+            let of = &self.registry.types()[type_index];
+            let key = of.schema.key_type();
+            let offsets = of.schema.state.key_at(key).zip(of.schema.message.key_at(key));
+            let key_text = offsets
+                .filter(|_| payload.len() == of.message_bytes)
+                .map(|(in_state, in_message)| KeyText { in_state, in_message, bytes: key.bytes() });
+            Pass { type_index, cursor: self.table.cursor(type_index), key_text }
+        });
+        let mut sweep = Box::new(Sweep {
+            header: Header::new(Kind::Tell, header.to(), header.from(), payload.len(), Default::default()),
+            message: vec![0; (HEADER_BYTES + header.padded_len()) / size_of::<u64>()],
+            wanted: [false; SHARDS],
+            origins: vec![Default::default(); SHARDS].into(),
+            missing: self.outbox.owners().iter().filter(|owner| usize::from(*owner) == self.index).count(),
+            gathered_us: None,
+            batch_us: 0,
+            pass,
+        });
+        sweep.payload().copy_from_slice(payload);
+        self.cuts.meeting.sweeping.fetch_add(1, Relaxed);
+        sweep
+    }
+
+    /// Continues the sweep. Returns how many messages ran, and at least 1 if there was progress.
+    #[inline(never)]
+    pub(super) fn step_sweep(&mut self, now_us: u64) -> usize {
+        let mut sweep = self.sweep.take().expect("the caller has checked");
+        if self.gather(&mut sweep, now_us) {
+            self.sweep = Some(sweep);
+            return 0;
+        }
+        let is_crowded = self.queued() > self.segment.shape().waiting_max as usize / CROWDED_PARTS;
+        if is_crowded && now_us.abs_diff(sweep.batch_us) < CROWDED_INTERVAL_US {
+            self.sweep = Some(sweep);
+            return self.run_between_batches(0);
+        }
+        sweep.batch_us = now_us;
+        let queued = self.outbox.here.len();
+        let mut ran = self.sweep_batch(&mut sweep);
+        if sweep.pass.as_ref().is_none_or(|pass| pass.cursor.is_at_end()) {
+            self.cuts.meeting.sweeping.fetch_sub(1, Relaxed);
+            // The gateway waits for these slots, and then reads the sweep's cost from the counters.
+            self.report(false);
+            self.ingress.publish();
+            wake(&self.segment.node().wants_room, &*self.bells.node);
+        } else {
+            self.sweep = Some(sweep);
+            ran += self.run_between_batches(self.outbox.here.len() - queued);
+        }
+        ran.max(1)
+    }
+
+    /// Takes the broadcast's further messages from the ingress ring. Returns whether to wait for more.
+    fn gather(&mut self, sweep: &mut Sweep, now_us: u64) -> bool {
+        let Some(mut last_us) = sweep.gathered_us else { return false };
+        let may_continue = loop {
+            match self.ingress.ahead(0, |at| sweep.add(at)) {
+                Some(true) => self.ingress.next(|_| last_us = now_us),
+                Some(false) => break false,
+                None => break sweep.missing > 0,
+            };
+        };
+        // Release: as in `run_ingress`.
+        self.segment.worker(self.index).ingress.0.begun.store(self.ingress.taken(), Release);
+        let actors = sweep.pass.as_ref().map_or(0, |pass| self.hot[pass.type_index].actors);
+        let waits = may_continue && now_us.abs_diff(last_us) < GATHER_MAX_US.min(actors / SLOTS_PER_US);
+        sweep.gathered_us = waits.then_some(last_us);
+        waits
+    }
+
+    /// Runs about a batch of the sweep's actors, and returns how many.
+    fn sweep_batch(&mut self, sweep: &mut Sweep) -> usize {
+        let Some(mut pass) = sweep.pass.take() else { return 0 };
+        let (batch, type_id) = (self.segment.shape().batch as usize, sweep.header.to().type_id);
+        let (begun_ns, mut ran, mut groups) = (self.watch.now_ns(), 0, 0);
+        while ran < batch && groups < GROUPS_MAX && !pass.cursor.is_at_end() {
+            let (mut group, mut found) = ([(NonNull::dangling(), 0); GROUP_SLOTS], 0);
+            for slot in self.table.advance(&mut pass.cursor, GROUP_SLOTS.min(batch)) {
+                // SAFETY: the slot is initialised. A free slot has a type that no actor has.
+                let held = unsafe { slot.as_ref() };
+                let shard = shard_of(held.key);
+                // A branch would often be mispredicted if only some shards are wanted.
+                group[found] = (slot, shard);
+                found += usize::from((held.type_id == type_id) & sweep.wanted[shard]);
+            }
+            self.run_group(sweep, pass.key_text, &group[..found]);
+            (ran, groups) = (ran + found, groups + 1);
+        }
+        let took_ns = self.watch.now_ns().saturating_sub(begun_ns);
+        self.hot[pass.type_index].busy_ns += took_ns;
+        if ran > 0 && took_ns > 0 {
+            self.segment.worker(self.index).timings.handlers.record_alone(took_ns / ran as u64, ran as u64);
+        }
+        sweep.pass = Some(pass);
+        ran
+    }
+
+    /// Runs the tell for these actors, each given with its shard. A handler can free only its own slot.
+    fn run_group(&mut self, sweep: &mut Sweep, key_text: Option<KeyText>, group: &[(NonNull<Slot>, usize)]) {
+        self.counts.accepted += group.len() as u64;
+        self.telemetry().accepted.store(self.counts.accepted, Relaxed);
+        let (like, at) = (sweep.header, NonNull::from(&mut sweep.message[..]).cast::<Header>());
+        for &(slot, shard) in group {
+            let (sender, stamp) = sweep.origins[shard];
+            // SAFETY: the slot holds an actor of the type whose schema gave the offsets, and `message` has room for a header and
+            // for a payload of that type.
+            unsafe {
+                at.write(like.with_to(slot.as_ref().id()).with_from(ActorId { key: sender, ..like.from() }));
+                (*at.as_ptr()).hlc = stamp;
+                if let Some(KeyText { in_state, in_message, bytes }) = key_text {
+                    let text = at.add(1).cast::<u8>().add(in_message);
+                    text.as_ptr().copy_from_nonoverlapping(state_of(slot).add(in_state), bytes);
+                }
+            }
+            self.run_now(Some(slot), at);
+            self.counts.finished += 1;
+            self.telemetry().finished.store(self.counts.finished, Relaxed);
+        }
+    }
+
+    /// Runs messages between actors, at least as many as the last batch has `added` to the run queue.
+    pub(super) fn run_between_batches(&mut self, added: usize) -> usize {
+        let shape = *self.segment.shape();
+        // Restored messages may be later ones of the broadcast's client.
+        if self.cuts.runs_restored(&self.outbox.here) {
+            0
+        } else if self.is_backlog_full() {
+            self.shed_queued()
+        } else {
+            self.run_queued(added + shape.batch as usize) + self.run_inbox(shape.inbox_slots as usize)
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests;

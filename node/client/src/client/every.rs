@@ -1,0 +1,271 @@
+//! Broadcasts: one message to every actor of a type.
+//!
+//! A broadcast is one numbered message for each shard. So it is routed, retained, resent and deduplicated like tells.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use ringhold_actor::actor::{Actor, MessageOf};
+use ringhold_actor::hlc::Hlc;
+use ringhold_actor::id::{ActorId, Key, SHARDS, TypeId};
+use ringhold_actor::message::{Kind, Reason};
+use ringhold_actor::schema::Schema;
+use ringhold_wire::network::BoxFuture;
+use ringhold_wire::wire::{BroadcastFailures, Key64, Request, Response, admin};
+use tokio::time::{Instant, timeout_at};
+
+use super::dynamic::look_up_key;
+use super::many::LIMIT_MAX;
+use super::outbox::Outbox;
+use super::text::counted;
+use super::traces::CallerTrace;
+use super::{Client, Code, Error, OUTBOX_BYTES_MAX, Shared, link, refusal, retry};
+
+/// How long a node may take to report a tick's failures.
+const REPORT_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Why [`Client::step_every`] stopped.
+#[derive(Clone, Debug, thiserror::Error)]
+#[error("{}{error}", if *ticks > 1 { format!("tick {} of {ticks} failed: ", done + 1) } else { String::new() })]
+pub struct StepError {
+    ticks: u64,
+    done: u64,
+    key: Option<Key>,
+    error: Error,
+}
+
+impl StepError {
+    /// Returns the cause, for programs.
+    pub fn code(&self) -> Code {
+        self.error.code()
+    }
+
+    /// Returns how many ticks were completed before the one that failed.
+    pub fn ticks_done(&self) -> u64 {
+        self.done
+    }
+
+    /// Returns the key of an actor that has not handled the message, if that is the cause.
+    pub fn key(&self) -> Option<Key> {
+        self.key
+    }
+}
+
+/// A broadcast that is in the outbox.
+struct Sent {
+    /// The number of its first message.
+    first: u64,
+    at: Instant,
+    links: BTreeSet<usize>,
+    reported: Arc<Reported>,
+}
+
+/// The failed actors that nodes have reported on their lanes, by key.
+type Reported = Mutex<BTreeMap<u64, Reason>>;
+
+/// A client's state for its broadcasts.
+#[derive(Default)]
+pub(super) struct Broadcasts {
+    /// Whether a node has confirmed that the cluster can run them.
+    are_allowed: bool,
+    /// The running ticks, by the number of their first message.
+    running: BTreeMap<u64, Weak<Reported>>,
+}
+
+impl Broadcasts {
+    /// Records that a message has become a dead letter at this actor, if it belongs to a running tick.
+    pub fn refused(&self, number: u64, actor: Key, reason: Reason) {
+        let tick = self.running.range(number.saturating_sub(SHARDS as u64 - 1)..=number).next();
+        if let Some(reported) = tick.and_then(|(_, reported)| reported.upgrade()) {
+            reported.lock().insert(actor.0, reason);
+        }
+    }
+}
+
+impl Client {
+    /// Tells every existing actor of the message's type, exactly once, and in order with this client's other messages.
+    ///
+    /// It creates no actor. An actor that other actors or clients create meanwhile may or may not receive the message. The message
+    /// is sent to all actors or to none, even if the future is dropped. [`Client::flush`] waits until the nodes have it.
+    ///
+    /// # Errors
+    /// The same as for [`Client::tell`]. The code is [`Code::UpgradeRequired`] while a node runs an earlier release, and
+    /// [`Code::Conflict`] if the cluster has a GPU device.
+    pub async fn tell_every<M: MessageOf>(&self, message: M) -> Result<(), Error> {
+        self.tell_every_raw(M::Actor::TYPE, &self.without_key(message)?).await
+    }
+
+    /// Runs `ticks` steps of a simulation. Each [tells every actor](Client::tell_every) the message and then
+    /// [settles](Client::settle), so no message of one tick arrives in the next. `limit` applies to each tick.
+    ///
+    /// # Errors
+    /// If an actor faults, the others still handle the message, but no further tick begins. A fault in a message between actors
+    /// becomes a dead letter, and is not an error here. A tick that exceeds the limit may still finish.
+    pub async fn step_every<M: MessageOf>(&self, message: M, ticks: u64, limit: Duration) -> Result<(), StepError> {
+        let payload = self.without_key(message).map_err(|error| StepError { ticks, done: 0, key: None, error })?;
+        self.step_every_raw(&M::Actor::schema(), &payload, ticks, &|| limit).await
+    }
+
+    /// Like [`Client::tell_every`], for an actor type known only by its schema. `payload` is a message in that type's layout.
+    pub fn tell_every_raw<'a>(&'a self, of: TypeId, payload: &'a [u8]) -> BoxFuture<'a, Result<(), Error>> {
+        Box::pin(async move { self.broadcast(of, payload).await.map(|_| ()) })
+    }
+
+    /// Like [`Client::step_every`], for an actor type known only by its schema. `limit` returns the time for the next tick.
+    pub fn step_every_raw<'a>(
+        &'a self,
+        of: &'a Schema,
+        payload: &'a [u8],
+        ticks: u64,
+        limit: &'a (dyn Fn() -> Duration + Sync),
+    ) -> BoxFuture<'a, Result<(), StepError>> {
+        Box::pin(async move {
+            for done in 0..ticks {
+                let (key, mut error) = match self.tick(of.type_id(), payload, limit().min(LIMIT_MAX)).await {
+                    Ok(None) => continue,
+                    Ok(Some(failures)) => self.describe(of, failures).await,
+                    Err(error) if done == 0 => return Err(StepError { ticks, done, key: None, error }),
+                    Err(error) => (None, error),
+                };
+                // Repeating the call would repeat the message for some actors.
+                if error.code().is_retry_safe() {
+                    error = refusal(Code::OutcomeUnknown, error);
+                }
+                return Err(StepError { ticks, done, key, error });
+            }
+            Ok(())
+        })
+    }
+
+    fn without_key<M: MessageOf>(&self, message: M) -> Result<Vec<u8>, Error> {
+        if !self.is_registered::<M>() {
+            return Err(Error::NotRegistered { name: M::Actor::NAME });
+        }
+        let mut payload = message.to_bytes();
+        payload.resize(M::PAYLOAD_BYTES, 0);
+        Ok(payload)
+    }
+
+    async fn broadcast(&self, of: TypeId, payload: &[u8]) -> Result<Sent, Error> {
+        let shared = self.shared();
+        if !shared.outbox.lock().broadcasts.are_allowed {
+            retry(
+                shared.options.stuck_after,
+                |_| false,
+                |left| self.request(Request::Cluster(admin::Request::MayBroadcast), left),
+            )
+            .await?;
+            shared.outbox.lock().broadcasts.are_allowed = true;
+        }
+        let full = |outbox: &Outbox| {
+            outbox
+                .owners()
+                .into_iter()
+                .filter(|link| outbox.links[*link].unsent.frames.len() >= OUTBOX_BYTES_MAX)
+                .collect()
+        };
+        shared.unless_stuck(full, shared.when_room(|| shared.push_broadcast(of, payload))).await
+    }
+
+    /// Runs one tick, and returns the actors that have not handled its message.
+    async fn tick(&self, of: TypeId, payload: &[u8], limit: Duration) -> Result<Option<BroadcastFailures>, Error> {
+        let deadline = Instant::now() + limit;
+        let late =
+            |what, then| refusal(Code::DeadlineExceeded, format!("{what} within {} ms. {then}", limit.as_millis()));
+        let not_sent = || late("cannot send the message", "No actor has received it");
+        if limit.is_zero() {
+            return Err(not_sent());
+        }
+        let sent = timeout_at(deadline, self.broadcast(of, payload)).await.map_err(|_| not_sent())??;
+        match timeout_at(deadline, self.settle(deadline.saturating_duration_since(Instant::now()))).await {
+            Ok(Ok(waited)) if waited.settled => Ok(self.failures(sent).await),
+            Ok(Err(error)) if error.code().is_retry_safe() => {
+                Err(refusal(Code::Interrupted, format!("the message was sent, but {error}")))
+            }
+            Ok(Err(error)) => Err(error),
+            Ok(Ok(_)) | Err(_) => Err(late(
+                "the message was sent, but the cluster has not settled",
+                "`ringhold actor busy` lists the busy actors, and `ringhold cluster status` the nodes that are down",
+            )),
+        }
+    }
+
+    /// Returns the failures of a finished broadcast. The newest reports may still be on a lane, so this also asks the nodes, which
+    /// remember only those. A node that has just become unreachable loses them.
+    async fn failures(&self, sent: Sent) -> Option<BroadcastFailures> {
+        let links: Vec<_> = {
+            let outbox = self.shared().outbox.lock();
+            outbox.owners().union(&sent.links).map(|link| outbox.links[*link].link.clone()).collect()
+        };
+        let mut all: Option<BroadcastFailures> = None;
+        for link in links {
+            let age_ms = sent.at.elapsed().as_millis() as u64;
+            let request = Request::Cluster(admin::Request::BroadcastFailures { first: sent.first, age_ms });
+            let answer = self.within(&request, REPORT_TIMEOUT, link::request_at(&link, &request)).await;
+            if let Ok(Response::Cluster(admin::Response::BroadcastFailures(Some(more)))) = answer {
+                all.get_or_insert(BroadcastFailures { count: 0, ..more }).count += more.count;
+            }
+        }
+        let reported = sent.reported.lock();
+        let first = reported.first_key_value();
+        let on_lanes = first.map(|(key, reason)| BroadcastFailures {
+            key: Key64(*key),
+            reason: *reason as u8,
+            count: reported.len() as u64,
+        });
+        all.into_iter().chain(on_lanes).max_by_key(|failures| failures.count)
+    }
+
+    /// Returns the key of the failed actor, unless a whole shard has failed, and the error that names it.
+    async fn describe(&self, of: &Schema, failures: BroadcastFailures) -> (Option<Key>, Error) {
+        let (key, reason) = (Key::from(failures.key), Reason::from_u8(failures.reason).unwrap_or(Reason::Malformed));
+        let (key, who) = match key.broadcast_shard() {
+            Some(shard) => (None, format!("the `{}` actors in shard {shard}", of.name)),
+            None => (Some(key), format!("`{}` {}", of.name, look_up_key(&self.admin(), of, key, None).await)),
+        };
+        let others = match failures.count.saturating_sub(1) {
+            0 => String::new(),
+            others => format!("; at least {} failed too", counted(others, "other")),
+        };
+        let text = format!(
+            "{who} did not handle the message: {reason}{others}. `ringhold deadletter list` shows the failures"
+        );
+        (key, refusal(reason.into(), text))
+    }
+}
+
+impl Outbox {
+    /// Returns the links to the nodes that own shards.
+    fn owners(&self) -> BTreeSet<usize> {
+        (0..self.links.len())
+            .filter(|link| (0..SHARDS as u16).any(|shard| self.routes.of_shard(shard) == *link))
+            .collect()
+    }
+}
+
+impl Shared {
+    /// Pushes all messages of a broadcast, which may exceed [`OUTBOX_BYTES_MAX`]. Returns `None` if a link is already full.
+    fn push_broadcast(&self, of: TypeId, payload: &[u8]) -> Result<Option<Sent>, Error> {
+        let receivers = (0..SHARDS).map(|shard| ActorId::new(of, Key::of_broadcast(shard)));
+        let mut outbox = self.outbox.lock();
+        if let Some(to) = receivers.clone().find(|to| !outbox.has_room(outbox.routes.of(to.key), *to, payload.len())) {
+            return outbox.check(to, payload.len()).map(|()| None);
+        }
+        let sent =
+            Sent { first: outbox.pushed + 1, at: Instant::now(), links: outbox.owners(), reported: Arc::default() };
+        outbox.broadcasts.running.retain(|_, reported| reported.strong_count() > 0);
+        outbox.broadcasts.running.insert(sent.first, Arc::downgrade(&sent.reported));
+        let heard = Hlc(self.heard.load(Relaxed));
+        for to in receivers {
+            let link = outbox.routes.of(to.key);
+            outbox.push(link, (to, payload.len()), Kind::Every, heard, CallerTrace::Nothing, |room| {
+                room.copy_from_slice(payload)
+            });
+        }
+        sent.links.iter().for_each(|link| outbox.links[*link].link.writer.notify_one());
+        Ok(Some(sent))
+    }
+}

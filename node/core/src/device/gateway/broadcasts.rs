@@ -1,0 +1,164 @@
+//! Admits the messages of broadcasts, one for each shard.
+//!
+//! They wait for room under every overflow policy, and bypass the windows of flow control. A worker passes over all actors of the
+//! type for each group of shards that it receives, so the groups must be large. But other messages and cuts wait for such a sweep,
+//! so it must be short. The gateway therefore admits one *slice* of a broadcast at a time, and sizes it by the time that the same
+//! kind of message took before.
+
+use std::collections::BTreeMap;
+
+use ringhold_cluster::failpoint;
+use ringhold_kernels::hlc::Hlc;
+use ringhold_kernels::id::{SHARDS, TypeId, shard_of};
+use ringhold_kernels::link::{Link, TypeFigures};
+use ringhold_kernels::message::{Header, Reason};
+use ringhold_wire::frame::session_and_number;
+
+use super::{Admitted, DeviceGateway, Sender};
+use crate::runtime::failpoint::Failpoint;
+
+/// How long a slice should take.
+const SLICE_NS: u64 = 20_000_000;
+/// A broadcast has at most one slice for each such time in its handler, so that the additional passes cost little.
+const PASS_BUDGET_NS: u64 = 32;
+/// The assumed time of a handler that has not been timed yet.
+const UNKNOWN_NS: u64 = 100_000;
+
+/// A type's index, its id for a tenant, and the first byte of a payload, which tells its variants apart.
+type Variant = (usize, TypeId, u8);
+
+/// Divides broadcasts into slices.
+#[derive(Default)]
+pub(super) struct Pacer {
+    handler_ns: BTreeMap<Variant, u64>,
+    slice: Option<Slice>,
+}
+
+struct Slice {
+    /// The sender's key in the broadcast's first message.
+    broadcast: u64,
+    /// How many shards were admitted, and how many may be.
+    shards: u64,
+    shards_max: u64,
+    /// Each ring's position after the slice's last message.
+    ends: Vec<u64>,
+    /// The type's counters before the slice; `None` for an unknown type.
+    before: Option<(Variant, TypeFigures)>,
+}
+
+impl Pacer {
+    /// Stops waiting for the current slice, because the rings or the counters start again.
+    pub fn forget_slice(&mut self) {
+        self.slice = None;
+    }
+
+    /// Returns the slice that a broadcast's next message belongs to, or `None` while the previous slice runs.
+    fn slice(&mut self, link: &Link, broadcast: u64, variant: impl FnOnce() -> Option<Variant>) -> Option<&mut Slice> {
+        if let Some(slice) = &self.slice {
+            if slice.broadcast == broadcast && slice.shards < slice.shards_max {
+                return self.slice.as_mut();
+            }
+            if slice.ends.iter().enumerate().any(|(ring, end)| link.done(ring) < link.pushed(ring).min(*end)) {
+                return None;
+            }
+        }
+        let figures = link.type_counts();
+        let owned = (0..SHARDS).filter(|shard| link.owners().has(*shard)).count().max(1) as u64;
+        if let Some(slice) = self.slice.take() {
+            self.learn(&slice, &figures, owned, slice.broadcast == broadcast);
+        }
+        let before = variant().and_then(|variant| Some((variant, *figures.get(variant.0)?)));
+        let slices = before.map_or(1, |(variant, figures)| {
+            let actors = figures.actors.div_ceil(link.segment().shape().workers.into());
+            slices(actors, self.handler_ns.get(&variant).copied().unwrap_or(UNKNOWN_NS))
+        });
+        let ends = vec![0; link.ring_pairs()];
+        Some(self.slice.insert(Slice { broadcast, shards: 0, shards_max: owned.div_ceil(slices), ends, before }))
+    }
+
+    /// Estimates the time per actor from a finished slice, on a device that has `owned` shards.
+    fn learn(&mut self, slice: &Slice, figures: &[TypeFigures], owned: u64, is_recent: bool) {
+        let Some((variant, before)) = slice.before else { return };
+        let after = figures[variant.0];
+        let (busy_ns, handled) =
+            (after.busy_ns.saturating_sub(before.busy_ns), after.handled.saturating_sub(before.handled));
+        // This includes the actors of other tenants, which cost a pass too.
+        let actors = (before.actors * slice.shards).div_ceil(owned);
+        // Later counters may mostly describe other messages.
+        if actors > 0 && (is_recent || handled <= 2 * actors) {
+            self.handler_ns.insert(variant, busy_ns / actors);
+        }
+    }
+}
+
+/// Returns the number of slices for a broadcast to this many actors on each worker.
+fn slices(actors: u64, handler_ns: u64) -> u64 {
+    actors.saturating_mul(handler_ns).div_ceil(SLICE_NS).min(handler_ns / PASS_BUDGET_NS).min(actors).max(1)
+}
+
+impl DeviceGateway {
+    /// Admits a broadcast's new message for an open shard.
+    pub(super) fn admit_broadcast(
+        &mut self,
+        header: &Header,
+        payload: &[u8],
+        sender: Option<&Sender>,
+        now: Hlc,
+    ) -> Admitted {
+        failpoint!(Failpoint::DropsResentBroadcasts => if sender.is_some_and(|sender| sender.again) { return Admitted::Taken });
+        let Some(ring) = self.link.ring_pair_of(header.to().key) else { return self.refuse(Reason::NoDevice) };
+        if !self.link.holds(payload) {
+            return self.refuse(Reason::TooLarge);
+        }
+        // The messages are numbered in the order of their shards.
+        let broadcast = header.from().key.0.wrapping_sub(shard_of(header.to().key) as u64);
+        let has_begun = self.broadcasts.slice.as_ref().is_some_and(|slice| slice.broadcast == broadcast);
+        // Under the drop-oldest policy, other clients may keep their queue filled forever.
+        let overtakes = self.queues.has_transit()
+            || (!has_begun && self.queues.has_waiting_from(session_and_number(header.from()).0));
+        if overtakes || self.journal.is_full(self.lanes.bytes(), sender.map(|sender| sender.at)) {
+            return Admitted::Full;
+        }
+        let (of, tag) = (header.to().type_id, payload.first().copied().unwrap_or(0));
+        let variant = || Some((self.queues.flow().type_index(of)?, of, tag));
+        let Some(slice) = self.broadcasts.slice(&self.link, broadcast, variant) else { return Admitted::Full };
+        let mut header = *header;
+        self.clock = self.clock.tick(now);
+        header.hlc = self.clock.0;
+        if self.queues.push(&mut self.link, &mut self.journal, &header, payload).is_err() {
+            return Admitted::Full;
+        }
+        (slice.shards, slice.ends[ring]) = (slice.shards + 1, self.link.pushed(ring));
+        Admitted::Taken
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_slow_handlers_make_slices() {
+        assert_eq!(slices(0, UNKNOWN_NS), 1);
+        assert_eq!(slices(1_000_000, 10), 1);
+        assert_eq!(slices(100_000_000, 10), 1, "each slice would cost a pass");
+        assert_eq!(slices(10_000, 100_000), 50);
+        assert_eq!(slices(3, 1_000_000_000), 3);
+    }
+
+    #[test]
+    fn neither_other_tenants_nor_later_messages_distort_the_estimate() {
+        let (mut pacer, before) = (Pacer::default(), TypeFigures { actors: 1_000_000, ..TypeFigures::default() });
+        let half = Slice {
+            broadcast: 1,
+            shards: 2_048,
+            shards_max: 2_048,
+            ends: Vec::new(),
+            before: Some(((0, TypeId(1), 0), before)),
+        };
+        pacer.learn(&half, &[TypeFigures { handled: 3, busy_ns: 2_000_000, ..before }], 4_096, true);
+        assert_eq!(pacer.handler_ns[&(0, TypeId(1), 0)], 4);
+        pacer.learn(&half, &[TypeFigures { handled: 1 << 30, busy_ns: 1 << 40, ..before }], 4_096, false);
+        assert_eq!(pacer.handler_ns[&(0, TypeId(1), 0)], 4);
+    }
+}
