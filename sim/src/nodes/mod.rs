@@ -1,6 +1,7 @@
 //! The fourth scenario: whole nodes of a cluster, which take over each other's devices while some die or lose contact.
 
 mod audit;
+mod broadcasts;
 pub mod disks;
 mod figures;
 mod late;
@@ -228,6 +229,7 @@ impl World {
         }
         let moving = self.plan.moves.map(|moves| tokio::spawn(mishaps::move_shards(self.clone(), moves)));
         let rallying = self.plan.rallies.then(|| tokio::spawn(rally::play(self.clone())));
+        let broadcasting = if self.plan.broadcasts { Some(broadcasts::start(self.clone()).await) } else { None };
         let mut happening = JoinSet::new();
         for (after, mishap) in self.plan.mishaps.clone() {
             sleep(after).await;
@@ -282,8 +284,8 @@ impl World {
             self.stays.store(true, Relaxed);
             moving.await.expect("a panic is noted where it happens");
         }
-        if let Some(rallying) = rallying {
-            rallying.await.expect("a panic is noted where it happens");
+        for client in rallying.into_iter().chain(broadcasting) {
+            client.await.expect("a panic is noted where it happens");
         }
         self.finish(&mut working).await;
         if let Some(node) = self.plan.failover {

@@ -64,6 +64,8 @@ pub struct Plan {
     pub upgrades: bool,
     /// A client makes actors pass a ball, and waits until the cluster has settled: see `rally.rs`.
     pub rallies: bool,
+    /// A client sends messages to every actor of a type: see `broadcasts.rs`.
+    pub broadcasts: bool,
     /// A client reads tables and follows changes: see `tables/`.
     pub tables: Option<tables::Plan>,
 }
@@ -152,6 +154,8 @@ pub enum Bias {
     Takeovers,
     /// The only upgraded node of three returns with damaged checkpoints. The good ones are on nodes that cannot run them.
     Upgrades,
+    /// A client sends messages to every actor of a type, while shards move, devices crash, and nodes die, stop or are cut off.
+    Broadcasts,
 }
 
 impl Bias {
@@ -207,6 +211,15 @@ impl Bias {
             (plan.clients[0].operations, plan.newcomer.operations) = (5, 2);
             plan.moves = r.per_mille(500).then_some(Moves { pause_max: ms(2_000), shards_per_mille: 300 });
         }
+        if self == Bias::Broadcasts {
+            plan.broadcasts = true;
+            plan.config.actors.committed.extend(r.per_mille(500).then(|| "tile".to_owned()));
+            plan.config.queues.ingress_slots = r.pick(&[256, 4_096]);
+            plan.unlucky_per_mille = 300;
+            plan.clients.truncate(1);
+            (plan.clients[0].operations, plan.newcomer.operations) = (20, 10);
+            plan.moves = Some(Moves { pause_max: ms(r.pick(&[300, 2_000])), shards_per_mille: 300 });
+        }
         if self == Bias::Tables {
             plan.tables = Some(tables::Plan { pause_max: ms(30), edits: r.per_mille(500), backups: false });
             plan.moves = Some(Moves { pause_max: ms(r.pick(&[300, 3_000])), shards_per_mille: 300 });
@@ -240,7 +253,8 @@ impl Bias {
                 Bias::Deaths | Bias::Moves => Mishap::Crash { node, write: None, down: span },
                 Bias::Balance if r.per_mille(500) => Mishap::Stop { node, down: span },
                 Bias::Balance => Mishap::Crash { node, write: None, down: span },
-                Bias::Settles | Bias::Tables => match r.below(5) {
+                Bias::Broadcasts if turn == 0 => Mishap::Crash { node, write: None, down: span },
+                Bias::Settles | Bias::Tables | Bias::Broadcasts => match r.below(5) {
                     0 => Mishap::Crash { node, write: None, down: ms(50) },
                     1 => Mishap::Crash { node, write: None, down: span },
                     2 => Mishap::Stop { node, down: span },
@@ -488,6 +502,7 @@ impl Plan {
             failover: r.per_mille(500).then(|| r.word()),
             upgrades: matches!(seed % 10, 2 | 7),
             rallies: false,
+            broadcasts: false,
             tables: None,
         }
     }

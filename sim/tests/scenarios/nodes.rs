@@ -49,6 +49,16 @@ fn tables_and_changes_agree_with_the_model_while_shards_move_and_nodes_fail() {
     assert!(figures.tables > 0 && figures.changes > 0 && figures.edits > 0, "{figures:?}");
 }
 
+#[test]
+#[ignore = "slow"]
+fn broadcasts_survive_failovers_and_moves_and_a_lost_one_is_noticed() {
+    assert_every_seed_notices(
+        Plant::Node(Failpoint::DropsResentBroadcasts),
+        Bias::Broadcasts,
+        &["messages out of order"],
+    );
+}
+
 /// Asserts that the first seeds pass with this bias, and that each of them fails with the planted fault, for an
 /// expected reason. The bias must construct the situation in which the fault matters.
 pub fn assert_every_seed_notices(plant: Plant, bias: Bias, expected: &[&str]) {
