@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Measures the Python package and `ringhold http` beside the Rust client, Redis, Ray and a bare hyper server.
+"""Measures the Python package and `ringhold http` beside the Rust client, Numba, Redis, Ray and a bare hyper server.
 
 It needs the package `ringhold` and NumPy. A peer that is missing is skipped. See tests/README.md.
 """
@@ -28,6 +28,16 @@ def tell(cluster, options):
         accounts = Accounts(cluster, count)
         ours, rust = sides.tell_many(accounts, options.rows), sides.rust_tells(accounts, options.rows, options.bench)
         yield compare(f"tells to {count:,} actors" if count > 1 else "tells to one actor", 0.9, options, ours, rust)
+
+
+def every(cluster, options):
+    """Ticks of `step_every` deposit into {rows:,} accounts, on one worker. Meanwhile another process asks a counter
+    every 10 ms. Numba runs the same deposit over arrays on one thread, without ordering or durability."""
+    asks = []
+    ours = sides.step_every(Accounts(cluster, options.rows), asks)
+    comparison = compare("actors stepped", None, options, ours, peers.numba_deposits(options.rows))
+    comparison.other_asks_ms = asks
+    yield comparison
 
 
 def ask_many(cluster, options):
@@ -64,7 +74,7 @@ def http(cluster, options):
         yield compare(name, budget, options, web.asks(address, accounts), bare)
 
 
-SECTIONS = {section.__name__: section for section in (tell, ask_many, aio, ask, http)}
+SECTIONS = {section.__name__: section for section in (tell, every, ask_many, aio, ask, http)}
 
 
 def parse_options():
@@ -97,8 +107,10 @@ def report(summary):
     if summary["skipped"]:
         print(f"    skipped: {summary['skipped']}")
     else:
-        verdict = "met" if summary["met"] else "missed"
-        print(f"    {'ratio':<52} {spread(summary['ratio'], '.2f')}; budget {summary['budget']}: {verdict}")
+        verdict = f"; budget {summary['budget']}: {'met' if summary['met'] else 'missed'}" if summary["budget"] else ""
+        print(f"    {'ratio':<52} {spread(summary['ratio'], '.3f')}{verdict}")
+    if summary["other_asks_ms"]:
+        print(f"    {'the asks of another client, ms':<52} {spread(summary['other_asks_ms'], '.1f')}")
 
 
 def main():
@@ -116,7 +128,8 @@ def main():
     for name in options.only or SECTIONS:
         method[name] = " ".join(SECTIONS[name].__doc__.format(rows=options.rows).split())
         print(f"\n{name}: {method[name]}")
-        with ringhold.start(binary=options.binary) as cluster:
+        config = {"devices": [{"kind": "cpu", "workers": 1}]} if name == "every" else None
+        with ringhold.start(binary=options.binary, config=config) as cluster:
             for comparison in SECTIONS[name](cluster, options):
                 summaries.append({"section": name, **comparison.summary()})
                 report(summaries[-1])

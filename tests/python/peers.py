@@ -1,4 +1,4 @@
-"""Redis and Ray, doing what an account does: adding to a number, and returning it."""
+"""Numba, Redis and Ray, doing what an account does: adding to a number, and returning it."""
 
 import asyncio
 import contextlib
@@ -13,11 +13,37 @@ import subprocess
 import tempfile
 from pathlib import Path
 
+import numpy as np
 from turns import Child, Failed, Skipped, repeat, repeat_in_tasks
 
 # Which is fastest depends on the machine, so all are timed.
 PIPELINE_SIZES = (100, 1_000, 10_000)
 POOL_SIZES = (50, 1_000)
+
+
+@contextlib.contextmanager
+def numba_deposits(count):
+    """Deposits into all accounts, with one array for each field of their state."""
+    if not importlib.util.find_spec("numba"):
+        raise Skipped("Numba is missing: pip install numba")
+    import numba
+
+    @numba.njit("void(i8[::1], u4[::1], i8)")
+    def deposit(balances, operations, cents):
+        for account in range(len(balances)):
+            balances[account] += cents
+            operations[account] += 1
+
+    balances, operations, all_ticks = np.zeros(count, "i8"), np.zeros(count, "u4"), []
+
+    def turn(seconds):
+        ticks, seconds = repeat(lambda: deposit(balances, operations, 5), seconds)
+        all_ticks.append(ticks)
+        return ticks * count, seconds
+
+    yield {f"Numba {numba.__version__}": turn}
+    if (balances != 5 * sum(all_ticks)).any():
+        raise Failed("Numba has not made all deposits")
 
 
 @contextlib.contextmanager

@@ -3,6 +3,8 @@
 import asyncio
 import contextlib
 import itertools
+import sys
+from pathlib import Path
 
 import numpy as np
 from turns import Child, Failed, repeat, repeat_in_tasks
@@ -62,6 +64,29 @@ def tell_many(accounts, rows):
 
     yield {"tell_many": turn}
     accounts.settle()
+    accounts.check()
+
+
+@contextlib.contextmanager
+def step_every(accounts, asks_ms):
+    """Appends the times of another client's asks during all turns to `asks_ms`."""
+    (keys, cents), cluster = accounts.batch(accounts.count), accounts.cluster
+    accounts.actors.tell_many(keys, "Deposit", cents=cents)
+    accounts.record(keys, cents, 1)
+    accounts.settle()
+    with Child(sys.executable, Path(__file__).with_name("asker.py"), cluster.address, cluster.data_dir) as asker:
+        asker.line()
+
+        def turn(seconds):
+            # A turn must span several checkpoints.
+            seconds *= 5
+            print(seconds, file=asker.process.stdin, flush=True)
+            ticks, seconds = repeat(lambda: accounts.actors.step_every("Deposit", cents=5), seconds)
+            asks_ms.extend(map(float, asker.line().split()))
+            accounts.expected += 5 * ticks
+            return ticks * accounts.count, seconds
+
+        yield {"step_every": turn}
     accounts.check()
 
 

@@ -21,9 +21,10 @@ class Comparison:
     """The messages a second of each side, turn by turn. Ringhold's side is the first."""
 
     name: str
-    budget: float
+    budget: float | None
     rates: dict[str, list[float]] = field(default_factory=dict)
     skipped: str | None = None
+    other_asks_ms: list[float] | None = None
 
     def summary(self):
         """Returns the figures, and their ratio to those of the fastest peer in the same round of turns."""
@@ -38,7 +39,8 @@ class Comparison:
             "peer": peer,
             "ratio": ratio,
             "budget": self.budget,
-            "met": ratio and ratio["median"] >= self.budget,
+            "met": ratio and self.budget and ratio["median"] >= self.budget,
+            "other_asks_ms": self.other_asks_ms and spread(self.other_asks_ms),
             "skipped": self.skipped,
         }
 
