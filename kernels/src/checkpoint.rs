@@ -170,15 +170,14 @@ pub enum Problem {
 ///
 /// # Panics
 /// If the state is larger than [`BODY_BYTES_MAX`] allows.
+#[inline]
 pub fn push_actor(out: &mut Vec<u8>, id: ActorId, handled: u64, faults: u32, state_bytes: usize) -> &mut [u8] {
     let at = out.len() + ACTOR_BYTES;
     let len = ACTOR_BYTES - HEAD_BYTES + state_bytes;
     out.reserve(HEAD_BYTES + len.next_multiple_of(8));
     push_head(out, Kind::Actor as u8, 0, len);
-    out.extend(id.key.0.to_le_bytes());
-    out.extend(id.type_id.0.to_le_bytes());
-    out.extend(faults.to_le_bytes());
-    out.extend(handled.to_le_bytes());
+    let words = [id.key.0, u64::from(id.type_id.0) | u64::from(faults) << 32, handled];
+    out.extend_from_slice(words.map(u64::to_le_bytes).as_flattened());
     out.resize(at + state_bytes.next_multiple_of(8), 0);
     &mut out[at..at + state_bytes]
 }
@@ -226,11 +225,11 @@ pub fn push_node(out: &mut Vec<u8>, kind: u8, body: &[u8]) {
     out.resize(out.len().next_multiple_of(8), 0);
 }
 
+#[inline]
 fn push_head(out: &mut Vec<u8>, kind: u8, phase: u8, len: usize) {
     debug_assert!(out.len().is_multiple_of(8), "records are aligned");
     assert!(len <= BODY_BYTES_MAX, "a record's body has at most {BODY_BYTES_MAX} bytes, not {len}");
-    out.extend([kind, phase, 0, 0]);
-    out.extend((len as u32).to_le_bytes());
+    out.extend_from_slice([[kind, phase, 0, 0], (len as u32).to_le_bytes()].as_flattened());
 }
 
 /// Appends the message as it is stored outside rings: with a lap of zero, and padded.

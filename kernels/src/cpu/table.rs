@@ -124,6 +124,8 @@ const SMALL: usize = 512;
 const CHUNK_BYTES: usize = 256 * 1024;
 /// How many actors are moved at a time in order to empty chunks. That takes less than a millisecond.
 const MOVED_MAX: usize = 4_096;
+/// How far ahead a [`Cursor`] prefetches.
+const SLOTS_AHEAD: usize = 32;
 
 impl Table {
     /// Creates an empty table for the registered types.
@@ -381,7 +383,8 @@ impl Table {
             (cursor.chunks.start, cursor.slot) = (cursor.chunks.start + 1, 0);
         }
         // SAFETY: the chunk has `used` slots.
-        numbers.map(move |number| unsafe { first.byte_add(number * bytes) })
+        let slots = numbers.map(move |number| unsafe { first.byte_add(number * bytes) });
+        slots.inspect(move |slot| prefetch(slot.as_ptr().wrapping_byte_add(SLOTS_AHEAD * bytes).cast()))
     }
 
     /// Returns the bytes of memory held: the index, used slots and free slots.

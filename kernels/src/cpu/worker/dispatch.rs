@@ -142,7 +142,7 @@ impl Worker {
 
     /// Counts a message for its actor, which the next checkpoint must then include.
     #[inline(always)]
-    fn count_message(&mut self, mut slot: NonNull<Slot>) {
+    pub(super) fn count_message(&mut self, mut slot: NonNull<Slot>) {
         // SAFETY: as for `run_on`.
         if unsafe { slot.as_ref() }.touched != self.changes.generation {
             self.changes.touch(slot);
@@ -185,7 +185,7 @@ impl Worker {
 
     /// Calls `run`, which is the handler of the slot's type, and finishes its run.
     #[inline(always)]
-    fn call(&mut self, run: Run, flags: RunFlags, slot: NonNull<Slot>, at: NonNull<Header>) {
+    pub(super) fn call(&mut self, run: Run, flags: RunFlags, slot: NonNull<Slot>, at: NonNull<Header>) {
         self.outbox.begin(flags);
         // SAFETY: the state is this slot's, of this type; the payload has the type's message size.
         let ran = unsafe { run(state_of(slot), at, slot.as_ref().handled, &mut self.outbox) };
@@ -271,7 +271,7 @@ fn asked(header: &Header) -> RunFlags {
 
 /// Publishes which message is running, so that the node knows it if the handler stalls or crashes.
 #[inline(always)]
-fn publish_running(telemetry: &Telemetry, to: ActorId, stamp: u64) {
+pub(super) fn publish_running(telemetry: &Telemetry, to: ActorId, stamp: u64) {
     telemetry.hand_key.store(to.key.0, Relaxed);
     telemetry.hand_type.store(to.type_id.0, Relaxed);
     telemetry.hand_hlc.store(stamp, Relaxed);

@@ -1,9 +1,8 @@
 //! Runs a broadcast.
 //!
-//! A client sends one message of the kind [`Kind::Every`] to each shard. The worker gathers consecutive ones with equal type and
-//! payload, and then passes once over the type's slots in memory order. Each actor in the gathered shards runs an ordinary tell,
-//! with the sender and the stamp of its shard's message. So faults, dead letters and poison strikes name that actor, and do not
-//! depend on which shards were gathered together.
+//! A client sends one message of the kind [`Kind::Every`] to each shard. The gateway gives them one sender and one stamp. The
+//! worker gathers consecutive ones that differ only in their shard, and then passes once over the type's slots in memory order. Each
+//! actor in those shards runs an ordinary tell, so faults, dead letters and poison strikes name that actor.
 //!
 //! A sweep takes many steps. Cuts and later messages from outside wait for its end. Messages between actors run meanwhile, so that
 //! they do not pile up.
@@ -11,18 +10,18 @@
 use std::ptr::NonNull;
 use std::sync::atomic::Ordering::{Relaxed, Release};
 
-use ringhold_actor::id::{ActorId, Key, SHARDS, shard_of};
+use ringhold_actor::hlc::Hlc;
+use ringhold_actor::id::{ActorId, SHARDS, shard_of};
 use ringhold_actor::message::{HEADER_BYTES, Header, Kind};
 use ringhold_actor::queue::parts;
 
-use super::Worker;
+use super::dispatch::publish_running;
+use super::{Hot, Worker};
 use crate::cpu::table::{Cursor, Slot, state_of};
 use crate::segment::bell::wake;
 
-/// How many slots are examined before their actors run. They stay in the first-level cache in between.
-const GROUP_SLOTS: usize = 64;
-/// How many groups a step examines at most, if few of their actors are wanted.
-const GROUPS_MAX: usize = 256;
+/// How often a step takes a batch of slots at most, if few of their actors are wanted.
+const ROUNDS_MAX: usize = 64;
 /// A worker waits for further shards for about as long as another pass would take, up to a limit.
 const SLOTS_PER_US: u64 = 256;
 const GATHER_MAX_US: u64 = 1_000;
@@ -38,9 +37,7 @@ pub(super) struct Sweep {
     /// The running tell: a header and the payload, aligned to words.
     message: Vec<u64>,
     wanted: [bool; SHARDS],
-    /// The sender's key and the stamp of each wanted shard's message.
-    origins: Box<[(Key, u64)]>,
-    /// How many of the worker's shards are not wanted.
+    /// How many of the worker's shards are not wanted. It receives messages for no others.
     missing: usize,
     /// When the last shard arrived; `None` once no more are accepted.
     gathered_us: Option<u64>,
@@ -78,10 +75,11 @@ impl Sweep {
         // SAFETY: as for `run` in `dispatch.rs`.
         let (header, payload) = unsafe { parts(at) };
         let shard = shard_of(header.to().key);
-        let is_alike = header.is(Kind::Every) && header.to().type_id == self.header.to().type_id;
+        let common = |header: &Header| (header.to().type_id, header.from(), header.hlc);
+        let is_alike = header.is(Kind::Every) && common(header) == common(&self.header);
         let continues = is_alike && !self.wanted[shard] && payload == self.payload();
         if continues {
-            (self.wanted[shard], self.origins[shard]) = (true, (header.from().key, header.hlc));
+            self.wanted[shard] = true;
             self.missing = self.missing.saturating_sub(1);
         }
         continues
@@ -129,10 +127,9 @@ impl Worker {
             Pass { type_index, cursor: self.table.cursor(type_index), key_text }
         });
         let mut sweep = Box::new(Sweep {
-            header: Header::new(Kind::Tell, header.to(), header.from(), payload.len(), Default::default()),
+            header: Header::new(Kind::Tell, header.to(), header.from(), payload.len(), Hlc(header.hlc)),
             message: vec![0; (HEADER_BYTES + header.padded_len()) / size_of::<u64>()],
             wanted: [false; SHARDS],
-            origins: vec![Default::default(); SHARDS].into(),
             missing: self.outbox.owners().iter().filter(|owner| usize::from(*owner) == self.index).count(),
             gathered_us: None,
             batch_us: 0,
@@ -193,21 +190,28 @@ impl Worker {
     /// Runs about a batch of the sweep's actors, and returns how many.
     fn sweep_batch(&mut self, sweep: &mut Sweep) -> usize {
         let Some(mut pass) = sweep.pass.take() else { return 0 };
-        let (batch, type_id) = (self.segment.shape().batch as usize, sweep.header.to().type_id);
-        let (begun_ns, mut ran, mut groups) = (self.watch.now_ns(), 0, 0);
-        while ran < batch && groups < GROUPS_MAX && !pass.cursor.is_at_end() {
-            let (mut group, mut found) = ([(NonNull::dangling(), 0); GROUP_SLOTS], 0);
-            for slot in self.table.advance(&mut pass.cursor, GROUP_SLOTS.min(batch)) {
-                // SAFETY: the slot is initialised. A free slot has a type that no actor has.
-                let held = unsafe { slot.as_ref() };
-                let shard = shard_of(held.key);
-                // A branch would often be mispredicted if only some shards are wanted.
-                group[found] = (slot, shard);
-                found += usize::from((held.type_id == type_id) & sweep.wanted[shard]);
-            }
-            self.run_group(sweep, pass.key_text, &group[..found]);
-            (ran, groups) = (ran + found, groups + 1);
+        let (begun_ns, before) = (self.watch.now_ns(), self.counts.finished);
+        // SAFETY: the telemetry lies in the segment, which this worker keeps mapped.
+        let (like, telemetry) = (sweep.header, unsafe { self.telemetry.as_ref() });
+        let Hot { type_id, run, plain, flags, .. } = self.hot[pass.type_index];
+        if like.to().type_id == type_id && like.len_and_reason() == plain && self.suspects.is_empty() {
+            // As in `run_burst`, the checks of `run_now` are made once.
+            publish_running(telemetry, like.to(), like.hlc);
+            self.outbox.hlc = self.outbox.hlc.max(Hlc(like.hlc));
+            self.for_each_tell(sweep, &mut pass, move |worker, slot, at| {
+                // SAFETY: the slot holds an actor.
+                telemetry.hand_key.store(unsafe { slot.as_ref() }.key.0, Relaxed);
+                worker.count_message(slot);
+                worker.outbox.hlc.0 += 1;
+                worker.call(run, flags, slot, at);
+            });
+            self.hot[pass.type_index].handled += self.counts.finished - before;
+        } else {
+            self.for_each_tell(sweep, &mut pass, |worker, slot, at| worker.run_now(Some(slot), at));
         }
+        let ran = (self.counts.finished - before) as usize;
+        self.counts.accepted += ran as u64;
+        telemetry.accepted.store(self.counts.accepted, Relaxed);
         let took_ns = self.watch.now_ns().saturating_sub(begun_ns);
         self.hot[pass.type_index].busy_ns += took_ns;
         if ran > 0 && took_ns > 0 {
@@ -217,27 +221,48 @@ impl Worker {
         ran
     }
 
-    /// Runs the tell for these actors, each given with its shard. A handler can free only its own slot.
-    fn run_group(&mut self, sweep: &mut Sweep, key_text: Option<KeyText>, group: &[(NonNull<Slot>, usize)]) {
-        self.counts.accepted += group.len() as u64;
-        self.telemetry().accepted.store(self.counts.accepted, Relaxed);
-        let (like, at) = (sweep.header, NonNull::from(&mut sweep.message[..]).cast::<Header>());
-        for &(slot, shard) in group {
-            let (sender, stamp) = sweep.origins[shard];
-            // SAFETY: the slot holds an actor of the type whose schema gave the offsets, and `message` has room for a header and
-            // for a payload of that type.
-            unsafe {
-                at.write(like.with_to(slot.as_ref().id()).with_from(ActorId { key: sender, ..like.from() }));
-                (*at.as_ptr()).hlc = stamp;
-                if let Some(KeyText { in_state, in_message, bytes }) = key_text {
-                    let text = at.add(1).cast::<u8>().add(in_message);
-                    text.as_ptr().copy_from_nonoverlapping(state_of(slot).add(in_state), bytes);
-                }
+    /// Calls `run` for about a batch of wanted actors, each with the tell that is addressed to it.
+    #[inline(never)]
+    fn for_each_tell(
+        &mut self,
+        sweep: &mut Sweep,
+        pass: &mut Pass,
+        run: impl Fn(&mut Worker, NonNull<Slot>, NonNull<Header>),
+    ) {
+        let (batch, type_id, key_text) =
+            (self.segment.shape().batch as usize, sweep.header.to().type_id, pass.key_text);
+        let (mut at, wants_all) = (NonNull::from(&mut sweep.message[..]).cast::<Header>(), sweep.missing == 0);
+        // SAFETY: `message` has room for a header. The telemetry is as in `sweep_batch`.
+        let telemetry = unsafe {
+            at.write(sweep.header);
+            self.telemetry.as_ref()
+        };
+        let mut finished = self.counts.finished;
+        for _ in 0..ROUNDS_MAX {
+            if pass.cursor.is_at_end() || finished - self.counts.finished >= batch as u64 {
+                break;
             }
-            self.run_now(Some(slot), at);
-            self.counts.finished += 1;
-            self.telemetry().finished.store(self.counts.finished, Relaxed);
+            for slot in self.table.advance(&mut pass.cursor, batch) {
+                // SAFETY: the slot is initialised. A free slot has a type that no actor has.
+                let id = unsafe { slot.as_ref() }.id();
+                if id.type_id != type_id || !(wants_all || sweep.wanted[shard_of(id.key)]) {
+                    continue;
+                }
+                // SAFETY: the slot holds an actor of the type whose schema gave the offsets, and a payload of that type follows `at`.
+                unsafe {
+                    let header = at.as_mut();
+                    *header = header.with_to(ActorId { key: id.key, ..header.to() });
+                    if let Some(KeyText { in_state, in_message, bytes }) = key_text {
+                        let text = at.add(1).cast::<u8>().add(in_message);
+                        text.as_ptr().copy_from_nonoverlapping(state_of(slot).add(in_state), bytes);
+                    }
+                }
+                run(self, slot, at);
+                finished += 1;
+                telemetry.finished.store(finished, Relaxed);
+            }
         }
+        self.counts.finished = finished;
     }
 
     /// Runs messages between actors, at least as many as the last batch has `added` to the run queue.

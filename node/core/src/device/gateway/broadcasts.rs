@@ -12,7 +12,7 @@ use ringhold_kernels::hlc::Hlc;
 use ringhold_kernels::id::{SHARDS, TypeId, shard_of};
 use ringhold_kernels::link::{Link, TypeFigures};
 use ringhold_kernels::message::{Header, Reason};
-use ringhold_wire::frame::session_and_number;
+use ringhold_wire::frame::{client_id, session_and_number};
 
 use super::{Admitted, DeviceGateway, Sender};
 use crate::runtime::failpoint::Failpoint;
@@ -20,7 +20,7 @@ use crate::runtime::failpoint::Failpoint;
 /// How long a slice should take.
 const SLICE_NS: u64 = 20_000_000;
 /// A broadcast has at most one slice for each such time in its handler, so that the additional passes cost little.
-const PASS_BUDGET_NS: u64 = 32;
+const PASS_BUDGET_NS: u64 = 100;
 /// The assumed time of a handler that has not been timed yet.
 const UNKNOWN_NS: u64 = 100_000;
 
@@ -37,6 +37,8 @@ pub(super) struct Pacer {
 struct Slice {
     /// The sender's key in the broadcast's first message.
     broadcast: u64,
+    /// The stamp of all its messages. Workers merge only equal stamps, so a replay has the same slices.
+    stamp: Option<Hlc>,
     /// How many shards were admitted, and how many may be.
     shards: u64,
     shards_max: u64,
@@ -73,7 +75,14 @@ impl Pacer {
             slices(actors, self.handler_ns.get(&variant).copied().unwrap_or(UNKNOWN_NS))
         });
         let ends = vec![0; link.ring_pairs()];
-        Some(self.slice.insert(Slice { broadcast, shards: 0, shards_max: owned.div_ceil(slices), ends, before }))
+        Some(self.slice.insert(Slice {
+            broadcast,
+            stamp: None,
+            shards: 0,
+            shards_max: owned.div_ceil(slices),
+            ends,
+            before,
+        }))
     }
 
     /// Estimates the time per actor from a finished slice, on a device that has `owned` shards.
@@ -110,21 +119,21 @@ impl DeviceGateway {
         if !self.link.holds(payload) {
             return self.refuse(Reason::TooLarge);
         }
-        // The messages are numbered in the order of their shards.
-        let broadcast = header.from().key.0.wrapping_sub(shard_of(header.to().key) as u64);
+        // The messages are numbered in the order of their shards. From here on, all have the number of the first.
+        let (client, number) = session_and_number(header.from());
+        let mut header = header.with_from(client_id(client, number.wrapping_sub(shard_of(header.to().key) as u32)));
+        let broadcast = header.from().key.0;
         let has_begun = self.broadcasts.slice.as_ref().is_some_and(|slice| slice.broadcast == broadcast);
         // Under the drop-oldest policy, other clients may keep their queue filled forever.
-        let overtakes = self.queues.has_transit()
-            || (!has_begun && self.queues.has_waiting_from(session_and_number(header.from()).0));
+        let overtakes = self.queues.has_transit() || (!has_begun && self.queues.has_waiting_from(client));
         if overtakes || self.journal.is_full(self.lanes.bytes(), sender.map(|sender| sender.at)) {
             return Admitted::Full;
         }
         let (of, tag) = (header.to().type_id, payload.first().copied().unwrap_or(0));
         let variant = || Some((self.queues.flow().type_index(of)?, of, tag));
         let Some(slice) = self.broadcasts.slice(&self.link, broadcast, variant) else { return Admitted::Full };
-        let mut header = *header;
         self.clock = self.clock.tick(now);
-        header.hlc = self.clock.0;
+        header.hlc = slice.stamp.get_or_insert(self.clock).0;
         if self.queues.push(&mut self.link, &mut self.journal, &header, payload).is_err() {
             return Admitted::Full;
         }
@@ -151,6 +160,7 @@ mod tests {
         let (mut pacer, before) = (Pacer::default(), TypeFigures { actors: 1_000_000, ..TypeFigures::default() });
         let half = Slice {
             broadcast: 1,
+            stamp: None,
             shards: 2_048,
             shards_max: 2_048,
             ends: Vec::new(),

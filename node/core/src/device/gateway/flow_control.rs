@@ -139,20 +139,22 @@ impl FlowControl {
     /// Counts an admitted message to an actor with this type id.
     #[inline]
     pub fn count(&mut self, ring_pair: usize, to: TypeId) {
-        let cost = self.costs.of(to);
-        self.count_cost(ring_pair, cost);
+        let (cost, ring_pair) = (self.costs.of(to), &mut self.ring_pairs[ring_pair]);
+        ring_pair.left = ring_pair.left.saturating_sub(cost);
+        ring_pair.backlog.add(cost);
+    }
+
+    /// Counts a broadcast's message, which takes no part of the window. A broadcast is admitted only once the previous slice has
+    /// run, so the queue is moving, however full other clients find it.
+    #[cold]
+    pub(super) fn count_broadcast(&mut self, ring_pair: usize) {
+        self.ring_pairs[ring_pair].backlog.add(0);
+        self.ring_pairs[ring_pair].full = None;
     }
 
     /// Returns the position of a type among the device's counters.
     pub(super) fn type_index(&self, id: TypeId) -> Option<usize> {
         self.costs.index_of(id)
-    }
-
-    #[inline]
-    pub(super) fn count_cost(&mut self, ring_pair: usize, cost: u64) {
-        let ring_pair = &mut self.ring_pairs[ring_pair];
-        ring_pair.left = ring_pair.left.saturating_sub(cost);
-        ring_pair.backlog.add(cost);
     }
 
     /// Updates the message costs from the device's counters.
@@ -333,6 +335,20 @@ mod tests {
         assert_eq!(flow.wanted_room(1 << 16), 2_000);
         assert_eq!(flow.look(0, (1, FAST), now, queue(6_000, 2_000), senders), Entry::Open);
         assert_eq!((flow.slowed(), flow.wanted_room(1 << 16)), (1, 1 << 14));
+    }
+
+    #[test]
+    fn a_client_that_always_finds_a_broadcast_queued_is_not_refused() {
+        for room in [4_096, 16_384] {
+            let (mut flow, began) = (flow(), Instant::now());
+            for tick in 0..300 {
+                (0..4_096).for_each(|_| flow.count_broadcast(0));
+                let (now, queue) =
+                    (began + Duration::from_millis(100 * tick), RingPairQueue { room, ..queue(4_096, tick * 4_097) });
+                assert_eq!(flow.look(0, (2, FAST), now, queue, |_| sent(256, 0)), Entry::Open, "tick {tick}");
+                flow.count(0, FAST);
+            }
+        }
     }
 
     #[test]

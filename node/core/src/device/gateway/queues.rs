@@ -8,7 +8,6 @@ use ringhold_kernels::queue::Queue;
 use ringhold_wire::frame::session_and_number;
 
 use super::Sender;
-use super::costs::LEAST_NS;
 use super::flow_control::{Entry, FlowControl, LOOKED_AT, Policy};
 use super::journal::Journal;
 use crate::membership::shards::ShardSet;
@@ -251,7 +250,7 @@ fn push(
     let ring = link.ring_pair_of(header.to().key).ok_or(Refused::NotHere)?;
     journal.push(link, ring, header, payload)?;
     if header.is(Kind::Every) {
-        flow.count_cost(ring, LEAST_NS);
+        flow.count_broadcast(ring);
     } else {
         flow.count(ring, header.to().type_id);
     }
