@@ -71,15 +71,6 @@ pub enum Request {
     Scrub,
     /// The recorded access tokens, as a quorum confirms them.
     AccessTokens,
-    /// Whether every device can run broadcasts. A client asks before its first one.
-    MayBroadcast,
-    /// The dead letters that one of this client's broadcasts has caused on the node.
-    BroadcastFailures {
-        /// The number of the broadcast's first message.
-        first: u64,
-        /// How long ago it was sent.
-        age_ms: u64,
-    },
 }
 
 /// The answer to a [`Request`].
@@ -123,8 +114,6 @@ pub enum Response {
     /// `None` if the node makes no checkpoints.
     Scrub(Option<Scrub>),
     AccessTokens(Vec<TokenRecord>),
-    MayBroadcast,
-    BroadcastFailures(Option<super::BroadcastFailures>),
 }
 
 /// The state of a cluster's disks.

@@ -108,7 +108,7 @@ impl Request {
     pub const fn since(&self) -> u16 {
         match self {
             Request::Cluster(admin::Request::AccessTokens) => 9,
-            Request::Cluster(admin::Request::MayBroadcast | admin::Request::BroadcastFailures { .. }) => 9,
+            Request::Table(super::table::Request::MayBroadcast | super::table::Request::BroadcastFailures { .. }) => 9,
             Request::OfActor { .. } | Request::BusyOfTenants(_) | Request::Cluster(admin::Request::Balancing) => 8,
             Request::Cluster(admin::Request::Disks | admin::Request::Scrub) => 8,
             Request::Tenancy | Request::Table(_) | Request::Edit(_) | Request::Recent(_) => 8,

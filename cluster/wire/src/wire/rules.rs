@@ -182,6 +182,7 @@ rules! {
         Request::DeadLettersOf { request: request @ (LetterRequest::List { .. } | LetterRequest::Retry { .. } | LetterRequest::Drop { .. }), .. }
             => Request::from(request.clone()).rule(),
         Request::OfActor { actor, request: request @ (ActorRequest::Inspect | ActorRequest::StopActor { .. }) } => actor.by_id(*request).rule(),
+        Request::Table(table::Request::MayBroadcast | table::Request::BroadcastFailures { .. }) => Request::Settle { timeout_ms: 0 }.rule(),
         Request::Tenancy => Request::ActorTypes.rule(),
         Request::BusyOfTenants(busy) => Request::Busy(*busy).rule(),
     }
@@ -217,9 +218,6 @@ rules! {
         admin::Request::BackUp { .. } => Rule::operate("back up the cluster"),
         admin::Request::BackupPart { .. } => Rule::part_of("fetch a part of a backup"),
         admin::Request::EndBackup { .. } => Rule::part_of("end a backup"),
-    }
-    through {
-        admin::Request::MayBroadcast | admin::Request::BroadcastFailures { .. } => MESSAGES,
     }
 }
 

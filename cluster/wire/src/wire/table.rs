@@ -33,6 +33,10 @@ pub enum Request {
     Read { device: Device, query: Query, read: Read, tenant: u8 },
     /// Returns the page of a reader that has this number, from 1: the next, or the last once more.
     More { node: NodeNumber, reader: u64, page: u64 },
+    /// Whether every device can run broadcasts. A client asks before its first one.
+    MayBroadcast,
+    /// The actors of the node that have not handled one of this client's broadcasts. It began with the message `first`, `age_ms` ago.
+    BroadcastFailures { first: u64, age_ms: u64 },
 }
 
 /// The answer to a [`Request`].
@@ -45,6 +49,7 @@ pub enum Response {
     Page(Page),
     /// The device cannot be read now, for this reason. Unlike after a refusal, it is worth trying again.
     Unavailable(String),
+    BroadcastFailures(Option<super::BroadcastFailures>),
 }
 
 /// A device, and the node that runs it.

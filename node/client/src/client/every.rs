@@ -14,7 +14,7 @@ use ringhold_actor::id::{ActorId, Key, SHARDS, TypeId};
 use ringhold_actor::message::{Kind, Reason};
 use ringhold_actor::schema::Schema;
 use ringhold_wire::network::BoxFuture;
-use ringhold_wire::wire::{BroadcastFailures, Key64, Request, Response, admin};
+use ringhold_wire::wire::{BroadcastFailures, Key64, Request, Response, table};
 use tokio::time::{Instant, timeout_at};
 
 use super::dynamic::look_up_key;
@@ -155,7 +155,7 @@ impl Client {
             retry(
                 shared.options.stuck_after,
                 |_| false,
-                |left| self.request(Request::Cluster(admin::Request::MayBroadcast), left),
+                |left| self.request(Request::Table(table::Request::MayBroadcast), left),
             )
             .await?;
             shared.outbox.lock().broadcasts.are_allowed = true;
@@ -203,9 +203,9 @@ impl Client {
         let mut all: Option<BroadcastFailures> = None;
         for link in links {
             let age_ms = sent.at.elapsed().as_millis() as u64;
-            let request = Request::Cluster(admin::Request::BroadcastFailures { first: sent.first, age_ms });
+            let request = Request::Table(table::Request::BroadcastFailures { first: sent.first, age_ms });
             let answer = self.within(&request, REPORT_TIMEOUT, link::request_at(&link, &request)).await;
-            if let Ok(Response::Cluster(admin::Response::BroadcastFailures(Some(more)))) = answer {
+            if let Ok(Response::Table(table::Response::BroadcastFailures(Some(more)))) = answer {
                 all.get_or_insert(BroadcastFailures { count: 0, ..more }).count += more.count;
             }
         }

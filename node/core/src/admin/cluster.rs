@@ -81,11 +81,6 @@ impl ClusterAdmin<'_> {
                 let state = self.0.control().read(CHANGE_TIMEOUT).await.map_err(|why| control_failure(&why))?;
                 Ok(Response::AccessTokens(state.access_tokens().collect()))
             }
-            Request::MayBroadcast => super::broadcasts::check(&self.0.state()).map(|()| Response::MayBroadcast),
-            // The server answers it: it knows the client.
-            Request::BroadcastFailures { .. } => {
-                Err(Failed::new(Code::InvalidRequest, "only clients may send this request"))
-            }
             // `Admin::about_cluster` answers these: it knows the node's devices.
             Request::Statuses
             | Request::Latencies

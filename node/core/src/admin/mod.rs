@@ -9,7 +9,6 @@
 //! | damage, repairs and missing replicas | `disks.rs` |
 //! | shard placement and migration | `placing.rs` |
 //! | waiting until the cluster is idle | `settle.rs` |
-//! | whether the cluster can run broadcasts | `broadcasts.rs` |
 //! | automatic rebalancing | `balancing.rs` |
 //! | removing a node safely | `removal.rs` |
 //! | removing a tenant | `tenant_removal.rs` |
@@ -21,7 +20,6 @@ pub(crate) mod access_tokens;
 mod actors;
 pub mod audit;
 mod balancing;
-mod broadcasts;
 mod cluster;
 mod disks;
 mod letters;

@@ -8,7 +8,9 @@
 //! | which actors a query selects | `selector.rs` |
 //! | reading the table of a device, and its changes, page by page | `reader.rs`, `rows.rs`, `changes.rs` |
 //! | the text of deleted keys | `names.rs` |
+//! | whether clients may send a message to every actor of a type | `broadcasts.rs` |
 
+mod broadcasts;
 mod changes;
 mod names;
 mod reader;
@@ -77,6 +79,11 @@ impl Tables {
             Request::Keep { .. } | Request::Close { .. } | Request::KeepHistories => {
                 self.tell_all(request);
                 return Ok(Response::Done);
+            }
+            Request::MayBroadcast => return broadcasts::check(&state).map(|()| Response::Done),
+            // The server answers it: it knows the client.
+            Request::BroadcastFailures { .. } => {
+                return Err(Failed::new(Code::InvalidRequest, "only clients may send this request"));
             }
             Request::Devices => {
                 let devices =
@@ -152,7 +159,7 @@ impl Tables {
                 let reader = self.sessions.reader(reader)?;
                 return self.read_page(reader, page).await.map(Response::Page);
             }
-            Request::Snapshot { .. } | Request::Devices => {
+            Request::Snapshot { .. } | Request::Devices | Request::MayBroadcast | Request::BroadcastFailures { .. } => {
                 return Err(NoPage::refused(Code::InvalidRequest, "only the client's own node answers this request"));
             }
         }

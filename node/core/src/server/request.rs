@@ -77,15 +77,15 @@ pub(super) async fn request(
             shared.services().requests.request(request).await
         }
         Request::Tenancy => Response::Tenancy(shared.services().catalog.tenancy(session.tenant())),
-        Request::Cluster(admin::Request::MayBroadcast) => shared.services().requests.request(request).await,
-        Request::Cluster(admin::Request::BroadcastFailures { first, age_ms }) => Response::Cluster(
-            admin::Response::BroadcastFailures(shared.sessions.broadcast_failures(session, first, age_ms)),
-        ),
         Request::Audit { issued_only, limit } => audit_lines(shared, issued_only, limit).await,
         Request::Owners => Response::Owners(shared.services().ingress.owners()),
-        Request::Table(wire::table::Request::Keep { .. } | wire::table::Request::Close { .. }) => {
-            shared.services().requests.request(request).await
+        Request::Table(wire::table::Request::BroadcastFailures { first, age_ms }) => {
+            let failures = shared.sessions.broadcast_failures(session, first, age_ms);
+            Response::Table(wire::table::Response::BroadcastFailures(failures))
         }
+        Request::Table(
+            wire::table::Request::MayBroadcast | wire::table::Request::Keep { .. } | wire::table::Request::Close { .. },
+        ) => shared.services().requests.request(request).await,
         request => match timeout(REQUEST_TURN_TIMEOUT, turns(&request, session, shared).acquire()).await {
             Ok(_turn) => shared.services().requests.request(request).await,
             Err(_) => Response::Failed(wire::Failed::new(

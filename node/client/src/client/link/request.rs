@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use quinn::Connection;
 use ringhold_wire::transport::Lost;
-use ringhold_wire::wire::{self, Code, ControlError, Failed, Preamble, Request, Response, StreamKind, admin};
+use ringhold_wire::wire::{self, Code, ControlError, Failed, Preamble, Request, Response, StreamKind, table};
 
 use super::Link;
 use crate::client::connect::open;
@@ -25,9 +25,6 @@ pub(in crate::client) fn request_name(request: &Request) -> &'static str {
         Request::DropDeadLetters { .. } => "the removal of dead letters",
         Request::Drain { .. } => "a drain",
         Request::Owners => "the shard owners",
-        Request::Cluster(admin::Request::MayBroadcast | admin::Request::BroadcastFailures { .. }) => {
-            "messages to every actor"
-        }
         Request::Cluster(_) => "cluster information",
         Request::LeaveBackend { .. } => "a device's fallback",
         Request::Busy(_) | Request::BusyOfTenants(_) => "its busiest actors",
@@ -37,6 +34,9 @@ pub(in crate::client) fn request_name(request: &Request) -> &'static str {
         Request::Edit(_) => "importing or deleting actors",
         Request::Latencies => "how long messages take",
         Request::LogLevel { .. } => "a change of its log level",
+        Request::Table(table::Request::MayBroadcast | table::Request::BroadcastFailures { .. }) => {
+            "messages to every actor"
+        }
         Request::Tenancy | Request::Table(_) => "tables of actors",
         Request::Recent(_) => "recent metrics, slow asks and traces",
         Request::Audit { .. } => "its audit log",
