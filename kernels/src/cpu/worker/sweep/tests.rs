@@ -82,7 +82,8 @@ impl Device {
         registry.register::<cell::Actor>().unwrap();
         let segment =
             Segment::create(Shape { types: 1, ..shape }, registry.layout_hash(), &Owners::all_here(count)).unwrap();
-        let bells = Bells { workers: Arc::new(vec![Arc::new(NoBell); count]), node: Arc::new(NoBell) };
+        let bell: Arc<dyn Bell> = Arc::new(NoBell);
+        let bells = Bells { workers: Arc::new(vec![bell.clone(); count]), node: bell };
         let mut siblings = workers(&segment, &Arc::new(registry), &bells);
         let worker = siblings.remove(0);
         let (ingress, egress) = (Producer::attach(segment.ingress(0)), Consumer::attach(segment.egress(0)));
