@@ -114,13 +114,17 @@ RH_FN u32 begin_step(Worker& worker, u64 now_us) {
         epoch_offset_ns = load_relaxed_gpu(&worker.memory.control().epoch_offset_ns.word);
         worker.observe(now_us << 12);
         shared.watch.begin_step(now_us);
+        shared.first_every = 0;
         if (shared.timers.count != 0) fire_timers(now_us);
     }
     Group::sync();
     make_room<Group>(worker.entries(), shared.pool, spilling);
     // The look must find all that the worker has in its ring to itself: see `mark_all_own`.
     if (spilling) Group::sync();
-    if (warp_index() == 0) worker.intake().look(shared.restored != 0 ? worker.number : intake_shared.next_first);
+    if (warp_index() == 0) {
+        const u32 held = shared.sweep.phase != Phase::none ? ingress_source : no_source;
+        worker.intake().look(shared.restored != 0 ? worker.number : intake_shared.next_first, held);
+    }
     if (thread_index() == 0) {
         shared.wishes = wishes;
         shared.epoch_offset_ns = epoch_offset_ns;
@@ -146,6 +150,7 @@ RH_FN bool stage(Worker& worker, u64& stamp) {
     shared.meta[me] = type_index << 16 | me;
     shared.stopped[me] = false;
     if (RH_RARELY(header.kind == inspect)) exchange_shared(&shared.inspects, 1u);
+    if (RH_RARELY(header.kind == every)) max_shared(&shared.first_every, ~me);
     stamp = header.kind == tell || header.kind == ask ? header.hlc : 0;
     return is_wide(type_index);
 }
@@ -215,22 +220,29 @@ RH_FN void send_entries(Worker& worker) {
 }
 
 // Removes stopped actors, starts timers, and counts the batch. Runs on the first thread.
-RH_FN void end_step(Worker& worker, u32 count, u64 now_us) {
+RH_FN void end_batch(Worker& worker, u32 count, u64 now_us) {
     WorkerShared& shared = worker.shared;
     for (u32 at = 0; at < count && shared.stops != 0; at++) {
         if (shared.stopped[at]) worker.remove(shared.slot[at]);
     }
     shared.stops = shared.inspects = 0;
     shared.latest = 0;
-    // If the device makes cuts, the slots listed for the next cut stay in place until then.
-    if (shared.emptied != 0 && shared.keeps == 0) give_back_all_pages();
+    // If the device makes cuts, the slots listed for the next cut stay in place until then. A sweep needs its next page.
+    if (shared.emptied != 0 && shared.keeps == 0 && shared.sweep.page == 0) give_back_all_pages();
     if (shared.delays != 0) start_timers(now_us, count);
-    shared.backlog = worker.intake().total() - count - worker.intake().left_of(ingress_source, count);
-    if (shared.restored != 0) shared.restored -= count;
-    shared.taken += count;
     shared.finished += count;
     shared.steps++;
     if (shared.careful_until_ns != 0 && nanoseconds() > shared.careful_until_ns) shared.careful_until_ns = 0;
+}
+
+// Does the same for a batch that came from the rings.
+RH_FN void end_step(Worker& worker, u32 count, u64 now_us) {
+    WorkerShared& shared = worker.shared;
+    shared.backlog = worker.intake().total() - count - worker.intake().left_of(ingress_source, count);
+    if (shared.restored != 0) shared.restored -= count;
+    shared.taken += count;
+    if (shared.first_every != 0) shared.sweep.phase = Phase::due;
+    end_batch(worker, count, now_us);
 }
 
 // The result of a step of the first warp that has taken nothing, because the whole block is needed.
@@ -242,7 +254,7 @@ RH_OUTLINE u32 step() {
     Worker worker;
     const u32 me = thread_index();
     const u64 now_us = worker.now_us();
-    const u32 count = begin_step<Group>(worker, now_us);
+    u32 count = begin_step<Group>(worker, now_us);
     // The whole block is better for many messages at once, and necessary for an actor with several threads.
     constexpr bool has_help = Group::size < shape::threads;
     if (has_help && count == Group::size && count < batch_max) return needs_block;
@@ -254,6 +266,8 @@ RH_OUTLINE u32 step() {
     } else {
         Group::sync();
     }
+    // A batch ends before a broadcast, because sorting would change their order.
+    count = count < ~worker.shared.first_every ? count : ~worker.shared.first_every;
     if (count > 0) run_batch<Group>(worker, count);
     if (me < batch_max) send_entries(worker);
     Group::sync();

@@ -83,7 +83,8 @@ RH_OUTLINE void carry(Memory memory, bool last) {
         }
         const u64 finished = load_relaxed_gpu(&counters.finished);
         noted.accepted += load_relaxed_gpu(memory.ring(worker, ingress_source).tail) - (u32)noted.accepted;
-        tell(told::accepted, noted.accepted);
+        tell(told::accepted, noted.accepted + load_relaxed_gpu(&counters.swept));
+        tell(told::moved, load_relaxed_gpu(&counters.merged));
         tell(told::sent, load_relaxed_gpu(&counters.sent));
         tell(told::faults, load_relaxed_gpu(&counters.faults));
         tell(told::dead, load_relaxed_gpu(&counters.dead));

@@ -70,6 +70,10 @@ RH_FN u32 begin_cut(const Memory& memory, u32& cuts, u32 wishes) {
     // Acquire, at sys scope: pairs with the release in `Link::ask_cut`; `whole` was written before it.
     const u64 wanted = load_acquire_sys(memory.host<u64>(shape::segment_node + segment::node::epoch));
     if (wanted == control.epoch || is_cutting(control, cuts)) return wishes;
+    // Relaxed, at gpu scope, both: as in `defer_cuts`.
+    u64 sweeps = load_relaxed_gpu(&control.sweeps.word);
+    if (sweeps >> 32 == cuts) sweeps = fetch_add_relaxed_gpu(&control.sweeps.word, 1ull << 32);
+    if ((u32)sweeps != 0) return wishes;
     control.epoch = wanted;
     control.whole = load_relaxed_sys(memory.host<u32>(shape::segment_node + segment::node::whole));
     // Release, at gpu scope: pairs with the acquire in `cut_due`.

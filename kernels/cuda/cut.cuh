@@ -252,6 +252,7 @@ RH_OUTLINE bool capture_messages() {
     // The worker's messages to itself come first, because restored messages may be among them.
     if (!emit_line(sink, shared.part, record::queued, worker.intake(), 0, own) ||
         !capture_list(worker.entries().list(worker.number).head, record::queued, 0) ||
+        (shared.sweep.deferred.head != 0 && !capture_list(shared.sweep.deferred.head, record::queued, 0)) ||
         !emit_line(sink, shared.part, record::queued, worker.intake(), own, worker.intake().total())) {
         return false;
     }

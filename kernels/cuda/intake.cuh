@@ -20,6 +20,8 @@ struct IntakeShared {
 };
 RH_SHARED IntakeShared intake_shared;
 
+static constexpr u32 no_source = ~0u;
+
 // Where a message lies.
 struct Origin {
     Flit* slot;
@@ -41,9 +43,9 @@ struct Intake {
     RH_FN_MEMBER u32 start(u32 position) { return position == 0 ? 0 : intake_shared.end[position - 1]; }
     RH_FN_MEMBER u32 total() { return intake_shared.end[sources - 1]; }
 
-    // Lines up the waiting messages, beginning with the source `first`. All threads of the first warp call it, and a barrier
-    // follows.
-    RH_MEMBER void look(u32 first) const {
+    // Lines up the waiting messages, beginning with the source `first` and omitting the source `held`. All threads of the first warp
+    // call it, and a barrier follows.
+    RH_MEMBER void look(u32 first, u32 held = no_source) const {
         constexpr u32 each = (sources + warp_threads - 1) / warp_threads, lanes = (sources + each - 1) / each;
         const u32 lane = warp_lane_index(), own = lane * each;
         const u32* const tails = memory.ring_words(reader).tail;
@@ -54,8 +56,9 @@ struct Intake {
 #pragma unroll
         for (u32 i = 0; i < each; i++) {
             // A reader that watches a slot may be ahead of its tail.
-            const i32 waiting = (i32)(ends[i] - (u32)intake_shared.head[own + i < sources ? wrapped(first + own + i) : 0]);
-            ends[i] = sum += (own + i < sources) & (waiting > 0) ? waiting : 0;
+            const u32 source = own + i < sources ? wrapped(first + own + i) : 0;
+            const i32 waiting = (i32)(ends[i] - (u32)intake_shared.head[source]);
+            ends[i] = sum += (own + i < sources) & (waiting > 0) & (held == no_source || source != held) ? waiting : 0;
         }
         u32 upto = sum;
 #pragma unroll

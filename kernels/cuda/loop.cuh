@@ -3,6 +3,8 @@
 // - lone messages: the first warp polls, and its first thread runs them (`lone.cuh`, `queue.cuh`);
 // - steps of the first warp, while the others wait at a barrier (`batch.cuh`);
 // - steps of the whole block.
+//
+// During a broadcast, steps alternate with the rounds of a sweep (`sweep.cuh`).
 #ifndef RH_LOOP
 #define RH_LOOP
 
@@ -45,6 +47,10 @@ RH_OUTLINE void run_worker() {
         if (next == Next::cut) {
             if (!take_part()) return;
             tidy();
+            // A sweep that has waited for this cut comes before the next one.
+            next = worker.shared.sweep.phase != Phase::none ? Next::sweep : Next::warp;
+        } else if (next == Next::sweep) {
+            advance_sweep();
             next = Next::warp;
         } else if (next == Next::warp) {
             if (warp_index() == 0) next = run_first_warp(lookout);

@@ -75,6 +75,9 @@ struct alignas(128) Counters {
     u64 busy_us;
     u64 clock_us;
     u64 from_future;
+    // The messages of broadcasts that became sweeps, and the tells that those sweeps have made.
+    u64 merged;
+    u64 swept;
     // Set once the worker has given up its timers at the end.
     u64 ended;
     // The sum of the heads of its rings.
@@ -168,6 +171,9 @@ struct Control {
     Line<PagePool> pages;
     // The highest number of a tenant. Private to the control block.
     u32 last_tenant;
+    // Cuts that are wanted or begun in the high half, and running sweeps in the low half. A cut waits for the sweeps, because it cannot
+    // record half of one, and a sweep needs the other blocks to take its output. No sweep begins while a cut waits.
+    Line<u64> sweeps;
     // Cuts begun. Written after the newest cut's parameters: its epoch, and whether it includes all actors.
     Line<u32> cuts;
     u64 epoch;
@@ -283,6 +289,9 @@ struct Page {
     // The next page with free slots, or in the pool; and whether this one is on such a list.
     u32 next;
     u32 open;
+    // Its neighbours among all pages of its slab.
+    u32 older;
+    u32 newer;
 };
 
 // The slots of one type in one worker: the page that new slots come from, the first page with free slots, and the number of free
@@ -291,6 +300,36 @@ struct Slab {
     u32 newest;
     u32 open;
     u64 free;
+};
+
+// Where a `Text` or `Uuid` key is stored. Other keys have no bytes.
+struct KeyText {
+    u32 in_state;
+    u32 in_message;
+    u32 bytes;
+};
+
+// The message that a worker's sweep gives to its actors in some shards.
+struct Broadcast {
+    Message tell;
+    u32 shards[4096 / 32];
+    u32 type_index;
+    u32 slot_bytes;
+    KeyText key;
+
+    RH_MEMBER bool has(u32 shard) const { return (shards[shard / 32] >> shard % 32 & 1) != 0; }
+
+    // Writes the tell for one actor, as far as it fits.
+    template <u32 bytes>
+    RH_MEMBER void address(MessageOf<bytes>& message, Slot& slot) const {
+        message.copy(tell);
+        message.header.to_key = slot.key;
+        const KeyText text = key;
+#pragma unroll 4
+        for (u32 i = 0; i < text.bytes && text.in_message + i < bytes; i++) {
+            message.payload()[text.in_message + i] = slot.state()[text.in_state + i];
+        }
+    }
 };
 
 // Where a message goes: one of the workers, or the host.
@@ -330,7 +369,8 @@ static constexpr u64 staged = aligned(last_tenant_counts + segment::tenants_max 
 static constexpr u64 in_hand = aligned(staged + shape::workers * sizeof(Staged));
 static constexpr u64 fed = aligned(in_hand + shape::ring_pairs * sizeof(InHand));
 static constexpr u64 eaten = aligned(fed + shape::ring_pairs * sizeof(Line<u64>));
-static constexpr u64 known_bytes = aligned(eaten + shape::workers * sizeof(Line<u64>));
+static constexpr u64 broadcasts = aligned(eaten + shape::workers * sizeof(Line<u64>));
+static constexpr u64 known_bytes = aligned(broadcasts + shape::workers * sizeof(Broadcast));
 static_assert(known_bytes < 1ull << 31, "what lies at a known place is small");
 
 // The regions whose offsets are looked up, in memory order. For sm_120, ptxas 12.9 crashes on an address with a constant offset

@@ -66,8 +66,10 @@ RH_FN void publish_briefly(Worker& worker) {
     store_relaxed_gpu(&to.idle, (u64)0);
 }
 
-// Returns whether the worker holds messages that are in no ring.
-RH_FN bool holds_messages(const WorkerShared& shared) { return shared.pool.spilling != 0 || shared.sent[0].out.head != 0; }
+// Returns whether the worker holds messages that are in no ring, or a broadcast.
+RH_FN bool holds_messages(const WorkerShared& shared) {
+    return (shared.pool.spilling | shared.sent[0].out.head | (u32)shared.sweep.phase) != 0;
+}
 
 // How long a paused worker keeps up its heartbeat. A host calibrates a clock in a few milliseconds. A host that does not has
 // failed, and the supervisor must notice.
@@ -107,6 +109,9 @@ RH_OUTLINE void give_up_timers() {
     if (shared.sent[0].out.head == 0) store_release_gpu(&worker.memory.counters(worker.number).ended, (u64)1);
 }
 
+// The most steps between two rounds of a sweep, while actors' messages wait.
+static constexpr u32 steps_per_round = 8;
+
 // Reports a step that ran `count` messages, and returns the next action. `rounds` counts the idle steps in a row.
 RH_OUTLINE Next look_around(u32 count, u32& rounds) {
     Worker worker;
@@ -129,7 +134,8 @@ RH_OUTLINE Next look_around(u32 count, u32& rounds) {
     // The request was seen before the step that found nothing, so nothing arrived after it.
     if (idle && (shared.wishes & wish::end) != 0) return Next::end;
     shared.cut = cut_due(worker.memory, shared.wishes, shared.cuts);
-    return shared.cut != 0 ? Next::cut : count > warp_threads ? Next::batch : Next::warp;
+    const bool sweeps = shared.sweep.phase != Phase::none && (shared.backlog == 0 || shared.steps % steps_per_round == 0);
+    return shared.cut != 0 ? Next::cut : sweeps ? Next::sweep : count > warp_threads ? Next::batch : Next::warp;
 }
 
 }  // namespace rh

@@ -3,7 +3,8 @@
 // A ring pair's ingress block copies the records into a ring of words in device memory. Each worker of the ring pair reads all of
 // them and takes its own: actors into its table, timers into its heap, unsent messages into its lists. Messages that an actor has
 // yet to handle go to the worker's spill list for itself. Their sender may belong to another worker by now, so the worker reads no
-// other ring until the last of them has run.
+// other ring until the last of them has run. A sweep must read those rings, so broadcasts and the clients' messages after them are
+// deferred instead: see `broadcast.cuh`.
 #ifndef RH_RESTORE
 #define RH_RESTORE
 
@@ -82,8 +83,14 @@ struct Restore {
         if (kind == record::queued && is_mine(word(2))) {
             const u32 entry = take_message(1);
             if (entry == 0) return;
-            worker.entries().spill(shared.pool, worker.number, entry);
-            shared.restored++;
+            const Header& header = worker.entries()[entry].message.header;
+            if (header.kind == every || (shared.sweep.phase == Phase::due && header.from_type == 0)) {
+                worker.entries().append(shared.sweep.deferred, entry);
+                shared.sweep.phase = Phase::due;
+            } else {
+                worker.entries().spill(shared.pool, worker.number, entry);
+                shared.restored++;
+            }
             // The message counts as sent again.
             shared.pool.sent.add(1);
         } else if (kind == record::timer && is_mine(word(5))) {

@@ -73,7 +73,7 @@ struct Table {
     }
     RH_MEMBER void give_page(u32 number) const {
         PagePool& pool = take_pool();
-        memory.page(number) = Page{0, 0, 0, pool.back, 0};
+        memory.page(number) = Page{0, 0, 0, pool.back, 0, 0, 0};
         pool.back = number + 1;
         pool.back_count++;
         leave_pool(pool);
@@ -118,6 +118,8 @@ struct Table {
             if (newest == 0 || memory.page(newest - 1).used == shape::page_bytes / slot_bytes) {
                 const u32 taken = take_page();
                 if (taken == 0) return nullptr;
+                memory.page(taken - 1).older = newest;
+                if (newest != 0) memory.page(newest - 1).newer = taken;
                 newest = taken;
                 bytes += shape::page_bytes;
             }

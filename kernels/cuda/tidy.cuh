@@ -21,6 +21,8 @@ RH_OUTLINE void give_back_pages(u32 type_index, u32 slot_bytes) {
             continue;
         }
         *at = page.next;
+        worker.memory.page(page.newer - 1).older = page.older;
+        if (page.older != 0) worker.memory.page(page.older - 1).newer = page.newer;
         // A free slot is zero except for its link to the next one.
         for (u32 i = 0; i < page.used; i++) table.slot_of(number, i, slot_bytes)->marks = 0;
         store_relaxed_gpu(&slab.free, slab.free - page.used);

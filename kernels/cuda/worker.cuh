@@ -95,7 +95,29 @@ enum class Next : u32 {
     batch,
     // All take part in a cut first.
     cut,
+    sweep,
     end,
+};
+
+// How far a worker is with a broadcast. It takes messages from outside only in the first phase.
+enum class Phase : u32 {
+    none,
+    // The next message from outside may belong to a broadcast.
+    due,
+    running,
+    // The sweep is running, and the staged messages are its tells.
+    round,
+};
+
+struct Sweep {
+    Phase phase;
+    // The next slot: its page, or 0 at the end, and its number there.
+    u32 page;
+    u32 at;
+    // The worker's count of messages after the last round.
+    u32 finished;
+    // The restored messages of clients, from the first broadcast on. They come before those in the ingress ring.
+    Chain deferred;
 };
 
 // A thread's entries: its immediate messages, its delayed messages, and free entries that it may take before it asks the pool.
@@ -125,6 +147,9 @@ struct WorkerShared {
     // The messages of this batch, and whether an inspect is among them.
     u32 count;
     u32 inspects;
+    // The complement of the first place with a message of a broadcast, or 0.
+    u32 first_every;
+    Sweep sweep;
     // The sum of the heads of its rings, and how many messages from actors the last step has left in them.
     u32 taken;
     u32 backlog;
@@ -188,6 +213,7 @@ struct Worker {
 
     RH_MEMBER Table table() const { return Table{memory, number}; }
     RH_MEMBER Entries entries() const { return Entries{memory, number}; }
+    RH_MEMBER Broadcast& broadcast() const { return *memory.at<Broadcast>(arena::broadcasts, number); }
 
     RH_MEMBER Intake<worker_sources> intake() const { return Intake<worker_sources>{memory, number}; }
 
@@ -212,6 +238,7 @@ struct Worker {
             shared.cuts = shared.cut = shared.changes = shared.restored = shared.kept = shared.emptied = 0;
             shared.published_ns = shared.fillings = shared.stops = shared.delays = 0;
             shared.watch = Watch{};
+            shared.sweep = Sweep{};
         }
     }
 
@@ -253,9 +280,12 @@ struct Worker {
     RH_OUTLINE_MEMBER void read(u32 place, Message& message) {
         message.copy(staged.place[place]);
         message.header.lap = 0;
-        // Only a batch has longer messages, and its places are numbers in the line.
+        // Only rounds and batches have longer messages. The places of a batch are numbers in the line.
         if constexpr (payload_bytes_max > staged_bytes) {
-            if (message.header.len > staged_bytes) Worker().intake().read(place, staged_flits, message);
+            Worker worker;
+            if (message.header.len <= staged_bytes) return;
+            if (worker.shared.sweep.phase == Phase::round) worker.broadcast().address(message, *worker.shared.slot[place]);
+            else worker.intake().read(place, staged_flits, message);
         }
     }
 
@@ -350,7 +380,7 @@ struct Worker {
             if (reason != poison) return;
         }
         add_shared(&worker.shared.dead, (u64)1);
-        Message* letter = worker.send(to_away, header.kind == every ? every : dead_letter, reason, make_id(header.to_type, header.to_key),
+        Message* letter = worker.send(to_away, dead_letter, reason, make_id(header.to_type, header.to_key),
                                make_id(header.from_type, header.from_key), header.len, 0);
         if (letter == nullptr) return;
         letter->header.hlc = header.hlc;

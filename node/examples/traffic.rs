@@ -108,7 +108,7 @@ fn rush_hour(junction: Key) -> [u32; 4] {
 async fn simulate(client: &Client, ticks: u32) -> Result<Vec<u32>, Box<dyn Error>> {
     client.tell_all(junctions(), |key| junction::Message::Start { queues: rush_hour(key) }).await?;
     for tick in 0..ticks {
-        client.step(junctions(), junction::Message::Tick { tick }, TICK_LIMIT).await?;
+        client.step_every(junction::Message::Tick { tick }, 1, TICK_LIMIT).await?;
     }
     let mut all = Vec::new();
     let note = |_, junction::Reply::Cars { cars }| all.push(cars);

@@ -27,7 +27,7 @@ use crate::segment::{
 
 /// The parts of the device runtime, in dependency order. They depend on [`cuda::PRELUDE`], the device's sizes, and, from
 /// `worker.cuh` on, the actors.
-pub const RUNTIME: [(&str, &str); 38] = [
+pub const RUNTIME: [(&str, &str); 40] = [
     ("machine.cuh", include_str!("../../cuda/machine.cuh")),
     ("emulated.cuh", include_str!("../../cuda/emulated.cuh")),
     ("flit.cuh", include_str!("../../cuda/flit.cuh")),
@@ -56,6 +56,8 @@ pub const RUNTIME: [(&str, &str); 38] = [
     ("restore.cuh", include_str!("../../cuda/restore.cuh")),
     ("sort.cuh", include_str!("../../cuda/sort.cuh")),
     ("batch.cuh", include_str!("../../cuda/batch.cuh")),
+    ("broadcast.cuh", include_str!("../../cuda/broadcast.cuh")),
+    ("sweep.cuh", include_str!("../../cuda/sweep.cuh")),
     ("report.cuh", include_str!("../../cuda/report.cuh")),
     ("queue.cuh", include_str!("../../cuda/queue.cuh")),
     ("lone.cuh", include_str!("../../cuda/lone.cuh")),
@@ -262,7 +264,7 @@ fn segment_words(text: &mut String) {
     offsets!(text, "ingress", IngressWords: consumed, begun);
     offsets!(text, "telemetry", Telemetry: pulse, hand_type, hand_key, finished, beat_us, accepted, sent, faults, dead, replies,
         replies_unasked, actors, created, stopped, queued, spilled, spilled_now, timers, table_bytes, free_bytes, finished_published,
-        away_waiting, hand_hlc, hand_hash, busy_ns, clock_us, from_future, throttled, throttles);
+        away_waiting, hand_hlc, hand_hash, moved, busy_ns, clock_us, from_future, throttled, throttles);
     offsets!(text, "timings", Timings: waits, handlers);
     offsets!(text, "type_counts", TypeCounts: actors, handled, faults, busy_ns);
     let constants = [

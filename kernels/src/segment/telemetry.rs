@@ -18,7 +18,7 @@ pub struct Telemetry {
     pub finished: AtomicU64,
     /// When the worker last began a batch or parked, in microseconds since the Unix epoch.
     pub beat_us: AtomicU64,
-    /// Messages taken from the ingress ring.
+    /// Messages taken from the ingress ring, and the tells that broadcasts have become.
     pub accepted: AtomicU64,
     /// Messages sent to actors of this device, by handlers and timers.
     pub sent: AtomicU64,
@@ -59,8 +59,8 @@ pub struct Telemetry {
     pub hand_hlc: AtomicU64,
     /// The [`hash_of`](crate::segment::suspects::hash_of) the message being handled, if it is for a suspect actor; otherwise zero.
     pub hand_hash: AtomicU64,
-    /// Messages that were taken out of this worker's queues by a switch, or because an actor was stopped. Those that stayed on
-    /// the device were sent again.
+    /// Messages that were taken out of this worker's queues by a switch, by a sweep, or because an actor was stopped. Those that
+    /// stayed on the device were counted again.
     pub moved: AtomicU64,
     /// Nanoseconds in which the worker had something to do.
     pub busy_ns: AtomicU64,

@@ -3,6 +3,7 @@
 pub const WALKERS: u64 = 97;
 pub const MAYFLIES: u64 = 13;
 pub const WIDE: u64 = 3;
+pub const TILES: u64 = 80;
 /// The number of visits after which a mayfly stops.
 pub const LIFE: u64 = 3;
 pub const CELLS: usize = 100;
@@ -169,6 +170,29 @@ pub mod wide {
     }
 }
 
+/// Hashes the colours that a client paints it in, and tells a listener about each. Some colours make it fault.
+#[ringhold::actor]
+pub mod tile {
+    use super::listener;
+
+    pub struct State {
+        pub coats: u64,
+        pub digest: u64,
+    }
+
+    pub enum Message {
+        Paint { colour: u64 },
+    }
+
+    pub fn handle(state: &mut State, message: Message, ctx: &mut Context) {
+        let Message::Paint { colour } = message;
+        let from = ctx.id().key();
+        ctx.send(listener::id(7 + from % 2), listener::Message::Note { from: from as u32, number: state.coats });
+        state.coats += 1;
+        state.digest = state.digest * 31 + colour / ((from + colour) % 29);
+    }
+}
+
 /// Sends itself messages forever, immediately or after a delay, and counts the messages from other actors.
 #[ringhold::actor]
 pub mod spinner {
@@ -206,12 +230,18 @@ pub mod barrel {
 
     pub enum Message {
         Fill { with: u64 },
+        Age,
         Empty,
     }
 
     pub fn handle(state: &mut State, message: Message, ctx: &mut Context) {
         match message {
             Message::Fill { with } => state.wine = [with; 480],
+            Message::Age => {
+                for i in 0..480 {
+                    state.wine[i] += 100;
+                }
+            }
             Message::Empty => ctx.stop(),
         }
     }
@@ -244,9 +274,18 @@ pub struct Model {
     pub walkers: std::collections::HashMap<u64, (u64, u64)>,
     pub visits: [u64; MAYFLIES as usize],
     pub added: [u64; WIDE as usize],
+    /// Coats and digest of each tile.
+    pub tiles: std::collections::HashMap<u64, (u64, u64)>,
 }
 
 impl Model {
+    pub fn paint(&mut self, key: u64, colour: u64) {
+        let (coats, digest) = self.tiles.entry(key).or_default();
+        if let Some(shade) = colour.checked_div((key + colour) % 29) {
+            (*coats, *digest) = (*coats + 1, digest.wrapping_mul(31).wrapping_add(shade));
+        }
+    }
+
     pub fn walk(&mut self, first: u64, left: u32, token: u64) {
         let mut at = first;
         for left in (0..=left).rev() {

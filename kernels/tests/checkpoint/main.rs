@@ -268,6 +268,25 @@ fn a_condemned_message_is_put_aside_and_others_of_its_actor_are_run() {
     }
 }
 
+#[test]
+#[ignore = "slow"]
+fn a_careful_kernel_withholds_a_condemned_broadcast_only_from_its_actor() {
+    let registry = world::registry();
+    let mut device = Device::new(&registry, Engine::kernel(1, 1, 32));
+    suspects::write(&device.segment, &[Suspect { actor: gambler::id(3), hlc: 2, hash: 0, condemned: true }], true);
+    device.link.begin_term();
+    let bet = gambler::Message::Bet { left: 0 }.to_bytes();
+    // These keys have different shards.
+    for (kind, stamp) in [(Kind::Tell, 1), (Kind::Every, 2)] {
+        let header = |key| Header::new(kind, gambler::id(key), ActorId::default(), bet.len(), Hlc(stamp));
+        (0..6u64).for_each(|key| device.link.push(&header(key), &bet).unwrap());
+    }
+    device.start(&registry);
+    let letters: Vec<_> = device.stop().iter().map(|letter| (letter.to(), letter.reason())).collect();
+    assert_eq!(letters, [(gambler::id(3), Some(Reason::Poison))]);
+    assert_eq!(device.link.type_counts().iter().map(|of| of.handled).sum::<u64>(), 6 + 5);
+}
+
 /// A running, empty ring kernel. The test plays the node's role manually.
 struct Cutting {
     device: Device,

@@ -54,6 +54,9 @@ fn one_type_takes_the_place_of_another(engine: fn(&mut super::Random) -> Engine,
         settle(&mut world, about);
     }
     assert!(most[5] <= most[1] + most[1] / 8, "{about}: memory grows: {most:?}");
+    // A sweep finds the actors that were moved to other pages.
+    world.broadcast(barrel::id(0).type_id, ACTORS, &barrel::Message::Age.to_bytes());
+    settle(&mut world, about);
     let kept = (0..ACTORS).filter(KEPT).count();
     let actors: Vec<_> = world.committed.actors.iter().collect();
     assert_eq!(actors.len(), 2 * kept, "{about}");
@@ -65,7 +68,7 @@ fn one_type_takes_the_place_of_another(engine: fn(&mut super::Random) -> Engine,
             true => barrel::State::from_bytes(state).unwrap().wine.to_vec(),
             false => crate_of_wine::State::from_bytes(state).unwrap().wine.to_vec(),
         };
-        let last = if id.type_id == barrel::id(0).type_id { 4 } else { 5 };
+        let last = if id.type_id == barrel::id(0).type_id { 4 + 100 } else { 5 };
         assert!(wine.iter().all(|with| *with == id.key.0 + last), "{about}: {id:?} has {}", wine[0]);
     }
 }

@@ -11,8 +11,11 @@ use ringhold_kernels::link::Reading;
 use ringhold_kernels::message::Kind;
 use ringhold_kernels::plain::Plain;
 
-use super::actors::{CELLS, LIFE, Model, WALKERS, listener, mayfly, walker, wide};
+use super::actors::{CELLS, LIFE, Model, TILES, WALKERS, WIDE, listener, mayfly, tile, walker, wide};
 use super::world::{Choose, Engine, World};
+
+/// How often a run calls [`paint`].
+const PAINTINGS: u64 = 3;
 
 /// The parameters of a world's run.
 #[derive(Clone, Copy)]
@@ -52,6 +55,9 @@ pub fn live(seed: u64, real_time: bool, choose: Choose, life: Life) -> Lived {
     let (mut model, mut made, about, mut lived) = (Model::default(), 0, format!("seed {seed}"), Lived::default());
     for round in 0..life.rounds {
         walk(&mut world, &mut model, &mut made, life.walks);
+        if round % (life.rounds / PAINTINGS) == 0 {
+            paint(&mut world, &mut model);
+        }
         let before = world.committed.epoch;
         world.step();
         lived.commits += world.committed.epoch - before;
@@ -59,7 +65,11 @@ pub fn live(seed: u64, real_time: bool, choose: Choose, life: Life) -> Lived {
         match world.random.below(life.crash_one_in) {
             0 => {
                 let before = world.device.engine;
-                world.crash();
+                if world.random.below(2) == 0 {
+                    world.crash()
+                } else {
+                    world.crash_with_all_queued()
+                }
                 lived.crashes.push((before, world.device.engine));
             }
             chance if chance <= life.cuts => world.ask_cut(),
@@ -91,6 +101,24 @@ fn walk(world: &mut World, model: &mut Model, made: &mut u64, most: u64) {
     }
 }
 
+/// Sends broadcasts to the tiles and the wide actors, among tells that create some of them.
+fn paint(world: &mut World, model: &mut Model) {
+    for _ in 0..2 {
+        for _ in 0..world.random.below(TILES / 2) {
+            let (key, colour) = (world.random.below(TILES), world.random.below(1 << 30));
+            model.paint(key, colour);
+            world.send(Kind::Tell, tile::id(key), None, tile::Message::Paint { colour }.to_bytes());
+        }
+        let colour = world.random.below(1 << 30);
+        model.tiles.clone().into_keys().for_each(|key| model.paint(key, colour));
+        world.broadcast(tile::id(0).type_id, TILES, &tile::Message::Paint { colour }.to_bytes());
+    }
+    let add = wide::Message::Add { token: 1 }.to_bytes();
+    (0..WIDE).for_each(|key| world.send(Kind::Tell, wide::id(key), None, add.clone()));
+    world.broadcast(wide::id(0).type_id, WIDE, &add);
+    model.added.iter_mut().for_each(|added| *added += 2);
+}
+
 /// Gives an idle kernel some trips, and immediately stops it gracefully. Each trip must run to its end, and its dead
 /// letter must leave the device.
 fn stop_while_busy(world: &mut World, about: &str) {
@@ -107,7 +135,8 @@ fn stop_while_busy(world: &mut World, about: &str) {
     let letters = left.iter().filter(|header| header.kind() == Some(Kind::DeadLetter) && !header.is_fault_report());
     assert_eq!(total(world, |r| r.finished) - before, runs, "{about}: messages that ran before the stop");
     assert_eq!(letters.count() as u64, trips, "{about}: dead letters that left before the stop");
-    assert_eq!(total(world, |r| r.accepted + r.sent), before + runs, "{about}: messages that were begun");
+    let begun = total(world, |r| r.accepted + r.sent) - total(world, |r| r.moved);
+    assert_eq!(begun, before + runs, "{about}: messages that were begun");
     assert_eq!(total(world, |r| r.queued + r.spilled_now + r.ingress_waiting), 0, "{about}: messages left behind");
 }
 
@@ -134,7 +163,7 @@ pub fn compare(world: &mut World, mut model: Model, about: &str) {
 
 /// Compares the actors' states with the model. `more` is the number of steps that the model does not include.
 pub fn compare_actors(actors: &HashMap<ActorId, Vec<u8>>, model: &Model, more: u64, about: &str) {
-    let mut steps = 0;
+    let (mut steps, mut tiles) = (0, HashMap::new());
     let (mut visits, mut heard) = (model.visits, 0);
     for (id, bytes) in actors {
         let record = checkpoint::records(bytes).next().unwrap().unwrap();
@@ -159,6 +188,10 @@ pub fn compare_actors(actors: &HashMap<ActorId, Vec<u8>>, model: &Model, more: u
                 assert_eq!(u64::from(read.visits), *visits % LIFE, "{about}: {id:?}");
                 *visits = 0;
             }
+            (of, key) if of == tile::id(0).type_id => {
+                let tile::State { coats, digest } = tile::State::from_bytes(state).unwrap();
+                tiles.insert(key, (coats, digest));
+            }
             (_, key) => {
                 let state = wide::State::from_bytes(state).unwrap();
                 let wanted: Vec<u64> = (1..=CELLS as u64).map(|cell| model.added[key as usize] * cell).collect();
@@ -167,7 +200,9 @@ pub fn compare_actors(actors: &HashMap<ActorId, Vec<u8>>, model: &Model, more: u
         }
     }
     let expected: u64 = model.walkers.values().map(|(steps, _)| steps).sum();
-    assert_eq!((steps, heard), (expected, expected + more), "{about}");
+    assert_eq!(tiles, model.tiles, "{about}");
+    let coats: u64 = tiles.values().map(|(coats, _)| coats).sum();
+    assert_eq!((steps, heard), (expected, expected + more + coats), "{about}");
     assert!(
         visits.iter().all(|visits| visits % LIFE == 0),
         "{about}: those that are not there have stopped: {visits:?}"

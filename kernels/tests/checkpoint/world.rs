@@ -1,13 +1,13 @@
 //! A minimal model of a node's part in checkpoints. It is all in memory, and works with any kind of device.
 
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use ringhold_kernels::bell::Bell;
 use ringhold_kernels::checkpoint::{self, Cut, Record};
 use ringhold_kernels::hlc::Hlc;
-use ringhold_kernels::id::{ActorId, Key};
+use ringhold_kernels::id::{ActorId, Key, TypeId, shard_of};
 use ringhold_kernels::link::{Link, Refused};
 use ringhold_kernels::message::{Header, Kind, Reason};
 use ringhold_kernels::outbox::Owners;
@@ -17,7 +17,7 @@ use ringhold_kernels::ring_kernel::{self, Plan};
 use ringhold_kernels::segment::{Framing, Segment, Shape};
 use ringhold_kernels::worker::{Bells, Worker, workers};
 
-use super::actors::{barrel, crate_of_wine, gambler, listener, mayfly, spinner, walker, wide};
+use super::actors::{barrel, crate_of_wine, gambler, listener, mayfly, spinner, tile, walker, wide};
 use super::engine::Kernel;
 
 struct NoBell;
@@ -104,6 +104,7 @@ pub fn registry() -> Arc<Registry> {
     registry.register::<barrel::Actor>().unwrap();
     registry.register::<crate_of_wine::Actor>().unwrap();
     registry.register::<gambler::Actor>().unwrap();
+    registry.register::<tile::Actor>().unwrap();
     Arc::new(registry)
 }
 
@@ -320,6 +321,16 @@ impl World {
         self.begin();
     }
 
+    /// Crashes as if the device had accepted all messages just before its last cut.
+    pub fn crash_with_all_queued(&mut self) {
+        for number in std::mem::take(&mut self.missing) {
+            let ((header, payload), mut record) = (&self.log[number as usize], Vec::new());
+            checkpoint::push_message(&mut record, checkpoint::Kind::Queued, 0, header, payload);
+            self.committed.others.push((0, record));
+        }
+        self.crash();
+    }
+
     /// Pushes as many of the remaining messages as fit.
     pub fn push(&mut self) {
         while let Some(number) = self.missing.get(self.next as usize).copied() {
@@ -345,6 +356,15 @@ impl World {
         let header = Header::new(kind, to, from, payload.len(), Hlc(self.log.len() as u64));
         self.missing.push(self.log.len() as u64);
         self.log.push((reason.map_or(header, |reason| header.with_reason(reason)), payload));
+    }
+
+    /// Sends a broadcast to the shards of the keys below `keys`. All 4,096 would take too long through these rings.
+    pub fn broadcast(&mut self, of: TypeId, keys: u64, payload: &[u8]) {
+        let first = self.log.len();
+        for shard in (0..keys).map(|key| shard_of(Key(key))).collect::<BTreeSet<_>>() {
+            self.send(Kind::Every, ActorId::new(of, Key::of_broadcast(shard)), None, payload.to_vec());
+        }
+        self.log[first..].iter_mut().for_each(|(header, _)| header.hlc = first as u64);
     }
 
     pub fn step(&mut self) {

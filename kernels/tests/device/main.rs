@@ -36,6 +36,7 @@ mod lone;
 mod measured;
 mod states;
 mod stop;
+mod sweeps;
 mod tenants;
 mod time;
 mod wide;
@@ -267,6 +268,8 @@ fn sanitizer() -> Vec<&'static str> {
     }
 }
 
+const MEMORY_BYTES: u64 = 64 << 20;
+
 enum Running {
     Workers(Vec<Worker>),
     Kernel { program: Arc<Program>, host: Option<emulated::Host> },
@@ -314,7 +317,7 @@ impl Bench {
         let running = match engine {
             Engine::Cpu => Running::Workers(workers(&segment, &registry, &bells)),
             Engine::Emulated(threads) => {
-                let plan = Plan::divide(64 << 20, threads, &registry, &shape);
+                let plan = Plan::divide(MEMORY_BYTES, threads, &registry, &shape);
                 let source = ring_kernel::source(&registry, &shape, &plan).unwrap();
                 let folder = Path::new(env!("CARGO_TARGET_TMPDIR"));
                 let program = Program::compile(&source, &sanitizer(), folder).unwrap_or_else(|e| panic!("{e}"));
@@ -372,7 +375,11 @@ impl Bench {
     }
 
     fn push_as<M: ringhold::rt::MessageOf>(&mut self, header: Header, message: M) {
-        while let Err(refused) = self.link.push(&header, &message.to_bytes()) {
+        self.push_bytes(header, &message.to_bytes());
+    }
+
+    fn push_bytes(&mut self, header: Header, payload: &[u8]) {
+        while let Err(refused) = self.link.push(&header, payload) {
             assert_eq!(refused, Refused::Full);
             self.step_one();
             self.collect();

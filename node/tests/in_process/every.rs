@@ -1,5 +1,6 @@
 //! Messages to every actor of a type. The simulator tests them under failures.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use ringhold::Key;
@@ -10,6 +11,7 @@ use ringhold_cluster::state::{Command, Quota};
 use ringhold_wire::tls::{Authority, Permission, Role};
 
 use crate::many::{values, worker};
+use crate::ring::RingDevices;
 use crate::setup::{self, Setup, types};
 use crate::testkit::PATIENCE;
 
@@ -39,6 +41,7 @@ async fn start(adjust: impl FnOnce(&mut Config)) -> (Node, Authority, Client) {
     let authority = setup::authority();
     let mut setup = Setup::new(1, &authority, types![worker::Actor, named::Actor]);
     setup.config.devices = setup::in_process(&[DeviceKind::Cpu; 2], 2);
+    setup.devices = Arc::new(RingDevices::default());
     adjust(&mut setup.config);
     let node = setup.start().await;
     let options = setup::options(&node, &authority, Role::Operator).with::<worker::Actor>().with::<named::Actor>();
@@ -48,7 +51,19 @@ async fn start(adjust: impl FnOnce(&mut Config)) -> (Node, Authority, Client) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn existing_actors_get_it_in_order_and_a_tick_waits_for_what_follows() {
-    let (_node, _, client) = start(|_| ()).await;
+    check_order(|_| ()).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
+async fn a_ring_kernel_beside_a_cpu_device_does_the_same() {
+    let emulate = |config: &mut Config| config.devices.0[0].kind = DeviceKind::Emulated;
+    check_faults(emulate).await;
+    check_order(emulate).await;
+}
+
+async fn check_order(adjust: fn(&mut Config)) {
+    let (_node, _, client) = start(adjust).await;
     client.step_every(ADD, 2, PATIENCE).await.unwrap();
     for key in 0..10u64 {
         client.tell(key, worker::Message::Set { value: 0 }).await.unwrap();
@@ -67,7 +82,11 @@ async fn existing_actors_get_it_in_order_and_a_tick_waits_for_what_follows() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_fault_names_its_actor_and_the_others_finish_the_tick() {
-    let (_node, _, client) = start(|_| ()).await;
+    check_faults(|_| ()).await;
+}
+
+async fn check_faults(adjust: fn(&mut Config)) {
+    let (_node, _, client) = start(adjust).await;
     client.tell_all(0..6u64, |key| worker::Message::Set { value: if key % 3 == 1 { 200 } else { 30 } }).await.unwrap();
     let error = client.step_every(worker::Message::Divide, 5, PATIENCE).await.unwrap_err();
     assert_eq!((error.code(), error.ticks_done(), error.key()), (Code::FaultDivisionByZero, 1, Some(Key(1))));

@@ -1,7 +1,7 @@
 //! The cost of a message in a ring kernel's machine code, and its predicted (not measured) time on an H200.
 //!
-//! The kernel runs on a clock that counts each instruction and each memory access (`tests/ptx/src/model.rs`). Each
-//! result is the difference between a long run and a short one, which cancels their fixed costs.
+//! The kernel runs on a clock that counts each instruction and each memory access (`tests/ptx/src/model.rs`). Most
+//! results are the difference between a long run and a short one, which cancels their fixed costs.
 
 use std::fmt::Write;
 use std::sync::Arc;
@@ -12,7 +12,7 @@ use ringhold_kernels::bell::Bell;
 use ringhold_kernels::checkpoint;
 use ringhold_kernels::gpu::budget::ring_pairs;
 use ringhold_kernels::hlc::Hlc;
-use ringhold_kernels::id::{ActorId, Key};
+use ringhold_kernels::id::{ActorId, Key, SHARDS};
 use ringhold_kernels::link::Link;
 use ringhold_kernels::message::{Header, Kind};
 use ringhold_kernels::outbox::{AWAY, Owners, shard_of};
@@ -169,6 +169,8 @@ const ASKS: u64 = 200;
 /// For each worker, the number of actors that talk to each other, and of messages that are always in flight among them.
 const CROWD: u32 = 512;
 const TOKENS: u32 = 256;
+/// A worker's share of a million actors, among 123 workers.
+const SWEPT: usize = 8_130;
 
 /// A kernel as a node configures it, and the host's side of its segment.
 struct Bench {
@@ -374,6 +376,25 @@ impl Bench {
         Ok(self.since(&[self.workers], &before).more_than(&Span::default(), IDLE_PASSES))
     }
 
+    /// Broadcasts to all workers, of which the first has [`SWEPT`] actors. The time runs from the push until that worker has answered
+    /// an ask that follows the broadcast.
+    fn sweep(&mut self, asked: u64) -> Result<Cost, String> {
+        let (workers, handled) = (self.workers, |bench: &Bench| bench.link.read()[FIRST as usize].finished);
+        self.run_until(|bench| bench.link.is_quiet())?;
+        let before = handled(self);
+        let span = self.time(&[FIRST], 1, |bench| {
+            for shard in (0..SHARDS).filter(|shard| owner(*shard, workers) != AWAY) {
+                bench.push(Kind::Every, Key::of_broadcast(shard).0, player::Message::Catch { last: false })?;
+            }
+            bench.push(Kind::Ask, asked, player::Message::Count)
+        })?;
+        self.run_until(|bench| bench.link.is_quiet())?;
+        match handled(self) - before - 1 {
+            swept if swept == SWEPT as u64 => Ok(span.more_than(&Span::default(), swept)),
+            swept => Err(format!("a sweep has run {swept} of {SWEPT} actors")),
+        }
+    }
+
     /// Cuts the device and returns how long it paused.
     fn cut(&mut self, epoch: u64) -> Result<Span, String> {
         let before = self.now(&[FIRST]);
@@ -449,5 +470,7 @@ pub fn all(workers: u32) -> Result<Paths, String> {
     cut_after_changing(1, 1)?;
     let (few, many) = (cut_after_changing(2, 1_000)?, cut_after_changing(3, 4_000)?);
     costs.push(("actor of 256 bytes in a checkpoint, in a worker", many.more_than(&few, 3_000)));
+    cut_after_changing(4, SWEPT)?;
+    costs.push(("actor in a sweep, in a worker", bench.sweep(one)?));
     Ok(Paths { costs, source: kernel.source })
 }

@@ -40,7 +40,7 @@ fn kernels_of(seed: u64) -> Choose {
     }
 }
 
-/// Runs the actors' walks through full inboxes, cuts, and devices that die and recover from the last cut. Checks the
+/// Runs the actors' walks and broadcasts through full inboxes, cuts, and devices that die and recover from the last cut. Checks the
 /// order, number and results of the messages, and finishes with a graceful stop. `planted` is a text in the kernel's
 /// C++, and its replacement.
 pub fn run(seed: u64, planted: Option<(String, String)>) -> Ran {

@@ -92,8 +92,7 @@ impl Client {
     /// is sent to all actors or to none, even if the future is dropped. [`Client::flush`] waits until the nodes have it.
     ///
     /// # Errors
-    /// The same as for [`Client::tell`]. The code is [`Code::UpgradeRequired`] while a node runs an earlier release, and
-    /// [`Code::Conflict`] if the cluster has a GPU device.
+    /// The same as for [`Client::tell`]. The code is [`Code::UpgradeRequired`] while a node runs an earlier release.
     pub async fn tell_every<M: MessageOf>(&self, message: M) -> Result<(), Error> {
         self.tell_every_raw(M::Actor::TYPE, &self.without_key(message)?).await
     }

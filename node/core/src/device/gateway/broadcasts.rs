@@ -4,6 +4,8 @@
 //! type for each group of shards that it receives, so the groups must be large. But other messages and cuts wait for such a sweep,
 //! so it must be short. The gateway therefore admits one *slice* of a broadcast at a time, and sizes it by the time that the same
 //! kind of message took before.
+//!
+//! A ring kernel gets one slice. It runs many actors at once, and frees its ingress ring before it has run the messages.
 
 use std::collections::BTreeMap;
 
@@ -12,6 +14,7 @@ use ringhold_kernels::hlc::Hlc;
 use ringhold_kernels::id::{SHARDS, TypeId, shard_of};
 use ringhold_kernels::link::{Link, TypeFigures};
 use ringhold_kernels::message::{Header, Reason};
+use ringhold_kernels::segment::Framing;
 use ringhold_wire::frame::{client_id, session_and_number};
 
 use super::{Admitted, DeviceGateway, Sender};
@@ -44,7 +47,7 @@ struct Slice {
     shards_max: u64,
     /// Each ring's position after the slice's last message.
     ends: Vec<u64>,
-    /// The type's counters before the slice; `None` for an unknown type.
+    /// The type's counters before the slice; `None` for an unknown type or a ring kernel.
     before: Option<(Variant, TypeFigures)>,
 }
 
@@ -69,7 +72,8 @@ impl Pacer {
         if let Some(slice) = self.slice.take() {
             self.learn(&slice, &figures, owned, slice.broadcast == broadcast);
         }
-        let before = variant().and_then(|variant| Some((variant, *figures.get(variant.0)?)));
+        let is_cpu = link.segment().shape().framing == Framing::Slots as u32;
+        let before = variant().filter(|_| is_cpu).and_then(|variant| Some((variant, *figures.get(variant.0)?)));
         let slices = before.map_or(1, |(variant, figures)| {
             let actors = figures.actors.div_ceil(link.segment().shape().workers.into());
             slices(actors, self.handler_ns.get(&variant).copied().unwrap_or(UNKNOWN_NS))

@@ -21,7 +21,7 @@ impl DeviceGateway {
         self.journal.lose_host();
         // Do not use `finished`, which runs ahead during a batch. The results of that batch are lost with the host.
         let begun: u64 = readings.iter().map(|r| r.accepted + r.sent + r.away_waiting).sum();
-        let finished: u64 = readings.iter().map(|r| r.finished_published).sum();
+        let finished: u64 = readings.iter().map(|r| r.finished_published + r.moved).sum();
         // With checkpoints no asks are lost, because the next host handles them.
         let lost = if self.journal.is_on() { Vec::new() } else { self.take_lost_asks() };
         for key in &lost {

@@ -80,7 +80,8 @@ fn what_a_lost_host_did_is_counted_once_though_there_is_no_other_yet() {
     let (segment, mut gateway) = gateway(Overflow::Block);
     gateway.link().begin_term();
     let telemetry = &segment.worker(0).telemetry;
-    telemetry.accepted.store(9, Relaxed);
+    telemetry.accepted.store(12, Relaxed);
+    telemetry.moved.store(3, Relaxed);
     telemetry.finished.store(7, Relaxed);
     telemetry.finished_published.store(7, Relaxed);
     telemetry.timers.store(1, Relaxed);
