@@ -51,7 +51,10 @@ RH_OUTLINE bool merge(const Message& message, u32 merged) {
     if (len != broadcast.tell.header.len || broadcast.has(shard)) return false;
     // Everything after the receiver's key must be equal.
     u32 difference = 0;
-    for (u32 i = 4; i < 10 + (len + 3) / 4; i++) difference |= message.word[i] ^ broadcast.tell.word[i];
+    for (u32 quad = 1, words = 10 + (len + 3) / 4; 4 * quad < words; quad++) {
+        const Flit own = message.quad[quad], first = broadcast.tell.quad[quad];
+        for (u32 i = 0; i < 4; i++) difference |= 4 * quad + i < words ? own.word[i] ^ first.word[i] : 0;
+    }
     if (difference == 0) broadcast.shards[shard / 32] |= 1u << shard % 32;
     return difference == 0;
 }
@@ -97,17 +100,27 @@ RH_OUTLINE void begin_sweep() {
     WorkerShared& shared = worker.shared;
     Sweep& sweep = shared.sweep;
     release_deferred(worker);
-    if (shared.restored != 0 || !defer_cuts(worker.memory, shared.cuts)) return;
-    const u32 merged = sweep.deferred.head != 0 ? merge_deferred(worker) : merge_arrived(worker);
-    sweep.phase = merged == 0 ? Phase::none : Phase::running;
-    if (merged == 0) return allow_cuts(worker.memory);
-    // Relaxed, at gpu scope: like the counts of `publish`.
-    add_relaxed_gpu(&worker.memory.counters(worker.number).merged, (u64)merged);
-    const Broadcast& broadcast = worker.broadcast();
+    if (shared.restored != 0) return;
+    const bool was_deferred = sweep.deferred.head != 0;
+    if (!was_deferred && (intake_shared.end[0] == 0 || worker.intake().load(0).unpacked().header.kind != every)) {
+        sweep.phase = Phase::none;
+        return;
+    }
+    if (!defer_cuts(worker.memory, shared.cuts)) return;
+    Broadcast& broadcast = worker.broadcast();
+    broadcast.merged = was_deferred ? merge_deferred(worker) : merge_arrived(worker);
+    sweep.phase = Phase::running;
     worker.observe(broadcast.tell.header.hlc);
     // The pass begins with the newest page, so it ends even if its handlers create actors.
     sweep.page = broadcast.type_index == no_type ? 0 : worker.table().slab(broadcast.type_index % shape::types).newest;
     sweep.at = 0;
+}
+
+RH_FN void end_sweep(Worker& worker) {
+    worker.shared.sweep.phase = Phase::due;
+    allow_cuts(worker.memory);
+    // Relaxed, at gpu scope: like the counts of `publish`. The node waits for it before it admits more broadcasts.
+    add_relaxed_gpu(&worker.memory.counters(worker.number).merged, (u64)worker.broadcast().merged);
 }
 
 }  // namespace rh

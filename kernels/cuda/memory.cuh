@@ -75,7 +75,7 @@ struct alignas(128) Counters {
     u64 busy_us;
     u64 clock_us;
     u64 from_future;
-    // The messages of broadcasts that became sweeps, and the tells that those sweeps have made.
+    // The messages of broadcasts whose sweeps have ended, and the tells that sweeps have made.
     u64 merged;
     u64 swept;
     // Set once the worker has given up its timers at the end.
@@ -312,7 +312,9 @@ struct KeyText {
 // The message that a worker's sweep gives to its actors in some shards.
 struct Broadcast {
     Message tell;
+    // A bit for each shard, and how many are set.
     u32 shards[4096 / 32];
+    u32 merged;
     u32 type_index;
     u32 slot_bytes;
     KeyText key;

@@ -81,8 +81,8 @@ RH_FN void run_round(Worker& worker) {
     if (me < batch_max) send_entries(worker);
     sync_block();
     if (me != 0) return;
-    shared.sweep.phase = shared.sweep.page != 0 ? Phase::running : Phase::due;
-    if (shared.sweep.page == 0) allow_cuts(worker.memory);
+    if (shared.sweep.page == 0) end_sweep(worker);
+    else shared.sweep.phase = Phase::running;
     end_batch(worker, count, shared.watch.step_us);
     shared.sweep.finished = (u32)shared.finished;
 }

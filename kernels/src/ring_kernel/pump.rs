@@ -22,6 +22,8 @@ pub struct Pump {
     up: bool,
     /// How many slots the ingress rings' readers had freed when the node was last notified of room.
     freed: u64,
+    /// [`Segment::swept_shards`] at that time.
+    swept: Option<u64>,
     /// How much cut data had come up when the node was last notified of it.
     staged: u64,
     /// Polls since something last happened.
@@ -34,7 +36,7 @@ impl Pump {
         segment.device().pid.store(std::process::id(), Release);
         segment.worker(0).parked.0.store(1, Relaxed);
         let clock = ClockHost::new(segment.clone(), Box::new(segment.host_clock()), options);
-        Pump { segment, node, clock, up: false, freed: 0, staged: 0, idle: 0 }
+        Pump { segment, node, clock, up: false, freed: 0, swept: None, staged: 0, idle: 0 }
     }
 
     /// Polls once. It marks the device as running once its kernel is up, wakes a node that waits for messages or for room, and
@@ -64,8 +66,10 @@ impl Pump {
             wake(&self.segment.node().parked, &*self.node);
         }
         let freed = ring_pairs.map(|ring_pair| self.segment.worker(ring_pair).ingress.0.consumed.load(Relaxed)).sum();
-        if freed != self.freed {
-            (self.freed, self.idle) = (freed, 0);
+        let swept =
+            if self.segment.node().wants_room.load(Relaxed) == 0 { self.swept } else { self.segment.swept_shards() };
+        if (freed, swept) != (self.freed, self.swept) {
+            (self.freed, self.swept, self.idle) = (freed, swept, 0);
             wake(&self.segment.node().wants_room, &*self.node);
         }
         // `step` has already published any pause or new mapping to the device, and counted it for `status`.

@@ -569,6 +569,14 @@ impl Segment {
         }
     }
 
+    /// Returns how many messages of broadcasts a ring kernel has finished, or `None` for a CPU device. A ring kernel frees a message's
+    /// ingress slot before it runs the message.
+    pub fn swept_shards(&self) -> Option<u64> {
+        let moved = (0..self.shape().workers as usize)
+            .map(|worker| self.worker(worker).telemetry.moved.load(Ordering::Relaxed));
+        (self.shape().framing == Framing::Flits as u32).then(|| moved.sum())
+    }
+
     /// Resets the counters of all workers and the clock line, for a new host.
     pub fn reset_telemetry(&self) {
         let kernel = self.kernel();

@@ -210,9 +210,8 @@ impl Device {
         let (options, retention) = keeps.unzip();
         let epoch = retention.as_ref().map_or(0, |retention: &Retention| retention.epoch);
         let owners = shards.deal(index, backend.shape.workers as usize);
-        let types = registry.types().iter().map(|of| of.type_id);
         let mut gateway =
-            DeviceGateway::new(backend.link(&name, registry, &owners)?, flow, retention, shards.clone(), types);
+            DeviceGateway::new(backend.link(&name, registry, &owners)?, flow, retention, shards.clone(), registry);
         let restored = match &options {
             Some(options) if epoch > 0 => {
                 let (own, now_us) = (shards.owned_by(index), stamps::present_us(&*network));

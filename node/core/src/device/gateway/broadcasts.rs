@@ -4,8 +4,6 @@
 //! type for each group of shards that it receives, so the groups must be large. But other messages and cuts wait for such a sweep,
 //! so it must be short. The gateway therefore admits one *slice* of a broadcast at a time, and sizes it by the time that the same
 //! kind of message took before.
-//!
-//! A ring kernel gets one slice. It runs many actors at once, and frees its ingress ring before it has run the messages.
 
 use std::collections::BTreeMap;
 
@@ -14,7 +12,8 @@ use ringhold_kernels::hlc::Hlc;
 use ringhold_kernels::id::{SHARDS, TypeId, shard_of};
 use ringhold_kernels::link::{Link, TypeFigures};
 use ringhold_kernels::message::{Header, Reason};
-use ringhold_kernels::segment::Framing;
+use ringhold_kernels::registry::Registry;
+use ringhold_kernels::ring_kernel::THREADS_MIN;
 use ringhold_wire::frame::{client_id, session_and_number};
 
 use super::{Admitted, DeviceGateway, Sender};
@@ -31,8 +30,9 @@ const UNKNOWN_NS: u64 = 100_000;
 type Variant = (usize, TypeId, u8);
 
 /// Divides broadcasts into slices.
-#[derive(Default)]
 pub(super) struct Pacer {
+    /// For each type, how many actors a ring kernel's worker runs at once.
+    at_once: Vec<u64>,
     handler_ns: BTreeMap<Variant, u64>,
     slice: Option<Slice>,
 }
@@ -47,11 +47,19 @@ struct Slice {
     shards_max: u64,
     /// Each ring's position after the slice's last message.
     ends: Vec<u64>,
-    /// The type's counters before the slice; `None` for an unknown type or a ring kernel.
+    /// A ring kernel's count of swept shards before the slice.
+    swept: Option<u64>,
+    /// The type's counters before the slice; `None` for an unknown type.
     before: Option<(Variant, TypeFigures)>,
 }
 
 impl Pacer {
+    pub fn new(registry: &Registry) -> Pacer {
+        let at_once =
+            registry.types().iter().map(|of| if of.schema.threads_per_actor > 1 { 1 } else { THREADS_MIN.into() });
+        Pacer { at_once: at_once.collect(), handler_ns: BTreeMap::new(), slice: None }
+    }
+
     /// Stops waiting for the current slice, because the rings or the counters start again.
     pub fn forget_slice(&mut self) {
         self.slice = None;
@@ -63,7 +71,9 @@ impl Pacer {
             if slice.broadcast == broadcast && slice.shards < slice.shards_max {
                 return self.slice.as_mut();
             }
-            if slice.ends.iter().enumerate().any(|(ring, end)| link.done(ring) < link.pushed(ring).min(*end)) {
+            if slice.ends.iter().enumerate().any(|(ring, end)| link.done(ring) < link.pushed(ring).min(*end))
+                || link.segment().swept_shards() < slice.swept.map(|before| before + slice.shards)
+            {
                 return None;
             }
         }
@@ -72,11 +82,17 @@ impl Pacer {
         if let Some(slice) = self.slice.take() {
             self.learn(&slice, &figures, owned, slice.broadcast == broadcast);
         }
-        let is_cpu = link.segment().shape().framing == Framing::Slots as u32;
-        let before = variant().filter(|_| is_cpu).and_then(|variant| Some((variant, *figures.get(variant.0)?)));
+        let before = variant().and_then(|variant| Some((variant, *figures.get(variant.0)?)));
+        let (workers, swept) = (link.segment().shape().workers.into(), link.segment().swept_shards());
         let slices = before.map_or(1, |(variant, figures)| {
-            let actors = figures.actors.div_ceil(link.segment().shape().workers.into());
-            slices(actors, self.handler_ns.get(&variant).copied().unwrap_or(UNKNOWN_NS))
+            let handler_ns = self.handler_ns.get(&variant).copied().unwrap_or(UNKNOWN_NS);
+            let actors = figures.actors.div_ceil(workers);
+            if swept.is_none() {
+                return slices(actors, handler_ns);
+            }
+            // A slice should occupy all threads of all workers.
+            let at_once = self.at_once[variant.0];
+            slices(actors, handler_ns / at_once).min(actors / at_once).min(owned / workers).max(1)
         });
         let ends = vec![0; link.ring_pairs()];
         Some(self.slice.insert(Slice {
@@ -85,6 +101,7 @@ impl Pacer {
             shards: 0,
             shards_max: owned.div_ceil(slices),
             ends,
+            swept,
             before,
         }))
     }
@@ -148,7 +165,33 @@ impl DeviceGateway {
 
 #[cfg(test)]
 mod tests {
+    use std::sync::Arc;
+    use std::sync::atomic::Ordering::Relaxed;
+
+    use ringhold_kernels::outbox::Owners;
+    use ringhold_kernels::segment::{Framing, Segment, Shape};
+
     use super::*;
+    use crate::device::host::NotifyBell;
+
+    #[test]
+    fn a_ring_kernel_gets_the_next_slice_once_it_has_swept_the_last() {
+        for (at_once, shards) in [(128, 2_048), (1, 16)] {
+            let shape = Shape { ring_pairs: 1, framing: Framing::Flits as u32, ..Shape::default() };
+            let segment = Segment::create(shape, 0, &Owners::all_here(1)).unwrap();
+            let link = Link::new(segment.clone(), Arc::new(vec![Arc::new(NotifyBell::default())]));
+            segment.type_counts(0)[0].actors.store(256 * SLICE_NS / UNKNOWN_NS, Relaxed);
+            let mut pacer = Pacer { at_once: vec![at_once], ..Pacer::new(&Registry::new()) };
+            let variant = || Some((0, TypeId(1), 0));
+            let slice = pacer.slice(&link, 1, variant).unwrap();
+            assert_eq!(slice.shards_max, shards);
+            slice.shards = shards;
+            for swept in [shards - 1, shards] {
+                segment.worker(0).telemetry.moved.store(swept, Relaxed);
+                assert_eq!(pacer.slice(&link, 1, variant).is_some(), swept == shards);
+            }
+        }
+    }
 
     #[test]
     fn only_slow_handlers_make_slices() {
@@ -161,13 +204,15 @@ mod tests {
 
     #[test]
     fn neither_other_tenants_nor_later_messages_distort_the_estimate() {
-        let (mut pacer, before) = (Pacer::default(), TypeFigures { actors: 1_000_000, ..TypeFigures::default() });
+        let (mut pacer, before) =
+            (Pacer::new(&Registry::new()), TypeFigures { actors: 1_000_000, ..TypeFigures::default() });
         let half = Slice {
             broadcast: 1,
             stamp: None,
             shards: 2_048,
             shards_max: 2_048,
             ends: Vec::new(),
+            swept: None,
             before: Some(((0, TypeId(1), 0), before)),
         };
         pacer.learn(&half, &[TypeFigures { handled: 3, busy_ns: 2_000_000, ..before }], 4_096, true);

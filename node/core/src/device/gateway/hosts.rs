@@ -91,6 +91,7 @@ impl DeviceGateway {
     /// Starts the term of a new host, from the last checkpoint if the device makes any.
     pub fn begin_term(&mut self) -> u64 {
         self.has_host = true;
+        self.broadcasts.forget_slice();
         if !self.journal.is_on() {
             return self.link.begin_term();
         }
@@ -123,6 +124,7 @@ impl DeviceGateway {
     /// Makes the new segment's host, which is already started, the device's host.
     pub fn switch_host(&mut self) {
         self.has_host = true;
+        self.broadcasts.forget_slice();
         self.journal.rewind(&self.link);
     }
 

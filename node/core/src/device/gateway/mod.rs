@@ -28,9 +28,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ringhold_kernels::hlc::Hlc;
-use ringhold_kernels::id::TypeId;
 use ringhold_kernels::link::{Link, Reading, Refused};
 use ringhold_kernels::message::{Header, Kind, Reason, split_first};
+use ringhold_kernels::registry::Registry;
 
 use super::lanes::{ClientLanes, DeviceLanes, Seen};
 pub use super::pending_asks::AskState;
@@ -109,11 +109,11 @@ impl DeviceGateway {
         policy: Policy,
         retention: Option<Retention>,
         shards: Arc<Shards>,
-        types: impl Iterator<Item = TypeId>,
+        registry: &Registry,
     ) -> DeviceGateway {
         let shape = *link.segment().shape();
         DeviceGateway {
-            queues: AdmissionQueues::new(&link, policy, types),
+            queues: AdmissionQueues::new(&link, policy, registry.types().iter().map(|of| of.type_id)),
             journal: Journal::new(retention, link.ring_pairs()),
             adoptions: Adoptions::default(),
             shards,
@@ -122,7 +122,7 @@ impl DeviceGateway {
             again_in: None,
             refuses_actors: false,
             moving: None,
-            broadcasts: Pacer::default(),
+            broadcasts: Pacer::new(registry),
             pending: PendingAsks::default(),
             lanes: DeviceLanes::default(),
             asks_max: (shape.egress_slots / 2) as usize,

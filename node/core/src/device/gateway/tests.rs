@@ -35,7 +35,7 @@ fn gateway_with(
     let bell: Arc<dyn Bell> = Arc::new(NotifyBell::default());
     let link = Link::new(segment.clone(), Arc::new(vec![bell]));
     let policy = Policy { overflow, ..Policy::from(&Queues::default()) };
-    (segment, DeviceGateway::new(link, policy, retention, shards, std::iter::empty()))
+    (segment, DeviceGateway::new(link, policy, retention, shards, &Registry::new()))
 }
 
 fn message(kind: Kind, ticket: u32) -> Header {
