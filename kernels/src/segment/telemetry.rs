@@ -59,8 +59,8 @@ pub struct Telemetry {
     pub hand_hlc: AtomicU64,
     /// The [`hash_of`](crate::segment::suspects::hash_of) the message being handled, if it is for a suspect actor; otherwise zero.
     pub hand_hash: AtomicU64,
-    /// Messages that were taken out of this worker's queues by a switch, by a sweep, or because an actor was stopped. Those that
-    /// stayed on the device were counted again.
+    /// Messages that were taken out of this worker's queues by a switch, by a sweep, or because an actor was stopped. A message
+    /// that a switch leaves on the device is counted as a new arrival.
     pub moved: AtomicU64,
     /// Nanoseconds in which the worker had something to do.
     pub busy_ns: AtomicU64,
