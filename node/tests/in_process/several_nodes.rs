@@ -504,6 +504,15 @@ async fn until(node: &Node, what: &str, is_so: impl Fn(&Control) -> bool) {
     }
 }
 
+#[tokio::test]
+async fn a_dropped_node_leaves_raft_although_its_cluster_is_still_referenced() {
+    let node = place(&authority(), "a", LEASE).start().await;
+    let cluster = node.cluster().unwrap().clone();
+    drop(node);
+    let set = Command::Set { name: "rebalance".into(), value: "manual".into() };
+    cluster.control().propose(set, Duration::from_secs(1)).await.unwrap_err();
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
 #[ignore = "slow"]
 async fn an_operator_learns_from_one_node_of_all() {

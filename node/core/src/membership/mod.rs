@@ -423,6 +423,13 @@ impl Cluster {
         self.control.get().expect("the cluster was started")
     }
 
+    /// Aborts the control plane, if it was started.
+    pub(crate) fn end_control(&self) {
+        if let Some(control) = self.control.get() {
+            control.end();
+        }
+    }
+
     /// Returns the agreed addresses of all members, and the addresses at which this node actually calls them.
     fn addresses(&self) -> BTreeSet<String> {
         let (control, state) = (self.control(), self.state());

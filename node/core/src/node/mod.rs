@@ -155,6 +155,17 @@ pub struct Node {
     _telemetry: Option<export::Exporter>,
     storage: Storage,
     drain_timeout: Duration,
+    _control: ControlGuard,
+}
+
+/// Stops the control plane when dropped. A pending request may keep the [`Cluster`] alive, but Raft must not vote or write
+/// the log beside the node's next start.
+struct ControlGuard(Arc<Cluster>);
+
+impl Drop for ControlGuard {
+    fn drop(&mut self) {
+        self.0.end_control();
+    }
 }
 
 /// The result of a node's shutdown.

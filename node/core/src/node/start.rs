@@ -41,7 +41,7 @@ use super::adopt::DeviceAdopter;
 use super::factory::{self, ByType, DeviceFactory, NewDevice, start_timeout};
 use super::inlet::PeerInlet;
 use super::returning_devices::as_they_were;
-use super::{Environment, Error, Node, Storage, export};
+use super::{ControlGuard, Environment, Error, Node, Storage, export};
 
 impl Node {
     /// Starts a node, and waits until its devices are up and its server is listening.
@@ -79,6 +79,7 @@ impl Node {
             let (left_out, sends_to) = check_checkpoints(config, &registry, &storage)?;
             let gone: Vec<String> = left_out.iter().map(|device| device.name.clone()).collect();
             let cluster = member(config, &planned, &registry, &storage, &network, (left_out, sends_to));
+            let control = ControlGuard(cluster.clone());
             // Bind the port first: if it is taken, nothing has happened yet.
             let server = listen(config, &storage, &network, &cluster, &reporter).await?;
             let tasks = Arc::new(CriticalTasks::default());
@@ -143,6 +144,7 @@ impl Node {
                 storage,
                 _telemetry: telemetry,
                 drain_timeout: config.node.drain_timeout,
+                _control: control,
             };
             node.spawn_tasks(&maker, moving, adopter);
             node.run_devices(&maker, made);
