@@ -20,6 +20,8 @@ impl Node {
     /// work. After the drain timeout the node shuts down regardless.
     pub fn drain(self) -> BoxFuture<'static, Drained> {
         Box::pin(async move {
+            // The block captures only the fields that it names, and Raft must run until the devices are handed over.
+            let _control = self.control;
             let started = Instant::now();
             let left = |limit: Duration| limit.saturating_sub(started.elapsed());
             self.router.draining.store(true, SeqCst);

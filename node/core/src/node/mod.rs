@@ -155,7 +155,7 @@ pub struct Node {
     _telemetry: Option<export::Exporter>,
     storage: Storage,
     drain_timeout: Duration,
-    _control: ControlGuard,
+    control: ControlGuard,
 }
 
 /// Stops the control plane when dropped. A pending request may keep the [`Cluster`] alive, but Raft must not vote or write

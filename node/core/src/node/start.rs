@@ -144,7 +144,7 @@ impl Node {
                 storage,
                 _telemetry: telemetry,
                 drain_timeout: config.node.drain_timeout,
-                _control: control,
+                control,
             };
             node.spawn_tasks(&maker, moving, adopter);
             node.run_devices(&maker, made);
