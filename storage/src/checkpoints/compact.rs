@@ -12,6 +12,9 @@ const INCREMENTS_BYTES_MIN: u64 = 1 << 20;
 const CHECKPOINT_BYTES: u64 = 2_048;
 /// A postponed compaction is overdue once the increments reach this multiple of the size at which it became due.
 const OVERDUE_FACTOR: u64 = 64;
+/// Commits have outrun compaction once the increments exceed both this multiple of their snapshot and this size.
+const OUTRUN_FACTOR: u64 = 16;
+const OUTRUN_BYTES_MIN: u64 = 128 << 20;
 /// The number of checkpoints removed from the catalog per acquisition of its lock. This bounds the wait of a concurrent
 /// commit.
 const REMOVED_AT_ONCE: usize = 256;
@@ -40,6 +43,12 @@ impl Checkpoints {
     /// Returns whether the chain is so long that its compaction must not be postponed any more.
     pub fn is_overdue(&self, device: &str) -> bool {
         self.exceeds(device, OVERDUE_FACTOR)
+    }
+
+    /// Returns whether commits add to the chain faster than compaction shortens it. A full checkpoint is then much cheaper.
+    pub fn outruns_compaction(&self, device: &str) -> bool {
+        let chain = hold(&self.0.catalog).chain_size(device);
+        chain.is_some_and(|chain| chain.increments_bytes > (OUTRUN_FACTOR * chain.full_bytes).max(OUTRUN_BYTES_MIN))
     }
 
     fn exceeds(&self, device: &str, factor: u64) -> bool {

@@ -387,3 +387,19 @@ fn what_cannot_be_a_checkpoint_is_refused_and_leaves_nothing() {
     let held: u64 = store.manifests().iter().map(|manifest| manifest.bytes()).sum();
     assert!(disk.bytes_on_disk() < before + held, "{} {held}", disk.bytes_on_disk());
 }
+
+#[test]
+fn commits_outrun_compaction_only_when_the_log_is_large() {
+    let (_, store) = store();
+    let mut state = Vec::new();
+    checkpoint::push_actor(&mut state, ActorId::new(TypeId(1), Key(1)), 1, 0, 4 << 20);
+    let commit = |epoch, base| {
+        let mut draft = store.begin("cpu0", epoch, base).unwrap();
+        draft.append(Part::RingPair(0), &state).unwrap();
+        draft.commit(about(epoch)).unwrap();
+        store.outruns_compaction("cpu0")
+    };
+    assert!(!commit(1, None));
+    assert_eq!((2..40).find(|epoch| commit(*epoch, Some(epoch - 1))), Some(33));
+    assert!(!commit(34, None));
+}

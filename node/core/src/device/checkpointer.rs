@@ -87,8 +87,8 @@ pub(crate) struct Checkpointer {
     pub(super) releasing: AtomicBool,
     /// A requested cut that has not arrived completely: the term of the host that was asked, and the cut's epoch.
     open: Mutex<Option<(u64, u64)>>,
-    /// Whether the next checkpoint must be a full one: either the last attempt failed after the device was cut, or most
-    /// actors change between checkpoints.
+    /// Whether the next checkpoint must be a full one: the last attempt failed after the device was cut, most actors
+    /// change between checkpoints, or compaction cannot keep up.
     whole_next: Mutex<bool>,
     /// Set if the last checkpoint contains actors of shards that now belong to another device, or is missing actors
     /// that the host started with. The next checkpoint must then be a full one.
@@ -190,7 +190,7 @@ impl Checkpointer {
     /// Keeps the chain short after a commit, either by making the next checkpoint a full one or by compacting if that
     /// is due.
     pub(super) fn shorten_chain(&self) {
-        if self.options.store.changes_most(&self.stored_as) {
+        if self.options.store.changes_most(&self.stored_as) || self.compactor.is_outrun() {
             *self.whole_next.lock() = true;
         } else {
             self.compactor.compact_if_due();

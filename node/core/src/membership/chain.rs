@@ -48,6 +48,11 @@ impl Compactor {
         Postponement(self)
     }
 
+    /// Returns whether the chain has grown too long although compaction is not postponed.
+    pub fn is_outrun(&self) -> bool {
+        self.postponements.load(SeqCst) == 0 && self.store.outruns_compaction(&self.name)
+    }
+
     /// Starts a compaction if one is due and none is running.
     pub fn compact_if_due(self: &Arc<Compactor>) {
         let is_postponed = self.postponements.load(SeqCst) > 0;
