@@ -90,11 +90,14 @@ pub fn main(registry: Registry) -> ExitCode {
 
 /// Makes the C library return large freed blocks to the system. By default it soon stops doing so, and the buffers of
 /// disk writes then fragment the heap until the node holds several times the memory that it uses.
+///
+/// The limits are just above the buffers of a batch's commit, which would otherwise fault in new pages every time.
 fn tune_allocator() {
     #[cfg(target_env = "gnu")]
-    // SAFETY: it changes a setting of the allocator, and nothing else.
+    // SAFETY: it changes settings of the allocator, and nothing else.
     unsafe {
-        libc::mallopt(libc::M_MMAP_THRESHOLD, 256 << 10);
+        libc::mallopt(libc::M_MMAP_THRESHOLD, 2 << 20);
+        libc::mallopt(libc::M_TRIM_THRESHOLD, 8 << 20);
     }
 }
 
