@@ -218,11 +218,20 @@ pub fn push_cut(out: &mut Vec<u8>, cut: &Cut) {
 ///
 /// # Panics
 /// If the kind is not in [`NODE_KINDS`], or the body is larger than [`BODY_BYTES_MAX`].
+#[inline]
 pub fn push_node(out: &mut Vec<u8>, kind: u8, body: &[u8]) {
     assert!(NODE_KINDS.contains(&kind), "{kind} is not one of the node's record kinds");
     push_head(out, kind, 0, body.len());
     out.extend(body);
     out.resize(out.len().next_multiple_of(8), 0);
+}
+
+/// Like [`push_node`], with a padded message as the body.
+#[inline]
+pub fn push_node_message(out: &mut Vec<u8>, kind: u8, header: &Header, payload: &[u8]) {
+    assert!(NODE_KINDS.contains(&kind), "{kind} is not one of the node's record kinds");
+    push_head(out, kind, 0, HEADER_BYTES + header.padded_len());
+    ringhold_actor::message::append(out, header, payload);
 }
 
 #[inline]
@@ -325,6 +334,7 @@ impl Splitter {
 }
 
 /// Returns the size of the record that begins here, or a lower bound while its head is incomplete.
+#[inline]
 fn bytes_wanted(bytes: &[u8]) -> Result<usize, Problem> {
     let Some(head) = bytes.first_chunk::<HEAD_BYTES>() else { return Ok(HEAD_BYTES) };
     let len = u32_at(head, 4);
@@ -335,6 +345,7 @@ fn bytes_wanted(bytes: &[u8]) -> Result<usize, Problem> {
 }
 
 /// Returns the first record and its total size, or `None` if it is still incomplete.
+#[inline(always)]
 fn split_first(bytes: &[u8]) -> Result<Option<(Record<'_>, usize)>, Problem> {
     let whole = bytes_wanted(bytes)?;
     let Some((head, rest)) = bytes.get(..whole).and_then(|record| record.split_first_chunk::<HEAD_BYTES>()) else {
@@ -347,6 +358,7 @@ fn split_first(bytes: &[u8]) -> Result<Option<(Record<'_>, usize)>, Problem> {
     Ok(Some((read(head[0], head[1], body)?, whole)))
 }
 
+#[inline(always)]
 fn read(kind: u8, phase: u8, body: &[u8]) -> Result<Record<'_>, Problem> {
     let length = Problem::Length(body.len() as u32);
     if phase > (kind == Kind::Queued as u8) as u8 {
@@ -389,6 +401,7 @@ fn read(kind: u8, phase: u8, body: &[u8]) -> Result<Record<'_>, Problem> {
 }
 
 /// Decodes the id that `Actor` and `Removed` begin with.
+#[inline]
 fn actor_id(body: &[u8]) -> Result<ActorId, Problem> {
     let id = ActorId::new(TypeId(u32_at(body, 8)), Key(u64_at(body, 0)));
     if id.is_client() { Err(Problem::NoType) } else { Ok(id) }
@@ -408,14 +421,17 @@ fn read_message(bytes: &[u8]) -> Result<(Header, &[u8]), Problem> {
     Ok((header, payload))
 }
 
+#[inline]
 fn u16_at(bytes: &[u8], at: usize) -> u16 {
     u16::from_le_bytes(bytes[at..at + 2].try_into().expect("two bytes"))
 }
 
+#[inline]
 fn u32_at(bytes: &[u8], at: usize) -> u32 {
     u32::from_le_bytes(bytes[at..at + 4].try_into().expect("four bytes"))
 }
 
+#[inline]
 fn u64_at(bytes: &[u8], at: usize) -> u64 {
     u64::from_le_bytes(bytes[at..at + 8].try_into().expect("eight bytes"))
 }

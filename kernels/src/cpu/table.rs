@@ -400,8 +400,9 @@ impl Table {
 
 /// Prefetches the first few cache lines of a slot and of the state that a cut copies. The processor fetches the rest automatically.
 #[inline(always)]
-pub fn prefetch_slot(slot: NonNull<Slot>) {
-    for line in 0..5 {
+pub fn prefetch_slot(slot: NonNull<Slot>, state_bytes: usize) {
+    let lines = (slot.addr().get() % 64 + SLOT_BYTES + state_bytes).div_ceil(64);
+    for line in 0..lines.min(5) {
         prefetch(slot.as_ptr().cast::<i8>().wrapping_add(line * 64));
     }
 }

@@ -4,12 +4,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use ringhold::client::{Client, Options};
+use ringhold::client::{Client, Messages, Options, WINDOW};
 use ringhold::config;
 use ringhold::device::host::{DeviceHost, Devices, Planned, RealDevices};
 use ringhold::membership::MigrationRequest;
 use ringhold::membership::shards::{ELSEWHERE, ShardSet};
 use ringhold::node::Node;
+use ringhold::rt::Plain;
 use ringhold::{ActorId, Key, Registry};
 use ringhold_cluster::control::{Control, failover};
 use ringhold_cluster::jobs::{Blocking, Jobs};
@@ -651,6 +652,49 @@ async fn money_that_moves_between_two_nodes_moves_once_though_one_of_them_dies()
     assert_eq!(cents, KEYS * 100_000);
     client.close().await.unwrap();
     drop((a, c));
+}
+
+/// Consecutive numbers for each of 100 tallies, from this key on.
+struct Puts(u64);
+
+impl Messages for Puts {
+    fn rows(&self) -> usize {
+        8 * WINDOW
+    }
+
+    fn to(&self, row: usize) -> (ActorId, usize) {
+        (tally::id(Key(self.0 + row as u64 % 100)), tally::Message::SIZE)
+    }
+
+    fn write(&self, row: usize, payload: &mut [u8]) {
+        payload.copy_from_slice(&tally::Message::Put { number: row as u32 / 100 }.to_bytes());
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+#[ignore = "slow"]
+async fn a_failover_with_every_ask_slot_taken_loses_no_reply() {
+    let authority = authority();
+    let places = ["a", "b", "c"].map(|name| place(&authority, name, Duration::from_secs(2)));
+    let [a, b, c] = three_with_a_copy(&authority, &places).await;
+    let (client, under_way) = (client_of(&authority, &[&a, &b, &c]).await, tokio::sync::Notify::new());
+    let batch = async |puts: Puts| {
+        let asked = client.ask_many(&puts, PATIENCE, |row, reply| {
+            let tally::Reply::Next { number, out_of_order } = Plain::from_bytes(reply.unwrap()).unwrap();
+            assert_eq!((number, out_of_order), (row as u32 / 100 + 1, 0));
+            if row == WINDOW {
+                under_way.notify_one();
+            }
+        });
+        asked.await.unwrap();
+    };
+    let fail = async {
+        under_way.notified().await;
+        drop(a);
+    };
+    // Four batches take all slots, whether or not their windows widen.
+    tokio::join!(batch(Puts(100)), batch(Puts(200)), batch(Puts(300)), batch(Puts(400)), fail);
+    client.close().await.unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]

@@ -116,6 +116,7 @@ pub struct EchoIngress {
     /// Whether to hold asks instead of answering them.
     pub hold: AtomicBool,
     pub held: Mutex<Vec<Held>>,
+    pub allows_wide_batches: AtomicBool,
     pub dead: Mutex<Vec<(u64, Reason)>>,
     /// The number of the last durable message. `hurried` counts the clients' requests to make more messages durable.
     pub durable: AtomicU64,
@@ -164,6 +165,7 @@ impl Default for EchoIngress {
             room: Notify::new(),
             hold: AtomicBool::new(false),
             held: Mutex::default(),
+            allows_wide_batches: AtomicBool::new(true),
             dead: Mutex::default(),
             durable: AtomicU64::new(u64::MAX),
             hurried: AtomicUsize::new(0),
@@ -319,6 +321,10 @@ impl Ingress for EchoIngress {
     fn is_elsewhere(&self, to: ActorId) -> bool {
         let Some((_, number)) = *self.home.lock() else { return false };
         self.owners.lock().of_shards().nth(shard_of(to.key)) != Some(number)
+    }
+
+    fn allows_wide_batches(&self) -> bool {
+        self.allows_wide_batches.load(SeqCst)
     }
 
     fn is_revoked(&self, serial: &[u8]) -> bool {

@@ -2,6 +2,7 @@
 //!
 //! - `real` uses the machine's loopback.
 //! - `simulated` uses an in-memory network and a paused clock, so that deadlines of seconds pass instantly.
+//! - `batches` tests the window of `ask_many` on that network.
 //! - `several` runs a cluster on that network, and moves actors between its nodes.
 //! - `peers` tests connections between nodes, on both networks.
 //! - `enrol` admits new nodes.
@@ -11,6 +12,7 @@
 //! - `speed` compares the transport with a bare quinn stream.
 
 mod access;
+mod batches;
 mod bounds;
 mod enrol;
 mod frozen;

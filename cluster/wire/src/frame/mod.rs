@@ -70,6 +70,11 @@ pub const FLAG_MOVED: u8 = 4;
 pub const FLAG_TRACES: u8 = 8;
 /// In frames to the node: the messages are [packed].
 pub const FLAG_PACKED: u8 = 16;
+/// In frames to the client: a batch may widen its window. The node delays asks that find no room instead of refusing them, and can
+/// retain the largest replies to all of the client's asks.
+pub const FLAG_WIDE: u8 = 32;
+/// The first protocol version with [`FLAG_WIDE`].
+pub const WIDE_SINCE: u16 = 9;
 /// The protocol version from which on nodes know [`FLAG_PACKED`], [`FLAG_TRACES`] and [`Kind::Trace`].
 ///
 /// [`Kind::Trace`]: ringhold_actor::message::Kind::Trace
@@ -108,7 +113,7 @@ impl FrameHeader {
         }
         if bytes[6..8] != [0; 2]
             || bytes[12..16] != [0; 4]
-            || header.flags & !(FLAG_STOPPING | FLAG_HURRY | FLAG_MOVED | FLAG_TRACES | FLAG_PACKED) != 0
+            || header.flags & !(FLAG_STOPPING | FLAG_HURRY | FLAG_MOVED | FLAG_TRACES | FLAG_PACKED | FLAG_WIDE) != 0
         {
             return Err(FrameError::Reserved);
         }

@@ -268,10 +268,12 @@ impl Worker {
             self.changes.touched.extend(self.table.sweep());
         }
         let touched = std::mem::take(&mut self.changes.touched);
+        // The size of the last state is the guess for the next ones.
+        let mut state_bytes = 0;
         for (number, slot) in touched.iter().enumerate() {
             // Slots are scattered in memory. Without a prefetch, the processor would wait for each in turn.
             if let Some(ahead) = touched.get(number + PREFETCHED) {
-                prefetch_slot(*ahead);
+                prefetch_slot(*ahead, state_bytes);
             }
             // SAFETY: slots go back to the system only in `tidy`, which runs after the capture. A free slot has a type that no
             // actor has.
@@ -282,7 +284,8 @@ impl Worker {
             }
             held.touched = 0;
             let actor = &self.registry.types()[held.type_index as usize];
-            let to = checkpoint::push_actor(out, held.id(), held.handled, held.faults, actor.state_bytes);
+            state_bytes = actor.state_bytes;
+            let to = checkpoint::push_actor(out, held.id(), held.handled, held.faults, state_bytes);
             // SAFETY: the state is this slot's, of this type, and the record has room for its bytes.
             unsafe { (actor.store)(state_of(*slot), to.as_mut_ptr()) };
         }

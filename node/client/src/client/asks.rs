@@ -4,20 +4,19 @@ use std::collections::{BTreeSet, VecDeque};
 use std::task::{Context, Poll, Waker};
 
 use ringhold_actor::message::{Header, Kind, Reason};
+use ringhold_wire::sequence_map::SequenceMap;
 use ringhold_wire::wire::Lane;
-use rustc_hash::FxHashMap;
+use smallvec::SmallVec;
 
 /// Identifies an ask: the low half of its message's sequence number, which the answer carries.
 pub(super) type Ticket = u32;
 
 #[derive(Default)]
 pub(super) struct Asks {
-    slots: Vec<Slot>,
-    free: Vec<u16>,
-    /// The keys are this client's own numbers, so a cheap hash is safe.
-    by_ticket: FxHashMap<Ticket, u16>,
+    /// By ticket.
+    slots: SequenceMap<Slot>,
     /// The asks sent, in order, starting with the first that still waits for its answer.
-    begun: VecDeque<(u64, Ticket)>,
+    begun: VecDeque<u64>,
     last: u64,
     /// Answers that arrived after their ask was abandoned.
     pub late: u64,
@@ -31,7 +30,7 @@ struct Slot {
     shard: u16,
     waker: Option<Waker>,
     header: Header,
-    payload: Vec<u8>,
+    payload: SmallVec<[u8; 16]>,
 }
 
 /// A slot is freed only once its answer has arrived or its connection is gone: until then the node counts it.
@@ -46,77 +45,64 @@ enum State {
 impl Asks {
     /// Returns whether fewer than `max` slots are taken.
     pub fn has_room(&self, max: u32) -> bool {
-        !self.free.is_empty() || self.slots.len() < max as usize
+        self.slots.len() < max as usize
     }
 
     /// Takes a slot for a new ask, if fewer than `max` are taken. Sequence numbers increase.
+    #[inline]
     pub fn begin(&mut self, max: u32, number: u64, shard: u16) -> Option<Ticket> {
-        let (header, payload) = (Header::default(), Vec::new());
-        let slot = Slot { state: State::Waiting, number, shard, waker: None, header, payload };
-        let index = match self.free.pop() {
-            Some(index) => {
-                let payload = std::mem::take(&mut self.slots[usize::from(index)].payload);
-                self.slots[usize::from(index)] = Slot { payload, ..slot };
-                index
-            }
-            None if self.slots.len() < max as usize => {
-                self.slots.push(slot);
-                (self.slots.len() - 1) as u16
-            }
-            None => return None,
-        };
-        let ticket = number as Ticket;
-        self.by_ticket.insert(ticket, index);
-        self.begun.push_back((number, ticket));
+        if !self.has_room(max) {
+            return None;
+        }
+        let (ticket, header, payload) = (number as Ticket, Header::default(), SmallVec::new());
+        self.slots.insert(ticket.into(), Slot { state: State::Waiting, number, shard, waker: None, header, payload });
+        self.begun.push_back(number);
         self.last = number;
         Some(ticket)
     }
 
+    #[inline]
     fn slot(&mut self, ticket: Ticket) -> Option<&mut Slot> {
-        self.by_ticket.get(&ticket).map(|index| &mut self.slots[usize::from(*index)])
+        self.slots.get_mut(ticket.into())
     }
 
+    #[inline]
     fn release(&mut self, ticket: Ticket) {
-        if let Some(index) = self.by_ticket.remove(&ticket) {
-            self.slots[usize::from(index)].waker = None;
-            self.free.push(index);
-        }
+        self.slots.remove(ticket.into());
     }
 
     /// Returns the last message up to which no ask waits for its answer.
     pub fn settled(&mut self) -> u64 {
-        while let Some((_, ticket)) = self.begun.front().copied()
-            && self.slot(ticket).is_none_or(|slot| slot.state != State::Waiting)
+        while let Some(number) = self.begun.front().copied()
+            && self.slot(number as Ticket).is_none_or(|slot| slot.state != State::Waiting)
         {
             self.begun.pop_front();
         }
-        self.begun.front().map_or(self.last, |(number, _)| number - 1)
+        self.begun.front().map_or(self.last, |number| number - 1)
+    }
+
+    /// Counts the asks after [`Asks::settled`], answered or not.
+    pub fn unsettled(&mut self) -> usize {
+        self.settled();
+        self.begun.len()
     }
 
     /// Records an answer. Returns the waker of the task that waits for it.
     pub fn complete(&mut self, ticket: Ticket, header: &Header, payload: &[u8]) -> Option<Waker> {
-        let state = self.slot(ticket).map(|slot| slot.state);
-        match state {
-            Some(State::Waiting) => {
+        match self.slots.get_mut(ticket.into()) {
+            Some(slot) if slot.state == State::Waiting => {
                 self.answered += 1;
-                let slot = self.slot(ticket).expect("it was there just now");
-                slot.state = State::Answered;
-                slot.header = *header;
-                slot.payload.clear();
+                self.begun.pop_front_if(|first| *first == slot.number);
+                (slot.state, slot.header) = (State::Answered, *header);
                 slot.payload.extend_from_slice(payload);
-                slot.waker.take()
+                return slot.waker.take();
             }
-            Some(State::Abandoned) => {
-                self.late += 1;
-                self.release(ticket);
-                None
-            }
+            Some(slot) if slot.state == State::Abandoned => self.release(ticket),
             // The ask was answered before its connection was lost, and the answer arrived again.
-            Some(State::Answered) | None => {
-                self.late += 1;
-                None
-            }
+            _ => {}
         }
+        self.late += 1;
+        None
     }
 
     /// Passes the answer to `read` if it has arrived, and then frees the slot.
@@ -149,24 +135,26 @@ impl Asks {
 
     /// Returns whether any ask still waits for its answer.
     pub fn any_waits(&self) -> bool {
-        self.by_ticket.values().any(|index| self.slots[usize::from(*index)].state == State::Waiting)
+        self.slots.values().any(|slot| slot.state == State::Waiting)
     }
 
     /// Returns the shard of this ask, if there is such an ask.
     pub fn shard(&self, ticket: Ticket) -> Option<u16> {
-        self.by_ticket.get(&ticket).map(|index| self.slots[usize::from(*index)].shard)
+        self.slots.get(ticket.into()).map(|slot| slot.shard)
     }
 
     /// Returns the shards of the asks that wait.
     pub fn shards(&self) -> BTreeSet<u16> {
-        let slots = self.by_ticket.values().map(|index| &self.slots[usize::from(*index)]);
-        slots.filter(|slot| slot.state == State::Waiting).map(|slot| slot.shard).collect()
+        self.slots.values().filter(|slot| slot.state == State::Waiting).map(|slot| slot.shard).collect()
     }
 
     /// Returns the unanswered asks of these shards, including abandoned ones.
     pub fn open(&self, of: impl Fn(u16) -> bool) -> BTreeSet<u64> {
-        let slots = self.by_ticket.values().map(|index| &self.slots[usize::from(*index)]);
-        slots.filter(|slot| slot.state != State::Answered && of(slot.shard)).map(|slot| slot.number).collect()
+        self.slots
+            .values()
+            .filter(|slot| slot.state != State::Answered && of(slot.shard))
+            .map(|slot| slot.number)
+            .collect()
     }
 
     /// Prepares the asks for a new connection, on which the messages in `gone` are not resent. Returns the asks among
@@ -187,22 +175,15 @@ impl Asks {
 
     /// Answers these asks with `ConnectionLost`.
     pub fn lose(&mut self, which: impl Fn(u64, u16) -> bool) -> Vec<Waker> {
-        let mut lost: Vec<(u64, Ticket)> = Vec::new();
-        for (ticket, index) in &self.by_ticket {
-            let slot = &self.slots[usize::from(*index)];
-            if which(slot.number, slot.shard) {
-                lost.push((slot.number, *ticket));
-            }
-        }
-        lost.sort_unstable();
+        let lost = self.slots.values().filter(|slot| which(slot.number, slot.shard));
+        let lost: Vec<Ticket> = lost.map(|slot| slot.number as Ticket).collect();
         let mut wakers = Vec::new();
-        for (_, ticket) in lost {
+        for ticket in lost {
             let slot = self.slot(ticket).expect("it is one of those there are");
             match slot.state {
                 State::Waiting => {
                     slot.state = State::Answered;
                     slot.header = Header::default().with_kind(Kind::Error).with_reason(Reason::ConnectionLost);
-                    slot.payload.clear();
                     wakers.extend(slot.waker.take());
                 }
                 State::Abandoned => self.release(ticket),
@@ -264,7 +245,7 @@ mod tests {
         let (kind, _) = poll(&mut asks, written).unwrap();
         assert_eq!(kind, Some(Kind::Error));
         assert_eq!(poll(&mut asks, unwritten), None);
-        assert_eq!(asks.free.len(), 2);
+        assert_eq!(asks.slots.len(), 1);
     }
 
     #[test]
@@ -280,6 +261,6 @@ mod tests {
         assert_eq!(asks.settled(), 8, "or want none");
         assert_eq!((asks.shards(), asks.open(|shard| shard == 0)), ([0, 1].into(), [5, 10].into()));
         assert_eq!(asks.resume(&[4, 5, 9].into()), [9]);
-        assert_eq!(asks.free.len(), 1, "no answer will come to what was abandoned");
+        assert_eq!(asks.slots.len(), 4, "no answer will come to what was abandoned");
     }
 }

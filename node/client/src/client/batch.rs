@@ -13,6 +13,7 @@ use ringhold_actor::hlc::Hlc;
 use ringhold_actor::id::ActorId;
 use ringhold_actor::id::shard_of;
 use ringhold_actor::message::Kind;
+use ringhold_wire::wire::ASKS_MAX;
 use tokio::task::yield_now;
 use tokio::time::{Instant, timeout, timeout_at};
 
@@ -24,6 +25,12 @@ use super::{AskError, Client, Error, Shared, WINDOW};
 
 /// The most messages that are pushed under one lock, so that other senders get their turn.
 const AT_ONCE: usize = 2_048;
+/// A batch exceeds [`WINDOW`] only while its client has fewer asks in flight than this. That leaves slots for a second batch and
+/// for single asks.
+const WIDE_WINDOW: u32 = ASKS_MAX / 8 * 5;
+/// The window widens only while answers take less than this, and less than a 16th of their time limit. With slower handlers, more
+/// asks would only wait in a queue and risk their deadlines.
+const QUICK_ANSWER: Duration = Duration::from_millis(200);
 
 /// The messages of a batch, numbered from 0. Its methods run under the client's locks: they must not wait or use the client.
 pub trait Messages: Sync {
@@ -61,7 +68,7 @@ impl Client {
         let shared = self.shared();
         let mut sent = 0;
         while sent < messages.rows() {
-            let told = shared.when_room(|| shared.push_many(messages, sent, AT_ONCE, None));
+            let told = shared.when_room(|| shared.push_many(messages, sent, AT_ONCE, None, false));
             let told = shared.unless_stuck(|outbox| vec![outbox.routes.of(messages.to(sent).0.key)], told).await;
             sent += told.map_err(|error| BatchError { sent, error })?;
             yield_now().await;
@@ -69,7 +76,8 @@ impl Client {
         Ok(())
     }
 
-    /// Asks all of these messages, with up to [`WINDOW`] in flight, and passes each row with its answer to `each`, in order.
+    /// Asks all of these messages, and passes each row with its answer to `each`, in order. [`WINDOW`] asks are in flight, and up to
+    /// 10,240 while answers are quick, so that some run while others are committed.
     ///
     /// Each ask times out `limit` after it is sent. `each` runs under a lock of the client, so it must not wait or use
     /// the client. Dropping the future abandons the asks in flight and sends no further ones.
@@ -83,7 +91,7 @@ impl Client {
         mut each: impl FnMut(usize, Result<&[u8], AskError>),
     ) -> Result<(), BatchError> {
         let (shared, limit) = (self.shared(), limit.min(LIMIT_MAX));
-        let mut window = Window { shared, answered: 0, asks: VecDeque::new() };
+        let mut window = Window { shared, answered: 0, asks: VecDeque::new(), extra: 0 };
         while window.answered < messages.rows() {
             let Some(&(_, deadline)) = window.asks.front() else {
                 let sent = window.answered;
@@ -97,10 +105,13 @@ impl Client {
             };
             // An error that lasts comes again once the window is empty.
             while let Ok(Some(_)) = window.fill(messages, limit) {}
+            let before = window.answered;
             if timeout_at(deadline, poll_fn(|cx| window.pass_on(cx, messages, &mut each))).await.is_err() {
                 let row = window.give_up_first();
                 each(row, Err(AskError::Deadline { actor: messages.name(row), waited: limit }));
             }
+            let is_quick = Instant::now() + limit < deadline + QUICK_ANSWER.min(limit / 16);
+            window.extra = if is_quick { window.extra + window.answered - before } else { 0 };
             shared.wake_for_room();
             yield_now().await;
         }
@@ -115,15 +126,18 @@ struct Window<'a> {
     answered: usize,
     /// The ticket and the deadline of each ask.
     asks: VecDeque<(Ticket, Instant)>,
+    /// How far the window may exceed [`WINDOW`]: the number of quick answers since the last slow one.
+    extra: usize,
 }
 
 impl Window<'_> {
     /// Sends further asks. Returns how many, or `None` if there is no room or nothing to send.
     fn fill(&mut self, messages: &impl Messages, limit: Duration) -> Result<Option<usize>, Error> {
-        let (next, room) = (self.answered + self.asks.len(), WINDOW - self.asks.len());
+        let (next, is_wide) = (self.answered + self.asks.len(), self.asks.len() >= WINDOW);
+        let room = (WINDOW + if is_wide { self.extra } else { 0 }).saturating_sub(self.asks.len());
         let deadline = Instant::now() + limit;
         let mut begun = |ticket| self.asks.push_back((ticket, deadline));
-        self.shared.push_many(messages, next, room.min(AT_ONCE), Some(&mut begun))
+        self.shared.push_many(messages, next, room.min(AT_ONCE), Some(&mut begun), is_wide)
     }
 
     /// Passes on answers up to the first that is missing. It is ready if there was any.
@@ -171,24 +185,34 @@ impl Drop for Window<'_> {
 
 impl Shared {
     /// Pushes up to `most` messages from row `first` on: asks if `begun` takes their tickets, tells otherwise. Returns how many, or
-    /// `None` for none.
+    /// `None` for none. `is_wide` means that the asks exceed their batch's [`WINDOW`].
     fn push_many(
         &self,
         messages: &impl Messages,
         first: usize,
         most: usize,
         begun: Option<&mut dyn FnMut(Ticket)>,
+        is_wide: bool,
     ) -> Result<Option<usize>, Error> {
         let (heard, said) = (Hlc(self.heard.load(Relaxed)), said());
         let (mut pushed, mut woken) = (0, Vec::new());
         let mut outbox = self.outbox.lock();
         let mut asking = begun.map(|begun| (self.asks.lock(), begun));
+        let most = match &mut asking {
+            // Nodes retain all replies after an ask that still waits. When shards move, those could displace unread ones.
+            Some((asks, _)) if is_wide => most.min((WIDE_WINDOW as usize).saturating_sub(asks.unsettled())),
+            _ => most,
+        };
         let kind = if asking.is_some() { Kind::Ask } else { Kind::Tell };
         for row in first..messages.rows().min(first + most) {
             let (to, size) = messages.to(row);
             let shard = shard_of(to.key) as u16;
             let index = outbox.routes.of_shard(shard);
-            let asks_max = outbox.links[index].asks_max;
+            let out = &outbox.links[index];
+            if is_wide && !out.link.is_wide.load(Relaxed) {
+                break;
+            }
+            let asks_max = if is_wide { out.asks_max.min(WIDE_WINDOW) } else { out.asks_max };
             if !outbox.has_room(index, to, size) || asking.as_ref().is_some_and(|(asks, _)| !asks.has_room(asks_max)) {
                 if pushed == 0 {
                     outbox.check(to, size)?;

@@ -1,5 +1,7 @@
 //! Tracks the unanswered asks at a device's gateway, and dispatches the device's output.
 
+mod ask_set;
+
 use std::collections::BTreeMap;
 
 use ringhold_kernels::asker::read_answer;
@@ -7,18 +9,18 @@ use ringhold_kernels::hlc::Hlc;
 use ringhold_kernels::message::{Header, Kind, Reason, append};
 use ringhold_kernels::outbox::shard_of;
 use ringhold_wire::frame::client_id;
-use rustc_hash::FxHashSet;
 
 use super::faults::FaultReport;
 use super::gateway::{Outcome, Undelivered};
 use super::lanes::{ClientLanes, key_of, record};
 use crate::membership::shards::ShardSet;
+pub(super) use ask_set::AskSet;
 
 /// The unanswered asks and the client records of one gateway.
 #[derive(Default)]
 pub(super) struct PendingAsks {
     /// The admitted, unanswered asks and inspects, by the keys of their askers.
-    pub asks: FxHashSet<u64>,
+    pub asks: AskSet,
     /// The asks that an actor has forwarded or kept, each with the shard of the actor that was asked. Their answers may
     /// come later, and from other devices.
     pub later: BTreeMap<u64, u16>,

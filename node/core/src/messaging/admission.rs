@@ -16,13 +16,23 @@ use super::load_shedder::LoadShedder;
 use super::session::Session;
 use super::shed_policy::Level;
 use super::{Router, SETTLE_INTERVAL};
+use crate::config::Overflow;
+use crate::device::Device;
 use crate::device::gateway::{Admitted, Sender};
+use crate::device::lanes::ALWAYS_RETAINED_BYTES;
 
 /// Identifies the client's message that a header belongs to.
 fn sender(session: &Session, header: &Header, at: Instant) -> Sender {
     let (client, low) = session_and_number(header.from());
     let number = session.whole_number(low);
-    Sender { client, connection: session.connection(), number, at, again: session.comes_again(number) }
+    Sender {
+        client,
+        connection: session.connection(),
+        number,
+        at,
+        again: session.comes_again(number),
+        asks: session.asks_waiting(),
+    }
 }
 
 impl Ingress for Router {
@@ -36,6 +46,8 @@ impl Ingress for Router {
         let shed = self.shedder.level();
         let tracer = Some(self.tracer()).filter(|tracer| session.traces.may_have_any(tracer));
         let new = session.sends_now();
+        // The first ask takes the slow path, which samples its latency.
+        let mut has_asked = false;
         // Lock once for each run of messages to one device.
         while let Some((first, _, _)) = split_first(rest)
             && !full
@@ -60,7 +72,9 @@ impl Ingress for Router {
             };
             loop {
                 if shed == Level::Nothing {
-                    rest = gateway.admit_tells(rest, &new, began, now, is_plain);
+                    rest = gateway.admit_run(rest, &new, began, now, |header| {
+                        (has_asked || header.is(Kind::Tell)) && is_plain(header)
+                    });
                 }
                 // Even the first message may not be for this device, if its shard has just moved.
                 let next = split_first(rest).filter(|(header, ..)| self.routes.device_of(header.to()) == Some(number));
@@ -72,6 +86,7 @@ impl Ingress for Router {
                 }
                 if header.is(Kind::Ask) {
                     session.time_ask(&header);
+                    has_asked = true;
                 }
                 let sender = sender(session, &header, began);
                 let traced = tracer.and_then(|tracer| session.traces.origin(&header, tracer));
@@ -192,6 +207,13 @@ impl Ingress for Router {
                 sleep(SETTLE_INTERVAL).await;
             }
         })
+    }
+
+    fn allows_wide_batches(&self) -> bool {
+        // All devices have the same policy.
+        let blocks = |device: &Device| device.gateway.lock().queues.flow().policy().overflow == Overflow::Block;
+        payload_bytes_max(self.slot_bytes as usize) <= ALWAYS_RETAINED_BYTES
+            && self.devices().iter().next().is_some_and(|device| blocks(device))
     }
 
     fn is_revoked(&self, serial: &[u8]) -> bool {

@@ -52,6 +52,11 @@ pub trait Ingress: Send + Sync + 'static {
         false
     }
 
+    /// Returns whether the conditions of [`FLAG_WIDE`](ringhold_wire::frame::FLAG_WIDE) hold.
+    fn allows_wide_batches(&self) -> bool {
+        false
+    }
+
     /// Returns whether the certificate with this serial number, without leading zeros, was revoked.
     fn is_revoked(&self, _serial: &[u8]) -> bool {
         false

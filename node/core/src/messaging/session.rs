@@ -74,7 +74,7 @@ pub struct Session {
     asks_max: i64,
     payload_bytes_max: usize,
     /// The protocol version that the client and the node use.
-    version: u16,
+    pub(crate) version: u16,
     counters: Arc<Counters>,
     /// The types for which the client uses a former version.
     former: FormerTypes,

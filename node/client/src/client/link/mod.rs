@@ -50,6 +50,8 @@ pub(super) struct Link {
     restart: Notify,
     /// Connect even if nothing waits to be written.
     wanted: AtomicBool,
+    /// Whether the node's last frame allowed batches to widen their window.
+    pub is_wide: AtomicBool,
     state: Mutex<State>,
 }
 
@@ -73,6 +75,7 @@ impl Link {
             writer: Notify::new(),
             restart: Notify::new(),
             wanted: AtomicBool::new(false),
+            is_wide: AtomicBool::new(false),
             state: Mutex::default(),
         }
     }

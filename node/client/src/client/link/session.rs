@@ -8,8 +8,8 @@ use std::time::Duration;
 use quinn::{Connection, RecvStream, SendStream};
 use ringhold_actor::message::{self, Header, Kind, Reason};
 use ringhold_wire::frame::{
-    FLAG_HURRY, FLAG_MOVED, FLAG_STOPPING, FLAG_TRACES, FRAME_HEADER_BYTES, FrameBuffer, FrameError, FrameHeader,
-    FrameReader, LaneError, Spare, client_messages, readable_by, whole_number,
+    FLAG_HURRY, FLAG_MOVED, FLAG_STOPPING, FLAG_TRACES, FLAG_WIDE, FRAME_HEADER_BYTES, FrameBuffer, FrameError,
+    FrameHeader, FrameReader, LaneError, Spare, client_messages, readable_by, whole_number,
 };
 use ringhold_wire::transport::Lost;
 use ringhold_wire::wire::Close;
@@ -294,6 +294,7 @@ async fn read(
     let (mut wakers, mut lost, mut refused) = (Vec::new(), Vec::new(), Vec::new());
     while let Some((header, body)) = reader.next(recv).await? {
         frames.fetch_add(1, Relaxed);
+        link.is_wide.store(header.flags & FLAG_WIDE != 0, Relaxed);
         let mut rest = &*body;
         {
             let mut asks = shared.asks.lock();

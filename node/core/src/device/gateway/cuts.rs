@@ -4,7 +4,7 @@
 use ringhold_kernels::checkpoint::{self, Cut, Record};
 use ringhold_kernels::hlc::Hlc;
 use ringhold_kernels::id::Key;
-use ringhold_kernels::message::{Header, Kind, Reason, append, split_first};
+use ringhold_kernels::message::{HEADER_BYTES, Header, Kind, Reason, split_first};
 
 use super::journal::{CutContext, Position, Released};
 use super::{DeviceGateway, ELSEWHERE, Outcome, Undelivered, is_answer, is_ask, node_record};
@@ -21,12 +21,7 @@ pub struct Noted {
 
 /// Returns a function that appends a message to `part`, as a record of the node.
 fn message_writer(part: &mut Vec<u8>) -> impl FnMut(u8, &Header, &[u8]) {
-    let mut body = Vec::new();
-    move |kind, header, payload| {
-        body.clear();
-        append(&mut body, header, payload);
-        checkpoint::push_node(part, kind, &body);
-    }
+    |kind, header, payload| checkpoint::push_node_message(part, kind, header, payload)
 }
 
 impl DeviceGateway {
@@ -171,8 +166,9 @@ impl DeviceGateway {
         if let Some(moving) = &mut self.moving {
             moving.outs.extend(leaving);
         }
-        for (header, payload) in outputs {
-            self.pending.hand_on(&header, &payload, out);
+        out.answers.reserve(outputs.iter().map(|(_, held)| HEADER_BYTES + held.header.padded_len()).sum());
+        for (_, held) in &outputs {
+            self.pending.hand_on(&held.header, &held.payload, out);
         }
         self.pending.clients.commit(self.journal.epoch());
         self.lanes.commit(numbered.iter());

@@ -14,14 +14,14 @@ use ringhold_kernels::id::TypeId;
 use ringhold_kernels::link::{Link, Refused};
 use ringhold_kernels::message::{Header, Kind};
 use ringhold_kernels::outbox::{SHARDS, shard_of};
-use rustc_hash::FxHashSet;
 use tokio::time::Instant;
 
 use super::moves::ShardMove;
-use super::node_record;
 use super::pace::Pace;
 use super::unnumbered::{Message, Unnumbered};
-use crate::device::lanes::{Away, DeviceLanes};
+use super::{is_answer, node_record};
+use crate::device::lanes::{Away, DeviceLanes, Payload};
+use crate::device::pending_asks::AskSet;
 use crate::device::retained::Retained;
 use crate::membership::shards::Shards;
 use crate::runtime::failpoint::Failpoint;
@@ -55,6 +55,8 @@ pub struct Journal {
     /// A cut whose checkpoint is being made durable.
     closing: Option<Closing>,
     hold: Hold,
+    /// The number of answers that are held for the next checkpoint.
+    answers: usize,
     /// Whether the next checkpoint is the last. Output held for it is released when the device starts from it.
     is_last: bool,
     /// The output that was held for the last checkpoint. A move of shards that ends afterwards makes another
@@ -86,10 +88,10 @@ struct RingLog {
 }
 
 /// An output message, and its number in the egress ring.
-struct Held {
+pub(super) struct Held {
     in_ring: u64,
-    header: Header,
-    payload: Vec<u8>,
+    pub header: Header,
+    pub payload: Payload,
 }
 
 /// The end position of a journal at one moment.
@@ -107,6 +109,8 @@ struct Closing {
     marks: Vec<(usize, u64)>,
     /// The output that was held for the checkpoint.
     outputs: Vec<(usize, Held)>,
+    /// How many of `outputs` are answers.
+    answers: usize,
     /// Messages for actors of other devices, each with its number in the egress ring.
     away: Vec<(usize, u64, Away)>,
     /// Messages for other devices that an earlier checkpoint contained without a sequence number.
@@ -125,15 +129,15 @@ pub(super) struct CutContext<'a> {
     pub lanes: &'a mut DeviceLanes,
     pub moving: Option<&'a ShardMove>,
     /// The asks that have no answer yet.
-    pub asks: &'a FxHashSet<u64>,
+    pub asks: &'a AskSet,
     /// The last adoption that the cut contains.
     pub adopted: u64,
 }
 
 /// The output that a durable checkpoint releases.
 pub(super) struct Released {
-    /// Answers and dead letters.
-    pub outputs: Vec<Message>,
+    /// Answers and dead letters, each with the index of its ring.
+    pub outputs: Vec<(usize, Held)>,
     /// Messages for other devices.
     pub numbered: Vec<Away>,
     /// Messages that move with the shards that leave.
@@ -233,7 +237,7 @@ impl Journal {
                 input.sent();
             }
         }
-        self.logs = logs;
+        (self.logs, self.answers) = (logs, 0);
     }
 
     /// Returns the size of the retained input, in bytes.
@@ -289,7 +293,8 @@ impl Journal {
         let holds =
             self.is_on() && (self.hold != Hold::Committed || self.is_committed(header) || leaves(moving, header));
         if holds {
-            self.logs[ring].held.push_back(Held { in_ring, header: *header, payload: payload.to_vec() });
+            self.logs[ring].held.push_back(Held { in_ring, header: *header, payload: Payload::from_slice(payload) });
+            self.answers += usize::from(is_answer(header));
         } else if !header.is(Kind::Tell) || header.is_for_gateway() {
             // A deferred reply leaves as a tell to a gateway.
             self.answered_after = Some(self.requested);
@@ -349,6 +354,7 @@ impl Journal {
                     self.logs[ring].held.push_back(held);
                 } else {
                     self.answered_after = Some(self.requested);
+                    self.answers -= usize::from(is_answer(&held.header));
                     release(&held.header, &held.payload);
                 }
             }
@@ -361,6 +367,7 @@ impl Journal {
         failpoint!(Failpoint::KeepsHeld => drops = false);
         if drops {
             self.logs.iter_mut().for_each(|log| log.held.clear());
+            self.answers = 0;
         }
         self.end_hold_all();
     }
@@ -368,6 +375,11 @@ impl Journal {
     /// Returns the headers of the messages that are held for the next checkpoint.
     pub(super) fn held(&self) -> impl Iterator<Item = &Header> {
         self.logs.iter().flat_map(|log| &log.held).map(|held| &held.header)
+    }
+
+    /// Returns the number of answers that wait for a checkpoint.
+    pub(super) fn held_answers(&self) -> usize {
+        self.answers + self.closing.as_ref().map_or(0, |closing| closing.answers)
     }
 
     /// Whether any output waits for the next checkpoint.
@@ -420,7 +432,8 @@ impl Journal {
         let mut number = |(header, payload): Message| lanes.number(shards.number_of(header.to().key), header, payload);
         let again = decided.into_iter().map(&mut number).collect();
         let epoch = cuts.first().map_or(0, |cut| cut.epoch);
-        let mut closing = Closing { epoch, again, adopted, ..Closing::default() };
+        let mut closing =
+            Closing { epoch, again, adopted, outputs: Vec::with_capacity(self.answers), ..Closing::default() };
         for cut in cuts {
             let ring = cut.ring_pair as usize;
             let log = &mut self.logs[ring];
@@ -431,11 +444,13 @@ impl Journal {
             closing.marks.push((ring, mark));
             while let Some(held) = log.held.pop_front_if(|held| held.in_ring < cut.egress) {
                 let header = &held.header;
+                let answers = usize::from(is_answer(header));
+                self.answers -= answers;
                 let list = match header.is(Kind::Tell) {
                     true if leaves(moving, header) => &mut closing.leaving,
                     true if self.unnumbered.is_undecided(header.to().key) => &mut closing.undecided,
                     true => {
-                        closing.away.push((ring, held.in_ring, number((held.header, held.payload))));
+                        closing.away.push((ring, held.in_ring, number((held.header, held.payload.into_vec()))));
                         continue;
                     }
                     // The ask has already been answered, by an actor that need not wait for this checkpoint.
@@ -444,6 +459,7 @@ impl Journal {
                 };
                 record(node_record::HELD, header, &held.payload);
                 list.push((ring, held));
+                closing.answers += answers;
             }
         }
         self.closing = Some(closing);
@@ -455,13 +471,13 @@ impl Journal {
     }
 
     /// Returns the messages of the closed cut that move with the shards that leave.
-    pub(super) fn closing_leaving(&self) -> impl Iterator<Item = (&Header, &Vec<u8>)> {
-        self.closing.iter().flat_map(|cut| &cut.leaving).map(|(_, held)| (&held.header, &held.payload))
+    pub(super) fn closing_leaving(&self) -> impl Iterator<Item = (&Header, &[u8])> {
+        self.closing.iter().flat_map(|cut| &cut.leaving).map(|(_, held)| (&held.header, &held.payload[..]))
     }
 
     /// Returns the answers and dead letters that are held for the closed cut.
-    pub(super) fn closing_outputs(&self) -> impl Iterator<Item = (&Header, &Vec<u8>)> {
-        self.closing.iter().flat_map(|cut| &cut.outputs).map(|(_, held)| (&held.header, &held.payload))
+    pub(super) fn closing_outputs(&self) -> impl Iterator<Item = (&Header, &[u8])> {
+        self.closing.iter().flat_map(|cut| &cut.outputs).map(|(_, held)| (&held.header, &held.payload[..]))
     }
 
     /// Returns the last adoption that the closed cut contains.
@@ -479,7 +495,8 @@ impl Journal {
     /// Drops the input that the closed cut's checkpoint covers, and returns the output that was held for it. Returns
     /// `None` if no cut is closed.
     pub(super) fn commit(&mut self) -> Option<Released> {
-        let Closing { epoch, marks, mut outputs, away, again, leaving, undecided, adopted } = self.closing.take()?;
+        let Closing { epoch, marks, mut outputs, away, again, leaving, undecided, adopted, .. } =
+            self.closing.take()?;
         self.retention.epoch = epoch;
         self.pace.end();
         messages(undecided).for_each(|message| self.unnumbered.push(message));
@@ -494,19 +511,22 @@ impl Journal {
             log.cover(mark);
         }
         let numbered = again.into_iter().chain(away.into_iter().map(|(_, _, away)| away)).collect();
-        Some(Released { outputs: messages(outputs).collect(), numbered, leaving: messages(leaving).collect(), adopted })
+        Some(Released { outputs, numbered, leaving: messages(leaving).collect(), adopted })
     }
 
     /// Reopens the closed cut after its checkpoint has failed. If the device still `has_host`, the cut's output is held
     /// for the next checkpoint. Otherwise the next host produces it again. Returns false if no cut was closed.
     pub(super) fn roll_back(&mut self, has_host: bool) -> bool {
         self.pace.end();
-        let Some(Closing { outputs, away, again, leaving, undecided, .. }) = self.closing.take() else { return false };
+        let Some(Closing { outputs, answers, away, again, leaving, undecided, .. }) = self.closing.take() else {
+            return false;
+        };
         self.unnumbered.put_back(again.into_iter().map(|Away { header, payload, .. }| (header, payload)));
         if has_host {
-            let away = away
-                .into_iter()
-                .map(|(ring, in_ring, Away { header, payload, .. })| (ring, Held { in_ring, header, payload }));
+            self.answers += answers;
+            let away = away.into_iter().map(|(ring, in_ring, Away { header, payload, .. })| {
+                (ring, Held { in_ring, header, payload: payload.into() })
+            });
             let mut held: Vec<_> = outputs.into_iter().chain(away).chain(leaving).chain(undecided).collect();
             held.sort_by_key(|(_, held)| std::cmp::Reverse(held.in_ring));
             held.into_iter().for_each(|(ring, held)| self.logs[ring].held.push_front(held));
@@ -532,5 +552,5 @@ fn leaves(moving: Option<&ShardMove>, header: &Header) -> bool {
 }
 
 fn messages(held: Vec<(usize, Held)>) -> impl Iterator<Item = Message> {
-    held.into_iter().map(|(_, held)| (held.header, held.payload))
+    held.into_iter().map(|(_, held)| (held.header, held.payload.into_vec()))
 }

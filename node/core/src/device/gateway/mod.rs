@@ -18,7 +18,7 @@ mod outcome;
 mod pace;
 mod past;
 mod queues;
-mod tells;
+mod runs;
 #[cfg(test)]
 mod tests;
 mod unnumbered;
@@ -48,11 +48,13 @@ use moves::ShardMove;
 pub use outcome::{Admitted, Loss, Outcome, Sender, Totals, Undelivered};
 use past::Past;
 pub use queues::{AdmissionPoint, AdmissionQueues};
-pub use tells::NewMessages;
+pub use runs::NewMessages;
 pub use unnumbered::Unnumbered;
 
 /// The maximum number of messages collected from each worker at a time.
 const COLLECT_MAX: usize = 1024;
+/// The limit on uncounted held answers, as a multiple of the limit on asks in the device.
+const HELD_ANSWERS_FACTOR: usize = 3;
 /// Client messages stop creating actors when the device's actor memory usage reaches the first percentage, until it
 /// falls below the second. The remaining memory is reserved for actors that other actors create.
 const MEMORY_SHORT_PERCENT: u64 = 90;
@@ -76,7 +78,7 @@ pub struct DeviceGateway {
     moving: Option<ShardMove>,
     broadcasts: Pacer,
     pending: PendingAsks,
-    /// The maximum number of pending asks, chosen so that the egress rings always have room for all answers.
+    /// The limit on asks in the device: as many as the part of an egress ring that is reserved for answers.
     asks_max: usize,
     /// The gateway's clock, which stamps every message that is admitted.
     clock: Hlc,
@@ -227,7 +229,10 @@ impl DeviceGateway {
             return self.admit_broadcast(header, payload, sender, now);
         }
         let asks = is_ask(header);
-        if asks && self.pending.asks.len() >= self.asks_max {
+        // One wide batch can reach the limit, so clients with few asks have a reserve beyond it.
+        let has_few = sender.is_some_and(|sender| sender.asks <= self.asks_max / 8);
+        let reserve = if has_few && overflow == Overflow::Block { self.asks_max / 8 } else { 0 };
+        if asks && self.pending.asks.len() >= self.pending_asks_max() + reserve {
             return self.no_room(overflow);
         }
         let mut header = *header;
@@ -264,6 +269,12 @@ impl DeviceGateway {
             self.pending.asks.insert(header.from().key.0);
         }
         Admitted::Taken
+    }
+
+    /// Returns how many asks may be pending. Answers that wait for a checkpoint have left the rings, so they do not count, up to a
+    /// limit that bounds their memory while the disk is slow.
+    fn pending_asks_max(&self) -> usize {
+        self.asks_max + self.journal.held_answers().min(HELD_ANSWERS_FACTOR * self.asks_max)
     }
 
     fn no_room(&mut self, overflow: Overflow) -> Admitted {
@@ -447,7 +458,7 @@ impl DeviceGateway {
 
     /// Returns the session numbers of clients with asks that have no answer yet.
     pub fn awaited(&self) -> impl Iterator<Item = u32> {
-        self.pending.asks.iter().chain(self.pending.later.keys()).map(|key| (key >> 32) as u32)
+        self.pending.asks.iter().chain(self.pending.later.keys().copied()).map(|key| (key >> 32) as u32)
     }
 
     /// Returns the number of the client's first message that may not be in a durable checkpoint; `None` if all are, or

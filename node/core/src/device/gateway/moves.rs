@@ -91,7 +91,7 @@ impl DeviceGateway {
 
     /// Returns the asks that have no answer yet, by the keys of their askers.
     pub fn asks(&self) -> Vec<u64> {
-        self.pending.asks.iter().copied().collect()
+        self.pending.asks.iter().collect()
     }
 
     /// Removes the asks that have been handled: their answers are out, or wait for a checkpoint.
@@ -108,7 +108,7 @@ impl DeviceGateway {
         let moving = moving.as_mut().expect("they were prepared");
         let mut left = Left::default();
         let held = journal.closing_leaving();
-        let mut outs: Vec<_> = moving.outs.iter().map(|(header, payload)| (header, payload)).chain(held).collect();
+        let mut outs: Vec<_> = moving.outs.iter().map(|(header, payload)| (header, &payload[..])).chain(held).collect();
         failpoint!(Failpoint::LeavesHeld => outs.clear());
         for (header, payload) in outs {
             checkpoint::push_message(&mut left.outs, RecordKind::Out, 0, header, payload);

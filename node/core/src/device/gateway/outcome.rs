@@ -53,6 +53,8 @@ pub struct Sender {
     /// Whether an earlier connection has carried the message. It may have been answered, so no policy rejects it: it
     /// waits until there is room.
     pub again: bool,
+    /// The number of the client's unanswered asks on this node.
+    pub asks: usize,
 }
 
 /// The result of offering a message to the gateway.

@@ -111,7 +111,7 @@ fn what_comes_again_waits_for_room_whatever_the_policy() {
         let (_segment, mut gateway) = gateway(overflow);
         gateway.clients().detach(Client { number: 3, id: [3; 16], born: 1, seen_us: 0 }, 1);
         let mut admit = |kind, number: u64, again| {
-            let sender = Sender { client: 3, connection: 1, number, at: Instant::now(), again };
+            let sender = Sender { client: 3, connection: 1, number, at: Instant::now(), again, asks: 0 };
             let mut letters = Vec::new();
             let admitted = gateway.admit(&message(kind, number as u32), &[], Some(sender), Hlc(1), &mut letters);
             (admitted, letters.len())
@@ -256,4 +256,42 @@ fn a_backup_needs_a_checkpoint_after_a_deferred_reply_but_not_after_a_tell() {
     };
     assert_eq!(needed_after(TypeId(1)), (false, 0));
     assert_eq!(needed_after(TypeId(u32::MAX)), (true, 8));
+}
+
+#[test]
+fn held_answers_make_room_for_a_bounded_number_of_asks() {
+    let retention = Retention { retained_bytes_max: 1 << 20, committed: [TypeId(1)].into(), epoch: 0 };
+    let (_segment, mut gateway) = gateway_with(Overflow::Block, Some(retention), Arc::new(Shards::of_devices(1)));
+    let hold = |gateway: &mut DeviceGateway, answers: u32| {
+        for ticket in 0..answers {
+            let reply = Header::new(Kind::Reply, client_id(3, ticket), ActorId::new(TypeId(1), Key(1)), 0, Hlc(0));
+            assert!(gateway.journal.hold(0, ticket.into(), &reply, &[], None));
+        }
+        gateway.pending_asks_max()
+    };
+    let close = |gateway: &mut DeviceGateway| {
+        let DeviceGateway { link, journal, shards, pending, lanes, .. } = gateway;
+        let context = journal::CutContext { link, shards, lanes, moving: None, asks: &pending.asks, adopted: 0 };
+        journal.close(&[Cut { egress: 6, ..Cut::default() }], &journal.position(), context, |_, _, _| {});
+        gateway.pending_asks_max()
+    };
+    assert_eq!((hold(&mut gateway, 10), close(&mut gateway)), (32 + 10, 32 + 10));
+    gateway.journal.roll_back(true);
+    assert_eq!(close(&mut gateway), 32 + 10);
+    gateway.commit(&mut Outcome::default());
+    assert_eq!(gateway.pending_asks_max(), 32 + 4);
+    assert_eq!(hold(&mut gateway, 1_000), 4 * 32);
+    gateway.journal.lose_host();
+    assert_eq!(gateway.pending_asks_max(), 32);
+}
+
+#[test]
+fn a_batch_at_the_limit_leaves_room_for_a_client_with_few_asks() {
+    let (_segment, mut gateway) = gateway(Overflow::Block);
+    gateway.clients().detach(Client { number: 3, id: [3; 16], born: 1, seen_us: 0 }, 1);
+    (0..32).for_each(|key| gateway.pending.asks.insert(key));
+    for (asks, expected) in [(33, Admitted::Full), (1, Admitted::Taken)] {
+        let sender = Sender { client: 3, connection: 1, number: 1, at: Instant::now(), again: false, asks };
+        assert_eq!(gateway.admit(&message(Kind::Ask, 1), &[], Some(sender), Hlc(1), &mut Vec::new()), expected);
+    }
 }

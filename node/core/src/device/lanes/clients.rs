@@ -11,7 +11,9 @@ use ringhold_kernels::id::Key;
 use ringhold_kernels::message::Header;
 use ringhold_kernels::outbox::shard_of;
 use ringhold_wire::frame::{session_and_number, whole_number};
+use ringhold_wire::sequence_map::SequenceMap;
 use ringhold_wire::wire;
+use smallvec::SmallVec;
 
 use super::Mark;
 use super::by_client::ByClient;
@@ -25,6 +27,11 @@ const ANSWERS_MAX: usize = wire::ASKS_MAX as usize;
 /// The maximum size of one client's retained replies. Beyond this size, the oldest reply is dropped. A client that
 /// loses its connection before reading that reply is told that the reply was dropped.
 const ANSWER_BYTES_MAX: usize = 16 << 20;
+/// Replies up to this size never reach that limit.
+pub const ALWAYS_RETAINED_BYTES: usize = ANSWER_BYTES_MAX / ANSWERS_MAX;
+
+/// The payload of a reply. A typical one needs no allocation.
+pub type Payload = SmallVec<[u8; 16]>;
 
 /// A client, as recorded in a device's checkpoint.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -93,7 +100,7 @@ pub(super) struct ClientLane {
     /// shards have since moved.
     awaited: BTreeSet<u64>,
     /// The retained replies by the numbers of their asks, and the order in which they were produced.
-    answers: BTreeMap<u64, (Header, Vec<u8>)>,
+    answers: SequenceMap<(Header, Payload)>,
     given: VecDeque<u64>,
     answer_bytes: usize,
     unrecorded: Unrecorded,
@@ -112,7 +119,7 @@ impl ClientLane {
             heard: 0,
             noted: None,
             awaited: BTreeSet::new(),
-            answers: BTreeMap::new(),
+            answers: SequenceMap::default(),
             given: VecDeque::new(),
             answer_bytes: 0,
             unrecorded: Unrecorded::default(),
@@ -221,7 +228,7 @@ impl ClientLane {
 
     fn keep(&mut self, number: u64, header: &Header, payload: &[u8]) {
         self.answer_bytes += payload.len();
-        match self.answers.insert(number, (*header, payload.to_vec())) {
+        match self.answers.insert(number, (*header, Payload::from_slice(payload))) {
             Some((_, before)) => {
                 self.answer_bytes -= before.len();
                 self.unrecorded.given = self.given.len();
@@ -239,7 +246,7 @@ impl ClientLane {
     }
 
     fn let_go(&mut self, number: u64) {
-        if let Some((_, payload)) = self.answers.remove(&number) {
+        if let Some((_, payload)) = self.answers.remove(number) {
             self.answer_bytes -= payload.len();
         }
     }
@@ -358,21 +365,20 @@ impl ClientLanes {
 
     /// Returns the reply to an ask, if the reply is still retained.
     pub fn answered(&self, client: u32, number: u64) -> Option<(Header, &[u8])> {
-        let (header, payload) = self.lanes.get(client)?.answers.get(&number)?;
+        let (header, payload) = self.lanes.get(client)?.answers.get(number)?;
         Some((*header, payload))
     }
 
     /// Drops the replies to asks up to and including `number`, which the client no longer needs.
     pub fn release(&mut self, client: u32, number: u64) {
         let Some(lane) = self.lanes.get_mut(client) else { return };
-        while let Some(oldest) = lane.answers.first_entry().filter(|oldest| *oldest.key() <= number) {
-            let (first, (_, payload)) = oldest.remove_entry();
+        while let Some((first, (_, payload))) = lane.answers.pop_up_to(number) {
             lane.answer_bytes -= payload.len();
             lane.unrecorded.released = lane.unrecorded.released.max(first);
         }
         // Entries queued behind a retained reply are removed later. Their count is bounded by the number of outstanding
         // asks.
-        while lane.given.front().is_some_and(|given| *given <= number || !lane.answers.contains_key(given)) {
+        while lane.given.front().is_some_and(|given| *given <= number || lane.answers.get(*given).is_none()) {
             lane.given.pop_front();
         }
     }

@@ -50,7 +50,7 @@ impl ClientLane {
     /// `skip` replies.
     fn each_answer(&self, skip: usize, until: u64, body: &mut Vec<u8>, mut written: impl FnMut(&Header, &[u8])) {
         for number in self.given.range(skip..).filter(|number| **number <= until) {
-            let Some((header, payload)) = self.answers.get(number) else { continue };
+            let Some((header, payload)) = self.answers.get(*number) else { continue };
             push_answer(body, *number, header, payload);
             written(header, body);
         }

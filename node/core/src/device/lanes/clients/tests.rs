@@ -56,7 +56,11 @@ fn restored(store: &Checkpoints, name: &str, epoch: u64) -> Vec<(Client, Mark, V
         Ok::<_, Error>(())
     };
     store.visit(name, epoch, restore).unwrap();
-    lanes.lanes.values().map(|lane| (lane.client, lane.mark, lane.answers.keys().copied().collect())).collect()
+    lanes
+        .lanes
+        .values()
+        .map(|lane| (lane.client, lane.mark, lane.answers.iter().map(|(number, _)| *number).collect()))
+        .collect()
 }
 
 #[test]

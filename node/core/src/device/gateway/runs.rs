@@ -1,4 +1,4 @@
-//! The fast path for runs of plain tells, which make up most of the traffic.
+//! The fast path for runs of plain tells and asks, which make up most of the traffic.
 
 use ringhold_kernels::hlc::Hlc;
 use ringhold_kernels::message::{Header, Kind, split_first};
@@ -19,10 +19,10 @@ pub struct NewMessages {
 }
 
 impl DeviceGateway {
-    /// Admits messages from the front of a batch while they are new tells, there is room, and none needs the slow path
-    /// of [`DeviceGateway::admit`]. The effect is the same as admitting each message. Returns the rest of the batch.
+    /// Admits messages from the front of a batch while they are new tells or asks, there is room, and none needs the slow
+    /// path of [`DeviceGateway::admit`]. The effect is the same as admitting each message. Returns the rest of the batch.
     #[inline]
-    pub fn admit_tells<'a>(
+    pub fn admit_run<'a>(
         &mut self,
         batch: &'a [u8],
         new: &NewMessages,
@@ -35,11 +35,12 @@ impl DeviceGateway {
             return batch;
         }
         self.queues.follow_throttle(&self.link);
+        let asks_max = self.pending_asks_max();
         let DeviceGateway { link, journal, pending, clock, queues, .. } = self;
         let Some(mut lane) = pending.clients.in_order(new.client, new.connection) else { return batch };
         let mut rest = batch;
         while let Some((mut header, payload, after)) = split_first(rest)
-            && header.is(Kind::Tell)
+            && (header.is(Kind::Tell) || header.is(Kind::Ask) && pending.asks.len() < asks_max)
             && is_plain(&header)
         {
             if link.ring_pair_of(header.to().key).is_none_or(|ring| !queues.flow().is_open(ring)) {
@@ -50,6 +51,9 @@ impl DeviceGateway {
             header.hlc = clock.0;
             if number <= new.after || !lane.is_new(number) || queues.push(link, journal, &header, payload).is_err() {
                 break;
+            }
+            if header.is(Kind::Ask) {
+                pending.asks.insert(header.from().key.0);
             }
             lane.take(number, now.us());
             rest = after;
