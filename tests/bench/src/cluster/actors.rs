@@ -227,6 +227,8 @@ pub mod wallet {
             to: u64,
         },
         Read,
+        /// Sets a timer that stays pending for a day.
+        Remind,
     }
 
     pub enum Reply {
@@ -246,6 +248,7 @@ pub mod wallet {
                 state.balance -= 1;
                 ctx.forward(id(to), Message::Deposit);
             }
+            Message::Remind => ctx.send_after(86_400_000_000, ctx.id(), Message::Remind),
             Message::Read => ctx.reply(Reply::Balance { balance: state.balance }),
         }
     }

@@ -23,7 +23,7 @@ pub enum Case {
     AskMany,
     /// 64 outstanding deposits
     Many,
-    /// Answered batches, with about 4,096 deposits outstanding
+    /// Answered batches, with up to 10,240 deposits outstanding
     Batch,
     /// 64 outstanding transfers between accounts from a Zipf distribution
     Transfers,
@@ -37,6 +37,8 @@ pub enum Case {
     Steady,
     /// One deposit at a time, alone and beside 1,000 idle clients
     Idle,
+    /// One deposit at a time, without timers and with a pending timer for each account
+    Timers,
     /// One deposit at a time, on two disks
     OneReplicated,
     /// Answered batches, on two disks
@@ -51,7 +53,7 @@ impl Case {
             Case::AskMany => &[Ringhold, RingholdFast],
             Case::Growth => &[Ringhold, RingholdTenth, Redis, RedisTenth],
             Case::Size | Case::Restart => &[Ringhold, Redis],
-            Case::Steady | Case::Idle => &[Ringhold],
+            Case::Steady | Case::Idle | Case::Timers => &[Ringhold],
             Case::OneReplicated | Case::BatchReplicated => &[RingholdReplicated, RedisReplicated, PostgresReplicated],
         }
     }
@@ -68,6 +70,7 @@ impl Case {
             Case::Restart => return restart(systems, results),
             Case::Steady => return steady(systems, results),
             Case::Idle => return idle(systems, results),
+            Case::Timers => return timers(systems, results),
         };
         let samples = systems.take_turns(self.systems(), load)?;
         let rows: Vec<(&str, &Sample)> = samples.iter().map(|(system, sample)| (system.name(), sample)).collect();
@@ -96,7 +99,7 @@ impl Case {
             Case::Batch => (Redis, AtLeast(2.0)),
             Case::BatchReplicated => (RedisReplicated, AtLeast(1.5)),
             Case::Transfers => (Redis, Unset),
-            Case::Size | Case::Restart | Case::Steady | Case::Idle => return,
+            Case::Size | Case::Restart | Case::Steady | Case::Idle | Case::Timers => return,
         };
         results.compare("per second", ours.per_second(), peer.name(), samples.get(&peer).map(Sample::per_second), goal);
     }
@@ -146,5 +149,17 @@ fn idle(systems: &mut Systems, results: &mut Results) -> Result<(), Failure> {
     let (alone, beside) = (&alone[&Ringhold], &beside[&Ringhold]);
     results.samples(&[("alone", alone), ("beside idle clients", beside)]);
     results.compare("p50, ms", beside.p50_ms(), "no idle clients", Some(alone.p50_ms()), Unset);
+    Ok(())
+}
+
+/// The timers stay, so this is the last case on its node.
+fn timers(systems: &mut Systems, results: &mut Results) -> Result<(), Failure> {
+    let accounts = systems.plan.accounts;
+    let without = systems.take_turns(&[Ringhold], Load::Deposits(1))?;
+    nodes::set_timers(systems.ringhold().cluster().ok_or("Ringhold has no cluster")?, accounts)?;
+    let with = systems.take_turns(&[Ringhold], Load::Deposits(1))?;
+    let (without, with) = (&without[&Ringhold], &with[&Ringhold]);
+    results.samples(&[("no timers", without), ("a timer for each account", with)]);
+    results.compare("p50, ms", with.p50_ms(), "no timers", Some(without.p50_ms()), AtMost(1.2));
     Ok(())
 }

@@ -91,6 +91,17 @@ pub fn connect_idle(cluster: &Cluster, count: usize) -> Result<Vec<Client>, Fail
     })
 }
 
+/// Gives each account a pending timer.
+pub fn set_timers(cluster: &Cluster, accounts: u64) -> Result<(), Failure> {
+    Handle::current().block_on(async {
+        let client = cluster.client(&[0]).await?;
+        client.tell_all(0..accounts, |_| Message::Remind).await?;
+        // The only worker answers this after all the tells.
+        client.ask_with(Key(0), Message::Read, PATIENCE).await?;
+        Ok(client.close().await?)
+    })
+}
+
 /// Requires a second replica if there is a second node, and opens the accounts.
 async fn prepare(cluster: &Cluster, accounts: u64) -> Result<(), Failure> {
     let client = cluster.client(&[0]).await?;
@@ -129,7 +140,7 @@ async fn check_balances(client: &Client, ledger: &Ledger) -> Result<(), Failure>
 }
 
 impl Caller for Client {
-    /// The client keeps a window of 4,096 of them outstanding.
+    /// The client keeps up to 10,240 of them outstanding.
     const BATCH: usize = 65_536;
 
     async fn deposit(&mut self, key: u64) -> Result<(), Failure> {

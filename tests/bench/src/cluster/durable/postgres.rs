@@ -13,7 +13,7 @@ use crate::harness::Failure;
 const SETTINGS: &[&str] = &["shared_buffers=512MB", "max_wal_size=4GB", "synchronous_commit=on", "jit=off"];
 /// The number of connections that send batches, and the deposits in a batch.
 const BATCH_CLIENTS: usize = 4;
-const BATCH: u64 = 1_024;
+const BATCH: u64 = 2_560;
 /// `pgbench` appends its process id to the name of its log.
 const LOG_PREFIX: &str = "latencies";
 

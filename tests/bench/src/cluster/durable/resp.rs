@@ -102,7 +102,7 @@ impl Connection {
 }
 
 impl Caller for Connection {
-    const BATCH: usize = 1_024;
+    const BATCH: usize = 2_560;
 
     async fn deposit(&mut self, key: u64) -> Result<(), Failure> {
         self.deposit_batch(&[key]).await
