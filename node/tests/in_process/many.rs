@@ -1,4 +1,4 @@
-//! Client calls that address many actors at once, on one node with two devices. `several_nodes.rs` tests the same calls
+//! Client calls that address many actors at once, on one node with two devices. `several_nodes/` tests the same calls
 //! in a cluster.
 
 use std::cell::Cell;
