@@ -67,7 +67,7 @@ RH_FN u32 begin_cut(const Memory& memory, u32& cuts, u32 wishes) {
     Control& control = memory.control();
     // Acquire, at gpu scope: only then is the request removed from the word that the blocks poll.
     if ((wishes & wish::cut) != 0 && load_acquire_gpu(&control.noted.word) == cuts * cut_blocks) wishes &= ~wish::cut;
-    // Acquire, at sys scope: pairs with the release in `Link::ask_cut`; `whole` was written before it.
+    // Acquire, at sys scope: pairs with the release in `Link::request_cut`; the parameters were written before it.
     const u64 wanted = load_acquire_sys(memory.host<u64>(shape::segment_node + segment::node::epoch));
     if (wanted == control.epoch || is_cutting(control, cuts)) return wishes;
     // Relaxed, at gpu scope, both: as in `defer_cuts`.
@@ -76,6 +76,7 @@ RH_FN u32 begin_cut(const Memory& memory, u32& cuts, u32 wishes) {
     if ((u32)sweeps != 0) return wishes;
     control.epoch = wanted;
     control.whole = load_relaxed_sys(memory.host<u32>(shape::segment_node + segment::node::whole));
+    control.timers_replaced_us = load_relaxed_sys(memory.host<u64>(shape::segment_node + segment::node::timers_replaced_us));
     // Release, at gpu scope: pairs with the acquire in `cut_due`.
     store_release_gpu(&control.cuts.word, ++cuts);
     return wishes | wish::cut;

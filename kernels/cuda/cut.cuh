@@ -260,15 +260,27 @@ RH_OUTLINE bool capture_messages() {
     for (u32 to = 0; to < shape::workers && shared.pool.spilling != 0; to++) {
         if (to != worker.number && !capture_list(worker.entries().list(to).head, record::queued, 1)) return false;
     }
-    // The order does not matter: timers are sorted by their time, then by their stamp.
-    for (u32 from = 0; from < shared.timers.count; from += shape::threads) {
-        const bool there = from + me < shared.timers.count;
-        const Timer timer = there ? shared.timers.heap[from + me] : Timer{0, 0, 0, 0};
-        const Message* message = there ? &worker.entries()[timer.entry].message : nullptr;
-        if (!emit_message(sink, shared.part, record::timer, 0, timer.due_us, message)) return false;
-    }
     return capture_list(worker.entries().list(to_replies).head, record::out, 0) &&
            capture_list(worker.entries().list(to_away).head, record::out, 0);
+}
+
+// Captures a worker's new timers, and all that are due by the cut's time. Their order does not matter.
+RH_OUTLINE bool capture_timers() {
+    Worker worker;
+    const Timers& timers = worker.shared.timers;
+    const u64 replaced_us = worker.memory.control().timers_replaced_us;
+    if (timers.count == 0 || (timers.has_new == 0 && timers.heap[0].due_us > replaced_us)) return true;
+    for (u32 at = thread_index();; at += shape::threads) {
+        while (at < timers.count && timers.heap[at].is_new == 0 && timers.heap[at].due_us > replaced_us) at += shape::threads;
+        const bool there = at < timers.count;
+        u64 found;
+        prefix(worker.shared.part.sums, there, found);
+        if (found == 0) return true;
+        if (there) timers.heap[at].is_new = 0;
+        const Message* message = there ? &worker.entries()[timers.heap[at].entry].message : nullptr;
+        const u64 due_us = there ? timers.heap[at].due_us : 0;
+        if (!emit_message(Staging{worker}, worker.shared.part, record::timer, 0, due_us, message)) return false;
+    }
 }
 
 // Takes part in the cut `shared.cut`, between two steps. All threads call it. Returns false if the device must end at once.
@@ -284,6 +296,8 @@ RH_OUTLINE bool take_part() {
     sync_block();
     if (thread_index() == 0) {
         shared.stood_ns = nanoseconds();
+        // Relaxed, at gpu scope: `stand` provides the ordering.
+        max_relaxed_gpu(&control.timers_replaced_us, shared.timers.removed_us);
         part.over = !stand(memory, cut, waits);
         part.at = 0;
     }
@@ -295,13 +309,14 @@ RH_OUTLINE bool take_part() {
     if (thread_index() == 0) add_release_gpu(&control.noted.word, 1);
     if (part.over != 0) return false;
     sync_block();
-    if (!capture_actors(control.whole != 0) || !capture_messages()) return false;
+    if (!capture_actors(control.whole != 0) || !capture_messages() || !capture_timers()) return false;
     sync_block();
     if (thread_index() == 0) {
         sink.fill(part, true);
         part.over = !wait_for_all(memory, &control.noted.word, cut, waits);
         shared.cut = 0;
         shared.cuts = cut;
+        shared.timers.removed_us = shared.timers.has_new = 0;
     }
     sync_block();
     return part.over == 0;

@@ -342,6 +342,10 @@ RH_LOADS(sys)
 RH_FN void add_relaxed_gpu(u64* at, u64 value) { __atomic_fetch_add(at, value, __ATOMIC_RELAXED); }
 RH_FN u64 fetch_add_relaxed_gpu(u64* at, u64 value) { return __atomic_fetch_add(at, value, __ATOMIC_RELAXED); }
 RH_FN void add_relaxed_gpu(u32* at, u32 value) { __atomic_fetch_add(at, value, __ATOMIC_RELAXED); }
+RH_FN void max_relaxed_gpu(u64* at, u64 value) {
+    u64 old = __atomic_load_n(at, __ATOMIC_RELAXED);
+    while (old < value && !__atomic_compare_exchange_n(at, &old, value, true, __ATOMIC_RELAXED, __ATOMIC_RELAXED)) {}
+}
 RH_FN void add_release_gpu(u32* at, u32 value) { __atomic_fetch_add(at, value, __ATOMIC_RELEASE); }
 RH_FN void fence_gpu() { __atomic_thread_fence(__ATOMIC_ACQ_REL); }
 RH_FN void fence_sys() { fence_gpu(); }

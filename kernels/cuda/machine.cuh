@@ -116,6 +116,9 @@ RH_FN u64 fetch_add_relaxed_gpu(u64* at, u64 value) {
     return old;
 }
 // These are reductions, which return nothing. The next call would wait for an atomic's result even if it is unused.
+RH_FN void max_relaxed_gpu(u64* at, u64 value) {
+    asm volatile("red.relaxed.gpu.global.max.u64 [%0], %1;" ::"l"(at), "l"(value) : "memory");
+}
 RH_FN void add_release_gpu(u32* at, u32 value) {
     asm volatile("red.release.gpu.global.add.u32 [%0], %1;" ::"l"(at), "r"(value) : "memory");
 }

@@ -177,6 +177,8 @@ struct Control {
     // Cuts begun. Written after the newest cut's parameters: its epoch, and whether it includes all actors.
     Line<u32> cuts;
     u64 epoch;
+    // The cut contains all timers that are due by this time, and the new ones. Each worker may raise it before it stops.
+    u64 timers_replaced_us;
     u32 whole;
     // Whether the device makes checkpoints, and so began with one. Written before any block finishes its setup.
     u32 keeps;
@@ -244,7 +246,8 @@ struct Timer {
     u64 due_us;
     u64 stamp;
     u32 entry;
-    u32 zero;
+    // It was set since the last cut.
+    u32 is_new;
 };
 
 // The first and the last entry of a list, each plus one.

@@ -52,7 +52,8 @@ RH_OUTLINE u64 mark_all_own(const Header& order, u32 from, u32 to) {
     for (u32 i = 0; i < waiting; i++) {
         const Timer timer = timers.heap[i];
         const u32 own = mark_own(entries[timer.entry].message.header, order);
-        timers.push(own != 0 ? 0 : timer.due_us, timer.stamp, timer.entry);
+        if (own != 0) timers.note_removal(timer);
+        timers.push(own != 0 ? 0 : timer.due_us, timer.stamp, timer.entry, timer.is_new);
         count += own;
     }
     return count;

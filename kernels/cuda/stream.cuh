@@ -103,6 +103,7 @@ RH_OUTLINE bool end_stream(Memory memory, Stream& stream, u32 ring_pair) {
     sink.written(part);
     // `HostWords` of `staging.rs`. The epoch is stored last, with release at sys scope, so a reader that sees it also sees where
     // the part ends. It pairs with the acquire in `Link::collect_cut`.
+    store_relaxed_sys(memory.host_staging(ring_pair, 40), control.timers_replaced_us);
     store_relaxed_sys(memory.host_staging(ring_pair, 32), stream.pause_ns);
     store_relaxed_sys(memory.host_staging(ring_pair, 24), part.at * 8);
     store_release_sys(memory.host_staging(ring_pair, 16), control.epoch);

@@ -1,5 +1,5 @@
 // A worker's delayed messages, in a binary heap with the earliest first. The smaller stamp breaks a tie, so the older of two
-// messages from one sender comes first. Only the worker's first thread touches the heap.
+// messages from one sender comes first. Outside of cuts, only the worker's first thread touches the heap.
 #ifndef RH_TIMERS
 #define RH_TIMERS
 
@@ -8,15 +8,23 @@ namespace rh {
 struct Timers {
     Timer* heap;
     u32 count;
+    // Whether a timer was set since the last cut, and the latest due time among that cut's timers that are gone.
+    u32 has_new;
+    u64 removed_us;
+
+    RH_MEMBER void note_removal(const Timer& timer) {
+        if (timer.is_new == 0 && timer.due_us > removed_us) removed_us = timer.due_us;
+    }
 
     RH_FN_MEMBER bool before(const Timer& a, const Timer& b) {
         return a.due_us != b.due_us ? a.due_us < b.due_us : a.stamp < b.stamp;
     }
 
     // Adds a timer. Returns false if there is no room.
-    RH_MEMBER bool push(u64 due_us, u64 stamp, u32 entry) {
+    RH_MEMBER bool push(u64 due_us, u64 stamp, u32 entry, u32 is_new = 1) {
         if (count == shape::timers) return false;
-        const Timer added{due_us, stamp, entry, 0};
+        const Timer added{due_us, stamp, entry, is_new};
+        has_new |= is_new;
         u32 at = count++;
         while (at > 0 && before(added, heap[(at - 1) / 2])) {
             heap[at] = heap[(at - 1) / 2];
@@ -30,6 +38,7 @@ struct Timers {
     RH_MEMBER u32 pop(u64 now_us) {
         if (count == 0 || heap[0].due_us > now_us) return 0;
         const u32 entry = heap[0].entry;
+        note_removal(heap[0]);
         const Timer last = heap[--count];
         u32 at = 0;
         for (;;) {

@@ -20,11 +20,11 @@
 //! | 4 | `Timer` | due u64 (wall time, µs since the Unix epoch); a message to be sent then |
 //! | 5 | `Out` | a message that was not in the egress ring yet; the order matters |
 //! | 6 | `Cut` | epoch u64, ring pair u32, zero u32, ingress u64, egress u64, hlc u64: the last record of a ring pair's part |
-//! | 7 to 17 | | defined by the node |
+//! | 7 to 19 | | defined by the node |
 //!
 //! A message is its header, with `lap` zero, and `header.len` bytes of payload. `Actor` and `Removed` may be incremental: they then
-//! hold only the changes since an earlier checkpoint, the *base*. So may the node's records of its clients. Everything else is
-//! complete in every checkpoint.
+//! hold only the changes since an earlier checkpoint, the *base*. So may timers, deferred asks and the records of clients, if
+//! the node's records say so. Everything else is complete in every checkpoint.
 //!
 //! The encoding is canonical: every byte has exactly one meaning, and a reader rejects any other value.
 
@@ -53,7 +53,7 @@ pub enum Kind {
 }
 
 /// Kinds whose bodies only the node understands.
-pub const NODE_KINDS: RangeInclusive<u8> = 7..=17;
+pub const NODE_KINDS: RangeInclusive<u8> = 7..=19;
 
 /// Bytes of a record before its body.
 pub const HEAD_BYTES: usize = 8;
@@ -596,7 +596,7 @@ mod tests {
             records(&bytes).next().unwrap().unwrap_err().problem
         };
         assert_eq!(broken(0, 0, 0), Problem::Kind(0));
-        assert_eq!(broken(0, 0, 18), Problem::Kind(18));
+        assert_eq!(broken(0, 0, 20), Problem::Kind(20));
         assert_eq!(broken(0, 1, 1), Problem::Phase(1));
         assert_eq!(broken(2, 1, 2), Problem::Phase(2));
         assert_eq!(broken(0, 2, 1), Problem::Zeros);

@@ -14,6 +14,8 @@ use super::{Outcome, Refused, Settings, State};
 
 /// The first version that has the setting, and in which nodes compare their replicas of a device.
 pub const COPIES_SINCE: u16 = 4;
+/// The first version whose nodes read checkpoints that contain only the changed timers and deferred asks.
+pub const AMENDS_PENDING_SINCE: u16 = 5;
 
 const SETTING_KEY: [u8; 2] = [FACT, 1];
 const REACHED_KEY: [u8; 2] = [FACT, 2];

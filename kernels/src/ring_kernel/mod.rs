@@ -255,7 +255,7 @@ macro_rules! offsets {
 
 fn segment_words(text: &mut String) {
     text.push_str("namespace rh {\n// Offsets in the segment's blocks, in bytes.\nnamespace segment {\n");
-    offsets!(text, "node", NodeLine: stop, epoch, restores, whole, asks);
+    offsets!(text, "node", NodeLine: stop, epoch, restores, whole, asks, timers_replaced_us);
     offsets!(text, "device", DeviceLine: throttled);
     offsets!(text, "tenants", Tenants: any, shared_types, of);
     offsets!(text, "clock", ClockLine: request, paused, reply, device_ns, version, reference_ns, offset_ns, rate_ppb, floor_ns, samples);

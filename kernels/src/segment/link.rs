@@ -485,8 +485,18 @@ impl Link {
     }
 
     /// Asks for a cut. The previous cut must have been collected completely, and checkpoints must be on in this term. With
-    /// `whole`, the cut contains all actors, not only those that changed since the previous cut.
+    /// `whole`, the cut contains all actors, not only those that changed since the previous cut. It contains all timers.
     pub fn ask_cut(&mut self, epoch: u64, whole: bool) {
+        self.request_cut(epoch, whole, u64::MAX);
+    }
+
+    /// Asks for a cut of the changed actors that may leave out unchanged timers: see [`Link::timers_replaced_us`].
+    pub fn ask_changes(&mut self, epoch: u64) {
+        self.request_cut(epoch, false, 0);
+    }
+
+    fn request_cut(&mut self, epoch: u64, whole: bool, timers_replaced_us: u64) {
+        self.segment.node().timers_replaced_us.store(timers_replaced_us, Relaxed);
         self.segment.node().whole.store(whole.into(), Relaxed);
         self.segment.node().epoch.store(epoch, Release);
         for (worker, bell) in self.workers.iter().enumerate() {
@@ -520,6 +530,12 @@ impl Link {
     /// Returns the current mapping from actors to ring pairs.
     pub fn router(&self) -> Router {
         Router { owners: self.owners.clone(), ring_pairs: self.ring_pairs() }
+    }
+
+    /// Returns the due time up to which the last cut replaces the timers of earlier cuts. Their later timers are still pending,
+    /// and are not repeated. The first cut of a term replaces all timers.
+    pub fn timers_replaced_us(&self) -> u64 {
+        self.segment.staging(0).host.0.timers_replaced_us.load(Relaxed)
     }
 
     /// Returns how long the device paused for its last cut, in nanoseconds.

@@ -62,7 +62,7 @@ pub use words::{
 
 const MAGIC: u64 = u64::from_le_bytes(*b"ringhold");
 /// Incremented with every change of the layout. Both ends must come from the same build.
-const VERSION: u32 = 10;
+const VERSION: u32 = 11;
 
 const NODE_LINE: usize = 256;
 const DEVICE_LINE: usize = 384;

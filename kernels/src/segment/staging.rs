@@ -36,6 +36,8 @@ pub struct HostWords {
     pub end: AtomicU64,
     /// The longest time that a worker of the ring pair paused for that cut, in nanoseconds.
     pub pause_ns: AtomicU64,
+    /// That cut contains all timers that are due by this time, and the new ones. It is the same for all ring pairs.
+    pub timers_replaced_us: AtomicU64,
 }
 
 /// Written by the node.
@@ -54,6 +56,7 @@ const _: () = {
         offset_of!(HostWords, written) == 0 && offset_of!(HostWords, taken) == 8 && offset_of!(HostWords, epoch) == 16
     );
     assert!(offset_of!(HostWords, end) == 24 && offset_of!(HostWords, pause_ns) == 32);
+    assert!(offset_of!(HostWords, timers_replaced_us) == 40);
     assert!(offset_of!(NodeWords, written) == 0 && offset_of!(NodeWords, taken) == 8);
 };
 

@@ -40,6 +40,8 @@ pub struct NodeLine {
     /// Non-zero while the node itself has asks pending. A worker then accepts messages even if its queue is past the high-water
     /// mark, because the queue may never shrink otherwise.
     pub asks: AtomicU32,
+    /// The cut that `epoch` asks for must contain all timers that are due by this time. Written before `epoch`.
+    pub timers_replaced_us: AtomicU64,
 }
 
 /// The words the device host writes.

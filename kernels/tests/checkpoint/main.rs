@@ -21,6 +21,7 @@ mod engine;
 mod former;
 mod memory;
 mod switch;
+mod timers;
 mod walks;
 mod world;
 

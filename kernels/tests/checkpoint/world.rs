@@ -77,6 +77,8 @@ pub struct Committed {
     /// Records of actors, and all other records with their phases.
     pub actors: HashMap<ActorId, Vec<u8>>,
     pub others: Vec<(u8, Vec<u8>)>,
+    /// How many of the others are timers from earlier cuts.
+    pub timers_kept: usize,
 }
 
 enum Running {
@@ -396,11 +398,16 @@ impl World {
 
     /// Returns whether everything is done: no message is in flight, and no timer is set.
     pub fn is_done(&mut self) -> bool {
+        self.is_idle_with(0)
+    }
+
+    /// Returns whether no message is in flight, and this many timers are set.
+    pub fn is_idle_with(&mut self, timers: u64) -> bool {
         let given = self.next as usize == self.missing.len() && self.down.iter().all(Vec::is_empty);
         given
             && self.device.link.is_running()
             && self.device.link.is_quiet()
-            && self.device.link.read().iter().all(|reading| reading.timers == 0)
+            && self.device.link.read().iter().map(|reading| reading.timers).sum::<u64>() == timers
     }
 
     fn collect(&mut self) {
@@ -421,7 +428,11 @@ impl World {
             self.committed.actors.clear();
         }
         self.committed.epoch = epoch;
-        self.committed.others.clear();
+        let replaced_us = self.device.link.timers_replaced_us();
+        self.committed.others.retain(|(_, bytes)| {
+            matches!(checkpoint::records(bytes).next(), Some(Ok(Record::Timer { due_us, .. })) if due_us > replaced_us)
+        });
+        self.committed.timers_kept = self.committed.others.len();
         let mut covered = Vec::new();
         for (ring_pair, part) in parts.iter().enumerate() {
             let mut at = 0;
@@ -459,11 +470,21 @@ impl World {
 
     pub fn ask_cut(&mut self) {
         if self.cutting.is_none() && self.device.link.is_running() {
+            let whole = self.committed.epoch == 0 || self.random.below(10) == 0;
+            self.ask_cut_as(whole);
+        }
+    }
+
+    /// Like `ask_cut`. Every ninth cut contains all timers, as for a cluster that is being upgraded.
+    pub fn ask_cut_as(&mut self, whole: bool) {
+        if self.cutting.is_none() && self.device.link.is_running() {
             let ring_pairs = self.device.link.ring_pairs();
             let epoch = self.committed.epoch + 1;
-            let whole = self.committed.epoch == 0 || self.random.below(10) == 0;
             self.whole = if whole { epoch } else { 0 };
-            self.device.link.ask_cut(epoch, whole);
+            match whole || epoch.is_multiple_of(9) {
+                true => self.device.link.ask_cut(epoch, whole),
+                false => self.device.link.ask_changes(epoch),
+            }
             self.cutting = Some((epoch, vec![Vec::new(); ring_pairs], vec![false; ring_pairs]));
         }
     }

@@ -11,6 +11,7 @@ use ringhold_kernels::message::split_first;
 use rustc_hash::{FxHashMap, FxHashSet};
 
 use super::layout::Reader;
+use super::pending::Pending;
 use super::{Error, Manifest, Part, Store};
 
 /// `CLIENT` and `APART` records store a client's marks. Both begin with the client's number (u32), and together they
@@ -111,7 +112,7 @@ impl Merging {
         }
     }
 
-    fn into_records(self, amends: bool) -> Vec<u8> {
+    fn into_records(self, amends: bool, pending: &Pending) -> Vec<u8> {
         let mut out = Vec::new();
         if amends {
             checkpoint::push_node(&mut out, AMENDMENT, &[]);
@@ -119,6 +120,8 @@ impl Merging {
         }
         out.extend(self.marks);
         self.answers.iter().rev().for_each(|answers| out.extend_from_slice(answers));
+        // The other records may contain the answers to deferred asks.
+        pending.push_records(&mut out);
         out.extend(self.others);
         out
     }
@@ -133,23 +136,25 @@ fn answered_ask(body: &[u8]) -> Option<(u32, u64)> {
 
 impl Store {
     /// Returns the node's records from the first checkpoint in `chain`, merged with the records that they amend. If
-    /// every checkpoint in `chain` is an amendment, the result is an amendment too.
-    pub(super) fn node_records(&self, chain: &[Arc<Manifest>]) -> Result<Vec<u8>, Error> {
-        let mut merging = Merging::default();
+    /// every checkpoint in `chain` is an amendment, the result is an amendment too. Also returns which timers count.
+    pub(super) fn node_records(&self, chain: &[Arc<Manifest>]) -> Result<(Vec<u8>, Pending), Error> {
+        let (mut merging, mut pending, mut amends) = (Merging::default(), Pending::default(), true);
         for (index, manifest) in chain.iter().enumerate() {
             let mut part = Reading { index, ..Reading::default() };
             if let Some(info) = manifest.parts.iter().find(|info| info.number == Part::Node.number()) {
                 self.records(manifest, *info, |record, bytes| {
-                    merging.take(&mut part, record, bytes);
+                    if !pending.take(record) && amends {
+                        merging.take(&mut part, record, bytes);
+                    }
                     Ok::<_, Error>(())
                 })?;
             }
-            let amends = part.amends && manifest.base.is_some();
+            amends = part.amends && manifest.base.is_some();
             merging.end(part);
-            if !amends {
-                return Ok(merging.into_records(false));
+            if !pending.end(manifest.base.is_some()) && !amends {
+                break;
             }
         }
-        Ok(merging.into_records(true))
+        Ok((merging.into_records(amends, &pending), pending))
     }
 }

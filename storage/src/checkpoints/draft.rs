@@ -8,7 +8,7 @@ use ringhold_kernels::id::TypeId;
 use rustc_hash::FxHashMap;
 
 use super::layout::{ABOUT, CHUNK_BYTES, PartInfo, Place, chunk_key, chunk_name, manifest_key, pack};
-use super::{About, Error, Manifest, Mark, PARTS_MAX, Part, Store, logged};
+use super::{About, Error, LOG_FORMAT, Manifest, Mark, PARTS_MAX, Part, Store, logged};
 use crate::blocks::hold;
 
 /// A checkpoint that is being written. Dropping the draft discards its data.
@@ -75,7 +75,7 @@ impl Draft {
         let set = hold(&store.catalog).new_set();
         let (parts, counts) = Default::default();
         let reopened = store.blocks.reopened();
-        let in_memory = base.filter(|_| !store.has_old_format() || matches!(place, Placement::Nowhere)).map(|_| 0);
+        let in_memory = base.filter(|_| store.format() >= LOG_FORMAT || matches!(place, Placement::Nowhere)).map(|_| 0);
         Draft { store, place, device: device.into(), epoch, base, set, reopened, in_memory, parts, counts }
     }
 
@@ -189,7 +189,7 @@ impl Draft {
 
     /// Stores the full chunks of all parts. If `is_end` is set, also stores the final, partial chunks.
     fn store_chunks(&mut self, is_end: bool) -> Result<(), Error> {
-        let (blocks, compresses) = (&*self.store.blocks, !self.store.has_old_format());
+        let (blocks, compresses) = (&*self.store.blocks, self.store.format() >= LOG_FORMAT);
         for (number, part) in &mut self.parts {
             let ready = part.unstored.len() - if is_end { 0 } else { part.unstored.len() % CHUNK_BYTES };
             for chunk in part.unstored[..ready].chunks(CHUNK_BYTES) {

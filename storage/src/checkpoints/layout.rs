@@ -13,9 +13,11 @@ use ringhold_kernels::registry::ActorType;
 use crate::blocks::VALUE_BYTES_MAX;
 use crate::commit_log::Location;
 
-/// The format of a new store. Format 1 has no commit log and no compressed chunks.
-pub const FORMAT: u32 = 2;
-/// The layout of a manifest is the same in both formats.
+/// The format of a new store. In earlier formats, every checkpoint contains all timers and deferred asks.
+pub const FORMAT: u32 = 3;
+/// The first format with a commit log and compressed chunks.
+pub const LOG_FORMAT: u32 = 2;
+/// The layout of a manifest is the same in all formats.
 const MANIFEST_FORMAT: u32 = 1;
 
 pub(super) const FORMAT_KEY: &[u8] = b"f";

@@ -75,28 +75,37 @@ impl Checkpoints {
     /// keeps writing its existing format, so that a rolling upgrade can be rolled back. Existing checkpoints need no
     /// conversion.
     pub fn upgrade_format(&self) -> Result<(), Error> {
-        let store = &*self.0;
+        self.upgrade_format_to(FORMAT)
+    }
+
+    /// Like [`Checkpoints::upgrade_format`], but goes no further than `format`.
+    pub fn upgrade_format_to(&self, format: u32) -> Result<(), Error> {
+        let (store, format) = (&*self.0, format.min(FORMAT));
         // A repair writes the format number too.
         let _manifests = hold(&store.manifests);
-        if store.has_old_format() {
+        if store.format() < format {
             let reopened = store.blocks.reopened();
-            store.blocks.put(FORMAT_KEY, &format_value(FORMAT))?;
+            store.blocks.put(FORMAT_KEY, &format_value(format))?;
             store.blocks.sync()?;
             store.check_open(reopened)?;
-            store.format.store(FORMAT, SeqCst);
+            store.format.store(format, SeqCst);
         }
         Ok(())
     }
 
     /// Returns whether the store has yet to be [upgraded](Checkpoints::upgrade_format).
     pub fn has_old_format(&self) -> bool {
-        self.0.has_old_format()
+        self.format() < FORMAT
+    }
+
+    pub fn format(&self) -> u32 {
+        self.0.format()
     }
 }
 
 impl Store {
-    pub(super) fn has_old_format(&self) -> bool {
-        self.format.load(SeqCst) < FORMAT
+    pub(super) fn format(&self) -> u32 {
+        self.format.load(SeqCst)
     }
 }
 

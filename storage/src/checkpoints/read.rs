@@ -1,5 +1,6 @@
 //! Reads and verifies a checkpoint's chunks, records and metadata.
 
+use std::cmp::Reverse;
 use std::sync::Arc;
 
 use ringhold_kernels::checkpoint::{self, Record, Splitter};
@@ -143,6 +144,7 @@ impl Store {
         // Keys are mixed, because users choose them and this hash function is weak.
         let hashed = |id: ActorId| (id.key.mix(), id.type_id);
         let (mut seen, mut done, mut others) = (FxHashSet::default(), 0, Vec::new());
+        let (node_records, pending) = self.node_records(chain)?;
         for (index, manifest) in chain.iter().enumerate() {
             for info in &manifest.parts {
                 let Some(part @ Part::RingPair(_)) = Part::of(info.number) else {
@@ -159,6 +161,10 @@ impl Store {
                         Record::Actor { id, .. } if is_last => !seen.contains(&hashed(id)),
                         Record::Actor { id, .. } => seen.insert(hashed(id)),
                         Record::Removed { id } => seen.insert(hashed(id)) && is_increment,
+                        Record::Timer { due_us, .. } if pending.has_timer(index, due_us) => {
+                            rest.extend_from_slice(whole);
+                            false
+                        }
                         _ => {
                             rest.extend_from_slice(if index == 0 { whole } else { &[] });
                             false
@@ -167,12 +173,15 @@ impl Store {
                     if is_newest { each(part, record, whole) } else { Ok(()) }
                 })?;
                 if !rest.is_empty() {
-                    others.push((part, rest));
+                    others.push((Reverse(index), part, rest));
                 }
             }
         }
         drop(seen);
-        for (part, bytes) in [(Part::Node, self.node_records(chain)?)].into_iter().chain(others) {
+        // The newest checkpoint comes last, because its cuts end the parts.
+        others.sort_by_key(|(index, ..)| *index);
+        let others = others.into_iter().map(|(_, part, bytes)| (part, bytes));
+        for (part, bytes) in [(Part::Node, node_records)].into_iter().chain(others) {
             let mut visited = Ok(());
             let split = Splitter::default().feed::<checkpoint::Error>(&bytes, |record, whole| {
                 if visited.is_ok() {

@@ -73,9 +73,12 @@ impl ChainCheck {
     /// Checks the values that belong to no checkpoint, and returns all findings.
     pub fn finish(mut self) -> Result<Findings, Error> {
         let (store, name) = (&*self.store.0, self.findings.name.clone());
-        // An upgrade raises the format number on the disk before the one in memory, so accept either.
-        let has_format = |format| store.has_value(FORMAT_KEY, &format_value(format));
-        if !has_format(store.format.load(SeqCst))? && !has_format(FORMAT)? {
+        // An upgrade raises the format number on the disk before the one in memory, so accept any later one.
+        let mut has_format = false;
+        for format in store.format()..=FORMAT {
+            has_format = has_format || store.has_value(FORMAT_KEY, &format_value(format))?;
+        }
+        if !has_format {
             self.findings.metadata.push("the format number of the checkpoints is damaged".into());
         }
         self.findings.adoptions = store.damaged_adoptions(&name)?.iter().map(|(_, why)| why.to_string()).collect();

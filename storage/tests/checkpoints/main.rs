@@ -12,5 +12,6 @@ mod fuzz;
 mod fuzzer;
 mod model;
 mod moves;
+mod pending;
 mod replicas;
 mod scrub;

@@ -39,6 +39,8 @@ const STAGED_BYTES_KEPT: usize = 4 << 20;
 pub(super) struct Barriers {
     stand: AtomicU64,
     noted: AtomicU64,
+    /// For each worker, the due time up to which the cut must replace timers. It is written before `stand`.
+    timers_removed_us: Vec<AtomicU64>,
     /// Workers that have handed over their messages for other workers, counted over the switches at which shards left.
     pub(super) handed: AtomicU64,
     pub(super) handed_over: HandedOver,
@@ -50,7 +52,11 @@ pub(super) struct Barriers {
 
 impl Barriers {
     pub(super) fn of(workers: usize) -> Barriers {
-        Barriers { handed_over: HandedOver::new((0..workers).map(|_| Vec::new()).collect()), ..Barriers::default() }
+        Barriers {
+            handed_over: HandedOver::new((0..workers).map(|_| Vec::new()).collect()),
+            timers_removed_us: (0..workers).map(|_| AtomicU64::new(0)).collect(),
+            ..Barriers::default()
+        }
     }
 }
 
@@ -203,6 +209,7 @@ impl Worker {
         if self.cuts.stage == Stage::Running {
             self.cuts.stage = Stage::Standing;
             self.cuts.stood_us = Some(now_us);
+            self.cuts.meeting.timers_removed_us[self.index].store(self.timers.removed_us(), Relaxed);
             // Release, and acquire below: a worker that sees that all have stopped also sees the messages that they have sent.
             self.cuts.meeting.stand.fetch_add(1, AcqRel);
         }
@@ -311,9 +318,11 @@ impl Worker {
         for others in &self.outbox.others {
             others.for_each(|header, payload| queued(1, header, payload));
         }
-        let mut timers: Vec<&Due> = self.timers.iter().collect();
-        timers.sort_by_key(|due| (due.at_us, due.header.hlc));
-        timers.iter().for_each(|due| checkpoint::push_timer(out, due.at_us, &due.header, &due.payload));
+        let least_us = self.segment.node().timers_replaced_us.load(Relaxed);
+        let replaced_us =
+            self.cuts.meeting.timers_removed_us.iter().map(|us| us.load(Relaxed)).fold(least_us, u64::max);
+        self.segment.staging(self.index).host.0.timers_replaced_us.store(replaced_us, Relaxed);
+        self.timers.capture(replaced_us, |due| checkpoint::push_timer(out, due.at_us, &due.header, &due.payload));
         for queue in [&self.outbox.replies, &self.outbox.away, &self.outbox.parked] {
             queue.for_each(|header, payload| checkpoint::push_message(out, RecordKind::Out, 0, header, payload));
         }

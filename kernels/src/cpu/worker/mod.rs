@@ -19,7 +19,6 @@ mod tenants;
 mod timers;
 mod watch;
 
-use std::collections::BinaryHeap;
 use std::ptr::NonNull;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::{Acquire, Relaxed, Release};
@@ -41,7 +40,7 @@ use cut::{Barriers, Changes, Cuts};
 use inspect::Inspection;
 use report::Counts;
 use sweep::Sweep;
-use timers::Due;
+use timers::Timers;
 use watch::{From, Watch};
 
 type Siblings = Arc<Vec<Inbox<LocalRing>>>;
@@ -64,7 +63,7 @@ pub struct Worker {
     inbox: InboxEnd<LocalRing, OwnInbox>,
     siblings: Siblings,
     bells: Bells,
-    timers: BinaryHeap<Due>,
+    timers: Timers,
     throttled: bool,
     /// Messages taken from the ingress ring since the node was last told of room.
     room_made: u64,
@@ -158,7 +157,7 @@ pub fn workers(segment: &Arc<Segment>, registry: &Arc<Registry>, bells: &Bells) 
         inbox: InboxEnd::new(OwnInbox(siblings.clone(), index)),
         siblings: siblings.clone(),
         bells: bells.clone(),
-        timers: BinaryHeap::new(),
+        timers: Timers::new(),
         throttled: false,
         room_made: 0,
         suspects: suspects::read(segment),

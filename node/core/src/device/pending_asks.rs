@@ -1,6 +1,7 @@
 //! Tracks the unanswered asks at a device's gateway, and dispatches the device's output.
 
 mod ask_set;
+mod deferred;
 
 use std::collections::BTreeMap;
 
@@ -12,18 +13,16 @@ use ringhold_wire::frame::client_id;
 
 use super::faults::FaultReport;
 use super::gateway::{Outcome, Undelivered};
-use super::lanes::{ClientLanes, key_of, record};
-use crate::membership::shards::ShardSet;
+use super::lanes::{ClientLanes, key_of};
 pub(super) use ask_set::AskSet;
+use deferred::DeferredAsks;
 
 /// The unanswered asks and the client records of one gateway.
 #[derive(Default)]
 pub(super) struct PendingAsks {
     /// The admitted, unanswered asks and inspects, by the keys of their askers.
     pub asks: AskSet,
-    /// The asks that an actor has forwarded or kept, each with the shard of the actor that was asked. Their answers may
-    /// come later, and from other devices.
-    pub later: BTreeMap<u64, u16>,
+    pub later: DeferredAsks,
     pub clients: ClientLanes,
     pub unhandled: BTreeMap<Reason, u64>,
     /// The number of answers to asks that were no longer pending.
@@ -38,14 +37,6 @@ pub enum AskState {
     Answered(Header, Vec<u8>),
     /// The ask is unknown to this device, or its answer is no longer retained.
     Nothing,
-}
-
-/// Encodes an ask for a record of the kind [`record::LATER`].
-pub(super) fn later_record(key: u64, shard: u16) -> [u8; 16] {
-    let mut ask = [0; 16];
-    ask[..8].copy_from_slice(&key.to_le_bytes());
-    ask[8..10].copy_from_slice(&shard.to_le_bytes());
-    ask
 }
 
 /// Whether the sender waits for an answer.
@@ -82,7 +73,7 @@ impl PendingAsks {
             }
             Some(Kind::Reply | Kind::Error | Kind::Inspected) => {
                 let key = header.to().key.0;
-                if self.asks.remove(&key) || self.later.remove(&key).is_some() {
+                if self.asks.remove(&key) || self.later.remove(key) {
                     // A quarantined ask is also a dead letter, and is counted there.
                     if let (Some(Kind::Error), Some(reason)) = (header.kind(), header.reason())
                         && reason != Reason::Poison
@@ -123,25 +114,6 @@ impl PendingAsks {
         let to = client_id((key >> 32) as u32, key as u32);
         let header = Header::new(Kind::Error, to, Default::default(), 0, clock).with_reason(reason);
         self.answer(&header, &[], out);
-    }
-
-    /// Writes a record of the asks that may be answered later, for these shards or for all.
-    pub fn write_later(&self, shards: Option<&ShardSet>, mut record: impl FnMut(u8, &[u8])) {
-        let of_these = |shard: u16| shards.is_none_or(|shards| shards.contains(shard.into()));
-        let mut body = Vec::new();
-        for (key, shard) in self.later.iter().filter(|(_, shard)| of_these(**shard)) {
-            body.extend(later_record(*key, *shard));
-        }
-        if !body.is_empty() {
-            record(record::LATER, &body);
-        }
-    }
-
-    /// Restores a record of [`PendingAsks::write_later`]. Returns the keys of the asks.
-    pub fn take_up_later(&mut self, body: &[u8]) -> Vec<u64> {
-        let word = |bytes: &[u8]| u64::from_le_bytes(bytes.try_into().expect("eight bytes"));
-        let asks = body.chunks_exact(16).map(|ask| (word(&ask[..8]), word(&ask[8..]) as u16));
-        asks.inspect(|(key, shard)| _ = self.later.insert(*key, *shard)).map(|(key, _)| key).collect()
     }
 
     /// Returns the state of a client's ask.

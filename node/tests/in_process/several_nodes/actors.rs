@@ -49,6 +49,9 @@ pub mod account {
         },
         /// Answered when the next deposit arrives.
         Await {},
+        DepositLater {
+            delay_us: u64,
+        },
     }
 
     pub enum Reply {
@@ -69,6 +72,7 @@ pub mod account {
                 ctx.forward(id(to), Message::Deposit { cents });
             }
             Message::Await {} => state.waits = ctx.asker(),
+            Message::DepositLater { delay_us } => ctx.send_after(delay_us, ctx.id(), Message::Deposit { cents: 1 }),
         }
     }
 }

@@ -79,3 +79,44 @@ async fn a_failover_with_every_ask_slot_taken_loses_no_reply() {
     tokio::join!(batch(Puts(100)), batch(Puts(200)), batch(Puts(300)), batch(Puts(400)), fail);
     client.close().await.unwrap();
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+#[ignore = "slow"]
+async fn timers_and_deferred_replies_add_nothing_to_a_commit_and_survive_a_failover() {
+    const PENDING: u64 = 500;
+    let authority = authority();
+    let places = ["a", "b", "c"].map(|name| place(&authority, name, Duration::from_secs(2)));
+    let [a, b, c] = three_with_a_copy(&authority, &places).await;
+    let client = client_of(&authority, &[&a, &b, &c]).await;
+    let ask = |key, message| client.ask_with(Key(key), message, PATIENCE);
+    let waiting = (0..PENDING).map(|key| ask(key, account::Message::Await {})).collect::<JoinSet<_>>();
+    for key in 0..PENDING {
+        client.tell(Key(key), account::Message::DepositLater { delay_us: 3_600_000_000 }).await.unwrap();
+        client.tell(Key(PENDING), account::Message::DepositLater { delay_us: 1_000 * key }).await.unwrap();
+    }
+    let fired = async || {
+        let account::Reply::Has { cents } = ask(PENDING, account::Message::Deposit { cents: 0 }).await.unwrap();
+        cents
+    };
+    let devices = async |node: &Node| {
+        let client = client_of(&authority, &[node]).await;
+        let Ok(Response::Status(status)) = client.request(Request::Status, PATIENCE).await else { panic!("no status") };
+        client.close().await.unwrap();
+        status.devices
+    };
+    let since = Instant::now();
+    while fired().await < PENDING || devices(&a).await[0].checkpoints.as_ref().unwrap().bytes > 4 * PENDING {
+        assert!(since.elapsed() < PATIENCE, "{:#?}", devices(&a).await);
+    }
+
+    drop(a);
+    for key in 0..PENDING {
+        client.tell(Key(key), account::Message::Deposit { cents: 7 }).await.unwrap();
+    }
+    for answer in waiting.join_all().await {
+        assert!(matches!(answer.unwrap(), account::Reply::Has { cents: 7 }));
+    }
+    assert_eq!(fired().await, PENDING);
+    assert_eq!(devices(&b).await.iter().map(|device| device.timers).sum::<u64>(), PENDING);
+    client.close().await.unwrap();
+}

@@ -118,7 +118,10 @@ fn a_cluster_of_the_last_release_is_upgraded_node_by_node_while_it_works() {
         let operator = Identity::load(Files::operator(&b.folder.join("tls")), Role::Operator, &RealNetwork).unwrap();
         let admin = runtime.block_on(Client::connect(Options::new(b.address.clone(), operator))).unwrap().admin();
         testkit::until("the record of the old release's token", || runtime.block_on(admin.access_tokens()).ok()?.pop());
+        let folder = a.folder.clone();
         a.stop();
+        let (code, _, stderr) = testkit::run(Command::new(&old).args(["storage", "verify", "--data-dir"]).arg(folder));
+        assert!(code != 0 && stderr.contains("have format 3"), "{stderr}");
         testkit::until("its revocation by name", || {
             b.run(&["http", "token", "revoke", "early"]);
             runtime.block_on(admin.revoked()).ok()?.pop()

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use ringhold_kernels::checkpoint::{self, Cut, Record, Splitter};
+use ringhold_storage::checkpoints::pending::push_timers_replaced;
 use ringhold_storage::checkpoints::{self, About, Draft, Manifest, Part, Type};
 use ringhold_wire::network::BoxFuture;
 use tokio::time::{Instant, sleep};
@@ -167,6 +168,7 @@ impl Checkpointer {
         let whole =
             *self.whole_next.lock() || self.stale.load(SeqCst) || self.needs_full() || (leaving.is_some() && !switches);
         let may_amend = self.options.copies.as_ref().is_none_or(|copies| copies.all_read_amendments());
+        let may_amend_pending = self.options.copies.as_ref().is_none_or(|copies| copies.all_read_pending_changes());
         let cut_us = device.network.steady_us();
         let (epoch, base, ring_pairs, down) = {
             let mut gateway = device.gateway.lock();
@@ -180,6 +182,10 @@ impl Checkpointer {
                 Some(switch) if switches => {
                     gateway.link().ask_switch(epoch, whole, &switch.owners);
                     switch.down(gateway.link(), epoch)
+                }
+                None if may_amend_pending && !whole => {
+                    gateway.ask_changes(epoch);
+                    VecDeque::new()
                 }
                 _ => {
                     gateway.link().ask_cut(epoch, whole);
@@ -378,6 +384,7 @@ impl Attempt {
                 return Err(Error::HostEnded);
             }
             gateway.close_cut(&cuts, self.noted.take(), &mut part, out);
+            push_timers_replaced(&mut part, gateway.link().timers_replaced_us());
             if let (Some(Leaving { shards, adoption, carried }), Some(switch)) = (self.leaving.take(), switch) {
                 // If the receiver is gone, the migration was cancelled.
                 let _ =

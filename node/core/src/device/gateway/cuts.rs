@@ -62,9 +62,9 @@ impl DeviceGateway {
                 return pending.clients.take_up(*kind, body).map_err(not_whole);
             }
             lanes::record::LATER => {
-                pending.take_up_later(body);
+                pending.later.restore(body);
                 // Asks for shards that have since moved are tracked by their new owner.
-                pending.later.retain(|_, shard| link.ring_pair_of(Key::of_shard((*shard).into())).is_some());
+                pending.later.retain_shards(|shard| link.ring_pair_of(Key::of_shard(shard as u32)).is_some());
                 return Ok(());
             }
             lanes::record::DEVICE | lanes::record::AWAY => {
@@ -122,6 +122,12 @@ impl DeviceGateway {
         }
     }
 
+    /// Asks for a cut whose checkpoint leaves out the timers and deferred asks that are unchanged since the last one.
+    pub(crate) fn ask_changes(&mut self, epoch: u64) {
+        self.link.ask_changes(epoch);
+        self.pending.later.allow_amendment(epoch, self.journal.epoch());
+    }
+
     /// Records which messages have been admitted. Call this once the device has made its cut: the earlier the call, the
     /// fewer messages from after the cut the checkpoint has to contain.
     pub fn note_cut(&mut self) -> Noted {
@@ -149,7 +155,7 @@ impl DeviceGateway {
         // Every admitted message is either in a worker's cut, or is added below.
         part.extend(&noted.clients);
         pending.clients.write_answers(|kind, body| checkpoint::push_node(part, kind, body));
-        pending.write_later(None, |kind, body| checkpoint::push_node(part, kind, body));
+        pending.later.write(cuts[0].epoch, |kind, body| checkpoint::push_node(part, kind, body));
         let (moving, adopted) = (moving.as_ref(), adoptions.taken());
         let context = CutContext { link, shards, lanes, moving, asks: &pending.asks, adopted };
         journal.close(cuts, &noted.position, context, message_writer(part));

@@ -58,7 +58,7 @@ impl DeviceGateway {
         let mut lost: Vec<u64> = self.pending.asks.iter().filter(|key| !queued.contains(key)).collect();
         // A set has no order, and a run must be reproducible.
         lost.sort_unstable();
-        lost.extend(std::mem::take(&mut self.pending.later).into_keys());
+        lost.extend(self.pending.later.take_all());
         lost
     }
 
@@ -77,7 +77,7 @@ impl DeviceGateway {
         if self.journal.is_on() {
             // The node's next start resumes from the checkpoint, but the current askers should not wait for that.
             let mut asks: Vec<u64> = std::mem::take(&mut self.pending.asks).iter().collect();
-            asks.extend(std::mem::take(&mut self.pending.later).into_keys());
+            asks.extend(self.pending.later.take_all());
             asks.sort_unstable();
             asks.into_iter().for_each(|key| self.pending.fail(key, reason, self.clock, out));
             return;

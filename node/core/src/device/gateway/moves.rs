@@ -13,10 +13,10 @@ use ringhold_kernels::hlc::Hlc;
 use ringhold_kernels::id::Key;
 use ringhold_kernels::message::{Header, Kind};
 use ringhold_kernels::outbox::{Owners, shard_of};
+use ringhold_storage::checkpoints::pending::{decode_asks, encode_ask};
 
 use super::{AdmissionPoint, DeviceGateway, Outcome, is_answer, is_ask};
 use crate::device::lanes;
-use crate::device::pending_asks::later_record;
 use crate::membership::shards::ShardSet;
 use crate::runtime::failpoint::Failpoint;
 
@@ -119,7 +119,7 @@ impl DeviceGateway {
         });
         let mut record = |kind, body: &[u8]| checkpoint::push_node(&mut left.clients, kind, body);
         pending.clients.write_leaving(&moving.shards, &mut record);
-        pending.write_later(Some(&moving.shards), &mut record);
+        pending.later.write_all(Some(&moving.shards), &mut record);
         // These answers are sent once the checkpoint is durable. By then, their clients may ask again at the shards'
         // new device.
         for (header, payload) in journal.closing_outputs() {
@@ -128,7 +128,7 @@ impl DeviceGateway {
                 continue;
             }
             match header.is_handed_on() {
-                true => record(lanes::record::LATER, &later_record(key, shard as u16)),
+                true => record(lanes::record::LATER, &encode_ask(key, shard as u64)),
                 false => pending.clients.write_leaving_answer(header, payload, &mut record),
             }
         }
@@ -167,9 +167,8 @@ impl DeviceGateway {
                     let _ = to.pending.clients.take_up(kind, body);
                 }
                 Ok(Record::Node { kind: lanes::record::LATER, body }) => {
-                    for key in to.pending.take_up_later(body) {
-                        self.pending.later.remove(&key);
-                    }
+                    to.pending.later.restore(body);
+                    decode_asks(body).for_each(|(key, _)| _ = self.pending.later.remove(key));
                 }
                 _ => {}
             }
@@ -190,7 +189,7 @@ impl DeviceGateway {
         let mut rest = Vec::new();
         self.queues.drain_blocked(carried.unwrap_or(0), |header, payload| rest.push((*header, payload.to_vec())));
         self.pending.clients.let_go_of(&shards);
-        self.pending.later.retain(|_, shard| !shards.contains((*shard).into()));
+        self.pending.later.retain_shards(|shard| !shards.contains(shard));
         self.link.set_owners(left);
         self.shards.give_elsewhere(&shards, index, number);
         rest
@@ -254,7 +253,7 @@ impl DeviceGateway {
                 let taken = self.pending.clients.take_up(*kind, body);
                 return taken.map_err(|_| "a record of a client is invalid");
             }
-            Record::Node { kind: lanes::record::LATER, body } => _ = self.pending.take_up_later(body),
+            Record::Node { kind: lanes::record::LATER, body } => self.pending.later.restore(body),
             // If the client has been forgotten since, there is nothing to add the answer to.
             Record::Node { kind: kind @ lanes::record::ANSWER, body } => {
                 let _ = self.pending.clients.take_up(*kind, body);

@@ -19,7 +19,7 @@ pub use devices::{Away, DeviceLanes};
 
 /// The kinds of records that lanes add to a checkpoint.
 pub mod record {
-    use ringhold_storage::checkpoints::clients;
+    use ringhold_storage::checkpoints::{clients, pending};
 
     /// A client: its number u32, zero u32, its mark u64, born u64, seen u64 (wall time, µs since the Unix epoch), its
     /// id of 16 bytes.
@@ -37,9 +37,8 @@ pub mod record {
     /// A separate mark for some shards: the same fields as `CLIENT`, then the number of shards u16 and each shard's
     /// number u16; or else 65535 and a bit for each possible shard.
     pub const APART: u8 = clients::APART;
-    /// Asks that may be answered later, and by other devices. For each: the asker's key u64, and the shard of the actor
-    /// that was asked u64.
-    pub const LATER: u8 = 16;
+    /// Asks that may be answered later, and by other devices.
+    pub const LATER: u8 = pending::LATER;
 }
 
 /// The last message number accepted from a sender, and the last that is in a durable checkpoint.

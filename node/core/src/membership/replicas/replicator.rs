@@ -10,7 +10,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use ringhold_cluster::failpoint;
 use ringhold_cluster::jobs::Jobs;
-use ringhold_cluster::state::{COPIES_SINCE, Command, Device, DeviceNumber, NodeNumber, State};
+use ringhold_cluster::state::{AMENDS_PENDING_SINCE, COPIES_SINCE, Command, Device, DeviceNumber, NodeNumber, State};
 use ringhold_storage::checkpoints::{Checkpoints, Mark};
 use ringhold_wire::backoff::Backoff;
 use tokio::sync::Notify;
@@ -87,6 +87,11 @@ impl Replicator {
     /// Returns whether every node could start the device from checkpoints that amend the records of clients.
     pub fn all_read_amendments(&self) -> bool {
         self.cluster.state().version() >= Some(COPIES_SINCE)
+    }
+
+    /// The same for timers and deferred asks.
+    pub(crate) fn all_read_pending_changes(&self) -> bool {
+        self.cluster.state().version() >= Some(AMENDS_PENDING_SINCE) && !self.store.has_old_format()
     }
 
     /// Resolves once every in-sync replica stores the device's newest checkpoint, which must already be durable here.

@@ -12,8 +12,10 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use ringhold_cluster::control::Control;
 use ringhold_cluster::jobs::{Jobs, on};
-use ringhold_cluster::state::{AcceptedLoss, COPIES_SINCE, DeviceNumber, NodeNumber, State};
-use ringhold_storage::checkpoints::{Checkpoints, Error, Mark, Piece, Pinned, Replica, Taken, replica_name};
+use ringhold_cluster::state::{AMENDS_PENDING_SINCE, AcceptedLoss, COPIES_SINCE, DeviceNumber, NodeNumber, State};
+use ringhold_storage::checkpoints::{
+    Checkpoints, Error, FORMAT, LOG_FORMAT, Mark, Piece, Pinned, Replica, Taken, replica_name,
+};
 use tokio::time::sleep;
 
 use super::position::Position;
@@ -225,12 +227,17 @@ impl ReplicaStore {
     pub async fn upgrade_format(&self, control: &Control) {
         while self.store.has_old_format() {
             let seen = control.changes();
-            if control.state().version() < Some(COPIES_SINCE) {
+            let format = match control.state().version() {
+                Some(AMENDS_PENDING_SINCE..) => FORMAT,
+                Some(COPIES_SINCE..) => LOG_FORMAT,
+                _ => 0,
+            };
+            if format <= self.store.format() {
                 control.changed(seen).await;
                 continue;
             }
             let store = self.store.clone();
-            if let Err(why) = on(&*self.jobs, move || store.upgrade_format()).await {
+            if let Err(why) = on(&*self.jobs, move || store.upgrade_format_to(format)).await {
                 tracing::warn!("cannot upgrade the format of the checkpoints: {why}");
                 sleep(POLL_INTERVAL).await;
             }
