@@ -46,7 +46,9 @@ use watch::{From, Watch};
 type Siblings = Arc<Vec<Inbox<LocalRing>>>;
 
 /// How many messages ahead an actor is prefetched, if actors do not fit into the cache.
-const FETCHED_AHEAD: u64 = 6;
+const FETCHED_AHEAD: u64 = 4;
+/// How many actors are prefetched together. A prefetch may wait for the page table, and such waits overlap only if they are adjacent.
+const FETCHED_TOGETHER: u64 = 8;
 
 /// One of a device's workers.
 pub struct Worker {
@@ -396,7 +398,7 @@ impl Worker {
             }
             self.counts.accepted += 1;
             self.telemetry().accepted.store(self.counts.accepted, Relaxed);
-            if large {
+            if large && self.ingress.taken().is_multiple_of(FETCHED_TOGETHER) {
                 self.fetch_ahead();
             }
             self.run(at);
@@ -422,12 +424,9 @@ impl Worker {
     fn fetch_ahead(&self) {
         // SAFETY: a whole message lies there, which stays where it is until it is taken.
         let to = |places| self.ingress.ahead(places, |at| unsafe { at.as_ref() }.to());
-        if let Some(id) = to(2 * FETCHED_AHEAD) {
-            self.table.expect(id);
-        }
-        if let Some(id) = to(FETCHED_AHEAD) {
-            self.table.guess(id);
-        }
+        let group = |first| (first..first + FETCHED_TOGETHER).map_while(to);
+        group(FETCHED_AHEAD).for_each(|id| _ = self.table.guess(id));
+        group(FETCHED_AHEAD + FETCHED_TOGETHER).for_each(|id| self.table.expect(id));
     }
 
     /// Returns whether messages from outside are admitted. Admission stops when the queue passes its high-water mark, and resumes

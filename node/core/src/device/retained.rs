@@ -4,10 +4,12 @@
 //! Messages are numbered from the ring pair's first message. The log has one read position, *next*: the current host
 //! has been given all messages before it. The front of the log is truncated when a checkpoint covers it.
 
+mod packed;
+
 use std::collections::VecDeque;
 use std::ops::Range;
 
-use ringhold_kernels::message::{HEADER_BYTES, Header, append, split_first};
+use ringhold_kernels::message::{HEADER_BYTES, Header};
 
 const CHUNK_BYTES: usize = 64 * 1024;
 /// The maximum number of empty chunks kept for reuse.
@@ -22,6 +24,8 @@ pub struct Retained {
     first: u64,
     end: u64,
     next: LogPosition,
+    /// The last header in the last chunk.
+    last: Header,
     bytes: usize,
 }
 
@@ -37,6 +41,14 @@ struct LogPosition {
     /// The chunk's index, counted from the current front chunk.
     chunk: usize,
     offset: usize,
+    /// The previous header in the chunk. It is kept only while a message is unsent.
+    before: Header,
+}
+
+impl LogPosition {
+    fn start_of(chunk: usize, number: u64) -> LogPosition {
+        LogPosition { number, chunk, ..LogPosition::default() }
+    }
 }
 
 impl Retained {
@@ -57,52 +69,75 @@ impl Retained {
 
     /// Adds a message at the end.
     pub fn push(&mut self, header: &Header, payload: &[u8]) {
-        let room = HEADER_BYTES + header.padded_len();
-        if self.chunks.back().is_none_or(|chunk| chunk.messages.len() + room > CHUNK_BYTES) {
-            let messages = self.spare.pop().unwrap_or_else(|| Vec::with_capacity(CHUNK_BYTES));
-            self.chunks.push_back(Chunk { first: self.end, messages });
-            if self.next.number == self.end {
-                self.next = LogPosition { number: self.end, chunk: self.chunks.len() - 1, offset: 0 };
-            }
+        self.make_room(payload);
+        if self.next.number == self.end {
+            self.next.before = self.last;
         }
-        let chunk = self.chunks.back_mut().expect("one was added where there was none");
-        append(&mut chunk.messages, header, payload);
-        self.bytes += room;
+        self.append(header, payload);
+    }
+
+    /// Adds a message that is given to the host at the same time. There must be no unsent messages.
+    #[inline]
+    pub fn push_sent(&mut self, header: &Header, payload: &[u8]) {
+        debug_assert_eq!(self.unsent(), 0);
+        self.make_room(payload);
+        self.next.offset = self.append(header, payload);
+        self.next.number = self.end;
+    }
+
+    #[inline(always)]
+    fn make_room(&mut self, payload: &[u8]) {
+        if self.chunks.back().is_none_or(|chunk| chunk.messages.len() + HEADER_BYTES + payload.len() > CHUNK_BYTES) {
+            self.add_chunk();
+        }
+    }
+
+    #[cold]
+    fn add_chunk(&mut self) {
+        if self.next.number == self.end {
+            self.next = LogPosition::start_of(self.chunks.len(), self.end);
+        }
+        let messages = self.spare.pop().unwrap_or_else(|| Vec::with_capacity(CHUNK_BYTES));
+        self.chunks.push_back(Chunk { first: self.end, messages });
+        self.last = Header::default();
+    }
+
+    /// Returns the new length of the last chunk.
+    #[inline(always)]
+    fn append(&mut self, header: &Header, payload: &[u8]) -> usize {
+        let messages = &mut self.chunks.back_mut().expect("room was made").messages;
+        let had = messages.len();
+        packed::append(messages, &mut self.last, header, payload);
+        self.bytes += messages.len() - had;
         self.end += 1;
+        messages.len()
     }
 
     /// Returns the next message for the current host, if there is one.
     pub fn peek(&self) -> Option<(Header, &[u8])> {
-        if self.next.number == self.end {
-            return None;
-        }
-        let messages = &self.chunks[self.next.chunk].messages[self.next.offset..];
-        let (header, payload, _) = split_first(messages).expect("the log holds whole messages");
-        Some((header, payload))
+        self.split_next().map(|(header, payload, _)| (header, payload))
+    }
+
+    fn split_next(&self) -> Option<(Header, &[u8], &[u8])> {
+        (self.next.number < self.end).then(|| {
+            let messages = &self.chunks[self.next.chunk].messages[self.next.offset..];
+            packed::split_first(messages, &self.next.before).expect("the log holds whole messages")
+        })
     }
 
     /// Records that the host was given the next message.
     pub fn sent(&mut self) {
-        let (header, _) = self.peek().expect("only what is there can have been sent");
-        self.next.number += 1;
-        self.next.offset += HEADER_BYTES + header.padded_len();
-        if self.next.offset == self.chunks[self.next.chunk].messages.len() && self.next.chunk + 1 < self.chunks.len() {
-            (self.next.chunk, self.next.offset) = (self.next.chunk + 1, 0);
-        }
-    }
-
-    /// Adds a message that is given to the host at the same time. There must be no unsent messages.
-    pub fn push_sent(&mut self, header: &Header, payload: &[u8]) {
-        debug_assert_eq!(self.unsent(), 0);
-        self.push(header, payload);
-        self.next.number = self.end;
-        self.next.chunk = self.chunks.len() - 1;
-        self.next.offset = self.chunks[self.next.chunk].messages.len();
+        let (before, _, rest) = self.split_next().expect("only what is there can have been sent");
+        let (number, chunk) = (self.next.number + 1, self.next.chunk);
+        self.next = match rest.is_empty() && chunk + 1 < self.chunks.len() {
+            true => LogPosition::start_of(chunk + 1, number),
+            false => LogPosition { number, chunk, offset: self.chunks[chunk].messages.len() - rest.len(), before },
+        };
     }
 
     /// Rewinds to the oldest uncovered message, for a new host.
     pub fn rewind(&mut self) {
-        self.next = LogPosition { number: self.end, chunk: 0, offset: 0 };
+        self.next = LogPosition::start_of(0, self.end);
         let Some(front) = self.chunks.front() else { return };
         self.next.number = front.first;
         while self.next.number < self.first {
@@ -131,7 +166,7 @@ impl Retained {
             }
             self.next.chunk = self.next.chunk.saturating_sub(1);
             if self.chunks.is_empty() {
-                self.next = LogPosition { number: self.end, chunk: 0, offset: 0 };
+                self.next = LogPosition::start_of(0, self.end);
             }
         }
     }
@@ -139,11 +174,7 @@ impl Retained {
     /// Passes an evenly spread sample of the messages to `f`: the messages of one chunk in every `one_in`.
     pub fn sample(&self, one_in: usize, mut f: impl FnMut(&Header)) {
         for chunk in self.chunks.iter().step_by(one_in) {
-            let mut rest = &chunk.messages[..];
-            while let Some((header, _, after)) = split_first(rest) {
-                f(&header);
-                rest = after;
-            }
+            packed::messages(&chunk.messages).for_each(|(header, _)| f(&header));
         }
     }
 
@@ -160,12 +191,10 @@ impl Retained {
             if end <= numbers.start || chunk.first >= numbers.end {
                 continue;
             }
-            let (mut at, mut rest) = (chunk.first, &chunk.messages[..]);
-            while let Some((header, payload, after)) = split_first(rest) {
+            for (at, (header, payload)) in (chunk.first..).zip(packed::messages(&chunk.messages)) {
                 if numbers.contains(&at) {
                     f(&header, payload);
                 }
-                (at, rest) = (at + 1, after);
             }
         }
     }
@@ -180,7 +209,7 @@ mod tests {
     use super::*;
 
     fn message(number: u64) -> (Header, Vec<u8>) {
-        let payload = vec![number as u8; (number * 7 % 900) as usize];
+        let payload = vec![number as u8; (number / 5 * 37 % 900) as usize];
         (Header::new(Kind::Tell, ActorId::default(), ActorId::default(), payload.len(), Hlc(number)), payload)
     }
 
