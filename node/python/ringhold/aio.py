@@ -40,7 +40,8 @@ class _Waits:
         loop.add_reader(self.poller.fileno(), self._poll)
 
     def _poll(self) -> None:
-        self.poller.poll()
+        if self.poller.poll():
+            asyncio.get_running_loop().call_soon(self.poller.end_gathering)
 
 
 _waits: weakref.WeakKeyDictionary[asyncio.AbstractEventLoop, weakref.ref[_Waits]] = weakref.WeakKeyDictionary()

@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 use pyo3::prelude::*;
+use ringhold_client::client::Client;
 use tokio::task::JoinHandle;
 
 use crate::errors;
@@ -25,6 +26,8 @@ pub type Work = Pin<Box<dyn Future<Output = Finish> + Send>>;
 pub struct Call {
     work: Local<Mutex<Option<Work>>>,
     is_brief: bool,
+    /// The client, if the work is a single ask.
+    asker: Local<Option<Client>>,
 }
 
 impl Call {
@@ -37,13 +40,23 @@ impl Call {
             let result = work.await;
             Box::new(move |py: Python<'_>| finish(py, result)) as Finish
         };
-        Call { work: Local::new(Mutex::new(Some(Box::pin(work)))), is_brief: false }
+        Call { work: Local::new(Mutex::new(Some(Box::pin(work)))), is_brief: false, asker: Local::new(None) }
     }
 
     /// Marks work that computes next to nothing, so that an event loop polls it itself.
     #[must_use]
     pub fn brief(self) -> Call {
         Call { is_brief: true, ..self }
+    }
+
+    /// Marks a single ask of this client.
+    #[must_use]
+    pub fn asked_by(self, client: Client) -> Call {
+        Call { asker: Local::new(Some(client)), ..self }
+    }
+
+    pub fn asker(&self) -> PyResult<Option<Client>> {
+        self.asker.get().cloned()
     }
 
     /// Takes the work, in a form that does not hold up an event loop.

@@ -202,13 +202,14 @@ impl ActorType {
     fn ask(&self, key: &Key, message: &Bound<'_, PyAny>, fields: &Bound<'_, PyDict>) -> PyResult<Call> {
         let (to, payload) = self.encode(key, message, fields)?;
         let (client, key, limit, learned) = (self.client()?, key.0.clone(), self.ask_deadline, self.learned.clone());
+        let asker = client.clone();
         let work = async move { client.ask_raw(to, &payload, limit).await };
         let finish = move |py: Python<'_>, reply: Result<Vec<u8>, AskError>| {
             let name = || format!("`{}` {key}", learned.schema.name);
             let reply = reply.map_err(|error| errors::of_ask(py, &with_name(error, name())))?;
             values::read(py, &learned.schema.reply, &reply, &learned.names)
         };
-        Ok(Call::new(work, finish).brief())
+        Ok(Call::new(work, finish).brief().asked_by(asker))
     }
 
     /// Sends a message if there is room. If not, returns the call that waits for room.

@@ -9,24 +9,42 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
 use std::task::{Context, Poll, Wake, Waker};
+use std::time::Duration;
 
 use parking_lot::Mutex;
 use pyo3::exceptions::{PyException, PyReferenceError};
 use pyo3::intern;
 use pyo3::prelude::*;
+use ringhold_client::client::Client;
 
 use crate::call::{Call, Work};
 use crate::errors;
 use crate::process::{Local, Process};
+
+/// When this many asks end together, the next messages of their client are gathered.
+const BURST_MIN: usize = 8;
+/// Gathered messages leave after this time, even if a task blocks the loop.
+const GATHER_DELAY: Duration = Duration::from_millis(1);
 
 #[pyclass(frozen, module = "ringhold._native")]
 pub struct Poller {
     waiting: Local<Mutex<HashMap<u64, Waiting>>>,
     woken: Arc<Woken>,
     next: AtomicU64,
+    gathering: Local<Mutex<Option<Gathering>>>,
+}
+
+/// A client that gathers its messages until this is dropped.
+struct Gathering(Client);
+
+impl Drop for Gathering {
+    fn drop(&mut self) {
+        self.0.gather(0, Duration::ZERO);
+    }
 }
 
 struct Waiting {
+    asker: Option<Client>,
     work: Work,
     waker: Waker,
     /// A weak proxy of the `asyncio.Future` that gets the result. The garbage collector cannot see references from here.
@@ -65,7 +83,12 @@ impl Poller {
         reader.set_nonblocking(true)?;
         writer.set_nonblocking(true)?;
         let woken = Arc::new(Woken { numbers: Mutex::default(), reader, writer });
-        Ok(Poller { waiting: Local::new(Mutex::default()), woken, next: AtomicU64::new(0) })
+        Ok(Poller {
+            waiting: Local::new(Mutex::default()),
+            woken,
+            next: AtomicU64::new(0),
+            gathering: Local::new(Mutex::default()),
+        })
     }
 
     /// Returns the descriptor that is readable when `poll` has something to do.
@@ -77,7 +100,7 @@ impl Poller {
     fn start(&self, py: Python<'_>, call: &Call, future: Py<PyAny>) -> PyResult<u64> {
         let number = self.next.fetch_add(1, Relaxed);
         let waker = Arc::new(CallWaker { number, woken: self.woken.clone() }).into();
-        self.advance(py, number, Waiting { work: call.for_event_loop(py)?, waker, future })?;
+        self.advance(py, number, Waiting { asker: call.asker()?, work: call.for_event_loop(py)?, waker, future })?;
         Ok(number)
     }
 
@@ -87,17 +110,28 @@ impl Poller {
         let _call = self.waiting.get().ok().and_then(|waiting| waiting.lock().remove(&number));
     }
 
-    fn poll(&self, py: Python<'_>) -> PyResult<()> {
+    /// Advances the calls that were woken. If many are asks, their tasks will probably ask again, which would cost a packet each.
+    /// So messages are then gathered, and this returns true: call `end_gathering` once the tasks have run.
+    fn poll(&self, py: Python<'_>) -> PyResult<bool> {
         let waiting = self.waiting.get()?;
         // Read first: a wake after the numbers are taken must leave its byte.
         let _ = (&self.woken.reader).read(&mut [0; 64]);
         let numbers = std::mem::take(&mut *self.woken.numbers.lock());
-        let mut result = Ok(());
+        let (mut result, mut askers) = (Ok(()), Vec::new());
         for number in numbers {
-            let call = waiting.lock().remove(&number);
-            result = result.and(call.map_or(Ok(()), |call| self.advance(py, number, call)));
+            let Some(mut call) = waiting.lock().remove(&number) else { continue };
+            askers.extend(call.asker.take());
+            result = result.and(self.advance(py, number, call));
         }
-        result
+        result?;
+        let Some(client) = askers.get(BURST_MIN - 1) else { return Ok(false) };
+        *self.gathering.get()?.lock() = Some(Gathering(client.clone()));
+        client.gather(u32::MAX, GATHER_DELAY);
+        Ok(true)
+    }
+
+    fn end_gathering(&self) {
+        let _ended = self.gathering.get().ok().and_then(|gathering| gathering.lock().take());
     }
 }
 

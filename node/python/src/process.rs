@@ -4,8 +4,8 @@
 use std::mem::ManuallyDrop;
 use std::ops::Deref;
 use std::ptr;
-use std::sync::atomic::AtomicPtr;
-use std::sync::atomic::Ordering::{AcqRel, Acquire};
+use std::sync::atomic::Ordering::{AcqRel, Acquire, Relaxed};
+use std::sync::atomic::{AtomicPtr, AtomicU32};
 
 use parking_lot::Mutex;
 use pyo3::prelude::*;
@@ -24,6 +24,22 @@ pub struct Process {
 }
 
 static CURRENT: AtomicPtr<Process> = AtomicPtr::new(ptr::null_mut());
+
+/// Returns the process's id. It is cached, because every ask checks it about ten times.
+fn process_id() -> u32 {
+    static ID: AtomicU32 = AtomicU32::new(0);
+    extern "C" fn update() {
+        ID.store(std::process::id(), Relaxed);
+    }
+    if let id @ 1.. = ID.load(Relaxed) {
+        return id;
+    }
+    // SAFETY: the handler is async-signal-safe, and Python never unloads the module. Registering it twice does no harm.
+    if unsafe { libc::pthread_atfork(None, None, Some(update)) } == 0 {
+        update();
+    }
+    std::process::id()
+}
 
 impl Process {
     /// Returns this process's instance. Fails if the process has never connected, in which case the caller's objects
@@ -48,14 +64,14 @@ impl Process {
             .enable_time()
             .build()
             .map_err(|error| errors::error(py, format!("cannot start the client's threads: {error}")))?;
-        let process = Box::new(Process { id: std::process::id(), runtime, sessions: Mutex::default() });
+        let process = Box::new(Process { id: process_id(), runtime, sessions: Mutex::default() });
         // If another thread was faster, its runtime serves both.
         let _ = CURRENT.compare_exchange(before, Box::into_raw(process), AcqRel, Acquire);
         Process::current()
     }
 
     fn is_current(&self) -> bool {
-        self.id == std::process::id()
+        self.id == process_id()
     }
 }
 
@@ -67,17 +83,17 @@ pub struct Local<T> {
 
 impl<T> Local<T> {
     pub fn new(value: T) -> Local<T> {
-        Local { id: std::process::id(), value: ManuallyDrop::new(value) }
+        Local { id: process_id(), value: ManuallyDrop::new(value) }
     }
 
     pub fn get(&self) -> PyResult<&T> {
-        if self.id == std::process::id() { Ok(self.value.deref()) } else { Err(errors::forked()) }
+        if self.id == process_id() { Ok(self.value.deref()) } else { Err(errors::forked()) }
     }
 }
 
 impl<T> Drop for Local<T> {
     fn drop(&mut self) {
-        if self.id == std::process::id() {
+        if self.id == process_id() {
             // SAFETY: it is not used again.
             unsafe { ManuallyDrop::drop(&mut self.value) }
         }

@@ -2,6 +2,7 @@
 
 import asyncio
 import gc
+import time
 import weakref
 
 import pytest
@@ -22,6 +23,27 @@ def test_concurrent_asks_are_sent_in_order_and_get_their_own_replies(cluster):
         account = await cluster.actors("account")
         replies = await asyncio.gather(*(account["a-many"].ask("Deposit", cents=1) for _ in range(1000)))
         assert replies == [account.Balance(cents) for cents in range(1, 1001)]
+
+    run(cluster, work)
+
+
+def test_messages_after_a_burst_of_replies_leave_although_a_task_blocks_the_loop(cluster):
+    def block_until(balance):
+        deadline = time.monotonic() + 60
+        while cluster.actors("account")["a-burst"].ask("Read").cents < balance:
+            assert time.monotonic() < deadline
+
+    async def follower(actor):
+        await actor.ask("Read")
+        await actor.tell("Deposit", cents=100)
+        block_until(120)
+
+    async def work(cluster):
+        actor = (await cluster.actors("account"))["a-burst"]
+        tasks = asyncio.gather(follower(actor), *(actor.ask("Deposit", cents=1) for _ in range(20)))
+        await asyncio.sleep(0)
+        block_until(20)
+        await tasks
 
     run(cluster, work)
 

@@ -170,6 +170,16 @@ async fn settling_waits_until_an_ask_is_handled_and_not_for_its_answer() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn gathered_messages_leave_when_gathering_is_turned_off() {
+    let (_node, client) = connected().await;
+    client.gather(1_000, 100 * PATIENCE);
+    let mut asked = std::pin::pin!(values(&client, 0..1));
+    assert!(tokio::time::timeout(Duration::from_millis(20), &mut asked).await.is_err());
+    client.gather(0, Duration::ZERO);
+    assert_eq!(asked.await, [0]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn one_string_may_have_several_addresses() {
     let (node, options) = start().await;
     let silent = std::net::UdpSocket::bind("127.0.0.1:0").unwrap();

@@ -302,7 +302,13 @@ impl Client {
     pub fn gather(&self, messages: u32, delay: Duration) {
         let shared = self.shared();
         shared.gather_us.store(delay.as_micros() as u64, Relaxed);
-        shared.outbox.lock().gathered = if delay.is_zero() { u64::MAX } else { messages.into() };
+        let mut outbox = shared.outbox.lock();
+        outbox.gathered = if delay.is_zero() { u64::MAX } else { messages.into() };
+        // Messages may be waiting under the previous setting.
+        let waiting = outbox.links.iter().filter(|out| !out.unsent.frames.is_empty());
+        let links: Vec<_> = waiting.map(|out| out.link.clone()).collect();
+        drop(outbox);
+        links.iter().for_each(|link| link.writer.notify_one());
     }
 
     /// Sends a message without waiting for a reply.

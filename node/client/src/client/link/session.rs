@@ -222,7 +222,7 @@ async fn gather(shared: &Shared, link: &Link) {
         unsent.frames.is_empty() || is_full || outbox.has_gathered(link.index, unsent.last())
     };
     let until = Instant::now() + delay;
-    while !has_enough() && !shared.closing.load(SeqCst) {
+    while !has_enough() && shared.gather_us.load(Relaxed) != 0 && !shared.closing.load(SeqCst) {
         if timeout_at(until, link.writer.notified()).await.is_err() {
             return;
         }
