@@ -42,7 +42,7 @@ pub(super) struct Pending {
     replaced_us: Vec<u64>,
     asks: BTreeMap<u64, u64>,
     has_all_asks: bool,
-    /// What the current part has said about its base.
+    /// The current part's replacement time, and whether it lists only the changed asks.
     part_replaced_us: Option<u64>,
     part_amends_asks: bool,
 }
