@@ -19,7 +19,7 @@
 //! | 3 | `Queued` | a message that an actor of this device has yet to handle; the order within a phase matters |
 //! | 4 | `Timer` | due u64 (wall time, µs since the Unix epoch); a message to be sent then |
 //! | 5 | `Out` | a message that was not in the egress ring yet; the order matters |
-//! | 6 | `Cut` | epoch u64, ring pair u32, zero u32, ingress u64, egress u64, hlc u64: the last record of a ring pair's part |
+//! | 6 | `Cut` | epoch u64, ring pair u32, zero u32, ingress u64, egress u64, hlc u64: the last record from a ring pair |
 //! | 7 to 19 | | defined by the node |
 //!
 //! A message is its header, with `lap` zero, and `header.len` bytes of payload. `Actor` and `Removed` may be incremental: they then
@@ -54,6 +54,10 @@ pub enum Kind {
 
 /// Kinds whose bodies only the node understands.
 pub const NODE_KINDS: RangeInclusive<u8> = 7..=19;
+
+/// The type id of `Actor` and `Removed` records that store idempotency keys. They belong to a shard and change like actors, so
+/// increments, compaction, replicas and backups treat them alike. They are never sent to a device.
+pub const IDEMPOTENCY_KEYS: TypeId = TypeId(u32::MAX - 1);
 
 /// Bytes of a record before its body.
 pub const HEAD_BYTES: usize = 8;
@@ -91,6 +95,12 @@ pub enum Record<'a> {
 }
 
 impl<'a> Record<'a> {
+    /// Returns whether the record stores an idempotency key, and not an actor: see [`IDEMPOTENCY_KEYS`].
+    #[inline]
+    pub fn is_idempotency_key(&self) -> bool {
+        matches!(self, Record::Actor { id, .. } if id.type_id == IDEMPOTENCY_KEYS)
+    }
+
     /// Returns the replacement for a message whose payload exceeds `payload_bytes_max` and so does not fit its slots. That is an
     /// error for the asker if there is one, and otherwise a dead letter with as much of the payload as fits. Returns `None` for
     /// every other record.

@@ -108,3 +108,7 @@ struct Keys;
 #[cfg(doctest)]
 #[doc = include_str!("../../docs/broadcasts.md")]
 struct Broadcasts;
+
+#[cfg(doctest)]
+#[doc = include_str!("../../docs/idempotency.md")]
+struct Idempotency;

@@ -18,7 +18,9 @@
 
 use std::collections::BTreeMap;
 
+use ringhold_wire::settings::idempotency::{BYTES, RETENTION};
 use ringhold_wire::settings::{MIN_COPIES, REBALANCE};
+use ringhold_wire::time::span_text;
 use serde::{Deserialize, Serialize};
 
 mod access;
@@ -27,6 +29,7 @@ mod backups;
 mod command;
 mod copies;
 mod devices;
+mod idempotency;
 mod losses;
 mod members;
 mod rebalance;
@@ -42,6 +45,7 @@ pub use backups::{BACKUP_CLAIM_US, SCHEDULES_BACKUPS_SINCE};
 pub use command::{Admission, Command, Outcome};
 pub use copies::{AMENDS_PENDING_SINCE, COPIES_SINCE};
 pub use devices::{AboutDevice, Device, REPLICAS_MAX};
+pub use idempotency::IDEMPOTENCY_SINCE;
 pub use losses::AcceptedLoss;
 pub use members::{Member, former_type, handler_code};
 pub use rebalance::{REBALANCES_SINCE, Rebalance};
@@ -69,7 +73,8 @@ pub use tokens::{REVOKED_MAX, REVOKES_SINCE, TOKENS_MAX};
 /// Version 4 adds the setting `min_copies`, [`Command::ClaimBackup`] and [`Command::ReleaseBackup`], and keeps the
 /// former node of a device [in sync](Device::in_sync) after a failover.
 ///
-/// Version 5 adds [`Command::RecordTokens`], and lets checkpoints contain the messages of broadcasts.
+/// Version 5 adds [`Command::RecordTokens`] and the settings for idempotency keys, and lets checkpoints contain those
+/// keys and the messages of broadcasts.
 pub const VERSION: u16 = 5;
 /// The oldest version that this build still reads. Logs and snapshots contain entries in old versions long after all
 /// nodes read a newer one, so a build reads every version before its own.
@@ -134,6 +139,9 @@ impl State {
             }
             Command::Set { name, value } if name == REBALANCE.name => self.set_rebalance(&value),
             Command::Set { name, value } if name == MIN_COPIES.name => self.set_min_copies(&value),
+            Command::Set { name, value } if name == RETENTION.name || name == BYTES.name => {
+                self.set_idempotency(&name, &value)
+            }
             Command::Set { name, value } => Ok(self.settings.set(&name, &value).map(|()| Outcome::Done)?),
             Command::Replicate { device, replicas } => self.replicate(device, replicas),
             Command::InSync { device, term, changes, node, in_sync } => {
@@ -166,6 +174,8 @@ impl State {
         match name {
             _ if name == REBALANCE.name => Some(self.rebalance().to_string()),
             _ if name == MIN_COPIES.name => Some(self.min_copies_setting().to_string()),
+            _ if name == RETENTION.name => Some(span_text(self.idempotency_retention_ms())),
+            _ if name == BYTES.name => Some(self.idempotency_bytes().to_string()),
             _ => self.settings.get(name),
         }
     }

@@ -360,6 +360,12 @@ fn settings_are_checked() {
     for wrong in ["0", "4", "two"] {
         assert!(matches!(state.apply(set("replication_factor", wrong)), Err(Refused::BadSetting { .. })));
     }
+    state.apply(set("idempotency_retention", "7d")).unwrap();
+    state.apply(set("idempotency_bytes", "0")).unwrap();
+    for (name, wrong) in [("retention", "999ms"), ("retention", "366d"), ("retention", "5"), ("bytes", "-1")] {
+        assert!(matches!(state.apply(set(&format!("idempotency_{name}"), wrong)), Err(Refused::BadSetting { .. })));
+    }
+    assert_eq!((state.setting("idempotency_retention").unwrap(), state.idempotency_bytes()), ("168h".into(), 0));
     assert_eq!(state.apply(set("voters", "3")), Err(Refused::NoSuchSetting("voters".into())));
 }
 

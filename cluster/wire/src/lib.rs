@@ -12,6 +12,7 @@
 pub mod backoff;
 pub mod counters;
 pub mod frame;
+pub mod idempotency;
 pub mod lineage;
 pub mod log_limit;
 pub mod network;

@@ -14,6 +14,7 @@ use tokio::time::timeout;
 use super::body::{self, Request, Response};
 use super::caller::Caller;
 use super::error::{Error, Kind};
+use super::idempotency;
 use super::query::Query;
 
 /// The parameters of the paths with a key, and of batches.
@@ -68,7 +69,11 @@ pub async fn ask(caller: &Caller, mut request: Request, type_name: &str, typed: 
     let found = session.find(type_name)?;
     let (key, names) = (parse_key(found, typed)?, query.names(&session.names)?);
     let payload = session.encode(found, &key, &parse_message(&text)?)?;
-    let answer = session.client.ask_raw(ActorId::new(found.type_id, key.key), &payload, limit).await;
+    let to = ActorId::new(found.type_id, key.key);
+    let answer = match idempotency::sender(&request, &session.client, limit)? {
+        Some(sender) => sender.ask_raw(to, &payload).await,
+        None => session.client.ask_raw(to, &payload, limit).await,
+    };
     Ok(body::json(&reply(&names, found, &key, answer.as_deref())?))
 }
 
@@ -79,8 +84,11 @@ pub async fn tell(caller: &Caller, mut request: Request, type_name: &str, typed:
     let found = session.find(type_name)?;
     let (key, names) = (parse_key(found, typed)?, query.names(&session.names)?);
     let payload = session.encode(found, &key, &parse_message(&text)?)?;
-    let told = session.client.tell_raw(ActorId::new(found.type_id, key.key), &payload);
-    admitted(&session.client, &[key.key], limit, async { Ok(told.await?) }).await?;
+    let (client, to) = (&session.client, ActorId::new(found.type_id, key.key));
+    match idempotency::sender(&request, client, limit)? {
+        Some(sender) => sender.tell_raw(to, &payload).await.map_err(|error| named(error, found, &key))?,
+        None => admitted(client, &[key.key], limit, async { Ok(client.tell_raw(to, &payload).await?) }).await?,
+    }
     Ok(sent(json!({"type": type_name, "key": key.to_json(&names)})))
 }
 
@@ -117,10 +125,12 @@ pub fn reply(
         from_bytes(&found.schema.reply, bytes, names)
             .ok_or(AskError::Reply { actor: String::new(), bytes: bytes.len() })
     };
-    answer
-        .map_err(AskError::clone)
-        .and_then(decode)
-        .map_err(|error| dynamic::with_name(error, format!("{} {key}", found.schema.name)).into())
+    answer.map_err(AskError::clone).and_then(decode).map_err(|error| named(error, found, key))
+}
+
+/// Converts the error of a message, and names its actor.
+pub fn named(error: AskError, found: &ActorType, key: &FullKey) -> Error {
+    dynamic::with_name(error, format!("{} {key}", found.schema.name)).into()
 }
 
 /// Sends tells to these keys, and waits until their nodes have admitted them. Other nodes do not delay it.

@@ -2,16 +2,17 @@
 
 use ringhold_actor::id::{ActorId, FullKey, Key, TypeId};
 use ringhold_actor::json::parse;
+use ringhold_actor::message::Kind as MessageKind;
 use ringhold_client::client::dynamic::{Session, key_from_json};
 use ringhold_client::client::{BatchError, Messages};
 use ringhold_wire::wire::ActorType;
 use serde::de::IgnoredAny;
 use serde_json::{Deserializer, Value, json};
 
-use super::actors;
 use super::body::{self, JSON, JSON_LINES, Request, Response};
 use super::caller::Caller;
 use super::error::{Error, Kind};
+use super::{actors, idempotency};
 
 /// How many lines are converted before other requests get their turn.
 const LINES_AT_ONCE: usize = 256;
@@ -22,7 +23,17 @@ pub async fn tell(caller: &Caller, mut request: Request, type_name: &str) -> Res
     let (text, limit, query) = actors::read(caller, &mut request, actors::OF_BATCH).await?;
     let session = caller.cluster.session()?;
     query.names(&session.names)?;
-    let batch = Batch::parse(&session, session.find(type_name)?, &text).await?;
+    let found = session.find(type_name)?;
+    let batch = Batch::parse(&session, found, &text).await?;
+    let sent = actors::sent(json!({"type": type_name, "count": batch.rows()}));
+    if let Some(sender) = idempotency::sender(&request, &session.client, limit)? {
+        let mut admitted = 0;
+        let told = sender.many(MessageKind::Tell, &batch, |outcome| outcome.map(|_| admitted += 1)).await;
+        return told.map(|()| sent).map_err(|error| match batch.keys.get(admitted) {
+            Some((key, _)) => actors::named(error, found, key).with("index", admitted),
+            None => error.into(),
+        });
+    }
     let told = async {
         session.client.tell_many(&batch).await.map_err(|ended| match ended.sent {
             0 => ended.error.into(),
@@ -31,7 +42,7 @@ pub async fn tell(caller: &Caller, mut request: Request, type_name: &str) -> Res
     };
     let keys: Vec<Key> = batch.keys.iter().map(|(key, _)| key.key).collect();
     actors::admitted(&session.client, &keys, limit, told).await?;
-    Ok(actors::sent(json!({"type": type_name, "count": batch.rows()})))
+    Ok(sent)
 }
 
 /// Answers each message, in their order, in the form of the request, and with the key as it was sent.
@@ -41,10 +52,18 @@ pub async fn ask(caller: &Caller, mut request: Request, type_name: &str) -> Resu
     let (found, names) = (session.find(type_name)?.clone(), query.names(&session.names)?);
     let batch = Batch::parse(&session, &found, &text).await?;
     let mut answers = Vec::with_capacity(batch.rows());
-    match session.client.ask_many(&batch, limit, |_, answer| answers.push(answer.map(<[u8]>::to_vec))).await {
-        Ok(()) => {}
-        Err(BatchError { sent: 0, error }) => return Err(error.into()),
-        Err(BatchError { error, .. }) => answers.resize(batch.rows(), Err(error.into())),
+    if let Some(sender) = idempotency::sender(&request, &session.client, limit)? {
+        let keep = |answer| {
+            answers.push(answer);
+            Ok(())
+        };
+        sender.many(MessageKind::Ask, &batch, keep).await?;
+    } else {
+        match session.client.ask_many(&batch, limit, |_, answer| answers.push(answer.map(<[u8]>::to_vec))).await {
+            Ok(()) => {}
+            Err(BatchError { sent: 0, error }) => return Err(error.into()),
+            Err(BatchError { error, .. }) => answers.resize(batch.rows(), Err(error.into())),
+        }
     }
     let (content_type, [start, separator, end]) =
         if batch.is_array { (JSON, ["[", ",\n", "]\n"]) } else { (JSON_LINES, ["", "\n", "\n"]) };

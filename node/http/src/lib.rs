@@ -20,6 +20,7 @@ mod console;
 mod error;
 mod every;
 mod https;
+mod idempotency;
 mod listen;
 mod malformed;
 mod metrics;

@@ -169,7 +169,9 @@ impl Site {
 pub fn preflight(request: &HeaderMap) -> Response {
     let mut response = body::empty(StatusCode::NO_CONTENT);
     let headers = response.headers_mut();
-    let known = HeaderValue::from_static("authorization, content-type, last-event-id, traceparent, tracestate");
+    let known = HeaderValue::from_static(
+        "authorization, content-type, idempotency-key, last-event-id, traceparent, tracestate",
+    );
     headers.insert(ACCESS_CONTROL_ALLOW_METHODS, HeaderValue::from_static("GET, HEAD, POST, DELETE"));
     headers.insert(ACCESS_CONTROL_ALLOW_HEADERS, request.get(ACCESS_CONTROL_REQUEST_HEADERS).cloned().unwrap_or(known));
     headers.insert(ACCESS_CONTROL_MAX_AGE, HeaderValue::from_static("600"));

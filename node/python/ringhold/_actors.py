@@ -53,6 +53,17 @@ class BaseActor:
         """This actor as replies and states name it."""
         return ActorId(self._type.name, self._key.number)
 
+    def idempotent(self, key: str | uuid.UUID, /) -> Self:
+        """Returns the same actor with an idempotency key: `idempotent("order-17").ask("Deposit", cents=500)`.
+
+        The actor handles only the first message with this key, from any client. A repeat gets the first reply.
+        """
+        if not isinstance(key, str | uuid.UUID):
+            raise TypeError(f"an idempotency key is a str or a uuid.UUID, not {type(key).__name__}")
+        other = copy.copy(self)
+        other._type = self._type.idempotent(str(key))
+        return other
+
     def __ringhold_id__(self) -> tuple[str, int | str]:
         return self._type.name, self._key.value
 

@@ -14,7 +14,8 @@ use ringhold_actor::json::TypeNames;
 use ringhold_actor::schema::Schema;
 use ringhold_actor::suggest;
 use ringhold_client::client::dynamic::{check_owner, with_name};
-use ringhold_client::client::{AskError, Client, Error, Options};
+use ringhold_client::client::{AskError, Client, Code, Error, Idempotent, Options};
+use ringhold_wire::idempotency::check_key;
 use ringhold_wire::network::RealNetwork;
 use ringhold_wire::tls::{Files, Identity, Role};
 use ringhold_wire::wire::NamedActor;
@@ -38,6 +39,8 @@ pub struct ActorType {
     session: Local<Arc<Session>>,
     learned: Learned,
     ask_deadline: Duration,
+    /// The key of single asks and tells.
+    idempotency_key: Option<String>,
 }
 
 /// Returns a call that returns a [`Connection`]. `own` is a certificate and its key.
@@ -94,7 +97,12 @@ impl Connection {
             let hint = suggest::hint(name, session.type_names().iter().map(String::as_str));
             errors::unknown_type(format!("the cluster has no actor type `{name}`; {hint}"))
         })?;
-        Ok(ActorType { session: Local::new(session.clone()), learned, ask_deadline: session.options.ask_deadline })
+        Ok(ActorType {
+            session: Local::new(session.clone()),
+            learned,
+            ask_deadline: session.options.ask_deadline,
+            idempotency_key: None,
+        })
     }
 
     /// Learns the types that have appeared since connecting.
@@ -164,6 +172,22 @@ impl ActorType {
         self.ask_deadline
     }
 
+    /// Fails after a fork.
+    fn try_clone(&self) -> PyResult<ActorType> {
+        let (session, learned) = (Local::new(self.session.get()?.clone()), self.learned.clone());
+        Ok(ActorType {
+            session,
+            learned,
+            ask_deadline: self.ask_deadline,
+            idempotency_key: self.idempotency_key.clone(),
+        })
+    }
+
+    /// Returns the sender for messages with an idempotency key, if there is a key.
+    fn idempotent_sender(&self, client: &Client) -> Option<Idempotent> {
+        Some(client.idempotent(self.idempotency_key.as_ref()?).within(self.ask_deadline))
+    }
+
     /// Returns a message's receiver and payload.
     fn encode(
         &self,
@@ -186,8 +210,13 @@ impl ActorType {
 
     /// Returns the same type with another deadline.
     fn within(&self, timeout: f64) -> PyResult<ActorType> {
-        let session = Local::new(self.session.get()?.clone());
-        Ok(ActorType { session, learned: self.learned.clone(), ask_deadline: seconds(timeout)? })
+        Ok(ActorType { ask_deadline: seconds(timeout)?, ..self.try_clone()? })
+    }
+
+    /// Returns the same type with an idempotency key.
+    fn idempotent(&self, py: Python<'_>, key: String) -> PyResult<ActorType> {
+        check_key(&key).map_err(|why| errors::coded(py, Code::InvalidArgument, why))?;
+        Ok(ActorType { idempotency_key: Some(key), ..self.try_clone()? })
     }
 
     /// Returns the schema as JSON.
@@ -202,8 +231,13 @@ impl ActorType {
     fn ask(&self, key: &Key, message: &Bound<'_, PyAny>, fields: &Bound<'_, PyDict>) -> PyResult<Call> {
         let (to, payload) = self.encode(key, message, fields)?;
         let (client, key, limit, learned) = (self.client()?, key.0.clone(), self.ask_deadline, self.learned.clone());
-        let asker = client.clone();
-        let work = async move { client.ask_raw(to, &payload, limit).await };
+        let (asker, idempotent) = (client.clone(), self.idempotent_sender(&client));
+        let work = async move {
+            match idempotent {
+                Some(sender) => sender.ask_raw(to, &payload).await,
+                None => client.ask_raw(to, &payload, limit).await,
+            }
+        };
         let finish = move |py: Python<'_>, reply: Result<Vec<u8>, AskError>| {
             let name = || format!("`{}` {key}", learned.schema.name);
             let reply = reply.map_err(|error| errors::of_ask(py, &with_name(error, name())))?;
@@ -212,12 +246,19 @@ impl ActorType {
         Ok(Call::new(work, finish).brief().asked_by(asker))
     }
 
-    /// Sends a message if there is room. If not, returns the call that waits for room.
+    /// Sends a message if there is room. If not, returns the call that waits for room. With an idempotency key, there is always a call.
     fn tell(&self, key: &Key, message: &Bound<'_, PyAny>, fields: &Bound<'_, PyDict>) -> PyResult<Option<Call>> {
         // CPython 3.11 notices a signal that another thread has received only when it takes the GIL, which a loop of tells never releases.
         message.py().check_signals()?;
         let (to, payload) = self.encode(key, message, fields)?;
         let client = self.client()?;
+        if let Some(sender) = self.idempotent_sender(&client) {
+            let name = format!("`{}` {}", self.schema().name, key.0);
+            let finish = |py: Python<'_>, told: Result<(), AskError>| {
+                told.map(|()| py.None()).map_err(|error| errors::of_ask(py, &with_name(error, name)))
+            };
+            return Ok(Some(Call::new(async move { sender.tell_raw(to, &payload).await }, finish).brief()));
+        }
         let mut work = Box::pin(async move { client.tell_raw(to, &payload).await });
         let _runtime = self.session.get()?.process.runtime.enter();
         match work.as_mut().poll(&mut Context::from_waker(Waker::noop())) {

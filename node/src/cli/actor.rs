@@ -21,7 +21,7 @@ use crate::client::dynamic::{
     self, check_target, encode, examples, find_type, look_up_key, parse_key, parse_message, state_json, type_json,
     type_names, with_name,
 };
-use crate::client::{AskError, Code, Error};
+use crate::client::{AskError, Code, Error, Idempotent};
 
 pub fn types(globals: &Globals, name: Option<&str>, registry: &Registry, output: Output) -> Result<u8, Failure> {
     connect::run(globals, async |admin| {
@@ -43,7 +43,10 @@ pub fn types(globals: &Globals, name: Option<&str>, registry: &Registry, output:
 
 pub fn tell(globals: &Globals, args: &MessageArgs, tenant: Option<&str>, output: Output) -> Result<u8, Failure> {
     send(globals, args, tenant, async |admin, types, (to, key), payload| {
-        admitted(admin, admin.client().tell_raw(to, payload)).await?;
+        match idempotent(admin, args) {
+            Some(sender) => sender.tell_raw(to, payload).await.map_err(|error| as_reported(error, admin, args))?,
+            None => admitted(admin, admin.client().tell_raw(to, payload)).await?,
+        }
         let sent = json!({"sent": {"type": args.actor.type_name, "key": key.to_json(&type_names(types))}});
         output.result(sent, || format!("sent to {}\n", args.actor));
         Ok(exit::OK)
@@ -65,16 +68,29 @@ pub(super) async fn admitted(admin: &Admin, tell: impl Future<Output = Result<()
 
 pub fn ask(globals: &Globals, args: &MessageArgs, output: Output) -> Result<u8, Failure> {
     send(globals, args, None, async |admin, types, (to, _), payload| {
-        let reply = admin.client().ask_raw(to, payload, admin.time_left()).await.map_err(|error| match error {
-            AskError::Deadline { .. } => AskError::Deadline { actor: args.actor.to_string(), waited: admin.timeout() },
-            error => with_name(error, args.actor.to_string()),
-        })?;
+        let reply = match idempotent(admin, args) {
+            Some(sender) => sender.ask_raw(to, payload).await,
+            None => admin.client().ask_raw(to, payload, admin.time_left()).await,
+        };
+        let reply = reply.map_err(|error| as_reported(error, admin, args))?;
         let schema = &find_type(types, &args.actor.type_name)?.schema;
         let reply = json::from_bytes(&schema.reply, &reply, &type_names(types))
             .ok_or_else(|| AskError::Reply { actor: args.actor.to_string(), bytes: reply.len() })?;
         output.result(&reply, || format!("{reply}\n"));
         Ok(exit::OK)
     })
+}
+
+fn idempotent(admin: &Admin, args: &MessageArgs) -> Option<Idempotent> {
+    Some(admin.client().idempotent(args.idempotency_key.as_ref()?).within(admin.time_left()))
+}
+
+/// Gives an error the actor's name and the deadline as the command line states them.
+fn as_reported(error: AskError, admin: &Admin, args: &MessageArgs) -> AskError {
+    match error {
+        AskError::Deadline { .. } => AskError::Deadline { actor: args.actor.to_string(), waited: admin.timeout() },
+        error => with_name(error, args.actor.to_string()),
+    }
 }
 
 /// Encodes a message, and calls `deliver` with the node's types, the receiver and the payload.

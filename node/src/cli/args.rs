@@ -472,6 +472,10 @@ pub(super) struct MessageArgs {
 
     /// The message: '{"Deposit": {"cents": 5}}', '"Read"' or Read; - reads it from stdin
     pub message: String,
+
+    /// Make the command safe to repeat: the actor handles only the first message with this key
+    #[arg(long, value_name = "TEXT", value_parser = super::values::idempotency_key)]
+    pub idempotency_key: Option<String>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, clap::ValueEnum)]

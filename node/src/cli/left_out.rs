@@ -93,7 +93,9 @@ pub fn of_import(
         let mut elsewhere = 0;
         store.visit(device, *epoch, |_, record, _| {
             let has_moved = |key| state.owner_of(shard_of(key)) != Some(*number);
-            elsewhere += u64::from(matches!(record, Record::Actor { id, .. } if has_moved(id.key)));
+            elsewhere += u64::from(
+                matches!(record, Record::Actor { id, .. } if has_moved(id.key) && !record.is_idempotency_key()),
+            );
             Ok::<_, checkpoints::Error>(())
         })?;
         if elsewhere > 0 {

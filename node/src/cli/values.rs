@@ -28,3 +28,7 @@ fn expanded_path() -> impl TypedValueParser<Value = PathBuf> {
         Some(fix) => Err(fix),
     })
 }
+
+pub fn idempotency_key(text: &str) -> Result<String, String> {
+    ringhold_wire::idempotency::check_key(text).map(|()| text.into())
+}

@@ -7,6 +7,7 @@ mod edits;
 mod embedded;
 mod every;
 mod fuzz;
+mod idempotency;
 mod many;
 mod migration;
 mod node_lanes;

@@ -8,6 +8,7 @@ mod late;
 mod mishaps;
 pub mod plan;
 mod rally;
+mod retries;
 mod site;
 pub mod tables;
 mod takeover;
@@ -230,6 +231,7 @@ impl World {
         let moving = self.plan.moves.map(|moves| tokio::spawn(mishaps::move_shards(self.clone(), moves)));
         let rallying = self.plan.rallies.then(|| tokio::spawn(rally::play(self.clone())));
         let broadcasting = if self.plan.broadcasts { Some(broadcasts::start(self.clone()).await) } else { None };
+        let retrying = if self.plan.retries { Some(retries::start(self.clone()).await) } else { None };
         let mut happening = JoinSet::new();
         for (after, mishap) in self.plan.mishaps.clone() {
             sleep(after).await;
@@ -284,7 +286,7 @@ impl World {
             self.stays.store(true, Relaxed);
             moving.await.expect("a panic is noted where it happens");
         }
-        for client in rallying.into_iter().chain(broadcasting) {
+        for client in rallying.into_iter().chain(broadcasting).chain(retrying) {
             client.await.expect("a panic is noted where it happens");
         }
         self.finish(&mut working).await;

@@ -66,6 +66,8 @@ pub struct Plan {
     pub rallies: bool,
     /// A client sends messages to every actor of a type: see `broadcasts.rs`.
     pub broadcasts: bool,
+    /// Clients repeat messages with idempotency keys: see `retries.rs`.
+    pub retries: bool,
     /// A client reads tables and follows changes: see `tables/`.
     pub tables: Option<tables::Plan>,
 }
@@ -156,6 +158,8 @@ pub enum Bias {
     Upgrades,
     /// A client sends messages to every actor of a type, while shards move, devices crash, and nodes die, stop or are cut off.
     Broadcasts,
+    /// Clients repeat messages with idempotency keys, under the same faults.
+    Retries,
 }
 
 impl Bias {
@@ -220,6 +224,14 @@ impl Bias {
             (plan.clients[0].operations, plan.newcomer.operations) = (20, 10);
             plan.moves = Some(Moves { pause_max: ms(r.pick(&[300, 2_000])), shards_per_mille: 300 });
         }
+        if self == Bias::Retries {
+            plan.retries = true;
+            plan.config.actors.committed.extend(r.per_mille(600).then(|| "till".to_owned()));
+            plan.unlucky_per_mille = 300;
+            plan.clients.truncate(1);
+            (plan.clients[0].operations, plan.newcomer.operations) = (20, 10);
+            plan.moves = Some(Moves { pause_max: ms(r.pick(&[100, 1_000])), shards_per_mille: 300 });
+        }
         if self == Bias::Tables {
             plan.tables = Some(tables::Plan { pause_max: ms(30), edits: r.per_mille(500), backups: false });
             plan.moves = Some(Moves { pause_max: ms(r.pick(&[300, 3_000])), shards_per_mille: 300 });
@@ -253,8 +265,8 @@ impl Bias {
                 Bias::Deaths | Bias::Moves => Mishap::Crash { node, write: None, down: span },
                 Bias::Balance if r.per_mille(500) => Mishap::Stop { node, down: span },
                 Bias::Balance => Mishap::Crash { node, write: None, down: span },
-                Bias::Broadcasts if turn == 0 => Mishap::Crash { node, write: None, down: span },
-                Bias::Settles | Bias::Tables | Bias::Broadcasts => match r.below(5) {
+                Bias::Broadcasts | Bias::Retries if turn == 0 => Mishap::Crash { node, write: None, down: span },
+                Bias::Settles | Bias::Tables | Bias::Broadcasts | Bias::Retries => match r.below(5) {
                     0 => Mishap::Crash { node, write: None, down: ms(50) },
                     1 => Mishap::Crash { node, write: None, down: span },
                     2 => Mishap::Stop { node, down: span },
@@ -503,6 +515,7 @@ impl Plan {
             upgrades: matches!(seed % 10, 2 | 7),
             rallies: false,
             broadcasts: false,
+            retries: false,
             tables: None,
         }
     }

@@ -21,7 +21,7 @@ use ringhold_wire::tls::{Identity, Role};
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep};
 
-use super::{World, broadcasts, mishaps, plan, rally, tables, upgrade};
+use super::{World, broadcasts, mishaps, plan, rally, retries, tables, upgrade};
 use crate::devices::SimDevices;
 use crate::disk::{self, Folder, Handle, SimDisk};
 use crate::network::Machine;
@@ -329,6 +329,9 @@ impl Site {
         let mut registry = if world.plan.upgrades && number > 0 { upgrade::registry() } else { registry() };
         if world.plan.broadcasts {
             broadcasts::register(&mut registry);
+        }
+        if world.plan.retries {
+            retries::register(&mut registry);
         }
         if world.plan.rallies {
             rally::register(&mut registry);

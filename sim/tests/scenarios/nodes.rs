@@ -59,6 +59,13 @@ fn broadcasts_survive_failovers_and_moves_and_a_lost_one_is_noticed() {
     );
 }
 
+#[test]
+#[ignore = "slow"]
+fn a_repeated_message_takes_effect_once_and_a_forgotten_idempotency_key_is_noticed() {
+    let expected = ["has not had each payment once", "and then with"];
+    assert_every_seed_notices(Plant::Node(Failpoint::ForgetsKeys), Bias::Retries, &expected);
+}
+
 /// Asserts that the first seeds pass with this bias, and that each of them fails with the planted fault, for an
 /// expected reason. The bias must construct the situation in which the fault matters.
 pub fn assert_every_seed_notices(plant: Plant, bias: Bias, expected: &[&str]) {

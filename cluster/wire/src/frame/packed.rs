@@ -29,6 +29,7 @@ use super::{
     FLAG_PACKED, FLAG_TRACES, FRAME_BYTES_MAX, FRAME_BYTES_TARGET, FRAME_HEADER_BYTES, FrameError, FrameHeader,
     PACKED_SINCE, client_id, next_number,
 };
+use crate::idempotency::Trailer;
 use crate::trace::TRACE_BYTES;
 
 const KEY: u8 = 1;
@@ -302,7 +303,7 @@ pub fn unpack(
     plain.reserve(body.len() + header.count as usize * (HEADER_BYTES + 7));
     let mut messages = Messages::new(header, body, type_for);
     while let Some((message, payload)) = messages.read()? {
-        checked.take(&message, payload_bytes_max)?;
+        checked.take(&message, payload, payload_bytes_max)?;
         message::append(plain, &message.header(session, Hlc(0)), payload);
     }
     Ok(checked)
@@ -310,15 +311,20 @@ pub fn unpack(
 
 impl Checked {
     #[inline(always)]
-    fn take(&mut self, message: &ClientMessage, payload_bytes_max: u32) -> Result<(), FrameError> {
+    fn take(&mut self, message: &ClientMessage, payload: &[u8], payload_bytes_max: u32) -> Result<(), FrameError> {
+        let mut len = message.len;
         match message.kind {
             Kind::Tell | Kind::Every => {}
             Kind::Ask | Kind::Inspect => self.asks += 1,
+            Kind::Keyed => {
+                len = Trailer::split(payload).ok_or(FrameError::Message)?.0.len() as u16;
+                self.asks += 1;
+            }
             Kind::Trace if usize::from(message.len) == TRACE_BYTES => {}
             kind => return Err(FrameError::Kind(kind as u8)),
         }
-        if u32::from(message.len) > payload_bytes_max && message.kind != Kind::Trace {
-            return Err(FrameError::Payload { len: message.len, max: payload_bytes_max });
+        if u32::from(len) > payload_bytes_max && message.kind != Kind::Trace {
+            return Err(FrameError::Payload { len, max: payload_bytes_max });
         }
         if message.to.is_client() {
             return Err(FrameError::Message);
@@ -358,7 +364,7 @@ fn unpack_plain(
         if header != message.header(0, heard) {
             return Err(FrameError::Message);
         }
-        checked.take(&message, payload_bytes_max)?;
+        checked.take(&message, payload, payload_bytes_max)?;
         let to = ActorId::new(type_for(message.to.type_id), message.to.key);
         message::append(plain, &ClientMessage { to, ..message }.header(session, Hlc(0)), payload);
     }

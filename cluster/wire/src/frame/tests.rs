@@ -104,6 +104,24 @@ fn an_older_node_is_told_nothing_of_traces() {
 }
 
 #[test]
+fn a_keyed_message_expects_an_answer_and_its_trailer_needs_no_room_in_a_slot() {
+    let check = |payload: &[u8]| {
+        let (mut buffer, message) = (FrameBuffer::default(), tell(1, payload.len() as u16));
+        buffer.push_packed(&ClientMessage { kind: Kind::Keyed, ..message }, |to| to.copy_from_slice(payload));
+        buffer.seal(0, 0);
+        let (header, body) = frames(buffer.bytes())[0];
+        unpack(&header, body, 1, 60, |id| id, &mut Vec::new()).map(|checked| checked.asks)
+    };
+    let keyed = |len: usize| {
+        let mut payload = vec![0; len];
+        crate::idempotency::Trailer { key: &[7; 255], kind: Kind::Tell }.append(&mut payload);
+        check(&payload)
+    };
+    assert_eq!([keyed(60), keyed(61)], [Ok(1), Err(FrameError::Payload { len: 61, max: 60 })]);
+    assert_eq!(check(&[0; 8]), Err(FrameError::Message));
+}
+
+#[test]
 fn a_buffer_used_again_holds_only_what_is_new() {
     let spare = Spare::default();
     let mut buffer = FrameBuffer::default();

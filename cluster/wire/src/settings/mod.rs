@@ -1,5 +1,6 @@
 //! The settings of a cluster, and the values that each accepts. Nodes apply these rules, and clients check them first.
 
+pub mod idempotency;
 pub mod placement;
 
 use serde::{Deserialize, Serialize};
@@ -69,6 +70,8 @@ pub const SETTINGS: &[Setting] = &[
         rule: "1, 2 or 3",
     },
     MIN_COPIES,
+    idempotency::RETENTION,
+    idempotency::BYTES,
     REBALANCE,
     placement::PLACEMENT,
     placement::AFFINITY,
@@ -93,6 +96,7 @@ impl Settings {
         match name {
             "rebalance" if ["auto", "manual"].contains(&value) => Ok(()),
             "min_copies" if copies(value).is_some() => Ok(()),
+            _ if idempotency::parse(name, value).is_some() => Ok(()),
             _ => Settings::default().set(name, value),
         }
     }

@@ -37,6 +37,8 @@ pub enum Request {
     MayBroadcast,
     /// The actors of the node that have not handled one of this client's broadcasts. It began with the message `first`, `age_ms` ago.
     BroadcastFailures { first: u64, age_ms: u64 },
+    /// Whether every node can store idempotency keys. A client asks before it sends its first one.
+    MayUseIdempotencyKeys,
 }
 
 /// The answer to a [`Request`].

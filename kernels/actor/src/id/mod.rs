@@ -211,7 +211,8 @@ impl Key {
     }
 
     /// Inverts [`Key::mix`].
-    const fn unmix(mixed: u64) -> Key {
+    #[doc(hidden)]
+    pub const fn unmix(mixed: u64) -> Key {
         let x = mixed.wrapping_mul(0x96de_1b17_3f11_9089);
         let x = (x ^ (x >> 29) ^ (x >> 58)).wrapping_mul(0xf1de_83e1_9937_733d);
         Key(x ^ (x >> 32))

@@ -76,6 +76,8 @@ pub enum Kind {
     /// One shard's part of a broadcast: a tell for every existing actor of the receiver's type in the receiver's shard. As a dead
     /// letter it keeps this kind, so that a retry creates no actor.
     Every = 9,
+    /// A client's ask or tell with an idempotency key behind its payload. It is answered like an ask. No device sees it.
+    Keyed = 10,
 }
 
 impl Kind {
@@ -91,6 +93,7 @@ impl Kind {
             7 => Kind::Inspected,
             8 => Kind::Trace,
             9 => Kind::Every,
+            10 => Kind::Keyed,
             _ => return None,
         })
     }
@@ -325,6 +328,19 @@ impl Header {
     #[must_use]
     pub fn with_reason(self, reason: Reason) -> Header {
         Header { reason: reason as u8, ..self }
+    }
+
+    /// Returns a copy of an error with the number of an error code, for a cause that is no [`Reason`].
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_code(self, number: u8) -> Header {
+        Header { reason: number, ..self }
+    }
+
+    /// Returns the number of an error's code.
+    #[doc(hidden)]
+    pub fn code(&self) -> u8 {
+        self.reason
     }
 
     /// Restricts a tell or an ask to an existing actor. A missing actor is not created, and the message is refused as overloaded.

@@ -11,7 +11,12 @@ use tokio::time::{Instant, timeout_at};
 
 use super::asks::Ticket;
 use super::error::AskError;
-use super::{Client, Reply, typed_name};
+use super::{Client, Code, Reply, refusal, typed_name};
+
+const KEY_REUSED: &str = "the message was refused: its idempotency key was already used for another message to this actor. \
+                          Use a new key for each operation";
+const TOO_MANY_KEYS: &str = "the message was refused: the quota for idempotency keys is full. Try again when older keys have \
+                             expired, or raise `idempotency_bytes` with `ringhold cluster settings`";
 
 /// An ask that was sent. Dropping it gives the ask up.
 pub(super) struct Asked {
@@ -68,11 +73,13 @@ impl Drop for Asked {
 }
 
 pub(super) fn not_handled(header: &Header, payload: &[u8], actor: String) -> AskError {
-    match header.reason() {
-        Some(Reason::ConnectionLost) => AskError::ConnectionLost { actor },
-        reason => AskError::NotHandled {
+    match Code::from_number(header.code()) {
+        Some(Code::ConnectionLost) => AskError::ConnectionLost { actor },
+        Some(code @ Code::IdempotencyKeyReused) => refusal(code, KEY_REUSED).into(),
+        Some(code @ Code::TooManyIdempotencyKeys) => refusal(code, TOO_MANY_KEYS).into(),
+        _ => AskError::NotHandled {
             actor,
-            reason: reason.unwrap_or(Reason::NoReply),
+            reason: header.reason().unwrap_or(Reason::NoReply),
             text: String::from_utf8_lossy(payload).into_owned(),
         },
     }

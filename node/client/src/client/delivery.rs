@@ -197,7 +197,8 @@ impl Delivery {
         let (shared, mut probes, mut reached) = (self.client.shared(), Vec::new(), true);
         for to in actors {
             // The payload is the offset in the state, which is zero.
-            let ticket = shared.when_room(|| shared.try_ask_as(Kind::Inspect, *to, 4, |offset| offset.fill(0))).await?;
+            let ticket =
+                shared.when_room(|| shared.try_ask_as(Kind::Inspect, *to, 4, 0, |offset| offset.fill(0))).await?;
             let (client, deadline) = (self.client.clone(), Instant::now() + limit);
             probes.push(Asked { client, ticket: Some(ticket), deadline, limit });
         }

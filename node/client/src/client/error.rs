@@ -323,7 +323,7 @@ pub enum AskError {
         /// The size of the reply.
         bytes: usize,
     },
-    /// The message was never sent.
+    /// The message was never sent, or was refused because of its idempotency key.
     #[error(transparent)]
     NotSent(#[from] Error),
 }

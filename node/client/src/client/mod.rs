@@ -13,6 +13,7 @@
 //!
 //! For many actors at once there are [`Client::tell_all`], [`Client::ask_all`], [`Client::step`] and [`Client::wait_until`].
 //! [`Client::tell_every`] and [`Client::step_every`] reach all actors of a type without their keys.
+//! [`Client::idempotent`] makes a message safe to repeat.
 //! [`Client::snapshot`] and [`Client::changes`] read the states of all actors of a type. [`Client::admin`] manages the cluster.
 //!
 //! A [`Client`] keeps one connection to each node whose actors it sends to, and its clones share them. It first
@@ -40,6 +41,7 @@ pub mod dynamic;
 mod edit;
 mod error;
 mod every;
+mod idempotent;
 mod link;
 mod many;
 mod outbox;
@@ -79,6 +81,7 @@ pub use edit::{EditError, Edited, Existing, Import, ImportOptions};
 pub use error::each;
 pub use error::{AskError, Error};
 pub use every::StepError;
+pub use idempotent::Idempotent;
 pub use many::{ManyError, WINDOW};
 use outbox::Outbox;
 use retry::retry;

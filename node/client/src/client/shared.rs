@@ -49,6 +49,8 @@ pub(super) struct Shared {
     pub heard: AtomicU64,
     /// How long messages may wait for others, in microseconds: see [`Client::gather`](super::Client::gather).
     pub gather_us: AtomicU64,
+    /// Whether a node has confirmed that the whole cluster knows idempotency keys.
+    pub may_use_idempotency_keys: AtomicBool,
     pub closing: AtomicBool,
     /// Nothing is sent or answered any more.
     pub over: AtomicBool,
@@ -105,19 +107,21 @@ impl Shared {
     }
 
     pub(super) fn try_ask(&self, to: ActorId, size: usize, write: impl Fn(&mut [u8])) -> Result<Option<Ticket>, Error> {
-        self.try_ask_as(Kind::Ask, to, size, write)
+        self.try_ask_as(Kind::Ask, to, size, 0, write)
     }
 
-    /// Pushes a message of a kind that is answered. Returns `None` if there is no room.
+    /// Pushes a message of a kind that is answered. Returns `None` if there is no room. A trailer does not count against
+    /// the node's limit on sizes.
     #[inline(always)]
     pub(super) fn try_ask_as(
         &self,
         kind: Kind,
         to: ActorId,
         size: usize,
+        trailer_bytes: usize,
         write: impl Fn(&mut [u8]),
     ) -> Result<Option<Ticket>, Error> {
-        let said = if kind == Kind::Ask { said() } else { CallerTrace::Nothing };
+        let said = if kind == Kind::Inspect { CallerTrace::Nothing } else { said() };
         let (ticket, link) = {
             let mut outbox = self.outbox.lock();
             outbox.check(to, size)?;
@@ -128,7 +132,8 @@ impl Shared {
             if !outbox.has_room(index, to, size) || !asks.has_room(asks_max) {
                 return Ok(None);
             }
-            let wakes = outbox.push(index, (to, size), kind, Hlc(self.heard.load(Relaxed)), said, write);
+            let wakes =
+                outbox.push(index, (to, size + trailer_bytes), kind, Hlc(self.heard.load(Relaxed)), said, write);
             let ticket = asks.begin(asks_max, outbox.pushed, shard).expect("there was room just now");
             (ticket, wakes.then(|| outbox.links[index].link.clone()))
         };

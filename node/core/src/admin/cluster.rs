@@ -6,8 +6,8 @@ use std::time::Duration;
 use ringhold_cluster::control::{self, Members};
 use ringhold_cluster::placement::settings::{Groups, Weights};
 use ringhold_cluster::state::{
-    Command, NodeNumber, REBALANCES_SINCE, RECORDS_TOKENS_SINCE, REVOKES_SINCE, Refused, SETTINGS, State,
-    TENANTS_SINCE, id_text, ranges,
+    Command, IDEMPOTENCY_SINCE, NodeNumber, REBALANCES_SINCE, RECORDS_TOKENS_SINCE, REVOKES_SINCE, Refused, SETTINGS,
+    State, TENANTS_SINCE, id_text, ranges,
 };
 use ringhold_wire::tls::{SigningRequest, hex, unhex};
 use ringhold_wire::wire::admin::{
@@ -48,9 +48,14 @@ impl ClusterAdmin<'_> {
             Request::Shards => Ok(Response::Shards(owned(&self.0.state()))),
             Request::Set { name, value } => {
                 check_references(&self.0.state(), &name, &value)?;
-                if name == "rebalance" {
+                let since = match name.as_str() {
+                    "rebalance" => Some(REBALANCES_SINCE),
+                    "idempotency_retention" | "idempotency_bytes" => Some(IDEMPOTENCY_SINCE),
+                    _ => None,
+                };
+                if let Some(since) = since {
                     self.require_version(
-                        REBALANCES_SINCE,
+                        since,
                         "nothing was changed: nodes of an earlier release do not know the setting",
                     )?;
                 }

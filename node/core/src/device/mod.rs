@@ -16,6 +16,7 @@ pub mod gateway;
 mod gpu_monitor;
 mod handover;
 pub mod host;
+pub mod idempotency;
 pub mod lanes;
 mod lifecycle;
 pub mod machine;

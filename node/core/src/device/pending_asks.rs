@@ -7,12 +7,14 @@ use std::collections::BTreeMap;
 
 use ringhold_kernels::asker::read_answer;
 use ringhold_kernels::hlc::Hlc;
+use ringhold_kernels::id::ActorId;
 use ringhold_kernels::message::{Header, Kind, Reason, append};
 use ringhold_kernels::outbox::shard_of;
 use ringhold_wire::frame::client_id;
 
 use super::faults::FaultReport;
 use super::gateway::{Outcome, Undelivered};
+use super::idempotency::IdempotencyKeys;
 use super::lanes::{ClientLanes, key_of};
 pub(super) use ask_set::AskSet;
 use deferred::DeferredAsks;
@@ -23,6 +25,7 @@ pub(super) struct PendingAsks {
     /// The admitted, unanswered asks and inspects, by the keys of their askers.
     pub asks: AskSet,
     pub later: DeferredAsks,
+    pub keys: IdempotencyKeys,
     pub clients: ClientLanes,
     pub unhandled: BTreeMap<Reason, u64>,
     /// The number of answers to asks that were no longer pending.
@@ -44,6 +47,11 @@ pub(super) fn is_ask(header: &Header) -> bool {
     header.is(Kind::Ask) || header.is(Kind::Inspect)
 }
 
+/// Returns the id to which the answer for an asker's key is sent.
+pub(super) fn asker(key: u64) -> ActorId {
+    client_id((key >> 32) as u32, key as u32)
+}
+
 impl PendingAsks {
     pub fn count(&mut self, reason: Reason) {
         *self.unhandled.entry(reason).or_default() += 1;
@@ -60,6 +68,10 @@ impl PendingAsks {
 
     /// Dispatches one output message of the device by its destination.
     pub fn hand_on(&mut self, header: &Header, payload: &[u8], out: &mut Outcome) {
+        self.dispatch(header, payload, false, out);
+    }
+
+    fn dispatch(&mut self, header: &Header, payload: &[u8], is_deferred: bool, out: &mut Outcome) {
         if header.is(Kind::Tell) {
             return append(&mut out.away, header, payload);
         }
@@ -80,7 +92,7 @@ impl PendingAsks {
                     {
                         self.count(reason);
                     }
-                    self.answer(header, payload, out);
+                    self.complete(header, payload, is_deferred, out);
                 } else {
                     self.stray += 1;
                 }
@@ -90,15 +102,23 @@ impl PendingAsks {
                 self.count(reason);
                 out.letters.push(Undelivered::new(header, payload, reason));
             }
-            Some(Kind::Tell | Kind::Ask | Kind::Inspect | Kind::Trace) | None => self.stray += 1,
+            Some(Kind::Tell | Kind::Ask | Kind::Inspect | Kind::Trace | Kind::Keyed) | None => self.stray += 1,
         }
     }
 
     /// Accepts an answer that came from another device, or over the path between devices.
     pub fn take_answer(&mut self, header: &Header, payload: &[u8], out: &mut Outcome) {
         match read_answer(header, payload) {
-            Some((answer, reply)) => self.hand_on(&answer, reply, out),
+            Some((answer, reply)) => self.dispatch(&answer, reply, true, out),
             None => self.stray += 1,
+        }
+    }
+
+    /// Answers an ask, and the repeats that have waited for it.
+    fn complete(&mut self, header: &Header, payload: &[u8], is_deferred: bool, out: &mut Outcome) {
+        self.answer(header, payload, out);
+        for repeat in self.keys.complete(header, payload, is_deferred) {
+            self.answer(&header.with_to(asker(repeat)), payload, out);
         }
     }
 
@@ -111,15 +131,14 @@ impl PendingAsks {
     /// Sends an error for an ask that will not be handled. `key` is the key of its asker.
     pub fn fail(&mut self, key: u64, reason: Reason, clock: Hlc, out: &mut Outcome) {
         self.count(reason);
-        let to = client_id((key >> 32) as u32, key as u32);
-        let header = Header::new(Kind::Error, to, Default::default(), 0, clock).with_reason(reason);
-        self.answer(&header, &[], out);
+        let header = Header::new(Kind::Error, asker(key), Default::default(), 0, clock).with_reason(reason);
+        self.complete(&header, &[], false, out);
     }
 
     /// Returns the state of a client's ask.
     pub fn known(&self, client: u32, number: u64) -> AskState {
         let key = key_of(client, number).0;
-        if self.asks.contains(&key) || self.later.contains_key(&key) {
+        if self.asks.contains(&key) || self.later.contains_key(&key) || self.keys.waiting().contains(&key) {
             return AskState::Waits;
         }
         match self.clients.answered(client, number) {

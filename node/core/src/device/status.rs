@@ -55,6 +55,8 @@ pub struct DeviceFigures {
     pub window: Option<u64>,
     /// How often clients were made to wait because they had filled a queue.
     pub slowed: u64,
+    /// The number of idempotency keys, and the largest share of their quota that a tenant uses.
+    pub idempotency_keys: (usize, f64),
     /// The memory that actors use, and the memory available to them. The latter is 0 for a device without dedicated
     /// memory.
     pub memory: (u64, u64),
@@ -137,6 +139,7 @@ impl Device {
         let segment = gateway.link().segment().clone();
         let unhandled = gateway.unhandled().clone();
         let (window, slowed) = (gateway.queues.flow().window(), gateway.queues.flow().slowed());
+        let idempotency_keys = gateway.idempotency_keys().usage();
         drop(gateway);
         let report = self.report.lock();
         let in_hand = readings.iter().filter(|r| r.pulse == Pulse::Busy && r.hand_hlc != 0);
@@ -152,6 +155,7 @@ impl Device {
             unhandled,
             window,
             slowed,
+            idempotency_keys,
             memory: (readings.iter().map(|r| r.table_bytes).sum(), segment.kernel().table_bytes_max.load(Relaxed)),
             free_bytes: readings.iter().map(|r| r.free_bytes).sum(),
             clock: segment.clock().read().map(|clock| (clock.samples, Duration::from_nanos(clock.paused_ns))),

@@ -7,6 +7,7 @@ use ringhold_kernels::clock::{MonotonicClock, SteadyClock};
 use ringhold_kernels::id::ActorId;
 use ringhold_kernels::message::{Header, Kind, Reason, payload_bytes_max, split_first};
 use ringhold_wire::frame::session_and_number;
+use ringhold_wire::idempotency::without_key;
 use ringhold_wire::network::BoxFuture;
 use ringhold_wire::wire::{Owners, TypeLayout};
 use tokio::time::{Instant, sleep};
@@ -18,8 +19,10 @@ use super::shed_policy::Level;
 use super::{Router, SETTLE_INTERVAL};
 use crate::config::Overflow;
 use crate::device::Device;
-use crate::device::gateway::{Admitted, Sender};
+use crate::device::gateway::{Admitted, DeviceGateway, Sender};
+use crate::device::idempotency::Keyed;
 use crate::device::lanes::ALWAYS_RETAINED_BYTES;
+use crate::device::stamps::present_us;
 
 /// Identifies the client's message that a header belongs to.
 fn sender(session: &Session, header: &Header, at: Instant) -> Sender {
@@ -33,6 +36,11 @@ fn sender(session: &Session, header: &Header, at: Instant) -> Sender {
         again: session.comes_again(number),
         asks: session.asks_waiting(),
     }
+}
+
+/// Returns the header under which a message is refused. A keyed message is answered like an ask, even if it is a tell.
+fn as_refused(header: Header) -> Header {
+    if header.is(Kind::Keyed) { header.with_kind(Kind::Ask) } else { header }
 }
 
 impl Ingress for Router {
@@ -59,7 +67,7 @@ impl Ingress for Router {
                     break;
                 }
                 let Some((header, payload, after)) = split_first(rest) else { break };
-                self.turn_away(&header, payload, Reason::NoDevice, None, &mut letters);
+                self.turn_away(&as_refused(header), payload, Reason::NoDevice, None, &mut letters);
                 rest = after;
                 continue;
             };
@@ -78,7 +86,8 @@ impl Ingress for Router {
                 }
                 // Even the first message may not be for this device, if its shard has just moved.
                 let next = split_first(rest).filter(|(header, ..)| self.routes.device_of(header.to()) == Some(number));
-                let Some((mut header, payload, after)) = next else { break };
+                let Some((sent, payload, after)) = next else { break };
+                let (mut header, payload, key) = without_key(sent, payload);
                 if header.is(Kind::Trace) {
                     session.traces.note(&header, payload);
                     rest = after;
@@ -98,6 +107,8 @@ impl Ingress for Router {
                 // A resent message is not new load. Its client may already have the answer, and would not see a
                 // refusal.
                 let shed = if sender.again { Level::Nothing } else { shed };
+                let keyed =
+                    key.map(|key| Keyed::new(key, session.tenant(), &header, payload, present_us(&*self.network)));
                 let before = gateway.last_stamp();
                 let changed;
                 let passed = match shed {
@@ -112,23 +123,27 @@ impl Ingress for Router {
                 };
                 let admitted = match passed {
                     Ok(header) => {
-                        let admitted = gateway.admit(header, payload, Some(sender), now, &mut letters);
+                        let mut admit = |gateway: &mut DeviceGateway| match &keyed {
+                            Some(keyed) => gateway.admit_keyed(header, payload, keyed, sender, now),
+                            None => gateway.admit(header, payload, Some(sender), now, &mut letters),
+                        };
+                        let admitted = admit(&mut gateway);
                         if admitted == Admitted::Full {
                             // Request a wake-up, then try once more, because room that was freed in between triggers no
                             // wake-up.
                             device.pump.want_room();
                             gateway.want_room();
-                            gateway.admit(header, payload, Some(sender), now, &mut letters)
+                            admit(&mut gateway)
                         } else {
                             admitted
                         }
                     }
                     // A resent message that was already handled must not be reported as refused.
-                    Err(reason) => gateway.turn_away(&header, sender, reason, now),
+                    Err(reason) => gateway.turn_away(&as_refused(sent), sender, reason, now),
                 };
                 // A duplicate is already being traced.
                 if let Some((origin, came_ns)) = traced
-                    && admitted == Admitted::Taken
+                    && matches!(admitted, Admitted::Taken | Admitted::Answered(_))
                     && gateway.last_stamp() != before
                 {
                     let mut stamped = header;
@@ -142,6 +157,7 @@ impl Ingress for Router {
                     Admitted::Refused(reason) => {
                         self.shedder.count(reason, &header);
                         let again_in = gateway.again_in().map(|again_in| format!("again in {} s", again_in.as_secs()));
+                        let header = if keyed.is_some() { as_refused(sent) } else { header };
                         self.turn_away(&header, payload, reason, again_in.as_deref(), &mut letters);
                     }
                     Admitted::Full => {
@@ -179,6 +195,7 @@ impl Ingress for Router {
                 rest = after;
                 continue;
             }
+            let header = as_refused(header);
             let sender = sender(session, &header, Instant::now());
             let admitted = match self.routes.gateway_of(header.to()) {
                 Some((_, mut gateway)) => gateway.turn_away(&header, sender, reason, self.now()),

@@ -11,6 +11,7 @@ use ringhold_kernels::id::TypeId;
 use ringhold_kernels::message::{Header, Kind, Reason, append, split_first};
 use ringhold_kernels::registry::Registry;
 use ringhold_wire::frame::session_and_number;
+use ringhold_wire::idempotency::without_key;
 
 /// The actor types for which a client or a node uses a former version.
 #[derive(Default)]
@@ -51,16 +52,19 @@ impl FormerTypes {
     pub fn update(&self, messages: &mut Vec<u8>) {
         let before = std::mem::take(messages);
         let mut rest = &before[..];
-        while let Some((mut header, payload, after)) = split_first(rest) {
+        while let Some((mut sent, whole, after)) = split_first(rest) {
+            let (header, payload, _) = without_key(sent, whole);
             if header.is(Kind::Ask) {
                 self.asked.lock().insert(session_and_number(header.from()).1, header.to().type_id);
             }
             match self.message(&header, payload) {
-                Some(payload) => {
-                    header.len = payload.len() as u16;
-                    append(messages, &header, &payload);
+                Some(mut converted) => {
+                    // The trailer with an idempotency key, if there is one.
+                    converted.extend(&whole[payload.len()..]);
+                    sent.len = converted.len() as u16;
+                    append(messages, &sent, &converted);
                 }
-                None => append(messages, &header, payload),
+                None => append(messages, &sent, whole),
             }
             rest = after;
         }

@@ -25,6 +25,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::time::Duration;
 
+use ringhold_cluster::state::State;
 use ringhold_kernels::hlc::Hlc;
 use ringhold_kernels::id::TypeId;
 use ringhold_kernels::message::{Header, Kind, Reason, append, payload_bytes_max, split_first};
@@ -164,6 +165,16 @@ impl Router {
 
     pub(crate) fn now(&self) -> Hlc {
         Hlc::at_us(self.network.wall_us())
+    }
+
+    /// Applies the cluster's settings to the idempotency keys of all devices, and lets old keys expire.
+    pub(crate) fn maintain_idempotency_keys(&self, state: &State) {
+        // A key is dated by the later of the two clocks, so setting the wall clock cannot shorten its life.
+        let now_us = self.network.wall_us().min(self.network.steady_us());
+        let expired_us = now_us.saturating_sub(state.idempotency_retention_ms().saturating_mul(1_000));
+        for device in self.routes.present() {
+            device.gateway.lock().idempotency_keys().maintain(state.idempotency_bytes(), expired_us);
+        }
     }
 
     /// Disposes of messages that a device could not deliver. An ask is answered with an error, an answer goes to its

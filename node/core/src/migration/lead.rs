@@ -331,7 +331,7 @@ impl Move<'_> {
             let mut gateway = self.source.gateway.lock();
             self.before = Some(gateway.link().segment().owners());
             gateway.close_shards(leaves_node);
-            if leaves_node { gateway.asks() } else { Vec::new() }
+            gateway.asks(leaves_node)
         };
         self.closed = Some(Instant::now());
         taken(&self.source).await?;

@@ -10,8 +10,8 @@
 //! | the text of deleted keys | `names.rs` |
 //! | whether clients may send a message to every actor of a type | `broadcasts.rs` |
 
-mod broadcasts;
 mod changes;
+mod features;
 mod names;
 mod reader;
 mod rows;
@@ -80,7 +80,8 @@ impl Tables {
                 self.tell_all(request);
                 return Ok(Response::Done);
             }
-            Request::MayBroadcast => return broadcasts::check(&state).map(|()| Response::Done),
+            Request::MayBroadcast => return features::check_broadcasts(&state).map(|()| Response::Done),
+            Request::MayUseIdempotencyKeys => return features::check_idempotency_keys(&state).map(|()| Response::Done),
             // The server answers it: it knows the client.
             Request::BroadcastFailures { .. } => {
                 return Err(Failed::new(Code::InvalidRequest, "only clients may send this request"));
@@ -159,7 +160,11 @@ impl Tables {
                 let reader = self.sessions.reader(reader)?;
                 return self.read_page(reader, page).await.map(Response::Page);
             }
-            Request::Snapshot { .. } | Request::Devices | Request::MayBroadcast | Request::BroadcastFailures { .. } => {
+            Request::Snapshot { .. }
+            | Request::Devices
+            | Request::MayBroadcast
+            | Request::MayUseIdempotencyKeys
+            | Request::BroadcastFailures { .. } => {
                 return Err(NoPage::refused(Code::InvalidRequest, "only the client's own node answers this request"));
             }
         }

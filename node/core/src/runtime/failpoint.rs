@@ -48,5 +48,7 @@ ringhold_cluster::failpoints! {
         MovesBeforeStart,
         /// A device assumes that it has already run a broadcast that a client resends.
         DropsResentBroadcasts,
+        /// A device starts without the idempotency keys in its checkpoint.
+        ForgetsKeys,
     }
 }

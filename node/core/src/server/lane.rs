@@ -172,7 +172,7 @@ fn split(body: &[u8], taken: usize, mark: u64) -> FrameRest {
     let mut rest = &body[taken..];
     while let Some((header, _, after)) = message::split_first(rest) {
         left.messages += 1;
-        left.asks += u32::from(header.is(Kind::Ask) || header.is(Kind::Inspect));
+        left.asks += u32::from(matches!(header.kind(), Some(Kind::Ask | Kind::Inspect | Kind::Keyed)));
         rest = after;
     }
     left

@@ -84,7 +84,10 @@ pub(super) async fn request(
             Response::Table(wire::table::Response::BroadcastFailures(failures))
         }
         Request::Table(
-            wire::table::Request::MayBroadcast | wire::table::Request::Keep { .. } | wire::table::Request::Close { .. },
+            wire::table::Request::MayBroadcast
+            | wire::table::Request::MayUseIdempotencyKeys
+            | wire::table::Request::Keep { .. }
+            | wire::table::Request::Close { .. },
         ) => shared.services().requests.request(request).await,
         request => match timeout(REQUEST_TURN_TIMEOUT, turns(&request, session, shared).acquire()).await {
             Ok(_turn) => shared.services().requests.request(request).await,

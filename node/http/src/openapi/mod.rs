@@ -24,7 +24,7 @@ const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'.').remove(b'_').remove(b'
 
 const ABOUT: &str = "The actors and tables of a Ringhold cluster, as `ringhold http` serves them. Integers have up to 64 bits: use a \
                      JSON parser that keeps them exact, or `integers=string`. A request has at most 1 MiB. After 429 or 503 it is safe to send a message \
-                     again; after 504 it may have been handled.";
+                     again; after 504 it may have been handled, so send it again only if it had an `Idempotency-Key`.";
 
 const EVENTS: &str = "Server-sent events, each with one JSON value. `rows`: actors that have changed. `deleted`, `unmatched`: actors \
                       that no longer exist, or do not match. `reset`: forget the actors of these shards; all that match follow. \
@@ -147,8 +147,8 @@ impl Document {
             ("tell", "tell_many", "Send many messages", &many, "202", admitted("SentMany")),
         ];
         for (end, verb, summary, request, status, response) in posts {
-            let parameters =
-                &[in_path.as_str(), "timeout", "integers", "traceparent"][usize::from(!end.starts_with("{key}"))..];
+            let parameters = &[in_path.as_str(), "timeout", "integers", "traceparent", "Idempotency-Key"]
+                [usize::from(!end.starts_with("{key}"))..];
             let (id, request) = (format!("{verb}_{id}"), Some(request.clone()));
             self.path(
                 name,

@@ -148,6 +148,12 @@ pub fn parameters() -> Map<String, Value> {
         ("start", "query", text(), "`now` (the default), `all` to begin with the whole table, or the id of an event."),
         ("unmatched", "query", switch, "Also report actors that change and do not match the filter."),
         ("Last-Event-ID", "header", text(), "The id of the last event that was read. It overrides `start`."),
+        (
+            "Idempotency-Key",
+            "header",
+            text(),
+            "1 to 255 bytes, such as a UUID. A repeat of the request with the same key has no second effect, and gets the first reply.",
+        ),
         ("traceparent", "header", text(), "The W3C trace that the messages belong to. An invalid value is ignored."),
     ];
     let describe = |(name, place, schema, about): (&str, &str, Value, &str)| {

@@ -7,7 +7,7 @@ use jiff::tz::TimeZone;
 
 use super::number::Mark;
 use super::time;
-use crate::cli::values::path;
+use crate::cli::values::{idempotency_key, path};
 
 #[derive(Args)]
 #[command(override_usage = "ringhold actor tell [OPTIONS] <TYPE> <KEY> <MESSAGE>
@@ -32,6 +32,10 @@ pub struct TellArgs {
     /// The actors' tenant, if not your own: see `ringhold cluster tenant`
     #[arg(long, value_name = "NAME")]
     pub tenant: Option<String>,
+
+    /// Make the command safe to repeat: the actor handles only the first message with this key
+    #[arg(long, value_name = "TEXT", value_parser = idempotency_key, conflicts_with = "file")]
+    pub idempotency_key: Option<String>,
 
     #[command(flatten)]
     pub read: FileArgs,

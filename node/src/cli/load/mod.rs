@@ -60,13 +60,16 @@ const RETAINED_BYTES_MAX: usize = 4 << 20;
 
 /// Sends one message, or one for each row of a file.
 pub fn tell(globals: &Globals, args: TellArgs, output: Output) -> Result<u8, Failure> {
-    let TellArgs { type_name, key_or_message, message, file, tenant, read } = args;
+    let TellArgs { type_name, key_or_message, message, file, tenant, idempotency_key, read } = args;
     let Some(path) = file else {
         if read != FileArgs::default() {
             return Err(Failure::usage("--key and the other options for a file need --file"));
         }
-        let one =
-            MessageArgs { actor: ActorArgs { type_name, key: key_or_message }, message: message.unwrap_or_default() };
+        let one = MessageArgs {
+            actor: ActorArgs { type_name, key: key_or_message },
+            message: message.unwrap_or_default(),
+            idempotency_key,
+        };
         return actor::tell(globals, &one, tenant.as_deref(), output);
     };
     let mut stop = Stop::listen(output)?;

@@ -251,11 +251,13 @@ fn show(store: &Store, device: &str, epoch: u64, registry: &Registry, output: Ou
     let about = store.checkpoints.about(&chain[0]).map_err(failed)?;
     let mut types: BTreeMap<TypeId, OfType> = BTreeMap::new();
     let (mut queued, mut timers, mut out, mut done) = (0u64, 0u64, 0u64, 0);
+    let mut keys = 0u64;
     let mut told = progress(chain.iter().map(|manifest| manifest.bytes()).sum(), "read");
     let visited = store.checkpoints.visit(device, epoch, |_, record, whole| {
         done += whole.len() as u64;
         told(done);
         match record {
+            _ if record.is_idempotency_key() => keys += 1,
             Record::Actor { id, handled, faults, state } => {
                 let found = types.entry(id.type_id).or_default();
                 found.actors += 1;
@@ -287,6 +289,7 @@ fn show(store: &Store, device: &str, epoch: u64, registry: &Registry, output: Ou
     value["queued"] = queued.into();
     value["timers"] = timers.into();
     value["out"] = out.into();
+    value["idempotency_keys"] = keys.into();
     output.result(&value, || {
         let mut text = format!(
             "checkpoint {epoch} of {device}, cut at {} UTC, on {}",
@@ -295,6 +298,9 @@ fn show(store: &Store, device: &str, epoch: u64, registry: &Registry, output: Ou
         );
         if chain.len() > 1 {
             text.push_str(&format!(", in a chain of {}", chain.len()));
+        }
+        if keys > 0 {
+            text.push_str(&format!(", with {}", counted(keys, "idempotency key")));
         }
         text.push_str(&format!(
             "\n{} to be handled, {} to be sent later, {} on their way out\n\n",

@@ -74,11 +74,14 @@ fn a_cluster_of_the_last_release_is_upgraded_node_by_node_while_it_works() {
     // The first node is rolled back once, after it has stored commits.
     for (at, binary) in [(0, &new), (0, &old), (0, &new), (1, &new), (2, &new)] {
         asked_by_both([&nodes[0].1, &nodes[1].1, &nodes[2].1]);
-        let (code, stdout, stderr) = nodes[0].1.run(&["actor", "tell-every", "counter", add, "--json"]);
-        assert!(
-            code == 1 && [&stdout, &stderr].iter().any(|text| text.contains("upgrade_required")),
-            "{stdout}{stderr}"
-        );
+        for too_new in [&["tell-every", "counter", add][..], &["ask", "counter", "1000", add, "--idempotency-key", "a"]]
+        {
+            let (code, stdout, stderr) = nodes[0].1.run(&[&["actor"], too_new, &["--json"]].concat());
+            assert!(
+                code == 1 && [&stdout, &stderr].iter().any(|text| text.contains("upgrade_required")),
+                "{stdout}{stderr}"
+            );
+        }
         // The node's address must be free before it restarts.
         let (name, node) = &mut nodes[at];
         node.signal(Signal::TERM);
@@ -110,6 +113,7 @@ fn a_cluster_of_the_last_release_is_upgraded_node_by_node_while_it_works() {
     runtime.block_on(async {
         client.tell_every(counter::Message::Add { amount: 1 }).await.unwrap();
         add_to_all(&client, rounds + 2).await;
+        client.idempotent("a").ask(1000u64, counter::Message::Read).await.unwrap();
         client.close().await.unwrap();
     });
 

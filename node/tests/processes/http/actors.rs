@@ -85,6 +85,37 @@ pub fn every(http: &Http, node: &Node) {
     assert_eq!(cli(&["step-every", "rod", warm]).0, 5);
 }
 
+/// Also tests the flag of the command line.
+pub fn idempotency(http: &Http, node: &Node) {
+    let post = |path: &str, key: &str, body: &str| {
+        http.send("POST", &format!("/actors/counter/{path}"), &format!("Idempotency-Key: {key}\r\n"), body)
+    };
+    let cli = |args: &[&str]| testkit::run(&mut command(&node.address, &node.folder, &[&["actor"], args].concat()));
+    let (add, count) = (r#"{"Add": {"amount": 1}}"#, |count: u64| json!({"Count": {"count": count}}));
+    let batch = json!(vec![json!({"key": "once", "message": {"Add": {"amount": 1}}}); 300]).to_string();
+    for quote in ["", "\""] {
+        assert_eq!(post("once/ask", &format!("{quote}a{quote}"), add).json(200), count(1));
+        assert_eq!(post("once/tell", "b", add).json(202)["sent"]["key"], "once");
+        assert_eq!(post("tell", "a", &batch).json(202)["sent"]["count"], 300);
+        let replies = post("ask", "c", &batch).json(200);
+        assert_eq!([&replies[0]["reply"], &replies[299]["reply"]], [&count(303), &count(602)]);
+    }
+    let (code, stdout, _) = cli(&["ask", "counter", "once", add, "--idempotency-key", "a"]);
+    assert_eq!((code, serde_json::from_str::<Value>(&stdout).unwrap()), (0, count(1)));
+    assert_eq!(cli(&["tell", "counter", "once", add, "--idempotency-key", "b"]).0, 0);
+
+    assert_eq!(
+        post("once/ask", "a", "Read").fails(422, "key_reused", "another message")["code"],
+        "idempotency_key_reused"
+    );
+    assert_eq!(post("tell", "c", &batch).fails(422, "key_reused", "another message")["index"], 0);
+    post("once/tell", &"k".repeat(256), add).fails(400, "invalid", "256 bytes");
+    post("tell-every", "d", add).fails(400, "invalid", "remove the header");
+    assert_eq!(cli(&["tell", "counter", "once", add, "--idempotency-key", "a"]).0, 5);
+    assert_eq!(cli(&["ask", "counter", "once", add, "--idempotency-key", ""]).0, 2);
+    assert_eq!(http.post("/actors/counter/once/ask", "Read").json(200), count(602));
+}
+
 pub fn batch_forms(http: &Http) {
     let add = |amount: u64| json!({"key": "forms", "message": {"Add": {"amount": amount}}});
     let count = |count: u64| json!({"key": "forms", "reply": {"Count": {"count": count}}});

@@ -119,6 +119,7 @@ fn a_node_is_used_over_http() {
     actors::messages(&http, &node);
     actors::batches(&http);
     actors::batch_forms(&http);
+    actors::idempotency(&http, &node);
     actors::every(&http, &node);
     actors::deletion(&http);
     actors::wrong_input(&http);

@@ -172,6 +172,7 @@ pub(super) async fn connect_first(options: Options) -> Result<(Arc<Shared>, Sess
         room: Notify::new(),
         wants_room: AtomicBool::new(false),
         gather_us: AtomicU64::new(0),
+        may_use_idempotency_keys: AtomicBool::new(false),
         changed: Notify::new(),
         unconfirmed_lost: Default::default(),
         first_abandoned: AtomicU64::new(u64::MAX),

@@ -37,6 +37,7 @@ pub(in crate::client) fn request_name(request: &Request) -> &'static str {
         Request::Table(table::Request::MayBroadcast | table::Request::BroadcastFailures { .. }) => {
             "messages to every actor"
         }
+        Request::Table(table::Request::MayUseIdempotencyKeys) => "idempotency keys",
         Request::Tenancy | Request::Table(_) => "tables of actors",
         Request::Recent(_) => "recent metrics, slow asks and traces",
         Request::Audit { .. } => "its audit log",

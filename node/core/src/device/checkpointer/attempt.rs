@@ -117,14 +117,14 @@ impl Checkpointer {
         }
         let draft = draft?;
         let mut out = Outcome::default();
-        let part = attempt.close_cut(device, outlet, switch.as_deref(), opened, &mut out)?;
+        let records = attempt.close_cut(device, outlet, switch.as_deref(), opened, &mut out)?;
         let about = About {
             at_us: device.network.steady_us(),
             types: device.registry.types().iter().map(Type::from).collect(),
             ring_pairs: attempt.parts.len() as u32,
             node: attempt.adopted.to_le_bytes().into(),
         };
-        let committed = self.commit_draft(draft, part, about).await;
+        let committed = self.commit_draft(draft, records, about).await;
         let written = attempt.began.elapsed();
         let (committed, manifest) = match committed {
             Ok(manifest) => (self.copied().await, Some(manifest)),
@@ -291,15 +291,16 @@ impl Checkpointer {
         Ok(draft)
     }
 
-    /// Appends the node's `part` to the draft, and makes the checkpoint durable on this node.
+    /// Appends the gateway's records to the draft, and makes the checkpoint durable on this node.
     async fn commit_draft(
         &self,
         mut draft: Draft,
-        part: Vec<u8>,
+        GatewayRecords { part, keys }: GatewayRecords,
         about: About,
     ) -> Result<Arc<Manifest>, checkpoints::Error> {
-        let is_quick = draft.is_quick(part.len());
+        let is_quick = draft.is_quick(part.len() + keys.len());
         let finish = move || {
+            keys.chunks(COLLECT_BYTES).try_for_each(|chunk| draft.append(Part::RingPair(0), chunk))?;
             draft.append(Part::Node, &part)?;
             draft.finish(about)
         };
@@ -341,6 +342,14 @@ impl Checkpointer {
     }
 }
 
+/// The records that the gateway adds to a cut.
+struct GatewayRecords {
+    /// The node's part of the checkpoint.
+    part: Vec<u8>,
+    /// The idempotency keys, which are stored among the actors.
+    keys: Vec<u8>,
+}
+
 /// The state of one attempt at a checkpoint.
 struct Attempt {
     began: Instant,
@@ -363,8 +372,7 @@ struct Attempt {
 }
 
 impl Attempt {
-    /// Closes the cut in the gateway, and delivers the output from before the cut. Returns the node's part of the
-    /// checkpoint.
+    /// Closes the cut in the gateway, and delivers the output from before the cut.
     fn close_cut(
         &mut self,
         device: &Device,
@@ -372,9 +380,10 @@ impl Attempt {
         switch: Option<&Switch>,
         opened: bool,
         out: &mut Outcome,
-    ) -> Result<Vec<u8>, Error> {
+    ) -> Result<GatewayRecords, Error> {
         let cuts: Vec<Cut> = self.parts.iter().map(|part| part.cut.expect("a whole part ends with its cut")).collect();
         let mut part = Vec::new();
+        let keys;
         {
             // Hold the pump, so that output from before the cut is delivered after the output that the pump has already
             // collected.
@@ -384,6 +393,7 @@ impl Attempt {
                 return Err(Error::HostEnded);
             }
             gateway.close_cut(&cuts, self.noted.take(), &mut part, out);
+            keys = gateway.idempotency_keys().write(self.base.is_none());
             push_timers_replaced(&mut part, gateway.link().timers_replaced_us());
             if let (Some(Leaving { shards, adoption, carried }), Some(switch)) = (self.leaving.take(), switch) {
                 // If the receiver is gone, the migration was cancelled.
@@ -401,8 +411,8 @@ impl Attempt {
         if opened {
             outlet.room();
         }
-        self.bytes += part.len() as u64;
-        Ok(part)
+        self.bytes += (part.len() + keys.len()) as u64;
+        Ok(GatewayRecords { part, keys })
     }
 }
 

@@ -1,6 +1,7 @@
 //! The gateway's role in its device's checkpoints: adding records to a cut, releasing output once the checkpoint is
 //! durable, and restoring the records at startup.
 
+use ringhold_cluster::failpoint;
 use ringhold_kernels::checkpoint::{self, Cut, Record};
 use ringhold_kernels::hlc::Hlc;
 use ringhold_kernels::id::Key;
@@ -9,6 +10,7 @@ use ringhold_kernels::message::{HEADER_BYTES, Header, Kind, Reason, split_first}
 use super::journal::{CutContext, Position, Released};
 use super::{DeviceGateway, ELSEWHERE, Outcome, Undelivered, is_answer, is_ask, node_record};
 use crate::device::lanes;
+use crate::runtime::failpoint::Failpoint;
 
 /// The messages that had been admitted at one moment, shortly after a cut. The checkpoint adds them to the cut.
 /// Messages that are admitted later, while the cut is still being collected, are not part of the checkpoint.
@@ -46,6 +48,10 @@ impl DeviceGateway {
         }
         let DeviceGateway { link, journal, shards, pending, lanes, .. } = self;
         match record {
+            _ if record.is_idempotency_key() => {
+                failpoint!(Failpoint::ForgetsKeys => return Ok(()));
+                return pending.keys.restore(record, false);
+            }
             Record::Queued { header, .. } if is_ask(header) => {
                 pending.asks.insert(header.from().key.0);
             }
@@ -134,6 +140,7 @@ impl DeviceGateway {
         let (mut clients, mut waiting) = (Vec::new(), Vec::new());
         self.pending.clients.note(|kind, body| checkpoint::push_node(&mut clients, kind, body));
         self.lanes.note();
+        self.pending.keys.note();
         {
             let mut write = message_writer(&mut waiting);
             self.queues.for_each(|header, payload| write(node_record::ADMITTED, header, payload));
@@ -177,6 +184,7 @@ impl DeviceGateway {
             self.pending.hand_on(&held.header, &held.payload, out);
         }
         self.pending.clients.commit(self.journal.epoch());
+        self.pending.keys.commit();
         self.lanes.commit(numbered.iter());
         out.numbered.extend(numbered);
         self.annotate_poison(out, first);

@@ -82,6 +82,9 @@ impl DeviceGateway {
             asks.into_iter().for_each(|key| self.pending.fail(key, reason, self.clock, out));
             return;
         }
+        for repeat in self.pending.keys.waiting().clone() {
+            self.pending.fail(repeat, reason, self.clock, out);
+        }
         let mut give_up =
             |header: &Header, payload: &[u8]| out.letters.push(self.pending.abandon(header, payload, reason));
         self.link.for_each_waiting(&mut give_up);

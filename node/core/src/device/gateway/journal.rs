@@ -280,18 +280,11 @@ impl Journal {
         counts
     }
 
-    /// Holds an output message if it has to wait for a checkpoint. Returns whether the message is held.
+    /// Holds an output message if it has to wait for a checkpoint, by the journal's rules or because it `must_wait`. Returns
+    /// whether the message is held.
     #[inline]
-    pub(super) fn hold(
-        &mut self,
-        ring: usize,
-        in_ring: u64,
-        header: &Header,
-        payload: &[u8],
-        moving: Option<&ShardMove>,
-    ) -> bool {
-        let holds =
-            self.is_on() && (self.hold != Hold::Committed || self.is_committed(header) || leaves(moving, header));
+    pub(super) fn hold(&mut self, ring: usize, in_ring: u64, header: &Header, payload: &[u8], must_wait: bool) -> bool {
+        let holds = self.is_on() && (self.hold != Hold::Committed || self.is_committed(header) || must_wait);
         if holds {
             self.logs[ring].held.push_back(Held { in_ring, header: *header, payload: Payload::from_slice(payload) });
             self.answers += usize::from(is_answer(header));
@@ -343,22 +336,24 @@ impl Journal {
         }
     }
 
-    /// Calls `release` with each held message that need not be held any more.
-    pub(super) fn release(&mut self, moving: Option<&ShardMove>, mut release: impl FnMut(&Header, &[u8])) {
+    /// Removes and returns the held messages that need not be held any more.
+    pub(super) fn release(&mut self, must_wait: impl Fn(&Header) -> bool) -> Vec<Held> {
+        let mut released = Vec::new();
         if self.hold != Hold::Committed {
-            return;
+            return released;
         }
         for ring in 0..self.logs.len() {
             for held in std::mem::take(&mut self.logs[ring].held) {
-                if leaves(moving, &held.header) || self.is_committed(&held.header) {
+                if must_wait(&held.header) || self.is_committed(&held.header) {
                     self.logs[ring].held.push_back(held);
                 } else {
                     self.answered_after = Some(self.requested);
                     self.answers -= usize::from(is_answer(&held.header));
-                    release(&held.header, &held.payload);
+                    released.push(held);
                 }
             }
         }
+        released
     }
 
     /// Drops the output of a lost host: it is not covered, and will be produced again.

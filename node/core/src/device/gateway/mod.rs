@@ -13,6 +13,7 @@ mod cuts;
 pub mod flow_control;
 mod hosts;
 mod journal;
+mod keyed;
 mod moves;
 mod outcome;
 mod pace;
@@ -32,6 +33,7 @@ use ringhold_kernels::link::{Link, Reading, Refused};
 use ringhold_kernels::message::{Header, Kind, Reason, split_first};
 use ringhold_kernels::registry::Registry;
 
+use super::idempotency::IdempotencyKeys;
 use super::lanes::{ClientLanes, DeviceLanes, Seen};
 pub use super::pending_asks::AskState;
 use super::pending_asks::{PendingAsks, is_ask};
@@ -111,9 +113,10 @@ impl DeviceGateway {
         policy: Policy,
         retention: Option<Retention>,
         shards: Arc<Shards>,
-        registry: &Registry,
+        registry: &Arc<Registry>,
     ) -> DeviceGateway {
         let shape = *link.segment().shape();
+        let keys = IdempotencyKeys::new(registry.clone(), retention.is_some());
         DeviceGateway {
             queues: AdmissionQueues::new(&link, policy, registry.types().iter().map(|of| of.type_id)),
             journal: Journal::new(retention, link.ring_pairs()),
@@ -125,7 +128,7 @@ impl DeviceGateway {
             refuses_actors: false,
             moving: None,
             broadcasts: Pacer::new(registry),
-            pending: PendingAsks::default(),
+            pending: PendingAsks { keys, ..PendingAsks::default() },
             lanes: DeviceLanes::default(),
             asks_max: (shape.egress_slots / 2) as usize,
             clock: Hlc::default(),
@@ -149,11 +152,18 @@ impl DeviceGateway {
         now: Hlc,
         letters: &mut Vec<Undelivered>,
     ) -> Admitted {
-        match sender {
-            Some(sender) => self
-                .once(header, &sender, now, |gateway| gateway.admit_new(header, payload, Some(&sender), now, letters)),
-            None => self.admit_new(header, payload, None, now, letters),
+        let overflow = self.overflow(sender.as_ref());
+        let mut admit =
+            |gateway: &mut DeviceGateway| gateway.admit_new(header, payload, sender.as_ref(), overflow, now, letters);
+        match &sender {
+            Some(sender) => self.once(header, sender, now, admit),
+            None => admit(self),
         }
+    }
+
+    /// Returns the overflow policy for a message.
+    fn overflow(&self, sender: Option<&Sender>) -> Overflow {
+        if sender.is_some_and(|sender| sender.again) { Overflow::Block } else { self.queues.flow().policy().overflow }
     }
 
     /// Decides from the device's actor memory usage whether client messages may create actors.
@@ -200,11 +210,13 @@ impl DeviceGateway {
         if admitted != Admitted::Full {
             self.pending.clients.take(client, number, header.to().key, now.us());
         }
-        if let Admitted::Refused(reason) = admitted
-            && is_ask(header)
-        {
-            // This answer is sent directly; it is kept in case the connection is lost.
-            self.pending.clients.answer(&error_to(header, reason, self.clock), &[]);
+        // These answers are sent directly; they are kept in case the connection is lost.
+        match &admitted {
+            Admitted::Refused(reason) if is_ask(header) => {
+                self.pending.clients.answer(&error_to(header, *reason, self.clock), &[]);
+            }
+            Admitted::Answered(answer) => _ = self.pending.clients.answer(&answer.0, &answer.1),
+            _ => {}
         }
         admitted
     }
@@ -214,11 +226,11 @@ impl DeviceGateway {
         header: &Header,
         payload: &[u8],
         sender: Option<&Sender>,
+        overflow: Overflow,
         now: Hlc,
         letters: &mut Vec<Undelivered>,
     ) -> Admitted {
         let again = sender.is_some_and(|sender| sender.again);
-        let overflow = if again { Overflow::Block } else { self.queues.flow().policy().overflow };
         if let Some(reason) = self.closed {
             return self.refuse(reason);
         }
@@ -398,7 +410,8 @@ impl DeviceGateway {
     pub fn collect(&mut self, out: &mut Outcome) -> usize {
         let first = out.letters.len();
         let collected = self.link.drain_ring_pairs(COLLECT_MAX, |ring, number, header, payload| {
-            if !self.journal.hold(ring, number, header, payload, self.moving.as_ref()) {
+            let must_wait = must_wait(self.moving.as_ref(), &self.pending, header);
+            if !self.journal.hold(ring, number, header, payload, must_wait) {
                 self.pending.hand_on(header, payload, out);
             }
         });
@@ -450,15 +463,17 @@ impl DeviceGateway {
         self.pending.known(client, number)
     }
 
-    /// Returns how many asks of a client are kept by actors, and will be in the next checkpoint.
+    /// Returns how many asks of a client are kept by actors or wait as repeats, and will be in the next checkpoint.
     pub fn kept_asks(&self, client: u32) -> usize {
         let of_client = u64::from(client) << 32..=u64::from(client) << 32 | u64::from(u32::MAX);
-        if self.covers() { self.pending.later.range(of_client).count() } else { 0 }
+        let repeats = self.pending.keys.waiting().range(of_client.clone()).count();
+        if self.covers() { self.pending.later.range(of_client).count() + repeats } else { 0 }
     }
 
     /// Returns the session numbers of clients with asks that have no answer yet.
     pub fn awaited(&self) -> impl Iterator<Item = u32> {
-        self.pending.asks.iter().chain(self.pending.later.keys().copied()).map(|key| (key >> 32) as u32)
+        let deferred = self.pending.later.keys().chain(self.pending.keys.waiting());
+        self.pending.asks.iter().chain(deferred.copied()).map(|key| (key >> 32) as u32)
     }
 
     /// Returns the number of the client's first message that may not be in a durable checkpoint; `None` if all are, or
@@ -511,6 +526,12 @@ impl DeviceGateway {
     pub fn unhandled(&self) -> &BTreeMap<Reason, u64> {
         &self.pending.unhandled
     }
+}
+
+/// Whether an output message waits for a checkpoint whatever its type: it moves with its sender, or it frees an idempotency key.
+#[inline]
+fn must_wait(moving: Option<&ShardMove>, pending: &PendingAsks, header: &Header) -> bool {
+    moving.is_some_and(|moving| moving.leaves_with(header)) || pending.keys.is_freed_by(header)
 }
 
 fn is_answer(header: &Header) -> bool {

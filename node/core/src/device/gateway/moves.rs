@@ -5,7 +5,7 @@
 //! devices send to them. Once the workers have consumed the admitted messages, the device is cut. All remaining data of
 //! the shards is then in the cut, held, or blocked. The target does the same in reverse.
 
-use std::collections::HashSet;
+use std::collections::{BTreeMap, HashSet};
 
 use ringhold_cluster::failpoint;
 use ringhold_kernels::checkpoint::{self, Kind as RecordKind, Record};
@@ -15,8 +15,9 @@ use ringhold_kernels::message::{Header, Kind};
 use ringhold_kernels::outbox::{Owners, shard_of};
 use ringhold_storage::checkpoints::pending::{decode_asks, encode_ask};
 
-use super::{AdmissionPoint, DeviceGateway, Outcome, is_answer, is_ask};
+use super::{AdmissionPoint, DeviceGateway, Outcome, is_answer, is_ask, must_wait};
 use crate::device::lanes;
+use crate::device::pending_asks::asker;
 use crate::membership::shards::ShardSet;
 use crate::runtime::failpoint::Failpoint;
 
@@ -52,7 +53,7 @@ pub struct Left {
     pub outs: Vec<u8>,
     /// The blocked messages for the shards.
     pub blocked: Vec<u8>,
-    /// The per-client state of the shards.
+    /// The per-client state of the shards, and their idempotency keys.
     pub clients: Vec<u8>,
 }
 
@@ -89,9 +90,10 @@ impl DeviceGateway {
         self.journal.unsent() == 0 && self.queues.has_reached(&self.link, point)
     }
 
-    /// Returns the asks that have no answer yet, by the keys of their askers.
-    pub fn asks(&self) -> Vec<u64> {
-        self.pending.asks.iter().collect()
+    /// Returns the asks that must be handled before shards leave, by the keys of their askers: all of them if the shards
+    /// leave for another `node`. Otherwise only those with an idempotency key, which must move together with its answer.
+    pub fn asks(&self, node: bool) -> Vec<u64> {
+        if node { self.pending.asks.iter().collect() } else { self.pending.keys.running().collect() }
     }
 
     /// Removes the asks that have been handled: their answers are out, or wait for a checkpoint.
@@ -120,6 +122,7 @@ impl DeviceGateway {
         let mut record = |kind, body: &[u8]| checkpoint::push_node(&mut left.clients, kind, body);
         pending.clients.write_leaving(&moving.shards, &mut record);
         pending.later.write_all(Some(&moving.shards), &mut record);
+        let mut answers = BTreeMap::new();
         // These answers are sent once the checkpoint is durable. By then, their clients may ask again at the shards'
         // new device.
         for (header, payload) in journal.closing_outputs() {
@@ -127,11 +130,16 @@ impl DeviceGateway {
             if !is_answer(header) || !moving.shards.contains(shard) || !pending.asks.contains(&key) {
                 continue;
             }
-            match header.is_handed_on() {
-                true => record(lanes::record::LATER, &encode_ask(key, shard as u64)),
-                false => pending.clients.write_leaving_answer(header, payload, &mut record),
+            if header.is_handed_on() {
+                record(lanes::record::LATER, &encode_ask(key, shard as u64));
+                continue;
             }
+            for key in [&key].into_iter().chain(pending.keys.repeats_of(key)) {
+                pending.clients.write_leaving_answer(&header.with_to(asker(*key)), payload, &mut record);
+            }
+            answers.insert(key, (header, payload));
         }
+        pending.keys.write_leaving(&moving.shards, &answers, &mut left.clients);
         left
     }
 
@@ -155,12 +163,16 @@ impl DeviceGateway {
         });
         to.pending.clients.take_over(&self.pending.clients, &shards);
         self.pending.clients.let_go_of(&shards);
+        self.pending.keys.let_go_of(&shards);
         for record in checkpoint::records(arriving) {
             match record {
                 Ok(Record::Queued { header, .. })
                     if is_ask(&header) && self.pending.asks.remove(&header.from().key.0) =>
                 {
                     to.pending.asks.insert(header.from().key.0);
+                }
+                Ok(record) if record.is_idempotency_key() => {
+                    to.pending.keys.restore(&record, true).expect("this node has written it");
                 }
                 // The answer may later move on from there to another node.
                 Ok(Record::Node { kind: kind @ lanes::record::ANSWER, body }) => {
@@ -189,6 +201,7 @@ impl DeviceGateway {
         let mut rest = Vec::new();
         self.queues.drain_blocked(carried.unwrap_or(0), |header, payload| rest.push((*header, payload.to_vec())));
         self.pending.clients.let_go_of(&shards);
+        self.pending.keys.let_go_of(&shards);
         self.pending.later.retain_shards(|shard| !shards.contains(shard));
         self.link.set_owners(left);
         self.shards.give_elsewhere(&shards, index, number);
@@ -249,6 +262,9 @@ impl DeviceGateway {
             Record::Queued { header, .. } if is_ask(header) && self.link.ring_pair_of(header.to().key).is_some() => {
                 self.pending.asks.insert(header.from().key.0);
             }
+            _ if record.is_idempotency_key() && self.foreign_key(record).is_none() => {
+                return self.pending.keys.restore(record, true);
+            }
             Record::Node { kind: kind @ lanes::record::APART, body } => {
                 let taken = self.pending.clients.take_up(*kind, body);
                 return taken.map_err(|_| "a record of a client is invalid");
@@ -273,7 +289,9 @@ impl DeviceGateway {
     /// Releases the held output that no longer needs to be held.
     fn hand_on_held(&mut self, out: &mut Outcome) {
         let first = out.letters.len();
-        self.journal.release(self.moving.as_ref(), |header, payload| self.pending.hand_on(header, payload, out));
+        for held in self.journal.release(|header| must_wait(self.moving.as_ref(), &self.pending, header)) {
+            self.pending.hand_on(&held.header, &held.payload, out);
+        }
         self.annotate_poison(out, first);
     }
 

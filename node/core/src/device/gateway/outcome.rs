@@ -62,7 +62,7 @@ pub struct Sender {
 pub enum Admitted {
     /// The message was admitted, now or earlier.
     Taken,
-    /// The message is a duplicate ask, and this is its answer.
+    /// The message is a duplicate ask, or its idempotency key decides its outcome. This is its answer.
     Answered(Box<(Header, Vec<u8>)>),
     /// There is no room and the policy is to wait, or the message's shard is moving.
     Full,

@@ -8,6 +8,7 @@ use ringhold_kernels::id::{ActorId, Key, TypeId};
 use ringhold_kernels::message::{append, split_first};
 use ringhold_kernels::outbox::{Owners, shard_of};
 use ringhold_kernels::segment::{Segment, Shape};
+use ringhold_kernels::tenant::Tenant;
 use ringhold_wire::frame::client_id;
 
 use tokio::time::Instant;
@@ -15,6 +16,7 @@ use tokio::time::Instant;
 use super::*;
 use crate::config::Queues;
 use crate::device::host::NotifyBell;
+use crate::device::idempotency::Keyed;
 use crate::device::lanes::Client;
 use crate::membership::shards::ShardSet;
 
@@ -35,7 +37,7 @@ fn gateway_with(
     let bell: Arc<dyn Bell> = Arc::new(NotifyBell::default());
     let link = Link::new(segment.clone(), Arc::new(vec![bell]));
     let policy = Policy { overflow, ..Policy::from(&Queues::default()) };
-    (segment, DeviceGateway::new(link, policy, retention, shards, &Registry::new()))
+    (segment, DeviceGateway::new(link, policy, retention, shards, &Arc::default()))
 }
 
 fn message(kind: Kind, ticket: u32) -> Header {
@@ -251,7 +253,7 @@ fn a_backup_needs_a_checkpoint_after_a_deferred_reply_but_not_after_a_tell() {
     let (_, mut gateway) = gateway_with(Overflow::Block, Some(retention), Arc::new(Shards::of_devices(1)));
     let mut needed_after = |to: TypeId| {
         let header = Header::new(Kind::Tell, ActorId::new(to, Key(1)), ActorId::new(TypeId(1), Key(2)), 0, Hlc(0));
-        assert!(!gateway.journal.hold(0, 0, &header, &[], None));
+        assert!(!gateway.journal.hold(0, 0, &header, &[], false));
         (header.is_for_gateway(), gateway.journal.covering_epoch())
     };
     assert_eq!(needed_after(TypeId(1)), (false, 0));
@@ -265,7 +267,7 @@ fn held_answers_make_room_for_a_bounded_number_of_asks() {
     let hold = |gateway: &mut DeviceGateway, answers: u32| {
         for ticket in 0..answers {
             let reply = Header::new(Kind::Reply, client_id(3, ticket), ActorId::new(TypeId(1), Key(1)), 0, Hlc(0));
-            assert!(gateway.journal.hold(0, ticket.into(), &reply, &[], None));
+            assert!(gateway.journal.hold(0, ticket.into(), &reply, &[], false));
         }
         gateway.pending_asks_max()
     };
@@ -294,4 +296,58 @@ fn a_batch_at_the_limit_leaves_room_for_a_client_with_few_asks() {
         let sender = Sender { client: 3, connection: 1, number: 1, at: Instant::now(), again: false, asks };
         assert_eq!(gateway.admit(&message(Kind::Ask, 1), &[], Some(sender), Hlc(1), &mut Vec::new()), expected);
     }
+}
+
+/// Offers a keyed message of client 3.
+fn admit_keyed(gateway: &mut DeviceGateway, kind: Kind, number: u32) -> Admitted {
+    let header = message(kind, number);
+    let keyed = Keyed::new(b"key", Tenant::DEFAULT, &header, &[], 1);
+    let sender = Sender { client: 3, connection: 1, number: number.into(), at: Instant::now(), again: false, asks: 0 };
+    gateway.admit_keyed(&header, &[], &keyed, sender, Hlc(1))
+}
+
+#[test]
+fn a_full_device_refuses_a_keyed_message_and_does_not_use_up_its_key() {
+    for overflow in [Overflow::Reject, Overflow::DropNewest, Overflow::DropOldest] {
+        let (_segment, mut gateway) = gateway(overflow);
+        gateway.clients().detach(Client { number: 3, id: [3; 16], born: 1, seen_us: 0 }, 1);
+        (0..SLOTS).for_each(|_| gateway.pass_on(&message(Kind::Tell, 0), &[], &mut vec![]));
+        assert!(matches!(admit_keyed(&mut gateway, Kind::Tell, 1), Admitted::Refused(_)), "{overflow:?}");
+        assert_eq!((gateway.idempotency_keys().usage().0, gateway.queues.len()), (0, 0));
+        assert!(matches!(gateway.known(3, 1), AskState::Answered(..)), "the refusal survives a lost connection");
+    }
+}
+
+#[test]
+fn a_workers_refusal_frees_a_key_only_once_no_host_can_replay_its_ask() {
+    let retention = Retention { retained_bytes_max: 1 << 20, committed: HashSet::new(), epoch: 0 };
+    let (_segment, mut gateway) = gateway_with(Overflow::Block, Some(retention), Arc::new(Shards::of_devices(1)));
+    gateway.clients().detach(Client { number: 3, id: [3; 16], born: 1, seen_us: 0 }, 1);
+    assert_eq!([1, 2].map(|number| admit_keyed(&mut gateway, Kind::Ask, number)), [Admitted::Taken, Admitted::Taken]);
+    let refusal = error_to(&message(Kind::Ask, 1), Reason::OverQuota, Hlc(2));
+    assert!(gateway.journal.hold(0, 0, &refusal, &[], must_wait(None, &gateway.pending, &refusal)));
+    let mut out = Outcome::default();
+    gateway.release_held(&mut out);
+    assert_eq!((out.answers.len(), gateway.known(3, 2), gateway.link().pushed(0)), (0, AskState::Waits, 1));
+
+    let DeviceGateway { link, journal, shards, pending, lanes, .. } = &mut gateway;
+    let context = journal::CutContext { link, shards, lanes, moving: None, asks: &pending.asks, adopted: 0 };
+    journal.close(&[Cut { ingress: 1, egress: 1, ..Cut::default() }], &journal.position(), context, |_, _, _| {});
+    gateway.commit(&mut out);
+    assert_eq!(gateway.known(3, 2), AskState::Answered(refusal.with_to(client_id(3, 2)), Vec::new()));
+    assert_eq!(gateway.idempotency_keys().usage().0, 0);
+}
+
+#[test]
+fn a_waiting_repeat_fails_with_a_device_that_is_given_up() {
+    let (_segment, mut gateway) = gateway(Overflow::Block);
+    gateway.clients().detach(Client { number: 3, id: [3; 16], born: 1, seen_us: 0 }, 1);
+    assert_eq!([1, 2].map(|number| admit_keyed(&mut gateway, Kind::Ask, number)), [Admitted::Taken, Admitted::Taken]);
+    let mut out = Outcome::default();
+    gateway.give_up(Reason::Stopping, &mut out);
+    let (answer, _, rest) = split_first(&out.answers).unwrap();
+    assert_eq!(
+        (answer.to(), answer.reason(), rest, out.letters.len()),
+        (client_id(3, 2), Some(Reason::Stopping), &[][..], 1)
+    );
 }

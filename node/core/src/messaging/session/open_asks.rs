@@ -43,7 +43,7 @@ impl Frame {
         while asks.len() < count
             && let Some((header, _, rest)) = split_first(messages)
         {
-            if header.is(Kind::Ask) || header.is(Kind::Inspect) {
+            if matches!(header.kind(), Some(Kind::Ask | Kind::Inspect | Kind::Keyed)) {
                 asks.push(Ask(session_and_number(header.from()).1, header.to().type_id, header.to().key));
             }
             messages = rest;

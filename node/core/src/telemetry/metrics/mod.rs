@@ -394,6 +394,10 @@ const FIGURES: &[Metric<DeviceFigures>] = &[
     counter("clients_slowed", "How often clients were made to wait because they had filled a queue", |d| {
         count(d.slowed)
     }),
+    gauge("idempotency_keys", None, "Idempotency keys that are remembered", |d| count(d.idempotency_keys.0 as u64)),
+    worst("idempotency_quota_ratio", None, "The largest share of `idempotency_bytes` that a tenant uses", |d| {
+        Some(d.idempotency_keys.1)
+    }),
     worst("message_age", Some(Unit::Seconds), "Age of the oldest message that a worker is handling", |d| {
         Some(d.oldest_us as f64 / 1e6)
     }),

@@ -37,6 +37,8 @@ pub enum Case {
     Steady,
     /// One deposit at a time, alone and beside 1,000 idle clients
     Idle,
+    /// One deposit at a time, without and with an idempotency key
+    Idempotent,
     /// One deposit at a time, without timers and with a pending timer for each account
     Timers,
     /// One deposit at a time, on two disks
@@ -50,7 +52,7 @@ impl Case {
         match self {
             Case::Cost | Case::Many | Case::Batch | Case::Transfers => &[Ringhold, Redis, Postgres],
             Case::One => &[Ringhold, Redis, Postgres, RingholdFast, Fdatasync],
-            Case::AskMany => &[Ringhold, RingholdFast],
+            Case::AskMany | Case::Idempotent => &[Ringhold, RingholdFast],
             Case::Growth => &[Ringhold, RingholdTenth, Redis, RedisTenth],
             Case::Size | Case::Restart => &[Ringhold, Redis],
             Case::Steady | Case::Idle | Case::Timers => &[Ringhold],
@@ -70,6 +72,7 @@ impl Case {
             Case::Restart => return restart(systems, results),
             Case::Steady => return steady(systems, results),
             Case::Idle => return idle(systems, results),
+            Case::Idempotent => return idempotent(systems, results),
             Case::Timers => return timers(systems, results),
         };
         let samples = systems.take_turns(self.systems(), load)?;
@@ -99,7 +102,7 @@ impl Case {
             Case::Batch => (Redis, AtLeast(2.0)),
             Case::BatchReplicated => (RedisReplicated, AtLeast(1.5)),
             Case::Transfers => (Redis, Unset),
-            Case::Size | Case::Restart | Case::Steady | Case::Idle | Case::Timers => return,
+            Case::Size | Case::Restart | Case::Steady | Case::Idle | Case::Idempotent | Case::Timers => return,
         };
         results.compare("per second", ours.per_second(), peer.name(), samples.get(&peer).map(Sample::per_second), goal);
     }
@@ -149,6 +152,21 @@ fn idle(systems: &mut Systems, results: &mut Results) -> Result<(), Failure> {
     let (alone, beside) = (&alone[&Ringhold], &beside[&Ringhold]);
     results.samples(&[("alone", alone), ("beside idle clients", beside)]);
     results.compare("p50, ms", beside.p50_ms(), "no idle clients", Some(alone.p50_ms()), Unset);
+    Ok(())
+}
+
+fn idempotent(systems: &mut Systems, results: &mut Results) -> Result<(), Failure> {
+    for &system in Case::Idempotent.systems() {
+        let (mut without, mut with) = (Sample::default(), Sample::default());
+        // In this order, a steady drift of the machine's speed affects both alike.
+        for has_key in [false, true, true, false] {
+            let (load, all) =
+                if has_key { (Load::KeyedDeposits(1), &mut with) } else { (Load::Deposits(1), &mut without) };
+            systems.take_turns(&[system], load)?.into_values().for_each(|sample| all.merge(sample));
+        }
+        results.samples(&[(system.name(), &without), ("the same with keys", &with)]);
+        results.compare("p50, ms", with.p50_ms(), system.name(), Some(without.p50_ms()), AtMost(1.1));
+    }
     Ok(())
 }
 

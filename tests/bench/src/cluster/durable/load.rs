@@ -16,6 +16,8 @@ const PACE_INTERVAL: Duration = Duration::from_millis(1);
 #[derive(Clone, Copy)]
 pub enum Load {
     Deposits(usize),
+    /// Deposits that each have a new idempotency key.
+    KeyedDeposits(usize),
     /// 1,000 deposits a second over all callers.
     Paced(usize),
     Transfers(usize),
@@ -26,7 +28,10 @@ pub enum Load {
 impl Load {
     pub fn callers(self, for_batches: usize) -> usize {
         match self {
-            Load::Deposits(callers) | Load::Paced(callers) | Load::Transfers(callers) => callers,
+            Load::Deposits(callers)
+            | Load::KeyedDeposits(callers)
+            | Load::Paced(callers)
+            | Load::Transfers(callers) => callers,
             Load::Batches => for_batches,
         }
     }
@@ -38,6 +43,9 @@ pub trait Caller: 'static {
     const BATCH: usize;
 
     async fn deposit(&mut self, key: u64) -> Result<(), Failure>;
+    async fn keyed_deposit(&mut self, _key: u64) -> Result<(), Failure> {
+        Err("this system has no idempotency keys".into())
+    }
     async fn deposit_batch(&mut self, keys: &[u64]) -> Result<(), Failure>;
     async fn transfer(&mut self, from: u64, to: u64) -> Result<(), Failure>;
 }
@@ -140,6 +148,7 @@ pub async fn apply<C: Caller>(
 async fn request<C: Caller>(caller: &mut C, ledger: &Ledger, load: Load) -> Result<u64, Failure> {
     match load {
         Load::Deposits(_) | Load::Paced(_) => caller.deposit(ledger.next_deposit()).await.map(|()| 1),
+        Load::KeyedDeposits(_) => caller.keyed_deposit(ledger.next_deposit()).await.map(|()| 1),
         Load::Transfers(_) => {
             let (from, to) = ledger.next_transfer();
             caller.transfer(from, to).await.map(|()| 1)

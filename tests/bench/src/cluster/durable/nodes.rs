@@ -2,6 +2,7 @@
 
 use std::path::Path;
 use std::rc::Rc;
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 
 use ringhold::Key;
@@ -145,6 +146,14 @@ impl Caller for Client {
 
     async fn deposit(&mut self, key: u64) -> Result<(), Failure> {
         self.ask(Key(key), Message::Deposit).await?;
+        Ok(())
+    }
+
+    async fn keyed_deposit(&mut self, key: u64) -> Result<(), Failure> {
+        static NEXT: AtomicU64 = AtomicU64::new(0);
+        // As long as a UUID.
+        let idempotency_key = format!("{:036}", NEXT.fetch_add(1, Relaxed));
+        self.idempotent(idempotency_key).ask(Key(key), Message::Deposit).await?;
         Ok(())
     }
 

@@ -75,7 +75,7 @@ impl Postgres {
                 );
                 Ok((script, 1, 0))
             }
-            Load::Paced(_) => Err("cannot apply a paced load to PostgreSQL".into()),
+            Load::Paced(_) | Load::KeyedDeposits(_) => Err("cannot apply this load to PostgreSQL".into()),
         }
     }
 

@@ -1,0 +1,169 @@
+//! Asks and tells with an idempotency key.
+
+use std::collections::VecDeque;
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
+
+use ringhold_actor::actor::MessageOf;
+use ringhold_actor::id::{ActorId, AsKey, FullKey};
+use ringhold_actor::message::Kind;
+use ringhold_actor::tenant::Tenant;
+use ringhold_wire::idempotency::{Trailer, check_key, digest};
+use ringhold_wire::network::BoxFuture;
+use ringhold_wire::wire::{Request, table};
+use tokio::time::{Instant, timeout_at};
+
+use super::asked::Asked;
+use super::many::LIMIT_MAX;
+use super::{AskError, Client, Error, Messages, Reply, full_key, invalid, retry, typed_name, write_message};
+
+/// Few, because the batches of all HTTP requests share one client's slots for asks.
+const ROWS_IN_FLIGHT: usize = 256;
+
+/// Sends messages with one idempotency key, from [`Client::idempotent`].
+#[derive(Clone)]
+#[must_use]
+pub struct Idempotent {
+    client: Client,
+    key: String,
+    deadline: Duration,
+}
+
+impl Client {
+    /// Returns a sender whose messages are safe to repeat, even from another client.
+    ///
+    /// An actor handles only the first message with this key. For 24 hours by default, a repeat gets the first one's outcome, and
+    /// waits for it if necessary. A key is 1 to 255 bytes of text, and belongs to this client's tenant and the receiving actor.
+    pub fn idempotent(&self, key: impl Into<String>) -> Idempotent {
+        Idempotent { client: self.clone(), key: key.into(), deadline: self.shared().options.ask_deadline }
+    }
+}
+
+impl Idempotent {
+    /// Replaces the deadline, which is [`Options::ask_deadline`](super::Options::ask_deadline) by default.
+    pub fn within(self, deadline: Duration) -> Idempotent {
+        Idempotent { deadline: deadline.min(LIMIT_MAX), ..self }
+    }
+
+    /// Like [`Client::ask`], but a repeat returns the first reply or fault.
+    ///
+    /// # Errors
+    /// The same as for [`Client::ask`]. The codes [`IdempotencyKeyReused`](super::Code::IdempotencyKeyReused) and
+    /// [`TooManyIdempotencyKeys`](super::Code::TooManyIdempotencyKeys) mean that the message was not handled.
+    pub async fn ask<M: MessageOf>(&self, key: impl AsKey, message: M) -> Result<Reply<M>, AskError> {
+        let (key, to, payload) = self.encode(key, message)?;
+        let mut asked = self.send(Kind::Ask, to, payload, &typed_name::<M>(&key)).await?;
+        asked.typed_reply::<M>(&key).await
+    }
+
+    /// Like [`Client::tell`], but waits until the actor's node has admitted the message, or has recognised it as a repeat.
+    ///
+    /// # Errors
+    /// The same as for [`Idempotent::ask`], except for the handler's: a fault becomes a dead letter.
+    pub async fn tell<M: MessageOf>(&self, key: impl AsKey, message: M) -> Result<(), AskError> {
+        let (key, to, payload) = self.encode(key, message)?;
+        let name = typed_name::<M>(&key);
+        self.send(Kind::Tell, to, payload, &name).await?.reply(&name, |_| Ok(())).await
+    }
+
+    /// Like [`Idempotent::ask`], with the arguments of [`Client::ask_raw`].
+    pub fn ask_raw<'a>(&'a self, to: ActorId, payload: &'a [u8]) -> BoxFuture<'a, Result<Vec<u8>, AskError>> {
+        Box::pin(self.exchange(Kind::Ask, to, payload))
+    }
+
+    /// Like [`Idempotent::tell`], with the arguments of [`Client::tell_raw`].
+    pub fn tell_raw<'a>(&'a self, to: ActorId, payload: &'a [u8]) -> BoxFuture<'a, Result<(), AskError>> {
+        Box::pin(async move { self.exchange(Kind::Tell, to, payload).await.map(|_| ()) })
+    }
+
+    fn encode<M: MessageOf>(&self, key: impl AsKey, message: M) -> Result<(FullKey, ActorId, Vec<u8>), Error> {
+        let (key, mut payload) = (full_key::<M, _>(key)?, vec![0; M::PAYLOAD_BYTES]);
+        write_message(&key, &message, &mut payload);
+        let to = self.client.typed::<M>(&key)?;
+        Ok((key, to, payload))
+    }
+
+    /// Sends a batch of asks or tells, each row with a key that is derived from this one and the row's number. Calls `each` with the
+    /// outcomes in order, and sends no further rows once it fails.
+    #[doc(hidden)]
+    pub async fn many(
+        &self,
+        kind: Kind,
+        messages: &(dyn Messages + Sync),
+        mut each: impl FnMut(Result<Vec<u8>, AskError>) -> Result<(), AskError>,
+    ) -> Result<(), AskError> {
+        let began = Instant::now();
+        self.check().await?;
+        // No user's key begins with a control character.
+        let prefix = [&[0][..], &digest(Tenant::DEFAULT, ActorId::default(), self.key.as_bytes())].concat();
+        let (mut rows, mut in_flight) = (0..messages.rows(), VecDeque::new());
+        loop {
+            while in_flight.len() < ROWS_IN_FLIGHT
+                && let Some(row) = rows.next()
+            {
+                let ((to, size), key) = (messages.to(row), [&prefix[..], &(row as u64).to_le_bytes()].concat());
+                let mut payload = vec![0; size];
+                messages.write(row, &mut payload);
+                let since = if row == 0 { began } else { Instant::now() };
+                in_flight
+                    .push_back((to, self.push(Trailer { key: &key, kind }, to, payload, since, &raw_name(to)).await));
+            }
+            match in_flight.pop_front() {
+                Some((to, Ok(mut asked))) => each(asked.reply(&raw_name(to), |reply| Ok(reply.to_vec())).await)?,
+                Some((_, Err(error))) => each(Err(error))?,
+                None => return Ok(()),
+            }
+        }
+    }
+
+    async fn exchange(&self, kind: Kind, to: ActorId, payload: &[u8]) -> Result<Vec<u8>, AskError> {
+        let name = raw_name(to);
+        self.send(kind, to, payload.to_vec(), &name).await?.reply(&name, |reply| Ok(reply.to_vec())).await
+    }
+
+    async fn send(
+        &self,
+        kind: Kind,
+        to: ActorId,
+        payload: Vec<u8>,
+        name: &impl Fn() -> String,
+    ) -> Result<Asked, AskError> {
+        let began = Instant::now();
+        self.check().await?;
+        self.push(Trailer { key: self.key.as_bytes(), kind }, to, payload, began, name).await
+    }
+
+    /// Checks the key, and that all nodes know keys: one of an earlier release would close the connection after every resend.
+    async fn check(&self) -> Result<(), Error> {
+        check_key(&self.key).map_err(invalid)?;
+        let is_allowed = &self.client.shared().may_use_idempotency_keys;
+        if !is_allowed.load(Relaxed) {
+            let request = |left| self.client.request(Request::Table(table::Request::MayUseIdempotencyKeys), left);
+            retry(self.deadline, |_| false, request).await?;
+            is_allowed.store(true, Relaxed);
+        }
+        Ok(())
+    }
+
+    /// Sends a message whose deadline counts from `began`.
+    async fn push(
+        &self,
+        trailer: Trailer<'_>,
+        to: ActorId,
+        mut payload: Vec<u8>,
+        began: Instant,
+        name: &impl Fn() -> String,
+    ) -> Result<Asked, AskError> {
+        let (shared, limit, size) = (self.client.shared(), self.deadline, payload.len());
+        trailer.append(&mut payload);
+        let push =
+            || shared.try_ask_as(Kind::Keyed, to, size, payload.len() - size, |room| room.copy_from_slice(&payload));
+        let late = |_| AskError::Deadline { actor: name(), waited: limit };
+        let ticket = timeout_at(began + limit, shared.when_room(push)).await.map_err(late)??;
+        Ok(Asked { client: self.client.clone(), ticket: Some(ticket), deadline: began + limit, limit })
+    }
+}
+
+fn raw_name(to: ActorId) -> impl Fn() -> String {
+    move || format!("{to:?}")
+}

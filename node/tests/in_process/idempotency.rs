@@ -1,0 +1,245 @@
+//! Messages with idempotency keys. The simulator tests them under failures.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use ringhold::client::{AskError, Client, Code};
+use ringhold::config::DeviceKind;
+use ringhold::node::Node;
+use ringhold::{Key, Registry, backup};
+use ringhold_cluster::state::{Command, Quota};
+use ringhold_kernels::outbox::shard_of;
+use ringhold_wire::network::RealNetwork;
+use ringhold_wire::tls::{Authority, Permission, Role};
+
+use crate::backup::{config, start_on};
+use crate::ring::RingDevices;
+use crate::setup::{self, Setup, types};
+use crate::testkit::{PATIENCE, eventually};
+use crate::upgrades::{first, second};
+use purse::{Message, Reply};
+
+#[ringhold::actor]
+pub mod purse {
+    pub struct State {
+        pub cents: u64,
+        pub waits: Asker,
+    }
+
+    pub enum Message {
+        Add {
+            cents: u64,
+        },
+        /// Adds, and replies after the next `Add`.
+        AddLater {
+            cents: u64,
+        },
+        Divide,
+    }
+
+    pub enum Reply {
+        Has { cents: u64 },
+    }
+
+    pub fn handle(state: &mut State, message: Message, ctx: &mut Context) {
+        match message {
+            Message::Add { cents } => {
+                state.cents += cents;
+                if cents > 0 && state.waits.is_waiting() {
+                    ctx.answer(state.waits.take(), Reply::Has { cents: state.cents });
+                }
+                ctx.reply(Reply::Has { cents: state.cents });
+            }
+            Message::AddLater { cents } => {
+                state.cents += cents;
+                state.waits = ctx.asker();
+            }
+            Message::Divide => ctx.reply(Reply::Has { cents: 100 / state.cents }),
+        }
+    }
+}
+
+fn registry() -> Registry {
+    types![purse::Actor]()
+}
+
+async fn connect(node: &Node, authority: &Authority) -> Client {
+    Client::connect(setup::options(node, authority, Role::Operator).with::<purse::Actor>()).await.unwrap()
+}
+
+async fn change(node: &Node, command: Command) {
+    node.cluster().unwrap().control().propose(command, PATIENCE).await.unwrap().unwrap();
+}
+
+fn cents(answer: Result<Reply, AskError>) -> Result<u64, Code> {
+    answer.map(|Reply::Has { cents }| cents).map_err(|error| error.code())
+}
+
+async fn add(client: &Client, key: &str, to: u64, amount: u64) -> Result<u64, Code> {
+    cents(client.idempotent(key).ask(to, Message::Add { cents: amount }).await)
+}
+
+async fn until(what: &str, ask: impl AsyncFnMut() -> Result<u64, Code>, expected: Result<u64, Code>) {
+    let _ = eventually(what, ask, |answer| *answer == expected).await;
+}
+
+async fn balance(client: &Client, of: u64) -> u64 {
+    cents(client.ask(of, Message::Add { cents: 0 }).await).unwrap()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_repeat_from_any_client_has_no_effect_and_gets_the_first_outcome() {
+    for has_checkpoints in [true, false] {
+        let authority = setup::authority();
+        let mut setup = Setup::new(1, &authority, registry);
+        setup.config.checkpoints.enabled = has_checkpoints;
+        setup.checkpoints = setup.checkpoints.filter(|_| has_checkpoints);
+        let node = setup.start().await;
+        let clients = [connect(&node, &authority).await, connect(&node, &authority).await];
+        for client in &clients {
+            let fault = client.idempotent("fault").ask(1u64, Message::Divide).await;
+            assert_eq!(cents(fault), Err(Code::FaultDivisionByZero), "although it would succeed the second time");
+            assert_eq!([add(client, "a", 1, 500).await, add(client, "a", 2, 7).await], [Ok(500), Ok(7)]);
+            client.idempotent("k".repeat(255)).tell(1u64, Message::Add { cents: 1 }).await.unwrap();
+            assert_eq!(add(client, "a", 1, 501).await, Err(Code::IdempotencyKeyReused));
+            let told = client.idempotent("a").tell(1u64, Message::Add { cents: 500 }).await;
+            assert_eq!(told.unwrap_err().code(), Code::IdempotencyKeyReused);
+            assert_eq!(add(client, "", 1, 1).await, Err(Code::InvalidArgument));
+            assert_eq!(balance(client, 1).await, 501);
+        }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_repeat_waits_for_a_deferred_reply_while_its_shard_moves() {
+    repeat_while_moving(DeviceKind::Cpu).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
+async fn a_ring_kernel_starts_from_checkpoints_that_contain_keys() {
+    repeat_while_moving(DeviceKind::Emulated).await;
+}
+
+async fn repeat_while_moving(kind: DeviceKind) {
+    let authority = setup::authority();
+    let mut setup = Setup::new(1, &authority, registry);
+    (setup.config.devices, setup.devices) = (setup::in_process(&[kind; 2], 1), Arc::new(RingDevices::default()));
+    let node = setup.start_member(None).await;
+    let (one, other) = (connect(&node, &authority).await, connect(&node, &authority).await);
+    assert_eq!(add(&one, "a", 1, 500).await, Ok(500));
+    let later = Message::AddLater { cents: 10 };
+    let impatient = one.idempotent("b").within(Duration::from_millis(1));
+    assert_eq!(cents(impatient.ask(1u64, later).await), Err(Code::DeadlineExceeded));
+    assert_eq!(balance(&one, 1).await, 510);
+    assert_eq!(add(&other, "a", 1, 500).await, Ok(500));
+
+    let moves = async {
+        assert_eq!(balance(&other, 1).await, 510, "the repeat has arrived");
+        for _ in 0..3 {
+            let (shard, state) = (shard_of(Key(1)), node.cluster().unwrap().state());
+            let to = 1 - state.shards[shard].owner.unwrap();
+            node.migrator().migrate_to([shard].into_iter().collect(), to).await.unwrap();
+        }
+        one.ask(1u64, Message::Add { cents: 1 }).await.unwrap();
+    };
+    let sender = other.idempotent("b");
+    assert_eq!(cents(tokio::join!(biased; sender.ask(1u64, later), moves).0), Ok(511));
+    drop((one, other, impatient, sender));
+    assert!(node.drain().await.complete);
+
+    let node = setup.start().await;
+    let client = connect(&node, &authority).await;
+    assert_eq!(cents(client.idempotent("b").ask(1u64, later).await), Ok(511));
+    assert_eq!((add(&client, "a", 1, 500).await, balance(&client, 1).await), (Ok(500), 511));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn tenants_have_their_own_keys_and_a_refusal_uses_up_none() {
+    let authority = setup::authority();
+    let node = Setup::new(1, &authority, registry).start().await;
+    let limit = |actors| Command::SetTenant { name: "acme".into(), quota: Quota { actors, ..Quota::default() } };
+    change(&node, limit(Some(0))).await;
+    let options = setup::options_of(&node, &authority, "acme", Permission::Use).with::<purse::Actor>();
+    let (acme, default) = (Client::connect(options).await.unwrap(), connect(&node, &authority).await);
+    let mut probe = 100u64;
+    let create = async || {
+        probe += 1;
+        cents(acme.ask(probe, Message::Add { cents: 0 }).await)
+    };
+    until("the quota is enforced", create, Err(Code::OverQuota)).await;
+    assert_eq!([add(&default, "a", 1, 500).await, add(&acme, "a", 1, 7).await], [Ok(500), Err(Code::OverQuota)]);
+    change(&node, limit(None)).await;
+    until("the repeat is handled", async || add(&acme, "a", 1, 7).await, Ok(7)).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
+async fn the_settings_limit_the_number_and_the_age_of_keys() {
+    let authority = setup::authority();
+    let node = Setup::new(1, &authority, registry).start().await;
+    let client = connect(&node, &authority).await;
+    let set = |name: &str, value: &str| Command::Set { name: name.into(), value: value.into() };
+    assert_eq!(add(&client, "a", 1, 500).await, Ok(500));
+    change(&node, set("idempotency_bytes", "200")).await;
+    let mut number = 0;
+    let add_new = async || {
+        number += 1;
+        add(&client, &number.to_string(), 2, 1).await
+    };
+    until("the quota is full", add_new, Err(Code::TooManyIdempotencyKeys)).await;
+    assert_eq!((add(&client, "a", 1, 500).await, balance(&client, 2).await), (Ok(500), number - 1));
+    change(&node, set("idempotency_retention", "1s")).await;
+    until("the key expires", async || add(&client, "a", 1, 500).await, Ok(1_000)).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
+async fn a_restored_cluster_knows_the_keys_of_the_messages_in_its_backup() {
+    let folder = tempfile::tempdir().unwrap();
+    let (node, options) = start_on(&folder.path().join("first"), registry(), &[]).await;
+    let client = Client::connect(options.with::<purse::Actor>()).await.unwrap();
+    let add = async |client: &Client, key: &str| {
+        cents(client.idempotent(key).within(PATIENCE).ask(1u64, Message::Add { cents: 5 }).await)
+    };
+    assert_eq!(add(&client, "before").await, Ok(5));
+    backup::fetch(&client, PATIENCE, &folder.path().join("backup"), &mut |_, _| ()).await.unwrap();
+    assert_eq!(add(&client, "after").await, Ok(10));
+    drop((client, node));
+
+    let mut config = config(&[]);
+    config.node.data_dir = folder.path().join("restored");
+    let verified = backup::verify(&folder.path().join("backup"), &registry(), &mut |_, _| ()).unwrap();
+    verified.restore(&config, &RealNetwork, &mut |_, _| ()).unwrap();
+    let (_node, options) = start_on(&config.node.data_dir, registry(), &[]).await;
+    let client = Client::connect(options.with::<purse::Actor>()).await.unwrap();
+    for (key, expected) in [("new", 10), ("before", 5), ("after", 15)] {
+        assert_eq!(add(&client, key).await, Ok(expected), "{key}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn keys_outlast_a_change_of_their_actor_type() {
+    let authority = setup::authority();
+    let mut setup = Setup::new(1, &authority, types![first::Actor]);
+    let options = |node: &Node| setup::options(node, &authority, Role::Operator);
+    let as_old_client = async |node: &Node, keys: [&str; 2]| {
+        let client = Client::connect(options(node).with::<first::Actor>()).await.unwrap();
+        client.idempotent(keys[0]).tell(1u64, first::Message::Pay { amount: 5 }).await.unwrap();
+        let first::Reply::Is { balance } = client.idempotent(keys[1]).ask(1u64, first::Message::Read).await.unwrap();
+        balance
+    };
+    let node = setup.start().await;
+    assert_eq!(as_old_client(&node, ["a", "b"]).await, 5);
+    assert!(node.drain().await.complete);
+
+    setup.types = types![second::Actor];
+    let node = setup.start().await;
+    for (keys, expected) in [(["c", "d"], 10), (["a", "b"], 5), (["c", "d"], 10), (["a", "e"], 10)] {
+        assert_eq!(as_old_client(&node, keys).await, expected, "{keys:?}");
+    }
+    let client = Client::connect(options(&node).with::<second::Actor>()).await.unwrap();
+    let read = async |key: &str| client.idempotent(key).ask(1u64, second::Message::Read).await.map_err(|e| e.code());
+    assert_eq!(read("d").await, Ok(second::Reply::Is { cents: 1_000, payments: 1 }));
+    assert_eq!(read("b").await, Err(Code::Malformed), "no reply is converted to a newer version");
+}

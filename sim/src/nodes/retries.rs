@@ -1,0 +1,172 @@
+//! Impatient clients that repeat each other's payments under idempotency keys. Each actor counts the payments that it gets twice.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use ringhold::Registry;
+use ringhold::client::{Client, Retry};
+use tokio::task::{JoinHandle, JoinSet};
+use tokio::time::{Instant, sleep};
+
+use super::{SETTLE_BUDGET, World};
+use crate::random::{Random, Stream};
+use crate::recovery::clients::connect;
+
+const TILLS: u32 = 64;
+/// A till remembers 64 payments.
+const PAYMENTS_MAX: u32 = 64 * TILLS;
+/// How many clients repeat payments, and how many tasks each has.
+const CLIENTS: u64 = 2;
+const TASKS: u64 = 3;
+
+/// Takes each of its payments once.
+#[ringhold::actor]
+pub mod till {
+    pub struct State {
+        pub seen: u64,
+        pub paid: u32,
+        pub twice: u32,
+        /// Differs for every message, so that a reply shows which run has made it.
+        pub receipts: u32,
+    }
+
+    pub enum Message {
+        /// Another till replies if `via` is set.
+        Pay {
+            bit: u64,
+            via: bool,
+        },
+        Confirm,
+        Read,
+    }
+
+    pub enum Reply {
+        Receipt { number: u32 },
+        Has { paid: u32, twice: u32 },
+    }
+
+    pub fn handle(state: &mut State, message: Message, ctx: &mut Context) {
+        state.receipts += 1;
+        match message {
+            Message::Pay { bit, via } => {
+                if state.seen & bit != 0 {
+                    state.twice += 1;
+                }
+                state.seen |= bit;
+                state.paid += 1;
+                if via {
+                    ctx.forward(id(ctx.id().key() + 64), Message::Confirm);
+                } else {
+                    ctx.reply(Reply::Receipt { number: state.receipts });
+                }
+            }
+            Message::Confirm => ctx.reply(Reply::Receipt { number: state.receipts }),
+            Message::Read => ctx.reply(Reply::Has { paid: state.paid, twice: state.twice }),
+        }
+    }
+}
+
+pub fn register(registry: &mut Registry) {
+    registry.register::<till::Actor>().expect("it has a name of its own");
+}
+
+struct Payments {
+    world: Arc<World>,
+    /// A failover may lose the forwarded asks of a `fast` type, and change its replies.
+    is_committed: bool,
+    /// How many payments have been begun.
+    begun: AtomicU32,
+    receipts: Mutex<BTreeMap<u32, Option<till::Reply>>>,
+}
+
+/// Makes the first payments. The returned task makes more until the faults have stopped, and then checks the tills.
+pub async fn start(world: Arc<World>) -> JoinHandle<()> {
+    let is_committed = world.plan.config.actors.committed.iter().any(|name| name == "till");
+    let payments = Arc::new(Payments { world, is_committed, begun: AtomicU32::new(TILLS), receipts: Mutex::default() });
+    let (mut clients, mut tasks) = (Vec::new(), JoinSet::new());
+    for _ in 0..CLIENTS {
+        clients.push(payments.connect().await);
+    }
+    for number in 0..TILLS {
+        payments.pay(&clients[0], number, SETTLE_BUDGET).await;
+    }
+    // These keys are now in checkpoints, and no client would resend their messages.
+    sleep(2 * payments.world.plan.config.checkpoints.interval + Duration::from_secs(1)).await;
+    for task in 0..CLIENTS * TASKS {
+        let random = Random::new(payments.world.seed, Stream::Plan, 22 + task);
+        tasks.spawn(payments.clone().keep_paying(clients[(task % CLIENTS) as usize].clone(), random));
+    }
+    tokio::spawn(async move {
+        tasks.join_all().await;
+        clients.push(payments.connect().await);
+        payments.check(&clients[clients.len() - 1]).await;
+        for client in clients {
+            let _ = client.close().await;
+        }
+    })
+}
+
+impl Payments {
+    async fn connect(&self) -> Client {
+        connect(self.world.client_options(false).with::<till::Actor>()).await
+    }
+
+    async fn keep_paying(self: Arc<Payments>, client: Client, mut random: Random) {
+        while !self.world.is_calm() {
+            let begun = self.begun.load(Relaxed);
+            let number = match random.below(4) {
+                0 | 1 if begun < PAYMENTS_MAX => self.begun.fetch_add(1, Relaxed),
+                2 => random.below(begun.into()) as u32,
+                _ => begun - 1,
+            };
+            self.pay(&client, number, Duration::from_millis(random.pick(&[2, 20, 200]))).await;
+            sleep(Duration::from_millis(random.below(30))).await;
+        }
+    }
+
+    /// Repeats a payment, with doubling deadlines, until it is answered.
+    async fn pay(&self, client: &Client, number: u32, mut deadline: Duration) {
+        let (to, began) = (u64::from(number % TILLS), Instant::now());
+        let message = till::Message::Pay { bit: 1 << (number / TILLS), via: self.is_committed && number % 3 == 1 };
+        let receipt = loop {
+            // All tills get the same keys.
+            let sender = client.idempotent(format!("payment {}", number / TILLS)).within(deadline);
+            let outcome = match number % 3 {
+                0 => sender.tell(to, message).await.map(|()| None),
+                _ => sender.ask(to, message).await.map(Some),
+            };
+            match outcome {
+                Ok(receipt) => break receipt,
+                Err(error) if error.code().retry() != Retry::Useless && began.elapsed() < SETTLE_BUDGET => {}
+                Err(error) => return self.world.violation(format!("payment {number} has failed: {error}")),
+            }
+            deadline *= 2;
+            sleep(Duration::from_millis(5)).await;
+        };
+        let first = *self.receipts.lock().entry(number).or_insert(receipt);
+        if self.is_committed && first != receipt {
+            self.world.violation(format!("payment {number} was answered with {first:?}, and then with {receipt:?}"));
+        }
+    }
+
+    /// Repeats every payment once more, and checks that each has taken effect once.
+    async fn check(&self, client: &Client) {
+        let begun = self.begun.load(Relaxed);
+        self.world.trace.event(format_args!("{begun} payments are repeated"));
+        for number in 0..begun {
+            self.pay(client, number, SETTLE_BUDGET).await;
+        }
+        for key in 0..TILLS {
+            let expected = till::Reply::Has { paid: (begun - key).div_ceil(TILLS), twice: 0 };
+            let found = client.ask_with(u64::from(key), till::Message::Read, SETTLE_BUDGET).await;
+            if found.as_ref().ok() != Some(&expected) {
+                return self
+                    .world
+                    .violation(format!("till {key} has not had each payment once: {found:?}, not {expected:?}"));
+            }
+        }
+    }
+}
