@@ -23,6 +23,10 @@ pub struct Trailer<'a> {
 }
 
 impl Trailer<'_> {
+    pub fn bytes(&self) -> usize {
+        self.key.len() + 2
+    }
+
     /// Appends the trailer to a payload. The key must have passed [`check_key`].
     pub fn append(&self, payload: &mut Vec<u8>) {
         payload.extend(self.key);

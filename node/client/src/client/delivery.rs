@@ -198,7 +198,7 @@ impl Delivery {
         for to in actors {
             // The payload is the offset in the state, which is zero.
             let ticket =
-                shared.when_room(|| shared.try_ask_as(Kind::Inspect, *to, 4, 0, |offset| offset.fill(0))).await?;
+                shared.when_room(|| shared.try_ask_as(Kind::Inspect, *to, 4, None, |offset| offset.fill(0))).await?;
             let (client, deadline) = (self.client.clone(), Instant::now() + limit);
             probes.push(Asked { client, ticket: Some(ticket), deadline, limit });
         }

@@ -156,8 +156,7 @@ impl Idempotent {
     ) -> Result<Asked, AskError> {
         let (shared, limit, size) = (self.client.shared(), self.deadline, payload.len());
         trailer.append(&mut payload);
-        let push =
-            || shared.try_ask_as(Kind::Keyed, to, size, payload.len() - size, |room| room.copy_from_slice(&payload));
+        let push = || shared.try_ask_as(Kind::Keyed, to, size, Some(trailer), |room| room.copy_from_slice(&payload));
         let late = |_| AskError::Deadline { actor: name(), waited: limit };
         let ticket = timeout_at(began + limit, shared.when_room(push)).await.map_err(late)??;
         Ok(Asked { client: self.client.clone(), ticket: Some(ticket), deadline: began + limit, limit })

@@ -13,6 +13,7 @@ use ringhold_actor::id::Key;
 use ringhold_actor::id::{SHARDS, shard_of};
 use ringhold_actor::message::Kind;
 use ringhold_wire::frame::{ClientMessage, FrameBuffer, Spare, client_messages};
+use ringhold_wire::idempotency::Trailer;
 use ringhold_wire::wire::Owners;
 
 use super::retained::{Retained, Written};
@@ -167,6 +168,12 @@ fn borrowed(taken: &[Taken]) -> impl Iterator<Item = (ClientMessage, &[u8])> {
     taken.iter().map(|(message, payload)| (*message, &payload[..]))
 }
 
+/// Whether a message counts among the tells whose loss is reported. A keyed tell does, although it is answered.
+fn is_tell(message: &ClientMessage, payload: &[u8]) -> bool {
+    let keyed = || Trailer::split(payload).is_some_and(|(_, trailer)| trailer.kind == Kind::Tell);
+    message.kind.is_one_way() || message.kind == Kind::Keyed && keyed()
+}
+
 /// Writes messages as frames into new buffers.
 fn write<'a>(messages: impl Iterator<Item = (ClientMessage, &'a [u8])>) -> Vec<Written> {
     let spare = Spare::default();
@@ -185,7 +192,7 @@ fn write<'a>(messages: impl Iterator<Item = (ClientMessage, &'a [u8])>) -> Vec<W
             (first, tells) = (message.number, 0);
         }
         buffer.push_packed(&message, |to| to.copy_from_slice(payload));
-        tells += u64::from(message.kind.is_one_way());
+        tells += u64::from(is_tell(&message, payload));
         end = message.number;
         if buffer.len() >= BUFFER_BYTES {
             close(&mut buffer, first, end, tells);
@@ -242,7 +249,7 @@ fn leave(link: usize, LinkMessages { retained, unsent }: &mut LinkMessages<'_>, 
     let (mut first, mut tells) = (0, 0);
     for (message, payload) in own(unsent.sealed(), link, routes) {
         first = if frames.is_empty() { message.number } else { first };
-        tells += u64::from(message.kind.is_one_way());
+        tells += u64::from(is_tell(&message, payload));
         frames.push_packed(&message, |to| to.copy_from_slice(payload));
     }
     (unsent.frames, unsent.first, unsent.tells) = (frames, first, tells);
@@ -343,6 +350,15 @@ mod tests {
             let (retained, unsent) = &mut self.0[link];
             let kept = retained.again().iter().flat_map(|frames| numbers(frames)).collect();
             (kept, numbers(unsent.sealed()))
+        }
+    }
+
+    #[test]
+    fn a_keyed_tell_still_counts_as_a_tell_after_a_move() {
+        for (kind, tells) in [(Kind::Tell, 1), (Kind::Ask, 0)] {
+            let mut payload = Vec::new();
+            Trailer { key: b"a key!", kind }.append(&mut payload);
+            assert_eq!(write([(message(1, 0, Kind::Keyed), &payload[..])].into_iter())[0].tells, tells);
         }
     }
 

@@ -7,6 +7,7 @@ use ringhold_actor::hlc::Hlc;
 use ringhold_actor::id::shard_of;
 use ringhold_actor::id::{ActorId, TypeId};
 use ringhold_actor::message::Kind;
+use ringhold_wire::idempotency::Trailer;
 use ringhold_wire::transport::Lost;
 use ringhold_wire::wire::Before;
 use tokio::sync::Notify;
@@ -107,18 +108,18 @@ impl Shared {
     }
 
     pub(super) fn try_ask(&self, to: ActorId, size: usize, write: impl Fn(&mut [u8])) -> Result<Option<Ticket>, Error> {
-        self.try_ask_as(Kind::Ask, to, size, 0, write)
+        self.try_ask_as(Kind::Ask, to, size, None, write)
     }
 
-    /// Pushes a message of a kind that is answered. Returns `None` if there is no room. A trailer does not count against
-    /// the node's limit on sizes.
+    /// Pushes a message of a kind that is answered. Returns `None` if there is no room. `size` excludes the `trailer`
+    /// of a keyed message, which `write` appends.
     #[inline(always)]
     pub(super) fn try_ask_as(
         &self,
         kind: Kind,
         to: ActorId,
         size: usize,
-        trailer_bytes: usize,
+        trailer: Option<Trailer<'_>>,
         write: impl Fn(&mut [u8]),
     ) -> Result<Option<Ticket>, Error> {
         let said = if kind == Kind::Inspect { CallerTrace::Nothing } else { said() };
@@ -132,6 +133,8 @@ impl Shared {
             if !outbox.has_room(index, to, size) || !asks.has_room(asks_max) {
                 return Ok(None);
             }
+            let trailer_bytes = trailer.map_or(0, |trailer| trailer.bytes());
+            outbox.links[index].unsent.tells += u64::from(trailer.is_some_and(|trailer| trailer.kind == Kind::Tell));
             let wakes =
                 outbox.push(index, (to, size + trailer_bytes), kind, Hlc(self.heard.load(Relaxed)), said, write);
             let ticket = asks.begin(asks_max, outbox.pushed, shard).expect("there was room just now");

@@ -111,10 +111,11 @@ fn a_token_ends_with_its_authority_and_its_tells_are_made_durable_or_reported() 
     assert_eq!(http.metric("abandoned_tells_total"), 0);
 
     http.tell_with(&lost, "lost");
+    http.tell_with(&format!("{lost}Idempotency-Key: a\r\n"), "lost");
     node.kill();
     trust(&of_gateway, &[]);
     until_forgotten();
-    assert_eq!(http.metric("abandoned_tells_total"), 1);
+    assert_eq!(http.metric("abandoned_tells_total"), 2);
     let log = http.0.log();
     assert!(log.lines().any(|line| line.contains("may be lost") && line.contains("lost (token)")), "{log}");
 
