@@ -50,7 +50,7 @@ impl Keyed {
     }
 }
 
-/// What to do with a keyed message.
+/// The decision about a keyed message.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Verdict {
     /// Admit it, and then call [`IdempotencyKeys::insert`].
