@@ -8,6 +8,9 @@ use ringhold_kernels::bell::Bell;
 use ringhold_kernels::emulated::{Host, Program};
 use ringhold_kernels::segment::Segment;
 
+/// The clock of timeouts. The kernel runs on other threads, for which the test waits.
+pub const TIMEOUT_CLOCK: rustix::time::ClockId = rustix::time::ClockId::Monotonic;
+
 /// Returns the compiler options for the sanitizer that `RINGHOLD_SANITIZER` names, if any: `thread` or `address`. Its
 /// library must be preloaded.
 pub fn sanitizer() -> Vec<&'static str> {

@@ -3,7 +3,6 @@
 
 use std::collections::HashMap;
 use std::ops::AddAssign;
-use std::time::{Duration, Instant};
 
 use ringhold_kernels::checkpoint::{self, Record};
 use ringhold_kernels::id::ActorId;
@@ -12,7 +11,7 @@ use ringhold_kernels::message::Kind;
 use ringhold_kernels::plain::Plain;
 
 use super::actors::{CELLS, LIFE, Model, TILES, WALKERS, WIDE, listener, mayfly, tile, walker, wide};
-use super::world::{Choose, Engine, World};
+use super::world::{Choose, Engine, World, start_timeout};
 
 /// How often a run calls [`paint`].
 const PAINTINGS: u64 = 3;
@@ -211,12 +210,11 @@ pub fn compare_actors(actors: &HashMap<ActorId, Vec<u8>>, model: &Model, more: u
 
 /// Steps until everything is done.
 pub fn finish(world: &mut World, about: &str) {
-    let began = Instant::now();
+    let is_in_time = start_timeout();
     while !world.is_done() {
         for _ in 0..20 {
             world.step();
         }
-        let limit = Duration::from_secs(120);
-        assert!(began.elapsed() < limit, "{about}: it does not come to rest: {:#?}", world.device.link.read());
+        assert!(is_in_time(), "{about}: it does not come to rest: {:#?}", world.device.link.read());
     }
 }

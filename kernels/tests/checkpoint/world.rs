@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
-use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use ringhold_kernels::bell::Bell;
 use ringhold_kernels::checkpoint::{self, Cut, Record};
@@ -18,7 +18,14 @@ use ringhold_kernels::segment::{Framing, Segment, Shape};
 use ringhold_kernels::worker::{Bells, Worker, workers};
 
 use super::actors::{barrel, crate_of_wine, gambler, listener, mayfly, spinner, tile, walker, wide};
-use super::engine::Kernel;
+use super::engine::{Kernel, TIMEOUT_CLOCK};
+
+/// Returns a function that tells whether a wait which begins now is still within its time.
+pub fn start_timeout() -> impl Fn() -> bool {
+    let now = || Duration::try_from(rustix::time::clock_gettime(TIMEOUT_CLOCK)).expect("it is not negative");
+    let end = now() + Duration::from_secs(120);
+    move || now() < end
+}
 
 struct NoBell;
 
@@ -176,11 +183,11 @@ impl Device {
             panic!("no kernel runs the device")
         };
         self.link.stop();
-        let (mut left, began) = (Vec::new(), Instant::now());
+        let (mut left, is_in_time) = (Vec::new(), start_timeout());
         while !host.is_over() {
             host.advance();
             self.link.drain(1000, |header, _| left.push(*header));
-            assert!(began.elapsed() < Duration::from_secs(120), "it does not stop: {:#?}", self.link.read());
+            assert!(is_in_time(), "it does not stop: {:#?}", self.link.read());
         }
         host.join();
         while self.link.drain(1000, |header, _| left.push(*header)) > 0 {}

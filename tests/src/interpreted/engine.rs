@@ -12,6 +12,9 @@ use ringhold_ptx::{Fault, Module, Options, Pace};
 use super::{ARCHITECTURE, Launched};
 use crate::differential::nvrtc::Nvrtc;
 
+/// The clock of timeouts. The calling thread does all the work, so a busy machine must not count against a seed.
+pub const TIMEOUT_CLOCK: rustix::time::ClockId = rustix::time::ClockId::ThreadCPUTime;
+
 /// How long a kernel runs during one action of its host.
 const MOMENT_NS: u64 = 2_000;
 /// How long a kernel may take to exit after a stop request.
