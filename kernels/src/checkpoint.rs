@@ -58,6 +58,8 @@ pub const NODE_KINDS: RangeInclusive<u8> = 7..=19;
 /// The type id of `Actor` and `Removed` records that store idempotency keys. They belong to a shard and change like actors, so
 /// increments, compaction, replicas and backups treat them alike. They are never sent to a device.
 pub const IDEMPOTENCY_KEYS: TypeId = TypeId(u32::MAX - 1);
+/// Likewise for the records of named producers.
+pub const PRODUCERS: TypeId = TypeId(u32::MAX - 2);
 
 /// Bytes of a record before its body.
 pub const HEAD_BYTES: usize = 8;
@@ -99,6 +101,18 @@ impl<'a> Record<'a> {
     #[inline]
     pub fn is_idempotency_key(&self) -> bool {
         matches!(self, Record::Actor { id, .. } if id.type_id == IDEMPOTENCY_KEYS)
+    }
+
+    /// Returns whether the record belongs to a named producer, and not to an actor: see [`PRODUCERS`].
+    #[inline]
+    pub fn is_of_producer(&self) -> bool {
+        matches!(self, Record::Actor { id, .. } if id.type_id == PRODUCERS)
+    }
+
+    /// Returns whether the record is stored among the actors, but belongs to their gateway.
+    #[inline]
+    pub fn is_gateway_state(&self) -> bool {
+        self.is_idempotency_key() || self.is_of_producer()
     }
 
     /// Returns the replacement for a message whose payload exceeds `payload_bytes_max` and so does not fit its slots. That is an

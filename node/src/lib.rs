@@ -112,3 +112,7 @@ struct Broadcasts;
 #[cfg(doctest)]
 #[doc = include_str!("../../docs/idempotency.md")]
 struct Idempotency;
+
+#[cfg(doctest)]
+#[doc = include_str!("../../docs/producers.md")]
+struct Producers;

@@ -30,6 +30,15 @@ def tell(cluster, options):
         yield compare(f"tells to {count:,} actors" if count > 1 else "tells to one actor", 0.9, options, ours, rust)
 
 
+def producer(cluster, options):
+    """The batches of `tell`, through a named producer until its `flush` returns. The peer sends them without one, and
+    then also waits for a checkpoint: for the `flush` of a producer with a single row."""
+    for count in 1, options.rows:
+        accounts = Accounts(cluster, count)
+        ours, plain = (sides.durable_tells(accounts, options.rows, is_named) for is_named in (True, False))
+        yield compare(f"tells to {count:,} actors" if count > 1 else "tells to one actor", 0.9, options, ours, plain)
+
+
 def every(cluster, options):
     """Ticks of `step_every` deposit into {rows:,} accounts, on one worker. Meanwhile another process asks a counter
     every 10 ms. Numba runs the same deposit over arrays on one thread, without ordering or durability."""
@@ -74,7 +83,7 @@ def http(cluster, options):
         yield compare(name, budget, options, web.asks(address, accounts), bare)
 
 
-SECTIONS = {section.__name__: section for section in (tell, every, ask_many, aio, ask, http)}
+SECTIONS = {section.__name__: section for section in (tell, producer, every, ask_many, aio, ask, http)}
 
 
 def parse_options():

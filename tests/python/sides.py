@@ -68,6 +68,32 @@ def tell_many(accounts, rows):
 
 
 @contextlib.contextmanager
+def durable_tells(accounts, rows, is_named):
+    keys, cents = accounts.batch(rows)
+    with accounts.cluster.producer(f"{accounts.first} {is_named}") as producer:
+        actors = (producer if is_named else accounts.cluster).actors("account")
+
+        def until_durable():
+            if not is_named:
+                accounts.cluster.flush()
+                producer.actors("account")[accounts.first].tell("Read")
+            producer.flush()
+
+        def turn(seconds):
+            accounts.settle()
+            # A turn must span several checkpoints.
+            batches, seconds = repeat(
+                lambda: actors.tell_many(keys, "Deposit", cents=cents), 3 * seconds, then=until_durable
+            )
+            accounts.record(keys, cents, batches)
+            return batches * rows, seconds
+
+        yield {"tell_many through a producer" if is_named else "tell_many": turn}
+    accounts.settle()
+    accounts.check()
+
+
+@contextlib.contextmanager
 def step_every(accounts, asks_ms):
     """Appends the times of another client's asks during all turns to `asks_ms`."""
     (keys, cents), cluster = accounts.batch(accounts.count), accounts.cluster

@@ -74,7 +74,7 @@ pub use tokens::{REVOKED_MAX, REVOKES_SINCE, TOKENS_MAX};
 /// former node of a device [in sync](Device::in_sync) after a failover.
 ///
 /// Version 5 adds [`Command::RecordTokens`] and the settings for idempotency keys, and lets checkpoints contain those
-/// keys and the messages of broadcasts.
+/// keys, named producers and the messages of broadcasts.
 pub const VERSION: u16 = 5;
 /// The oldest version that this build still reads. Logs and snapshots contain entries in old versions long after all
 /// nodes read a newer one, so a build reads every version before its own.

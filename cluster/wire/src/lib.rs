@@ -17,6 +17,7 @@ pub mod lineage;
 pub mod log_limit;
 pub mod network;
 pub mod numbers;
+pub mod producer;
 pub mod secret;
 pub mod sequence_map;
 pub mod settings;

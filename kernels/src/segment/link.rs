@@ -55,7 +55,7 @@ impl Router {
     pub fn ring_pair_of_record(&self, record: &Record<'_>) -> Option<usize> {
         let ring_pair = |key| ring_pair_of(&self.owners, self.ring_pairs, key);
         match record {
-            _ if record.is_idempotency_key() => None,
+            _ if record.is_gateway_state() => None,
             Record::Actor { id, .. } => ring_pair(id.key),
             Record::Queued { header, .. } if header.is_for_gateway() => None,
             Record::Queued { header, .. } => ring_pair(header.to().key),

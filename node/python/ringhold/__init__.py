@@ -16,6 +16,7 @@ from ._frames import column
 from ._native import __version__
 from ._nodes import LocalCluster, start
 from ._processes import Node
+from ._producers import Producer
 from ._replies import Replies
 from ._tables import Snapshot, Table
 from ._values import ActorId
@@ -39,6 +40,7 @@ __all__ = [
     "NoActor",
     "Node",
     "Overloaded",
+    "Producer",
     "Replies",
     "Snapshot",
     "Table",

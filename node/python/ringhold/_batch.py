@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import array
+import asyncio
+import operator
 import sys
 import warnings
 from collections.abc import Callable, Iterable
@@ -46,6 +48,26 @@ def prepare(actors: _native.ActorType, keys: Any, message: object, frame: Any, f
     if columns and isinstance(keys, set | frozenset):
         _warn("a set has no order, so its keys may get the wrong rows of a column: pass a list")
     return _native.Batch(actors, _keys(keys), message, fields, list(columns.items()))
+
+
+def offsets(value: Any) -> Any:
+    """Returns the column of a producer's offsets, or the first of consecutive ones."""
+    return _column(value) or offset(value)
+
+
+def offset(value: Any) -> int:
+    if (number := operator.index(value)) not in range(2**64):
+        raise ValueError(f"an offset is a non-negative integer of 64 bits, not {number}")
+    return number
+
+
+async def prepare_aside(
+    actors: _native.ActorType, keys: Any, message: object, frame: Any, fields: dict[str, Any]
+) -> _native.Batch:
+    """Like `prepare`, but reads a lazy frame without holding up the event loop."""
+    if _frames.is_lazy(frame):
+        return await asyncio.to_thread(prepare, actors, keys, message, frame, fields)
+    return prepare(actors, keys, message, frame, fields)
 
 
 def _warn(text: str) -> None:

@@ -8,6 +8,7 @@ from typing import Self
 from . import _changes, _connect, _native, _tables
 from ._actors import Actors
 from ._changes import Changes
+from ._producers import Producer
 from ._tables import Snapshot
 from ._tells import FailedTells
 from .admin import Admin
@@ -58,6 +59,13 @@ class Cluster:
                 self._connection.refresh().wait()
             self._actors[name] = Actors(self._connection.actor_type(name))
         return self._actors[name]
+
+    def producer(self, name: str, /) -> Producer:
+        """Opens a named producer, whose messages are handled once even if this program is killed and run again.
+
+        It is created if necessary. Its previous instance is fenced, and gets errors with the code `producer_fenced`.
+        """
+        return Producer(_native.Producer.open(self._connection, name).wait(), self._connection)
 
     def flush(self) -> None:
         """Waits until the nodes have admitted all earlier tells."""

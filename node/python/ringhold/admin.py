@@ -16,6 +16,14 @@ Role = Literal["observe", "use", "operate"]
 _T = TypeVar("_T")
 
 
+class ProducerInfo(TypedDict):
+    """A named producer. `active_us` is when it was last opened or advanced, in microseconds since 1970."""
+
+    name: str
+    position: int
+    active_us: int
+
+
 class Member(TypedDict):
     """A node. `heard_ms` is the time since the leader last heard from it."""
 
@@ -200,6 +208,14 @@ class Admin:
         """Removes a tenant that has no actors, and drops its dead letters."""
         self._native.remove_tenant(name).wait()
 
+    def producers(self) -> list[ProducerInfo]:
+        """Lists the named producers of your tenant. This requires the role `use`."""
+        return self._native.producers().wait()
+
+    def delete_producer(self, name: str) -> None:
+        """Deletes a producer and fences its instance. Its name then starts at 0. This requires the role `use`."""
+        self._native.delete_producer(name).wait()
+
     def issue_certificate(
         self,
         directory: Folder,
@@ -310,6 +326,12 @@ class AsyncAdmin:
 
     async def remove_tenant(self, name: str) -> None:
         await self._run(self._native.remove_tenant(name))
+
+    async def producers(self) -> list[ProducerInfo]:
+        return await self._run(self._native.producers())
+
+    async def delete_producer(self, name: str) -> None:
+        await self._run(self._native.delete_producer(name))
 
     async def issue_certificate(
         self,

@@ -12,17 +12,30 @@ import weakref
 from collections.abc import Iterable, Mapping
 from typing import Any, Self, TypeVar
 
-from . import _batch, _changes, _connect, _frames, _native, _tables
+from . import _batch, _changes, _connect, _native, _tables
 from ._actors import BaseActor, BaseActors, Key, Message
 from ._changes import AsyncChanges as Changes
 from ._processes import READY_TIMEOUT, Local, Processes
+from ._producers import AsyncProducer as Producer
 from ._replies import Replies
 from ._tables import AsyncSnapshot as Snapshot
 from ._tables import AsyncTable as Table
 from ._tells import FailedTells
 from .admin import AsyncAdmin as Admin
 
-__all__ = ["Actor", "Actors", "Admin", "Changes", "Cluster", "LocalCluster", "Snapshot", "Table", "connect", "start"]
+__all__ = [
+    "Actor",
+    "Actors",
+    "Admin",
+    "Changes",
+    "Cluster",
+    "LocalCluster",
+    "Producer",
+    "Snapshot",
+    "Table",
+    "connect",
+    "start",
+]
 
 _T = TypeVar("_T")
 
@@ -107,11 +120,11 @@ class Actors(BaseActors):
 
     async def tell_many(self, keys: Any, message: Message, frame: Any = None, /, **fields: Any) -> None:
         """Sends a message for each key, as `ringhold.Actors.tell_many` does. Cancelling sends no further rows."""
-        await _run((await self._prepare(keys, message, frame, fields)).tell())
+        await _run((await _batch.prepare_aside(self._type, keys, message, frame, fields)).tell())
 
     async def ask_many(self, keys: Any, message: Message, frame: Any = None, /, **fields: Any) -> Replies:
         """Sends messages as `tell_many` does, and returns their replies. Rows that failed are in its `errors`."""
-        return Replies(await _run((await self._prepare(keys, message, frame, fields)).ask()))
+        return Replies(await _run((await _batch.prepare_aside(self._type, keys, message, frame, fields)).ask()))
 
     async def tell_every(self, message: Message, /, **fields: Any) -> None:
         """Sends a message to every existing actor. If this is cancelled, all of them receive it or none."""
@@ -120,11 +133,6 @@ class Actors(BaseActors):
     async def step_every(self, message: Message, ticks: int = 1, /, **fields: Any) -> None:
         """Runs steps as `ringhold.Actors.step_every` does. Cancelling begins no further tick."""
         await _run(self._type.step_every(message, ticks, fields))
-
-    async def _prepare(self, keys: Any, message: Message, frame: Any, fields: dict[str, Any]) -> _native.Batch:
-        if _frames.is_lazy(frame):
-            return await asyncio.to_thread(_batch.prepare, self._type, keys, message, frame, fields)
-        return _batch.prepare(self._type, keys, message, frame, fields)
 
 
 class Cluster:
@@ -152,6 +160,10 @@ class Cluster:
                 await _run(self._connection.refresh())
             self._actors[name] = Actors(self._connection.actor_type(name))
         return self._actors[name]
+
+    async def producer(self, name: str, /) -> Producer:
+        """Opens a named producer as `ringhold.Cluster.producer` does."""
+        return Producer(await _run(_native.Producer.open(self._connection, name)), self._connection, _run)
 
     async def flush(self) -> None:
         """Waits until the nodes have admitted all earlier tells."""

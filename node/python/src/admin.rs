@@ -94,6 +94,14 @@ impl Admin {
         })
     }
 
+    fn producers(&self) -> PyResult<Call> {
+        self.call(|admin| async move { Ok(json!(admin.client().producers().await?)) })
+    }
+
+    fn delete_producer(&self, name: String) -> PyResult<Call> {
+        self.call(|admin| async move { Ok(admin.client().delete_producer(&name).await.map(|()| Value::Null)?) })
+    }
+
     fn tenants(&self) -> PyResult<Call> {
         self.call(|admin| async move { Ok(json!(admin.tenants().await?)) })
     }

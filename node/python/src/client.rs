@@ -160,6 +160,11 @@ impl ActorType {
         self.session.get()
     }
 
+    /// Returns which of the session's clients has announced this type.
+    pub fn client_index(&self) -> usize {
+        self.learned.client
+    }
+
     pub fn schema(&self) -> &Arc<Schema> {
         &self.learned.schema
     }
@@ -189,7 +194,7 @@ impl ActorType {
     }
 
     /// Returns a message's receiver and payload.
-    fn encode(
+    pub fn encode(
         &self,
         key: &Key,
         message: &Bound<'_, PyAny>,
@@ -329,7 +334,7 @@ impl ActorType {
     }
 }
 
-fn none(py: Python<'_>, result: Result<(), Error>) -> PyResult<Py<PyAny>> {
+pub fn none(py: Python<'_>, result: Result<(), Error>) -> PyResult<Py<PyAny>> {
     result.map(|()| py.None()).map_err(|error| errors::of_client(py, &error))
 }
 

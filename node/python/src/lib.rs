@@ -9,6 +9,7 @@ mod client;
 mod errors;
 mod poller;
 mod process;
+mod producer;
 mod session;
 mod table;
 mod values;
@@ -24,6 +25,7 @@ fn _native(module: &Bound<'_, PyModule>) -> PyResult<()> {
     module.add_class::<client::ActorType>()?;
     module.add_class::<client::Connection>()?;
     module.add_class::<poller::Poller>()?;
+    module.add_class::<producer::Producer>()?;
     module.add_class::<values::keys::Key>()?;
     module.add_function(wrap_pyfunction!(client::connect, module)?)?;
     module.add_function(wrap_pyfunction!(session::flush_all, module)?)?;

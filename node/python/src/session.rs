@@ -11,13 +11,14 @@ use pyo3::prelude::*;
 use ringhold_actor::json::TypeNames;
 use ringhold_actor::schema::Schema;
 use ringhold_client::client::{Client, Error, Options, Snapshot, dynamic};
+use ringhold_wire::wire::TypeLayout;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, timeout, timeout_at};
 
 use crate::call::Call;
-use crate::errors;
 use crate::process::Process;
+use crate::{errors, producer};
 
 /// How long closing waits for the nodes to take note, once they have all tells.
 const CLOSE_TIMEOUT: Duration = Duration::from_millis(500);
@@ -30,6 +31,7 @@ pub struct Session {
     types: Mutex<Vec<Learned>>,
     /// Snapshots are closed before the clients, or the nodes would keep them for a minute.
     pub snapshots: Mutex<Vec<Weak<Snapshot>>>,
+    producers: Mutex<Vec<Weak<producer::Open>>>,
     is_closed: watch::Sender<bool>,
     pub process: &'static Process,
 }
@@ -57,8 +59,8 @@ impl Session {
     pub async fn open(process: &'static Process, options: Options) -> Result<Arc<Session>, Error> {
         let first = dynamic::Session::open(&options, options.ask_deadline).await?;
         let names = first.names.clone();
-        let (clients, snapshots, is_closed) = Default::default();
-        let session = Arc::new(Session { options, clients, types: Mutex::default(), snapshots, is_closed, process });
+        let (clients, types, snapshots, producers, is_closed) = Default::default();
+        let session = Arc::new(Session { options, clients, types, snapshots, producers, is_closed, process });
         session.add(first, names);
         let mut sessions = process.sessions.lock();
         sessions.open.retain(|open| open.strong_count() > 0);
@@ -107,6 +109,23 @@ impl Session {
         if *self.is_closed.borrow() { Err(errors::closed()) } else { Ok(self.clients.lock().clone()) }
     }
 
+    /// Returns a client that announces the layouts of all types of `clients`.
+    pub async fn client_of_all_types(&self, mut clients: Vec<Client>) -> Result<Client, Error> {
+        if clients.len() == 1 {
+            return Ok(clients.remove(0));
+        }
+        let types = self.types.lock().iter().map(|learned| TypeLayout::of(&learned.schema)).collect();
+        let addresses = clients.iter().map(Client::address).chain(self.options.addresses.clone()).collect();
+        Client::connect(Options { types, addresses, ..self.options.clone() }).await
+    }
+
+    /// Makes [`Session::close`] close this producer.
+    pub fn add_producer(&self, open: &Arc<producer::Open>) {
+        let mut producers = self.producers.lock();
+        producers.retain(|other| other.strong_count() > 0);
+        producers.push(Arc::downgrade(open));
+    }
+
     /// Runs work that sends messages, and returns `None` once closing begins. The flush of that covers all that it has sent.
     pub async fn while_open<T>(&self, work: impl Future<Output = T>) -> Option<T> {
         let mut watched = self.is_closed.subscribe();
@@ -125,7 +144,13 @@ impl Session {
         self.is_closed.send_replace(true);
         let clients = self.clients.lock().clone();
         // A closing client does not wait for a node that restarts, so flush first.
-        let flushed = flush(&clients, self.options.ask_deadline).await;
+        let waited = self.options.ask_deadline;
+        let mut flushed = flush(&clients, waited).await;
+        let producers = std::mem::take(&mut *self.producers.lock());
+        for open in producers.iter().filter_map(Weak::upgrade) {
+            let late = Error::Timeout { doing: "a producer's last messages to become durable", waited };
+            flushed = flushed.and(timeout(waited, producer::close(&open, true)).await.unwrap_or(Err(late)));
+        }
         let snapshots = std::mem::take(&mut *self.snapshots.lock());
         let releases = snapshots.iter().filter_map(Weak::upgrade).map(|snapshot| Snapshot::clone(&snapshot).close());
         let releases: Vec<_> = releases.map(|release| self.process.runtime.spawn(release)).collect();

@@ -354,7 +354,7 @@ impl LeftNode {
     ) -> Result<u64, Error> {
         let (mut actors, mut has_adopted) = (HashSet::<ActorId>::new(), 0);
         let mut count = |record: &Record<'_>| match record {
-            _ if record.is_idempotency_key() => {}
+            _ if record.is_gateway_state() => {}
             Record::Actor { id, .. } if state.owner_of(shard_of(id.key)) == Some(number) => drop(actors.insert(*id)),
             _ => {}
         };

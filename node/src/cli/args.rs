@@ -10,7 +10,7 @@ use clap_complete::Shell;
 use super::load::args::TellArgs;
 use super::tables::args::{ChangesArgs, CountArgs, DeleteArgs, ExportArgs, ImportArgs, ListArgs, RestoreArgs};
 use super::values::{location, path, time};
-use super::{certificate, cluster, exit, gpu_check, http, top};
+use super::{certificate, cluster, exit, gpu_check, http, producer, top};
 use crate::config::{Location, rule};
 
 /// Actors that live on GPUs: runs nodes, and talks to them.
@@ -106,6 +106,10 @@ pub(super) enum Command {
     /// Talk to actors; list, export, import and delete them
     #[command(subcommand)]
     Actor(ActorCommand),
+
+    /// List and delete named producers, which remember how far their sources are loaded
+    #[command(subcommand)]
+    Producer(producer::Command),
 
     /// Serve actors, tables and the console over HTTP, until SIGTERM or SIGINT
     ///

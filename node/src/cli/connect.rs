@@ -21,7 +21,7 @@ use crate::runtime::logs;
 
 /// The environment variable in which a calling program names the trace that the command belongs to.
 const TRACEPARENT: &str = "TRACEPARENT";
-const CLOSE_TIMEOUT: Duration = Duration::from_millis(500);
+pub const CLOSE_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// Connects, does the work, and disconnects. Connecting and all requests share the time of `--deadline`, which does not run while
 /// the command waits for anything else, such as a confirmation.

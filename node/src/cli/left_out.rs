@@ -94,7 +94,7 @@ pub fn of_import(
         store.visit(device, *epoch, |_, record, _| {
             let has_moved = |key| state.owner_of(shard_of(key)) != Some(*number);
             elsewhere += u64::from(
-                matches!(record, Record::Actor { id, .. } if has_moved(id.key) && !record.is_idempotency_key()),
+                matches!(record, Record::Actor { id, .. } if has_moved(id.key) && !record.is_gateway_state()),
             );
             Ok::<_, checkpoints::Error>(())
         })?;

@@ -26,6 +26,7 @@ mod load;
 mod location;
 mod node;
 mod output;
+mod producer;
 mod recover;
 mod signals;
 mod status;
@@ -169,6 +170,7 @@ fn run(cli: Cli, registry: Registry, output: Output) -> Result<u8, Failure> {
         Command::Actor(ActorCommand::Changes(args)) => tables::changes(globals, &args, output),
         Command::Actor(ActorCommand::Export(args)) => tables::export(globals, &args, output),
         Command::Actor(ActorCommand::Import(args)) => tables::import(globals, &args, output),
+        Command::Producer(command) => producer::run(&command, globals, output),
         Command::Http(options) => http::run(&options, globals, registry, output),
         // The package's `ringhold` script runs this command itself.
         Command::Sql { query } => {

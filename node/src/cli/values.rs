@@ -29,6 +29,10 @@ fn expanded_path() -> impl TypedValueParser<Value = PathBuf> {
     })
 }
 
+pub fn producer_name(text: &str) -> Result<String, String> {
+    ringhold_wire::producer::check_name(text).map(|()| text.into())
+}
+
 pub fn idempotency_key(text: &str) -> Result<String, String> {
     ringhold_wire::idempotency::check_key(text).map(|()| text.into())
 }

@@ -7,6 +7,7 @@ mod figures;
 mod late;
 mod mishaps;
 pub mod plan;
+mod producers;
 mod rally;
 mod retries;
 mod site;
@@ -232,6 +233,7 @@ impl World {
         let rallying = self.plan.rallies.then(|| tokio::spawn(rally::play(self.clone())));
         let broadcasting = if self.plan.broadcasts { Some(broadcasts::start(self.clone()).await) } else { None };
         let retrying = if self.plan.retries { Some(retries::start(self.clone()).await) } else { None };
+        let producing = if self.plan.producers { Some(producers::start(self.clone()).await) } else { None };
         let mut happening = JoinSet::new();
         for (after, mishap) in self.plan.mishaps.clone() {
             sleep(after).await;
@@ -286,7 +288,7 @@ impl World {
             self.stays.store(true, Relaxed);
             moving.await.expect("a panic is noted where it happens");
         }
-        for client in rallying.into_iter().chain(broadcasting).chain(retrying) {
+        for client in rallying.into_iter().chain(broadcasting).chain(retrying).chain(producing) {
             client.await.expect("a panic is noted where it happens");
         }
         self.finish(&mut working).await;

@@ -68,6 +68,8 @@ pub struct Plan {
     pub broadcasts: bool,
     /// Clients repeat messages with idempotency keys: see `retries.rs`.
     pub retries: bool,
+    /// A feeder loads a source through a named producer: see `producers.rs`.
+    pub producers: bool,
     /// A client reads tables and follows changes: see `tables/`.
     pub tables: Option<tables::Plan>,
 }
@@ -160,6 +162,8 @@ pub enum Bias {
     Broadcasts,
     /// Clients repeat messages with idempotency keys, under the same faults.
     Retries,
+    /// A named producer is replaced again and again, under the same faults.
+    Producers,
 }
 
 impl Bias {
@@ -224,9 +228,10 @@ impl Bias {
             (plan.clients[0].operations, plan.newcomer.operations) = (20, 10);
             plan.moves = Some(Moves { pause_max: ms(r.pick(&[300, 2_000])), shards_per_mille: 300 });
         }
-        if self == Bias::Retries {
-            plan.retries = true;
-            plan.config.actors.committed.extend(r.per_mille(600).then(|| "till".to_owned()));
+        if matches!(self, Bias::Retries | Bias::Producers) {
+            (plan.retries, plan.producers) = (self == Bias::Retries, self == Bias::Producers);
+            let name = if plan.retries { "till" } else { "reel" };
+            plan.config.actors.committed.extend(r.per_mille(600).then(|| name.to_owned()));
             plan.unlucky_per_mille = 300;
             plan.clients.truncate(1);
             (plan.clients[0].operations, plan.newcomer.operations) = (20, 10);
@@ -265,8 +270,10 @@ impl Bias {
                 Bias::Deaths | Bias::Moves => Mishap::Crash { node, write: None, down: span },
                 Bias::Balance if r.per_mille(500) => Mishap::Stop { node, down: span },
                 Bias::Balance => Mishap::Crash { node, write: None, down: span },
-                Bias::Broadcasts | Bias::Retries if turn == 0 => Mishap::Crash { node, write: None, down: span },
-                Bias::Settles | Bias::Tables | Bias::Broadcasts | Bias::Retries => match r.below(5) {
+                Bias::Broadcasts | Bias::Retries | Bias::Producers if turn == 0 => {
+                    Mishap::Crash { node, write: None, down: span }
+                }
+                Bias::Settles | Bias::Tables | Bias::Broadcasts | Bias::Retries | Bias::Producers => match r.below(5) {
                     0 => Mishap::Crash { node, write: None, down: ms(50) },
                     1 => Mishap::Crash { node, write: None, down: span },
                     2 => Mishap::Stop { node, down: span },
@@ -516,6 +523,7 @@ impl Plan {
             rallies: false,
             broadcasts: false,
             retries: false,
+            producers: false,
             tables: None,
         }
     }

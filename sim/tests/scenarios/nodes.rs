@@ -66,6 +66,12 @@ fn a_repeated_message_takes_effect_once_and_a_forgotten_idempotency_key_is_notic
     assert_every_seed_notices(Plant::Node(Failpoint::ForgetsKeys), Bias::Retries, &expected);
 }
 
+#[test]
+#[ignore = "slow"]
+fn a_producer_continues_exactly_and_a_forgotten_offset_is_noticed() {
+    assert_every_seed_notices(Plant::Node(Failpoint::ForgetsOffsets), Bias::Producers, &["has not had each row once"]);
+}
+
 /// Asserts that the first seeds pass with this bias, and that each of them fails with the planted fault, for an
 /// expected reason. The bias must construct the situation in which the fault matters.
 pub fn assert_every_seed_notices(plant: Plant, bias: Bias, expected: &[&str]) {

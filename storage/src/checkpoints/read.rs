@@ -16,8 +16,8 @@ use crate::blocks;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum States {
     Newest,
-    /// Also includes outdated states and the states of removed actors, but no outdated idempotency keys. This is
-    /// several times as fast.
+    /// Also includes outdated states and the states of removed actors, but no outdated records of the gateway. This
+    /// is several times as fast.
     All,
 }
 
@@ -157,7 +157,7 @@ impl Store {
                     done += whole.len() as u64;
                     progress(done);
                     let is_newest = match record {
-                        Record::Actor { .. } if states == States::All && !record.is_idempotency_key() => true,
+                        Record::Actor { .. } if states == States::All && !record.is_gateway_state() => true,
                         // An actor occurs at most once in a part.
                         Record::Actor { id, .. } if is_last => !seen.contains(&hashed(id)),
                         Record::Actor { id, .. } => seen.insert(hashed(id)),

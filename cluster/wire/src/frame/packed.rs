@@ -14,7 +14,7 @@
 //! | 2 | `LEN` | the length of its payload |
 //! | 1 | `KIND` | its [`Kind`] |
 //! | 2 | `LEAPS` | how many numbers before its own belong to messages on other lanes |
-//! | 8 | `HEARD` | the latest timestamp in any answer that the client had received |
+//! | 8 | `HEARD` | the latest timestamp in any answer that the client had received. For [`Kind::Produced`]: its offset minus its number, wrapping |
 //! | its length | | the payload |
 //!
 //! Nodes before [`PACKED_SINCE`] read each message as [`message::append`] writes it, with the low 32 bits of its number as the key of
@@ -30,6 +30,7 @@ use super::{
     PACKED_SINCE, client_id, next_number,
 };
 use crate::idempotency::Trailer;
+use crate::producer::{OFFSET_MAX, REQUEST_BYTES_MAX};
 use crate::trace::TRACE_BYTES;
 
 const KEY: u8 = 1;
@@ -69,6 +70,24 @@ impl ClientMessage {
     pub(super) fn before_frame(mark: u64) -> ClientMessage {
         let to = ActorId::new(TypeId(0), Key(0));
         ClientMessage { number: mark, heard: Hlc(0), to, len: 0, kind: Kind::Tell }
+    }
+
+    /// Returns the `heard` of a producer's message. It is constant while offsets are consecutive, so they take no room in a frame.
+    pub fn heard_for_offset(number: u64, offset: u64) -> Hlc {
+        Hlc(offset.wrapping_sub(number))
+    }
+
+    fn offset(&self) -> u64 {
+        self.heard.0.wrapping_add(self.number)
+    }
+
+    /// The header with which it is admitted: see [`offset_of`](crate::producer::offset_of).
+    #[inline(always)]
+    fn unpacked(&self, session: u32) -> Header {
+        if self.kind == Kind::Produced {
+            return self.header(session, Hlc(self.offset() + 1)).with_kind(Kind::Tell);
+        }
+        self.header(session, Hlc(0))
     }
 
     /// The header that it has in the node, if `session` is the client's number there.
@@ -273,11 +292,16 @@ pub struct Checked {
     pub last: u64,
     /// The latest timestamp that the client had seen when it sent them.
     pub heard: Hlc,
+    /// Whether any message is a producer's tell or a request about producers.
+    pub produces: bool,
+    /// The number of those requests.
+    pub requests: u32,
 }
 
 /// Validates every message of a frame from a client, and writes it to `plain` as devices take it: as [`message::append`] does, from
-/// [`client_id`] with the client's number here, and with an `hlc` of zero until the node's clock sets it. `type_for` returns the type id
-/// that actors of the client's tenant have inside the cluster, for one that the client has sent.
+/// [`client_id`] with the client's number here, and with an `hlc` of zero until the node's clock sets it, unless it holds a
+/// producer's offset. `type_for` returns the type id that actors of the client's tenant have inside the cluster, for one that the
+/// client has sent.
 ///
 /// No message of a frame may be passed on before the whole frame is validated.
 pub fn unpack(
@@ -304,7 +328,7 @@ pub fn unpack(
     let mut messages = Messages::new(header, body, type_for);
     while let Some((message, payload)) = messages.read()? {
         checked.take(&message, payload, payload_bytes_max)?;
-        message::append(plain, &message.header(session, Hlc(0)), payload);
+        message::append(plain, &message.unpacked(session), payload);
     }
     Ok(checked)
 }
@@ -312,7 +336,7 @@ pub fn unpack(
 impl Checked {
     #[inline(always)]
     fn take(&mut self, message: &ClientMessage, payload: &[u8], payload_bytes_max: u32) -> Result<(), FrameError> {
-        let mut len = message.len;
+        let (mut len, mut heard) = (message.len, message.heard);
         match message.kind {
             Kind::Tell | Kind::Every => {}
             Kind::Ask | Kind::Inspect => self.asks += 1,
@@ -320,6 +344,13 @@ impl Checked {
                 len = Trailer::split(payload).ok_or(FrameError::Message)?.0.len() as u16;
                 self.asks += 1;
             }
+            Kind::Produced if message.offset() <= OFFSET_MAX => (heard, self.produces) = (Hlc(0), true),
+            Kind::ProducerRequest if payload.len() <= REQUEST_BYTES_MAX => {
+                (len, self.produces) = (0, true);
+                self.requests += 1;
+                self.asks += 1;
+            }
+            Kind::Produced | Kind::ProducerRequest => return Err(FrameError::Message),
             Kind::Trace if usize::from(message.len) == TRACE_BYTES => {}
             kind => return Err(FrameError::Kind(kind as u8)),
         }
@@ -330,7 +361,7 @@ impl Checked {
             return Err(FrameError::Message);
         }
         self.last = message.number;
-        self.heard = self.heard.max(message.heard);
+        self.heard = self.heard.max(heard);
         Ok(())
     }
 }
@@ -366,7 +397,7 @@ fn unpack_plain(
         }
         checked.take(&message, payload, payload_bytes_max)?;
         let to = ActorId::new(type_for(message.to.type_id), message.to.key);
-        message::append(plain, &ClientMessage { to, ..message }.header(session, Hlc(0)), payload);
+        message::append(plain, &ClientMessage { to, ..message }.unpacked(session), payload);
     }
     match rest.is_empty() {
         true => Ok(checked),

@@ -85,7 +85,7 @@ fn a_node_reads_what_a_client_packs_and_an_older_node_reads_it_too() {
             }
             assert!(numbers_of(&plain, header.mark).last() == Some(last));
             assert_eq!((header.mark + 1, header.release, header.flags), (first.unwrap(), 7, flags));
-            assert_eq!(checked, Checked { asks, last, heard });
+            assert_eq!(checked, Checked { asks, last, heard, ..Checked::default() });
         }
         assert_eq!(expected.next(), None);
     }
@@ -119,6 +119,31 @@ fn a_keyed_message_expects_an_answer_and_its_trailer_needs_no_room_in_a_slot() {
     };
     assert_eq!([keyed(60), keyed(61)], [Ok(1), Err(FrameError::Payload { len: 61, max: 60 })]);
     assert_eq!(check(&[0; 8]), Err(FrameError::Message));
+}
+
+#[test]
+fn consecutive_offsets_take_no_room_and_are_no_timestamps() {
+    use crate::producer::{OFFSET_MAX, offset_of};
+    let pack = |offsets: &[u64]| {
+        let mut buffer = FrameBuffer::default();
+        for (number, offset) in (5..).zip(offsets) {
+            let heard = ClientMessage::heard_for_offset(number, *offset);
+            buffer.push_packed(&ClientMessage { kind: Kind::Produced, heard, ..tell(number, 0) }, |_| {});
+        }
+        buffer.seal(0, 0);
+        buffer
+    };
+    let unpacked = |offsets: &[u64]| {
+        let (buffer, mut plain) = (pack(offsets), Vec::new());
+        let (header, body) = frames(buffer.bytes())[0];
+        let checked = unpack(&header, body, 1, 60, |id| id, &mut plain)?;
+        assert_eq!((checked.heard.0, checked.produces, checked.asks), (0, true, 0));
+        let headers = plain.as_chunks().0.iter().map(message::Header::from_bytes);
+        Ok(headers.map(|header| offset_of(&header).unwrap()).collect::<Vec<_>>())
+    };
+    assert_eq!(unpacked(&[0, 1, 9, OFFSET_MAX]), Ok(vec![0, 1, 9, OFFSET_MAX]));
+    assert_eq!(unpacked(&[OFFSET_MAX + 1]), Err(FrameError::Message));
+    assert_eq!(pack(&[0, 1, 2]).len() + 8, pack(&[0, 1, 3]).len());
 }
 
 #[test]

@@ -120,7 +120,7 @@ codes! {
     65 Denied "denied" => Denied, 403 denied, 1, Useless;
     /// The node rejected a value in the request.
     66 InvalidRequest "invalid_request" => Error, 409 conflict, 1, Useless;
-    /// The node, device, tenant, setting or backup does not exist.
+    /// The node, device, tenant, setting, backup or producer does not exist.
     67 NotFound "not_found" => Error, 409 conflict, 1, Useless;
     /// The state or configuration of the cluster does not allow the request.
     68 Conflict "conflict" => Error, 409 conflict, 1, Useless;
@@ -150,6 +150,10 @@ codes! {
     80 IdempotencyKeyReused "idempotency_key_reused" => Error, 422 key_reused, 5, Useless;
     /// The tenant's idempotency keys fill their quota on the actor's device.
     81 TooManyIdempotencyKeys "too_many_idempotency_keys" => Overloaded, 429 overloaded, 5, Safe;
+    /// The producer was opened again or deleted, so this instance may send nothing more.
+    82 ProducerFenced "producer_fenced" => Error, 409 conflict, 1, Useless;
+    /// The tenant has the maximum number of producers.
+    83 TooManyProducers "too_many_producers" => Error, 409 conflict, 1, Useless;
 
     /// The client rejected a key, message, filter, cursor or other argument.
     128 InvalidArgument "invalid_argument" => MessageError, 400 invalid, 2, Useless;

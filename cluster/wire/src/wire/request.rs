@@ -109,7 +109,7 @@ impl Request {
         match self {
             Request::Cluster(admin::Request::AccessTokens) => 9,
             Request::Table(super::table::Request::MayBroadcast | super::table::Request::BroadcastFailures { .. }) => 9,
-            Request::Table(super::table::Request::MayUseIdempotencyKeys) => 9,
+            Request::Table(super::table::Request::MayUseIdempotencyKeys | super::table::Request::MayUseProducers) => 9,
             Request::OfActor { .. } | Request::BusyOfTenants(_) | Request::Cluster(admin::Request::Balancing) => 8,
             Request::Cluster(admin::Request::Disks | admin::Request::Scrub) => 8,
             Request::Tenancy | Request::Table(_) | Request::Edit(_) | Request::Recent(_) => 8,

@@ -182,7 +182,7 @@ rules! {
         Request::DeadLettersOf { request: request @ (LetterRequest::List { .. } | LetterRequest::Retry { .. } | LetterRequest::Drop { .. }), .. }
             => Request::from(request.clone()).rule(),
         Request::OfActor { actor, request: request @ (ActorRequest::Inspect | ActorRequest::StopActor { .. }) } => actor.by_id(*request).rule(),
-        Request::Table(table::Request::MayBroadcast | table::Request::MayUseIdempotencyKeys | table::Request::BroadcastFailures { .. }) => Request::Settle { timeout_ms: 0 }.rule(),
+        Request::Table(table::Request::MayBroadcast | table::Request::MayUseIdempotencyKeys | table::Request::MayUseProducers | table::Request::BroadcastFailures { .. }) => Request::Settle { timeout_ms: 0 }.rule(),
         Request::Tenancy => Request::ActorTypes.rule(),
         Request::BusyOfTenants(busy) => Request::Busy(*busy).rule(),
     }

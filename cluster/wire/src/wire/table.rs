@@ -39,6 +39,8 @@ pub enum Request {
     BroadcastFailures { first: u64, age_ms: u64 },
     /// Whether every node can store idempotency keys. A client asks before it sends its first one.
     MayUseIdempotencyKeys,
+    /// Whether every node can store named producers.
+    MayUseProducers,
 }
 
 /// The answer to a [`Request`].

@@ -78,6 +78,10 @@ pub enum Kind {
     Every = 9,
     /// A client's ask or tell with an idempotency key behind its payload. It is answered like an ask. No device sees it.
     Keyed = 10,
+    /// A tell of a named producer, with its offset. Only frames contain it: the node unpacks it as a tell.
+    Produced = 11,
+    /// A request about named producers, which the gateway of the receiver's shard answers. No device sees it.
+    ProducerRequest = 12,
 }
 
 impl Kind {
@@ -94,6 +98,8 @@ impl Kind {
             8 => Kind::Trace,
             9 => Kind::Every,
             10 => Kind::Keyed,
+            11 => Kind::Produced,
+            12 => Kind::ProducerRequest,
             _ => return None,
         })
     }
@@ -101,7 +107,13 @@ impl Kind {
     /// Returns whether handlers run messages of this kind, and no sender waits for an answer.
     #[inline(always)]
     pub const fn is_one_way(self) -> bool {
-        matches!(self, Kind::Tell | Kind::Every)
+        matches!(self, Kind::Tell | Kind::Every | Kind::Produced)
+    }
+
+    /// Returns whether a client waits for exactly one answer to a message of this kind.
+    #[inline(always)]
+    pub const fn is_answered(self) -> bool {
+        matches!(self, Kind::Ask | Kind::Inspect | Kind::Keyed | Kind::ProducerRequest)
     }
 }
 

@@ -59,18 +59,46 @@ pub struct BatchError {
     pub error: Error,
 }
 
+/// The offsets of a producer's batch.
+#[derive(Clone, Copy)]
+pub(super) enum Offsets<'a> {
+    From(u64),
+    Each(&'a [u64]),
+}
+
+impl Offsets<'_> {
+    #[inline(always)]
+    pub fn of(self, row: usize) -> u64 {
+        match self {
+            Offsets::From(first) => first + row as u64,
+            Offsets::Each(offsets) => offsets[row],
+        }
+    }
+}
+
 impl Client {
     /// Tells all of these messages, in order, as [`Client::tell_raw`] does. Dropping the future sends no further ones.
     ///
     /// # Errors
     /// The same as for [`Client::tell`].
     pub async fn tell_many(&self, messages: &impl Messages) -> Result<(), BatchError> {
+        self.tell_rows(messages, 0, None, |_| {}).await
+    }
+
+    /// Tells the rows from `sent` on, as a producer if they have `offsets`. `progress` receives the first row that is not sent yet.
+    pub(super) async fn tell_rows(
+        &self,
+        messages: &impl Messages,
+        mut sent: usize,
+        offsets: Option<Offsets<'_>>,
+        mut progress: impl FnMut(usize),
+    ) -> Result<(), BatchError> {
         let shared = self.shared();
-        let mut sent = 0;
         while sent < messages.rows() {
-            let told = shared.when_room(|| shared.push_many(messages, sent, AT_ONCE, None, false));
+            let told = shared.when_room(|| shared.push_many(messages, sent, AT_ONCE, offsets, None, false));
             let told = shared.unless_stuck(|outbox| vec![outbox.routes.of(messages.to(sent).0.key)], told).await;
             sent += told.map_err(|error| BatchError { sent, error })?;
+            progress(sent);
             yield_now().await;
         }
         Ok(())
@@ -137,7 +165,7 @@ impl Window<'_> {
         let room = (WINDOW + if is_wide { self.extra } else { 0 }).saturating_sub(self.asks.len());
         let deadline = Instant::now() + limit;
         let mut begun = |ticket| self.asks.push_back((ticket, deadline));
-        self.shared.push_many(messages, next, room.min(AT_ONCE), Some(&mut begun), is_wide)
+        self.shared.push_many(messages, next, room.min(AT_ONCE), None, Some(&mut begun), is_wide)
     }
 
     /// Passes on answers up to the first that is missing. It is ready if there was any.
@@ -191,6 +219,7 @@ impl Shared {
         messages: &impl Messages,
         first: usize,
         most: usize,
+        offsets: Option<Offsets<'_>>,
         begun: Option<&mut dyn FnMut(Ticket)>,
         is_wide: bool,
     ) -> Result<Option<usize>, Error> {
@@ -219,7 +248,11 @@ impl Shared {
                 }
                 break;
             }
-            let wakes = outbox.push(index, (to, size), kind, heard, said, |payload| messages.write(row, payload));
+            let write = |payload: &mut [u8]| messages.write(row, payload);
+            let wakes = match offsets {
+                Some(offsets) => outbox.push_produced(index, (to, size), offsets.of(row), write),
+                None => outbox.push(index, (to, size), kind, heard, said, write),
+            };
             if let Some((asks, begun)) = &mut asking {
                 begun(asks.begin(asks_max, outbox.pushed, shard).expect("there was room just now"));
             }

@@ -9,22 +9,22 @@ use std::time::Duration;
 use ringhold_actor::id::{ActorId, SHARDS, shard_of};
 use ringhold_actor::message::{Kind, Reason};
 use ringhold_wire::frame::REFUSALS_SINCE;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, timeout};
 
 use super::asked::Asked;
 use super::outbox::Outbox;
-use super::{Client, Code, Error, refusal};
+use super::shared::Extra;
+use super::{Client, Error, Producer};
 
 /// How long to wait for the cluster to become idle, which a busy cluster never does.
 const SETTLE_TIMEOUT: Duration = Duration::from_millis(500);
 /// Few, so that the probes fill no queue.
 const PROBES_IN_FLIGHT: usize = 64;
-const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 /// A sequence of tells, counted from 0. The client must send no other messages meanwhile.
 pub struct Delivery {
     client: Client,
-    /// The client's number for the first message, and the numbers of the trace markers among the tells.
+    /// The client's number for the first message, and the numbers of trace markers and a producer's requests among the tells.
     first: u64,
     markers: Vec<u64>,
     sent: u64,
@@ -65,22 +65,34 @@ impl Delivery {
     /// Sends the next tell. If this fails or is cancelled, the tell is not sent.
     pub async fn tell(&mut self, to: ActorId, payload: &[u8]) -> Result<(), Error> {
         let shared = self.client.shared();
-        self.check()?;
+        shared.check_retained()?;
         if shared.try_tell(to, payload.len(), |room| room.copy_from_slice(payload))?.is_none() {
             self.client.tell_raw(to, payload).await?;
         }
-        let outbox = shared.outbox.lock();
-        let next = self.first + self.sent + self.markers.len() as u64;
-        self.markers.extend(next..outbox.pushed);
-        self.sent += 1;
-        self.shards[shard_of(to.key)].get_or_insert((to, outbox.routes.of(to.key))).0 = to;
+        let number = shared.outbox.lock().pushed;
+        self.count(number, to);
         Ok(())
+    }
+
+    /// Like [`Delivery::tell`], through the producer whose client this is.
+    pub async fn produce(&mut self, producer: &mut Producer, to: ActorId, payload: &[u8]) -> Result<(), Error> {
+        let number = producer.send(producer.next_offset(), to, payload).await?;
+        self.count(number, to);
+        Ok(())
+    }
+
+    fn count(&mut self, number: u64, to: ActorId) {
+        let next = self.first + self.sent + self.markers.len() as u64;
+        self.markers.extend(next..number);
+        self.sent += 1;
+        let link = || self.client.shared().outbox.lock().routes.of(to.key);
+        self.shards[shard_of(to.key)].get_or_insert_with(|| (to, link())).0 = to;
     }
 
     /// Waits until all tells are durable, and either handled or reported as refused.
     pub async fn finish(&mut self) -> Result<(), Error> {
         if self.sent > 0 {
-            self.until_durable().await?;
+            self.client.shared().make_durable().await?;
             self.until_reported().await?;
         }
         self.is_finished = true;
@@ -132,31 +144,6 @@ impl Delivery {
         (number.saturating_sub(self.first) - markers).min(self.sent)
     }
 
-    /// Fails once the client has abandoned messages.
-    fn check(&self) -> Result<(), Error> {
-        let shared = self.client.shared();
-        if shared.first_abandoned.load(SeqCst) == u64::MAX {
-            return Ok(());
-        }
-        let forgotten = || refusal(Code::ConnectionLost, "a node no longer knows which messages it has received");
-        Err(shared.outbox.lock().failed.clone().unwrap_or_else(forgotten))
-    }
-
-    async fn until_durable(&self) -> Result<(), Error> {
-        let shared = self.client.shared();
-        shared.hurry();
-        let durable = async {
-            while self.durable() < self.sent {
-                self.check()?;
-                sleep(POLL_INTERVAL).await;
-            }
-            Ok(())
-        };
-        let result = shared.unless_stuck(|outbox| outbox.uncovered().map(|(link, _)| link).collect(), durable).await;
-        shared.hurries.store(false, SeqCst);
-        result
-    }
-
     /// Waits for the last reports. A durable tell may still be queued, and a dead letter may still be in its device.
     ///
     /// An idle cluster has neither. In a busy one, a probe of each shard proves that the tells were handled. Its answer can overtake
@@ -181,7 +168,7 @@ impl Delivery {
             for some in receivers.chunks(PROBES_IN_FLIGHT) {
                 reached &= timeout(limit, self.probe(some, limit)).await.map_err(|_| late())??;
             }
-            self.check()?;
+            shared.check_retained()?;
             if is_idle || (are_handled && count() == before) {
                 return Ok(());
             }
@@ -197,8 +184,9 @@ impl Delivery {
         let (shared, mut probes, mut reached) = (self.client.shared(), Vec::new(), true);
         for to in actors {
             // The payload is the offset in the state, which is zero.
-            let ticket =
-                shared.when_room(|| shared.try_ask_as(Kind::Inspect, *to, 4, None, |offset| offset.fill(0))).await?;
+            let ticket = shared
+                .when_room(|| shared.try_ask_as(Kind::Inspect, *to, 4, Extra::default(), |offset| offset.fill(0)))
+                .await?;
             let (client, deadline) = (self.client.clone(), Instant::now() + limit);
             probes.push(Asked { client, ticket: Some(ticket), deadline, limit });
         }

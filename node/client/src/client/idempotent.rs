@@ -15,6 +15,7 @@ use tokio::time::{Instant, timeout_at};
 
 use super::asked::Asked;
 use super::many::LIMIT_MAX;
+use super::shared::Extra;
 use super::{AskError, Client, Error, Messages, Reply, full_key, invalid, retry, typed_name, write_message};
 
 /// Few, because the batches of all HTTP requests share one client's slots for asks.
@@ -156,7 +157,8 @@ impl Idempotent {
     ) -> Result<Asked, AskError> {
         let (shared, limit, size) = (self.client.shared(), self.deadline, payload.len());
         trailer.append(&mut payload);
-        let push = || shared.try_ask_as(Kind::Keyed, to, size, Some(trailer), |room| room.copy_from_slice(&payload));
+        let extra = Extra { bytes: trailer.bytes(), is_tell: trailer.kind == Kind::Tell };
+        let push = || shared.try_ask_as(Kind::Keyed, to, size, extra, |room| room.copy_from_slice(&payload));
         let late = |_| AskError::Deadline { actor: name(), waited: limit };
         let ticket = timeout_at(began + limit, shared.when_room(push)).await.map_err(late)??;
         Ok(Asked { client: self.client.clone(), ticket: Some(ticket), deadline: began + limit, limit })

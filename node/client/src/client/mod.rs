@@ -13,7 +13,7 @@
 //!
 //! For many actors at once there are [`Client::tell_all`], [`Client::ask_all`], [`Client::step`] and [`Client::wait_until`].
 //! [`Client::tell_every`] and [`Client::step_every`] reach all actors of a type without their keys.
-//! [`Client::idempotent`] makes a message safe to repeat.
+//! [`Client::idempotent`] makes a message safe to repeat, and [`Client::producer`] a whole load.
 //! [`Client::snapshot`] and [`Client::changes`] read the states of all actors of a type. [`Client::admin`] manages the cluster.
 //!
 //! A [`Client`] keeps one connection to each node whose actors it sends to, and its clones share them. It first
@@ -45,6 +45,7 @@ mod idempotent;
 mod link;
 mod many;
 mod outbox;
+mod producer;
 mod retained;
 mod retry;
 mod routes;
@@ -84,9 +85,11 @@ pub use every::StepError;
 pub use idempotent::Idempotent;
 pub use many::{ManyError, WINDOW};
 use outbox::Outbox;
+pub use producer::Producer;
 use retry::retry;
 pub use ringhold_actor::message::Reason;
 pub use ringhold_table::{ArrowArray, ArrowSchema, Column, Columns, DataType, Primitive, Row, Rows, Selection};
+pub use ringhold_wire::producer::ProducerInfo;
 pub use ringhold_wire::wire::{Code, Failed, Retry, Settled};
 use shared::{Pushed, Shared};
 pub use streams::{Asks, Tells};

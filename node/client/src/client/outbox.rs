@@ -135,6 +135,19 @@ impl Outbox {
         first || self.has_gathered(index, number)
     }
 
+    /// Like [`Outbox::push`], for a producer's tell.
+    #[inline(always)]
+    pub fn push_produced(
+        &mut self,
+        index: usize,
+        to: (ActorId, usize),
+        offset: u64,
+        write: impl FnOnce(&mut [u8]),
+    ) -> bool {
+        let heard = ClientMessage::heard_for_offset(self.pushed + 1, offset);
+        self.push(index, to, Kind::Produced, heard, CallerTrace::Nothing, write)
+    }
+
     /// Pushes a trace marker if the next message is traced. Returns that message's number.
     #[inline(always)]
     fn begin(&mut self, index: usize, to: ActorId, said: CallerTrace) -> u64 {

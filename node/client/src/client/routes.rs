@@ -278,7 +278,7 @@ fn note_last(retained: &Retained, unsent: &mut Unsent) {
     let unsent_frames = Bytes::copy_from_slice(unsent.sealed());
     for (message, _) in kept.chain(client_messages(&unsent_frames)) {
         match message.kind {
-            Kind::Tell | Kind::Every => last_tell = message.number,
+            kind if kind.is_one_way() => last_tell = message.number,
             _ => last_ask = message.number,
         }
     }

@@ -7,16 +7,15 @@ use ringhold_actor::hlc::Hlc;
 use ringhold_actor::id::shard_of;
 use ringhold_actor::id::{ActorId, TypeId};
 use ringhold_actor::message::Kind;
-use ringhold_wire::idempotency::Trailer;
 use ringhold_wire::transport::Lost;
 use ringhold_wire::wire::Before;
 use tokio::sync::Notify;
 
-use super::Options;
 use super::asks::{Asks as AskTable, Ticket};
 use super::error::Error;
 use super::outbox::Outbox;
 use super::traces::{CallerTrace, said};
+use super::{Code, Options, link, refusal};
 
 /// The state that a client's handles and tasks share. Locks are taken in the order of the fields.
 pub(super) struct Shared {
@@ -52,6 +51,8 @@ pub(super) struct Shared {
     pub gather_us: AtomicU64,
     /// Whether a node has confirmed that the whole cluster knows idempotency keys.
     pub may_use_idempotency_keys: AtomicBool,
+    /// Whether this client is the instance of a [producer](super::Producer).
+    pub is_producer: AtomicBool,
     pub closing: AtomicBool,
     /// Nothing is sent or answered any more.
     pub over: AtomicBool,
@@ -73,6 +74,14 @@ pub(super) struct ClientState {
 pub(super) enum Pushed {
     Done,
     Not,
+}
+
+/// The part of an answered message that only the gateway reads, so that it need not fit a slot.
+#[derive(Clone, Copy, Default)]
+pub(super) struct Extra {
+    pub bytes: usize,
+    /// Whether the actor gets the message as a tell.
+    pub is_tell: bool,
 }
 
 impl Shared {
@@ -108,21 +117,21 @@ impl Shared {
     }
 
     pub(super) fn try_ask(&self, to: ActorId, size: usize, write: impl Fn(&mut [u8])) -> Result<Option<Ticket>, Error> {
-        self.try_ask_as(Kind::Ask, to, size, None, write)
+        self.try_ask_as(Kind::Ask, to, size, Extra::default(), write)
     }
 
-    /// Pushes a message of a kind that is answered. Returns `None` if there is no room. `size` excludes the `trailer`
-    /// of a keyed message, which `write` appends.
+    /// Pushes a message of a kind that is answered. Returns `None` if there is no room. `write` receives `size` bytes and
+    /// the `extra` ones.
     #[inline(always)]
     pub(super) fn try_ask_as(
         &self,
         kind: Kind,
         to: ActorId,
         size: usize,
-        trailer: Option<Trailer<'_>>,
+        extra: Extra,
         write: impl Fn(&mut [u8]),
     ) -> Result<Option<Ticket>, Error> {
-        let said = if kind == Kind::Inspect { CallerTrace::Nothing } else { said() };
+        let said = if matches!(kind, Kind::Inspect | Kind::ProducerRequest) { CallerTrace::Nothing } else { said() };
         let (ticket, link) = {
             let mut outbox = self.outbox.lock();
             outbox.check(to, size)?;
@@ -133,10 +142,8 @@ impl Shared {
             if !outbox.has_room(index, to, size) || !asks.has_room(asks_max) {
                 return Ok(None);
             }
-            let trailer_bytes = trailer.map_or(0, |trailer| trailer.bytes());
-            outbox.links[index].unsent.tells += u64::from(trailer.is_some_and(|trailer| trailer.kind == Kind::Tell));
-            let wakes =
-                outbox.push(index, (to, size + trailer_bytes), kind, Hlc(self.heard.load(Relaxed)), said, write);
+            outbox.links[index].unsent.tells += u64::from(extra.is_tell);
+            let wakes = outbox.push(index, (to, size + extra.bytes), kind, Hlc(self.heard.load(Relaxed)), said, write);
             let ticket = asks.begin(asks_max, outbox.pushed, shard).expect("there was room just now");
             (ticket, wakes.then(|| outbox.links[index].link.clone()))
         };
@@ -172,6 +179,48 @@ impl Shared {
     pub(super) fn hurry(&self) {
         self.hurries.store(true, SeqCst);
         self.outbox.lock().links.iter().for_each(|out| out.link.writer.notify_one());
+    }
+
+    /// Fails once the client has abandoned messages that may not be durable.
+    pub(super) fn check_retained(&self) -> Result<(), Error> {
+        if self.first_abandoned.load(SeqCst) == u64::MAX {
+            return Ok(());
+        }
+        let forgotten = || refusal(Code::ConnectionLost, "a node no longer knows which messages it has received");
+        Err(self.outbox.lock().failed.clone().unwrap_or_else(forgotten))
+    }
+
+    /// Waits until all messages pushed so far are durable.
+    pub(super) async fn until_durable(&self) -> Result<(), Error> {
+        let last = self.outbox.lock().pushed;
+        let waited_for = |outbox: &Outbox| -> Vec<usize> {
+            outbox.uncovered().filter(|(_, first)| *first <= last).map(|(link, _)| link).collect()
+        };
+        let durable = async {
+            link::when(self, || waited_for(&self.outbox.lock()).is_empty()).await;
+            // Abandoned messages are no longer retained either.
+            self.check_retained()
+        };
+        self.unless_stuck(waited_for, durable).await
+    }
+
+    /// Like [`Shared::until_durable`], and asks the nodes for checkpoints meanwhile.
+    pub(super) async fn make_durable(&self) -> Result<(), Error> {
+        let _hurry = self.hurry_for_now();
+        self.until_durable().await
+    }
+
+    /// Asks the nodes for checkpoints until the guard is dropped.
+    pub(super) fn hurry_for_now(&self) -> impl Drop {
+        struct Hurry<'a>(&'a AtomicBool, bool);
+        impl Drop for Hurry<'_> {
+            fn drop(&mut self) {
+                self.0.store(self.1, SeqCst);
+            }
+        }
+        let hurry = Hurry(&self.hurries, self.hurries.load(SeqCst));
+        self.hurry();
+        hurry
     }
 
     pub(super) fn begin_close(&self) {

@@ -153,6 +153,7 @@ impl Actors {
                 Admitted::Refused(reason) => return Err(Failed::new(reason, reason.to_string())),
                 Admitted::Full if Instant::now() >= deadline => break device,
                 Admitted::Full => sleep(SETTLE_INTERVAL).await,
+                Admitted::Fenced => unreachable!("the node is no producer"),
             }
         };
         self.router.settle_undelivered(&device.name, letters);

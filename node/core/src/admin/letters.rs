@@ -128,6 +128,7 @@ impl Letters {
                 Admitted::Refused(reason) => return Err(reason),
                 Admitted::Full if Instant::now() >= deadline => return Err(Reason::DeadlineExceeded),
                 Admitted::Full => sleep(SETTLE_INTERVAL).await,
+                Admitted::Fenced => unreachable!("the node is no producer"),
             }
         }
     }

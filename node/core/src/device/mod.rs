@@ -23,6 +23,7 @@ pub mod machine;
 pub mod observed_time;
 mod pending_asks;
 mod poison;
+pub mod producers;
 mod pump;
 pub(crate) mod quiesce;
 mod rate;

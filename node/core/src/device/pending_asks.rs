@@ -102,7 +102,9 @@ impl PendingAsks {
                 self.count(reason);
                 out.letters.push(Undelivered::new(header, payload, reason));
             }
-            Some(Kind::Tell | Kind::Ask | Kind::Inspect | Kind::Trace | Kind::Keyed) | None => self.stray += 1,
+            Some(Kind::Tell | Kind::Ask | Kind::Inspect | Kind::Trace | Kind::Keyed)
+            | Some(Kind::Produced | Kind::ProducerRequest)
+            | None => self.stray += 1,
         }
     }
 

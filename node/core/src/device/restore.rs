@@ -80,7 +80,7 @@ fn read(
             let record = *record;
             match record {
                 Record::Cut(cut) => hlc = hlc.max(cut.hlc),
-                _ if record.is_idempotency_key() => return Ok(()),
+                _ if record.is_gateway_state() => return Ok(()),
                 Record::Actor { .. } if ring_pair_of(&record).is_none() => stale = true,
                 Record::Actor { .. } => actors += 1,
                 _ => {}

@@ -22,7 +22,18 @@ pub struct ShardSet(Box<[u64; SHARDS / 64]>);
 /// The size of a stored set, in bytes.
 pub const SHARD_SET_BYTES: usize = SHARDS / 8;
 
+impl Default for ShardSet {
+    fn default() -> ShardSet {
+        ShardSet(Box::new([0; SHARDS / 64]))
+    }
+}
+
 impl ShardSet {
+    #[inline]
+    pub fn insert(&mut self, shard: usize) {
+        self.0[shard / 64] |= 1 << (shard % 64);
+    }
+
     pub fn contains(&self, shard: usize) -> bool {
         self.0[shard / 64] >> (shard % 64) & 1 != 0
     }

@@ -9,6 +9,7 @@ use ringhold_kernels::message::{Header, Kind, Reason, payload_bytes_max, split_f
 use ringhold_wire::frame::session_and_number;
 use ringhold_wire::idempotency::without_key;
 use ringhold_wire::network::BoxFuture;
+use ringhold_wire::producer::offset_of;
 use ringhold_wire::wire::{Owners, TypeLayout};
 use tokio::time::{Instant, sleep};
 
@@ -19,7 +20,7 @@ use super::shed_policy::Level;
 use super::{Router, SETTLE_INTERVAL};
 use crate::config::Overflow;
 use crate::device::Device;
-use crate::device::gateway::{Admitted, DeviceGateway, Sender};
+use crate::device::gateway::{Admitted, DeviceGateway, Produced, Sender};
 use crate::device::idempotency::Keyed;
 use crate::device::lanes::ALWAYS_RETAINED_BYTES;
 use crate::device::stamps::present_us;
@@ -63,7 +64,7 @@ impl Ingress for Router {
             let Some(number) = self.routes.device_of(first.to()) else {
                 // Do not reject the message if a node owns the shard. The owner may be this node, with a device that is
                 // about to take the shard over.
-                if self.routes.is_owned_here(first.to()).is_some() {
+                if self.routes.is_owned_here(first.to()).is_some() || new.producer.is_some() {
                     break;
                 }
                 let Some((header, payload, after)) = split_first(rest) else { break };
@@ -93,6 +94,8 @@ impl Ingress for Router {
                     rest = after;
                     continue;
                 }
+                let offset = offset_of(&header);
+                header.hlc = 0;
                 if header.is(Kind::Ask) {
                     session.time_ask(&header);
                     has_asked = true;
@@ -109,10 +112,14 @@ impl Ingress for Router {
                 let shed = if sender.again { Level::Nothing } else { shed };
                 let keyed =
                     key.map(|key| Keyed::new(key, session.tenant(), &header, payload, present_us(&*self.network)));
+                let is_shed = shed >= Level::Creation;
+                let produced = offset.map(|offset| Produced { by: session.instance(), offset, is_shed });
+                let is_request = header.is(Kind::ProducerRequest);
                 let before = gateway.last_stamp();
                 let changed;
                 let passed = match shed {
                     Level::Nothing => Ok(&header),
+                    _ if produced.is_some() || is_request => Ok(&header),
                     _ => match LoadShedder::pass(shed, &header) {
                         Ok(header) => {
                             changed = header;
@@ -123,9 +130,13 @@ impl Ingress for Router {
                 };
                 let admitted = match passed {
                     Ok(header) => {
-                        let mut admit = |gateway: &mut DeviceGateway| match &keyed {
-                            Some(keyed) => gateway.admit_keyed(header, payload, keyed, sender, now),
-                            None => gateway.admit(header, payload, Some(sender), now, &mut letters),
+                        let mut admit = |gateway: &mut DeviceGateway| match (&keyed, produced) {
+                            (Some(keyed), _) => gateway.admit_keyed(header, payload, keyed, sender, now),
+                            (_, Some(produced)) => gateway.admit_produced(header, payload, produced, sender, now),
+                            _ if is_request => {
+                                gateway.admit_producer_request(header, payload, session.instance(), sender, now)
+                            }
+                            _ => gateway.admit(header, payload, Some(sender), now, &mut letters),
                         };
                         let admitted = admit(&mut gateway);
                         if admitted == Admitted::Full {
@@ -161,6 +172,11 @@ impl Ingress for Router {
                         self.turn_away(&header, payload, reason, again_in.as_deref(), &mut letters);
                     }
                     Admitted::Full => {
+                        full = true;
+                        break;
+                    }
+                    Admitted::Fenced => {
+                        session.report_fenced(&header);
                         full = true;
                         break;
                     }
@@ -202,7 +218,7 @@ impl Ingress for Router {
                 None => Admitted::Refused(Reason::NoDevice),
             };
             match admitted {
-                Admitted::Taken | Admitted::Full => {}
+                Admitted::Taken | Admitted::Full | Admitted::Fenced => {}
                 Admitted::Unknown => self.ledger.resend_answers(session, sender.number + 1, [sender.number].into()),
                 Admitted::Answered(answer) => session.answer(answer.0, &answer.1),
                 Admitted::Refused(reason) => self.turn_away(&header, payload, reason, None, &mut letters),

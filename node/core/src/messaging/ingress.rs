@@ -17,11 +17,12 @@ pub trait Ingress: Send + Sync + 'static {
     /// Admits whole messages from the front of `batch`, in order, and returns the number of bytes consumed. Stops at a
     /// message that has no room, or whose actor [is elsewhere](Ingress::is_elsewhere). Never blocks.
     ///
-    /// The server has validated the messages. They are tells, asks, inspects, broadcasts and keyed messages with payloads within the
-    /// limit. Their sender is the [`client_id`] of the session and the message's number, and their `hlc` is zero, to be stamped here
-    /// with [`Session::time`]. A message may be a duplicate from an earlier connection of the same client.
+    /// The server has validated the messages. They are tells, asks, inspects, broadcasts, keyed messages and requests about producers,
+    /// with payloads within the limit. Their sender is the [`client_id`] of the session and the message's number. Their `hlc` is zero or
+    /// holds a producer's offset, and is to be stamped here with [`Session::time`]. A message may be a duplicate from an earlier
+    /// connection of the same client.
     ///
-    /// Each admitted ask, inspect or keyed message must get exactly one answer, addressed to its sender, through
+    /// Each admitted message of an [answered](Kind::is_answered) kind must get exactly one answer, addressed to its sender, through
     /// [`Sessions`](crate::messaging::session::Sessions) or [`Session::answer`].
     fn admit(&self, session: &Arc<Session>, batch: &[u8]) -> usize;
 

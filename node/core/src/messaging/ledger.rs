@@ -3,6 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::sync::atomic::Ordering::SeqCst;
 
 use parking_lot::{Mutex, MutexGuard};
 
@@ -76,7 +77,7 @@ impl GatewayLedger {
         for device in self.routes.devices() {
             let gateway = device.gateway.lock();
             for (covered, session) in &mut waiting {
-                let uncovered = gateway.uncovered(session.number());
+                let uncovered = gateway.uncovered(session.number(), || session.is_producer.load(SeqCst));
                 *covered = uncovered.map_or(*covered, |first| (first - 1).min(*covered));
             }
         }
@@ -147,7 +148,9 @@ impl ClientLedger for GatewayLedger {
     }
 
     fn covered(&self, client: u32, taken: u64) -> u64 {
-        let uncovered = self.routes.devices().iter().filter_map(|device| device.gateway.lock().uncovered(client));
+        let is_producer = || self.sessions.get(client).is_some_and(|session| session.is_producer.load(SeqCst));
+        let devices = self.routes.devices().iter();
+        let uncovered = devices.filter_map(|device| device.gateway.lock().uncovered(client, is_producer));
         uncovered.min().map_or(taken, |first| taken.min(first - 1))
     }
 

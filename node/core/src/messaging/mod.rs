@@ -30,6 +30,7 @@ use ringhold_kernels::hlc::Hlc;
 use ringhold_kernels::id::TypeId;
 use ringhold_kernels::message::{Header, Kind, Reason, append, payload_bytes_max, split_first};
 use ringhold_kernels::registry::Registry;
+use ringhold_kernels::tenant::Tenant;
 use ringhold_storage::dead_letters::DeadLetters;
 use ringhold_wire::frame::session_and_number;
 use ringhold_wire::network::Network;
@@ -174,6 +175,14 @@ impl Router {
         let expired_us = now_us.saturating_sub(state.idempotency_retention_ms().saturating_mul(1_000));
         for device in self.routes.present() {
             device.gateway.lock().idempotency_keys().maintain(state.idempotency_bytes(), expired_us);
+        }
+    }
+
+    /// Deletes the producers of removed tenants from all devices.
+    pub(crate) fn maintain_producers(&self, state: &State) {
+        let removed: Vec<_> = state.removed_tenants().iter().map(|tenant| Tenant(tenant.number)).collect();
+        for device in self.routes.present().filter(|_| !removed.is_empty()) {
+            device.gateway.lock().producers().remove_tenants(&removed);
         }
     }
 

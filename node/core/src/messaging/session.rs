@@ -24,7 +24,7 @@ use ringhold_kernels::tenant::Tenant;
 use ringhold_wire::counters::{Counters, bump};
 use ringhold_wire::frame::{FrameBuffer, REFUSALS_SINCE, session_and_number, whole_number};
 use ringhold_wire::tls::Principal;
-use ringhold_wire::wire::{ANSWER_BYTES_MAX, Close, Hello, SessionStatus, Welcome};
+use ringhold_wire::wire::{ANSWER_BYTES_MAX, Close, Code, Hello, SessionStatus, Welcome};
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
@@ -34,6 +34,7 @@ use super::observed::Observed;
 use super::slowest::Answered;
 use super::tenants::Tenants;
 use crate::device::gateway::NewMessages;
+use crate::device::producers::Instance;
 use crate::runtime::signal::Signal;
 use crate::runtime::tracer::Origin;
 use clock::ClientClock;
@@ -63,6 +64,8 @@ pub struct Session {
     pub(crate) clock: ClientClock,
     /// Whether the next message is for an actor on another node.
     pub(crate) moved: AtomicBool,
+    /// Whether the client has sent a producer's tell or a request about producers. Its messages then wait instead of being refused.
+    pub(crate) is_producer: AtomicBool,
     address: SocketAddr,
     client: String,
     /// The holder of the certificate that the connection presents.
@@ -135,6 +138,7 @@ impl Session {
             near: AtomicU64::new(before),
             clock: ClientClock::default(),
             moved: AtomicBool::new(false),
+            is_producer: AtomicBool::new(false),
             address,
             client: hello.client.clone(),
             principal,
@@ -226,7 +230,23 @@ impl Session {
     /// Returns the criteria that identify the current frame's new messages, which no earlier connection has carried.
     pub(crate) fn sends_now(&self) -> NewMessages {
         let near = self.near.load(Acquire);
-        NewMessages { client: self.number(), connection: self.connection(), near, after: self.again }
+        let producer = self.is_producer.load(SeqCst).then(|| self.instance());
+        NewMessages { client: self.number(), connection: self.connection(), near, after: self.again, producer }
+    }
+
+    /// Returns the client's identity as an instance of a producer.
+    pub(crate) fn instance(&self) -> Instance {
+        let half = self.arrival.client.id.first_chunk().expect("an id has 16 bytes");
+        Instance { tenant: self.tenant, client: u64::from_le_bytes(*half) }
+    }
+
+    /// Tells the client that this message is not accepted, because its producer is fenced.
+    pub(crate) fn report_fenced(&self, tell: &Header) {
+        // The message is offered again until the client disconnects.
+        if self.outgoing.lock().frames.is_empty() {
+            let report = Header::new(Kind::DeadLetter, tell.from(), tell.to(), 0, Hlc(0));
+            self.report_refusal(&report.with_code(Code::ProducerFenced as u8));
+        }
     }
 
     /// Returns the number of the last message that the node has accepted.

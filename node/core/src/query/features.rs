@@ -5,6 +5,8 @@ use ringhold_wire::wire::{Code, Failed};
 
 /// The first state version whose nodes can run broadcasts, and read them from checkpoints.
 const BROADCASTS_SINCE: u16 = 5;
+/// Likewise for named producers.
+const PRODUCERS_SINCE: u16 = 5;
 
 pub(super) fn check_broadcasts(state: &State) -> Result<(), Failed> {
     check(state, BROADCASTS_SINCE, "send a message to every actor")
@@ -12,6 +14,10 @@ pub(super) fn check_broadcasts(state: &State) -> Result<(), Failed> {
 
 pub(super) fn check_idempotency_keys(state: &State) -> Result<(), Failed> {
     check(state, IDEMPOTENCY_SINCE, "use an idempotency key")
+}
+
+pub(super) fn check_producers(state: &State) -> Result<(), Failed> {
+    check(state, PRODUCERS_SINCE, "use producers")
 }
 
 fn check(state: &State, since: u16, action: &str) -> Result<(), Failed> {
@@ -27,7 +33,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_old_node_prevents_broadcasts_and_idempotency_keys() {
+    fn an_old_node_prevents_the_newer_kinds_of_messages() {
         let code = |version| {
             let member = Member {
                 id: [1; 16],
@@ -44,8 +50,9 @@ mod tests {
             };
             let mut state = State::default();
             state.nodes.insert(1, member);
-            [check_broadcasts, check_idempotency_keys].map(|check| check(&state).err().map(|failed| failed.code()))
+            [check_broadcasts, check_idempotency_keys, check_producers]
+                .map(|check| check(&state).err().map(|failed| failed.code()))
         };
-        assert_eq!([code(5), code(4)], [[None; 2], [Some(Code::UpgradeRequired); 2]]);
+        assert_eq!([code(5), code(4)], [[None; 3], [Some(Code::UpgradeRequired); 3]]);
     }
 }

@@ -82,6 +82,7 @@ impl Tables {
             }
             Request::MayBroadcast => return features::check_broadcasts(&state).map(|()| Response::Done),
             Request::MayUseIdempotencyKeys => return features::check_idempotency_keys(&state).map(|()| Response::Done),
+            Request::MayUseProducers => return features::check_producers(&state).map(|()| Response::Done),
             // The server answers it: it knows the client.
             Request::BroadcastFailures { .. } => {
                 return Err(Failed::new(Code::InvalidRequest, "only clients may send this request"));
@@ -164,6 +165,7 @@ impl Tables {
             | Request::Devices
             | Request::MayBroadcast
             | Request::MayUseIdempotencyKeys
+            | Request::MayUseProducers
             | Request::BroadcastFailures { .. } => {
                 return Err(NoPage::refused(Code::InvalidRequest, "only the client's own node answers this request"));
             }

@@ -50,5 +50,7 @@ ringhold_cluster::failpoints! {
         DropsResentBroadcasts,
         /// A device starts without the idempotency keys in its checkpoint.
         ForgetsKeys,
+        /// A shard accepts the offsets of a producer's new instance from the start.
+        ForgetsOffsets,
     }
 }

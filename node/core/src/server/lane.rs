@@ -47,6 +47,9 @@ const ANSWER_SOON: Duration = Duration::from_millis(1);
 /// How often a stopping node checks whether actors have deferred the remaining asks.
 const KEPT_SOON: Duration = Duration::from_millis(50);
 
+/// How many requests about producers count as one message for a tenant's rate. Opening a producer sends one to every shard.
+const REQUESTS_PER_MESSAGE: u32 = 1_024;
+
 /// Set once reading has stopped: the client has finished its side and all its messages are admitted, or it must move to another
 /// node.
 #[derive(Default)]
@@ -102,6 +105,9 @@ async fn read(
             shared.services().ledger.release(session.number(), released);
         }
         session.receive(header.mark, header.count);
+        if checked.produces {
+            session.is_producer.store(true, SeqCst);
+        }
         session.clock.observe(checked.heard);
         session.traces.set_client_decides(header.flags & FLAG_TRACES != 0);
         counters.frames_in.fetch_add(1, Relaxed);
@@ -134,9 +140,10 @@ async fn read(
         if checked.asks < header.count {
             session.writer.notify_one();
         }
+        let counted = taken.saturating_sub(checked.requests) + checked.requests.div_ceil(REQUESTS_PER_MESSAGE);
         tokio::select! {
             biased;
-            () = session.pace(taken.into()) => {}
+            () = session.pace(counted.into()) => {}
             () = shared.refusing.wait() => {}
         }
     }
@@ -172,7 +179,7 @@ fn split(body: &[u8], taken: usize, mark: u64) -> FrameRest {
     let mut rest = &body[taken..];
     while let Some((header, _, after)) = message::split_first(rest) {
         left.messages += 1;
-        left.asks += u32::from(matches!(header.kind(), Some(Kind::Ask | Kind::Inspect | Kind::Keyed)));
+        left.asks += u32::from(header.kind().is_some_and(Kind::is_answered));
         rest = after;
     }
     left
@@ -181,7 +188,8 @@ fn split(body: &[u8], taken: usize, mark: u64) -> FrameRest {
 /// Returns how many bytes at the front of a batch a stopping node may refuse. Its client sends the rest to another node.
 ///
 /// A resent message is never refused: its client may already have the answer, from a node that died before its next
-/// checkpoint, and would not see that the message is lost. Nor is a broadcast, which other nodes have accepted.
+/// checkpoint, and would not see that the message is lost. Nor is a broadcast, which other nodes have accepted, or any
+/// message of a producer.
 fn refusable_bytes(batch: &[u8], session: &Session, shared: &Shared) -> usize {
     let is_resent = |header: &Header| {
         !header.is(Kind::Trace) && session.comes_again(session.whole_number(frame::session_and_number(header.from()).1))
@@ -189,6 +197,7 @@ fn refusable_bytes(batch: &[u8], session: &Session, shared: &Shared) -> usize {
     let mut rest = batch;
     while let Some((header, _, after)) = message::split_first(rest)
         && !shared.services().ingress.is_elsewhere(header.to())
+        && !session.is_producer.load(SeqCst)
         && !is_resent(&header)
         && !header.is(Kind::Every)
     {

@@ -86,6 +86,7 @@ pub(super) async fn request(
         Request::Table(
             wire::table::Request::MayBroadcast
             | wire::table::Request::MayUseIdempotencyKeys
+            | wire::table::Request::MayUseProducers
             | wire::table::Request::Keep { .. }
             | wire::table::Request::Close { .. },
         ) => shared.services().requests.request(request).await,

@@ -25,6 +25,7 @@ use tokio::task::yield_now;
 
 use crate::call::Call;
 use crate::client::ActorType;
+use crate::producer::{self, Producer};
 use crate::session::Session;
 use crate::{errors, values};
 use replies::{Collector, Memory};
@@ -72,6 +73,13 @@ enum Keys {
 enum KeysInput<'py> {
     Each(Input<'py>),
     One(Bound<'py, PyAny>),
+}
+
+/// The offsets of a producer's batch.
+#[derive(FromPyObject)]
+enum OffsetsInput<'py> {
+    Each(Input<'py>),
+    First(u64),
 }
 
 /// A value that is not of its type: the index of its source, its row, and why.
@@ -125,6 +133,34 @@ impl Batch {
         let (client, rows, same) = (self.actors.get().client()?, self.rows.clone(), self.rows.clone());
         let session = self.actors.get().session()?.clone();
         let work = async move { rows.send(&session, client.tell_many(&*rows)).await };
+        Ok(Call::new(work, move |py, told| {
+            same.outcome(py, told)?.map_err(|error| unsent(py, &error))?;
+            Ok(py.None())
+        }))
+    }
+
+    /// Like `tell`, through a producer.
+    fn produce(&self, py: Python<'_>, producer: &Producer, offsets: Option<OffsetsInput<'_>>) -> PyResult<Call> {
+        let (actors, rows, same) = (self.actors.get(), self.rows.clone(), self.rows.clone());
+        let (open, session) = (producer.for_type(actors)?, actors.session()?.clone());
+        let offsets = match offsets {
+            Some(OffsetsInput::Each(input)) => Some(read_offsets(py, &input, actors)?),
+            Some(OffsetsInput::First(first)) => {
+                Some((0..rows.count as u64).map(|row| first.saturating_add(row)).collect())
+            }
+            None => None,
+        };
+        let work = async move {
+            let sending = async {
+                let mut open = open.lock().await;
+                let producer = open.as_mut().ok_or_else(|| BatchError { sent: 0, error: producer::closed() })?;
+                match &offsets {
+                    Some(offsets) => producer.tell_many_at(offsets, &*rows).await,
+                    None => producer.tell_many(&*rows).await,
+                }
+            };
+            rows.send(&session, sending).await
+        };
         Ok(Call::new(work, move |py, told| {
             same.outcome(py, told)?.map_err(|error| unsent(py, &error))?;
             Ok(py.None())
@@ -318,6 +354,18 @@ fn hash_column(py: Python<'_>, texts: Input<'_>) -> PyResult<Memory> {
     let hash = |row| texts.write(row, &mut key).map(|()| keys.extend(key)).map_err(|flaw| (row, flaw));
     py.detach(|| (0..texts.rows).try_for_each(hash)).map_err(|(row, flaw)| texts.error(py, row, *flaw))?;
     Ok(Memory(keys))
+}
+
+fn read_offsets(py: Python<'_>, input: &Input<'_>, actors: &ActorType) -> PyResult<Vec<u64>> {
+    let (ty, path) = (Type::U64, "offsets");
+    let convert = |value: &Bound<'_, PyAny>, out: &mut [u8]| values::write(&ty, value, actors.names(), path, out);
+    let source = Source::new(input, (path.into(), ty.name()), (Target::of(&ty), ty.size()), convert)?;
+    let read = |row| {
+        let mut offset = [0; 8];
+        source.write(row, &mut offset).map(|()| u64::from_le_bytes(offset)).map_err(|flaw| (row, flaw))
+    };
+    let offsets: Result<_, _> = py.detach(|| (0..source.rows).map(read).collect());
+    offsets.map_err(|(row, flaw)| source.error(py, row, *flaw))
 }
 
 fn key_source(

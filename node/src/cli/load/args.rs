@@ -7,7 +7,7 @@ use jiff::tz::TimeZone;
 
 use super::number::Mark;
 use super::time;
-use crate::cli::values::{idempotency_key, path};
+use crate::cli::values::{idempotency_key, path, producer_name};
 
 #[derive(Args)]
 #[command(override_usage = "ringhold actor tell [OPTIONS] <TYPE> <KEY> <MESSAGE>
@@ -36,6 +36,10 @@ pub struct TellArgs {
     /// Make the command safe to repeat: the actor handles only the first message with this key
     #[arg(long, value_name = "TEXT", value_parser = idempotency_key, conflicts_with = "file")]
     pub idempotency_key: Option<String>,
+
+    /// For a file: remember the progress under this name, so that running the command again continues the load
+    #[arg(long, value_name = "NAME", value_parser = producer_name, requires = "file")]
+    pub producer: Option<String>,
 
     #[command(flatten)]
     pub read: FileArgs,

@@ -14,6 +14,7 @@ mod loader;
 mod number;
 mod objects;
 mod report;
+mod resume;
 mod stop;
 mod survey;
 mod table;
@@ -43,7 +44,7 @@ use super::{ActorArgs, Globals, MessageArgs, actor, backup, connect};
 use crate::client::admin::Admin;
 use crate::client::delivery::Delivery;
 use crate::client::dynamic::{find_type, type_names};
-use crate::client::{Edited, Existing, Import, ImportOptions, Options};
+use crate::client::{Code, Edited, Existing, Import, ImportOptions, Options, Producer};
 use crate::progress::Unit;
 use args::{FileArgs, TellArgs};
 use columns::Target;
@@ -60,7 +61,7 @@ const RETAINED_BYTES_MAX: usize = 4 << 20;
 
 /// Sends one message, or one for each row of a file.
 pub fn tell(globals: &Globals, args: TellArgs, output: Output) -> Result<u8, Failure> {
-    let TellArgs { type_name, key_or_message, message, file, tenant, idempotency_key, read } = args;
+    let TellArgs { type_name, key_or_message, message, file, tenant, idempotency_key, producer, read } = args;
     let Some(path) = file else {
         if read != FileArgs::default() {
             return Err(Failure::usage("--key and the other options for a file need --file"));
@@ -82,10 +83,25 @@ pub fn tell(globals: &Globals, args: TellArgs, output: Output) -> Result<u8, Fai
         if read.dry_run {
             return Ok(report_check(&loader, rows, output));
         }
-        let warning = send(admin, &loader, found.type_id, rows, &mut stop).await?.warning();
+        let (opened, is_resumed) = match &producer {
+            Some(name) => {
+                let (opened, is_resumed) = resume::open(admin.client(), name, &loader, found.type_id, rows).await?;
+                (Some(opened), is_resumed)
+            }
+            None => (None, false),
+        };
+        let skipped = opened.as_ref().map_or(0, Producer::position);
+        let warning = send(admin, (opened, is_resumed), &loader, found.type_id, rows, &mut stop).await?.warning();
         warning.iter().for_each(|line| note(line));
-        let sent = json!({"type": type_name, "message": message, "sent": rows, "refused": 0, "refused_exact": warning.is_none()});
-        output.result(sent, || format!("sent {} to actors of `{type_name}`\n", counted(rows, "message")));
+        let mut sent = json!({"type": type_name, "message": message, "sent": rows, "refused": 0, "refused_exact": warning.is_none()});
+        if producer.is_some() {
+            sent["skipped"] = skipped.into();
+        }
+        output.result(sent, || {
+            let before = format!(", after {} that earlier runs had loaded", counted(skipped, "row"));
+            let before = if skipped > 0 { &before } else { "" };
+            format!("sent {} to actors of `{type_name}`{before}\n", counted(rows - skipped, "message"))
+        });
         Ok(exit::OK)
     };
     let adjust = |options: &mut Options| {
@@ -95,35 +111,55 @@ pub fn tell(globals: &Globals, args: TellArgs, output: Output) -> Result<u8, Fai
     connect::run_with(globals, adjust, work)
 }
 
-/// Sends the messages, and waits until they are durable and handled. A failure reports how far the load got, because repeating the
-/// command would repeat messages.
+/// Sends the messages, and waits until they are durable and handled. A failure reports how far the load got, because without a
+/// producer, repeating the command would repeat messages.
 async fn send(
     admin: &Admin,
+    (mut producer, is_resumed): (Option<Producer>, bool),
     loader: &Arc<Loader>,
     type_id: TypeId,
     total: u64,
     stop: &mut Stop,
 ) -> Result<Refused, Failure> {
-    let mut delivery = Delivery::new(admin.client());
+    let mut delivery = Delivery::new(producer.as_ref().map_or(admin.client(), Producer::client));
+    let skipped = producer.as_ref().map_or(0, Producer::position);
+    let finish = async |delivery: &mut Delivery, producer: &mut Option<Producer>| {
+        delivery.finish().await?;
+        if let Some(producer) = producer {
+            producer.flush().await?;
+        }
+        Ok(())
+    };
     let sending = async {
-        let mut progress = progress("messages sent");
+        let (mut progress, mut seen) = (progress("messages sent"), 0);
         let tell = async |rows: Vec<Encoded>| {
-            for row in &rows {
-                delivery.tell(ActorId::new(type_id, row.key), &row.bytes).await?;
+            for row in rows.iter().skip(skipped.saturating_sub(seen) as usize) {
+                let to = ActorId::new(type_id, row.key);
+                match &mut producer {
+                    Some(producer) => delivery.produce(producer, to, &row.bytes).await?,
+                    None => delivery.tell(to, &row.bytes).await?,
+                }
             }
-            progress(total, delivery.sent());
+            seen += rows.len() as u64;
+            progress(total, seen);
             Ok(())
         };
         each_batch(loader, tell).await?;
-        Ok(delivery.finish().await?)
+        finish(&mut delivery, &mut producer).await
     };
     let ended = stop.or(sending).await;
     if ended.is_err() && stop.is_requested() {
         note("waiting until the sent rows are durable; interrupt again to stop at once");
         // The report describes whatever this achieves.
-        let _ = timeout(admin.timeout(), stop.or(async { Ok(delivery.finish().await?) })).await;
+        let _ = timeout(admin.timeout(), stop.or(finish(&mut delivery, &mut producer))).await;
     }
-    let (durable, sent, refused) = (delivery.durable(), delivery.sent(), Refused::of(&delivery));
+    let (durable, sent) = (skipped + delivery.durable(), skipped + delivery.sent());
+    let mut refused = Refused::of(&delivery, skipped);
+    refused.doubt = refused.doubt.or(is_resumed.then_some("it leaves out the rows that earlier runs have sent"));
+    if let Some(producer) = &producer {
+        // Closing spares the nodes a timeout.
+        let _ = timeout(connect::CLOSE_TIMEOUT, producer.client().clone().close()).await;
+    }
     let failure = match (ended, refused.code()) {
         (Ok(()), None) => return Ok(refused),
         (Ok(()), Some(code)) => {
@@ -136,6 +172,13 @@ async fn send(
                 Failure { code: exit::ACTOR, ..Failure::coded(code, text) },
                 json!({"sent": total, "unconfirmed": 0}),
             )
+        }
+        (Err(failure), _) if producer.is_some() => {
+            let may_repeat = failure.cause != Some(Code::ProducerFenced);
+            let failure = refused.add_to(report::progress(failure, loader, [durable, sent, total]), loader);
+            let remedy =
+                if may_repeat { "Run the same command again to continue: no row is handled twice" } else { "" };
+            return Err(report::with_details(failure.and(remedy), json!({"retry_safe": may_repeat})));
         }
         (Err(failure), _) => report::progress(failure, loader, [durable, sent, total]),
     };

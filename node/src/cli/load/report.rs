@@ -46,9 +46,11 @@ pub struct Refused {
 }
 
 impl Refused {
-    pub fn of(delivery: &Delivery) -> Refused {
+    /// Collects the refusals of a delivery that began after the `skipped` rows.
+    pub fn of(delivery: &Delivery, skipped: u64) -> Refused {
         let mut all = Refused { doubt: delivery.doubt(), ..Refused::default() };
-        delivery.refused(|row, reason| {
+        delivery.refused(|index, reason| {
+            let row = skipped + index;
             *all.counts.entry(reason).or_default() += 1;
             if all.first.len() < PROBLEMS_SHOWN_MAX {
                 all.first.push((row, reason));

@@ -258,6 +258,7 @@ fn show(store: &Store, device: &str, epoch: u64, registry: &Registry, output: Ou
         told(done);
         match record {
             _ if record.is_idempotency_key() => keys += 1,
+            _ if record.is_of_producer() => {}
             Record::Actor { id, handled, faults, state } => {
                 let found = types.entry(id.type_id).or_default();
                 found.actors += 1;

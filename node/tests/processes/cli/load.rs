@@ -159,3 +159,34 @@ fn a_load_that_gets_a_signal_ends_at_an_exact_row() {
     let error = &outcome(load, 1)["error"];
     assert_eq!((&error["sent"], &error["unconfirmed"]), (&json!(operator.count("account --tenant shop")), &json!(0)));
 }
+
+#[test]
+#[ignore = "slow"]
+fn a_killed_load_with_a_producer_is_run_again() {
+    const ROWS: u64 = 50_000;
+    let folder = scratch();
+    let node = start(folder.path(), "a", RARE_CHECKPOINTS, None);
+    let operator = User::operator(folder.path(), &node);
+    write_payments(&operator, 0..ROWS);
+    let mut load = stalled_load(&operator, "--producer payments");
+    load.kill().unwrap();
+    load.wait().unwrap();
+    operator.run("cluster tenant shop --messages none --yes").ends(0);
+    let again = format!("{TELL} --tenant shop --producer payments");
+    write_payments(&operator, 1..=ROWS);
+    operator.run(&again).ends(2).says("no longer begins with the same messages");
+    for rows in [ROWS, ROWS, ROWS + 7] {
+        write_payments(&operator, 0..rows);
+        assert_eq!(operator.run(&again).ends(0).json()["sent"], rows);
+        let counts =
+            ["", "--where 'balance = 1'"].map(|filter| operator.count(&format!("account --tenant shop {filter}")));
+        assert_eq!(counts, [rows; 2]);
+    }
+
+    operator.run("producer list").ends(0).prints("no producers");
+    assert_eq!(operator.json("producer list --tenant shop")["producers"][0]["position"], ROWS + 7);
+    operator.run("producer delete payments --tenant shop").ends(2).says("--yes");
+    operator.run("producer delete payments --tenant shop --yes").ends(0);
+    operator.run("producer delete payments --tenant shop --yes").ends(1).says("no producer `payments`");
+    operator.run("actor tell account 7 Read --producer payments").ends(2).says("--file");
+}

@@ -82,6 +82,8 @@ fn a_cluster_of_the_last_release_is_upgraded_node_by_node_while_it_works() {
                 "{stdout}{stderr}"
             );
         }
+        let (code, stdout, stderr) = nodes[0].1.run(&["producer", "list", "--json"]);
+        assert!(code == 1 && stdout.contains("upgrade_required"), "{stdout}{stderr}");
         // The node's address must be free before it restarts.
         let (name, node) = &mut nodes[at];
         node.signal(Signal::TERM);
@@ -114,6 +116,7 @@ fn a_cluster_of_the_last_release_is_upgraded_node_by_node_while_it_works() {
         client.tell_every(counter::Message::Add { amount: 1 }).await.unwrap();
         add_to_all(&client, rounds + 2).await;
         client.idempotent("a").ask(1000u64, counter::Message::Read).await.unwrap();
+        client.producer("a").await.unwrap().close().await.unwrap();
         client.close().await.unwrap();
     });
 

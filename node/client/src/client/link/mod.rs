@@ -17,6 +17,7 @@ use ringhold_actor::id::TypeId;
 use ringhold_wire::backoff::{Backoff, shortened};
 use ringhold_wire::frame::client_messages;
 use ringhold_wire::network::{BoxFuture, chance};
+use ringhold_wire::producer::fenced;
 use ringhold_wire::transport::Lost;
 use ringhold_wire::wire::{Before, Close, Denied, Lane, MESSAGES, Refused, Resumed, Welcome};
 use tokio::sync::Notify;
@@ -27,7 +28,7 @@ use super::outbox::Outbox;
 use super::retained::Retained;
 use super::shared::ClientState;
 use super::visited::Visited;
-use super::{BACKOFF, CLOSE_DEADLINE, Error, Options, Shared};
+use super::{BACKOFF, CLOSE_DEADLINE, Code, Error, Options, Shared, refusal};
 pub(super) use give_up::end;
 use give_up::{give_up_unsent, give_up_written};
 pub(super) use owners::{Refreshed, refresh_owners};
@@ -37,6 +38,10 @@ use session::{SessionEnd, run};
 
 /// If shards move again within this time of a session's start, the next session waits: the nodes' tables disagree.
 const MOVED_SETTLES: Duration = Duration::from_secs(1);
+
+/// A restored cluster may lack messages that were durable, and later offsets would make it skip them.
+const OTHER_CLUSTER: &str =
+    "the producer is fenced: its cluster was restored or replaced. Open it again, and continue from its position";
 
 /// See the module's documentation.
 pub(super) struct Link {
@@ -173,6 +178,7 @@ pub(super) async fn connect_first(options: Options) -> Result<(Arc<Shared>, Sess
         wants_room: AtomicBool::new(false),
         gather_us: AtomicU64::new(0),
         may_use_idempotency_keys: AtomicBool::new(false),
+        is_producer: AtomicBool::new(false),
         changed: Notify::new(),
         unconfirmed_lost: Default::default(),
         first_abandoned: AtomicU64::new(u64::MAX),
@@ -267,6 +273,7 @@ async fn keep(shared: &Arc<Shared>, link: &Arc<Link>, first: Option<Session>) ->
         };
         match ended {
             SessionEnd::Over => return Stop::Over,
+            SessionEnd::Fenced => return Stop::Failed(Error::Failed(fenced()), Lost::Here),
             SessionEnd::Done if finish(shared, link, generation) => return Stop::Closed(None),
             SessionEnd::Done | SessionEnd::Restart => {}
             SessionEnd::Moved if moves > 1 => pause = BACKOFF.after(moves, 0.0),
@@ -391,6 +398,9 @@ async fn reach(
             () = ask_while_connecting(shared, link) => unreachable!("it never ends"),
         };
         let none = match attempt {
+            Ok(connected) if shared.is_producer.load(SeqCst) && !is_at_home(&lane, &connected.welcome) => {
+                return Err(Stop::Failed(refusal(Code::ProducerFenced, OTHER_CLUSTER), Lost::Here));
+            }
             Ok(connected) => match join(shared, link, &connected, &lane, generation, lost) {
                 true => return Ok(Some(Session { connected, generation })),
                 false => {
@@ -492,6 +502,10 @@ fn hello(shared: &Shared, link: &Link) -> (Lane, u64, Vec<String>) {
     (lane, retained.generation(), addresses)
 }
 
+fn is_at_home(said: &Lane, welcome: &Welcome) -> bool {
+    said.before.as_ref().is_some_and(|before| before.home == welcome.home)
+}
+
 /// Records a new connection. Returns whether it carries the right messages: if not, another session is needed.
 fn join(
     shared: &Arc<Shared>,
@@ -504,6 +518,8 @@ fn join(
     let welcome = &connected.welcome;
     let forgotten = || Lost::Other("the node no longer knows which messages it has received".into());
     let lost_for_good = lost.cloned().unwrap_or_else(forgotten);
+    // A producer can resend its messages even then, because their offsets identify them.
+    let is_forgotten = welcome.resumed == Resumed::Forgotten && !shared.is_producer.load(SeqCst);
     let (wakers, driven, joined) = {
         let mut outbox = shared.outbox.lock();
         let mut asks = shared.asks.lock();
@@ -514,9 +530,8 @@ fn join(
         if Visited::of(&shared.options).enter(&connected.address, &welcome.home).is_err() {
             return false;
         }
-        let who = who(welcome);
-        let at_home = said.before.as_ref().is_some_and(|before| before.home == who.home);
-        shared.known.lock().who = Some(who);
+        let at_home = is_at_home(said, welcome);
+        shared.known.lock().who = Some(who(welcome));
         let (mut wakers, mut driven) = (Vec::new(), Vec::new());
         if !at_home {
             // This is another cluster or a standalone node: nothing written before counts there, whichever node it was
@@ -533,7 +548,7 @@ fn join(
         // Update the routes first: only messages that this node received, for shards that it still owns, can be lost
         // with the session.
         let learnt = outbox.routes.learn(&welcome.owners);
-        if at_home && welcome.resumed == Resumed::Forgotten {
+        if at_home && is_forgotten {
             let (waiting, routes) = (said.waiting().collect(), (&outbox.routes, learnt.as_ref()));
             wakers.extend(give_up_written(shared, routes, &mut asks, link, &waiting, &lost_for_good));
         }
@@ -544,7 +559,7 @@ fn join(
         let mut retained = link.retained.lock();
         let joined = retained.generation() == generation;
         if joined {
-            if welcome.resumed != Resumed::Forgotten {
+            if !is_forgotten {
                 retained.resume();
             }
             link.joined(connected);
@@ -566,7 +581,7 @@ async fn closing(shared: &Shared) {
     when(shared, || shared.closing.load(SeqCst) || shared.over.load(SeqCst)).await;
 }
 
-async fn when(shared: &Shared, holds: impl Fn() -> bool) {
+pub(super) async fn when(shared: &Shared, holds: impl Fn() -> bool) {
     loop {
         let changed = shared.changed.notified();
         tokio::pin!(changed);

@@ -38,6 +38,7 @@ pub(in crate::client) fn request_name(request: &Request) -> &'static str {
             "messages to every actor"
         }
         Request::Table(table::Request::MayUseIdempotencyKeys) => "idempotency keys",
+        Request::Table(table::Request::MayUseProducers) => "producers",
         Request::Tenancy | Request::Table(_) => "tables of actors",
         Request::Recent(_) => "recent metrics, slow asks and traces",
         Request::Audit { .. } => "its audit log",

@@ -12,7 +12,7 @@ use ringhold_wire::frame::{
     FrameHeader, FrameReader, LaneError, Spare, client_messages, readable_by, whole_number,
 };
 use ringhold_wire::transport::Lost;
-use ringhold_wire::wire::Close;
+use ringhold_wire::wire::{Close, Code};
 use tokio::time::{Instant, MissedTickBehavior, interval_at, sleep, timeout, timeout_at};
 
 use super::owners::{ask_owners, ask_while_silent, learn};
@@ -31,6 +31,8 @@ pub(super) enum SessionEnd {
     Moved,
     /// The messages to carry have changed.
     Restart,
+    /// The client is a producer's instance that was replaced.
+    Fenced,
     Over,
 }
 
@@ -84,6 +86,7 @@ pub(super) async fn run(shared: &Arc<Shared>, link: &Arc<Link>, session: &mut Se
             SessionEnd::Moved
         }
         Ok(Read::Restart) => SessionEnd::Restart,
+        Ok(Read::Fenced) => SessionEnd::Fenced,
         Ok(Read::Over) => SessionEnd::Over,
         Err(LaneError::Connection(e)) => SessionEnd::Lost(Lost::of(&e)),
         Err(LaneError::Reset) => SessionEnd::Lost(match connection.close_reason() {
@@ -96,7 +99,7 @@ pub(super) async fn run(shared: &Arc<Shared>, link: &Arc<Link>, session: &mut Se
         }
     };
     let close = match ended {
-        SessionEnd::Done | SessionEnd::Over => Some(Close::Done),
+        SessionEnd::Done | SessionEnd::Fenced | SessionEnd::Over => Some(Close::Done),
         SessionEnd::Lost(_) => Some(Close::Again),
         SessionEnd::Moved | SessionEnd::Restart => None,
     };
@@ -279,6 +282,7 @@ enum Read {
     Finished,
     Moved,
     Restart,
+    Fenced,
     Over,
 }
 
@@ -304,6 +308,7 @@ async fn read(
                 rest = after;
                 match header.kind() {
                     Some(Kind::Reply | Kind::Error | Kind::Inspected) => {}
+                    Some(Kind::DeadLetter) if header.code() == Code::ProducerFenced as u8 => return Ok(Read::Fenced),
                     Some(Kind::DeadLetter) => {
                         refused.push(header);
                         continue;
@@ -339,7 +344,7 @@ async fn read(
             }
             (retained.confirm(header.mark), retained.cover(header.release))
         };
-        if confirmed {
+        if confirmed || covered {
             shared.changed.notify_waiters();
         }
         if covered {

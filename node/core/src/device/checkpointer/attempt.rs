@@ -198,6 +198,7 @@ impl Checkpointer {
             *self.whole_next.lock() = true;
             gateway.journal.expect_checkpoint(epoch, began, self.figures.lock().took);
             gateway.clients().begin_checkpoint((may_amend && !whole).then_some(base));
+            gateway.producers().begin_checkpoint(whole);
             (epoch, (!whole).then_some(base), gateway.link().ring_pairs(), down)
         };
         let parts = (0..ring_pairs).map(|_| Collecting::default()).collect();
@@ -295,12 +296,12 @@ impl Checkpointer {
     async fn commit_draft(
         &self,
         mut draft: Draft,
-        GatewayRecords { part, keys }: GatewayRecords,
+        GatewayRecords { part, among_actors }: GatewayRecords,
         about: About,
     ) -> Result<Arc<Manifest>, checkpoints::Error> {
-        let is_quick = draft.is_quick(part.len() + keys.len());
+        let is_quick = draft.is_quick(part.len() + among_actors.len());
         let finish = move || {
-            keys.chunks(COLLECT_BYTES).try_for_each(|chunk| draft.append(Part::RingPair(0), chunk))?;
+            among_actors.chunks(COLLECT_BYTES).try_for_each(|chunk| draft.append(Part::RingPair(0), chunk))?;
             draft.append(Part::Node, &part)?;
             draft.finish(about)
         };
@@ -346,8 +347,8 @@ impl Checkpointer {
 struct GatewayRecords {
     /// The node's part of the checkpoint.
     part: Vec<u8>,
-    /// The idempotency keys, which are stored among the actors.
-    keys: Vec<u8>,
+    /// The idempotency keys and the records of producers.
+    among_actors: Vec<u8>,
 }
 
 /// The state of one attempt at a checkpoint.
@@ -383,7 +384,7 @@ impl Attempt {
     ) -> Result<GatewayRecords, Error> {
         let cuts: Vec<Cut> = self.parts.iter().map(|part| part.cut.expect("a whole part ends with its cut")).collect();
         let mut part = Vec::new();
-        let keys;
+        let mut among_actors;
         {
             // Hold the pump, so that output from before the cut is delivered after the output that the pump has already
             // collected.
@@ -393,7 +394,8 @@ impl Attempt {
                 return Err(Error::HostEnded);
             }
             gateway.close_cut(&cuts, self.noted.take(), &mut part, out);
-            keys = gateway.idempotency_keys().write(self.base.is_none());
+            among_actors = gateway.idempotency_keys().write(self.base.is_none());
+            among_actors.extend(gateway.producers().write());
             push_timers_replaced(&mut part, gateway.link().timers_replaced_us());
             if let (Some(Leaving { shards, adoption, carried }), Some(switch)) = (self.leaving.take(), switch) {
                 // If the receiver is gone, the migration was cancelled.
@@ -411,8 +413,8 @@ impl Attempt {
         if opened {
             outlet.room();
         }
-        self.bytes += (part.len() + keys.len()) as u64;
-        Ok(GatewayRecords { part, keys })
+        self.bytes += (part.len() + among_actors.len()) as u64;
+        Ok(GatewayRecords { part, among_actors })
     }
 }
 

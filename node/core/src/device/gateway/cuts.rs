@@ -46,8 +46,9 @@ impl DeviceGateway {
             // Unless the shard has moved, report an error rather than silently dropping the record.
             return if self.shards.has_moved(key) { Ok(()) } else { Err(ELSEWHERE) };
         }
-        let DeviceGateway { link, journal, shards, pending, lanes, .. } = self;
+        let DeviceGateway { link, journal, shards, pending, producers, lanes, .. } = self;
         match record {
+            _ if record.is_of_producer() => return producers.restore(record),
             _ if record.is_idempotency_key() => {
                 failpoint!(Failpoint::ForgetsKeys => return Ok(()));
                 return pending.keys.restore(record, false);
@@ -141,6 +142,7 @@ impl DeviceGateway {
         self.pending.clients.note(|kind, body| checkpoint::push_node(&mut clients, kind, body));
         self.lanes.note();
         self.pending.keys.note();
+        self.producers.note();
         {
             let mut write = message_writer(&mut waiting);
             self.queues.for_each(|header, payload| write(node_record::ADMITTED, header, payload));
@@ -185,6 +187,7 @@ impl DeviceGateway {
         }
         self.pending.clients.commit(self.journal.epoch());
         self.pending.keys.commit();
+        self.producers.commit();
         self.lanes.commit(numbered.iter());
         out.numbered.extend(numbered);
         self.annotate_poison(out, first);

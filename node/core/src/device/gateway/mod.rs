@@ -18,6 +18,7 @@ mod moves;
 mod outcome;
 mod pace;
 mod past;
+mod produced;
 mod queues;
 mod runs;
 #[cfg(test)]
@@ -38,6 +39,7 @@ use super::lanes::{ClientLanes, DeviceLanes, Seen};
 pub use super::pending_asks::AskState;
 use super::pending_asks::{PendingAsks, is_ask};
 use super::poison::Poison;
+use super::producers::Producers;
 use crate::config::Overflow;
 use crate::membership::shards::Shards;
 pub use adoptions::Adoptions;
@@ -49,6 +51,7 @@ pub use moves::Left;
 use moves::ShardMove;
 pub use outcome::{Admitted, Loss, Outcome, Sender, Totals, Undelivered};
 use past::Past;
+pub use produced::Produced;
 pub use queues::{AdmissionPoint, AdmissionQueues};
 pub use runs::NewMessages;
 pub use unnumbered::Unnumbered;
@@ -80,6 +83,7 @@ pub struct DeviceGateway {
     moving: Option<ShardMove>,
     broadcasts: Pacer,
     pending: PendingAsks,
+    producers: Producers,
     /// The limit on asks in the device: as many as the part of an egress ring that is reserved for answers.
     asks_max: usize,
     /// The gateway's clock, which stamps every message that is admitted.
@@ -129,6 +133,7 @@ impl DeviceGateway {
             moving: None,
             broadcasts: Pacer::new(registry),
             pending: PendingAsks { keys, ..PendingAsks::default() },
+            producers: Producers::default(),
             lanes: DeviceLanes::default(),
             asks_max: (shape.egress_slots / 2) as usize,
             clock: Hlc::default(),
@@ -207,7 +212,7 @@ impl DeviceGateway {
             Seen::Before | Seen::Elsewhere => return Admitted::Taken,
         }
         let admitted = admit(self);
-        if admitted != Admitted::Full {
+        if !matches!(admitted, Admitted::Full | Admitted::Fenced) {
             self.pending.clients.take(client, number, header.to().key, now.us());
         }
         // These answers are sent directly; they are kept in case the connection is lost.
@@ -477,9 +482,12 @@ impl DeviceGateway {
     }
 
     /// Returns the number of the client's first message that may not be in a durable checkpoint; `None` if all are, or
-    /// if there will be no checkpoint to wait for.
-    pub fn uncovered(&self, client: u32) -> Option<u64> {
-        self.covers().then(|| self.pending.clients.uncovered(client)).flatten()
+    /// if there will be no checkpoint to wait for. A producer also waits for a closed gateway, because its position
+    /// must not pass a message that the device's next start has lost.
+    pub fn uncovered(&self, client: u32, is_producer: impl FnOnce() -> bool) -> Option<u64> {
+        (self.covers() || self.journal.is_on() && is_producer())
+            .then(|| self.pending.clients.uncovered(client))
+            .flatten()
     }
 
     /// Returns a counter that increases with each adoption, and with each message accepted from a client or another

@@ -53,7 +53,7 @@ pub struct Left {
     pub outs: Vec<u8>,
     /// The blocked messages for the shards.
     pub blocked: Vec<u8>,
-    /// The per-client state of the shards, and their idempotency keys.
+    /// The per-client state of the shards, their idempotency keys, and their records of producers.
     pub clients: Vec<u8>,
 }
 
@@ -106,7 +106,7 @@ impl DeviceGateway {
     /// Returns the gateway's records for the leaving shards. Call this once their cut is
     /// [closed](DeviceGateway::close_cut).
     pub fn write_leaving(&mut self) -> Left {
-        let DeviceGateway { moving, queues, pending, journal, .. } = self;
+        let DeviceGateway { moving, queues, pending, journal, producers, .. } = self;
         let moving = moving.as_mut().expect("they were prepared");
         let mut left = Left::default();
         let held = journal.closing_leaving();
@@ -140,6 +140,7 @@ impl DeviceGateway {
             answers.insert(key, (header, payload));
         }
         pending.keys.write_leaving(&moving.shards, &answers, &mut left.clients);
+        producers.write_shards(&moving.shards, &mut left.clients);
         left
     }
 
@@ -164,6 +165,7 @@ impl DeviceGateway {
         to.pending.clients.take_over(&self.pending.clients, &shards);
         self.pending.clients.let_go_of(&shards);
         self.pending.keys.let_go_of(&shards);
+        self.producers.let_go_of(&shards);
         for record in checkpoint::records(arriving) {
             match record {
                 Ok(Record::Queued { header, .. })
@@ -173,6 +175,9 @@ impl DeviceGateway {
                 }
                 Ok(record) if record.is_idempotency_key() => {
                     to.pending.keys.restore(&record, true).expect("this node has written it");
+                }
+                Ok(record) if record.is_of_producer() => {
+                    to.producers.restore(&record).expect("this node has written it")
                 }
                 // The answer may later move on from there to another node.
                 Ok(Record::Node { kind: kind @ lanes::record::ANSWER, body }) => {
@@ -202,6 +207,7 @@ impl DeviceGateway {
         self.queues.drain_blocked(carried.unwrap_or(0), |header, payload| rest.push((*header, payload.to_vec())));
         self.pending.clients.let_go_of(&shards);
         self.pending.keys.let_go_of(&shards);
+        self.producers.let_go_of(&shards);
         self.pending.later.retain_shards(|shard| !shards.contains(shard));
         self.link.set_owners(left);
         self.shards.give_elsewhere(&shards, index, number);
@@ -264,6 +270,9 @@ impl DeviceGateway {
             }
             _ if record.is_idempotency_key() && self.foreign_key(record).is_none() => {
                 return self.pending.keys.restore(record, true);
+            }
+            _ if record.is_of_producer() && self.foreign_key(record).is_none() => {
+                return self.producers.restore(record);
             }
             Record::Node { kind: kind @ lanes::record::APART, body } => {
                 let taken = self.pending.clients.take_up(*kind, body);

@@ -71,6 +71,8 @@ pub enum Admitted {
     Unknown,
     /// The message is rejected: an ask gets an error, and a tell becomes a dead letter.
     Refused(Reason),
+    /// The message is from a producer's instance that was replaced. It is never consumed, so it never counts as durable.
+    Fenced,
 }
 
 /// The output of a device. The batches are in the format of [`append`](ringhold_kernels::message::append).

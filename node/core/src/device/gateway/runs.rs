@@ -1,11 +1,14 @@
 //! The fast path for runs of plain tells and asks, which make up most of the traffic.
 
 use ringhold_kernels::hlc::Hlc;
+use ringhold_kernels::id::shard_of;
 use ringhold_kernels::message::{Header, Kind, split_first};
 use ringhold_wire::frame::{session_and_number, whole_number};
+use ringhold_wire::producer::offset_of;
 use tokio::time::Instant;
 
 use super::DeviceGateway;
+use crate::device::producers::{Instance, Verdict};
 
 /// Identifies a client's messages that no earlier connection has carried.
 #[derive(Clone, Copy, Debug)]
@@ -16,6 +19,8 @@ pub struct NewMessages {
     pub near: u64,
     /// New messages have numbers above this one.
     pub after: u64,
+    /// The client's identity, if it is a producer.
+    pub producer: Option<Instance>,
 }
 
 impl DeviceGateway {
@@ -36,14 +41,21 @@ impl DeviceGateway {
         }
         self.queues.follow_throttle(&self.link);
         let asks_max = self.pending_asks_max();
-        let DeviceGateway { link, journal, pending, clock, queues, .. } = self;
+        let DeviceGateway { link, journal, pending, producers, clock, queues, .. } = self;
         let Some(mut lane) = pending.clients.in_order(new.client, new.connection) else { return batch };
+        let mut marks = new.producer.and_then(|instance| producers.of(instance));
         let mut rest = batch;
         while let Some((mut header, payload, after)) = split_first(rest)
             && (header.is(Kind::Tell) || header.is(Kind::Ask) && pending.asks.len() < asks_max)
             && is_plain(&header)
         {
             if link.ring_pair_of(header.to().key).is_none_or(|ring| !queues.flow().is_open(ring)) {
+                break;
+            }
+            let produced = offset_of(&header).map(|offset| (shard_of(header.to().key), offset));
+            if let Some((shard, offset)) = produced
+                && marks.as_ref().is_none_or(|marks| marks.check(shard, offset) != Verdict::New)
+            {
                 break;
             }
             let number = whole_number(new.near, session_and_number(header.from()).1);
@@ -54,6 +66,11 @@ impl DeviceGateway {
             }
             if header.is(Kind::Ask) {
                 pending.asks.insert(header.from().key.0);
+            }
+            if let Some((shard, offset)) = produced
+                && let Some(marks) = &mut marks
+            {
+                marks.accept(shard, offset);
             }
             lane.take(number, now.us());
             rest = after;

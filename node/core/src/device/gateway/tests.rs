@@ -10,6 +10,7 @@ use ringhold_kernels::outbox::{Owners, shard_of};
 use ringhold_kernels::segment::{Segment, Shape};
 use ringhold_kernels::tenant::Tenant;
 use ringhold_wire::frame::client_id;
+use ringhold_wire::producer::{Claim, Request};
 
 use tokio::time::Instant;
 
@@ -18,6 +19,7 @@ use crate::config::Queues;
 use crate::device::host::NotifyBell;
 use crate::device::idempotency::Keyed;
 use crate::device::lanes::Client;
+use crate::device::producers::Instance;
 use crate::membership::shards::ShardSet;
 
 const SLOTS: u32 = 4;
@@ -350,4 +352,49 @@ fn a_waiting_repeat_fails_with_a_device_that_is_given_up() {
         (answer.to(), answer.reason(), rest, out.letters.len()),
         (client_id(3, 2), Some(Reason::Stopping), &[][..], 1)
     );
+}
+
+/// Returns a gateway with checkpoints, to which client 3 has announced a producer.
+fn gateway_with_producer(overflow: Overflow) -> (Arc<Segment>, DeviceGateway, Instance) {
+    let retention = Retention { retained_bytes_max: 1 << 20, committed: HashSet::new(), epoch: 0 };
+    let (segment, mut gateway) = gateway_with(overflow, Some(retention), Arc::new(Shards::of_devices(1)));
+    gateway.clients().detach(Client { number: 3, id: [3; 16], born: 1, seen_us: 0 }, 1);
+    let by = Instance { tenant: Tenant::DEFAULT, client: 3 };
+    gateway.producers().answer(Request::Announce(Claim::default()), by, shard_of(Key(1)), 1);
+    (segment, gateway, by)
+}
+
+fn produce(gateway: &mut DeviceGateway, number: u32, produced: Produced) -> Admitted {
+    let sender = Sender { client: 3, connection: 1, number: number.into(), at: Instant::now(), again: false, asks: 0 };
+    gateway.admit_produced(&message(Kind::Tell, number), &[], produced, sender, Hlc(1))
+}
+
+#[test]
+fn a_producer_waits_whatever_the_policy_or_the_shortage() {
+    for overflow in [Overflow::Block, Overflow::Reject, Overflow::DropNewest, Overflow::DropOldest] {
+        let (_segment, mut gateway, by) = gateway_with_producer(overflow);
+        let first = Produced { by, offset: 0, is_shed: false };
+        assert_eq!(produce(&mut gateway, 1, Produced { is_shed: true, ..first }), Admitted::Full);
+        gateway.watch_memory(100);
+        assert_eq!(produce(&mut gateway, 1, first), Admitted::Full);
+        gateway.watch_memory(0);
+        let mut offer =
+            |number: &u32| produce(&mut gateway, *number, Produced { offset: (number - 1).into(), ..first });
+        let outcomes: Vec<Admitted> = [1, 2, 3, 4, SLOTS + 1].iter().map(&mut offer).collect();
+        assert_eq!((&outcomes[0], &outcomes[4], gateway.queues.len()), (&Admitted::Taken, &Admitted::Full, 0));
+        assert!(gateway.unhandled().is_empty(), "{overflow:?}");
+    }
+}
+
+#[test]
+fn a_duplicate_waits_for_a_checkpoint_even_if_none_comes_and_a_fenced_tell_is_not_consumed() {
+    let (_segment, mut gateway, by) = gateway_with_producer(Overflow::Block);
+    let first = Produced { by, offset: 0, is_shed: false };
+    gateway.producers().of(by).unwrap().accept(shard_of(Key(1)), 0);
+    assert_eq!(produce(&mut gateway, 1, Produced { by: Instance { client: 4, ..by }, ..first }), Admitted::Fenced);
+    assert_eq!(gateway.uncovered(3, || true), None);
+    assert_eq!((produce(&mut gateway, 1, first), gateway.link().pushed(0)), (Admitted::Taken, 0));
+    gateway.give_up(Reason::NoDevice, &mut Outcome::default());
+    assert_eq!((gateway.uncovered(3, || true), gateway.uncovered(3, || false)), (Some(1), None));
+    assert_eq!(produce(&mut gateway, 2, Produced { offset: 1, ..first }), Admitted::Full);
 }

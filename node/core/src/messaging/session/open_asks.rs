@@ -43,7 +43,7 @@ impl Frame {
         while asks.len() < count
             && let Some((header, _, rest)) = split_first(messages)
         {
-            if matches!(header.kind(), Some(Kind::Ask | Kind::Inspect | Kind::Keyed)) {
+            if header.kind().is_some_and(Kind::is_answered) {
                 asks.push(Ask(session_and_number(header.from()).1, header.to().type_id, header.to().key));
             }
             messages = rest;

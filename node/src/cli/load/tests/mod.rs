@@ -329,3 +329,31 @@ fn untyped_keys_are_read_as_tables_print_them() {
     assert_eq!(accounts("id\n12.0\n", by_id()).unwrap()[0].0, "12");
     refused(accounts("id\nann@example.com\n", by_id()), "hash:");
 }
+
+#[test]
+fn a_file_may_change_only_after_its_loaded_part() {
+    let fingerprint = |rows: u64, changed: u64, before: &[u8], reached: u64| {
+        let lines = (0..rows).map(|row| format!("ann,{},0\n", if row == changed { 0 } else { row + 1 }));
+        let input = Input::new("stdin", format!("id,cents,rate\n{}", lines.collect::<String>()).into()).unwrap();
+        let target = Target::message(&member::Actor::schema(), "Pay", TypeNames::default()).unwrap();
+        let loader = Loader::new(input, target, by_id(), &mut |_| ()).unwrap();
+        super::resume::fingerprint(&loader, member::Actor::TYPE, rows, before, reached).unwrap()
+    };
+    // Each part has four rows.
+    let before = fingerprint(1_001, u64::MAX, &[], 0).unwrap();
+    for (rows, changed, reached, is_same) in [
+        (1_001, u64::MAX, 1_001, true),
+        (3_000, u64::MAX, 1_001, true),
+        (3_000, 1_000, 1_001, false),
+        (3_000, u64::MAX, 1_002, false),
+        (1_001, 0, 0, true),
+        (1_001, 0, 1, false),
+        (1_001, 499, 500, false),
+        (1_001, 500, 500, true),
+        (500, u64::MAX, 500, true),
+        (499, u64::MAX, 500, false),
+    ] {
+        assert_eq!(fingerprint(rows, changed, &before, reached).is_some(), is_same, "{rows} {changed} {reached}");
+    }
+    assert_eq!(fingerprint(1_001, u64::MAX, &[], 1), None, "the producer was not used for a file");
+}

@@ -1,0 +1,151 @@
+//! Writes named producers into checkpoints and transfers of shards, and restores them.
+//!
+//! Each mark and each entry of the directory is an `Actor` record of the type [`PRODUCERS`]. [`Key::mix`] of its key has the shard in
+//! the highest 12 bits, [`ENTRY`] for an entry, the tenant in bits 16 to 23, and the slot below. `handled` is the mark or the position.
+//! `faults` is the length of an entry's name. The state is, in little-endian numbers:
+//!
+//! | offset | bytes | field |
+//! |---|---|---|
+//! | 0 | 8 | the claim's `created` |
+//! | 8 | 8 | the claim's `epoch` |
+//! | 16 | 8 | the first half of the id of the claim's client |
+//! | 24 | 8 | only in an entry: when it was last active |
+//! | 32 | | only in an entry: the name, and then the fingerprint |
+
+use std::collections::BTreeMap;
+
+use ringhold_kernels::checkpoint::{self, PRODUCERS, Record};
+use ringhold_kernels::id::{ActorId, Key, SHARDS, shard_of};
+use ringhold_kernels::tenant::Tenant;
+use ringhold_wire::producer::{Claim, DIRECTORY_SHARD, PRODUCERS_MAX};
+
+use super::{ABSENT, Entry, Id, Instance, Marks, Producers};
+use crate::membership::shards::ShardSet;
+
+const ENTRY: u64 = 1 << 24;
+
+/// The producers' part of the checkpoint in progress.
+#[derive(Default)]
+pub(super) struct Checkpoint {
+    is_full: bool,
+    /// The noted changes that no checkpoint has committed, with the shards whose marks have changed.
+    unsaved: BTreeMap<Id, ShardSet>,
+    /// The records at the last note.
+    records: Vec<u8>,
+}
+
+impl Producers {
+    /// Records that a checkpoint begins.
+    pub(in crate::device) fn begin_checkpoint(&mut self, is_full: bool) {
+        self.checkpoint.is_full = is_full;
+    }
+
+    /// Records that the next checkpoint contains the messages admitted so far, and no later ones.
+    pub(in crate::device) fn note(&mut self) {
+        for id in std::mem::take(&mut self.changed) {
+            let unsaved = self.checkpoint.unsaved.entry(id).or_default();
+            let Some(marks) = self.marks.get_mut(&id) else { continue };
+            *unsaved = unsaved.or(&std::mem::take(&mut marks.changed));
+            if marks.by_shard.iter().all(|mark| *mark == ABSENT) {
+                self.slots.remove(&(id.0, marks.client));
+                self.marks.remove(&id);
+            }
+        }
+        let mut out = Vec::new();
+        if self.checkpoint.is_full {
+            self.write_shards(&(0..SHARDS).collect(), &mut out);
+        } else {
+            self.write_unsaved(&mut out);
+        }
+        self.checkpoint.records = out;
+    }
+
+    /// Returns the records for a checkpoint whose cut has just been closed.
+    pub(in crate::device) fn write(&mut self) -> Vec<u8> {
+        std::mem::take(&mut self.checkpoint.records)
+    }
+
+    /// Records that the checkpoint that was written last is durable.
+    pub(in crate::device) fn commit(&mut self) {
+        self.checkpoint.unsaved.clear();
+    }
+
+    /// Writes all records of these shards.
+    pub(in crate::device) fn write_shards(&self, shards: &ShardSet, out: &mut Vec<u8>) {
+        for (id, marks) in &self.marks {
+            let present = shards.iter().filter(|shard| marks.by_shard[*shard] != ABSENT);
+            present.for_each(|shard| push_mark(out, *id, marks, shard));
+        }
+        if shards.contains(DIRECTORY_SHARD) {
+            self.directory.iter().for_each(|(id, entry)| push_entry(out, *id, entry));
+        }
+    }
+
+    fn write_unsaved(&self, out: &mut Vec<u8>) {
+        for (id, shards) in &self.checkpoint.unsaved {
+            let marks = self.marks.get(id);
+            for shard in shards.iter() {
+                match marks.filter(|marks| marks.by_shard[shard] != ABSENT) {
+                    Some(marks) => push_mark(out, *id, marks, shard),
+                    None => checkpoint::push_removed(out, record_id(*id, shard, 0)),
+                }
+            }
+            match self.directory.get(id) {
+                Some(entry) => push_entry(out, *id, entry),
+                None => checkpoint::push_removed(out, record_id(*id, DIRECTORY_SHARD, ENTRY)),
+            }
+        }
+    }
+
+    /// Restores a record from a checkpoint or a transfer, unless the device has a newer one.
+    ///
+    /// # Errors
+    /// If the record is not valid.
+    pub(in crate::device) fn restore(&mut self, record: &Record<'_>) -> Result<(), &'static str> {
+        self.try_restore(record).ok_or("a record of a producer is invalid")
+    }
+
+    fn try_restore(&mut self, record: &Record<'_>) -> Option<()> {
+        let Record::Actor { id: ActorId { key, .. }, handled, faults, state } = *record else { return None };
+        let id @ (tenant, slot) = (Tenant((key.mix() >> 16) as u8), key.mix() as u16);
+        let word = |index: usize| state.as_chunks().0.get(index).copied().map(u64::from_le_bytes);
+        let (claim, client) = (Claim { slot, created: word(0)?, epoch: word(1)? }, word(2)?);
+        if slot >= PRODUCERS_MAX {
+            return None;
+        }
+        if key.mix() & ENTRY == 0 {
+            if let Some(marks) = self.claimed(claim, Instance { tenant, client })
+                && (marks.by_shard[shard_of(key)] == ABSENT || marks.by_shard[shard_of(key)] < handled)
+            {
+                marks.set(shard_of(key), handled);
+            }
+            return Some(());
+        }
+        let (name, fingerprint) = state.get(32..)?.split_at_checked(faults as usize)?;
+        let (name, fingerprint) = (str::from_utf8(name).ok()?.into(), fingerprint.into());
+        let entry = Entry { name, claim, client, position: handled, active_us: word(3)?, fingerprint };
+        if self.directory.get(&id).is_none_or(|here| (here.claim.epoch, here.position) <= (claim.epoch, handled)) {
+            self.directory.insert(id, entry);
+            self.changed.insert(id);
+        }
+        Some(())
+    }
+}
+
+fn record_id((tenant, slot): Id, shard: usize, flags: u64) -> ActorId {
+    let mixed = Key::of_shard(shard as u32).mix() | flags | u64::from(tenant.0) << 16 | u64::from(slot);
+    ActorId::new(PRODUCERS, Key::unmix(mixed))
+}
+
+fn push_mark(out: &mut Vec<u8>, id: Id, marks: &Marks, shard: usize) {
+    let words = [marks.claim.created, marks.claim.epoch, marks.client].map(u64::to_le_bytes);
+    let state = words.as_flattened();
+    checkpoint::push_actor(out, record_id(id, shard, 0), marks.by_shard[shard], 0, state.len()).copy_from_slice(state);
+}
+
+fn push_entry(out: &mut Vec<u8>, id: Id, entry: &Entry) {
+    let words = [entry.claim.created, entry.claim.epoch, entry.client, entry.active_us].map(u64::to_le_bytes);
+    let state = [words.as_flattened(), entry.name.as_bytes(), &entry.fingerprint].concat();
+    let id = record_id(id, DIRECTORY_SHARD, ENTRY);
+    checkpoint::push_actor(out, id, entry.position, entry.name.len() as u32, state.len()).copy_from_slice(&state);
+}

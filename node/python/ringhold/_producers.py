@@ -1,0 +1,166 @@
+"""Named producers: sequences of tells that another process can continue."""
+
+from __future__ import annotations
+
+import copy
+from typing import Any, Self
+
+from . import _batch, _native
+from ._actors import Key, Message
+from .admin import _Run
+
+
+class BaseProducer:
+    """The base of the blocking and the asyncio class for producers."""
+
+    def __init__(self, native: _native.Producer, connection: _native.Connection) -> None:
+        self._native = native
+        self._connection = connection
+
+    @property
+    def position(self) -> int:
+        """The offset before which all messages are durable: 0 at first. Read the source from here after opening."""
+        return self._native.position
+
+    @property
+    def next_offset(self) -> int:
+        """The offset of the next message, unless `at` gives another. A message that is not sent takes no offset."""
+        return self._native.next_offset
+
+    def __repr__(self) -> str:
+        return f"<ringhold producer at {self.position}>"
+
+
+class BaseProducerActors:
+    # Without this, Python would iterate by `actors[0]`, `actors[1]` and so on, for ever.
+    __iter__ = None
+
+    def __init__(self, producer: _native.Producer, actor_type: _native.ActorType) -> None:
+        self._producer = producer
+        self._type = actor_type
+        self._offsets: object = None
+
+    def at(self, offsets: Any, /) -> Self:
+        """Returns the same actors for a batch with these increasing offsets: a column, or the first row's offset."""
+        other = copy.copy(self)
+        other._offsets = _batch.offsets(offsets)
+        return other
+
+    def _key(self, key: Key) -> _native.Key:
+        if self._offsets is not None:
+            raise TypeError("give one actor its offset after the key: actors[key].at(offset)")
+        return self._type.key(key)
+
+
+class BaseProducerActor:
+    def __init__(self, producer: _native.Producer, actor_type: _native.ActorType, key: _native.Key) -> None:
+        self._producer = producer
+        self._type = actor_type
+        self._key = key
+        self._offset: int | None = None
+
+    def at(self, offset: int, /) -> Self:
+        """Returns the same actor for a message with this offset, which must exceed those of earlier messages."""
+        other = copy.copy(self)
+        other._offset = _batch.offset(offset)
+        return other
+
+    def _tell(self, message: Message, fields: dict[str, Any]) -> _native.Call[None]:
+        return self._producer.tell(self._type, self._key, message, fields, self._offset)
+
+
+class ProducerActor(BaseProducerActor):
+    """One actor, for a producer's messages."""
+
+    def tell(self, message: Message, /, **fields: Any) -> None:
+        """Sends a message, and waits only if too many are under way."""
+        self._tell(message, fields).wait()
+
+
+class ProducerActors(BaseProducerActors):
+    """The actors of one type, for a producer's messages."""
+
+    def __getitem__(self, key: Key) -> ProducerActor:
+        return ProducerActor(self._producer, self._type, self._key(key))
+
+    def tell_many(self, keys: Any, message: Message, frame: Any = None, /, **fields: Any) -> None:
+        """Sends messages as `Actors.tell_many` does. Each row takes one offset."""
+        _batch.prepare(self._type, keys, message, frame, fields).produce(self._producer, self._offsets).wait()
+
+
+class Producer(BaseProducer):
+    """Sends the messages of a replayable source exactly once, from `Cluster.producer`.
+
+    The source must return the same message for an offset every time. An exception that leaves a `with` block closes
+    the producer without waiting, and the next instance continues from the last saved position.
+    """
+
+    def actors(self, name: str, /) -> ProducerActors:
+        """Returns the actors of a type. All types share the producer's offsets."""
+        return ProducerActors(self._native, self._connection.actor_type(name))
+
+    def flush(self) -> None:
+        """Waits until all messages are durable, and saves the position after them."""
+        self._native.flush().wait()
+
+    def close(self) -> None:
+        """Flushes, and closes the producer's connections."""
+        self.__exit__(None)
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, error: object, *_: object) -> None:
+        if call := self._native.close(error is None):
+            call.wait()
+
+
+class AsyncProducerActor(BaseProducerActor):
+    """One actor, for a producer's messages."""
+
+    _run: _Run
+
+    async def tell(self, message: Message, /, **fields: Any) -> None:
+        await self._run(self._tell(message, fields))
+
+
+class AsyncProducerActors(BaseProducerActors):
+    """The actors of one type, for a producer's messages."""
+
+    _run: _Run
+
+    def __getitem__(self, key: Key) -> AsyncProducerActor:
+        actor = AsyncProducerActor(self._producer, self._type, self._key(key))
+        actor._run = self._run
+        return actor
+
+    async def tell_many(self, keys: Any, message: Message, frame: Any = None, /, **fields: Any) -> None:
+        """If this is cancelled, the producer's `next_offset` shows how far it got."""
+        batch = await _batch.prepare_aside(self._type, keys, message, frame, fields)
+        await self._run(batch.produce(self._producer, self._offsets))
+
+
+class AsyncProducer(BaseProducer):
+    """The methods of `ringhold.Producer`, to be awaited. Await each tell before the next, to keep their order."""
+
+    def __init__(self, native: _native.Producer, connection: _native.Connection, run: _Run) -> None:
+        super().__init__(native, connection)
+        self._run = run
+
+    async def actors(self, name: str, /) -> AsyncProducerActors:
+        actors = AsyncProducerActors(self._native, self._connection.actor_type(name))
+        actors._run = self._run
+        return actors
+
+    async def flush(self) -> None:
+        await self._run(self._native.flush())
+
+    async def close(self) -> None:
+        await self.__aexit__(None)
+
+    async def __aenter__(self) -> Self:
+        return self
+
+    async def __aexit__(self, error: object, *_: object) -> None:
+        if call := self._native.close(error is None):
+            await self._run(call)
