@@ -101,10 +101,11 @@ pub mod clock {
     }
 }
 
-/// The machine's network, with a wall clock that may be ahead.
+/// The machine's network, with clocks that may be ahead.
 #[derive(Debug, Default)]
 pub struct Machine {
     pub ahead_us: AtomicU64,
+    pub steady_ahead_us: u64,
 }
 
 impl Network for Machine {
@@ -129,7 +130,7 @@ impl Network for Machine {
     }
 
     fn steady_us(&self) -> u64 {
-        RealNetwork.steady_us()
+        RealNetwork.steady_us() + self.steady_ahead_us
     }
 
     fn crypto_provider(&self) -> Arc<quinn::rustls::crypto::CryptoProvider> {

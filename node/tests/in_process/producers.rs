@@ -1,6 +1,8 @@
 //! Named producers. The simulator tests them under failures.
 
 use std::ops::Range;
+use std::sync::Arc;
+use std::time::Duration;
 
 use ringhold::client::{Client, Code, Error, Producer};
 use ringhold::node::Node;
@@ -11,6 +13,7 @@ use ringhold_wire::network::RealNetwork;
 use ringhold_wire::tls::{Authority, Permission, Role};
 
 use crate::backup::{config, start_on};
+use crate::node_lanes::Machine;
 use crate::setup::{self, Setup, types};
 use crate::testkit::PATIENCE;
 use crate::upgrades::{first, second};
@@ -84,6 +87,39 @@ async fn a_producer_continues_after_a_restart_and_fences_its_previous_instance()
     producer.tell(0u64, Message::Add { amount: 1 }).await.unwrap();
     producer.flush().await.unwrap();
     assert_eq!((producer.position(), total(&client).await), (1, 201));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
+async fn a_producer_resends_to_a_node_that_has_forgotten_it_but_not_to_another_cluster() {
+    let authority = setup::authority();
+    let mut setup = Setup::new(1, &authority, registry);
+    setup.config.checkpoints.interval = Duration::from_secs(600);
+    let node = setup.start().await;
+    let (address, client) = (node.address(), connect(&node, &authority).await);
+    let mut producer = client.producer("a").await.unwrap();
+    send(&mut producer, 0..50).await.unwrap();
+    producer.client().flush().await.unwrap();
+    drop((client, node));
+
+    // Two hours later, the node commits at an address that the producer does not know.
+    let later_us = 7_200_000_000;
+    setup.network = Arc::new(Machine { ahead_us: later_us.into(), steady_ahead_us: later_us });
+    let node = setup.start().await;
+    connect(&node, &authority).await.producer("b").await.unwrap().close().await.unwrap();
+    assert!(node.drain().await.complete);
+    setup.config.node.listen = address;
+    let node = setup.start().await;
+    send(&mut producer, 50..80).await.unwrap();
+    producer.flush().await.unwrap();
+    assert_eq!(total(&connect(&node, &authority).await).await, 80);
+    assert!(node.drain().await.complete);
+
+    let mut other = Setup::new(2, &authority, registry);
+    other.config.node.listen = address;
+    let _node = other.start().await;
+    let error = send(&mut producer, 80..90).await.and(producer.flush().await).unwrap_err();
+    assert!(error.code() == Code::ProducerFenced && error.to_string().contains("restored or replaced"), "{error}");
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -38,7 +38,7 @@ pub struct TellArgs {
     pub idempotency_key: Option<String>,
 
     /// For a file: remember the progress under this name, so that running the command again continues the load
-    #[arg(long, value_name = "NAME", value_parser = producer_name, requires = "file")]
+    #[arg(long, value_name = "NAME", value_parser = producer_name)]
     pub producer: Option<String>,
 
     #[command(flatten)]

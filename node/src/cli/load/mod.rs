@@ -63,8 +63,8 @@ const RETAINED_BYTES_MAX: usize = 4 << 20;
 pub fn tell(globals: &Globals, args: TellArgs, output: Output) -> Result<u8, Failure> {
     let TellArgs { type_name, key_or_message, message, file, tenant, idempotency_key, producer, read } = args;
     let Some(path) = file else {
-        if read != FileArgs::default() {
-            return Err(Failure::usage("--key and the other options for a file need --file"));
+        if read != FileArgs::default() || producer.is_some() {
+            return Err(Failure::usage("--key, --producer and the other options for a file need --file"));
         }
         let one = MessageArgs {
             actor: ActorArgs { type_name, key: key_or_message },
