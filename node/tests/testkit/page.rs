@@ -1,9 +1,11 @@
-// The harness for the examples in docs/client.md.
+// The harness for the examples in the manual.
 
 use ringhold::client::{Client, Options};
 use ringhold::config::{Config, Device, DeviceKind, Devices, Host};
 use ringhold::node::{Environment, Node};
 use ringhold::shipped::counter;
+use ringhold_storage::blocks::InMemory;
+use ringhold_storage::checkpoints::Checkpoints;
 
 /// Runs an example with the client of a new node that has counters.
 pub fn run(example: impl AsyncFnOnce(Client) -> Result<(), Box<dyn std::error::Error>>) {
@@ -13,7 +15,9 @@ pub fn run(example: impl AsyncFnOnce(Client) -> Result<(), Box<dyn std::error::E
         config.node.listen = "127.0.0.1:0".parse().unwrap();
         let mut registry = ringhold::Registry::new();
         registry.register::<counter::Actor>().unwrap();
-        let (environment, identity) = Environment::in_memory().unwrap();
+        let (mut environment, identity) = Environment::in_memory().unwrap();
+        let blocks = std::sync::Arc::new(InMemory::default());
+        environment.storage.checkpoints = Some(Checkpoints::open(blocks, Default::default()).unwrap());
         let node = Node::start(&config, registry, environment).await.unwrap();
         let options = Options::new(node.address().to_string(), identity).with::<counter::Actor>();
         if let Err(error) = example(Client::connect(options).await.unwrap()).await {

@@ -73,7 +73,7 @@ impl DeviceGateway {
             let response = match decode(payload) {
                 _ if !gateway.journal.is_on() => Response::Failed(Failed::new(
                     Code::NoCheckpoints,
-                    "cannot use producers: checkpoints are disabled. Set `checkpoint.enabled` on all nodes",
+                    "cannot use producers: checkpoints are disabled. Turn `checkpoints.enabled` on",
                 )),
                 Ok(request) => gateway.producers.answer(request, by, shard_of(header.to().key), now.us()),
                 Err(error) => Response::Failed(Failed::new(Code::InvalidRequest, error.to_string())),
