@@ -176,30 +176,21 @@ async fn more_rows_than_a_node_sorts_at_a_time_come_in_order() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow"]
 async fn abandoned_requests_leave_no_snapshots_open() {
-    const OPEN_MAX: usize = 32;
     let authority = authority();
-    let (_a, _b, client) = two_nodes(DeviceKind::Cpu, &authority).await;
+    let (a, b, client) = two_nodes(DeviceKind::Cpu, &authority).await;
     let began = std::time::Instant::now();
-    for _ in 0..OPEN_MAX {
+    // Too few to reach the tenant's limit, at which a node would evict those that were left open.
+    for _ in 0..30 {
         // The request is sent, and given up long before its snapshot is taken.
         let _ = tokio::time::timeout(Duration::from_millis(1), client.snapshot_within(PATIENCE)).await;
     }
-    let (mut open, mut refusal) = (Vec::new(), None);
-    while open.len() < OPEN_MAX {
-        // The first request waits behind the abandoned ones. The others share one attempt, which is quick on a busy machine too.
-        let mut requests = tokio::task::JoinSet::new();
-        for _ in 0..if open.is_empty() { 1 } else { OPEN_MAX - open.len() } {
-            let client = client.clone();
-            requests.spawn(async move { client.snapshot_within(PATIENCE).await });
-        }
-        for answer in requests.join_all().await {
-            match answer {
-                Ok(snapshot) => open.push(snapshot),
-                Err(error) => refusal = Some(error),
-            }
-        }
-        // A node evicts a snapshot that was unused for 15 s, so only a success before that shows that they were closed.
-        assert!(began.elapsed() < Duration::from_secs(12), "with {} open: {refusal:?}", open.len());
+    // This request is served after the abandoned ones, or with them.
+    let _kept = snapshot(&client).await;
+    let open = || [a.open_snapshots(), b.open_snapshots()];
+    while open() != [1, 1] {
+        // An unused snapshot expires after a minute, so only a success before that shows that they were closed.
+        assert!(began.elapsed() < Duration::from_secs(55), "the nodes have {:?} open", open());
+        tokio::time::sleep(Duration::from_millis(20)).await;
     }
 }
 

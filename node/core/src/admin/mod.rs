@@ -63,7 +63,7 @@ pub struct Admin {
     actors: Actors,
     edits: Edits,
     letters: Letters,
-    snapshots: Snapshots,
+    pub(crate) snapshots: Snapshots,
     pub(crate) tables: Tables,
     pub(crate) recent: Arc<Recent>,
     pub(crate) token_recorder: Arc<access_tokens::TokenRecorder>,

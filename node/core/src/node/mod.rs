@@ -207,6 +207,12 @@ impl Node {
         OpenStores::of(&self.storage)
     }
 
+    /// Returns the number of snapshots for tables that the node keeps.
+    #[doc(hidden)]
+    pub fn open_snapshots(&self) -> usize {
+        self.admin.snapshots.pins.count()
+    }
+
     pub fn router(&self) -> &Arc<Router> {
         &self.router
     }

@@ -80,6 +80,11 @@ impl PinStore {
         has_room
     }
 
+    /// Returns the number of snapshots for tables.
+    pub fn count(&self) -> usize {
+        self.kept.lock().snapshots.len()
+    }
+
     pub fn contains(&self, snapshot: u64) -> bool {
         self.kept.lock().snapshots.contains_key(&snapshot)
     }

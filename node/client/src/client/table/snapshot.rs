@@ -18,12 +18,12 @@ use crate::client::{Client, Error};
 pub const SNAPSHOT_WITHIN: Duration = Duration::from_secs(10);
 /// How much longer the last attempt may take: it makes a checkpoint of every device.
 const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(45);
-/// How often the nodes are told that a snapshot is still wanted, and how long that or its end may take.
+/// How often the nodes are told that a snapshot is still wanted, and how long that or [`Snapshot::close`] may take.
 const KEEP_INTERVAL: Duration = Duration::from_secs(5);
 const KEEP_TIMEOUT: Duration = Duration::from_secs(2);
-/// How long an abandoned request still waits for its snapshot, to close it. After that, the node cannot write its answer
-/// and closes the snapshot itself.
-const ABANDONED_TIMEOUT: Duration = Duration::from_secs(5);
+/// How long the request to close a snapshot may take. It waits for a stream, and requests for snapshots can occupy all of them for
+/// a whole attempt.
+const CLOSE_TIMEOUT: Duration = ATTEMPT_TIMEOUT;
 
 /// All actors of a cluster at one moment. Clones share it. Until the last is dropped, nodes keep its checkpoints on their disks.
 #[derive(Clone)]
@@ -57,21 +57,10 @@ impl Client {
     /// # Errors
     /// If the cluster has no quorum, or the tenant has too many snapshots.
     pub async fn snapshot_within(&self, limit: Duration) -> Result<Snapshot, TableError> {
-        let (client, (mut answer, answered)) = (self.clone(), oneshot::channel());
-        tokio::spawn(async move {
-            let taking = client.take_snapshot(limit);
-            tokio::pin!(taking);
-            tokio::select! {
-                biased;
-                // A snapshot that nobody receives is dropped, which closes it.
-                taken = &mut taking => {
-                    let _ = answer.send(taken);
-                }
-                () = answer.closed() => {
-                    let _ = timeout(ABANDONED_TIMEOUT, taking).await;
-                }
-            }
-        });
+        let (client, (answer, answered)) = (self.clone(), oneshot::channel());
+        // The request runs to its end even if it is abandoned: a node cannot tell whether an answer that it has written was read.
+        // A snapshot that nobody receives is dropped, which closes it.
+        tokio::spawn(async move { drop(answer.send(client.take_snapshot(limit).await)) });
         answered.await.unwrap_or_else(|_| Err(Error::Closed.into()))
     }
 
@@ -85,7 +74,7 @@ impl Client {
             while timeout(KEEP_INTERVAL, &mut closed).await.is_err() {
                 let _ = client.ask_table(Request::Keep { snapshot }, KEEP_TIMEOUT).await;
             }
-            let _ = client.ask_table(Request::Close { snapshot }, KEEP_TIMEOUT).await;
+            let _ = client.ask_table(Request::Close { snapshot }, CLOSE_TIMEOUT).await;
         });
         Ok(Snapshot(Arc::new(Taken { client: self.clone(), about, keeping: Mutex::new(Some((close, keeping))) })))
     }
@@ -118,7 +107,7 @@ impl Snapshot {
         let keeping = self.0.keeping.lock().take();
         if let Some((close, keeping)) = keeping {
             drop(close);
-            let _ = keeping.await;
+            let _ = timeout(KEEP_TIMEOUT, keeping).await;
         }
     }
 
