@@ -40,8 +40,6 @@ pub use actors::{account, cell, tally};
 
 const KEYS: u64 = 40;
 const LEASE: Duration = Duration::from_secs(10);
-/// An operation that completes within this time has not waited for a lease to expire.
-const SOON: Duration = Duration::from_secs(6);
 
 fn place(authority: &Authority, name: &str, lease: Duration) -> Setup {
     let mut setup = Setup::new(name.as_bytes()[0], authority, types![tally::Actor, account::Actor, cell::Actor]);

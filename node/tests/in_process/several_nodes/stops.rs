@@ -2,6 +2,12 @@
 
 use super::*;
 
+/// Much longer than the timeouts of a node that stops without a quorum, which add up to nine seconds.
+const LEASE: Duration = Duration::from_secs(40);
+/// A stop that completes within this time has waited neither for a lease to expire, which takes at least three quarters of it, nor
+/// for the 25 seconds that a draining node gives its clients.
+const SOON: Duration = Duration::from_secs(20);
+
 /// The running nodes, by number.
 struct Running {
     nodes: BTreeMap<NodeNumber, Node>,
