@@ -8,6 +8,8 @@ use ringhold_actor::id::ActorId;
 use ringhold_actor::message::{Header, Kind};
 use ringhold_actor::tenant::Tenant;
 
+use crate::wire::problem_with_name;
+
 /// The maximum length of a key.
 pub const KEY_BYTES_MAX: usize = 255;
 
@@ -57,12 +59,7 @@ pub fn without_key(header: Header, payload: &[u8]) -> (Header, &[u8], Option<&[u
 
 /// Checks a user's key.
 pub fn check_key(key: &str) -> Result<(), String> {
-    let problem = match key.len() {
-        0 => "it is empty".into(),
-        len if len > KEY_BYTES_MAX => format!("it has {len} bytes"),
-        _ if key.chars().any(char::is_control) => "it contains a control character".into(),
-        _ => return Ok(()),
-    };
+    let Some(problem) = problem_with_name(key, KEY_BYTES_MAX) else { return Ok(()) };
     Err(format!("invalid idempotency key: {problem}. Use 1 to {KEY_BYTES_MAX} bytes of text, such as a UUID"))
 }
 

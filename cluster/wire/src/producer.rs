@@ -16,7 +16,7 @@
 use ringhold_actor::message::{Header, Kind};
 use serde::{Deserialize, Serialize};
 
-use crate::wire::{Code, Failed};
+use crate::wire::{Code, Failed, problem_with_name};
 
 /// The shard of the directory.
 pub const DIRECTORY_SHARD: usize = 0;
@@ -105,12 +105,7 @@ pub fn offset_of(header: &Header) -> Option<u64> {
 
 /// Checks a producer's name.
 pub fn check_name(name: &str) -> Result<(), String> {
-    let problem = match name.len() {
-        0 => "it is empty".into(),
-        len if len > NAME_BYTES_MAX => format!("it has {len} bytes"),
-        _ if name.chars().any(char::is_control) => "it contains a control character".into(),
-        _ => return Ok(()),
-    };
+    let Some(problem) = problem_with_name(name, NAME_BYTES_MAX) else { return Ok(()) };
     Err(format!("invalid producer name: {problem}. Use 1 to {NAME_BYTES_MAX} bytes of text"))
 }
 
