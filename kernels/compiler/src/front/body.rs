@@ -307,6 +307,9 @@ impl<'w, 'a> Checker<'w, 'a> {
 
     /// A new local, visible from here to the end of the scope.
     pub fn local(&mut self, ident: &Ident, ty: Type, mutable: bool, origin: Origin) -> Local {
+        if ident == "self" && !matches!(origin, Origin::Param(_)) {
+            self.error(ident, "only a method's receiver can be named `self`: choose another name");
+        }
         let local = Local(self.locals.len());
         self.locals.push(LocalData { ident: ident.clone(), ty, mutable, origin, was_reference: false });
         self.bring_in(ident.to_string(), local);

@@ -51,6 +51,8 @@ impl Value {
                 let of = &types.enumeration(*id).variants[*variant].fields;
                 ExprKind::Variant { id: *id, variant: *variant, fields: fields(values, of) }
             }
+            // The type of this field was refused.
+            (_, Ty::Unit) => ExprKind::Zero,
             (Value::Array(_) | Value::Fields(_) | Value::Variant(..), _) => {
                 unreachable!("a value is of its type")
             }
@@ -107,6 +109,13 @@ impl World<'_> {
 
     fn evaluate(&self, item: &ItemConst) -> Option<(Ty, Value)> {
         let ty = self.ty(&item.ty, None);
+        if !self.is_declared(&ty) {
+            self.errors.at(
+                &item.ty,
+                "the length of an array in a field cannot depend on this type: write a separate constant for it",
+            );
+            return None;
+        }
         if !self.is_constant_type(&ty) {
             self.errors.at(
                 &item.ty,

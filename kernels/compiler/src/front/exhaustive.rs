@@ -41,6 +41,10 @@ fn useful(types: &dyn Types, rows: &[Row], tys: &[&Ty]) -> Option<Vec<String>> {
     let Some((head, rest)) = tys.split_first() else {
         return rows.is_empty().then(Vec::new);
     };
+    // Without this shortcut, the time doubles with each field that has two alternatives.
+    if rows.iter().any(|row| row.iter().all(|pattern| matches!(pattern, Pattern::Wild))) {
+        return None;
+    }
     if rows.iter().all(|row| matches!(row[0], Pattern::Wild)) {
         let rows: Vec<Row> = rows.iter().flat_map(|row| expand(row[1..].to_vec())).collect();
         return prefixed("_".to_owned(), useful(types, &rows, rest));

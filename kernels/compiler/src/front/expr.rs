@@ -442,7 +442,8 @@ impl Checker<'_, '_> {
 
     /// The module's type of this name; `Self` in an `impl`.
     pub fn owner_named(&self, ident: &Ident) -> Option<Named> {
-        if ident == "Self" { self.owner } else { self.world.named(ident) }
+        let named = if ident == "Self" { self.owner } else { self.world.named(ident) };
+        named.filter(|named| self.world.is_declared(&Type::from(*named)))
     }
 
     pub fn struct_named(&self, path: &Path) -> Option<usize> {

@@ -94,6 +94,8 @@ fn fields(world: &World, fields: &Fields) -> Vec<Field> {
         // A type that was refused is kept as `Unit`, which no field has: see `Type::of_field`.
         let ty = match world.ty(&field.ty, None) {
             Type::Error => Ty::Unit,
+            // It contains the type that is being declared, which was reported.
+            ty if !world.is_declared(&ty) => Ty::Unit,
             ty => world.settle(&Vars::default(), &ty).unwrap_or(Ty::Unit),
         };
         Some(Field { ident, vis: field.vis.clone(), docs: kept(&field.attrs), ty })

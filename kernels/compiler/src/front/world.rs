@@ -177,6 +177,17 @@ impl<'a> World<'a> {
         self.types.get(&name.to_string()).copied()
     }
 
+    /// Returns whether the fields of every type in `ty` are known. They are not while an earlier type is being declared.
+    pub fn is_declared(&self, ty: &Type) -> bool {
+        match ty {
+            Type::Struct(id) => *id < self.structs.len(),
+            Type::Enum(id) => *id < self.enums.len(),
+            Type::Array(item, _) => self.is_declared(item),
+            Type::Builtin(_, of) => of.iter().all(|ty| self.is_declared(ty)),
+            _ => true,
+        }
+    }
+
     pub fn free_function(&self, name: &Ident) -> Option<usize> {
         self.free.get(&name.to_string()).copied()
     }
