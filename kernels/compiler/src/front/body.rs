@@ -319,7 +319,7 @@ impl<'w, 'a> Checker<'w, 'a> {
     /// A local that the user did not write.
     pub fn temporary(&mut self, ty: Type, span: Span) -> Local {
         let local = Local(self.locals.len());
-        let ident = Ident::new("temporary", span);
+        let ident = Ident::new("__temporary", span);
         self.locals.push(LocalData { ident, ty, mutable: true, origin: Origin::Temporary, was_reference: false });
         local
     }
@@ -328,7 +328,7 @@ impl<'w, 'a> Checker<'w, 'a> {
     pub fn unused(&mut self, ty: Type, span: Span) -> Local {
         let local = self.temporary(ty, span);
         let data = self.locals.last_mut().expect("it was just made");
-        (data.ident, data.mutable) = (Ident::new("_unused", span), false);
+        (data.ident, data.mutable) = (Ident::new("__unused", span), false);
         local
     }
 

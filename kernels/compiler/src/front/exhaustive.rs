@@ -157,7 +157,7 @@ fn segments(rows: &[Row], int: Int) -> Vec<(i128, i128)> {
             Pattern::Range { low, high } => (*low, *high),
             _ => continue,
         };
-        starts.extend([low, high + 1]);
+        starts.extend([low, high.saturating_add(1)]);
     }
     starts.retain(|start| (smallest..=largest).contains(start));
     starts.sort_unstable();

@@ -322,7 +322,7 @@ impl Checker<'_, '_> {
     /// Returns the type of an unsigned literal: that of its suffix, else the type that the context expects, else a type variable.
     fn literal_type(&mut self, suffix: &str, at: &At, hint: Hint, kind: Kind) -> Type {
         if !suffix.is_empty() {
-            return primitive_named(suffix).unwrap_or_else(|| {
+            return primitive_named(suffix).filter(|ty| self.vars.kind(ty) == kind).unwrap_or_else(|| {
                 let advice = refuse::type_name(suffix).unwrap_or("unknown suffix on a number");
                 self.error(at, advice);
                 Type::Error

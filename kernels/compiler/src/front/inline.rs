@@ -144,8 +144,8 @@ impl Checker<'_, '_> {
             node.ty = Type::Error;
         }
         let known = match under_parentheses(e) {
-            Expr::Path(path) => match path.path.get_ident().and_then(|name| self.world.constant(name)) {
-                Some((_, Value::Int(value))) => Some(value),
+            Expr::Path(path) => match path.path.get_ident().filter(|name| self.find(name).is_none()) {
+                Some(name) if let Some((_, Value::Int(value))) = self.world.constant(name) => Some(value),
                 _ => None,
             },
             e => number(e).map(|value| value as i128),

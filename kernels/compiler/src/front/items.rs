@@ -103,7 +103,9 @@ pub fn is_of_module(item: &ItemUse, code: &TokenStream, uses: &[Path]) -> bool {
 
 /// The attributes that stay: documentation and lint levels.
 pub fn kept(attrs: &[Attribute]) -> Vec<Attribute> {
-    attrs.iter().filter(|attr| refuse::is_kept(attr)).cloned().collect()
+    // They are emitted before their item, also if they were written inside it.
+    let outer = |attr: &Attribute| Attribute { style: syn::AttrStyle::Outer, ..attr.clone() };
+    attrs.iter().filter(|attr| refuse::is_kept(attr)).map(outer).collect()
 }
 
 fn constant<'a>(item: &'a ItemConst, declared: &mut Declared<'a>, errors: &Errors) {

@@ -8,7 +8,7 @@ use super::body::{Checker, Origin};
 use super::consts::Value;
 use super::errors::{At, sketch};
 use super::expr::{field_list, variant_names};
-use super::infer::{Kind, Type, int_name, limits, primitive_named};
+use super::infer::{Kind, Type, int_name, int_named, limits};
 use super::refuse;
 use super::tree::{Finish, Node, PatternNode};
 use super::world::Named;
@@ -159,6 +159,14 @@ impl Checker<'_, '_> {
     pub fn tuple_types(&mut self, tuple: &syn::PatTuple, ty: &Type) -> Vec<Type> {
         match self.vars.shallow(ty) {
             Type::Builtin(BuiltinType::Tuple, types) if types.len() == tuple.elems.len() || rest(tuple).is_some() => {
+                let named = tuple.elems.iter().filter(|item| !matches!(item, Pat::Rest(_))).count();
+                if named + 1 < tuple.elems.len() || named > types.len() {
+                    let count = types.len();
+                    self.error(
+                        tuple,
+                        format!("this tuple has {count} items: name at most that many, and write `..` once"),
+                    );
+                }
                 types
             }
             _ => tuple.elems.iter().map(|_| self.vars.any()).collect(),
@@ -283,7 +291,7 @@ impl Checker<'_, '_> {
         };
         let own = match suffix {
             "" => self.vars.integer(),
-            suffix => primitive_named(suffix).unwrap_or_else(|| {
+            suffix => int_named(suffix).map(Type::Int).unwrap_or_else(|| {
                 self.error(&at, refuse::type_name(suffix).unwrap_or("unknown suffix on a number"));
                 Type::Error
             }),
@@ -530,9 +538,8 @@ fn rest(tuple: &syn::PatTuple) -> Option<usize> {
 
 /// The items of a tuple of `count` that a pattern names, and their patterns.
 pub fn items_of(tuple: &syn::PatTuple, count: usize) -> Vec<(usize, &Pat)> {
-    let behind = count.saturating_sub(tuple.elems.len());
     let place = |index: usize| match rest(tuple) {
-        Some(at) if index > at => index + behind,
+        Some(at) if index > at => (index + count).saturating_sub(tuple.elems.len()),
         _ => index,
     };
     let named = tuple.elems.iter().enumerate().filter(|(_, item)| !matches!(item, Pat::Rest(_)));

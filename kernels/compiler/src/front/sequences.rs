@@ -5,6 +5,7 @@
 
 use proc_macro2::{Ident, Span, TokenStream};
 use quote::{quote, quote_spanned};
+use syn::visit::Visit;
 use syn::{Expr, ExprCall, ExprMethodCall};
 
 use super::body::{Checker, Hint};
@@ -108,6 +109,24 @@ fn signature(sequence: Sequence, name: &str) -> Option<(&'static [ArgumentKind],
         (Map(_), "get_mut" | "remove") => (&[Borrowed(0)], "a key", true),
         _ => return None,
     })
+}
+
+/// Returns whether an expression contains more than names, literals and operators.
+fn may_have_effects(e: &Expr) -> bool {
+    struct Effects(bool);
+    impl Visit<'_> for Effects {
+        fn visit_expr(&mut self, e: &Expr) {
+            use Expr::*;
+            match e {
+                Path(_) | Lit(_) | Field(_) | Index(_) | Paren(_) | Group(_) | Unary(_) | Binary(_) | Cast(_)
+                | Reference(_) | Array(_) | Repeat(_) => syn::visit::visit_expr(self, e),
+                _ => self.0 = true,
+            }
+        }
+    }
+    let mut effects = Effects(false);
+    effects.visit_expr(e);
+    effects.0
 }
 
 /// Writes the code of methods. The receiver is `__it`.
@@ -322,6 +341,11 @@ impl Checker<'_, '_> {
             return Some(Node::error(at));
         }
         if let (Sequence::Array(length), "len") = (sequence, name.as_str()) {
+            if may_have_effects(&call.receiver) {
+                let mut expansion = Expansion::new(&call.method, at);
+                self.pin(&mut expansion, place);
+                return Some(self.expand(expansion, quote_spanned!(span=> __index(#length, #length))));
+            }
             let ty = self.vars.integer();
             self.indexes.push(ty.clone());
             return Some(integer_literal(ty, at, Some(i128::from(length))));

@@ -1,6 +1,6 @@
 //! Syntactic sugar. It is expanded here, and the expansion is then checked.
 
-use proc_macro2::{TokenStream, TokenTree};
+use proc_macro2::{Span, TokenStream, TokenTree};
 use quote::{ToTokens, quote, quote_spanned};
 use syn::parse::{ParseStream, Parser};
 use syn::spanned::Spanned;
@@ -36,8 +36,8 @@ pub fn let_else(pattern: &Pat, value: &Expr, otherwise: Option<&Expr>) -> (Expr,
     let span = otherwise.map_or_else(|| value.span(), |otherwise| otherwise.span());
     let leaves = proc_macro2::Ident::new(LEAVES, span);
     let otherwise = otherwise.map(|otherwise| quote_spanned!(span=> _ => #leaves! { #otherwise }));
-    let code = quote_spanned!(span=> match #value { #pattern => #given, #otherwise });
-    (written(code), Pat::parse_single.parse2(taken).expect("names are a pattern"))
+    let code = matching(value, quote_spanned!(span=> #pattern => #given, #otherwise), span);
+    (code, Pat::parse_single.parse2(taken).expect("names are a pattern"))
 }
 
 fn without_mut(tokens: TokenStream) -> TokenStream {
@@ -75,7 +75,14 @@ pub fn matches(call: &Macro) -> Option<Expr> {
         Ok((value, pattern, guard.map(|(word, guard)| quote!(#word #guard))))
     };
     let (value, pattern, guard) = parser.parse2(call.tokens.clone()).ok()?;
-    Some(written(quote_spanned!(call.path.span()=> match #value { #pattern #guard => true, _ => false })))
+    let span = call.path.span();
+    Some(matching(&value, quote_spanned!(span=> #pattern #guard => true, _ => false), span))
+}
+
+/// Builds a `match`. A subject with a struct literal needs parentheses.
+fn matching(value: &Expr, arms: TokenStream, span: Span) -> Expr {
+    let plain = syn::parse2(quote_spanned!(span=> match #value { #arms }));
+    plain.unwrap_or_else(|_| written(quote_spanned!(span=> match (#value) { #arms })))
 }
 
 /// Parses generated code as if the user had written it.

@@ -192,7 +192,7 @@ fn a_field_of_a_value_goes_through_a_temporary() {
         },
         quote! { state.total = Point::new(1).x + Point::new(2).sum(); },
     );
-    assert_eq!(handle(&module).locals.iter().filter(|local| local.ident == "temporary").count(), 2);
+    assert_eq!(handle(&module).locals.iter().filter(|local| local.ident == "__temporary").count(), 2);
 }
 
 #[test]

@@ -219,7 +219,7 @@ impl Emitter<'_> {
             return quote_spanned!(span=> #context.#name(#(#arguments),*));
         }
         // An argument changes the context too: it comes first.
-        let names: Vec<Ident> = (0..arguments.len()).map(|index| format_ident!("argument_{index}")).collect();
+        let names: Vec<Ident> = (0..arguments.len()).map(|index| format_ident!("__argument_{index}")).collect();
         quote_spanned!(span=> { #(let #names = #arguments;)* #context.#name(#(#names),*) })
     }
 }

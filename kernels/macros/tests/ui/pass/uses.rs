@@ -88,8 +88,26 @@ pub mod till {
     }
 }
 
+#[ringhold::shared]
+pub mod results {
+    //! Code whose results are easily got wrong.
+
+    fn count(calls: &mut u32) -> [u8; 3] {
+        *calls += 1;
+        [4, 5, 6]
+    }
+
+    pub fn all() -> [u32; 4] {
+        let (mut calls, temporary) = (0, 2);
+        let (_, .., last) = (1, 7);
+        [count(&mut calls).len(), count(&mut calls)[temporary] as u32, calls, last]
+    }
+}
+
 fn main() {
     use ringhold::plain::Plain;
+
+    assert_eq!(results::all(), [3, 6, 2, 7]);
 
     let (mut state, at) = (till::State::default().to_bytes(), Default::default());
     let sell = till::Message::Sell { currency: money::Currency::Yen }.to_bytes();
