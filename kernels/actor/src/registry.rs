@@ -314,6 +314,22 @@ pub const ACTOR_OVERHEAD_BYTES: usize = 32;
 /// The maximum number of actor types in one binary.
 pub const TYPES_MAX: usize = 1024;
 
+/// Checks that the former versions of a type can be told apart, and converted without loss.
+#[doc(hidden)]
+pub fn check_formers(name: &str, layout_hash: u64, formers: &[Version]) -> Result<(), Error> {
+    let mut later = vec![layout_hash];
+    for former in formers {
+        if later.contains(&former.layout_hash) {
+            return Err(Error::SameLayout { name: name.into(), version: former.version });
+        }
+        later.push(former.layout_hash);
+    }
+    match formers.iter().find_map(|of| Some((of.version, of.lost()?))) {
+        Some((version, (what, function))) => Err(Error::Loses { name: name.into(), version, what, function }),
+        None => Ok(()),
+    }
+}
+
 impl Registry {
     /// Creates an empty registry.
     pub fn new() -> Registry {
@@ -338,16 +354,7 @@ impl Registry {
         if let Some(old) = self.types.iter().find(|old| old.module == new.module) {
             return Err(Error::SameModule(old.schema.name.clone(), name, new.module.into()));
         }
-        let mut later = vec![new.layout_hash];
-        for former in &new.formers {
-            if later.contains(&former.layout_hash) {
-                return Err(Error::SameLayout { name, version: former.version });
-            }
-            later.push(former.layout_hash);
-        }
-        if let Some((version, (what, function))) = new.formers.iter().find_map(|of| Some((of.version, of.lost()?))) {
-            return Err(Error::Loses { name, version, what, function });
-        }
+        check_formers(&name, new.layout_hash, &new.formers)?;
         if self.types.len() == TYPES_MAX {
             return Err(Error::TooMany(name));
         }

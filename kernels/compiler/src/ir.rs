@@ -292,7 +292,7 @@ pub struct Block {
 }
 
 pub enum Statement {
-    /// `let x: T = value;` or, without a value, `let x: T;` (assigned later; rustc checks that it was).
+    /// `let x: T = value;` or, without a value, `let x: T;` (assigned later; rustc or `ringhold-source` checks that it was).
     Let {
         local: Local,
         value: Option<Expr>,
@@ -511,7 +511,8 @@ pub enum Argument {
     Context,
 }
 
-/// A path to storage: a local (or the target of a reference) and projections into it.
+/// A path to storage: a local (or the target of a reference) and projections into it. The reference is read after the indexes are
+/// evaluated.
 pub struct Place {
     pub root: Local,
     /// Whether `root` is a reference, and this place starts at its target.

@@ -34,8 +34,11 @@ mod faults;
 pub mod front;
 #[allow(missing_docs, reason = "most nodes are named after the Rust syntax that they stand for")]
 pub mod ir;
-mod large;
-mod layout;
+#[doc(hidden)]
+pub mod large;
+#[doc(hidden)]
+pub mod layout;
 pub mod native;
 mod undo;
-mod walk;
+#[doc(hidden)]
+pub mod walk;

@@ -63,6 +63,15 @@ pub(super) enum Command {
     #[cfg(feature = "demo")]
     Demo(crate::demo::Options),
 
+    /// Check the actors in a Rust file, without a Rust compiler; needs no node
+    ///
+    /// It lists the actor types, or shows each problem with its line. The exit code is 2 if there is a problem.
+    Check {
+        /// A file with modules under #[ringhold::actor]
+        #[arg(value_parser = path())]
+        file: PathBuf,
+    },
+
     /// Run a node
     #[command(subcommand)]
     Node(NodeCommand),

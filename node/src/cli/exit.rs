@@ -17,7 +17,7 @@ pub const HELP: &str = "Exit codes:
   1  any other failure, including: demo found a difference; storage verify found damage;
      storage export or import left data out; actor list or count could not read all actors;
      health answered no; deadletter left some letters; cluster rebalance is incomplete
-  2  invalid arguments, message or configuration; gpu-check measured nothing
+  2  invalid arguments, message, configuration or source file; gpu-check measured nothing
   3  no node answers, or the node cannot serve yet: try again
   4  the node and this client refuse each other: certificate, version or layout of an actor type
   5  the actor faulted, gave no reply or does not exist, or its device failed

@@ -7,6 +7,7 @@ mod actor;
 mod args;
 mod backup;
 mod certificate;
+mod check;
 mod cluster;
 mod config;
 mod connect;
@@ -70,6 +71,7 @@ pub fn main(registry: Registry) -> ExitCode {
     match arguments.next().as_deref() {
         Some(host::ROLE) => return end(node::device_host(arguments, registry), Output { json: false }),
         Some(cuda::PROBE) => return ExitCode::from(node::gpu_probe(arguments.collect())),
+        Some(check::CHECKER) => return end(check::checker(), Output { json: false }),
         _ => {}
     }
     let cli = match Cli::try_parse() {
@@ -131,6 +133,7 @@ fn run(cli: Cli, registry: Registry, output: Output) -> Result<u8, Failure> {
     match cli.command {
         #[cfg(feature = "demo")]
         Command::Demo(options) => demo::run(&options, globals, registry, output),
+        Command::Check { file } => check::run(&file, output),
         Command::Node(NodeCommand::Start { listen, join, token }) => {
             node::start(globals, node::Start { listen, join, token }, registry, output)
         }

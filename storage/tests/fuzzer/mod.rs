@@ -1,4 +1,4 @@
-//! A seeded mutation fuzzer for readers of stored and received bytes. The tests of `ringhold` include this file too.
+//! A seeded mutation fuzzer for readers of stored and received bytes. Tests of other crates include this file too.
 //!
 //! A target builds a valid input, changes it with a [`Mutator`], repairs the checksums, and passes it to the readers.
 //! [`run`] fails if a reader panics, hangs, or allocates far more than any input justifies.

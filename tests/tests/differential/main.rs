@@ -285,6 +285,31 @@ fn the_fixed_programs_use_every_operator_at_every_width() {
     assert!(missing.is_empty(), "no program has {missing:?}");
 }
 
+#[test]
+#[ignore = "slow"]
+fn the_schemas_of_source_files_equal_those_of_the_macro() {
+    let written = [
+        (include_str!("corners.rs"), vec![Subject::of::<corners::corners::Actor>()]),
+        (include_str!("items.rs"), vec![Subject::of::<items::items::Actor>()]),
+        (include_str!("keyed.rs"), vec![Subject::of::<keyed::keyed::Actor>()]),
+        (include_str!("times.rs"), vec![Subject::of::<times::times::Actor>()]),
+        (include_str!("undone.rs"), undone().into()),
+        (include_str!("wide.rs"), vec![Subject::of::<wide::wide::Actor>(), Subject::of::<wide::sums::Actor>()]),
+    ];
+    let random =
+        programs::SOURCES.iter().zip(programs::subjects()).map(|((_, source), subject)| (*source, vec![subject]));
+    for (source, subjects) in written.into_iter().chain(random) {
+        let source = source.replace("super::super::programs::sink", "super::sink") + generator::SINK;
+        let declared = ringhold_source::check(&source).unwrap_or_else(|refusal| panic!("{refusal:#?} in\n{source}"));
+        for schema in subjects.iter().map(|subject| (subject.schema)()) {
+            assert_eq!(
+                declared.iter().map(|found| &found.schema).find(|found| found.name == schema.name),
+                Some(&schema)
+            );
+        }
+    }
+}
+
 /// Architectures that Ringhold runs on. A given NVRTC knows only some of them.
 const ARCHITECTURES: [u32; 7] = [70, 75, 80, 86, 89, 90, 100];
 /// How many of the random programs NVRTC compiles. Each takes a few tenths of a second.

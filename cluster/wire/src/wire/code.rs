@@ -187,6 +187,10 @@ codes! {
     142 Incomplete "incomplete" => Unreachable, 503 unreachable, 1, Safe;
     /// The client cannot write a backup or a certificate to its own disk.
     143 LocalFile "local_file" => Error, 409 conflict, 1, Useless;
+    /// A source file of actors has errors.
+    144 InvalidSource "invalid_source" => Error, 400 invalid, 2, Useless;
+    /// A source file of actors is too large or too deeply nested, or checking it takes too much time or memory.
+    145 SourceLimit "source_limit" => Error, 400 invalid, 2, Useless;
 }
 
 impl Code {

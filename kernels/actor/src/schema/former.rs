@@ -105,6 +105,16 @@ impl Former {
         Former { version, key: None, state: None, message: None, reply: None }
     }
 
+    /// Declares a version without conversion functions. `types` are its state, message and reply, each with its type in the next
+    /// version, or `None` if unchanged.
+    #[doc(hidden)]
+    pub fn by_names(version: u32, key: Option<KeyType>, types: [Option<(Type, Type)>; 3]) -> Former {
+        let step = |(from, to)| Step { from, to, convert: None, function: None };
+        let [state, message, reply] = types;
+        let reply = reply.map(|(old, new)| step((new, old)));
+        Former { version, key, state: state.map(step), message: message.map(step), reply }
+    }
+
     /// Declares that the keys had another type than in the next version.
     #[must_use]
     pub fn key(mut self, key: KeyType) -> Former {
@@ -241,7 +251,8 @@ impl Frame {
 
 impl Version {
     /// Returns the former versions of a type, the newest first.
-    pub(crate) fn all(schema: &Schema, mut formers: Vec<Former>) -> Vec<Version> {
+    #[doc(hidden)]
+    pub fn all(schema: &Schema, mut formers: Vec<Former>) -> Vec<Version> {
         formers.sort_by_key(|former| std::cmp::Reverse(former.version));
         let mut versions: Vec<Version> = Vec::new();
         // For each part, the nearest later version that has it.

@@ -63,8 +63,8 @@ use self::errors::Errors;
 use self::infer::Type;
 pub(crate) use self::infer::is_signed;
 use self::items::kept;
-pub use self::shared::Used;
 use self::shared::{Import, code_of, unqualified};
+pub use self::shared::{Used, wanted};
 use self::world::{INTS, Named, World};
 use crate::ir::{Const, Function, Int, KeyType, Module, ParamKind, Pass, Ty};
 use crate::native::plain_name;
@@ -76,7 +76,8 @@ pub type Refusal = (syn::Error, Option<Box<Module>>);
 /// Checks the module `item` under `#[ringhold::actor(attribute)]`. `used` are the modules that it imports.
 ///
 /// # Errors
-/// If the module is not a valid actor. Definite assignment, borrows and the messages of other actor modules are left to rustc.
+/// If the module is not a valid actor. Definite assignment, borrows and the messages of other actor modules are left to rustc, or
+/// to `ringhold-source`.
 pub fn compile(attribute: TokenStream, item: TokenStream, used: Vec<Used>) -> Result<Module, Refusal> {
     let mut module: ItemMod = syn::parse2(item).map_err(|error| (error, None))?;
     let formers = former::take(&mut module);
@@ -133,8 +134,10 @@ fn unqualify(items: &mut Vec<Item>, path: &Path) {
     items.retain(|item| !is_module(item));
     if items.len() < before {
         for item in items.iter_mut().filter(|item| !matches!(item, Item::Use(_))) {
-            *item =
-                syn::parse2(unqualified(item.to_token_stream(), name)).expect("a path is one without its first part");
+            // An item with an invalid path stays as it is, and is reported later.
+            if let Ok(plain) = syn::parse2(unqualified(item.to_token_stream(), name)) {
+                *item = plain;
+            }
         }
     }
 }

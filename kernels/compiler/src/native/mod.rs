@@ -8,6 +8,7 @@ mod code;
 mod types;
 
 pub(crate) use code::line;
+pub use types::about;
 
 use proc_macro2::{Ident, Literal, TokenStream};
 use quote::{format_ident, quote, quote_spanned};
@@ -331,7 +332,7 @@ fn foreign(module: &Module) -> TokenStream {
 }
 
 /// An identifier's text without `r#`.
-pub(crate) fn plain_name(ident: &Ident) -> String {
+pub fn plain_name(ident: &Ident) -> String {
     let text = ident.to_string();
     text.strip_prefix("r#").map(str::to_owned).unwrap_or(text)
 }

@@ -1,5 +1,6 @@
 //! The command line from a user's point of view: the real binary, its exit codes, stdout and stderr.
 
+mod check;
 mod devices;
 mod load;
 mod node;

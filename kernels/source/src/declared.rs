@@ -1,0 +1,68 @@
+//! The actor types of a file as a node would register them.
+
+use std::collections::HashMap;
+
+use ringhold_actor::message::{payload_bytes_max, slot_bytes_for};
+use ringhold_actor::registry::{self, Error, STATE_BYTES_MAX, TYPES_MAX};
+use ringhold_actor::schema::Schema;
+use ringhold_actor::tenant::Tenant;
+use ringhold_compiler::ir::Module;
+use serde::{Deserialize, Serialize};
+
+use crate::problem::Problems;
+use crate::{formers, schema};
+
+/// The largest value of `queues.slot_bytes`.
+const SLOT_BYTES_MAX: usize = 4_096;
+
+/// An actor type of a source file.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Declared {
+    /// Its name and layouts.
+    pub schema: Schema,
+    /// The version in its attribute.
+    pub version: u32,
+    /// The number and the layout hash of each former version, the newest first.
+    pub formers: Vec<(u32, u64)>,
+}
+
+pub(crate) fn all(actors: &[Module], problems: &mut Problems) -> Vec<Declared> {
+    let (mut all, mut names_by_id) = (Vec::new(), HashMap::new());
+    for actor in actors {
+        let (declared, name) = (one(actor, problems), &actor.name);
+        let ids = Tenant::all().map(|tenant| declared.schema.type_id().of_tenant(tenant));
+        match ids.filter_map(|id| names_by_id.insert(id, name)).last() {
+            Some(other) if other == name => {
+                problems.at(actor.ident.span(), format!("two actor types are named `{name}`: give one another `name`"));
+            }
+            Some(other) => problems.at(actor.ident.span(), Error::SameId(other.clone(), name.clone())),
+            None if all.len() == TYPES_MAX => problems.at(actor.ident.span(), Error::TooMany(name.clone())),
+            None => {}
+        }
+        all.push(declared);
+    }
+    all
+}
+
+fn one(actor: &Module, problems: &mut Problems) -> Declared {
+    let (schema, name) = (schema::of_actor(actor), &actor.name);
+    if schema.state.size() > STATE_BYTES_MAX {
+        let error = Error::StateTooLarge { name: name.clone(), bytes: schema.state.size() };
+        problems.at(actor.structs[actor.state].ident.span(), error);
+    }
+    if slot_bytes_for(schema.message.size()).is_none() {
+        let (bytes, most) = (schema.message.size(), payload_bytes_max(SLOT_BYTES_MAX));
+        let message =
+            format!("the messages take {bytes} bytes, and the limit is {most}: make the largest variant smaller");
+        problems.at(actor.enums[actor.message].ident.span(), message);
+    }
+    let before = problems.count();
+    let formers = formers::versions(actor, &schema, problems);
+    if problems.count() == before
+        && let Err(error) = registry::check_formers(name, schema.layout_hash(), &formers)
+    {
+        formers::report(actor, error, problems);
+    }
+    let formers = formers.iter().map(|former| (former.version, former.layout_hash)).collect();
+    Declared { schema, version: actor.version, formers }
+}

@@ -1,0 +1,156 @@
+//! Lowers `match`. Any arm may be taken, and a guard sees the bindings as shared references or copies, as in Rust.
+
+use proc_macro2::Span;
+use ringhold_compiler::ir::{Arm, Expr, ExprKind, Pattern, Ty};
+
+use super::graph::{Access, Cause, VariableId};
+use super::lower::{Lowering, Value};
+use super::places::Place;
+use super::types;
+
+impl Lowering<'_> {
+    pub fn choice(&mut self, subject: &Expr, arms: &[Arm], ty: &Ty) -> Value {
+        let subject = match &subject.kind {
+            ExprKind::Place(place) => self.place(place),
+            _ => {
+                let (value, held) = (self.expr(subject), self.temporary(subject.ty.clone()));
+                self.bind(held, value, subject.span);
+                self.whole(held, subject.span)
+            }
+        };
+        self.access(Access::Read, &subject, &[]);
+        let (result, mut untaken, mut ends) = (self.temporary_for(ty), self.current.clone(), Vec::new());
+        for Arm { pattern, guard, body } in arms {
+            self.current = untaken;
+            self.point(None, &[], subject.at);
+            untaken = self.current.clone();
+            let mut bound = Vec::new();
+            each_binding(pattern, &mut |local| bound.push(local));
+            if let Some(guard) = guard {
+                self.guard(&subject, (pattern, &bound), guard);
+                untaken.extend(&self.current);
+            }
+            let value = self.scoped(|this| {
+                this.pattern(pattern, subject.clone(), false);
+                bound.iter().for_each(|local| this.declare(*local));
+                this.scoped(|this| this.expr(body))
+            });
+            self.give(result, value, body.span);
+            ends.append(&mut self.current);
+        }
+        self.current = ends;
+        result
+    }
+
+    fn guard(&mut self, subject: &Place, (pattern, bound): (&Pattern, &[VariableId]), guard: &Expr) {
+        let start = self.point(None, &[], subject.at);
+        self.pattern(pattern, subject.clone(), true);
+        let mut frozen = vec![self.borrow(subject, false, Cause::Guard)];
+        frozen.extend(bound.iter().map(|local| self.borrow(&self.whole(*local, guard.span), false, Cause::Guard)));
+        self.scoped(|this| this.expr(guard));
+        self.point(None, &frozen, subject.at);
+        // The guard runs again for each alternative that matches.
+        if has_alternatives(pattern) {
+            self.link(&self.current.clone(), start);
+        }
+    }
+
+    fn pattern(&mut self, pattern: &Pattern, mut place: Place, for_guard: bool) {
+        let module = self.module;
+        match pattern {
+            Pattern::Wild | Pattern::Bool(_) | Pattern::Int(_) | Pattern::Range { .. } => {}
+            Pattern::Bind { local, inner } => {
+                let span = self.function.locals[local.0].ident.span();
+                place.at = (span, span);
+                if let Some(inner) = inner {
+                    self.check_inner_bindings(local.0, inner, &place);
+                    self.pattern(inner, place.clone(), for_guard);
+                }
+                self.binding(local.0, &place, for_guard, span);
+            }
+            Pattern::Struct { id, fields } => {
+                let place = target(place);
+                for (index, inner) in fields {
+                    self.pattern(inner, self.field(&place, *index, &module.structs[*id].fields[*index].ty), for_guard);
+                }
+            }
+            Pattern::Variant { id, variant, fields } => {
+                let place = target(place);
+                for (index, inner) in fields {
+                    let ty = &module.enums[*id].variants[*variant].fields[*index].ty;
+                    self.pattern(
+                        inner,
+                        self.field(&place, types::position(module, *id, *variant, *index), ty),
+                        for_guard,
+                    );
+                }
+            }
+            Pattern::Or(alternatives) => {
+                let (start, mut ends) = (self.current.clone(), Vec::new());
+                for alternative in alternatives {
+                    self.current = start.clone();
+                    self.pattern(alternative, place.clone(), for_guard);
+                    ends.append(&mut self.current);
+                }
+                self.current = ends;
+                self.point(None, &[], place.at);
+            }
+            Pattern::Deref(inner, _) => self.pattern(inner, place.deref(), for_guard),
+        }
+    }
+
+    fn binding(&mut self, local: VariableId, place: &Place, for_guard: bool, span: Span) {
+        let value = match self.graph.variables[local].ty {
+            Ty::Ref(_, is_mutable) if !matches!(place.ty, Ty::Ref(..)) => {
+                Some(self.borrow(place, is_mutable && !for_guard, Cause::Reference))
+            }
+            _ => self.copy_or_move(place, !for_guard && types::moves(self.module, &place.ty)),
+        };
+        self.bind(local, value, span);
+    }
+
+    /// Refuses `whole @ Some(part)` if either name holds a `&mut`.
+    fn check_inner_bindings(&mut self, whole: VariableId, inner: &Pattern, place: &Place) {
+        let moves = |local: VariableId| types::moves(self.module, &self.graph.variables[local].ty);
+        let mut overlaps = false;
+        each_binding(inner, &mut |part| overlaps |= moves(whole) || moves(part));
+        if overlaps {
+            self.refuse(place, "cannot bind both a mutable value and its parts: remove one of the names".into());
+        }
+    }
+}
+
+/// Returns the place behind all references.
+fn target(mut place: Place) -> Place {
+    while matches!(place.ty, Ty::Ref(..)) {
+        place = place.deref();
+    }
+    place
+}
+
+fn each_binding(pattern: &Pattern, see: &mut dyn FnMut(VariableId)) {
+    match pattern {
+        Pattern::Bind { local, inner } => {
+            see(local.0);
+            inner.iter().for_each(|inner| each_binding(inner, see));
+        }
+        Pattern::Struct { fields, .. } | Pattern::Variant { fields, .. } => {
+            fields.iter().for_each(|(_, inner)| each_binding(inner, see));
+        }
+        // All alternatives bind the same locals.
+        Pattern::Or(alternatives) => alternatives.iter().take(1).for_each(|first| each_binding(first, see)),
+        Pattern::Deref(inner, _) => each_binding(inner, see),
+        Pattern::Wild | Pattern::Bool(_) | Pattern::Int(_) | Pattern::Range { .. } => {}
+    }
+}
+
+fn has_alternatives(pattern: &Pattern) -> bool {
+    match pattern {
+        Pattern::Or(_) => true,
+        Pattern::Struct { fields, .. } | Pattern::Variant { fields, .. } => {
+            fields.iter().any(|(_, inner)| has_alternatives(inner))
+        }
+        Pattern::Bind { inner: Some(inner), .. } | Pattern::Deref(inner, _) => has_alternatives(inner),
+        _ => false,
+    }
+}
