@@ -8,7 +8,7 @@ use ringhold_actor::id::ActorId;
 use ringhold_actor::message::{Header, Kind};
 use ringhold_actor::tenant::Tenant;
 
-use crate::wire::problem_with_name;
+use crate::name::problem_with_name;
 
 /// The maximum length of a key.
 pub const KEY_BYTES_MAX: usize = 255;

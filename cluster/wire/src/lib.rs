@@ -15,6 +15,7 @@ pub mod frame;
 pub mod idempotency;
 pub mod lineage;
 pub mod log_limit;
+mod name;
 pub mod network;
 pub mod numbers;
 pub mod producer;

@@ -16,7 +16,8 @@
 use ringhold_actor::message::{Header, Kind};
 use serde::{Deserialize, Serialize};
 
-use crate::wire::{Code, Failed, problem_with_name};
+use crate::name::problem_with_name;
+use crate::wire::{Code, Failed};
 
 /// The shard of the directory.
 pub const DIRECTORY_SHARD: usize = 0;

@@ -1,5 +1,4 @@
-//! The limits on a source file. Those on its text are checked before the parser recurses, and those on its types before any
-//! layout is computed.
+//! The limits on a source file. The text is checked before the parser recurses, and the types before any layout is computed.
 
 use std::collections::HashMap;
 

@@ -35,7 +35,7 @@ pub struct Problem {
     pub end_line: usize,
     /// The column after the last character.
     pub end_column: usize,
-    /// What is wrong, and the remedy.
+    /// The error and its remedy.
     pub message: String,
 }
 

@@ -47,12 +47,3 @@ pub const FRAME_DEADLINE: Duration = Duration::from_secs(10);
 pub const IDLE_TIMEOUT: Duration = Duration::from_secs(10);
 /// The interval of keep-alives, so that a live connection is never idle for [`IDLE_TIMEOUT`].
 pub const KEEP_ALIVE: Duration = Duration::from_secs(3);
-
-/// Returns why a user's text cannot serve as a name of at most `bytes_max` bytes.
-pub(crate) fn problem_with_name(name: &str, bytes_max: usize) -> Option<String> {
-    match name.len() {
-        0 => Some("it is empty".into()),
-        len if len > bytes_max => Some(format!("it has {len} bytes")),
-        _ => name.chars().any(char::is_control).then(|| "it contains a control character".into()),
-    }
-}
