@@ -30,7 +30,8 @@
 
 pub mod cuda;
 pub mod expand;
-mod faults;
+#[doc(hidden)]
+pub mod faults;
 pub mod front;
 #[allow(missing_docs, reason = "most nodes are named after the Rust syntax that they stand for")]
 pub mod ir;
@@ -39,6 +40,7 @@ pub mod large;
 #[doc(hidden)]
 pub mod layout;
 pub mod native;
-mod undo;
+#[doc(hidden)]
+pub mod undo;
 #[doc(hidden)]
 pub mod walk;

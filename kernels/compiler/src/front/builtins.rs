@@ -153,7 +153,8 @@ pub fn method_names(kind: Kind) -> &'static str {
         }
         _ => {
             "`min`, `max`, `clamp`, `abs`, `sqrt`, `floor`, `ceil`, `trunc`, `round`, `mul_add`, `is_nan`, \
-             `is_finite`, `is_infinite`, `to_bits`"
+             `is_finite`, `is_infinite`, `to_bits`, `exp`, `ln`, `log`, `log2`, `log10`, `powf`, `powi`, `sin`, `cos`, `tan`, \
+             `tanh`, `atan`, `atan2`"
         }
     }
 }

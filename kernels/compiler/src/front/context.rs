@@ -7,8 +7,8 @@ use super::body::{Checker, Hint, Origin};
 use super::calls::{Arguments, finish_all};
 use super::errors::At;
 use super::infer::{Kind, Type};
-use super::times;
 use super::tree::Node;
+use super::{math, times};
 use crate::ir::{self, BinOp, BuiltinType, ExprKind, Int, Ty};
 
 /// The limits on values per log line and on lines per actor, which `kernels/actor/src/handler/log_line.rs` sets.
@@ -18,7 +18,7 @@ const LINES_MAX: usize = 4096;
 /// The number of counter bits in a stamp: `LOGICAL_BITS` in `kernels/actor/src/message/hlc.rs`.
 const LOGICAL_BITS: i128 = 12;
 
-const CONTEXT_OFFERS: &str = "`id()`, `key()`, `sender()`, `time()`, `now_us()`, `now()`, `random()`, `reply(reply)`, `send(id, message)`, `send_after(delay_us, id, message)`, `forward(id, message)`, `asker()`, `answer(asker, reply)`, `timer()`, `log(text, values)`, `stop()`, and `threads(range)` for a wide actor's loops";
+const CONTEXT_OFFERS: &str = "`id()`, `key()`, `sender()`, `time()`, `now_us()`, `now()`, `random()`, `random_uniform()`, `random_normal()`, `reply(reply)`, `send(id, message)`, `send_after(delay_us, id, message)`, `forward(id, message)`, `asker()`, `answer(asker, reply)`, `timer()`, `log(text, values)`, `stop()`, and `threads(range)` for a wide actor's loops";
 
 impl Checker<'_, '_> {
     /// The context parameter, where `e` is its name.
@@ -41,6 +41,7 @@ impl Checker<'_, '_> {
             "sender" => self.context_value(call, Type::ActorId, at, || ExprKind::CtxSender),
             "now" => self.context_value(call, Type::Int(Int::U64), at, || ExprKind::CtxNow),
             "random" => self.context_value(call, Type::Int(Int::U64), at, || ExprKind::CtxRandom),
+            name if math::is_method_of_context(name) => self.random_method(call, at),
             "now_us" => self.now_us(call, at),
             "time" => {
                 let now_us = self.now_us(call, at);

@@ -21,7 +21,7 @@
 
 use std::rc::Rc;
 
-use proc_macro2::{Ident, TokenStream};
+use proc_macro2::{Group, Ident, Span, TokenStream, TokenTree};
 use quote::{format_ident, quote_spanned};
 use syn::{Expr, ExprCall, ExprForLoop, ExprMethodCall, Lit, Pat, ReturnType};
 
@@ -76,6 +76,21 @@ impl Expansion {
     }
 }
 
+/// Locates the tokens that have no place in the source, such as interpolated numbers. Their line would otherwise be that of the
+/// attribute under the macro, and 1 in a source file.
+fn located(code: TokenStream, at: Span) -> TokenStream {
+    let nowhere = Span::call_site().start();
+    let each = |mut token: TokenTree| {
+        let span = token.span();
+        if let TokenTree::Group(group) = &token {
+            token = Group::new(group.delimiter(), located(group.stream(), at)).into();
+        }
+        token.set_span(if span.start() == nowhere { span.located_at(at) } else { span });
+        token
+    };
+    code.into_iter().map(each).collect()
+}
+
 impl Checker<'_, '_> {
     /// Evaluates the value next, and binds it to this name in the generated code.
     pub fn name(&mut self, expansion: &mut Expansion, name: &str, value: Node) -> Ident {
@@ -111,6 +126,7 @@ impl Checker<'_, '_> {
     /// Checks the generated code, after the values that it refers to.
     pub fn expand(&mut self, expansion: Expansion, code: TokenStream) -> Node {
         let Expansion { at, lets, names, inline } = expansion;
+        let code = located(code, inline.method.span());
         let value = self.scoped(|this| {
             names.into_iter().for_each(|(name, local)| this.bring_in(name, local));
             this.within(Some(Rc::new(inline)), |this| this.expr(&written(code), Hint::None))

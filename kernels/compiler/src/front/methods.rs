@@ -10,7 +10,7 @@ use super::options::{OF_OPTIONS, OF_RESULTS};
 use super::sequences::Sequence;
 use super::tree::{Node, PlaceNode};
 use super::world::Named;
-use super::{advice, builtins, refuse};
+use super::{advice, builtins, math, refuse};
 use crate::faults;
 use crate::ir::{self, Block, Builtin, BuiltinType, ExprKind, Int, Statement, Ty};
 
@@ -62,6 +62,7 @@ impl Checker<'_, '_> {
             Type::Int(_) if ["checked_add", "checked_sub", "checked_mul"].iter().any(|name| call.method == name) => {
                 self.checked(place, call, at)
             }
+            Type::Float(float) if math::is_method_of_floats(&call.method) => self.math_method(*float, place, call, at),
             ty => match builtins::method(&call.method.to_string(), ty) {
                 Some(method) => self.number_method(method, place, call, at),
                 None => self.refuse_method(call, ty, at),

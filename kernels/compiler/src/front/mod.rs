@@ -7,7 +7,7 @@
 //! | sort the attribute's options and the module's items | `attribute`, `items`, `imports` |
 //! | resolve types, constants and signatures | `world`, `layout`, `types`, `consts` |
 //! | check each function and infer its types | `body`, `expr`, `operators`, `places`, `calls`, `methods`, `context`, `control`, `patterns`, `infer` |
-//! | expand built-in methods while doing so | `inline`, `sequences`, `options`, `chains`, `times` |
+//! | expand built-in methods while doing so | `inline`, `sequences`, `options`, `chains`, `times`, `math` |
 //! | order the functions, finish the IR, and check data-parallel loops | `order`, `tree`, `threads` |
 //!
 //! `refuse` reports the constructs outside the subset, and `advice` builds the suggested code.
@@ -33,6 +33,7 @@ mod inline;
 mod items;
 mod keys;
 mod layout;
+mod math;
 mod methods;
 mod operators;
 mod options;
@@ -155,7 +156,8 @@ fn compile_module(
     let items = checked_items(module, errors)?;
     let version = options.version.unwrap_or(1);
     let formers = former::compile(formers, version, items, (shared, uses), errors);
-    let mut declared = items::collect(shared, items, uses, errors);
+    let items = math::with_library(items, shared, module.ident.span());
+    let mut declared = items::collect(shared, &items, uses, errors);
     let consts = declared.consts[declared.shared.0..].to_vec();
     let threads_per_actor = options.threads_per_actor.unwrap_or(1);
     let mut world = World::new(&mut declared, threads_per_actor, false, errors);
@@ -184,8 +186,8 @@ fn compile_module(
 }
 
 fn shared_module(module: &ItemMod, errors: &Errors) -> Option<Module> {
-    let items = checked_items(module, errors)?;
-    let mut declared = items::collect(&[], items, &[], errors);
+    let items = math::with_library(checked_items(module, errors)?, &[], module.ident.span());
+    let mut declared = items::collect(&[], &items, &[], errors);
     for name in declared.structs.iter().map(|item| &item.ident).chain(declared.enums.iter().map(|item| &item.ident)) {
         if ["State", "Message", "Reply"].iter().any(|role| name == role) {
             errors.at(name, format!("`{name}` is reserved for actor modules: choose another name"));
@@ -333,11 +335,14 @@ fn functions(world: &World) -> (Vec<Function>, Vec<usize>) {
     (functions, order)
 }
 
-/// Selects the functions to emit: all ordinary ones, and the called copies of a generic one, or one copy if none is called.
+/// Selects the functions to emit: all ordinary ones, the called ones of the mathematical library, and the called copies of a generic
+/// one, or one copy if none is called.
 fn called(world: &World, checked: &[Checked]) -> Vec<bool> {
     let number = |function: usize| world.functions[function].number.as_ref().map(|(_, int)| *int);
     let mut called = vec![false; checked.len()];
-    let mut open: Vec<usize> = (0..checked.len()).filter(|function| number(*function).is_none()).collect();
+    let is_ordinary =
+        |function: usize| number(function).is_none() && !math::is_added(&world.functions[function].item.sig.ident);
+    let mut open: Vec<usize> = (0..checked.len()).filter(|function| is_ordinary(*function)).collect();
     loop {
         while let Some(function) = open.pop() {
             if !std::mem::replace(&mut called[function], true) {

@@ -287,9 +287,11 @@ pub fn method(name: &str) -> &'static str {
         "to_string" | "as_str" | "chars" | "bytes" | "as_bytes" => {
             "cannot build strings in a handler: keep numbers, and format them outside"
         }
-        "powi" | "powf" | "exp" | "exp2" | "ln" | "log" | "log2" | "log10" | "sin" | "cos" | "tan" | "asin"
-        | "acos" | "atan" | "atan2" | "sinh" | "cosh" | "tanh" | "cbrt" | "hypot" | "sin_cos" | "exp_m1" | "ln_1p" => {
-            "its result differs between devices in the last bit: approximate it with arithmetic, or compute it outside the actor"
+        "exp2" => "write `2f64.powf(x)`",
+        "asin" | "acos" => "write it with `atan2`: the arcsine of `x` is `x.atan2((1.0 - x * x).sqrt())`",
+        "sin_cos" => "write `(x.sin(), x.cos())`",
+        "sinh" | "cosh" | "cbrt" | "hypot" | "exp_m1" | "ln_1p" => {
+            "it has no version with equal results on all devices: write it with `exp`, `ln`, `powf` or `sqrt`"
         }
         _ if name.starts_with("checked_") => {
             "only `checked_add`, `checked_sub` and `checked_mul` are supported: compare first, or use a `saturating_` or `wrapping_` method"

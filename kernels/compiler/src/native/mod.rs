@@ -7,7 +7,7 @@
 mod code;
 mod types;
 
-pub(crate) use code::line;
+pub use code::line;
 pub use types::about;
 
 use proc_macro2::{Ident, Literal, TokenStream};
