@@ -29,7 +29,7 @@ pub use value::{collections, plain, text, time, uuid};
 
 // For device runtimes and generated code.
 #[doc(hidden)]
-pub use handler::{arith, outbox, queue};
+pub use handler::{arith, outbox, queue, untyped};
 #[doc(hidden)]
 pub use value::stack;
 

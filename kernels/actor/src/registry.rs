@@ -1,14 +1,15 @@
 //! The actor types a binary can run.
 
 use std::collections::HashMap;
+use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::ptr::NonNull;
 
 use crate::actor::{Actor, Context, Fault, FaultKind, MessageOf};
-use crate::asker::is_waiting;
+use crate::asker::{self, waiting_in};
 use crate::former::Version;
 use crate::handler::random::Dice;
-use crate::id::{ActorId, TypeId, claim_key, fnv1a};
-use crate::message::{Header, Kind, Reason, payload_bytes_max, slot_bytes_for};
+use crate::id::{TypeId, claim_key, fnv1a};
+use crate::message::{Header, payload_bytes_max, slot_bytes_for};
 use crate::outbox::{Outbox, RunFlags};
 use crate::plain::{Plain, write_zeros};
 use crate::schema::Schema;
@@ -63,21 +64,26 @@ pub struct ActorType {
 /// `state` is an aligned, valid state of the type, in `state_bytes` that nothing else refers to. A payload of the type's message size follows
 /// `message`, and neither header nor payload changes during the call.
 #[doc(hidden)]
-pub type Run = unsafe fn(state: *mut u8, message: NonNull<Header>, number: u64, outbox: &mut Outbox) -> RunResult;
+pub type Run = unsafe extern "C-unwind" fn(
+    state: *mut u8,
+    message: NonNull<Header>,
+    number: u64,
+    outbox: &mut Outbox,
+) -> RunResult;
 
 /// Encodes `state` into `to`. Padding is left unchanged.
 ///
 /// # Safety
 /// `state` is an aligned, valid state of the type, and `to` is valid for writes of the type's `state_bytes`.
 #[doc(hidden)]
-pub type Store = unsafe fn(state: *const u8, to: *mut u8);
+pub type Store = unsafe extern "C-unwind" fn(state: *const u8, to: *mut u8);
 
 /// Decodes the bytes into the state. Returns false if they are invalid; the state is then invalid too.
 ///
 /// # Safety
 /// `state` is aligned and valid for writes of a state of the type; `bytes` has the type's `state_bytes`.
 #[doc(hidden)]
-pub type Load = unsafe fn(bytes: *const u8, state: *mut u8) -> bool;
+pub type Load = unsafe extern "C-unwind" fn(bytes: *const u8, state: *mut u8) -> bool;
 
 /// Initializes the state to the value that zero bytes encode.
 ///
@@ -89,7 +95,8 @@ pub type Begin = unsafe fn(state: *mut u8);
 /// The result of running a message. It is one word, so that it is returned in a register.
 #[derive(Clone, Copy, PartialEq, Eq)]
 #[doc(hidden)]
-pub struct RunResult(u64);
+#[repr(transparent)]
+pub struct RunResult(pub u64);
 
 impl RunResult {
     /// The handler ran to completion.
@@ -97,7 +104,8 @@ impl RunResult {
     /// The payload is not a message of the type; the handler did not run.
     pub const MALFORMED: RunResult = RunResult(1 << 63);
 
-    fn fault(fault: Fault) -> RunResult {
+    /// Returns the result of a run that ended in this fault.
+    pub fn fault(fault: Fault) -> RunResult {
         RunResult((fault.line as u64) << 8 | fault.kind as u64)
     }
 
@@ -159,7 +167,12 @@ impl ActorType {
 
 /// # Safety
 /// As [`Run`] says.
-unsafe fn run<A: Actor>(state: *mut u8, message: NonNull<Header>, number: u64, outbox: &mut Outbox) -> RunResult {
+unsafe extern "C-unwind" fn run<A: Actor>(
+    state: *mut u8,
+    message: NonNull<Header>,
+    number: u64,
+    outbox: &mut Outbox,
+) -> RunResult {
     // SAFETY: the caller's.
     let (state, key, header, payload) = unsafe {
         let payload = std::slice::from_raw_parts(message.add(1).as_ptr().cast::<u8>(), A::Message::PAYLOAD_BYTES);
@@ -171,49 +184,26 @@ unsafe fn run<A: Actor>(state: *mut u8, message: NonNull<Header>, number: u64, o
     let dice = Dice::new(number, payload);
     let has_askers = A::State::HAS_ASKERS || A::Message::HAS_ASKERS;
     // A right to answer is only valid if it comes from an actor.
-    if A::Message::HAS_ASKERS && header.from().is_client() && !askers(&message).is_empty() {
+    if A::Message::HAS_ASKERS && header.from().is_client() && !waiting_in(&message).is_empty() {
         return RunResult::MALFORMED;
     }
     if let Err(collision) = claim_key(key, &payload[A::Message::SIZE..][..A::KEY.bytes()]) {
         return RunResult::fault(collision);
     }
-    let had = if A::State::HAS_ASKERS { Some(askers(state)) } else { None };
+    let had = if A::State::HAS_ASKERS { Some(waiting_in(state)) } else { None };
     if let Err(fault) = A::handle(state, message, &mut Context::new(header, key, outbox, dice)) {
         return RunResult::fault(fault);
     }
     if has_askers || outbox.done.any(RunFlags::TAKEN) {
-        settle_askers(header, had.into_iter().flatten().chain(askers(&message)).collect(), state, outbox);
+        let had = had.into_iter().flatten().chain(waiting_in(&message)).collect();
+        asker::settle(header, had, waiting_in(state), outbox);
     }
     RunResult::DONE
 }
 
-/// Returns the waiting askers in a value.
-#[cold]
-fn askers<T: Plain>(value: &T) -> Vec<ActorId> {
-    let mut found = Vec::new();
-    value.each_asker(&mut |asker| found.extend(Some(asker).filter(|asker| is_waiting(*asker))));
-    found
-}
-
-/// Notifies the askers that can no longer be answered: the handler had the right to answer them, but did not use it, keep it or
-/// pass it on.
-#[cold]
-fn settle_askers<S: Plain>(header: &Header, mut had: Vec<ActorId>, state: &S, outbox: &mut Outbox) {
-    if outbox.done.any(RunFlags::TAKEN) {
-        had.push(outbox.asker);
-    }
-    let kept = if outbox.done.any(RunFlags::STOPPED) { Vec::new() } else { askers(state) };
-    for asker in had {
-        if !kept.contains(&asker) && !outbox.served.contains(&asker) {
-            outbox.answer(header.to(), asker, (Kind::Error, Some(Reason::NoReply)), &[]);
-        }
-    }
-    outbox.served.clear();
-}
-
 /// # Safety
 /// As [`Store`] says.
-unsafe fn store<A: Actor>(state: *const u8, to: *mut u8) {
+unsafe extern "C-unwind" fn store<A: Actor>(state: *const u8, to: *mut u8) {
     // SAFETY: the caller's.
     unsafe {
         (*state.cast::<A::State>()).write(to);
@@ -223,7 +213,7 @@ unsafe fn store<A: Actor>(state: *const u8, to: *mut u8) {
 
 /// # Safety
 /// As [`Load`] says.
-unsafe fn load<A: Actor>(bytes: *const u8, state: *mut u8) -> bool {
+unsafe extern "C-unwind" fn load<A: Actor>(bytes: *const u8, state: *mut u8) -> bool {
     // SAFETY: the caller's.
     unsafe {
         state.add(A::State::SIZE).copy_from(bytes.add(A::State::SIZE), A::KEY.bytes());
@@ -238,12 +228,14 @@ unsafe fn begin<A: Actor>(state: *mut u8) {
     unsafe { write_zeros::<A::State>(state.cast()) }
 }
 
-/// The actor types a binary was built with, in the order registered.
+/// The actor types that a binary can run, in the order registered.
 #[derive(Default)]
 pub struct Registry {
     types: Vec<ActorType>,
     /// The type's index and the tenant, for each id that a type has.
     by_id: HashMap<TypeId, (usize, Tenant)>,
+    /// The file with the compiled types of a source file, and their places in `types`.
+    source: Option<(OwnedFd, std::ops::Range<usize>)>,
 }
 
 /// Why a type was not registered.
@@ -341,7 +333,32 @@ impl Registry {
     /// # Errors
     /// If the type conflicts with a registered one or exceeds a limit, or a former version cannot be converted. See [`Error`].
     pub fn register<A: Actor>(&mut self) -> Result<&mut Registry, Error> {
-        let new = ActorType::of::<A>();
+        self.add(ActorType::of::<A>())
+    }
+
+    /// Adds the types of a source file. Device hosts load the same types from `compiled`.
+    #[doc(hidden)]
+    pub fn add_source(&mut self, types: Vec<ActorType>, compiled: OwnedFd) -> Result<(), Error> {
+        assert!(self.source.is_none(), "a registry has one source file");
+        let first = self.types.len();
+        types.into_iter().try_for_each(|new| self.add(new).map(drop))?;
+        self.source = Some((compiled, first..self.types.len()));
+        Ok(())
+    }
+
+    /// Returns the types that come from a source file.
+    #[doc(hidden)]
+    pub fn source_types(&self) -> &[ActorType] {
+        self.source.as_ref().map_or(&[], |(_, places)| &self.types[places.clone()])
+    }
+
+    /// Returns the file that was given to [`Registry::add_source`].
+    #[doc(hidden)]
+    pub fn compiled_source(&self) -> Option<BorrowedFd<'_>> {
+        self.source.as_ref().map(|(compiled, _)| compiled.as_fd())
+    }
+
+    fn add(&mut self, new: ActorType) -> Result<&mut Registry, Error> {
         let name = new.schema.name.clone();
         if new.state_bytes > STATE_BYTES_MAX {
             return Err(Error::StateTooLarge { name, bytes: new.state_bytes });

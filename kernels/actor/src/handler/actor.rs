@@ -6,7 +6,7 @@ use crate::handler::random::Dice;
 use crate::id::{ActorId, KeyType, Receiver, TypeId};
 use crate::log_line::LogLine;
 use crate::message::{Header, Kind};
-use crate::outbox::Outbox;
+use crate::outbox::{Encoded, Outbox};
 use crate::plain::Plain;
 use crate::queue::Streak;
 use crate::schema::Schema;
@@ -185,7 +185,7 @@ impl<'a> Context<'a> {
     /// Forwards the ask to another actor, whose reply answers the asker. If no asker is waiting, this is like [`Context::send`].
     pub fn forward<M: MessageOf>(&mut self, to: impl Receiver, message: M) {
         let key = self.text_for::<M>(&to);
-        self.outbox.hand_on(self.header, to.id(), &message, key);
+        self.outbox.hand_on(self.header, to.id(), Encoded::new(&message, key));
     }
 
     /// Takes the right to answer the asker, to use it later or pass it to another actor. The result is empty if the message is not
@@ -197,7 +197,7 @@ impl<'a> Context<'a> {
 
     /// Answers an asker, whichever actor it asked. Only the first answer counts.
     pub fn answer<A: Actor>(&mut self, asker: Asker<A>, reply: A::Reply) {
-        self.outbox.answer(self.header.to(), asker.id(), (Kind::Reply, None), &reply.to_bytes());
+        self.outbox.serve(self.header.to(), asker.id(), (Kind::Reply, None), &reply.to_bytes());
     }
 
     /// Sends a message. This call never fails: an undeliverable message goes to the dead-letter queue.
@@ -211,7 +211,7 @@ impl<'a> Context<'a> {
     #[inline(always)]
     pub fn send_after<M: MessageOf>(&mut self, delay_us: u64, to: impl Receiver, message: M) {
         let key = self.text_for::<M>(&to);
-        self.outbox.send_after(delay_us, self.header.to(), to.id(), &message, key);
+        self.outbox.send_after(delay_us, self.header.to(), to.id(), Encoded::new(&message, key));
     }
 
     /// Logs a line, if there is room for it: see [`crate::log_line`].

@@ -11,6 +11,7 @@ use crate::actor::Actor;
 use crate::hlc::Hlc;
 use crate::id::{ActorId, Key, SHARDS, TypeId, shard_of};
 use crate::message::{Header, Kind, Reason, version_byte, version_of};
+use crate::outbox::{Outbox, RunFlags};
 use crate::plain::Plain;
 use crate::schema;
 
@@ -93,6 +94,32 @@ pub(crate) fn of_client(asked: &Header) -> ActorId {
 
 pub(crate) fn is_waiting(asker: ActorId) -> bool {
     (1..=SHARDS as u32).contains(&asker.type_id.0)
+}
+
+/// Returns the waiting askers in a value.
+#[cold]
+pub(crate) fn waiting_in<T: Plain>(value: &T) -> Vec<ActorId> {
+    let mut found = Vec::new();
+    value.each_asker(&mut |asker| found.extend(Some(asker).filter(|asker| is_waiting(*asker))));
+    found
+}
+
+/// Notifies the askers that can no longer be answered: the handler had the right to answer them, but did not use it, keep it or
+/// pass it on.
+#[cold]
+pub(crate) fn settle(header: &Header, mut had: Vec<ActorId>, mut kept: Vec<ActorId>, outbox: &mut Outbox) {
+    if outbox.done.any(RunFlags::TAKEN) {
+        had.push(outbox.asker);
+    }
+    if outbox.done.any(RunFlags::STOPPED) {
+        kept.clear();
+    }
+    for asker in had {
+        if !kept.contains(&asker) && !outbox.served.contains(&asker) {
+            outbox.serve(header.to(), asker, (Kind::Error, Some(Reason::NoReply)), &[]);
+        }
+    }
+    outbox.served.clear();
 }
 
 /// Returns the trailer to append to the message of a forwarded ask.

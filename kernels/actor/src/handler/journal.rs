@@ -57,6 +57,14 @@ impl Journal {
         self.save_bytes(offset, unsafe { std::slice::from_raw_parts(at.cast::<Byte>(), size_of::<T>()) });
     }
 
+    /// Like [`Journal::save`], for a place of any size.
+    pub(crate) fn save_slice(&mut self, place: &[Byte]) {
+        let offset = place.as_ptr().addr().wrapping_sub(self.address);
+        if offset < self.state_bytes {
+            self.save_bytes(offset, place);
+        }
+    }
+
     /// Appends an entry in a few stores, if there is room for it.
     #[inline]
     fn append_small<T: Copy>(&mut self, offset: usize, place: &T) -> bool {
@@ -132,14 +140,14 @@ impl Journal {
     }
 
     #[inline(always)]
-    fn begin(&mut self, address: usize, state_bytes: usize) {
+    pub(crate) fn begin(&mut self, address: usize, state_bytes: usize) {
         (self.address, self.state_bytes, self.used) = (address, state_bytes, 0);
         (self.large_count, self.has_shadow) = (0, false);
     }
 
     /// Restores every saved byte to its oldest saved value.
     #[cold]
-    fn undo(&self, state: &mut [Byte]) {
+    pub(crate) fn undo(&self, state: &mut [Byte]) {
         if !self.has_shadow {
             for (offset, bytes) in newest_first(&self.entries[..self.used]) {
                 state[offset..][..bytes.len()].copy_from_slice(bytes);

@@ -15,3 +15,5 @@ pub mod queue;
 pub(crate) mod random;
 pub mod timer;
 pub mod trial;
+#[doc(hidden)]
+pub mod untyped;

@@ -3,6 +3,8 @@
 //! Every effect of a handler, except changes to its state, goes here so that a fault can undo it. The outbox marks the ends of
 //! its queues when the handler begins, and truncates them to these marks after a fault.
 
+mod encoded;
+
 use std::sync::Arc;
 
 use super::journal::Journal;
@@ -16,6 +18,7 @@ use crate::plain::Plain;
 use crate::queue::{Mark, Queue, Streak};
 
 pub use crate::id::{SHARDS, shard_of};
+pub(crate) use encoded::Encoded;
 
 /// The maximum number of traced messages per worker and millisecond, and per run of a handler. Further messages stay untraced, so
 /// that a message with a large fan-out cannot slow the device down.
@@ -308,23 +311,16 @@ impl Outbox {
 
     #[inline(never)]
     fn send_remote<M: Plain>(&mut self, to: ActorId, from: ActorId, stamp: Hlc, message: M) {
-        let Some(hops) = self.traced.filter(|_| self.led_to.len() < TRACED_PER_MS as usize) else {
+        if self.traced.is_none() {
             put(self.queue_for(to.key), Kind::Tell, to, from, stamp, &message);
             return;
-        };
-        let header = Header::new(Kind::Tell, to, from, M::SIZE, stamp).traced(hops);
-        if header.hops().is_some() {
-            self.led_to.push((header.span(), false));
         }
+        let header = self.traced_now(Header::new(Kind::Tell, to, from, M::SIZE, stamp));
         self.queue_for(to.key).push(&header, &message.to_bytes());
     }
 
     fn send_with_key<M: MessageOf>(&mut self, to: ActorId, from: ActorId, stamp: Hlc, message: &M, key: &[u8]) {
-        let mut header = Header::new(Kind::Tell, to, from, M::PAYLOAD_BYTES, stamp);
-        if let Some(hops) = self.traced.filter(|_| self.led_to.len() < TRACED_PER_MS as usize) {
-            header = header.traced(hops);
-            self.led_to.extend(header.hops().map(|_| (header.span(), false)));
-        }
+        let header = self.traced_now(Header::new(Kind::Tell, to, from, M::PAYLOAD_BYTES, stamp));
         let at = self.queue_for(to.key).reserve(M::PAYLOAD_BYTES);
         // SAFETY: there is room for the header and the padded payload, and all of it is written before the slice is made.
         let payload = unsafe {
@@ -371,76 +367,48 @@ impl Outbox {
         self.owners = owners;
     }
 
-    #[inline(never)]
-    pub(crate) fn send_after<M: MessageOf>(
-        &mut self,
-        delay_us: u64,
-        from: ActorId,
-        to: ActorId,
-        message: &M,
-        key: &[u8],
-    ) {
-        if to.type_id != M::Actor::TYPE || M::PAYLOAD_BYTES > self.payload_bytes_max {
-            return self.undeliverable(from, to, *message, key);
-        }
-        let to = self.with_mark(to);
-        self.pass_on_askers(message);
-        let mut header = Header::new(Kind::Tell, to, from, M::PAYLOAD_BYTES, self.next_stamp());
-        if let Some(hops) = self.traced.filter(|_| self.led_to.len() < TRACED_PER_MS as usize) {
-            let later = delay_us > 0;
-            if !later || (header.span() / 2).is_multiple_of(LATER_ONE_IN) {
-                header = header.traced(if later { 0 } else { hops });
-            }
-            if header.hops().is_some() {
-                self.led_to.push((header.span(), later));
-            }
-        }
-        self.timers.push(Timer { delay_us, header, payload: encode(message, key).into() });
-    }
-
     /// Returns how many messages were ever sent to this device's workers, for the device's count of messages in flight.
     pub fn sent(&self) -> u64 {
         self.here.pushed() + self.others.iter().map(Queue::pushed).sum::<u64>()
     }
 
-    /// Makes a dead letter of a message that has the wrong type for its receiver, or is too large for a slot. The letter keeps as
-    /// much of it as fits.
+    /// Makes a dead letter of a message that has the wrong type for its receiver, or is too large for a slot.
     #[cold]
     #[inline(never)]
     fn undeliverable<M: MessageOf>(&mut self, from: ActorId, to: ActorId, message: M, key: &[u8]) {
-        let stamp = self.next_stamp();
-        self.dead += 1;
-        let fits = M::PAYLOAD_BYTES <= self.payload_bytes_max;
-        let reason = if fits { Reason::WrongType } else { Reason::TooLarge };
-        let payload = encode(&message, key);
-        let payload = &payload[..M::PAYLOAD_BYTES.min(self.payload_bytes_max)];
-        let header = Header::new(Kind::DeadLetter, self.with_mark(to), from, payload.len(), stamp).with_reason(reason);
-        self.away.push(&header, payload);
+        self.send_encoded(from, to, Encoded::new(&message, key));
     }
 
     #[inline(always)]
     pub(crate) fn reply<R: Plain>(&mut self, asked: &Header, reply: &R) {
-        if self.done.0 & (RunFlags::ASKED | RunFlags::REPLIED | RunFlags::HANDED_ON).0 != RunFlags::ASKED.0 {
-            if !self.done.any(RunFlags::ASKED) || self.done.any(RunFlags::REPLIED) {
+        if !self.replies_directly() || R::SIZE > self.payload_bytes_max {
+            if !self.awaits_reply() {
                 self.replies_unasked += 1;
                 return;
             }
-            return self.reply_to_asker(asked, reply.to_bytes());
+            return self.reply_indirectly(asked, reply.to_bytes());
         }
         self.done = self.done | RunFlags::REPLIED;
         let stamp = self.next_stamp();
-        if R::SIZE > self.payload_bytes_max {
-            let error = Header::new(Kind::Error, asked.from(), asked.to(), 0, stamp).with_reason(Reason::TooLarge);
-            return self.replies.push(&error, &[]);
-        }
         put(&mut self.replies, Kind::Reply, asked.from(), asked.to(), stamp, reply);
     }
 
     #[cold]
     #[inline(never)]
-    fn reply_to_asker(&mut self, asked: &Header, reply: Vec<u8>) {
-        self.done = self.done | RunFlags::REPLIED;
-        self.answer(asked.to(), self.asker, (Kind::Reply, None), &reply);
+    fn reply_indirectly(&mut self, asked: &Header, reply: Vec<u8>) {
+        self.reply_encoded(asked, &reply);
+    }
+
+    /// Returns whether the running message is an ask without a reply.
+    #[inline(always)]
+    fn awaits_reply(&self) -> bool {
+        self.done.any(RunFlags::ASKED) && !self.done.any(RunFlags::REPLIED)
+    }
+
+    /// Returns whether a reply is awaited by the message's own sender.
+    #[inline(always)]
+    fn replies_directly(&self) -> bool {
+        self.done.0 & (RunFlags::ASKED | RunFlags::REPLIED | RunFlags::HANDED_ON).0 == RunFlags::ASKED.0
     }
 
     /// Answers an asker through the gateway that knows it.
@@ -450,7 +418,6 @@ impl Outbox {
             self.replies_unasked += 1;
             return;
         }
-        self.served.push(asker);
         let stamp = self.next_stamp();
         let (header, payload) = match reply.len() + TRAILER_BYTES <= self.payload_bytes_max {
             true => asker::answer(from, asker, what, reply, stamp),
@@ -459,10 +426,16 @@ impl Outbox {
         self.away.push(&header, &payload);
     }
 
+    /// Answers an asker that the handler holds, and records it as served.
+    pub(crate) fn serve(&mut self, from: ActorId, asker: ActorId, what: (Kind, Option<Reason>), reply: &[u8]) {
+        self.served.extend(Some(asker).filter(|asker| asker::is_waiting(*asker)));
+        self.answer(from, asker, what, reply);
+    }
+
     /// Returns the asker of the running message. It is waiting, unless the message is not an ask or already has a reply.
     fn waiting_asker(&self, asked: &Header) -> ActorId {
         match () {
-            () if !self.done.any(RunFlags::ASKED) || self.done.any(RunFlags::REPLIED) => ActorId::default(),
+            () if !self.awaits_reply() => ActorId::default(),
             () if self.done.any(RunFlags::HANDED_ON) => self.asker,
             () => asker::of_client(asked),
         }
@@ -483,34 +456,11 @@ impl Outbox {
         asker
     }
 
-    /// Forwards the ask: sends a message whose handler answers the asker.
-    #[cold]
-    pub(crate) fn hand_on<M: MessageOf>(&mut self, asked: &Header, to: ActorId, message: &M, key: &[u8]) {
-        let asker = self.take_asker(asked);
-        if !asker::is_waiting(asker) {
-            return self.send(&mut Streak::default(), asked.to(), to, message, key);
-        }
-        let refused = match () {
-            () if to.type_id != M::Actor::TYPE => Some(Reason::WrongType),
-            () if M::PAYLOAD_BYTES + TRAILER_BYTES > self.payload_bytes_max => Some(Reason::TooLarge),
-            () => None,
-        };
-        if refused.is_some() {
-            return self.answer(asked.to(), asker, (Kind::Error, refused), &[]);
-        }
-        self.pass_on_askers(message);
-        self.served.push(asker);
-        let mut payload = encode(message, key);
-        payload.extend(asker::encode_trailer(asker));
-        let header = Header::new(Kind::Tell, self.with_mark(to), asked.to(), payload.len(), self.next_stamp());
-        self.queue_for(to.key).push(&header, &payload);
-    }
-
     /// Records the askers in an outgoing message as served.
     #[inline(always)]
     fn pass_on_askers<M: Plain>(&mut self, message: &M) {
         if M::HAS_ASKERS {
-            message.each_asker(&mut |asker| self.served.push(asker));
+            self.served.extend(asker::waiting_in(message));
         }
     }
 
@@ -537,14 +487,6 @@ impl Outbox {
         self.hlc = Hlc(self.hlc.0 + 1);
         self.hlc
     }
-}
-
-/// Encodes a message, followed by its receiver's key.
-fn encode<M: MessageOf>(message: &M, key: &[u8]) -> Vec<u8> {
-    let mut payload = message.to_bytes();
-    payload.extend_from_slice(key);
-    payload.resize(M::PAYLOAD_BYTES, 0);
-    payload
 }
 
 fn is_alone(worker: Owner, owners: &Owners) -> bool {

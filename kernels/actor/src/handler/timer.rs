@@ -17,7 +17,8 @@ use crate::schema;
 pub struct Timer(ActorId);
 
 /// A type that no actor has.
-const TIMERS: TypeId = TypeId(u32::MAX - 1);
+#[doc(hidden)]
+pub const TIMERS: TypeId = TypeId(u32::MAX - 1);
 
 /// How many timers with distinct numbers one run of a handler can make.
 const TIMERS_MAX: u64 = 64;
@@ -66,11 +67,14 @@ impl Context<'_> {
     /// Makes a timer. Keep it in the state, and send it in a delayed message. The message is dropped if the timer is no longer in
     /// the state when it arrives.
     pub fn timer(&mut self) -> Timer {
-        let Hlc(now) = Hlc(self.now());
-        let number = self.timers % TIMERS_MAX;
         self.timers += 1;
-        Timer(ActorId::new(TIMERS, Key(now.wrapping_mul(TIMERS_MAX) + number)))
+        Timer(ActorId::new(TIMERS, key_of(Hlc(self.now()), self.timers - 1)))
     }
+}
+
+/// Returns the number of the timer that a run at `now` makes after `made` others.
+pub(crate) fn key_of(now: Hlc, made: u64) -> Key {
+    Key(now.0.wrapping_mul(TIMERS_MAX) + made % TIMERS_MAX)
 }
 
 /// Returns whether a message contains a timer that the state does not.

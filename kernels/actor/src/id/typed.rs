@@ -17,7 +17,7 @@ use crate::text::Text;
 use crate::uuid::{self, Uuid};
 
 /// The type of an actor type's keys.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub enum KeyType {
     /// Nothing is declared. Numbers, short names and hashes share one key space: see [`Key`].
     #[default]
