@@ -57,7 +57,7 @@ fn one(actor: &Module, problems: &mut Problems) -> Declared {
         problems.at(actor.enums[actor.message].ident.span(), message);
     }
     let before = problems.count();
-    let formers = formers::versions(actor, &schema, problems);
+    let formers = formers::versions(&schema, formers::describe_all(actor, problems));
     if problems.count() == before
         && let Err(error) = registry::check_formers(name, schema.layout_hash(), &formers)
     {

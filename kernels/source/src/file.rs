@@ -4,6 +4,7 @@ use proc_macro2::{Ident, TokenStream};
 use quote::ToTokens;
 use ringhold_compiler::front::{self, Used};
 use ringhold_compiler::ir::Module;
+use ringhold_compiler::large;
 use syn::spanned::Spanned;
 use syn::visit::Visit;
 use syn::{Attribute, Item, ItemMod, Meta, Path};
@@ -107,7 +108,7 @@ fn compile_actor(module: &Marked, all: &[Marked], shared: &[Module], problems: &
     if !versions.into_iter().rev().all(|version| limits::check_types(version, problems)) {
         return None;
     }
-    limits::check_stack(&actor, problems);
+    limits::check_stack(&actor, large::stack_bytes(&actor), problems);
     Some(actor)
 }
 

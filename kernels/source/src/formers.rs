@@ -1,10 +1,12 @@
 //! The former versions of an actor. Their conversion functions are arbitrary Rust, so a source file cannot have any.
 
 use ringhold_actor::former::{Former, Version};
+use ringhold_actor::id::KeyType;
 use ringhold_actor::registry::Error;
-use ringhold_actor::schema::Schema;
+use ringhold_actor::schema::{Schema, Type};
 use ringhold_compiler::ir::{self, Module, Ty};
 use ringhold_compiler::layout;
+use serde::{Deserialize, Serialize};
 use syn::spanned::Spanned;
 use syn::{Ident, Item, Visibility};
 
@@ -13,8 +15,21 @@ use crate::schema::{describe, key_type};
 
 const NEEDS_RUSTC: &str = "a conversion function needs a binary that is built with cargo";
 
-/// Checks the former versions of an actor with this schema, and returns them, the newest first.
-pub fn versions(actor: &Module, schema: &Schema, problems: &mut Problems) -> Vec<Version> {
+/// A former version, as [`Former::by_names`] takes it.
+#[derive(Serialize, Deserialize)]
+pub struct Described {
+    version: u32,
+    key: Option<KeyType>,
+    types: [Option<(Type, Type)>; 3],
+}
+
+/// Returns the former versions of the type with this schema, the newest first.
+pub fn versions(schema: &Schema, formers: Vec<Described>) -> Vec<Version> {
+    Version::all(schema, formers.into_iter().map(|of| Former::by_names(of.version, of.key, of.types)).collect())
+}
+
+/// Checks and describes the former versions of an actor.
+pub fn describe_all(actor: &Module, problems: &mut Problems) -> Vec<Described> {
     let mut next =
         [Ty::Struct(actor.state), Ty::Enum(actor.message), Ty::Enum(actor.reply)].map(|ty| describe(actor, &ty));
     let mut formers = Vec::new();
@@ -30,9 +45,9 @@ pub fn versions(actor: &Module, schema: &Schema, problems: &mut Problems) -> Vec
             let old = describe(module, &own_type(module, &types[part].as_ref()?.ident, problems));
             Some((old.clone(), std::mem::replace(&mut next[part], old)))
         });
-        formers.push(Former::by_names(former.version, former.key.map(key_type), types));
+        formers.push(Described { version: former.version, key: former.key.map(key_type), types });
     }
-    Version::all(schema, formers)
+    formers
 }
 
 fn check_items(former: &ir::Former, problems: &mut Problems) {

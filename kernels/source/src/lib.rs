@@ -1,4 +1,4 @@
-//! Checks a source file of actors without a Rust compiler.
+//! Checks a source file of actors and compiles it to machine code, without a Rust compiler.
 //!
 //! The macro's front end, [`ringhold_compiler::front`], checks one module and leaves some rules to rustc. This crate adds those
 //! rules. It is conservative: it may refuse a valid program, but a file that passes also compiles with the macro.
@@ -11,6 +11,8 @@
 //! | definite assignment, moves and borrows | `flow` |
 //! | messages and keys of other actors; private items of shared modules | `links`, `privacy` |
 //! | former versions, and what a node checks when it registers a type | `formers`, `declared` |
+//!
+//! With the feature `cranelift`, `machine` turns a valid file into a [`Program`], which adds its types to a registry.
 //!
 //! Begin with [`check`]. The limits do not bound its time or memory, so callers run it in a process that they can end.
 //!
@@ -37,17 +39,22 @@ mod declared;
 mod file;
 mod flow;
 mod formers;
+mod image;
 mod limits;
 mod links;
+#[cfg(feature = "cranelift")]
+mod machine;
 mod names;
 mod privacy;
 mod problem;
+mod program;
 mod schema;
 mod typed;
 
 pub use declared::Declared;
 pub use limits::SOURCE_BYTES_MAX;
 pub use problem::{Problem, Refusal};
+pub use program::{Program, RegisterError};
 
 use problem::Problems;
 
@@ -64,28 +71,51 @@ pub const STACK_BYTES: usize = 512 << 20;
 /// # Panics
 /// If no thread with a stack of [`STACK_BYTES`] can be started.
 pub fn check(text: &str) -> Result<Vec<Declared>, Refusal> {
-    // The thread also owns the parser's table of source locations, which is never freed otherwise.
-    std::thread::scope(|scope| {
-        let thread = std::thread::Builder::new().name("source".into()).stack_size(STACK_BYTES);
-        let checking = thread.spawn_scoped(scope, || check_here(text));
-        let checking =
-            checking.unwrap_or_else(|why| panic!("cannot reserve {} MiB for a stack: {why}", STACK_BYTES >> 20));
-        checking.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))
+    on_large_stack(|| checked(text).map(|(_, declared, _)| declared))
+}
+
+/// Like [`check`], and also compiles the actors for this machine's processor and for GPUs.
+///
+/// # Errors
+/// As [`check`], and if the code exceeds a limit.
+///
+/// # Panics
+/// As [`check`].
+#[cfg(feature = "cranelift")]
+pub fn compile(text: &str) -> Result<(Vec<Declared>, Program), Refusal> {
+    on_large_stack(|| {
+        let (file, declared, mut problems) = checked(text)?;
+        let program = machine::compile(&file.actors, &declared, machine::Processor::This, &mut problems);
+        problems.take()?;
+        Ok((declared, program.expect("there was no problem")))
     })
 }
 
-fn check_here(text: &str) -> Result<Vec<Declared>, Refusal> {
+fn on_large_stack<T: Send>(work: impl FnOnce() -> T + Send) -> T {
+    // The thread also owns the parser's table of source locations, which is never freed otherwise.
+    std::thread::scope(|scope| {
+        let thread = std::thread::Builder::new().name("source".into()).stack_size(STACK_BYTES);
+        let working = thread.spawn_scoped(scope, work);
+        let working =
+            working.unwrap_or_else(|why| panic!("cannot reserve {} MiB for a stack: {why}", STACK_BYTES >> 20));
+        working.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))
+    })
+}
+
+/// Returns a valid file, its types, and the collector for later problems.
+fn checked(text: &str) -> Result<(file::File, Vec<Declared>, Problems), Refusal> {
     let tokens = limits::tokens(text)?;
-    let problems = &mut Problems::new(&tokens);
-    let file = file::compile(tokens, problems);
+    let mut problems = Problems::new(&tokens);
+    let file = file::compile(tokens, &mut problems);
     for module in file.shared.iter().chain(&file.actors) {
-        names::check_module(module, problems);
-        if typed::check(module, problems) {
-            flow::check(module, problems);
+        names::check_module(module, &mut problems);
+        if typed::check(module, &mut problems) {
+            flow::check(module, &mut problems);
         }
     }
-    links::check(&file, problems);
-    privacy::check(&file, problems);
-    let declared = declared::all(&file.actors, problems);
-    problems.take().map(|()| declared)
+    links::check(&file, &mut problems);
+    privacy::check(&file, &mut problems);
+    let declared = declared::all(&file.actors, &mut problems);
+    problems.take()?;
+    Ok((file, declared, problems))
 }

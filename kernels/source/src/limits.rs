@@ -5,8 +5,8 @@ use std::collections::HashMap;
 use proc_macro2::{Delimiter, TokenStream, TokenTree};
 use ringhold_actor::registry::STATE_BYTES_MAX;
 use ringhold_compiler::ir::{Field, Module, Ty};
+use ringhold_compiler::layout;
 use ringhold_compiler::walk::Part;
-use ringhold_compiler::{large, layout};
 
 use crate::problem::{Problem, Problems, Refusal};
 
@@ -104,9 +104,9 @@ pub fn check_types(module: &Module, problems: &mut Problems) -> bool {
     problems.count() == before
 }
 
-/// Checks the stack of an actor whose types are within the limits.
-pub fn check_stack(actor: &Module, problems: &mut Problems) {
-    if large::stack_bytes(actor) > HANDLER_STACK_BYTES_MAX {
+/// Checks the stack that an actor's handler needs.
+pub fn check_stack(actor: &Module, stack_bytes: u64, problems: &mut Problems) {
+    if stack_bytes > HANDLER_STACK_BYTES_MAX {
         let most = HANDLER_STACK_BYTES_MAX >> 20;
         let message = format!(
             "the handler's large values may need more than {most} MiB of stack: pass references, and not copies"

@@ -32,6 +32,14 @@ fn the_examples_and_the_shipped_actors_pass() {
 }
 
 #[test]
+#[ignore = "slow"]
+fn the_programs_that_test_the_macro_are_compiled() {
+    for (path, text) in files("kernels/macros/tests/ui/pass", "rs") {
+        assert_eq!(crate::check_and_compile(&text), check(&text), "{}", path.display());
+    }
+}
+
+#[test]
 fn the_actors_of_the_manual_pass_unless_they_have_conversion_functions() {
     let pages = files("docs", "md");
     let blocks = pages.iter().flat_map(|(path, page)| {

@@ -1,6 +1,6 @@
-//! No text makes the check panic or hang, and every problem has a place in the text.
+//! No text makes the check or the code generator panic or hang, and every problem has a place in the text.
 
-use crate::{check, corpus, fuzzer, mutants, references};
+use crate::{check_and_compile, corpus, fuzzer, mutants, references};
 
 #[test]
 #[ignore = "slow"]
@@ -21,7 +21,7 @@ fn mutated_sources_pass_or_are_refused_with_a_location() {
         } else {
             (0..=mutator.below(4)).for_each(|_| source = mutants::mutate(&source, &mut |bound| mutator.below(bound)));
         }
-        let Err(refusal) = check(&source) else { return true };
+        let Err(refusal) = check_and_compile(&source) else { return true };
         for problem in &refusal.problems {
             assert!((1..=source.split('\n').count()).contains(&problem.line), "{problem:?}");
             assert!(problem.excerpt(&source).contains('^'));

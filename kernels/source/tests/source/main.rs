@@ -20,7 +20,15 @@ mod rules;
 mod rustc;
 mod schemas;
 
-use ringhold_source::{Refusal, check};
+use ringhold_source::{Declared, Refusal, check};
+
+/// Like `check`, and also generates the machine code, which Cranelift verifies.
+fn check_and_compile(source: &str) -> Result<Vec<Declared>, Refusal> {
+    #[cfg(feature = "cranelift")]
+    return ringhold_source::compile(source).map(|(declared, _)| declared);
+    #[cfg(not(feature = "cranelift"))]
+    check(source)
+}
 
 /// Formats the problems of a source for a failed assertion.
 fn explain(source: &str, refusal: &Refusal) -> String {

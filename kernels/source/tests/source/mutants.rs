@@ -65,7 +65,7 @@ fn the_verdicts_on_random_borrows_are_those_of_rustc() {
     let first = first_seed().wrapping_mul(PROGRAMS);
     let all: Vec<_> = (0..PROGRAMS)
         .map(|number| references::program(first.wrapping_add(number)))
-        .map(|source| (check(&source), source))
+        .map(|source| (crate::check_and_compile(&source), source))
         .collect();
     let accepted: Vec<&str> =
         all.iter().filter(|(verdict, _)| verdict.is_ok()).map(|(_, source)| source.as_str()).collect();

@@ -1,0 +1,142 @@
+//! The back end for CPUs without rustc: generates machine code from the IR with Cranelift.
+//!
+//! It must behave like `ringhold_compiler::native` in every bit, and uses the same plan to undo faults. All values in memory have
+//! the C layout. Small ones stay in registers (`values`), and small functions are inlined (`facts`). The code reaches the runtime
+//! through `ringhold_actor::untyped`.
+//!
+//! Read `unit` first, then `builder`.
+
+mod bounds;
+mod builder;
+mod calls;
+mod codec;
+mod context;
+mod entries;
+mod expr;
+mod facts;
+mod flow;
+mod memory;
+mod numbers;
+mod patterns;
+mod places;
+mod shape;
+#[cfg(test)]
+mod tests;
+mod unit;
+mod values;
+
+use ringhold_actor::untyped::{Askers, Layout};
+use ringhold_compiler::ir::{Field, Module, Ty};
+use ringhold_compiler::native::plain_name;
+use ringhold_compiler::undo::{Plan, Target};
+use ringhold_compiler::{cuda, large, layout};
+
+use crate::declared::Declared;
+use crate::problem::Problems;
+use crate::program::{CompiledType, Program};
+use crate::{formers, limits};
+use facts::Facts;
+use unit::{Routine, Unit};
+
+/// A worker's usual stack has room for frames of up to this size.
+const USUAL_FRAMES_BYTES: u64 = 256 << 10;
+
+/// Whose instructions the code may use.
+#[derive(Clone, Copy)]
+pub enum Processor {
+    This,
+    /// The oldest of this architecture.
+    #[cfg(test)]
+    Oldest,
+}
+
+/// An actor type, with the analyses that its code depends on.
+struct Actor<'m> {
+    /// Its position in the file.
+    index: usize,
+    module: &'m Module,
+    plan: Plan<'m>,
+    /// One for each function.
+    facts: Vec<Facts>,
+    layout: Layout,
+}
+
+/// Compiles the actors of a file that has passed all checks.
+pub fn compile(
+    modules: &[Module],
+    declared: &[Declared],
+    processor: Processor,
+    problems: &mut Problems,
+) -> Option<Program> {
+    let actor = |(index, (module, declared))| Actor {
+        index,
+        module,
+        plan: Plan::of_actor(module, Target::Native),
+        facts: Facts::of_functions(module),
+        layout: layout_of(module, declared),
+    };
+    let actors: Vec<Actor> = modules.iter().zip(declared).enumerate().map(actor).collect();
+    let mut unit = Unit::new(&actors, processor).map_err(|why| problems.at(modules[0].ident.span(), why)).ok()?;
+    let mut types = Vec::new();
+    for (Actor { index, module, .. }, declared) in actors.iter().zip(declared) {
+        let routines = [Routine::Run(*index), Routine::Store(*index), Routine::Load(*index)];
+        let entries = routines.map(|routine| unit.number(routine));
+        let failed = |why| format!("cannot generate machine code for this actor: {why}. Make it smaller");
+        unit.generate().map_err(|why| problems.at(module.ident.span(), failed(why))).ok()?;
+        let frames_bytes = Some(unit.stack_bytes(entries[0])).filter(|bytes| *bytes > USUAL_FRAMES_BYTES);
+        let stack_bytes = large::stack_bytes(module).max(frames_bytes.unwrap_or(0));
+        limits::check_stack(module, stack_bytes, problems);
+        let source = cuda::emit(module);
+        types.push(CompiledType {
+            schema: declared.schema.clone(),
+            version: module.version,
+            formers: formers::describe_all(module, problems),
+            module: plain_name(&module.ident),
+            can_fault: module.functions[module.handle].can_fault,
+            stack_bytes: stack_bytes as usize,
+            cuda_spare_bytes: source.slot_spare_bytes as usize,
+            cuda_types: source.types,
+            cuda_functions: source.functions,
+            log_lines: module.log_lines.clone(),
+            entries: entries.map(|routine| unit.offset(routine)),
+        });
+    }
+    let image = unit.link();
+    Some(Program { types, layouts: actors.into_iter().map(|actor| actor.layout).collect(), image })
+}
+
+fn layout_of(module: &Module, declared: &Declared) -> Layout {
+    let (state, message) = (Ty::Struct(module.state), Ty::Enum(module.message));
+    Layout {
+        type_id: declared.schema.type_id(),
+        key_bytes: module.key.bytes() as usize,
+        state_bytes: layout::of(module, &state).size as usize,
+        message_bytes: layout::of(module, &message).size as usize,
+        payload_bytes: declared.schema.message.size(),
+        state_askers: askers_in(module, &state),
+        message_askers: askers_in(module, &message),
+        messages_have_timers: layout::holds(module, &message, &|ty| *ty == Ty::Timer),
+    }
+}
+
+fn askers_in(module: &Module, ty: &Ty) -> Askers {
+    let of_fields = |fields: &[Field], offsets: Vec<u64>| {
+        let holders = fields.iter().zip(offsets).filter(|(field, _)| layout::has_askers(module, &field.ty));
+        Askers::Fields(holders.map(|(field, offset)| (offset as u32, askers_in(module, &field.ty))).collect())
+    };
+    match ty {
+        _ if !layout::has_askers(module, ty) => Askers::Fields(Vec::new()),
+        Ty::Array(item, length) => Askers::Items {
+            item: Box::new(askers_in(module, item)),
+            item_bytes: layout::of(module, item).size as u32,
+            length: *length,
+        },
+        Ty::Struct(id) => of_fields(&module.structs[*id].fields, layout::struct_fields(module, *id).offsets),
+        Ty::Enum(id) => {
+            let variants = module.enums[*id].variants.iter().enumerate();
+            let offsets = |tag| layout::variant_fields(module, *id, tag).offsets;
+            Askers::Variants(variants.map(|(tag, variant)| of_fields(&variant.fields, offsets(tag))).collect())
+        }
+        _ => Askers::Whole,
+    }
+}

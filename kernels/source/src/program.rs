@@ -1,0 +1,121 @@
+//! A compiled source file, and its registration in a process.
+//!
+//! The encoded form passes from the compiling process to a node, and from there to its device hosts. It is never stored, and has
+//! no version: all of them run the same binary.
+
+use std::fs::File;
+use std::io::{self, Write};
+use std::mem::transmute;
+use std::os::unix::fs::FileExt;
+
+use ringhold_actor::registry::{self, ActorType, Load, Registry, Run, Store};
+use ringhold_actor::schema::Schema;
+use ringhold_actor::untyped::Layout;
+use rustix::fs::{MemfdFlags, SealFlags, fcntl_add_seals, memfd_create};
+use serde::{Deserialize, Serialize};
+
+use crate::formers::{self, Described};
+use crate::image::Image;
+
+/// The actor types of a source file, compiled for this machine.
+#[derive(Serialize, Deserialize)]
+pub struct Program {
+    pub(crate) types: Vec<CompiledType>,
+    pub(crate) layouts: Vec<Layout>,
+    pub(crate) image: Image,
+}
+
+/// The parts of an [`ActorType`] that cannot be derived from its schema.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct CompiledType {
+    pub schema: Schema,
+    pub version: u32,
+    pub formers: Vec<Described>,
+    pub module: String,
+    pub can_fault: bool,
+    pub stack_bytes: usize,
+    pub cuda_spare_bytes: usize,
+    pub cuda_types: String,
+    pub cuda_functions: String,
+    pub log_lines: Vec<String>,
+    /// The offsets of `run`, `store` and `load` in the image.
+    pub entries: [usize; 3],
+}
+
+/// Why a program was not registered.
+#[derive(Debug, thiserror::Error)]
+pub enum RegisterError {
+    /// One of its types conflicts with a registered one.
+    #[error(transparent)]
+    Conflict(#[from] registry::Error),
+    /// The operating system refused memory for the code.
+    #[error("cannot load the machine code into memory: {0}")]
+    Memory(#[from] io::Error),
+}
+
+impl Program {
+    /// Reads the program from the file of [`Registry::compiled_source`]. Several processes may do so at once.
+    ///
+    /// # Errors
+    /// If the file cannot be read, or contains something else.
+    pub fn read(file: &File) -> io::Result<Program> {
+        let mut bytes = vec![0; file.metadata()?.len() as usize];
+        file.read_exact_at(&mut bytes, 0)?;
+        Ok(bincode::serde::decode_from_slice(&bytes, bincode::config::standard()).map_err(io::Error::other)?.0)
+    }
+
+    /// Loads the code and adds the types to the registry. Their memory is never freed.
+    ///
+    /// # Errors
+    /// See [`RegisterError`].
+    ///
+    /// # Safety
+    /// The program must have been compiled by this binary, on this machine.
+    pub unsafe fn register(self, registry: &mut Registry) -> Result<(), RegisterError> {
+        let file = self.sealed_file()?;
+        let code = self.image.map(self.layouts.leak())?;
+        // SAFETY: the caller's.
+        let types = self.types.into_iter().map(|compiled| unsafe { compiled.into_type(code) });
+        Ok(registry.add_source(types.collect(), file.into())?)
+    }
+
+    fn sealed_file(&self) -> io::Result<File> {
+        let mut file = File::from(memfd_create("ringhold-actors", MemfdFlags::CLOEXEC | MemfdFlags::ALLOW_SEALING)?);
+        file.write_all(&bincode::serde::encode_to_vec(self, bincode::config::standard()).map_err(io::Error::other)?)?;
+        fcntl_add_seals(&file, SealFlags::WRITE | SealFlags::SHRINK | SealFlags::GROW | SealFlags::SEAL)?;
+        Ok(file)
+    }
+}
+
+impl CompiledType {
+    /// # Safety
+    /// The image of this type's program is mapped at `code`.
+    unsafe fn into_type(self, code: *const u8) -> ActorType {
+        let [run, store, load] = self.entries.map(|offset| code.wrapping_add(offset));
+        let log_lines: Vec<&str> = self.log_lines.into_iter().map(|line| &*line.leak()).collect();
+        let schema = self.schema;
+        ActorType {
+            type_id: schema.type_id(),
+            layout_hash: schema.layout_hash(),
+            version: self.version,
+            formers: formers::versions(&schema, self.formers),
+            module: self.module.leak(),
+            state_bytes: schema.state.size(),
+            message_bytes: schema.message.size(),
+            reply_bytes: schema.reply.size(),
+            can_fault: self.can_fault,
+            stack_bytes: self.stack_bytes,
+            cuda_spare_bytes: self.cuda_spare_bytes,
+            cuda_types: self.cuda_types.leak(),
+            cuda_functions: self.cuda_functions.leak(),
+            log_lines: log_lines.leak(),
+            // SAFETY: `machine::entries` generates these three with these signatures.
+            run: unsafe { transmute::<*const u8, Run>(run) },
+            store: unsafe { transmute::<*const u8, Store>(store) },
+            load: unsafe { transmute::<*const u8, Load>(load) },
+            // States have the C layout, in which zeros are the initial value.
+            begin: None,
+            schema,
+        }
+    }
+}
