@@ -35,8 +35,8 @@
 //! }
 //! ```
 //!
-//! Two features are on by default: `demo`, the command of that name, and `otlp`, the export of telemetry to an OpenTelemetry collector.
-//! A program builds sooner without them.
+//! Three features are on by default: `cranelift`, which runs actors from a source file; `demo`, the command of that name; and `otlp`, the
+//! export of telemetry to an OpenTelemetry collector. A program builds sooner without them.
 
 #![deny(missing_docs)]
 
@@ -86,8 +86,8 @@ struct WideActors;
 struct Language;
 
 #[cfg(doctest)]
-#[doc = include_str!("../../docs/order-book.md")]
-struct OrderBook;
+#[doc = include_str!("../../docs/mathematics.md")]
+struct Mathematics;
 
 #[cfg(doctest)]
 #[doc = include_str!("../../docs/client.md")]

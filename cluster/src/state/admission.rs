@@ -129,6 +129,12 @@ impl State {
         if let Some(twice) = devices.iter().find(|device| !seen.insert(&device.name)) {
             return Err(Refused::SameDevice(twice.name.clone()));
         }
+        // A member may return without a type, because that is how one is removed. Nodes of earlier releases have no source file,
+        // so they never apply this rule.
+        let forgotten = if known.is_none() { self.forgotten_types(member) } else { Vec::new() };
+        if !forgotten.is_empty() {
+            return Err(Refused::MissingTypes(forgotten));
+        }
         let mut different = Vec::new();
         for (other, there) in self.nodes.iter().filter(|(number, _)| Some(**number) != known) {
             if there.name == member.name {

@@ -18,6 +18,11 @@ pub fn handler_code(name: &str, code_hash: u64) -> (String, u64) {
     (format!("{}{code_hash:016x}", code_prefix(name)), code_hash)
 }
 
+/// Returns the pseudo-entry in a node's type list that records that a type comes from a source file.
+pub fn from_source(name: &str) -> (String, u64) {
+    (format!("{name}{FORMER}source"), 0)
+}
+
 fn code_prefix(name: &str) -> String {
     format!("{name}{FORMER}code:")
 }
@@ -118,6 +123,29 @@ impl State {
         }
         let differing = variants.into_iter().filter(|(_, nodes)| nodes.len() > 1);
         differing.map(|((name, ..), nodes)| (name, nodes.into_values().collect())).collect()
+    }
+
+    /// Returns the types that every node has from a source file, and that this member lacks. It was probably started without the file.
+    pub(super) fn forgotten_types(&self, member: &Member) -> Vec<String> {
+        let is_everywhere =
+            |name: &&String| self.nodes.values().all(|node| node.types.contains_key(&from_source(name).0));
+        let names = self.nodes.values().take(1).flat_map(Member::types).map(|(name, _)| name);
+        names.filter(is_everywhere).filter(|name| !member.types.contains_key(*name)).cloned().collect()
+    }
+
+    /// Returns the types that come from a source file on some node, each with the names of the nodes that lack it, if any do.
+    pub fn missing_types(&self) -> BTreeMap<&str, Vec<&str>> {
+        let mut missing = BTreeMap::new();
+        for member in self.nodes.values() {
+            for (name, _) in member.types().filter(|(name, _)| member.types.contains_key(&from_source(name).0)) {
+                missing.entry(name.as_str()).or_insert_with(|| {
+                    let without = self.nodes.values().filter(|other| !other.types.contains_key(name));
+                    without.map(|other| other.name.as_str()).collect::<Vec<_>>()
+                });
+            }
+        }
+        missing.retain(|_, nodes| !nodes.is_empty());
+        missing
     }
 
     /// Returns the nodes that cannot take over actors from at least one of `others`, because of an incompatible version

@@ -47,7 +47,7 @@ pub use copies::{AMENDS_PENDING_SINCE, COPIES_SINCE};
 pub use devices::{AboutDevice, Device, REPLICAS_MAX};
 pub use idempotency::IDEMPOTENCY_SINCE;
 pub use losses::AcceptedLoss;
-pub use members::{Member, former_type, handler_code};
+pub use members::{Member, former_type, from_source, handler_code};
 pub use rebalance::{REBALANCES_SINCE, Rebalance};
 pub use refused::{Layout, Refused};
 pub use restored::Unreadable;

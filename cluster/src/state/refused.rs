@@ -115,6 +115,11 @@ pub enum Refused {
          that node first"
     )]
     OlderType { name: String, to: DeviceNumber, node: NodeNumber },
+    #[error(
+        "the node lacks actor types that the cluster runs from a source file: `{}`. Start it with the same file (`--actors`)",
+        .0.join("`, `")
+    )]
+    MissingTypes(Vec<String>),
 }
 
 /// An actor type whose layout differs between two nodes.
@@ -135,8 +140,8 @@ fn grades(here: &[String], there: &[String], other: NodeNumber) -> String {
     let here = here.iter().map(|name| format!("`{name}` is `committed` here and `fast` on node {other}"));
     let there = there.iter().map(|name| format!("`{name}` is `fast` here and `committed` on node {other}"));
     format!(
-        "the durability of actors would depend on the node that runs them: {}. Name the same types on all nodes (`actors.committed` in \
-         their configuration)",
+        "the durability of actors would depend on the node that runs them: {}. Name the same types on all nodes (`actors.committed` and \
+         `actors.fast` in their configuration)",
         here.chain(there).collect::<Vec<_>>().join("; ")
     )
 }
@@ -147,7 +152,7 @@ fn layouts(all: &[Layout]) -> String {
         .map(|l| format!("`{}` has layout {:016x} here and {:016x} on node {}", l.name, l.here, l.there, l.node))
         .collect();
     format!(
-        "the node was built with other actor types than the cluster has: {}. Build all nodes from the same actor modules (a change \
+        "the node was built with other actor types than the cluster has: {}. Give all nodes the same actor modules or `--actors` (a change \
          to a state, a message or a reply changes the layout), or declare the previous version in the module (`pub mod v1`), \
          and convert renamed fields there (`pub fn state(old: State) -> super::State`)",
         each.join("; ")

@@ -296,6 +296,23 @@ fn a_node_joins_with_the_grades_of_the_others_and_they_can_be_changed_one_after_
 }
 
 #[test]
+fn a_node_joins_only_with_the_types_of_the_source_file_and_they_can_be_removed_one_node_at_a_time() {
+    let mut state = founded();
+    let with = |number, names: &[&str]| {
+        let mut admission = admission(number, &["a"]);
+        admission.member.types = names.iter().flat_map(|name| [(name.to_string(), 5), from_source(name)]).collect();
+        Command::Admit(admission)
+    };
+    state.apply(with(1, &["district", "meter"])).unwrap();
+    assert_eq!(state.apply(with(2, &["meter"])), Err(Refused::MissingTypes(vec!["district".into()])));
+    state.apply(with(2, &["district", "meter"])).unwrap();
+    assert!(state.missing_types().is_empty());
+    state.apply(with(1, &["meter"])).expect("it is a member");
+    assert_eq!(state.missing_types(), [("district", vec![state.nodes[&1].name.as_str()])].into());
+    state.apply(with(3, &["meter"])).expect("the type is being removed");
+}
+
+#[test]
 fn who_is_no_replica_any_more_is_not_in_sync_and_who_is_removed_is_neither() {
     let mut state = three();
     state.apply(Command::Replicate { device: 0, replicas: vec![2, 3] }).unwrap();

@@ -9,6 +9,7 @@ use clap_complete::Shell;
 
 use super::load::args::TellArgs;
 use super::tables::args::{ChangesArgs, CountArgs, DeleteArgs, ExportArgs, ImportArgs, ListArgs, RestoreArgs};
+use super::types::SourceArgs;
 use super::values::{location, path, time};
 use super::{certificate, cluster, exit, gpu_check, http, producer, top};
 use crate::config::{Location, rule};
@@ -169,12 +170,15 @@ pub(super) enum NodeCommand {
         /// stdin
         #[arg(long, value_name = "FILE", value_parser = path())]
         token: Option<PathBuf>,
+
+        #[command(flatten)]
+        source: SourceArgs,
     },
 
     /// Check whether this binary can replace the one that a running node uses
     ///
     /// Run this on the node's machine, with the node's configuration. The exit code is 4 if there is a problem.
-    UpgradeCheck,
+    UpgradeCheck(SourceArgs),
 
     /// Stop giving shards to a node, so that it can be removed
     Drain {
@@ -285,6 +289,9 @@ pub(super) enum ClusterCommand {
 
         #[command(flatten)]
         part: RestoreArgs,
+
+        #[command(flatten)]
+        source: SourceArgs,
     },
 
     /// Recover the cluster from its surviving nodes, after the permanent loss of its quorum
@@ -296,6 +303,9 @@ pub(super) enum ClusterCommand {
         /// Data directories of other surviving nodes, copied to this machine; the best replica of each device is used
         #[arg(long, value_name = "DIR", value_parser = path())]
         also: Vec<PathBuf>,
+
+        #[command(flatten)]
+        source: SourceArgs,
 
         /// Do not ask for confirmation
         #[arg(long)]
@@ -577,6 +587,9 @@ pub(super) enum StorageCommand {
         /// Which checkpoint [default: the newest undamaged one]
         #[arg(long)]
         epoch: Option<u64>,
+
+        #[command(flatten)]
+        source: SourceArgs,
     },
 
     /// Merge each device's chain of changes into one full checkpoint, and remove obsolete checkpoints
@@ -635,5 +648,8 @@ pub(super) enum ConfigCommand {
         /// The file; - reads stdin [default: the file of --config, or the defaults on this machine]
         #[arg(value_parser = path())]
         file: Option<PathBuf>,
+
+        #[command(flatten)]
+        source: SourceArgs,
     },
 }

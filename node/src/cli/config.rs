@@ -3,14 +3,14 @@
 use std::io::{Read, Write, stderr, stdin};
 use std::path::Path;
 
-use ringhold_kernels::registry::Registry;
 use ringhold_storage::owner::Handover;
 use serde_json::{Value, json};
 
 use super::Globals;
 use super::exit::{self, Failure};
 use super::output::Output;
-use crate::config::{Checks, Config, Error, Overrides, Source};
+use super::types::{BuiltIn, SourceArgs};
+use crate::config::{Checks, Config, Error, Overrides, Source, SourceFields};
 use crate::node::preflight;
 
 pub fn default(output: Output) -> Result<u8, Failure> {
@@ -21,15 +21,21 @@ pub fn default(output: Output) -> Result<u8, Failure> {
 }
 
 /// Checks a file, or stdin if it is `-`, as the start of a node with these actor types would.
-pub fn check(file: Option<&Path>, globals: &Globals, registry: &Registry, output: Output) -> Result<u8, Failure> {
+pub fn check(
+    file: Option<&Path>,
+    args: SourceArgs,
+    globals: &Globals,
+    types: BuiltIn,
+    output: Output,
+) -> Result<u8, Failure> {
     let name = file.map(|file| file.display().to_string());
     let source = match file {
         Some(file) if file.as_os_str() == "-" => Some(from_stdin()?),
         Some(file) => Some(Source::open(file)?),
         None => None,
     };
-    let starts = |config: &Config| preflight::check(config, registry);
-    match Config::check_all(source, &overrides(globals), Checks::Also(&starts)) {
+    let registry = types.with_file(args.actors.or_else(|| SourceFields::read(source.as_ref()).file).as_deref())?;
+    match preflight::load_checked(source, &overrides(globals), &registry, preflight::check) {
         Ok(_) => {
             output.result(json!({"valid": true, "file": name, "problems": []}), || match &name {
                 Some(name) => format!("{name}: no errors\n"),
@@ -59,6 +65,11 @@ fn from_stdin() -> Result<Source, Failure> {
 pub fn values(globals: &Globals) -> Result<Config, Failure> {
     let source = globals.config.as_deref().map(Source::open).transpose()?;
     Ok(Config::check_all(source, &overrides(globals), Checks::Values)?)
+}
+
+/// Loads the configuration, and checks that it suits this machine. Unlike [`Config::load`], this accepts a source file.
+pub fn load(file: Option<&Path>, overrides: &Overrides) -> Result<Config, Error> {
+    Config::check_all(file.map(Source::open).transpose()?, overrides, Checks::Machine)
 }
 
 pub fn overrides(globals: &Globals) -> Overrides {

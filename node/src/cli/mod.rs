@@ -8,6 +8,7 @@ mod args;
 mod backup;
 mod certificate;
 mod check;
+mod checker;
 mod cluster;
 mod config;
 mod connect;
@@ -34,6 +35,7 @@ mod status;
 mod storage;
 mod tables;
 mod top;
+mod types;
 mod upgrade;
 mod values;
 
@@ -52,8 +54,9 @@ use args::{
 };
 use exit::Failure;
 use output::Output;
+use types::{BuiltIn, SourceArgs};
 
-/// Runs the command that the process's arguments name, with these actor types.
+/// Runs the command that the process's arguments name, with these actor types. `--actors` adds those of a source file.
 ///
 /// A binary's `main` needs nothing else:
 ///
@@ -66,12 +69,22 @@ use output::Output;
 /// }
 /// ```
 pub fn main(registry: Registry) -> ExitCode {
+    main_with(BuiltIn { registry, are_samples: false })
+}
+
+/// Like [`main`], for sample types, which a source file replaces.
+#[doc(hidden)]
+pub fn main_with_samples(registry: Registry) -> ExitCode {
+    main_with(BuiltIn { registry, are_samples: true })
+}
+
+fn main_with(types: BuiltIn) -> ExitCode {
     tune_allocator();
     let mut arguments = std::env::args_os().skip(1).map(|text| text.to_string_lossy().into_owned());
     match arguments.next().as_deref() {
-        Some(host::ROLE) => return end(node::device_host(arguments, registry), Output { json: false }),
+        Some(host::ROLE) => return end(node::device_host(arguments, types), Output { json: false }),
         Some(cuda::PROBE) => return ExitCode::from(node::gpu_probe(arguments.collect())),
-        Some(check::CHECKER) => return end(check::checker(), Output { json: false }),
+        Some(checker::CHECKER) => return end(checker::checker(), Output { json: false }),
         _ => {}
     }
     let cli = match Cli::try_parse() {
@@ -88,7 +101,7 @@ pub fn main(registry: Registry) -> ExitCode {
         }
     };
     let output = Output { json: cli.globals.json };
-    end(run(cli, registry, output), output)
+    end(run(cli, types, output), output)
 }
 
 /// Makes the C library return large freed blocks to the system. By default it soon stops doing so, and the buffers of
@@ -127,24 +140,27 @@ fn uses_data_directory(command: &Command) -> bool {
     )
 }
 
-fn run(cli: Cli, registry: Registry, output: Output) -> Result<u8, Failure> {
+fn run(cli: Cli, types: BuiltIn, output: Output) -> Result<u8, Failure> {
     let globals = &cli.globals;
     let _handover = uses_data_directory(&cli.command).then(|| config::handover(globals));
+    let described = |types: BuiltIn| types.for_describing(&SourceArgs::default(), globals);
     match cli.command {
         #[cfg(feature = "demo")]
-        Command::Demo(options) => demo::run(&options, globals, registry, output),
+        Command::Demo(options) => demo::run(&options, globals, types.registry, output),
         Command::Check { file } => check::run(&file, output),
-        Command::Node(NodeCommand::Start { listen, join, token }) => {
-            node::start(globals, node::Start { listen, join, token }, registry, output)
+        Command::Node(NodeCommand::Start { listen, join, token, source }) => {
+            node::start(globals, node::Start { listen, join, token }, types.with_source(&source, globals)?, output)
         }
-        Command::Node(NodeCommand::UpgradeCheck) => upgrade::check(globals, &registry, output),
+        Command::Node(NodeCommand::UpgradeCheck(source)) => {
+            upgrade::check(globals, &types.with_source(&source, globals)?, output)
+        }
         Command::Node(NodeCommand::Drain { node, undo }) => cluster::drain(globals, &node, !undo, output),
         Command::Node(NodeCommand::Remove { node, lose_shards, yes }) => {
             cluster::remove(globals, &node, lose_shards, yes, output)
         }
         Command::Node(NodeCommand::Rejoin { yes }) => storage::rejoin(globals, yes, output),
         Command::Node(NodeCommand::Log { level }) => status::log(globals, &level, output),
-        Command::Cluster(command) => cluster::run(&command, globals, &registry, output),
+        Command::Cluster(command) => cluster::run(&command, globals, types, output),
         Command::Status => status::status(globals, output),
         Command::Top(options) => top::run(&options, globals, output),
         Command::Devices { command: None } => devices::run(globals, output),
@@ -157,12 +173,16 @@ fn run(cli: Cli, registry: Registry, output: Output) -> Result<u8, Failure> {
         Command::GpuCheck(options) => gpu_check::run(options, output),
         Command::Health { of } => health::run(globals, of, output),
         Command::DeadLetter(command) => deadletter::run(&command, globals, output),
-        Command::Actor(ActorCommand::Types { name }) => actor::types(globals, name.as_deref(), &registry, output),
+        Command::Actor(ActorCommand::Types { name }) => {
+            actor::types(globals, name.as_deref(), &described(types)?, output)
+        }
         Command::Actor(ActorCommand::Tell(args)) => load::tell(globals, args, output),
         Command::Actor(ActorCommand::Ask(message)) => actor::ask(globals, &message, output),
         Command::Actor(ActorCommand::TellEvery(args)) => every::tell(globals, &args, output),
         Command::Actor(ActorCommand::StepEvery { every, ticks }) => every::step(globals, &every, ticks, output),
-        Command::Actor(ActorCommand::Inspect { actor, of }) => actor::inspect(globals, &actor, &of, &registry, output),
+        Command::Actor(ActorCommand::Inspect { actor, of }) => {
+            actor::inspect(globals, &actor, &of, &described(types)?, output)
+        }
         Command::Actor(ActorCommand::Busy { type_name, limit }) => {
             actor::busy(globals, type_name.as_deref(), limit, output)
         }
@@ -174,7 +194,7 @@ fn run(cli: Cli, registry: Registry, output: Output) -> Result<u8, Failure> {
         Command::Actor(ActorCommand::Export(args)) => tables::export(globals, &args, output),
         Command::Actor(ActorCommand::Import(args)) => tables::import(globals, &args, output),
         Command::Producer(command) => producer::run(&command, globals, output),
-        Command::Http(options) => http::run(&options, globals, registry, output),
+        Command::Http(options) => http::run(&options, globals, described(types)?, output),
         // The package's `ringhold` script runs this command itself.
         Command::Sql { query } => {
             let command = format!("python -m ringhold sql {query:?}");
@@ -182,10 +202,10 @@ fn run(cli: Cli, registry: Registry, output: Output) -> Result<u8, Failure> {
                 format!("cannot run SQL without the Python package: install `ringhold[sql]`, and run `{command}`");
             Err(Failure::new(exit::USAGE, text))
         }
-        Command::Storage(command) => storage::run(&command, globals, &registry, output),
+        Command::Storage(command) => storage::run(&command, globals, types, output),
         Command::Config(ConfigCommand::Default) => config::default(output),
-        Command::Config(ConfigCommand::Check { file }) => {
-            config::check(file.as_deref().or(globals.config.as_deref()), globals, &registry, output)
+        Command::Config(ConfigCommand::Check { file, source }) => {
+            config::check(file.as_deref().or(globals.config.as_deref()), source, globals, types, output)
         }
         Command::Completions { shell } => {
             let mut script = Vec::new();

@@ -18,6 +18,7 @@ use tracing::info;
 use super::exit::{self, Failure};
 use super::output::{self, Output};
 use super::signals::Signals;
+use super::types::BuiltIn;
 use super::{Globals, config};
 use crate::backup::Schedule;
 use crate::config::rule::span_ms;
@@ -51,7 +52,7 @@ pub fn start(
     let mut config = preflight::load(file, &overrides, &registry).map_err(|error| {
         // Scripts must be able to tell an invalid configuration from one that merely does not suit this machine or
         // binary.
-        let code = Config::load(file, &overrides).map_or(exit::USAGE, |config| {
+        let code = config::load(file, &overrides).map_or(exit::USAGE, |config| {
             log(&config);
             exit::FAILED
         });
@@ -384,10 +385,15 @@ fn outlive_service() -> Result<(), Failure> {
 ///
 /// The node drains before it stops this process, and the process exits automatically if the node dies. A signal to all
 /// processes of a service therefore does no harm, and no kernel is left running on a GPU under a dying process.
-pub fn device_host(mut arguments: impl Iterator<Item = String>, registry: Registry) -> Result<u8, Failure> {
+pub fn device_host(arguments: impl Iterator<Item = String>, types: BuiltIn) -> Result<u8, Failure> {
     logs::start(&Log { format: logs::format_of_node(), ..Log::default() });
     outlive_service()?;
+    let mut arguments = arguments.peekable();
     let mut given = || {
+        let compiled = match arguments.next_if_eq(host::COMPILED_SOURCE) {
+            Some(_) => Some(inherited(arguments.next()?.parse().ok()?)?),
+            None => None,
+        };
         let kind = arguments.next()?;
         let (_, kind) = DeviceKind::ALL.into_iter().find(|(word, _)| *word == kind)?;
         let mut number = || arguments.next()?.parse::<u64>().ok();
@@ -395,11 +401,11 @@ pub fn device_host(mut arguments: impl Iterator<Item = String>, registry: Regist
         let place = Place { gpu, sharers, memory_bytes: (memory_bytes > 0).then_some(memory_bytes) };
         let kernels = PathBuf::from(arguments.next()?);
         let fds: Option<Vec<OwnedFd>> = arguments.by_ref().map(|text| inherited(text.parse().ok()?)).collect();
-        Some((kind, place, kernels, fds?))
+        Some((compiled, kind, place, kernels, fds?))
     };
     let by_hand = || Failure::usage(format!("`{}` is started by a node, not by hand", host::ROLE));
-    let (kind, place, kernels, fds) = given().ok_or_else(by_hand)?;
-    host::serve(kind, place, &kernels, fds, registry)
+    let (compiled, kind, place, kernels, fds) = given().ok_or_else(by_hand)?;
+    host::serve(kind, place, &kernels, fds, types.with_compiled(compiled)?)
         .map_err(|failed| Failure::new(failed.ending.code(), failed.message))?;
     Ok(exit::OK)
 }

@@ -13,13 +13,13 @@ use super::exit::{self, Failure};
 use super::output::Output;
 use super::{Globals, config};
 use crate::config::rule::span_ms;
-use crate::config::{Checks, Config, DeviceKind, Error, Source};
+use crate::config::{Config, DeviceKind, Error, Source};
 use crate::node::preflight;
 
 pub fn check(globals: &Globals, registry: &Registry, output: Output) -> Result<u8, Failure> {
     let source = globals.config.as_deref().map(Source::open).transpose()?;
-    let beside = |config: &Config| preflight::check_beside(config, registry);
-    let (config, mut problems) = match Config::check_all(source, &config::overrides(globals), Checks::Also(&beside)) {
+    let loaded = preflight::load_checked(source, &config::overrides(globals), registry, preflight::check_beside);
+    let (config, mut problems) = match loaded {
         Ok(config) => (Some(config), Vec::new()),
         Err(Error::Invalid(invalid)) => (None, invalid.problems.iter().map(ToString::to_string).collect()),
         Err(error) => return Err(error.into()),
@@ -61,7 +61,9 @@ fn upgrade_path(found: &ActorType, registry: &Registry) -> Result<(u32, u32), St
     let Some(now) = registry.by_name(name) else {
         return match found.actors {
             0 => Ok((1, 1)),
-            actors => Err(format!("`{name}` has {actors} actors, and is not in this binary: register it")),
+            actors => Err(format!(
+                "`{name}` has {actors} actors, and is not in this binary: register it, or give its source file with `--actors`"
+            )),
         };
     };
     let version = now.version_of(found.layout_hash).ok_or_else(|| {

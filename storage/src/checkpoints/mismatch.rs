@@ -32,7 +32,10 @@ impl fmt::Display for Mismatch {
                 }
                 write!(f, ": run the binary that wrote it, or {advice}")
             }
-            None => write!(f, "`{name}` (layout {kept:016x}) is not in this binary: register it"),
+            None => write!(
+                f,
+                "`{name}` (layout {kept:016x}) is not in this binary: register it, or give its source file with `--actors`"
+            ),
         }
     }
 }

@@ -11,7 +11,7 @@ use ringhold_storage::checkpoints::replica_of;
 
 use super::DEVICES_MAX;
 use super::rule::{Rule, quoted, span_text};
-use super::{Config, DeviceKind, Host, Problem, Visitor};
+use super::{Config, DeviceKind, Host, Problem, SourceFields, Visitor};
 use crate::config::secret::redacted;
 
 /// Returns every problem with these values on this machine.
@@ -27,9 +27,15 @@ pub fn check(config: &Config) -> Vec<Problem> {
 /// Returns the problems that do not depend on the machine.
 pub fn values(config: &Config) -> Vec<Problem> {
     let mut checker = Checker::default();
-    config.clone().visit(&mut checker);
+    config.clone().visit(&mut SourceFields::default(), &mut checker);
     checker.devices(config);
     checker.between_fields(config);
+    checker.problems
+}
+
+pub fn source_fields(fields: &SourceFields) -> Vec<Problem> {
+    let mut checker = Checker { prefix: "actors".into(), ..Checker::default() };
+    fields.clone().visit(&mut checker);
     checker.problems
 }
 

@@ -5,7 +5,7 @@ use super::location::LocationRule;
 use super::rule::{
     Address, AutoOr, Choice, HostPort, HostPorts, Name, Names, Optional, PathTo, PowerOfTwo, Range, Span, Spans, Url,
 };
-use super::{Config, Device, DeviceKind, Fallback, Host, Overflow, Visitor};
+use super::{Config, Device, DeviceKind, Fallback, Host, Overflow, SourceFields, Visitor};
 use crate::runtime::logs::{Format, Level};
 
 impl Device {
@@ -71,9 +71,27 @@ impl Device {
     }
 }
 
+impl SourceFields {
+    pub(super) fn visit<V: Visitor>(&mut self, v: &mut V) {
+        v.field(
+            "source",
+            &mut self.file,
+            Optional(PathTo, "/etc/ringhold/actors.rs"),
+            "A Rust file with actor types, which the node compiles when it starts: see docs/source-files.md. They replace \
+             the sample types, and are `committed`. `--actors` overrides it.",
+        );
+        v.field(
+            "fast",
+            &mut self.fast,
+            Names,
+            "The actor types of the source file that have the grade `fast` instead. The same on all nodes of a cluster.",
+        );
+    }
+}
+
 impl Config {
     /// Visits every field, with its rule and its documentation.
-    pub(super) fn visit<V: Visitor>(&mut self, v: &mut V) {
+    pub(super) fn visit<V: Visitor>(&mut self, source: &mut SourceFields, v: &mut V) {
         let node = &mut self.node;
         v.section("node", "The node itself.");
         v.field("name", &mut node.name, Optional(Name, "node-1"), "A name for display. Unset: the host's name.");
@@ -249,6 +267,7 @@ impl Config {
         );
 
         v.section("actors", "Settings for all actors.");
+        source.visit(v);
         v.field(
             "threads_per_actor",
             &mut self.actors.threads_per_actor,
@@ -262,8 +281,8 @@ impl Config {
             &mut self.actors.committed,
             Names,
             "The actor types of grade `committed`: their replies, and their messages to other devices, are sent only \
-             once a checkpoint with everything that led to them is on disk. All others are `fast`. The same on all \
-             nodes of a cluster.",
+             once a checkpoint with everything that led to them is on disk. Other compiled-in types are `fast`. The \
+             same on all nodes of a cluster.",
         );
 
         v.field(

@@ -177,6 +177,38 @@ pub struct Actors {
     pub deadlines: BTreeMap<String, Duration>,
 }
 
+/// The fields of `[actors]` that concern a source file. They are not part of [`Config`], because the registry is built from them
+/// before a node is configured.
+#[derive(Clone, Debug, Default)]
+#[doc(hidden)]
+pub struct SourceFields {
+    pub file: Option<PathBuf>,
+    /// The types of the file that are not `committed`.
+    pub fast: Vec<String>,
+}
+
+impl SourceFields {
+    /// Reads the fields, or returns the defaults if one is invalid. [`Config::check_all`] reports that.
+    pub fn read(source: Option<&Source>) -> SourceFields {
+        let mut fields = SourceFields::default();
+        if let Some(text) = source.and_then(|source| source.text().ok()) {
+            read::read(text, &mut Config::default(), &mut fields, &mut Vec::new());
+        }
+        if check::source_fields(&fields).is_empty() { fields } else { SourceFields::default() }
+    }
+
+    /// Returns the problem for a program that would ignore the file.
+    pub(crate) fn unused_file(&self) -> Option<Problem> {
+        Some(Problem {
+            field: "actors.source".into(),
+            line: None,
+            value: rule::quoted(&self.file.as_ref()?.display().to_string()),
+            rule: "used only by the command line".into(),
+            fix: "remove it: an embedded node runs the types that its program registers".into(),
+        })
+    }
+}
+
 #[derive(Clone, Debug, PartialEq)]
 pub struct Checkpoints {
     pub enabled: bool,
@@ -296,24 +328,28 @@ impl Config {
         print::print(self)
     }
 
-    /// Reads the file, if there is one, applies `overrides`, and checks the result.
+    /// Reads the file, if there is one, applies `overrides`, and checks the result. It refuses `actors.source`, which only the
+    /// command line uses.
     pub fn load(file: Option<&Path>, overrides: &Overrides) -> Result<Config, Error> {
-        Config::check_all(file.map(Source::open).transpose()?, overrides, Checks::Machine)
+        let source = file.map(Source::open).transpose()?;
+        let fields = SourceFields::read(source.as_ref());
+        Config::check_all(source, overrides, Checks::Also(&|_| fields.unused_file().into_iter().collect()))
     }
 
     #[doc(hidden)]
     pub fn check_all(source: Option<Source>, overrides: &Overrides, checks: Checks<'_>) -> Result<Config, Error> {
         let mut config = Config::default();
         let mut problems = Vec::new();
-        let mut lines = read::Lines::default();
+        let (mut lines, mut source_fields) = (read::Lines::default(), SourceFields::default());
         if let Some(source) = &source {
-            lines = read::read(source.text()?, &mut config, &mut problems);
+            lines = read::read(source.text()?, &mut config, &mut source_fields, &mut problems);
         }
         overrides.apply(&mut config, &mut lines);
         let mut found = match checks {
             Checks::Values => check::values(&config),
             Checks::Machine | Checks::Also(_) => config.check(),
         };
+        found.extend(check::source_fields(&source_fields));
         if let Checks::Also(check) = checks {
             // Report at most one problem for each field.
             let more = check(&config).into_iter();

@@ -3,7 +3,7 @@
 use std::fmt::Write;
 
 use super::rule::Rule;
-use super::{Config, Visitor};
+use super::{Config, SourceFields, Visitor};
 
 const WIDTH: usize = 96;
 
@@ -14,7 +14,7 @@ pub fn print(config: &Config) -> String {
          that have none are commented out. Check a file with `ringhold config check FILE`, use it with \
          `ringhold node start --config FILE`.",
     );
-    config.clone().visit(&mut printer);
+    config.clone().visit(&mut SourceFields::default(), &mut printer);
     printer.0
 }
 

@@ -460,3 +460,12 @@ fn the_destination_of_backups_is_a_directory_or_in_s3() {
         assert!(error.contains(fix) && !error.contains("hunter2"), "{error}");
     }
 }
+
+#[test]
+fn a_program_that_embeds_a_node_refuses_a_source_file() {
+    let folder = tempfile::tempdir().unwrap();
+    let path = folder.path().join("node.toml");
+    std::fs::write(&path, "[actors]\nsource = \"meters.rs\"").unwrap();
+    let error = Config::load(Some(&path), &Overrides::default()).unwrap_err().to_string();
+    assert!(error.contains("node.toml:2: actors.source") && error.contains("only by the command line"), "{error}");
+}

@@ -161,7 +161,7 @@ impl Devices for RealDevices {
         Ok(match config.host {
             config::Host::Process => {
                 let place = Place { gpu: config.gpu, sharers, memory_bytes: config.memory_bytes };
-                Box::new(ProcessHost::new(config.kind, place, cores, &self.kernels, workers)?)
+                Box::new(ProcessHost::new(config.kind, place, cores, &self.kernels, workers, registry.clone())?)
             }
             config::Host::InProcess => Box::new(ThreadHost::new(workers, cores, registry.clone())?),
         })
@@ -227,6 +227,7 @@ struct ProcessHost {
     /// The cores that the host runs on. `None` means all cores that the node may use.
     cores: Option<CpuSet>,
     kernels: PathBuf,
+    registry: Arc<Registry>,
     own: Vec<Arc<EventBell>>,
     node: Arc<FdBell>,
     child: Option<tokio::process::Child>,
@@ -239,6 +240,10 @@ struct ProcessHost {
 /// file descriptors of the segment, the node's bell, and the workers' bells in order.
 pub const ROLE: &str = "device-host";
 
+/// Precedes those arguments if the node has types from a source file, followed by the descriptor of their compiled form. A host
+/// never reads the source, which may have been edited since the node started.
+pub const COMPILED_SOURCE: &str = "--compiled";
+
 impl ProcessHost {
     fn new(
         kind: DeviceKind,
@@ -246,6 +251,7 @@ impl ProcessHost {
         cores: Option<CpuSet>,
         kernels: &Path,
         workers: usize,
+        registry: Arc<Registry>,
     ) -> io::Result<ProcessHost> {
         let own = (0..workers).map(|_| EventBell::new().map(Arc::new)).collect::<io::Result<_>>()?;
         let kernels = std::path::absolute(if kernels.as_os_str().is_empty() { Path::new(".") } else { kernels })?;
@@ -255,6 +261,7 @@ impl ProcessHost {
             allows_new_budget: false,
             cores,
             kernels,
+            registry,
             own,
             node: Arc::new(FdBell::new()?),
             child: None,
@@ -274,9 +281,11 @@ impl DeviceHost for ProcessHost {
             .into_iter()
             .chain(self.own.iter().map(|bell| bell.fd().as_raw_fd()))
             .collect();
+        let compiled = self.registry.compiled_source().map(|fd| fd.as_raw_fd());
         let mut command = std::process::Command::new(own_program()?);
         command
             .arg(ROLE)
+            .args(compiled.into_iter().flat_map(|fd| [COMPILED_SOURCE.into(), fd.to_string()]))
             .arg(self.kind.word())
             .args([self.place.gpu, self.place.sharers].map(|number| number.to_string()))
             .arg(self.place.memory_bytes.unwrap_or(0).to_string())
@@ -291,7 +300,7 @@ impl DeviceHost for ProcessHost {
         let prepare = move || {
             // Set the affinity first, because memory is allocated on the NUMA node of the core that first touches it.
             cores.map_or(Ok(()), |cores| sched_setaffinity(None, &cores))?;
-            fds.iter().try_for_each(|fd| keep_over_exec(*fd))
+            fds.iter().chain(&compiled).try_for_each(|fd| keep_over_exec(*fd))
         };
         // SAFETY: between fork and exec only system calls are made: one for the thread itself, and `fcntl` on
         // descriptors that the parent keeps open.

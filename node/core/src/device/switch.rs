@@ -4,9 +4,11 @@
 use std::collections::VecDeque;
 
 use ringhold_kernels::checkpoint::{self, Cut, Kind as RecordKind, Record};
+use ringhold_kernels::id::TypeId;
 use ringhold_kernels::link::Link;
 use ringhold_kernels::message::Kind;
 use ringhold_kernels::outbox::Owners;
+use ringhold_kernels::registry::Registry;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
@@ -202,6 +204,14 @@ impl Carried {
         })
         .ok()?;
         Some(Carried(bytes))
+    }
+
+    /// Returns the type of an actor that this registry cannot run, if there is one.
+    pub(crate) fn unknown_type(&self, registry: &Registry) -> Option<TypeId> {
+        checkpoint::records(&self.0).map_while(Result::ok).find_map(|record| match record {
+            Record::Actor { id, .. } if registry.get(id.type_id).is_none() => Some(id.type_id),
+            _ => None,
+        })
     }
 
     /// Converts the records to the current versions of their actor types.

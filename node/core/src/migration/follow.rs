@@ -11,7 +11,9 @@ use std::time::Duration;
 
 use ringhold_cluster::peers::lane::Envelope;
 use ringhold_cluster::state::{DeviceNumber, NodeNumber, State};
+use ringhold_kernels::id::TypeId;
 use ringhold_kernels::outbox::{AWAY, PARKED};
+use ringhold_kernels::tenant::Tenant;
 use tokio::sync::{OwnedMutexGuard, OwnedRwLockReadGuard, oneshot};
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
@@ -331,6 +333,13 @@ impl Migrator {
         let carried = carried.ok_or("the transfer is incomplete")?;
         let state = self.router.cluster.state();
         let types = state.nodes.get(&from).map(|leader| &leader.types).ok_or("its node is not a member")?;
+        if let Some(unknown) = carried.unknown_type(&self.router.registry) {
+            let has_id = |name: &&String| Tenant::all().any(|tenant| TypeId::of(name).of_tenant(tenant) == unknown);
+            let name = types.keys().find(has_id).map_or_else(|| format!("{:08x}", unknown.0), String::clone);
+            return Err(format!(
+                "the receiving node lacks the actor type `{name}`: start it with the same actor types"
+            ));
+        }
         let former = Conversion::from_node(types, &self.router.registry);
         let bytes = carried.converted(&former).map_err(|e| e.to_string())?.0;
         self.router.moving.arriving.put_back(id, &bytes);

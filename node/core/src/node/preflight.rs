@@ -13,14 +13,36 @@ use ringhold_wire::network::RealNetwork;
 use ringhold_wire::tls::{Files, Identity, Role};
 
 use crate::config::rule::{Names, Rule, quoted};
-use crate::config::{Checks, Config, CoreList, Cores, Device, DeviceKind, Error, Invalid, Overrides, Problem, Source};
+use crate::config::{
+    Checks, Config, CoreList, Cores, Device, DeviceKind, Error, Invalid, Overrides, Problem, Source, SourceFields,
+};
 use crate::device::{cuda, topology};
 
 /// Loads a configuration like [`Config::load`], and checks whether a node with these actor types can start with it.
 /// GPUs are left to [`check_gpus`], because their driver may be slow to answer.
 pub fn load(file: Option<&Path>, overrides: &Overrides, registry: &Registry) -> Result<Config, Error> {
     let source = file.map(Source::open).transpose()?;
-    Config::check_all(source, overrides, Checks::Also(&|config| check_without_gpus(config, registry)))
+    load_checked(source, overrides, registry, check_without_gpus)
+}
+
+/// Loads a configuration that `check` finds no problem in. The types of a source file are added to `actors.committed`, unless
+/// `actors.fast` names them.
+#[doc(hidden)]
+pub fn load_checked(
+    source: Option<Source>,
+    overrides: &Overrides,
+    registry: &Registry,
+    check: fn(&Config, &Registry) -> Vec<Problem>,
+) -> Result<Config, Error> {
+    let fields = SourceFields::read(source.as_ref());
+    let all = |config: &Config| [check(config, registry), source_types(config, &fields, registry)].concat();
+    let mut config = Config::check_all(source, overrides, Checks::Also(&all))?;
+    for name in registry.source_types().iter().map(|actor| &actor.schema.name) {
+        if !fields.fast.contains(name) && !config.actors.committed.contains(name) {
+            config.actors.committed.push(name.clone());
+        }
+    }
+    Ok(config)
 }
 
 /// Checks whether the configured GPUs can run their devices. `file` is the configuration file, for error messages.
@@ -67,22 +89,34 @@ fn problem(field: &str, value: impl ToString, rule: impl Into<String>, fix: impl
 /// Finds names of unknown actor types. A misspelt name would otherwise be silently ignored, and its type would stay
 /// `fast`.
 fn unknown_types(config: &Config, registry: &Registry) -> Vec<Problem> {
-    let known = || registry.types().iter().map(|actor| actor.schema.name.as_str());
     let actors = &config.actors;
     let deadlines: Vec<String> = actors.deadlines.keys().cloned().collect();
     let fields =
         [("actors.committed", &actors.committed), ("actors.shared", &actors.shared), ("actors.deadlines", &deadlines)];
-    let of = |(field, names): (&str, &Vec<String>)| {
-        let unknown: Vec<&String> = names.iter().filter(|name| registry.by_name(name).is_none()).collect();
-        let each = unknown.iter().map(|name| match suggest::nearest(name, known()) {
-            Some(near) => format!("for {}, write {}", quoted(name), quoted(near)),
-            None => format!("leave {} out; there are {}", quoted(name), suggest::list(known())),
-        });
-        let fix = each.collect::<Vec<_>>().join("; ");
-        let value = Names.write(names).unwrap_or_default();
-        (!unknown.is_empty()).then(|| problem(field, value, "names of actor types of this binary", fix))
-    };
-    fields.into_iter().filter_map(of).collect()
+    fields.into_iter().filter_map(|(field, names)| unknown_names(field, names, registry)).collect()
+}
+
+fn unknown_names(field: &str, names: &Vec<String>, registry: &Registry) -> Option<Problem> {
+    let known = || registry.types().iter().map(|actor| actor.schema.name.as_str());
+    let unknown: Vec<&String> = names.iter().filter(|name| registry.by_name(name).is_none()).collect();
+    let each = unknown.iter().map(|name| match suggest::nearest(name, known()) {
+        Some(near) => format!("for {}, write {}", quoted(name), quoted(near)),
+        None => format!("leave {} out; there are {}", quoted(name), suggest::list(known())),
+    });
+    let fix = each.collect::<Vec<_>>().join("; ");
+    let value = Names.write(names).unwrap_or_default();
+    let rule = if registry.source_types().is_empty() { "of this binary" } else { "of this node" };
+    (!unknown.is_empty()).then(|| problem(field, value, format!("names of actor types {rule}"), fix))
+}
+
+/// Finds a source file that the registry lacks, and a type with two grades.
+fn source_types(config: &Config, fields: &SourceFields, registry: &Registry) -> Vec<Problem> {
+    let unloaded = fields.unused_file().filter(|_| registry.source_types().is_empty());
+    let twice = fields.fast.iter().find(|name| config.actors.committed.contains(name)).map(|name| {
+        let fix = format!("remove {} from one of the two", quoted(name));
+        problem("actors.fast", Names.write(&fields.fast).unwrap_or_default(), "not in actors.committed", fix)
+    });
+    unloaded.into_iter().chain(unknown_names("actors.fast", &fields.fast, registry).or(twice)).collect()
 }
 
 fn threads(config: &Config, registry: &Registry) -> Option<Problem> {

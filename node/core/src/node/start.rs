@@ -6,7 +6,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use ringhold_cluster::state::{AboutDevice, former_type, handler_code};
+use ringhold_cluster::state::{AboutDevice, former_type, from_source, handler_code};
 use ringhold_kernels::id::TypeId;
 use ringhold_kernels::message::payload_bytes_max;
 use ringhold_kernels::outbox::SHARDS;
@@ -72,7 +72,7 @@ impl Node {
             let by_type = by_type(config, &registry)?;
             if storage.checkpoints.is_none() && !by_type.committed.is_empty() {
                 tracing::warn!(
-                    "actors.committed has no effect while checkpoints are off (checkpoints.enabled): an answer does not mean that \
+                    "the grade `committed` has no effect while checkpoints are off (checkpoints.enabled): an answer does not mean that \
                      anything is on the disk"
                 );
             }
@@ -566,6 +566,7 @@ fn member(
         memory_bytes: factory::actors_bytes(config, registry, device),
         place: place.clone(),
     });
+    let of_source = registry.source_types().iter().map(|of| from_source(&of.schema.name));
     Cluster::new(membership::Options {
         id: storage.node_id.parse::<uuid::Uuid>().map(uuid::Uuid::into_bytes).unwrap_or_default(),
         node: name(config, &storage.node_id),
@@ -580,7 +581,7 @@ fn member(
             storage.folder.as_ref().map(|folder| folder.path().into()),
             storage.jobs.clone(),
         ),
-        types: registry.types().iter().flat_map(layouts).collect(),
+        types: registry.types().iter().flat_map(layouts).chain(of_source).collect(),
         committed: config.actors.committed.iter().cloned().collect(),
         devices: devices.collect(),
         left_out,

@@ -13,7 +13,6 @@ use std::time::Duration;
 
 use ringhold_cluster::enrol;
 use ringhold_cluster::state::NodeNumber;
-use ringhold_kernels::registry::Registry;
 use ringhold_storage::folder::DataFolder;
 use ringhold_wire::network::{Network, RealNetwork};
 use ringhold_wire::settings::InvalidSetting;
@@ -24,6 +23,7 @@ use serde_json::{Value, json};
 use super::connect;
 use super::exit::{self, Failure};
 use super::output::{Output, Table, bytes, counted, number};
+use super::types::BuiltIn;
 use super::{ClusterCommand, Globals, backup, certificate, config, recover, tables};
 use crate::client::admin::report::{deleted_replicas, node_state, setting, unreachable_shards};
 use crate::client::admin::{JoinToken, check_settings};
@@ -34,7 +34,7 @@ use crate::runtime::time::utc;
 pub use members::{drain, remove};
 use shards::{migrate, plan, rebalance, shards};
 
-pub fn run(command: &ClusterCommand, globals: &Globals, registry: &Registry, output: Output) -> Result<u8, Failure> {
+pub fn run(command: &ClusterCommand, globals: &Globals, types: BuiltIn, output: Output) -> Result<u8, Failure> {
     match command {
         ClusterCommand::Init => init(globals, output),
         ClusterCommand::Status => balance::status(globals, output),
@@ -49,11 +49,13 @@ pub fn run(command: &ClusterCommand, globals: &Globals, registry: &Registry, out
         ClusterCommand::Rebalance { yes } => rebalance(globals, *yes, output),
         ClusterCommand::Migrate { shards, to } => migrate(globals, shards, *to, output),
         ClusterCommand::Backup { folder } => backup::backup(globals, folder, output),
-        ClusterCommand::Restore { folder, part } => match &part.type_name {
-            Some(name) => tables::restore(globals, folder, name, part, registry, output),
-            None => backup::restore(globals, folder, registry, output),
+        ClusterCommand::Restore { folder, part, source } => match &part.type_name {
+            Some(name) => tables::restore(globals, folder, name, part, &types.with_source(source, globals)?, output),
+            None => backup::restore(globals, folder, &types.with_source(source, globals)?, output),
         },
-        ClusterCommand::Recover { also, yes } => recover::recover(globals, also, *yes, registry, output),
+        ClusterCommand::Recover { also, yes, source } => {
+            recover::recover(globals, also, *yes, &types.with_source(source, globals)?, output)
+        }
         ClusterCommand::Token { valid, authority } => token(globals, *valid, *authority, output),
         ClusterCommand::Certificate(options) => certificate::issue(globals, options, output),
         ClusterCommand::Revoke { which, .. } => certificate::revoke(globals, which, output),
@@ -64,7 +66,7 @@ pub fn run(command: &ClusterCommand, globals: &Globals, registry: &Registry, out
 
 /// Creates a cluster whose first node uses the data directory.
 fn init(globals: &Globals, output: Output) -> Result<u8, Failure> {
-    let config = Config::load(globals.config.as_deref(), &config::overrides(globals))?;
+    let config = config::load(globals.config.as_deref(), &config::overrides(globals))?;
     let failed = |error: &dyn ToString| Failure::new(exit::FAILED, error.to_string());
     let storage = Storage::open(&config, &RealNetwork).map_err(|e| failed(&e))?;
     let id = found(&config, &storage, &RealNetwork).map_err(|e| failed(&e))?;

@@ -24,6 +24,7 @@ use serde_json::{Value, json};
 
 use super::exit::{self, Failure};
 use super::output::{Output, Table, bytes, counted, number};
+use super::types::BuiltIn;
 use super::{ActorArgs, Globals, StorageCommand, config, left_out, location};
 use crate::admin::audit::{Audit, By, Change};
 use crate::client::admin::backup::{self, StagedDirectory};
@@ -39,12 +40,13 @@ pub use damage::rejoin;
 /// Commands that finish sooner show no progress.
 const QUIET: Duration = Duration::from_secs(1);
 
-pub fn run(command: &StorageCommand, globals: &Globals, registry: &Registry, output: Output) -> Result<u8, Failure> {
+pub fn run(command: &StorageCommand, globals: &Globals, types: BuiltIn, output: Output) -> Result<u8, Failure> {
     logs::start(&Log { level: logs::level_of_client(globals.verbose), format: Format::Text });
     match command {
         StorageCommand::List => list(&Store::inspect(globals)?, output),
         StorageCommand::Verify => verify::run(globals, output),
-        StorageCommand::Show { device, type_name, key, epoch } => {
+        StorageCommand::Show { device, type_name, key, epoch, source } => {
+            let registry = &types.for_describing(source, globals)?;
             let store = Store::inspect(globals)?;
             let epoch = store.epoch(device, *epoch)?;
             match (type_name, key) {

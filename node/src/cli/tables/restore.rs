@@ -189,7 +189,12 @@ impl Spools {
         let schema = self.known.iter().find(|known| known.layout_hash() == layout_hash).ok_or_else(|| {
             let what =
                 format!("the backup has `{}` in the layout {layout_hash:016x}, which is not the cluster's", self.name);
-            Failure::new(exit::REFUSED, format!("{what}: use a binary that has it as a former version of the type"))
+            Failure::new(
+                exit::REFUSED,
+                format!(
+                    "{what}: use a binary or a source file (`--actors`) that has it as a former version of the type"
+                ),
+            )
         })?;
         let filter = parse_filter(self.filter.as_deref(), schema)?;
         let file = tempfile::tempfile_in(&self.folder).map_err(|error| no_scratch(&error))?;

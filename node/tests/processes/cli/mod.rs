@@ -5,6 +5,7 @@ mod devices;
 mod load;
 mod node;
 mod released;
+mod source;
 mod start;
 mod storage;
 mod tables;

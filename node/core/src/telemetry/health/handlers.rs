@@ -1,4 +1,4 @@
-//! Warns if the nodes run different handler code for an actor type. An actor's behaviour then depends on its node.
+//! Warns if the nodes run different handler code for an actor type, or some lack it. An actor's behaviour then depends on its node.
 
 use ringhold_cluster::state::State;
 
@@ -8,9 +8,17 @@ pub fn warnings(state: &State) -> Vec<String> {
         let nodes: Vec<String> = variants.iter().map(|nodes| format!("`{}`", nodes.join("`, `"))).collect();
         format!(
             "the nodes run different handler code for `{name}`: one build on {}. Unless an upgrade is in progress, \
-             start all nodes from the same binary",
+             start all nodes from the same binary and source file",
             nodes.join(", and another on ")
         )
     };
-    state.differing_handlers().into_iter().map(describe).collect()
+    let lacking = |(name, nodes): (&str, Vec<&str>)| {
+        format!(
+            "the actor type `{name}` is missing on `{}`, where its messages fail. Unless an upgrade is in progress, start all \
+             nodes with the same source file (`--actors`)",
+            nodes.join("`, `")
+        )
+    };
+    let differing = state.differing_handlers().into_iter().map(describe);
+    differing.chain(state.missing_types().into_iter().map(lacking)).collect()
 }
