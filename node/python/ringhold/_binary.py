@@ -31,7 +31,7 @@ def _checked(path: Path, what: str) -> Path:
     if not path.is_file():
         raise Error(f"{what} `{path}` is not a file: name a built program, such as target/release/ringhold")
     if not os.access(path, os.X_OK):
-        advice = "`ringhold.build(path)` makes a binary of it" if path.suffix == ".rs" else "see `chmod +x`"
+        advice = "use `actors=path` or `ringhold.build(path)`" if path.suffix == ".rs" else "see `chmod +x`"
         raise Error(f"{what} `{path}` is not executable: {advice}")
     return path
 

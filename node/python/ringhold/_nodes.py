@@ -12,6 +12,7 @@ from ._processes import READY_TIMEOUT, Local, Processes
 def start(
     nodes: int = 1,
     *,
+    actors: Folder | None = None,
     binary: Folder | None = None,
     data_dir: Folder | None = None,
     config: Mapping[str, Any] | None = None,
@@ -24,13 +25,14 @@ def start(
 
     Args:
         nodes: How many. Three or more can lose one.
-        binary: A program with actor types of your own, as from `build`. By default the package's.
+        actors: A Rust file with your actor types, which replace the samples. It needs no Rust compiler.
+        binary: A program with compiled-in actor types, as from `build`. By default the package's.
         data_dir: A directory that keeps the actors for the next start. By default a temporary one.
         config: Sections of the nodes' configuration file, such as `{"actors": {"committed": ["account"]}}`.
         timeout: As for `connect`.
         ready_timeout: Seconds that the nodes may take to start.
     """
-    processes = Processes(nodes, binary, data_dir, config, ready_timeout)
+    processes = Processes(nodes, actors, binary, data_dir, config, ready_timeout)
     try:
         return LocalCluster(processes.connect(timeout).wait(), processes)
     except BaseException:

@@ -25,6 +25,8 @@ _POLL_S = 0.05
 _SELECT_MAX_S = 60
 _STOP_LIMIT_S = 40
 _LOG_LINES = 8
+# The codes for a file of actors that is invalid, too large or unreadable.
+_SOURCE_ERRORS = ("invalid_source", "source_limit", "invalid_argument")
 
 # Leads the nodes' process group, which a Ctrl-C for Python does not reach. Its input ends when Python does, however
 # that ends. PR_SET_PDEATHSIG would end the nodes with the thread that started them.
@@ -96,10 +98,15 @@ class Node:
         line = self._process.stdout.readline()
         try:
             said = json.loads(line)
+            if said.get("error", {}).get("code") in _SOURCE_ERRORS:
+                # The log would only repeat it.
+                error = Error(said["error"]["message"])
+                error.code = said["error"]["code"]
+                raise error
             if "error" in said:
                 raise self._failure(said["error"]["message"])
             self.address = said["listening"]
-        except (ValueError, LookupError, TypeError):
+        except (ValueError, LookupError, TypeError, AttributeError):
             raise self._failure("it exited or answered without an address. Is the binary Ringhold's?") from None
 
 
@@ -109,6 +116,7 @@ class Processes:
     def __init__(
         self,
         count: int,
+        actors: str | os.PathLike[str] | None,
         binary: str | os.PathLike[str] | None,
         data_dir: str | os.PathLike[str] | None,
         config: Mapping[str, Any] | None,
@@ -119,7 +127,7 @@ class Processes:
             raise ValueError(f"nodes is {count!r}: it must be a whole number from 1 on")
         self.binary = _binary.find(binary)
         self.nodes: list[Node] = []
-        self._sections = _sections(count, config or {})
+        self._sections = _sections(count, actors, config or {})
         self._timeout, self._deadline = timeout, time.monotonic() + timeout
         self._folder = Path(tempfile.mkdtemp(prefix="ringhold-"))
         self._watchdog = subprocess.Popen(
@@ -325,7 +333,7 @@ def _is_member(folder: Path) -> bool:
     return (folder / "tls" / "node.pem").exists()
 
 
-def _sections(count: int, config: Mapping[str, Any]) -> dict[str, Any]:
+def _sections(count: int, actors: str | os.PathLike[str] | None, config: Mapping[str, Any]) -> dict[str, Any]:
     """Returns the nodes' configuration: the user's, over defaults for a machine that Python keeps busy too."""
     sections: dict[str, Any] = {"node": {"lease": "2s", "drain_timeout": "5s"}}
     if count > 1:
@@ -333,6 +341,12 @@ def _sections(count: int, config: Mapping[str, Any]) -> dict[str, Any]:
         sections["devices"] = [{"kind": "cpu", "workers": max(1, len(os.sched_getaffinity(0)) // (2 * count))}]
     for key, value in config.items():
         sections[key] = {**sections[key], **value} if key == "node" else value
+    if actors is not None:
+        if not isinstance(actors, str | os.PathLike):
+            raise TypeError(f"actors is {actors!r}: give the path of a Rust file")
+        if "source" in sections.get("actors", {}):
+            raise ValueError("both `actors` and the config's `actors.source` name a file: remove one")
+        sections["actors"] = {**sections.get("actors", {}), "source": Path(actors).expanduser().absolute()}
     return sections
 
 

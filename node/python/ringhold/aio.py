@@ -214,6 +214,7 @@ class Cluster:
 async def start(
     nodes: int = 1,
     *,
+    actors: _connect.Folder | None = None,
     binary: _connect.Folder | None = None,
     data_dir: _connect.Folder | None = None,
     config: Mapping[str, Any] | None = None,
@@ -222,7 +223,7 @@ async def start(
 ) -> LocalCluster:
     """Runs nodes as `ringhold.start` does."""
     loop = asyncio.get_running_loop()
-    starting = loop.run_in_executor(None, Processes, nodes, binary, data_dir, config, ready_timeout)
+    starting = loop.run_in_executor(None, Processes, nodes, actors, binary, data_dir, config, ready_timeout)
     try:
         processes = await asyncio.shield(starting)
         return LocalCluster(await _run(processes.connect(timeout)), processes)
