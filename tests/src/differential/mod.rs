@@ -4,11 +4,12 @@
 //! A [`Subject`] is an actor type whose native side is exposed as plain functions. A [`Library`] is the C++ of many
 //! subjects, compiled by the host compiler and loaded. [`mod@compare`] runs both on the same random messages, from the
 //! same states, and expects identical bytes for state, replies, sends and faults. `docs/internals/compiler.md` explains
-//! the guarantees that follow.
+//! the guarantees that follow. [`machine`] compares the native handler with the machine code for a source file.
 
 pub mod compare;
 pub mod device;
 pub mod host;
+pub mod machine;
 pub mod nvrtc;
 pub mod programs;
 

@@ -1,4 +1,4 @@
-//! An actor behaves the same natively and as C++: state, replies, sends and faults are identical to the byte.
+//! An actor behaves the same natively, as C++ and from a source file: state, replies, sends and faults are identical to the byte.
 //!
 //! To run more programs, or to repeat one:
 //! `RINGHOLD_PROGRAMS=1000 RINGHOLD_PROGRAM_SEED=7 cargo test --workspace --test differential random_programs -- --include-ignored`.
@@ -7,9 +7,15 @@
 #[allow(clippy::all, unused)]
 mod corners;
 #[allow(clippy::all, unused)]
+mod effects;
+#[allow(clippy::all, unused)]
+mod formulas;
+mod from_source;
+#[allow(clippy::all, unused)]
 mod items;
 #[allow(clippy::all, unused)]
 mod keyed;
+mod mathematics;
 #[allow(clippy::all, unused)]
 mod times;
 #[allow(clippy::all, unused)]
@@ -135,6 +141,15 @@ fn text_keys_are_the_same_in_cpp() {
     assert!(tally.faults > 300 && tally.sends > 1_000 && tally.stops > 100, "{tally:?}");
 }
 
+#[test]
+fn mathematical_functions_are_the_same_in_cpp() {
+    let formulas = Subject::of::<formulas::formulas::Actor>();
+    let mut library = Library::compile(&[&formulas], &[], "-O2").unwrap_or_else(|error| panic!("{error}"));
+    let plan = Plan { sequences: 4_000, messages_max: 12, seed: 1 };
+    let tally = compare(&formulas, &mut library, 0, plan).unwrap_or_else(|mismatch| panic!("{mismatch}"));
+    assert!(tally.faults == 0 && tally.replies > 10_000, "{tally:?}");
+}
+
 /// `docs/internals/compiler.md` states the bound.
 #[test]
 fn a_sum_of_floats_differs_by_its_order_and_no_more() {
@@ -188,15 +203,17 @@ fn the_code_for_a_gpu_does_the_same() {
         .chain([Subject::of::<keyed::keyed::Actor>()])
         .collect();
     let (shipped, random) = (shipped(), programs::subjects());
-    let units: [(Vec<&Subject>, &[&Subject]); 3] = [
-        (shipped.iter().collect(), &[]),
-        (own.iter().collect(), &[&sink]),
-        (random.iter().take(PTX_PROGRAMS).collect(), &[&sink]),
+    let formulas = Subject::of::<formulas::formulas::Actor>();
+    let units: [(Vec<&Subject>, &[&Subject], u32); 4] = [
+        (shipped.iter().collect(), &[], 20),
+        (own.iter().collect(), &[&sink], 20),
+        (vec![&formulas], &[], 400),
+        (random.iter().take(PTX_PROGRAMS).collect(), &[&sink], 20),
     ];
-    for (subjects, foreign) in units {
+    for (subjects, foreign, sequences) in units {
         let kernel = Kernel::compile_ptx(&subjects, foreign, &nvrtc).unwrap_or_else(|error| panic!("{error}"));
         for subject in subjects {
-            let plan = Plan { sequences: 20, messages_max: 10, seed: 1 };
+            let plan = Plan { sequences, messages_max: 10, seed: 1 };
             let tally = kernel.compare(subject, plan).unwrap_or_else(|mismatch| panic!("{mismatch}"));
             println!("{}: {tally:?}", subject.source.module);
         }
@@ -283,31 +300,6 @@ fn the_fixed_programs_use_every_operator_at_every_width() {
     let has = |feature: &String| programs::FEATURES.contains(&feature.as_str());
     let missing: Vec<_> = generator::all_features().into_iter().filter(|feature| !has(feature)).collect();
     assert!(missing.is_empty(), "no program has {missing:?}");
-}
-
-#[test]
-#[ignore = "slow"]
-fn the_schemas_of_source_files_equal_those_of_the_macro() {
-    let written = [
-        (include_str!("corners.rs"), vec![Subject::of::<corners::corners::Actor>()]),
-        (include_str!("items.rs"), vec![Subject::of::<items::items::Actor>()]),
-        (include_str!("keyed.rs"), vec![Subject::of::<keyed::keyed::Actor>()]),
-        (include_str!("times.rs"), vec![Subject::of::<times::times::Actor>()]),
-        (include_str!("undone.rs"), undone().into()),
-        (include_str!("wide.rs"), vec![Subject::of::<wide::wide::Actor>(), Subject::of::<wide::sums::Actor>()]),
-    ];
-    let random =
-        programs::SOURCES.iter().zip(programs::subjects()).map(|((_, source), subject)| (*source, vec![subject]));
-    for (source, subjects) in written.into_iter().chain(random) {
-        let source = source.replace("super::super::programs::sink", "super::sink") + generator::SINK;
-        let declared = ringhold_source::check(&source).unwrap_or_else(|refusal| panic!("{refusal:#?} in\n{source}"));
-        for schema in subjects.iter().map(|subject| (subject.schema)()) {
-            assert_eq!(
-                declared.iter().map(|found| &found.schema).find(|found| found.name == schema.name),
-                Some(&schema)
-            );
-        }
-    }
 }
 
 /// Architectures that Ringhold runs on. A given NVRTC knows only some of them.

@@ -47,6 +47,8 @@ enum Section {
     Telemetry,
     /// The cost of `Text` and `Uuid` keys.
     Keys,
+    /// Actors from a source file, beside the same actors compiled in.
+    Source,
     /// Ask round trips from another thread.
     Ask,
     /// Asks and tells through QUIC.
@@ -82,6 +84,7 @@ pub fn run(arguments: &Arguments) -> Result<(), Failure> {
                 ours::keys::run(quick, &mut report);
                 Ok(())
             }
+            Section::Source => ours::source_files::run(quick, &mut report),
             Section::Ask => {
                 ask::run(quick, &mut report);
                 Ok(())

@@ -1,7 +1,9 @@
 //! The cases on Ringhold's CPU device, run as an embedding program runs it: one thread per worker, in this process.
 
 pub mod actors;
+mod floats;
 pub mod keys;
+pub mod source_files;
 
 use std::hint::spin_loop;
 use std::sync::{Arc, OnceLock};
@@ -182,7 +184,10 @@ struct Device {
 
 impl Device {
     fn start(workers: usize, timed: bool) -> Device {
-        let registry = registry();
+        Device::with_types(registry(), workers, timed)
+    }
+
+    fn with_types(registry: &Arc<Registry>, workers: usize, timed: bool) -> Device {
         let shape = Shape { workers: workers as u32, types: registry.types().len() as u32, ..Shape::default() };
         let segment = Segment::create(shape, registry.layout_hash(), &Owners::all_here(workers))
             .expect("the default shape is a good one, and there is memory for it");
