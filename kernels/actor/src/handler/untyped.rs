@@ -101,7 +101,7 @@ impl Askers {
     }
 }
 
-/// What the services must know about an actor type.
+/// The properties of an actor type that the runtime services need.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Layout {
     pub type_id: TypeId,

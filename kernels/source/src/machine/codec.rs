@@ -10,7 +10,7 @@ use super::shape::{Kind, Shape};
 use super::unit::Routine;
 use super::values::Val;
 
-/// A shape with more scalars gets routines of its own, so that its code is not repeated at each use.
+/// A shape with more scalars gets separate routines, so that the code is not repeated at each use.
 const INLINE_SCALARS_MAX: u32 = 32;
 
 impl Builder<'_, '_> {

@@ -1,4 +1,4 @@
-//! What the differential tests cannot show: the code for older processors, and its size.
+//! Tests of the code for older processors and of code size, which the differential tests do not cover.
 
 use std::ptr::NonNull;
 

@@ -27,7 +27,7 @@ pub enum Val {
     Repeat(Box<Val>),
     /// A known variant, and its fields.
     Variant(usize, Vec<Val>),
-    /// A tag, and the fields of all variants. Those of the other variants are meaningless.
+    /// A tag, and the fields of all variants. Only the fields of the tagged variant are valid.
     Union(Value, Vec<Vec<Val>>),
 }
 
