@@ -208,7 +208,8 @@ impl Carried {
 
     /// Returns the type of an actor that this registry cannot run, if there is one.
     pub(crate) fn unknown_type(&self, registry: &Registry) -> Option<TypeId> {
-        checkpoint::records(&self.0).map_while(Result::ok).find_map(|record| match record {
+        let records = checkpoint::records(&self.0).map_while(Result::ok);
+        records.filter(|record| !record.is_gateway_state()).find_map(|record| match record {
             Record::Actor { id, .. } if registry.get(id.type_id).is_none() => Some(id.type_id),
             _ => None,
         })
@@ -245,5 +246,28 @@ impl Carried {
             at = end;
         }
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use ringhold_kernels::checkpoint::{IDEMPOTENCY_KEYS, PRODUCERS};
+    use ringhold_kernels::id::{ActorId, Key};
+    use ringhold_kernels::tenant::Tenant;
+
+    use super::*;
+
+    #[test]
+    fn the_records_of_gateways_and_tenants_are_no_unknown_types() {
+        let mut registry = Registry::new();
+        crate::shipped::register(&mut registry).unwrap();
+        let accounts = Tenant::all().map(|tenant| TypeId::of("account").of_tenant(tenant));
+        let mut carried = Carried(Vec::new());
+        for type_id in accounts.chain([IDEMPOTENCY_KEYS, PRODUCERS]) {
+            checkpoint::push_actor(&mut carried.0, ActorId::new(type_id, Key(1)), 0, 0, 8);
+        }
+        assert_eq!(carried.unknown_type(&registry), None);
+        checkpoint::push_actor(&mut carried.0, ActorId::new(TypeId::of("meter"), Key(1)), 0, 0, 8);
+        assert_eq!(carried.unknown_type(&registry), Some(TypeId::of("meter")));
     }
 }
