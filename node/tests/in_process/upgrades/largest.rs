@@ -121,7 +121,9 @@ const FAULTS: [Message; 3] = [
 async fn outlives_its_node(kind: DeviceKind) {
     assert_eq!([before::State::SIZE, after::State::SIZE], [STATE_BYTES_MAX; 2]);
     let authority = authority();
-    let kept = setup(1, kind, &authority);
+    let mut kept = setup(1, kind, &authority);
+    // The emulated kernel's last checkpoint of this state takes 0.2 s on an idle machine, and over 20 s on a busy one.
+    kept.config.node.drain_timeout = 5 * PATIENCE;
     let node = release::<before::Actor>(&kept).start().await;
     let client = connect::<before::Actor>(&node, &authority).await;
     client.tell(Key(1), before::Message::Set { at: LAST, value: 7, by: 1 }).await.unwrap();
@@ -144,7 +146,8 @@ async fn outlives_its_node(kind: DeviceKind) {
         }
         assert_eq!(client.ask(Key(1), Message::Count { rounds: 2 * ROWS, by: 1 }).await.unwrap(), is(counted + 2));
         drop(client);
-        assert!(node.drain().await.complete);
+        let drained = node.drain().await;
+        assert!(drained.complete, "{drained:?}");
     }
 }
 
