@@ -3,6 +3,7 @@
 mod audit;
 mod broadcasts;
 pub mod disks;
+mod ending;
 mod figures;
 mod late;
 mod mishaps;
@@ -15,7 +16,7 @@ pub mod tables;
 mod takeover;
 mod upgrade;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::Duration;
@@ -25,13 +26,12 @@ use ringhold::client::{Client, Options as ClientOptions};
 use ringhold_cluster::balancer;
 use ringhold_cluster::control::failpoint as about_leases;
 use ringhold_cluster::state::{DeviceNumber, NodeNumber, State, ranges};
-use ringhold_kernels::message::Reason;
 use ringhold_kernels::outbox::SHARDS;
 use ringhold_node::runtime::failpoint;
 use ringhold_node::runtime::failpoint::Failpoint;
 use ringhold_wire::tls::{Authority, Role};
 use ringhold_wire::wire::admin;
-use ringhold_wire::wire::{IDLE_TIMEOUT, Request, Response};
+use ringhold_wire::wire::{Request, Response};
 use tokio::task::{JoinSet, LocalSet};
 use tokio::time::{Instant, sleep, timeout};
 
@@ -44,11 +44,9 @@ use crate::network::{Machine, Net};
 use crate::observed::{self, PlantedFault};
 use crate::random::{Random, Stream};
 use crate::recovery::actors::{journal, sketch};
-use crate::recovery::check::{self, Evidence};
-use crate::recovery::clients::{self, Driver, Log, connect, look};
-use crate::recovery::plan::{self as doing, DELAY_MAX, Operation};
+use crate::recovery::clients::{Driver, Log, connect};
+use crate::recovery::plan::{self as doing, Operation};
 use crate::recovery::story::Moments;
-use crate::single_node::check::ClientOutcome;
 use crate::single_node::plan::PORT;
 use crate::trace::Trace;
 
@@ -579,111 +577,6 @@ impl World {
     fn failover_budget(&self) -> Duration {
         let loss = if self.plan.weather.loss_per_mille > 0 { LOSS_BUDGET } else { Duration::ZERO };
         self.plan.config.node.lease * 4 + FAILOVER_BUDGET + loss
-    }
-
-    /// Checks the final state, and returns all observations.
-    async fn end(&self, clients: Vec<Client>) -> Evidence {
-        // A client resends the messages that a node accepted and then lost in a power failure. It must first notice the
-        // failure, which may take the whole idle timeout.
-        sleep(IDLE_TIMEOUT + Duration::from_secs(1)).await;
-        for client in &clients {
-            match timeout(SETTLE_BUDGET, client.flush()).await {
-                Ok(Ok(())) => {}
-                Ok(Err(error)) => self.violation(format!("a client does not know what became of its tells: {error}")),
-                Err(_) => {
-                    self.violation(format!("a client's tells had not arrived within {} s", SETTLE_BUDGET.as_secs()))
-                }
-            }
-        }
-        self.settle().await;
-        // Wait until every timer has fired, and any restarting device is up again.
-        sleep(DELAY_MAX + Duration::from_secs(1)).await;
-        let client = connect(self.client_options(true)).await;
-        self.settle_for(&client).await;
-        let sources = self.logs.lock().len() as u64;
-        let looked = look(&client, sources).await;
-        let _ = client.close().await;
-        looked.iter().filter_map(|looked| looked.as_ref().err()).for_each(|failed| self.violation(failed.clone()));
-        let states = looked.into_iter().flatten().collect();
-        let mut reconnects = 0;
-        for client in clients {
-            reconnects += client.stats().reconnects;
-            match timeout(SETTLE_BUDGET, client.close()).await {
-                Ok(Ok(())) => {}
-                Ok(Err(error)) => self.violation(format!("a client closed, and was told: {error}")),
-                Err(_) => self.violation(format!("a client had not closed within {} s", SETTLE_BUDGET.as_secs())),
-            }
-        }
-        let operations: Vec<Vec<(Operation, ClientOutcome)>> =
-            self.logs.lock().iter().map(|log| log.lock().clone()).collect();
-        let answered = |(_, said): &&(Operation, ClientOutcome)| matches!(said, ClientOutcome::Reply(_));
-        let devices: Vec<_> = self.sites.iter().flat_map(|site| site.devices()).collect();
-        let mut figures = *self.figures.lock();
-        figures.answers = operations.iter().flatten().filter(answered).count() as u64;
-        figures.reconnects = reconnects;
-        figures.datagrams = self.net.datagrams();
-        figures.writes_lost = self.sites.iter().map(|site| site.disk.figures().lost).sum();
-        figures.device_restarts = devices.iter().flat_map(|d| d.terms()).map(|t| u64::from(t.saturating_sub(1))).sum();
-        let newest = self.newest();
-        figures.failovers = newest.iter().flat_map(|state| state.devices.values()).map(|device| device.term - 1).sum();
-        *self.figures.lock() = figures;
-        let mut refused: BTreeSet<u32> = BTreeSet::new();
-        // A node that stopped gracefully refused the messages that it had not admitted yet.
-        for reason in [Reason::Overloaded, Reason::Stopping] {
-            refused.extend(self.sites.iter().flat_map(|site| clients::refused(&*site.letters, reason)));
-        }
-        let told = |(operation, said): &(Operation, ClientOutcome)| {
-            matches!(said, ClientOutcome::Error(Reason::Overloaded | Reason::Stopping)).then_some(operation.what)
-        };
-        refused.extend(operations.iter().flatten().filter_map(told));
-        let stops = figures.stops + figures.disks.step_downs;
-        let evidence = Evidence {
-            committed: self.plan.committed(),
-            devices: None,
-            operations,
-            moments: self.moments.lock().clone(),
-            runs: observed::so_far().into_iter().filter(|run| !rally::has(run)).collect(),
-            refused,
-            states,
-            stops: stops > 0,
-            failures: figures.power_failures
-                + stops
-                + figures.given_up
-                + figures.failovers
-                + figures.left
-                + figures.disks.replaced,
-            crashed: devices.iter().flat_map(|devices| devices.crashed()).any(|crashed| crashed),
-            clock_jumps: Vec::new(),
-        };
-        check::check(&evidence).into_iter().for_each(|violation| self.violation(violation));
-        evidence
-    }
-
-    /// Waits for the cluster to settle. Once a client is told that it has settled, no more messages may be handled.
-    async fn settle_for(&self, client: &Client) {
-        match client.settle(SETTLE_BUDGET).await {
-            Ok(settled) if settled.settled => {}
-            other => return self.violation(format!("a client waited for all to be done, and was told {other:?}")),
-        }
-        let handled = || -> Vec<u64> {
-            let running = self.running();
-            let devices = running.iter().flat_map(|(_, node)| node.router.devices());
-            devices.map(|device| device.status().handled).collect()
-        };
-        let before = handled();
-        sleep(Duration::from_secs(1)).await;
-        if handled() != before {
-            self.violation("a client was told that all was done, and then more messages were handled".into());
-        }
-    }
-
-    async fn settle(&self) {
-        for (site, node) in self.running() {
-            if !node.router.settled(SETTLE_BUDGET).await {
-                let budget = SETTLE_BUDGET.as_secs();
-                self.violation(format!("node {} had not handled everything within {budget} s", site.number));
-            }
-        }
     }
 }
 
