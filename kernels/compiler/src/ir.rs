@@ -46,6 +46,16 @@ pub struct Module {
     pub log_lines: Vec<String>,
     /// Shared modules whose items are among these, by their paths in the module.
     pub shared: Vec<syn::Path>,
+    /// In a translated source file: lines in ascending order, each with the line of the original that it begins.
+    pub origins: Vec<(u32, u32)>,
+}
+
+impl Module {
+    /// Returns the line that a fault in this line reports.
+    pub fn reported_line(&self, line: u32) -> u32 {
+        let before = self.origins.partition_point(|(start, _)| *start <= line);
+        self.origins[..before].last().map_or(line, |(_, original)| *original)
+    }
 }
 
 /// The type of an actor's keys, as `KeyType` in `kernels/actor/src/id/typed.rs`.

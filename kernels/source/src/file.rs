@@ -14,6 +14,9 @@ use crate::{limits, names};
 
 const NO_CONDITIONS: &str = "conditional compilation is not supported in a source file: remove the condition";
 
+/// A GPU reports the line of a fault in 24 bits.
+const FAULT_LINE_MAX: u32 = (1 << 24) - 1;
+
 /// The modules of a file that the front end accepts, and whose types are within the limits.
 #[derive(Default)]
 pub struct File {
@@ -81,6 +84,13 @@ pub fn compile(tokens: TokenStream, problems: &mut Problems) -> File {
         file.actors.extend(actor);
     }
     file
+}
+
+/// Finds the comments `//@ line N`, with which a translator names the original of the lines that follow.
+pub fn origins(text: &str) -> Vec<(u32, u32)> {
+    let original = |line: &str| line.trim_start().strip_prefix("//@ line ")?.split(' ').next()?.parse().ok();
+    let found = (1..).zip(text.lines()).filter_map(|(number, line)| Some((number, original(line)?)));
+    found.filter(|(_, original)| *original <= FAULT_LINE_MAX).collect()
 }
 
 fn compile_actor(module: &Marked, all: &[Marked], shared: &[Module], problems: &mut Problems) -> Option<Module> {

@@ -106,7 +106,9 @@ fn on_large_stack<T: Send>(work: impl FnOnce() -> T + Send) -> T {
 fn checked(text: &str) -> Result<(file::File, Vec<Declared>, Problems), Refusal> {
     let tokens = limits::tokens(text)?;
     let mut problems = Problems::new(&tokens);
-    let file = file::compile(tokens, &mut problems);
+    let mut file = file::compile(tokens, &mut problems);
+    let origins = file::origins(text);
+    file.actors.iter_mut().for_each(|actor| actor.origins.clone_from(&origins));
     for module in file.shared.iter().chain(&file.actors) {
         names::check_module(module, &mut problems);
         if typed::check(module, &mut problems) {

@@ -2,7 +2,7 @@
 
 use ringhold_tests::differential::{Plan, Subject, Tally, machine, programs as generator};
 
-use super::{corners, effects, formulas, items, keyed, programs, report, shipped, times, wide};
+use super::{checks, corners, effects, formulas, items, keyed, programs, report, shipped, times, wide};
 
 fn load(source: &str) -> ringhold::Registry {
     machine::load(&(source.replace("super::super::programs::sink", "super::sink") + generator::SINK))
@@ -37,6 +37,12 @@ fn askers_timers_logs_and_calls_are_the_same() {
 fn mathematical_functions_are_the_same() {
     let tally = compare(include_str!("formulas.rs"), &[Subject::of::<formulas::formulas::Actor>()], 4_000);
     assert!(tally.faults == 0 && tally.replies > 5_000, "{tally:?}");
+}
+
+#[test]
+fn assertions_and_overflows_are_the_same() {
+    let tally = compare(include_str!("checks.rs"), &[Subject::of::<checks::checks::Actor>()], 1_000);
+    assert!(tally.faults > 500 && tally.replies > 500, "{tally:?}");
 }
 
 #[test]

@@ -5,6 +5,8 @@
 //! `docs/internals/compiler.md` shows an example of a mismatch.
 
 #[allow(clippy::all, unused)]
+mod checks;
+#[allow(clippy::all, unused)]
 mod corners;
 #[allow(clippy::all, unused)]
 mod effects;
@@ -133,6 +135,29 @@ fn timestamps_and_durations_are_the_same_in_cpp() {
 }
 
 #[test]
+fn assertions_and_overflows_are_the_same_in_cpp() {
+    let checks = Subject::of::<checks::checks::Actor>();
+    let mut library = Library::compile(&[&checks], &[], "-O2").unwrap_or_else(|error| panic!("{error}"));
+    let plan = Plan { sequences: 1_000, messages_max: 8, seed: 1 };
+    let tally = compare(&checks, &mut library, 0, plan).unwrap_or_else(|mismatch| panic!("{mismatch}"));
+    assert!(tally.faults > 300 && tally.replies > 300, "{tally:?}");
+}
+
+#[test]
+fn assertions_and_strict_arithmetic_fault_where_rust_panics() {
+    use checks::checks::{chosen, mixed};
+    let outcome = |work: &dyn Fn() -> i64| std::panic::catch_unwind(std::panic::AssertUnwindSafe(work)).ok();
+    for (which, expected) in [(4, Some(10)), (5, Some(20)), (7, None), (101, None), (250, None)] {
+        assert_eq!(outcome(&|| chosen(which)), expected, "{which}");
+    }
+    for (a, b) in [(127i8, 0i8), (127, 1), (-128, -1), (-128, 1), (-1, -128), (64, 2), (-64, 2)] {
+        assert_eq!(outcome(&|| mixed(a, b, 0, 1).into()), a.checked_add(b).map(i64::from), "{a} + {b}");
+        assert_eq!(outcome(&|| mixed(a, 0, b, 1).into()), a.checked_sub(b).map(i64::from), "{a} - {b}");
+        assert_eq!(outcome(&|| mixed(a, 0, 0, b).into()), a.checked_mul(b).map(i64::from), "{a} * {b}");
+    }
+}
+
+#[test]
 fn text_keys_are_the_same_in_cpp() {
     let keyed = Subject::of::<keyed::keyed::Actor>();
     let mut library = Library::compile(&[&keyed], &[], "-O2").unwrap_or_else(|error| panic!("{error}"));
@@ -200,7 +225,7 @@ fn the_code_for_a_gpu_does_the_same() {
         .into_iter()
         .chain(undone())
         .chain([Subject::of::<items::items::Actor>(), Subject::of::<times::times::Actor>()])
-        .chain([Subject::of::<keyed::keyed::Actor>()])
+        .chain([Subject::of::<keyed::keyed::Actor>(), Subject::of::<checks::checks::Actor>()])
         .collect();
     let (shipped, random) = (shipped(), programs::subjects());
     let formulas = Subject::of::<formulas::formulas::Actor>();

@@ -75,7 +75,7 @@ codes! {
     4 FaultDivisionByZero "fault_division_by_zero" => Fault, 422 fault, 5, Useless;
     /// The handler used an index that is out of bounds.
     5 FaultIndexOutOfBounds "fault_index_out_of_bounds" => Fault, 422 fault, 5, Useless;
-    /// The handler called `clamp` with its bounds reversed.
+    /// A check in the handler failed: an assertion, an overflow, or the bounds of `clamp`.
     6 FaultClampBounds "fault_clamp_bounds" => Fault, 422 fault, 5, Useless;
     /// The handler ran, and returned without a reply.
     7 NoReply "no_reply" => Fault, 422 fault, 5, Unsafe;

@@ -89,8 +89,8 @@ pub enum FaultKind {
     /// An array index was negative or too large.
     #[error("index out of bounds")]
     IndexOutOfBounds = 2,
-    /// `clamp` was called with a lower bound above the upper bound, or with NaN as a bound.
-    #[error("clamp with a lower bound above the upper bound")]
+    /// A check failed: an assertion, strict arithmetic, or the bounds of `clamp`.
+    #[error("failed assertion, overflow, or clamp with reversed bounds")]
     ClampBounds = 3,
     /// The message is for another key with the same hash. The handler has not run, so there is no line.
     #[error("another actor's key has the same hash")]

@@ -136,8 +136,8 @@ pub enum Reason {
     /// The handler used an index that was out of bounds.
     #[error("the handler's index was out of bounds")]
     FaultIndexOutOfBounds = 5,
-    /// The handler called `clamp` with invalid bounds.
-    #[error("the handler called clamp with a lower bound above the upper bound")]
+    /// A check in the handler failed: an assertion, strict arithmetic, or the bounds of `clamp`.
+    #[error("the handler failed an assertion, overflowed, or called clamp with reversed bounds")]
     FaultClampBounds = 6,
     /// The handler returned without answering the ask.
     #[error("the handler returned without a reply")]

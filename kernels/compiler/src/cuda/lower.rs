@@ -213,6 +213,7 @@ impl<'a> Lower<'a> {
     }
 
     fn fault_if(&mut self, condition: String, kind: &str, line: u32) {
+        let line = self.module.reported_line(line);
         self.put(format!("if ({condition}) return rh::fault(rh::{kind}, {line}u);"));
     }
 

@@ -382,6 +382,12 @@ impl<'w, 'a> Checker<'w, 'a> {
                         &At::from(item.span()),
                         "items are not supported inside functions: move it to the module",
                     ),
+                    Stmt::Macro(call) if super::checks::is_check(&call.mac) => {
+                        let node = this.check_macro(&call.mac);
+                        // After an error in `panic!`, the block needs no value.
+                        this.diverges |= !call.mac.path.is_ident("assert");
+                        statements.push(StatementNode::Expr(node));
+                    }
                     Stmt::Macro(call) => {
                         refuse::macro_call(&call.mac.path, this.world.errors);
                         // A diverging macro was meant to end the block, so report no further error.

@@ -6,6 +6,7 @@ use syn::{Expr, ExprStruct, Lit, Member, Path};
 use super::advice;
 use super::body::{Checker, Hint};
 use super::builtins;
+use super::checks;
 use super::consts::Value;
 use super::errors::{At, sketch};
 use super::infer::{Kind, Type, float_named, int_name, is_signed, limits, primitive_named};
@@ -57,6 +58,7 @@ impl Checker<'_, '_> {
                 }
                 node.into_node(At::of(e))
             }
+            Expr::Macro(call) if checks::is_check(&call.mac) => self.check_macro(&call.mac),
             Expr::Macro(call) if call.mac.path.is_ident("matches") => match sugar::matches(&call.mac) {
                 Some(code) => self.expr(&code, hint),
                 None => {

@@ -14,6 +14,9 @@ use super::{advice, builtins, math, refuse};
 use crate::faults;
 use crate::ir::{self, Block, Builtin, BuiltinType, ExprKind, Int, Statement, Ty};
 
+const DETECT_OVERFLOW: [&str; 6] =
+    ["checked_add", "checked_sub", "checked_mul", "strict_add", "strict_sub", "strict_mul"];
+
 impl Checker<'_, '_> {
     pub fn method_call(&mut self, e: &Expr, call: &ExprMethodCall) -> Node {
         let at = At::of(e);
@@ -59,9 +62,7 @@ impl Checker<'_, '_> {
                 self.check_anyway(&call.args);
                 Node::error(at)
             }
-            Type::Int(_) if ["checked_add", "checked_sub", "checked_mul"].iter().any(|name| call.method == name) => {
-                self.checked(place, call, at)
-            }
+            Type::Int(_) if DETECT_OVERFLOW.iter().any(|name| call.method == name) => self.checked(place, call, at),
             Type::Float(float) if math::is_method_of_floats(&call.method) => self.math_method(*float, place, call, at),
             ty => match builtins::method(&call.method.to_string(), ty) {
                 Some(method) => self.number_method(method, place, call, at),
@@ -165,7 +166,9 @@ impl Checker<'_, '_> {
                 if ["unwrap", "expect"].contains(&name.as_str()) =>
             {
                 let variant = if matches!(ty, Type::Builtin(BuiltinType::Option, _)) { "Some" } else { "Ok" };
-                format!("handlers cannot panic: write `let {variant}(value) = .. else {{ .. }}`, or `unwrap_or(..)`")
+                format!(
+                    "`{name}` is not supported: write `let {variant}(value) = .. else {{ .. }}`, or `unwrap_or(..)`"
+                )
             }
             Type::Builtin(BuiltinType::Option, _) => {
                 format!("`{name}`: `Option` supports {OF_OPTIONS}; for anything else, write a `match` or `if let`")

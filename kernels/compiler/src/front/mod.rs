@@ -19,6 +19,7 @@ mod body;
 mod builtins;
 mod calls;
 mod chains;
+mod checks;
 mod consts;
 mod consumers;
 mod context;
@@ -237,6 +238,7 @@ fn bare(module: &ItemMod) -> Module {
         foreign: Vec::new(),
         log_lines: Vec::new(),
         shared: Vec::new(),
+        origins: Vec::new(),
     }
 }
 

@@ -227,7 +227,7 @@ impl Checker<'_, '_> {
         self.expand(expansion, code).for_reference(was_reference)
     }
 
-    /// Checks a method such as `a.checked_add(b)`.
+    /// Checks a method such as `a.checked_add(b)` or `a.strict_add(b)`.
     pub fn checked(&mut self, place: PlaceNode, call: &ExprMethodCall, at: At) -> Node {
         let (span, name) = (call.method.span(), call.method.to_string());
         if !self.takes(call, 1, "one value") {
@@ -235,16 +235,21 @@ impl Checker<'_, '_> {
         }
         let ty = place.ty.clone();
         let (a, b) = (value_of(PlaceNode { bare: false, ..place }), self.expect(&call.args[0], &ty));
-        let by = |kind: &str| Ident::new(&name.replace("checked", kind), span);
+        let (kind, operation) = name.split_once('_').expect("the caller has compared its name");
+        let by = |kind: &str| Ident::new(&format!("{kind}_{operation}"), span);
         let (wrapping, saturating) = (by("wrapping"), by("saturating"));
         // A wrapped sum or difference equals the saturated one exactly if it did not overflow.
-        let fits = match name.as_str() {
-            "checked_mul" => quote_spanned!(span=> !__a.__overflowing_mul(__b)),
+        let fits = match operation {
+            "mul" => quote_spanned!(span=> !__a.__overflowing_mul(__b)),
             _ => quote_spanned!(span=> __a.#saturating(__b) == __a.#wrapping(__b)),
         };
         let mut expansion = Expansion::new(&call.method, at);
         self.name(&mut expansion, "__a", a);
         self.name(&mut expansion, "__b", b);
+        if kind == "strict" {
+            let fault = super::checks::fault_unless(fits, span);
+            return self.expand(expansion, quote_spanned!(span=> { #fault __a.#wrapping(__b) }));
+        }
         self.expand(expansion, quote_spanned!(span=> if #fits { Some(__a.#wrapping(__b)) } else { None }))
     }
 }

@@ -167,11 +167,9 @@ pub fn type_form(ty: &syn::Type) -> &'static str {
 pub fn macro_call(path: &Path, errors: &Errors) {
     let name = path.segments.last().map(|segment| segment.ident.to_string()).unwrap_or_default();
     let advice = match name.as_str() {
-        "panic" | "todo" | "unimplemented" | "unreachable" => {
-            "handlers cannot panic: reply with a variant that reports the error, and `return`"
-        }
+        "panic" | "todo" | "unimplemented" | "unreachable" => "this macro is not supported: write `panic!()`",
         "assert" | "assert_eq" | "assert_ne" | "debug_assert" | "debug_assert_eq" | "debug_assert_ne" => {
-            "handlers cannot panic: write `if .. { ctx.reply(..); return; }` with a reply that reports the error"
+            "this macro is not supported: write `assert!(condition)`"
         }
         "println" | "print" | "eprintln" | "eprint" | "dbg" | "write" | "writeln" => {
             "cannot print from a device: use `ctx.log(..)`, reply, or count in a field of `State`"

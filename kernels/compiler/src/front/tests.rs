@@ -169,7 +169,7 @@ fn all_errors_of_a_module_come_at_once() {
         pub struct Text { pub text: String, pub count: usize }
         fn one(x: u32) -> i64 { x }
     };
-    let Err(errors) = module(helpers, quote! { state.total = 1u8; state.nothing = 2; panic!("no"); }) else {
+    let Err(errors) = module(helpers, quote! { state.total = 1u8; state.nothing = 2; todo!("no"); }) else {
         panic!("accepted");
     };
     assert_eq!(messages(&errors).len(), 6, "{:#?}", messages(&errors));

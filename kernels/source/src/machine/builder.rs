@@ -204,6 +204,7 @@ impl<'a, 'm> Builder<'a, 'm> {
     }
 
     pub fn fault_unless(&mut self, condition: Value, kind: FaultKind, line: u32) {
+        let line = self.actor.module.reported_line(line);
         self.unless(condition, |this| {
             let result = this.int(I64, RunResult::fault(Fault { kind, line }).0.into());
             this.fail(result);

@@ -1,4 +1,4 @@
-//! Tests of the code for older processors and of code size, which the differential tests do not cover.
+//! Tests of the code for older processors, of code size and of translated files, which the differential tests do not cover.
 
 use std::ptr::NonNull;
 
@@ -23,8 +23,12 @@ fn compile(state: &str, items: &str, body: &str, processor: Processor) -> Progra
     })
 }
 
-/// Runs the only message on a state of these words.
 fn run(program: Program, state: &mut [u64]) {
+    assert!(try_run(program, state) == RunResult::DONE);
+}
+
+/// Runs the only message on a state of these words.
+fn try_run(program: Program, state: &mut [u64]) -> RunResult {
     let mut registry = Registry::new();
     // SAFETY: this process has compiled it.
     unsafe { program.register(&mut registry) }.unwrap();
@@ -32,8 +36,15 @@ fn run(program: Program, state: &mut [u64]) {
     assert_eq!(of.state_bytes, size_of_val(state));
     let outbox = &mut Outbox::new(0, 1, Owners::all_here(1), 60);
     // SAFETY: the state has only numbers, and the message is followed by a payload of zeros.
-    let result = unsafe { (of.run)(state.as_mut_ptr().cast(), NonNull::from(&mut message).cast(), 1, outbox) };
-    assert!(result == RunResult::DONE);
+    unsafe { (of.run)(state.as_mut_ptr().cast(), NonNull::from(&mut message).cast(), 1, outbox) }
+}
+
+#[test]
+fn a_fault_in_a_translation_reports_the_original_line() {
+    let body = "\n//@ line 70 of a.py\nstate.n += 1;\n  //@ line 12 of a.py\n\nassert!(state.n == 0);\n//@ line 13\n";
+    let program = compile("pub n: u64", "", body, Processor::This);
+    assert!(program.types[0].cuda_functions.contains("rh::fault(rh::clamp_bounds, 12u)"));
+    assert_eq!(try_run(program, &mut [0]).as_fault().map(|fault| fault.line), Some(12));
 }
 
 #[test]

@@ -12,9 +12,9 @@ pub mod probe {
 
     pub fn handle(state: &mut State, message: Message, ctx: &mut Context) {
         if state.total < 0 {
-            panic!("negative");
+            panic!("negative: {}", state.total);
         }
-        assert!(state.total > 0);
+        assert!(state.total);
         assert_eq!(state.total, 1);
         match message {
             Message::Add { value } => unreachable!(),
