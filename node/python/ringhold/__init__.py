@@ -6,12 +6,13 @@ with ringhold.connect("127.0.0.1:7420", data_dir="ringhold-data") as cluster:
 """
 
 from . import _scalars as _scalars  # for the native module
-from . import admin, aio
-from ._actors import Actor, Actors
+from . import admin, aio, testing
+from ._actors import Actor, Actors, ClassActors
 from ._batch import hashed
 from ._build import build
 from ._changes import Change, Changes
 from ._cluster import Cluster, connect
+from ._declare import Timer, i8, i16, i32, record, u8, u16, u32, u64
 from ._frames import column
 from ._native import __version__
 from ._nodes import LocalCluster, start
@@ -21,7 +22,18 @@ from ._replies import Replies
 from ._tables import Snapshot, Table
 from ._values import ActorId
 from .admin import Admin
-from .errors import Deadline, Denied, Error, Fault, MessageError, NoActor, Overloaded, UnknownType, Unreachable
+from .errors import (
+    Deadline,
+    Denied,
+    Error,
+    Fault,
+    MessageError,
+    NoActor,
+    Overloaded,
+    SourceError,
+    UnknownType,
+    Unreachable,
+)
 
 __all__ = [
     "Actor",
@@ -30,6 +42,7 @@ __all__ = [
     "Admin",
     "Change",
     "Changes",
+    "ClassActors",
     "Cluster",
     "Deadline",
     "Denied",
@@ -43,7 +56,9 @@ __all__ = [
     "Producer",
     "Replies",
     "Snapshot",
+    "SourceError",
     "Table",
+    "Timer",
     "UnknownType",
     "Unreachable",
     "__version__",
@@ -53,5 +68,14 @@ __all__ = [
     "column",
     "connect",
     "hashed",
+    "i8",
+    "i16",
+    "i32",
+    "record",
     "start",
+    "testing",
+    "u8",
+    "u16",
+    "u32",
+    "u64",
 ]

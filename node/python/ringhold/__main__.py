@@ -1,11 +1,11 @@
-"""`python -m ringhold` and the script `ringhold`: the binary's command line, and `sql`."""
+"""`python -m ringhold` and the script `ringhold`: the binary's command line, `sql` and `translate`."""
 
 import os
 import signal
 import sys
 from pathlib import Path
 
-from . import _binary
+from . import _binary, _source_file
 from .errors import Error
 
 # The binary's global options that take a value.
@@ -27,6 +27,8 @@ def main() -> None:
         from . import _sql
 
         sys.exit(_sql.main(arguments[:at] + arguments[at + 1 :]))
+    if arguments[at : at + 1] == ["translate"]:
+        sys.exit(_source_file.main(arguments[:at] + arguments[at + 1 :]))
     try:
         binary = _binary.find()
         if binary.resolve() == Path(sys.argv[0]).resolve():

@@ -2,17 +2,60 @@
 
 from __future__ import annotations
 
+import contextlib
 import copy
+import datetime as dt
 import json
 import uuid
-from typing import TYPE_CHECKING, Any, Self
+from collections.abc import Callable
+from functools import partial
+from typing import TYPE_CHECKING, Any, ClassVar, Concatenate, Generic, ParamSpec, Self, TypeVar, cast, overload
 
 from . import _batch, _native
+from ._codec import Codec
+from ._declare import Behaviour, effects_of
 from ._replies import Replies
 from ._values import ActorId, Record, attributes_of
+from .errors import MessageError
 
 Key = int | str | bytes | uuid.UUID
 Message = str | Record | dict[str, Any]
+Method = Callable[..., Any]
+"""A public method of a class of actors, as a message: `Account.deposit`."""
+
+A = TypeVar("A", bound="Actor")
+P = ParamSpec("P")
+R = TypeVar("R")
+
+
+def encoded(codec: Codec | None, message: Any, arguments: tuple[Any, ...], fields: dict[str, Any]) -> tuple[Any, Any]:
+    """Returns a message and its fields as the native module takes them."""
+    if codec:
+        return codec.message(message, arguments, fields)
+    if arguments:
+        raise TypeError("the fields of a message are keyword arguments, unless `actors` was given a class")
+    return message, fields
+
+
+def batched(codec: Codec | None, message: Any, frame: Any, fields: dict[str, Any]) -> tuple[Any, Any, Any]:
+    """Returns the last arguments of `_batch.prepare`."""
+    if codec:
+        message, fields = codec.batch(message, fields, frame is not None)
+    return message, frame, fields
+
+
+def explaining(codec: Codec | None) -> contextlib.AbstractContextManager[None]:
+    return codec.explaining() if codec else contextlib.nullcontext()
+
+
+def forwarder(name: str, ask: Callable[..., Any]) -> Method:
+    """Returns a method of a handle that asks the actor."""
+
+    def method(handle: Any, /, *arguments: Any, **fields: Any) -> Any:
+        return ask(handle, name, *arguments, **fields)
+
+    method.__name__ = method.__qualname__ = name
+    return method
 
 
 class BaseActors:
@@ -21,9 +64,12 @@ class BaseActors:
     # Without this, Python would iterate by `actors[0]`, `actors[1]` and so on, for ever.
     __iter__ = None
 
-    def __init__(self, actor_type: _native.ActorType) -> None:
-        self._type = actor_type
-        vars(self).update(attributes_of(json.loads(actor_type.schema_text()), taken=dir(self)))
+    def __init__(self, actor_type: _native.ActorType, codec: Codec | None = None) -> None:
+        self._type, self._codec = actor_type, codec
+        if codec:
+            codec.check(actor_type)
+        else:
+            vars(self).update(attributes_of(json.loads(actor_type.schema_text()), taken=dir(self)))
 
     def within(self, seconds: float, /) -> Self:
         """Returns the same actors with another timeout for their asks."""
@@ -43,8 +89,12 @@ class BaseActor:
     """The base of the blocking and the asyncio class for actors."""
 
     __slots__ = ("_key", "_type")
+    _codec: ClassVar[Codec | None] = None
 
-    def __init__(self, actor_type: _native.ActorType, key: Key) -> None:
+    def __init__(self, actor_type: _native.ActorType | None = None, key: Key = 0) -> None:
+        if actor_type is None:
+            name = type(self).__name__
+            raise TypeError(f"an actor lives in a cluster: write ringhold.testing.Cluster().actors({name})[key]")
         self._type = actor_type
         self._key = actor_type.key(key)
 
@@ -71,23 +121,50 @@ class BaseActor:
         return f"<ringhold actor {self._type.name}[{self._key.value!r}]>"
 
 
-class Actor(BaseActor):
-    """One actor. Its first message creates it."""
+class Actor(BaseActor, Behaviour):
+    """One actor. Its first message creates it.
+
+    Derive from this class to write actors in Python: annotated attributes are the state, public methods the messages,
+    and their results the replies.
+    """
 
     __slots__ = ()
 
-    def ask(self, message: Message, /, **fields: Any) -> Any:
+    @overload
+    def ask(self, message: Message, /, **fields: Any) -> Any: ...
+    @overload
+    def ask(self, message: Callable[Concatenate[Self, P], R], /, *arguments: P.args, **fields: P.kwargs) -> R: ...
+    def ask(self, message: Message | Method, /, *arguments: Any, **fields: Any) -> Any:
         """Sends a message and returns the reply: `ask("Withdraw", cents=500)`."""
-        return self._type.ask(self._key, message, fields).wait()
+        call = self._type.ask(self._key, *encoded(self._codec, message, arguments, fields))
+        if not self._codec:
+            return call.wait()
+        with self._codec.explaining():
+            return self._codec.reply(call.wait())
 
-    def tell(self, message: Message, /, **fields: Any) -> None:
-        """Sends a message, and waits only if too many are under way. `Cluster.flush` waits until a node has it."""
+    @overload
+    def tell(self, message: Message, /, **fields: Any) -> None: ...
+    @overload
+    def tell(self, to: type[A], key: Key, /, *, after: dt.timedelta | int | None = None) -> A: ...
+    @overload
+    def tell(self, message: Callable[Concatenate[Self, P], Any], /, *arguments: P.args, **fields: P.kwargs) -> None: ...
+    def tell(self, message: Any, /, *arguments: Any, **fields: Any) -> Any:
+        """Sends a message, and waits only if too many are under way. `Cluster.flush` waits until a node has it.
+
+        In a handler, it addresses another actor: `self.tell(Account, 7).deposit(500)`.
+        """
+        if arguments or self._codec:
+            if isinstance(message, type):
+                return effects_of(self).address(message, *arguments, **fields)
+            message, fields = encoded(self._codec, message, arguments, fields)
         if call := self._type.tell(self._key, message, fields):
             call.wait()
+        return None
 
     def state(self) -> Any:
         """Returns the actor's state, without sending it a message. Raises `NoActor` if it has none."""
-        return self._type.state(self._key).wait()
+        state = self._type.state(self._key).wait()
+        return self._codec.state(state) if self._codec else state
 
 
 class Actors(BaseActors):
@@ -96,26 +173,52 @@ class Actors(BaseActors):
     def __getitem__(self, key: Key) -> Actor:
         return Actor(self._type, key)
 
-    def tell_many(self, keys: Any, message: Message, frame: Any = None, /, **fields: Any) -> None:
+    def tell_many(self, keys: Any, message: Message | Method, frame: Any = None, /, **fields: Any) -> None:
         """Sends a message for each key: `tell_many(keys, "Deposit", cents=amounts)`.
 
         A field is a column or one value for all rows. Fields that are not named come from the columns of `frame`,
         and `ringhold.column(name)` selects one of them. If any value is wrong, nothing is sent.
         """
-        _batch.prepare(self._type, keys, message, frame, fields).tell().wait()
+        _batch.prepare(self._type, keys, *batched(self._codec, message, frame, fields)).tell().wait()
 
-    def ask_many(self, keys: Any, message: Message, frame: Any = None, /, **fields: Any) -> Replies:
+    def ask_many(self, keys: Any, message: Message | Method, frame: Any = None, /, **fields: Any) -> Replies:
         """Sends messages as `tell_many` does, and returns their replies. Rows that failed are in its `errors`."""
-        return Replies(_batch.prepare(self._type, keys, message, frame, fields).ask().wait())
+        batch = _batch.prepare(self._type, keys, *batched(self._codec, message, frame, fields))
+        return Replies(batch.ask().wait(), codec=self._codec)
 
-    def tell_every(self, message: Message, /, **fields: Any) -> None:
+    def tell_every(self, message: Message | Method, /, **fields: Any) -> None:
         """Sends a message to every existing actor: `tell_every("Heat", watts=5)`. It waits as `Actor.tell` does."""
-        self._type.tell_every(message, fields).wait()
+        self._type.tell_every(*encoded(self._codec, message, (), fields)).wait()
 
-    def step_every(self, message: Message, ticks: int = 1, /, **fields: Any) -> None:
+    def step_every(self, message: Message | Method, ticks: int = 1, /, **fields: Any) -> None:
         """Sends a message to every existing actor and settles, `ticks` times: `step_every("Heat", 100, watts=5)`.
 
         The timeout of `within` applies to each tick. If an actor faults, the others finish the tick, and `Fault` is
         raised. The error's `ticks_done` counts the earlier ticks.
         """
-        self._type.step_every(message, ticks, fields).wait()
+        variant, fields = encoded(self._codec, message, (), fields)
+        with explaining(self._codec):
+            self._type.step_every(variant, ticks, fields).wait()
+
+
+class ClassActors(Actors, Generic[A]):
+    """The actors of a class. A method of `actors[key]` asks that actor, and an attribute reads its state."""
+
+    def __init__(self, actor_type: _native.ActorType, cls: type[A]) -> None:
+        super().__init__(actor_type, codec := Codec(cls))
+        members: dict[str, Any] = {"_codec": codec, "key": property(lambda handle: codec.key(handle._key))}
+        members |= {name: property(partial(_attribute, name)) for name, _ in codec.actor.state}
+        members |= {name: forwarder(name, Actor.ask) for name in codec.actor.messages}
+        self._handle = cast(type[A], type(cls.__name__, (cls,), members))
+
+    def __getitem__(self, key: Key) -> A:
+        try:
+            return self._handle(self._type, key)
+        except MessageError as error:
+            if isinstance(key, str) and error.expected.endswith("`u64`"):
+                error.args = (f"{error}. For text, declare `key: Annotated[str, 32]` in the class",)
+            raise
+
+
+def _attribute(name: str, handle: Actor) -> Any:
+    return getattr(Actor.state(handle), name)

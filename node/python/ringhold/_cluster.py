@@ -3,12 +3,13 @@
 from __future__ import annotations
 
 from collections.abc import Iterable
-from typing import Self
+from typing import Self, overload
 
 from . import _changes, _connect, _native, _tables
-from ._actors import Actors
+from ._actors import A, Actor, Actors, ClassActors
 from ._changes import Changes
 from ._producers import Producer
+from ._schema.classes import type_name
 from ._tables import Snapshot
 from ._tells import FailedTells
 from .admin import Admin
@@ -39,7 +40,7 @@ class Cluster:
 
     def __init__(self, connection: _native.Connection) -> None:
         self._connection = connection
-        self._actors: dict[str, Actors] = {}
+        self._actors: dict[str | type, Actors] = {}
         self._failed_tells = FailedTells(connection)
 
     @property
@@ -52,13 +53,18 @@ class Cluster:
         """Manages the cluster's nodes, shards, backups, settings, tenants, certificates and dead letters."""
         return Admin(_native.Admin(self._connection))
 
-    def actors(self, name: str, /) -> Actors:
-        """Returns the actors of a type. Raises `UnknownType` if the cluster has none of this name."""
-        if name not in self._actors:
-            if name not in self.types:
+    @overload
+    def actors(self, name: str, /) -> Actors: ...
+    @overload
+    def actors(self, cls: type[A], /) -> ClassActors[A]: ...
+    def actors(self, named: str | type[Actor], /) -> Actors:
+        """Returns the actors of a type, by its name or its class. Raises `UnknownType` if the cluster lacks it."""
+        if named not in self._actors:
+            if (name := type_name(named)) not in self.types:
                 self._connection.refresh().wait()
-            self._actors[name] = Actors(self._connection.actor_type(name))
-        return self._actors[name]
+            found = self._connection.actor_type(name)
+            self._actors[named] = ClassActors(found, named) if isinstance(named, type) else Actors(found)
+        return self._actors[named]
 
     def producer(self, name: str, /) -> Producer:
         """Opens a named producer, whose messages are handled once even if this program is killed and run again.
@@ -87,7 +93,7 @@ class Cluster:
 
     def changes(
         self,
-        name: str,
+        name: str | type[Actor],
         /,
         *,
         where: str | None = None,
@@ -104,7 +110,8 @@ class Cluster:
             unmatched: Whether to report the keys of actors that change and do not match.
             timeout: Seconds without a batch after which a loop over the feed ends.
         """
-        call = _changes.follow(self.actors(name)._type, where, columns, tenant, start, unmatched, timeout)
+        actor_type = self.actors(type_name(name))._type
+        call = _changes.follow(actor_type, where, columns, tenant, start, unmatched, timeout)
         return Changes(call.wait(), timeout)
 
     def close(self) -> None:

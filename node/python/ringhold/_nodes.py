@@ -6,13 +6,13 @@ from typing import Any
 from . import _connect, _native
 from ._cluster import Cluster
 from ._connect import Folder
-from ._processes import READY_TIMEOUT, Local, Processes
+from ._processes import READY_TIMEOUT, ActorTypes, Local, Processes
 
 
 def start(
     nodes: int = 1,
     *,
-    actors: Folder | None = None,
+    actors: ActorTypes | None = None,
     binary: Folder | None = None,
     data_dir: Folder | None = None,
     config: Mapping[str, Any] | None = None,
@@ -25,7 +25,7 @@ def start(
 
     Args:
         nodes: How many. Three or more can lose one.
-        actors: A Rust file with your actor types, which replace the samples. It needs no Rust compiler.
+        actors: Your actor types, which replace the samples: a list of classes, or a Rust file. No compiler is needed.
         binary: A program with compiled-in actor types, as from `build`. By default the package's.
         data_dir: A directory that keeps the actors for the next start. By default a temporary one.
         config: Sections of the nodes' configuration file, such as `{"actors": {"committed": ["account"]}}`.

@@ -11,12 +11,17 @@ import subprocess
 import sys
 import tempfile
 import time
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from pathlib import Path
 from typing import Any
 
-from . import _binary, _connect, _exit, _native
+from . import _binary, _connect, _exit, _native, _source_file
+from ._schema.classes import is_actor_class
+from ._translate import Translation, translate
 from .errors import Error
+
+ActorTypes = str | os.PathLike[str] | type | Iterable[type]
+"""A Rust file, or classes of actors."""
 
 READY_TIMEOUT = 120.0
 
@@ -116,7 +121,7 @@ class Processes:
     def __init__(
         self,
         count: int,
-        actors: str | os.PathLike[str] | None,
+        actors: ActorTypes | None,
         binary: str | os.PathLike[str] | None,
         data_dir: str | os.PathLike[str] | None,
         config: Mapping[str, Any] | None,
@@ -127,7 +132,8 @@ class Processes:
             raise ValueError(f"nodes is {count!r}: it must be a whole number from 1 on")
         self.binary = _binary.find(binary)
         self.nodes: list[Node] = []
-        self._sections = _sections(count, actors, config or {})
+        self._sections = _sections(count, config or {})
+        source = None if actors is None else _source(actors, self._sections)
         self._timeout, self._deadline = timeout, time.monotonic() + timeout
         self._folder = Path(tempfile.mkdtemp(prefix="ringhold-"))
         self._watchdog = subprocess.Popen(
@@ -140,6 +146,8 @@ class Processes:
         _running.add(self)
         try:
             self.data_dir = self._folder / "data" if data_dir is None else Path(data_dir).expanduser().absolute()
+            if source:
+                self._use(source)
             self._start(count)
         except BaseException:
             self.stop(orderly=False)
@@ -188,6 +196,13 @@ class Processes:
             if time.monotonic() > deadline:
                 raise node._failure(f"it was not ready in time ({reasons})")
             time.sleep(_POLL_S)
+
+    def _use(self, source: Path | Translation) -> None:
+        """Configures the actor types. For classes, that includes slots that are large enough."""
+        path = source if isinstance(source, Path) else self._folder / "actors.rs"
+        self._sections["actors"] = {**self._sections.get("actors", {}), "source": path}
+        if isinstance(source, Translation) and (slot_bytes := _source_file.write(source, path, self.binary)):
+            self._sections["queues"] = {"slot_bytes": slot_bytes, **self._sections.get("queues", {})}
 
     def _start(self, count: int) -> None:
         folders = [self.data_dir, *(self.data_dir / f"node-{number}" for number in range(2, count + 1))]
@@ -333,7 +348,7 @@ def _is_member(folder: Path) -> bool:
     return (folder / "tls" / "node.pem").exists()
 
 
-def _sections(count: int, actors: str | os.PathLike[str] | None, config: Mapping[str, Any]) -> dict[str, Any]:
+def _sections(count: int, config: Mapping[str, Any]) -> dict[str, Any]:
     """Returns the nodes' configuration: the user's, over defaults for a machine that Python keeps busy too."""
     sections: dict[str, Any] = {"node": {"lease": "2s", "drain_timeout": "5s"}}
     if count > 1:
@@ -341,13 +356,22 @@ def _sections(count: int, actors: str | os.PathLike[str] | None, config: Mapping
         sections["devices"] = [{"kind": "cpu", "workers": max(1, len(os.sched_getaffinity(0)) // (2 * count))}]
     for key, value in config.items():
         sections[key] = {**sections[key], **value} if key == "node" else value
-    if actors is not None:
-        if not isinstance(actors, str | os.PathLike):
-            raise TypeError(f"actors is {actors!r}: give the path of a Rust file")
-        if "source" in sections.get("actors", {}):
-            raise ValueError("both `actors` and the config's `actors.source` name a file: remove one")
-        sections["actors"] = {**sections.get("actors", {}), "source": Path(actors).expanduser().absolute()}
     return sections
+
+
+def _source(actors: ActorTypes, sections: Mapping[str, Any]) -> Path | Translation:
+    if "source" in sections.get("actors", {}):
+        raise ValueError("both `actors` and the config's `actors.source` give the actor types: remove one")
+    if isinstance(actors, str | os.PathLike):
+        if (path := Path(actors).expanduser().absolute()).suffix == ".py":
+            raise ValueError(f"actors is a file of Python, {path.name}: import it, and give a list of its classes")
+        return path
+    classes = list(actors) if isinstance(actors, Iterable) else [actors]
+    if not classes or not all(map(is_actor_class, classes)):
+        raise TypeError(
+            f"actors is {actors!r}: give a list of subclasses of ringhold.Actor, or the path of a Rust file"
+        )
+    return translate(classes)
 
 
 def _toml(value: object) -> str:

@@ -6,7 +6,9 @@ import copy
 from typing import Any, Self
 
 from . import _batch, _native
-from ._actors import Key, Message
+from ._actors import Key, Message, Method, batched, encoded
+from ._codec import Codec
+from ._schema.classes import type_name
 from .admin import _Run
 
 
@@ -35,9 +37,12 @@ class BaseProducerActors:
     # Without this, Python would iterate by `actors[0]`, `actors[1]` and so on, for ever.
     __iter__ = None
 
-    def __init__(self, producer: _native.Producer, actor_type: _native.ActorType) -> None:
-        self._producer = producer
-        self._type = actor_type
+    def __init__(self, producer: BaseProducer, named: str | type) -> None:
+        self._producer = producer._native
+        self._type = producer._connection.actor_type(type_name(named))
+        self._codec = Codec(named) if isinstance(named, type) else None
+        if self._codec:
+            self._codec.check(self._type)
         self._offsets: object = None
 
     def at(self, offsets: Any, /) -> Self:
@@ -53,9 +58,8 @@ class BaseProducerActors:
 
 
 class BaseProducerActor:
-    def __init__(self, producer: _native.Producer, actor_type: _native.ActorType, key: _native.Key) -> None:
-        self._producer = producer
-        self._type = actor_type
+    def __init__(self, actors: BaseProducerActors, key: _native.Key) -> None:
+        self._producer, self._type, self._codec = actors._producer, actors._type, actors._codec
         self._key = key
         self._offset: int | None = None
 
@@ -65,27 +69,32 @@ class BaseProducerActor:
         other._offset = _batch.offset(offset)
         return other
 
-    def _tell(self, message: Message, fields: dict[str, Any]) -> _native.Call[None]:
-        return self._producer.tell(self._type, self._key, message, fields, self._offset)
+    def _tell(
+        self, message: Message | Method, arguments: tuple[Any, ...], fields: dict[str, Any]
+    ) -> _native.Call[None]:
+        return self._producer.tell(
+            self._type, self._key, *encoded(self._codec, message, arguments, fields), self._offset
+        )
 
 
 class ProducerActor(BaseProducerActor):
     """One actor, for a producer's messages."""
 
-    def tell(self, message: Message, /, **fields: Any) -> None:
+    def tell(self, message: Message | Method, /, *arguments: Any, **fields: Any) -> None:
         """Sends a message, and waits only if too many are under way."""
-        self._tell(message, fields).wait()
+        self._tell(message, arguments, fields).wait()
 
 
 class ProducerActors(BaseProducerActors):
     """The actors of one type, for a producer's messages."""
 
     def __getitem__(self, key: Key) -> ProducerActor:
-        return ProducerActor(self._producer, self._type, self._key(key))
+        return ProducerActor(self, self._key(key))
 
-    def tell_many(self, keys: Any, message: Message, frame: Any = None, /, **fields: Any) -> None:
+    def tell_many(self, keys: Any, message: Message | Method, frame: Any = None, /, **fields: Any) -> None:
         """Sends messages as `Actors.tell_many` does. Each row takes one offset."""
-        _batch.prepare(self._type, keys, message, frame, fields).produce(self._producer, self._offsets).wait()
+        batch = _batch.prepare(self._type, keys, *batched(self._codec, message, frame, fields))
+        batch.produce(self._producer, self._offsets).wait()
 
 
 class Producer(BaseProducer):
@@ -95,9 +104,9 @@ class Producer(BaseProducer):
     the producer without waiting, and the next instance continues from the last saved position.
     """
 
-    def actors(self, name: str, /) -> ProducerActors:
-        """Returns the actors of a type. All types share the producer's offsets."""
-        return ProducerActors(self._native, self._connection.actor_type(name))
+    def actors(self, named: str | type, /) -> ProducerActors:
+        """Returns the actors of a type, by its name or its class. All types share the producer's offsets."""
+        return ProducerActors(self, named)
 
     def flush(self) -> None:
         """Waits until all messages are durable, and saves the position after them."""
@@ -120,8 +129,8 @@ class AsyncProducerActor(BaseProducerActor):
 
     _run: _Run
 
-    async def tell(self, message: Message, /, **fields: Any) -> None:
-        await self._run(self._tell(message, fields))
+    async def tell(self, message: Message | Method, /, *arguments: Any, **fields: Any) -> None:
+        await self._run(self._tell(message, arguments, fields))
 
 
 class AsyncProducerActors(BaseProducerActors):
@@ -130,13 +139,13 @@ class AsyncProducerActors(BaseProducerActors):
     _run: _Run
 
     def __getitem__(self, key: Key) -> AsyncProducerActor:
-        actor = AsyncProducerActor(self._producer, self._type, self._key(key))
+        actor = AsyncProducerActor(self, self._key(key))
         actor._run = self._run
         return actor
 
-    async def tell_many(self, keys: Any, message: Message, frame: Any = None, /, **fields: Any) -> None:
+    async def tell_many(self, keys: Any, message: Message | Method, frame: Any = None, /, **fields: Any) -> None:
         """If this is cancelled, the producer's `next_offset` shows how far it got."""
-        batch = await _batch.prepare_aside(self._type, keys, message, frame, fields)
+        batch = await _batch.prepare_aside(self._type, keys, *batched(self._codec, message, frame, fields))
         await self._run(batch.produce(self._producer, self._offsets))
 
 
@@ -147,8 +156,8 @@ class AsyncProducer(BaseProducer):
         super().__init__(native, connection)
         self._run = run
 
-    async def actors(self, name: str, /) -> AsyncProducerActors:
-        actors = AsyncProducerActors(self._native, self._connection.actor_type(name))
+    async def actors(self, named: str | type, /) -> AsyncProducerActors:
+        actors = AsyncProducerActors(self, named)
         actors._run = self._run
         return actors
 

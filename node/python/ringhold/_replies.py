@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, Any, overload
 
 from . import _native
 from ._batch import import_numpy
+from ._codec import Codec
 
 if TYPE_CHECKING:
     from numpy.typing import NDArray
@@ -20,8 +21,10 @@ class Replies:
     Arrow's readers take it as a table: `_kind` names each reply, and a field is null in the replies that lack it.
     """
 
-    def __init__(self, answers: _native.Answers, errors: dict[int, Exception] | None = None) -> None:
-        self._answers, self._errors = answers, errors
+    def __init__(
+        self, answers: _native.Answers, errors: dict[int, Exception] | None = None, codec: Codec | None = None
+    ) -> None:
+        self._answers, self._errors, self._codec = answers, errors, codec
 
     def __len__(self) -> int:
         return len(self._answers)
@@ -35,7 +38,7 @@ class Replies:
         if isinstance(row, slice):
             chosen = range(len(self))[row]
             errors = {chosen.index(old): error for old, error in self.errors.items() if old in chosen}
-            return Replies(self._answers.select(list(chosen)), dict(sorted(errors.items())))
+            return Replies(self._answers.select(list(chosen)), dict(sorted(errors.items())), self._codec)
         row, rows = operator.index(row), len(self)
         if not -rows <= row < rows:
             raise IndexError(f"there is no row {row} in {rows} replies")
@@ -52,7 +55,14 @@ class Replies:
 
     def __reduce__(self) -> tuple[Any, ...]:
         schema, type_names, variants = self._answers.parts()
-        return _unpickle, (schema, type_names, bytes(self._answers.tags), list(map(bytes, variants)), self.errors)
+        return _unpickle, (
+            schema,
+            type_names,
+            bytes(self._answers.tags),
+            list(map(bytes, variants)),
+            self.errors,
+            self._codec,
+        )
 
     def __arrow_c_array__(self, requested_schema: object = None) -> tuple[object, object]:
         return self._answers.rows().array()
@@ -65,6 +75,10 @@ class Replies:
         """The exception of each row that has no reply."""
         if self._errors is None:
             self._errors = self._answers.errors()
+            if self._codec:
+                # Many rows can share one exception.
+                for error in set(self._errors.values()):
+                    self._codec.explain(error)
         return self._errors
 
     @cached_property
@@ -80,7 +94,9 @@ class Replies:
         It has a row for each key. Rows of another kind, and rows that failed, are zeros.
         """
         numpy = import_numpy()
-        memory, dtype = self._answers.variant(kind if isinstance(kind, str) else kind.__name__)
+        if not isinstance(kind, str):
+            kind = self._codec.reply_name(kind) if self._codec else kind.__name__
+        memory, dtype = self._answers.variant(kind)
         fields: NDArray[Any] = numpy.frombuffer(memory, dtype) if len(memory) else numpy.zeros(len(self), dtype)
         fields.flags.writeable = False
         return fields
@@ -89,10 +105,15 @@ class Replies:
         if (reply := self._answers.reply(row)) is None:
             # Many rows can share one exception, whose traceback would otherwise keep growing.
             raise self.errors[row].with_traceback(None)
-        return reply
+        return self._codec.reply(reply) if self._codec else reply
 
 
 def _unpickle(
-    schema: str, type_names: list[str], tags: bytes, variants: list[bytes], errors: dict[int, Exception]
+    schema: str,
+    type_names: list[str],
+    tags: bytes,
+    variants: list[bytes],
+    errors: dict[int, Exception],
+    codec: Codec | None = None,
 ) -> Replies:
-    return Replies(_native.Answers(schema, type_names, tags, variants), errors)
+    return Replies(_native.Answers(schema, type_names, tags, variants), errors, codec)

@@ -12,6 +12,7 @@ from datetime import UTC, datetime, timedelta
 from typing import Any, Generic, Self, TypeVar
 
 from . import _native
+from ._schema.classes import type_name
 from .errors import Error
 
 Paths = str | Iterable[str]
@@ -172,7 +173,7 @@ class _Snapshot(Generic[_T]):
 
     def table(
         self,
-        name: str,
+        name: str | type,
         /,
         *,
         where: str | None = None,
@@ -185,7 +186,7 @@ class _Snapshot(Generic[_T]):
         self._check_open()
         if limit is not None and not 0 <= (limit := operator.index(limit)) < 2**64:
             raise ValueError(f"`limit` is {limit}: give a number of rows, or None for all")
-        sort = joined(sort)
+        name, sort = type_name(name), joined(sort)
         query = functools.partial(self._native.table, self._find_type(name), (where, joined(columns), tenant), sort)
         clauses = {"of tenant": tenant, "where": where, "sort": sort, "limit": limit}
         about = " ".join([name, *(f"{word} {value!r}" for word, value in clauses.items() if value is not None)])

@@ -9,15 +9,17 @@ from __future__ import annotations
 
 import asyncio
 import weakref
-from collections.abc import Iterable, Mapping
-from typing import Any, Self, TypeVar
+from collections.abc import Callable, Iterable, Mapping
+from typing import TYPE_CHECKING, Any, Concatenate, Generic, Self, TypeVar, cast, overload
 
 from . import _batch, _changes, _connect, _native, _tables
-from ._actors import BaseActor, BaseActors, Key, Message
+from ._actors import A, BaseActor, BaseActors, Key, Message, Method, P, R, batched, encoded, explaining, forwarder
 from ._changes import AsyncChanges as Changes
-from ._processes import READY_TIMEOUT, Local, Processes
+from ._codec import Codec
+from ._processes import READY_TIMEOUT, ActorTypes, Local, Processes
 from ._producers import AsyncProducer as Producer
 from ._replies import Replies
+from ._schema.classes import type_name
 from ._tables import AsyncSnapshot as Snapshot
 from ._tables import AsyncTable as Table
 from ._tells import FailedTells
@@ -28,6 +30,8 @@ __all__ = [
     "Actors",
     "Admin",
     "Changes",
+    "ClassActor",
+    "ClassActors",
     "Cluster",
     "LocalCluster",
     "Producer",
@@ -112,27 +116,77 @@ class Actor(BaseActor):
         return await _run(self._type.state(self._key))
 
 
+class ClassActor(Actor, Generic[A]):
+    """One actor of a class. Its methods can be awaited, and type checkers understand `ask(Account.deposit, 500)`."""
+
+    __slots__ = ()
+
+    @overload
+    async def ask(self, message: Message, /, **fields: Any) -> Any: ...
+    @overload
+    async def ask(self, message: Callable[Concatenate[A, P], R], /, *arguments: P.args, **fields: P.kwargs) -> R: ...
+    async def ask(self, message: Message | Method, /, *arguments: Any, **fields: Any) -> Any:
+        assert self._codec
+        with self._codec.explaining():
+            variant, fields = self._codec.message(message, arguments, fields)
+            return self._codec.reply(await super().ask(variant, **fields))
+
+    @overload
+    async def tell(self, message: Message, /, **fields: Any) -> None: ...
+    @overload
+    async def tell(
+        self, message: Callable[Concatenate[A, P], Any], /, *arguments: P.args, **fields: P.kwargs
+    ) -> None: ...
+    async def tell(self, message: Message | Method, /, *arguments: Any, **fields: Any) -> None:
+        variant, fields = encoded(self._codec, message, arguments, fields)
+        await super().tell(variant, **fields)
+
+    async def state(self) -> Any:
+        assert self._codec
+        return self._codec.state(await super().state())
+
+    if TYPE_CHECKING:
+        # The methods of the class are added at run time.
+        def __getattr__(self, name: str) -> Any: ...
+
+
 class Actors(BaseActors):
     """The actors of one type. `actors[key]` is one of them, and the classes of its replies are attributes."""
 
     def __getitem__(self, key: Key) -> Actor:
         return Actor(self._type, key)
 
-    async def tell_many(self, keys: Any, message: Message, frame: Any = None, /, **fields: Any) -> None:
+    async def tell_many(self, keys: Any, message: Message | Method, frame: Any = None, /, **fields: Any) -> None:
         """Sends a message for each key, as `ringhold.Actors.tell_many` does. Cancelling sends no further rows."""
-        await _run((await _batch.prepare_aside(self._type, keys, message, frame, fields)).tell())
+        batch = await _batch.prepare_aside(self._type, keys, *batched(self._codec, message, frame, fields))
+        await _run(batch.tell())
 
-    async def ask_many(self, keys: Any, message: Message, frame: Any = None, /, **fields: Any) -> Replies:
+    async def ask_many(self, keys: Any, message: Message | Method, frame: Any = None, /, **fields: Any) -> Replies:
         """Sends messages as `tell_many` does, and returns their replies. Rows that failed are in its `errors`."""
-        return Replies(await _run((await _batch.prepare_aside(self._type, keys, message, frame, fields)).ask()))
+        batch = await _batch.prepare_aside(self._type, keys, *batched(self._codec, message, frame, fields))
+        return Replies(await _run(batch.ask()), codec=self._codec)
 
-    async def tell_every(self, message: Message, /, **fields: Any) -> None:
+    async def tell_every(self, message: Message | Method, /, **fields: Any) -> None:
         """Sends a message to every existing actor. If this is cancelled, all of them receive it or none."""
-        await _run(self._type.tell_every(message, fields))
+        await _run(self._type.tell_every(*encoded(self._codec, message, (), fields)))
 
-    async def step_every(self, message: Message, ticks: int = 1, /, **fields: Any) -> None:
+    async def step_every(self, message: Message | Method, ticks: int = 1, /, **fields: Any) -> None:
         """Runs steps as `ringhold.Actors.step_every` does. Cancelling begins no further tick."""
-        await _run(self._type.step_every(message, ticks, fields))
+        variant, fields = encoded(self._codec, message, (), fields)
+        with explaining(self._codec):
+            await _run(self._type.step_every(variant, ticks, fields))
+
+
+class ClassActors(Actors, Generic[A]):
+    """The actors of a class."""
+
+    def __init__(self, actor_type: _native.ActorType, cls: type[A]) -> None:
+        super().__init__(actor_type, codec := Codec(cls))
+        members = {"_codec": codec, **{name: forwarder(name, ClassActor.ask) for name in codec.actor.messages}}
+        self._handle = cast(type[ClassActor[A]], type(cls.__name__, (ClassActor,), members))
+
+    def __getitem__(self, key: Key) -> ClassActor[A]:
+        return self._handle(self._type, key)
 
 
 class Cluster:
@@ -140,7 +194,7 @@ class Cluster:
 
     def __init__(self, connection: _native.Connection) -> None:
         self._connection = connection
-        self._actors: dict[str, Actors] = {}
+        self._actors: dict[str | type, Actors] = {}
         self._failed_tells = FailedTells(connection)
 
     @property
@@ -153,13 +207,18 @@ class Cluster:
         """Manages the cluster, as `ringhold.Cluster.admin` does."""
         return Admin(_native.Admin(self._connection), _run)
 
-    async def actors(self, name: str, /) -> Actors:
-        """Returns the actors of a type. Raises `UnknownType` if the cluster has none of this name."""
-        if name not in self._actors:
-            if name not in self.types:
+    @overload
+    async def actors(self, name: str, /) -> Actors: ...
+    @overload
+    async def actors(self, cls: type[A], /) -> ClassActors[A]: ...
+    async def actors(self, named: str | type[A], /) -> Actors:
+        """Returns the actors of a type, by its name or its class. Raises `UnknownType` if the cluster lacks it."""
+        if named not in self._actors:
+            if (name := type_name(named)) not in self.types:
                 await _run(self._connection.refresh())
-            self._actors[name] = Actors(self._connection.actor_type(name))
-        return self._actors[name]
+            found = self._connection.actor_type(name)
+            self._actors[named] = ClassActors(found, named) if isinstance(named, type) else Actors(found)
+        return self._actors[named]
 
     async def producer(self, name: str, /) -> Producer:
         """Opens a named producer as `ringhold.Cluster.producer` does."""
@@ -185,7 +244,7 @@ class Cluster:
 
     async def changes(
         self,
-        name: str,
+        name: str | type,
         /,
         *,
         where: str | None = None,
@@ -196,7 +255,8 @@ class Cluster:
         timeout: float | None = None,
     ) -> Changes:
         """Starts a feed as `ringhold.Cluster.changes` does, for `async for`."""
-        call = _changes.follow((await self.actors(name))._type, where, columns, tenant, start, unmatched, timeout)
+        actor_type = (await self.actors(type_name(name)))._type
+        call = _changes.follow(actor_type, where, columns, tenant, start, unmatched, timeout)
         return Changes(await _run(call), timeout)
 
     async def close(self) -> None:
@@ -214,7 +274,7 @@ class Cluster:
 async def start(
     nodes: int = 1,
     *,
-    actors: _connect.Folder | None = None,
+    actors: ActorTypes | None = None,
     binary: _connect.Folder | None = None,
     data_dir: _connect.Folder | None = None,
     config: Mapping[str, Any] | None = None,

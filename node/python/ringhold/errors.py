@@ -8,6 +8,7 @@ __all__ = [
     "MessageError",
     "NoActor",
     "Overloaded",
+    "SourceError",
     "UnknownType",
     "Unreachable",
 ]
@@ -48,6 +49,17 @@ class MessageError(Error, ValueError):
         self.path = path
         self.row = row
         self.expected = expected
+
+
+class SourceError(Error):
+    """A class of actors uses Python that cannot be translated. `file` and `line` say where, if that is known."""
+
+    code: str | None = "invalid_source"
+
+    def __init__(self, text: str, file: str | None = None, line: int | None = None) -> None:
+        super().__init__(text)
+        self.file = file
+        self.line = line
 
 
 class Denied(Error):

@@ -1,6 +1,9 @@
 """Clusters that all tests share. Each test uses keys of its own."""
 
+import importlib.util
+import itertools
 import os
+import sys
 from pathlib import Path
 
 import pytest
@@ -24,3 +27,21 @@ def custom():
     )
     with ringhold.start(binary=binary, timeout=60) as started:
         yield started
+
+
+@pytest.fixture
+def load(tmp_path, monkeypatch):
+    """Imports source text as a module. Its first line is the file's second, after some imports."""
+    numbers = itertools.count()
+
+    def module_of(text):
+        file = tmp_path / f"actors_{next(numbers)}.py"
+        imports = "from collections import deque; from datetime import *; from typing import *"
+        file.write_text(f"import copy, dataclasses, enum, functools, math, random, uuid, ringhold; {imports}\n{text}")
+        spec = importlib.util.spec_from_file_location(file.stem, file)
+        module = importlib.util.module_from_spec(spec)
+        monkeypatch.setitem(sys.modules, file.stem, module)
+        spec.loader.exec_module(module)
+        return module
+
+    return module_of

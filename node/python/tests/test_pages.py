@@ -46,10 +46,12 @@ def cells_of(page):
         yield "\n" * text.count("\n", 0, cell.start(1)) + cell[1], cell[2] or ""
 
 
-@pytest.mark.parametrize("page", ["README.md", "node/python/README.md", "docs/python-five-minutes.md"])
+@pytest.mark.parametrize(
+    "page", ["README.md", "node/python/README.md", "docs/python-five-minutes.md", "docs/python-actors.md"]
+)
 def test_a_page_prints_what_it_shows(page, tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
-    namespace = {}
+    namespace = {"__name__": "__main__"}
     try:
         for source, shown in cells_of(page):
             assert lines(run_cell(source, str(ROOT / page), namespace)) == lines(shown), source.strip()

@@ -133,6 +133,15 @@ pub(super) enum Command {
         query: String,
     },
 
+    /// Translate the classes of actors in a Python file to a source file for --actors; requires the Python package
+    Translate {
+        /// The Python file
+        file: PathBuf,
+        /// The file to write [default: FILE, ending in .rs]
+        #[arg(short, long)]
+        output: Option<PathBuf>,
+    },
+
     /// Manage the checkpoints in the data directory of a stopped node
     #[command(subcommand)]
     Storage(StorageCommand),

@@ -13,7 +13,7 @@ use crate::config::Config;
 
 pub fn run(path: &Path, output: Output) -> Result<u8, Failure> {
     let ((actors, _), file) = (checker::check(path)?, path.display().to_string());
-    let result = json!({"file": file, "actors": actors.iter().map(actor_json).collect::<Vec<_>>()});
+    let result = json!({"file": file, "actors": actors.iter().map(actor_json).collect::<Vec<_>>(), "slot_bytes": slot_bytes(&actors)});
     output.result(result, || summary(&actors, &printable(&file)));
     Ok(exit::OK)
 }
@@ -36,6 +36,12 @@ fn actor_json(Declared { schema, version, formers }: &Declared) -> Value {
     })
 }
 
+/// Returns the smallest `queues.slot_bytes` that holds all messages and replies.
+fn slot_bytes(actors: &[Declared]) -> Option<usize> {
+    let sizes = actors.iter().map(|actor| actor.schema.message.size().max(actor.schema.reply.size()));
+    slot_bytes_for(sizes.max().unwrap_or(0))
+}
+
 fn summary(actors: &[Declared], name: &str) -> String {
     let mut table =
         Table::new(["TYPE", "LAYOUT", ">VERSION", ">STATE BYTES", ">MESSAGE BYTES", ">REPLY BYTES", "ABOUT"]);
@@ -47,9 +53,7 @@ fn summary(actors: &[Declared], name: &str) -> String {
     }
     table.drop_if_empty("ABOUT");
     let mut text = format!("{name} is valid\n\n{}", table.text());
-    let largest =
-        actors.iter().map(|actor| actor.schema.message.size().max(actor.schema.reply.size())).max().unwrap_or(0);
-    match slot_bytes_for(largest) {
+    match slot_bytes(actors) {
         Some(needed) if needed <= Config::default().queues.slot_bytes as usize => {}
         Some(needed) => text.push_str(&format!("\nIts messages and replies need `queues.slot_bytes = {needed}`\n")),
         None => text.push_str("\nA reply is too large for any slot, so its asks would fail: make it smaller\n"),

@@ -195,7 +195,12 @@ fn run(cli: Cli, types: BuiltIn, output: Output) -> Result<u8, Failure> {
         Command::Actor(ActorCommand::Import(args)) => tables::import(globals, &args, output),
         Command::Producer(command) => producer::run(&command, globals, output),
         Command::Http(options) => http::run(&options, globals, described(types)?, output),
-        // The package's `ringhold` script runs this command itself.
+        // The package's `ringhold` script runs these two commands itself.
+        Command::Translate { file, .. } => {
+            let command = format!("python -m ringhold translate {file:?}");
+            let text = format!("cannot translate without the Python package: install `ringhold`, and run `{command}`");
+            Err(Failure::new(exit::USAGE, text))
+        }
         Command::Sql { query } => {
             let command = format!("python -m ringhold sql {query:?}");
             let text =

@@ -3,6 +3,7 @@
 use std::fs;
 use std::path::Path;
 
+use ringhold::client::{Client, Options};
 use ringhold::shipped::account;
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::json;
@@ -26,6 +27,11 @@ pub mod meter {
     }
 }
 ";
+
+/// The translation of `node/python/examples/bank.py`. A test of the Python package checks that it is current.
+mod bank {
+    include!("bank.rs");
+}
 
 /// Writes the source, and returns a configuration that names it, followed by `more`.
 fn configure(folder: &Path, source: &str, more: &str) -> String {
@@ -59,6 +65,22 @@ fn its_types_replace_the_samples_and_are_committed() {
     fault.ends(5).says("divided by zero").says("line 9");
     node.kill();
     assert_eq!(used(&Node::start_with(folder.path(), &config), 1), 6);
+}
+
+#[tokio::test]
+async fn a_rust_client_calls_actors_that_were_written_in_python() {
+    use bank::account::{Actor, Message, Reply};
+    let folder = scratch();
+    let config = configure(folder.path(), include_str!("bank.rs"), "[queues]\nslot_bytes = 256");
+    let node = Node::start_with(folder.path(), &config);
+    let mut options = Options::for_operator(&node.address, &node.folder).unwrap().with::<Actor>();
+    options.ask_deadline = testkit::PATIENCE;
+    let client = Client::connect(options).await.unwrap();
+    assert_eq!(client.ask("ada", Message::Deposit { cents: 5 }).await.unwrap(), Reply::Int { value: 5 });
+    let pay = Message::Pay { to: "bob".try_into().unwrap(), cents: 8, delay: None };
+    assert_eq!(client.ask("ada", pay).await.unwrap(), Reply::Refused { short_by: 3 });
+    let fault = client.ask("ada", Message::Deposit { cents: 0 }).await.unwrap_err();
+    assert!(fault.to_string().contains("line 31 of"), "{fault}");
 }
 
 #[tokio::test]

@@ -1,0 +1,200 @@
+"""Converts between the values of a class of actors and those of the native module."""
+
+from __future__ import annotations
+
+import collections
+import contextlib
+import enum
+import json
+import re
+import uuid
+from collections.abc import Callable, Iterator
+from functools import cached_property
+from typing import Any
+
+from . import _native
+from ._declare import Timer
+from ._schema import types as t
+from ._schema.classes import ActorClass, Message, describe
+from ._translate import translate
+from .errors import Error, Fault, MessageError, SourceError
+
+# A node sends this as the detail of a fault.
+_LINE = re.compile(r"line (\d+) of the actor's source")
+
+
+def find_message(actor: ActorClass, message: Any) -> Message:
+    """Looks up a method, its name, or the name of its variant."""
+    name = getattr(message, "__name__", message)
+    for each in actor.messages.values():
+        if name in (each.name, each.variant):
+            return each
+    raise MessageError(f"`{actor.name}` has no message `{name}`: its methods are {', '.join(actor.messages)}")
+
+
+def bound(message: Message, arguments: tuple[Any, ...], fields: dict[str, Any]) -> dict[str, Any]:
+    """Returns the value of every parameter."""
+    try:
+        found = message.signature.bindable.bind(*arguments, **fields)
+    except TypeError as error:
+        raise TypeError(f"cannot call `{message.name}`: {error}") from None
+    found.apply_defaults()
+    return found.arguments
+
+
+class Codec:
+    """The view that a class gives of its actor type in a cluster."""
+
+    def __init__(self, cls: type) -> None:
+        self.cls, self.actor = cls, describe(cls)
+
+    def __reduce__(self) -> tuple[Any, ...]:
+        return Codec, (self.cls,)
+
+    def check(self, actor_type: _native.ActorType) -> None:
+        """Refuses a type that lacks a part of the class. The native module checks the values of each message."""
+        schema, actor = json.loads(actor_type.schema_text()), self.actor
+        messages = {each.variant: each.signature.parameters for each in actor.messages.values()}
+        replies = {label: t.variant_fields(of) for label, of in actor.replies.items()}
+        for part, wanted in (("message", messages), ("reply", replies)):
+            present = {each["name"]: each["fields"] for each in schema[part]["Enum"]["variants"]}
+            for name, fields in wanted.items():
+                if name not in present or [each["name"] for each in present[name]] != [field for field, _ in fields]:
+                    error = Error(
+                        f"the cluster's `{actor.name}` differs from the class `{self.cls.__name__}` in the {part} "
+                        f"`{name}`: start the nodes with this version of the class"
+                    )
+                    error.code = "client_layout"
+                    raise error
+
+    def message(self, message: Any, arguments: tuple[Any, ...], fields: dict[str, Any]) -> tuple[str, dict[str, Any]]:
+        found = find_message(self.actor, message)
+        given = bound(found, arguments, fields)
+        return found.variant, {name: _written(of, given[name]) for name, of in found.signature.parameters}
+
+    def batch(self, message: Any, fields: dict[str, Any], has_frame: bool) -> tuple[str, dict[str, Any]]:
+        """Like `message`, where a field may be a column. A frame supplies the missing fields instead of defaults."""
+        found, fields = find_message(self.actor, message), dict(fields)
+        for name, of in found.signature.parameters:
+            parameter = found.signature.bindable.parameters[name]
+            if parameter.default is not parameter.empty and not has_frame:
+                fields.setdefault(name, parameter.default)
+            if name in fields and any(isinstance(part, t.Named | t.Union) for part in of.walk()):
+                fields[name] = _column(of, fields[name])
+        return found.variant, fields
+
+    def reply(self, native: Any) -> Any:
+        label, fields = native.__ringhold_parts__()
+        return _member(self.actor.replies[label], fields) if label in self.actor.replies else native
+
+    def key(self, native: _native.Key) -> Any:
+        return _read(self.actor.key, native.value)
+
+    def reply_name(self, kind: type) -> str:
+        return next((label for label, of in self.actor.replies.items() if of.python is kind), kind.__name__)
+
+    def state(self, native: Any) -> Any:
+        types, (_, fields) = dict(self.actor.state), native.__ringhold_parts__()
+        return type(native)(*(_read(types[name], value) if name in types else value for name, value in fields.items()))
+
+    @contextlib.contextmanager
+    def explaining(self) -> Iterator[None]:
+        try:
+            yield
+        except Fault as fault:
+            self.explain(fault)
+            raise
+
+    def explain(self, error: Exception) -> None:
+        """Adds the file, the source and the possible causes to the line that a fault names."""
+        if isinstance(error, Fault) and (found := _LINE.search(text := str(error))) and "\n" not in text:
+            causes = collections.defaultdict(list)
+            for site in self._sites:
+                if (site.location.line, site.code) == (int(found[1]), error.code):
+                    causes[site.location, site.function].append(site.cause)
+            for (at, function), possible in causes.items():
+                text += f'\n  File "{at.file}", line {at.line}, in {function}\n    {at.text}\n' + ", or\n".join(
+                    possible
+                )
+            error.args = (text,)
+
+    @cached_property
+    def _sites(self) -> list[Any]:
+        try:
+            return translate([self.cls]).sites[self.cls]
+        except SourceError:
+            # A client may have the class without its source.
+            return []
+
+
+def _column(of: t.Type, value: Any) -> Any:
+    is_array = getattr(value, "ndim", 0) > 0 and any(isinstance(member, t.Union) for member in of.walk())
+    is_tuple = isinstance(value, tuple) and not any(member.python in (tuple, list) for member in of.members)
+    has_objects = getattr(getattr(value, "dtype", None), "kind", None) == "O"
+    is_column = isinstance(value, list) or is_array or is_tuple or has_objects
+    if is_column and of.is_container:
+        is_column = len(value) > 0 and _depth(next(iter(value))) >= sum(part.is_container for part in of.walk())
+    return [_written(of, each) for each in value] if is_column else _written(of, value)
+
+
+def _depth(value: Any) -> int:
+    return 1 + _depth(next(iter(value), None)) if isinstance(value, list | collections.deque) else 0
+
+
+def _written(of: t.Type, value: Any) -> Any:
+    """Leaves a value of the wrong type alone, so that the native module reports it."""
+    match of:
+        case t.Record(cls, fields) if isinstance(value, cls):
+            return {name: _written(ty, getattr(value, name)) for name, ty in fields} if fields else of.label
+        case t.Enum(cls) if isinstance(value, cls):
+            return value.name
+        case t.Option(inner) if value is not None:
+            return _written(inner, value)
+        case t.Union(members) if member := member_of(members, value):
+            inside = _written(member, value) if isinstance(member, t.Record) else {"value": _written(member, value)}
+            return {member.label: inside} if t.variant_fields(member) else member.label
+        case t.Tuple(items) if isinstance(value, tuple) and len(value) == len(items):
+            return tuple(map(_written, items, value))
+        case t.Container(item) if isinstance(value, list | tuple | collections.deque):
+            return [_written(item, each) for each in value]
+    return value
+
+
+def member_of(members: tuple[t.Type, ...], value: Any) -> t.Type | None:
+    """Returns the member of a union that takes a value."""
+    tests: list[Callable[[t.Type], bool]] = [
+        lambda member: type(value) is member.python,
+        lambda member: isinstance(value, member.python) and not isinstance(value, enum.Enum),
+        lambda member: member.python in (int, float) and hasattr(value, "__float__"),
+    ]
+    return next((member for test in tests for member in members if test(member)), None)
+
+
+def _member(of: t.Type, fields: dict[str, Any]) -> Any:
+    if isinstance(of, t.Record):
+        return of.cls(**{name: _read(ty, fields[name]) for name, ty in of.fields})
+    return None if of == t.NONE else _read(of, fields["value"])
+
+
+def _read(of: t.Type, native: Any) -> Any:
+    match of:
+        case t.Record():
+            return _member(of, native.__ringhold_parts__()[1])
+        case t.Enum(cls):
+            return cls[native.__ringhold_parts__()[0]]
+        case t.Option(inner):
+            return None if native is None else _read(inner, native)
+        case t.Union(members):
+            label, fields = native.__ringhold_parts__()
+            return _member({member.label: member for member in members}[label], fields)
+        case t.Tuple(items):
+            return tuple(map(_read, items, native))
+        case t.List(item):
+            return [_read(item, each) for each in native]
+        case t.Deque(item, size):
+            return collections.deque((_read(item, each) for each in native), size)
+        case t.UUID:
+            return uuid.UUID(native)
+        case t.TIMER:
+            return Timer(int(bool(native)))
+    return native

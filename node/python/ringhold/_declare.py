@@ -1,0 +1,93 @@
+"""The names with which users declare actors in Python."""
+
+from __future__ import annotations
+
+import dataclasses
+import datetime as dt
+from typing import TYPE_CHECKING, Annotated, Any, Self, TypeAlias, TypeVar, cast, dataclass_transform
+
+from .errors import Error
+
+if TYPE_CHECKING:
+    from .testing import _Effects
+
+_T = TypeVar("_T")
+
+
+@dataclasses.dataclass(frozen=True)
+class Width:
+    """Marks an `int` that is stored as this Rust type."""
+
+    name: str
+
+
+i8: TypeAlias = Annotated[int, Width("i8")]
+i16: TypeAlias = Annotated[int, Width("i16")]
+i32: TypeAlias = Annotated[int, Width("i32")]
+u8: TypeAlias = Annotated[int, Width("u8")]
+u16: TypeAlias = Annotated[int, Width("u16")]
+u32: TypeAlias = Annotated[int, Width("u32")]
+u64: TypeAlias = Annotated[int, Width("u64")]
+
+
+@dataclass_transform(frozen_default=True)
+def record(cls: type[_T], /) -> type[_T]:
+    """Makes a class a frozen dataclass, for states, messages and replies."""
+    return dataclasses.dataclass(frozen=True)(cls)
+
+
+@dataclasses.dataclass
+class Timer:
+    """An attribute that holds one delayed message, which can be cancelled or replaced: see `Actor.after`."""
+
+    _number: int = 0
+
+    def is_set(self) -> bool:
+        """Returns whether its message is still to come."""
+        return self._number != 0
+
+    def cancel(self) -> None:
+        """Drops its message, if there is one."""
+        self._number = 0
+
+
+class Behaviour:
+    """The attributes and methods of `self` in a handler. A node runs their translation, and `testing` runs these."""
+
+    __slots__ = ()
+
+    key: Any
+    """This actor's key: an `int`, unless the class declares `key: UUID` or `key: Annotated[str, N]`."""
+    now: dt.datetime
+    """The time of the message that is being handled, in UTC."""
+    now_us: int
+    """The same, in microseconds since 1970."""
+
+    def after(self, delay: dt.timedelta | int, timer: Timer | None = None) -> Self:
+        """Sends a message to this actor later: `self.after(timedelta(seconds=5)).expire()`.
+
+        An `int` counts microseconds. With `timer`, an attribute, the message replaces that timer's earlier one.
+        """
+        return cast(Self, effects_of(self).address(type(self), self.key, delay, timer))
+
+    def stop(self) -> None:
+        """Deletes this actor when the handler has ended."""
+        effects_of(self).stops = True
+
+    def log(self, text: str, /) -> None:
+        """Writes a line to the node's log. It is a literal, or an f-string with up to three numbers."""
+        effects_of(self).log(text)
+
+    def random(self) -> float:
+        """Returns a repeatable and predictable random number from 0 up to but excluding 1."""
+        return effects_of(self).random.random()
+
+    def random_normal(self) -> float:
+        """Returns such a number from the normal distribution with mean 0 and standard deviation 1."""
+        return effects_of(self).random.gauss()
+
+
+def effects_of(actor: Behaviour) -> _Effects:
+    if (effects := getattr(actor, "_effects", None)) is None:
+        raise Error("only an actor's own methods can call this, on `self`")
+    return cast("_Effects", effects)

@@ -1,0 +1,104 @@
+"""Finds the source of functions and classes, and reports errors at their lines."""
+
+from __future__ import annotations
+
+import ast
+import contextlib
+import inspect
+import linecache
+import sys
+from collections.abc import Iterator
+from dataclasses import dataclass
+from types import FunctionType
+
+from ..errors import SourceError
+
+
+class Unsupported(Exception):
+    """An error in the user's code. The innermost `blamed` gives it a file and a line."""
+
+
+@dataclass(frozen=True)
+class Location:
+    file: str
+    line: int
+
+    @property
+    def text(self) -> str:
+        return linecache.getline(self.file, self.line).strip()
+
+    def error(self, message: str) -> SourceError:
+        shown = f"\n    {self.text}" if self.text else ""
+        return SourceError(f"{self.file}:{self.line}: {message}{shown}", self.file, self.line)
+
+
+@contextlib.contextmanager
+def blamed(location: Location | None) -> Iterator[None]:
+    """Locates the errors of a block. Without a location, an enclosing block does so."""
+    try:
+        yield
+    except Unsupported as error:
+        if location is None:
+            raise
+        raise location.error(str(error)) from None
+
+
+def location_of(function: FunctionType) -> Location:
+    return Location(function.__code__.co_filename, function.__code__.co_firstlineno)
+
+
+def tree_of(function: FunctionType) -> ast.FunctionDef:
+    """Parses one function, because a notebook cannot supply the source of a class."""
+    code = function.__code__
+    if code.co_name == "<lambda>":
+        raise Unsupported("a lambda is not supported here: write a function with annotations")
+    if code.co_flags & (inspect.CO_COROUTINE | inspect.CO_ASYNC_GENERATOR | inspect.CO_GENERATOR):
+        raise Unsupported("a handler cannot wait or yield: write a plain `def`, and continue in another message")
+    try:
+        lines, first = inspect.getsourcelines(code)
+        # The `if` makes an indented function valid without changing its strings.
+        is_indented = lines[0][0].isspace()
+        tree = ast.parse("if True:\n" * is_indented + "".join(lines)).body[0]
+    except (OSError, SyntaxError, IndexError):
+        raise Unsupported(f"cannot read the source of `{code.co_name}`: define it in a file or a notebook") from None
+    ast.increment_lineno(tree, first - 1 - is_indented)
+    tree = tree.body[0] if isinstance(tree, ast.If) else tree
+    if not isinstance(tree, ast.FunctionDef) or tree.name != code.co_name:
+        raise Unsupported(f"the file has changed since `{code.co_name}` was defined: import it again")
+    return tree
+
+
+def find_member(cls: type, name: str | None = None) -> Location | None:
+    """Returns the line that defines an attribute, or else the class. A notebook's class needs a method for this."""
+    owner = next((base for base in cls.__mro__ if name in [*vars(base), *inspect.get_annotations(base)]), cls)
+    methods = [location_of(each) for each in vars(owner).values() if inspect.isfunction(each)]
+    module_file = getattr(sys.modules.get(owner.__module__), "__file__", None)
+    for near in [*methods, *([Location(module_file, 0)] if module_file else [])]:
+        with contextlib.suppress(SyntaxError):
+            for node in ast.walk(ast.parse("".join(linecache.getlines(near.file)))):
+                if isinstance(node, ast.ClassDef) and node.name == owner.__name__:
+                    if near.line == 0 or node.lineno <= near.line <= (node.end_lineno or 0):
+                        return Location(
+                            near.file, next((s.lineno for s in node.body if _defines(s, name)), node.lineno)
+                        )
+    return None
+
+
+@contextlib.contextmanager
+def blamed_on(cls: type, name: str | None = None) -> Iterator[None]:
+    """Like `blamed` for a member of a class. It searches the source only after an error."""
+    try:
+        yield
+    except Unsupported as error:
+        if location := find_member(cls, name):
+            raise location.error(str(error)) from None
+        raise Unsupported(f"in `{cls.__name__}{f'.{name}' if name else ''}`: {error}") from None
+
+
+def _defines(statement: ast.stmt, name: str | None) -> bool:
+    match statement:
+        case ast.AnnAssign(target=ast.Name(id=found)) | ast.Assign(targets=[ast.Name(id=found)]):
+            return found == name
+        case ast.FunctionDef(name=found) | ast.AsyncFunctionDef(name=found):
+            return found == name
+    return False

@@ -1,0 +1,323 @@
+"""The types of the Python subset, and their names in Rust."""
+
+from __future__ import annotations
+
+import collections
+import datetime as dt
+import enum
+import uuid
+from collections.abc import Iterator
+from dataclasses import dataclass
+from typing import Any, ClassVar
+
+from .. import _declare
+from .source import Unsupported
+
+TUPLE_ITEMS_MAX = 8
+
+KEYWORDS = frozenset(
+    "abstract as async await become box break const continue do dyn else enum extern false final fn for if impl in let "
+    "loop macro match mod move mut override priv pub ref return static struct trait true try type typeof unsafe "
+    "unsized use virtual where while yield".split()
+)
+# These cannot even be raw identifiers.
+UNUSABLE = frozenset(["_", "Self", "crate", "gen", "self", "super"])
+_TAKEN_TYPES = frozenset(
+    "Actor ActorId Asker Box Context Duration Err Fault Key Map Message None Ok Option Reply Result Ring Schema Self "
+    "Some State String Text Timer Timestamp TypeId Uuid Vec".split()
+)
+
+Fields = tuple[tuple[str, "Type"], ...]
+
+
+def identifier(name: str) -> str:
+    """Returns the Rust spelling of a name that clients see."""
+    if not name.isascii() or "__" in name or name in UNUSABLE:
+        raise Unsupported(f"the name `{name}` is not supported: choose another, in ASCII and without `__`")
+    return f"r#{name}" if name in KEYWORDS else name
+
+
+def camel_case(name: str) -> str:
+    return "".join(part[:1].upper() + part[1:] for part in name.split("_"))
+
+
+class Type:
+    """`str()` gives the type as a user writes it."""
+
+    is_container: ClassVar[bool] = False
+
+    @property
+    def rust(self) -> str:
+        raise NotImplementedError
+
+    @property
+    def python(self) -> type:
+        """The class of its values. A union has none of its own."""
+        return object
+
+    @property
+    def label(self) -> str:
+        """The name of the variant that holds it in a reply or a union."""
+        return "".join(map(camel_case, "".join(c if c.isalnum() else " " for c in self.rust).split()))
+
+    @property
+    def parts(self) -> tuple[Type, ...]:
+        return ()
+
+    @property
+    def members(self) -> tuple[Type, ...]:
+        """The alternatives of a union, or else the type itself."""
+        return (self,)
+
+    def zero(self) -> Any:
+        """Returns the value in a new actor."""
+        return self.python()
+
+    def walk(self) -> Iterator[Type]:
+        yield self
+        for part in self.parts:
+            yield from part.walk()
+
+    def __str__(self) -> str:
+        return self.python.__name__
+
+
+@dataclass(frozen=True)
+class Int(Type):
+    name: str
+    python = int
+
+    @property
+    def rust(self) -> str:
+        return self.name
+
+    @property
+    def label(self) -> str:
+        return "Int" if self.name == "i64" else self.name.upper()
+
+    @property
+    def range(self) -> range:
+        bits = int(self.name[1:])
+        return range(2**bits) if self.name[0] == "u" else range(-(2 ** (bits - 1)), 2 ** (bits - 1))
+
+    def __str__(self) -> str:
+        return "int" if self.name == "i64" else self.name
+
+
+@dataclass(frozen=True)
+class Simple(Type):
+    cls: type
+    rust_name: str
+    variant: str
+
+    @property
+    def rust(self) -> str:
+        return self.rust_name
+
+    @property
+    def python(self) -> type:
+        return self.cls
+
+    @property
+    def label(self) -> str:
+        return self.variant
+
+    def zero(self) -> Any:
+        if self == UUID:
+            raise Unsupported("a UUID has no initial value: write `UUID | None`")
+        return EPOCH if self == TIME else self.cls()
+
+    def __str__(self) -> str:
+        return "None" if self == NONE else self.cls.__name__
+
+
+EPOCH = dt.datetime(1970, 1, 1, tzinfo=dt.UTC)
+INT, U64 = Int("i64"), Int("u64")
+FLOAT = Simple(float, "f64", "Float")
+BOOL = Simple(bool, "bool", "Bool")
+NONE = Simple(type(None), "()", "Nothing")
+TIME = Simple(dt.datetime, "Timestamp", "Timestamp")
+DELTA = Simple(dt.timedelta, "Duration", "Duration")
+UUID = Simple(uuid.UUID, "Uuid", "Uuid")
+TIMER = Simple(_declare.Timer, "Timer", "Timer")
+
+
+@dataclass(frozen=True)
+class Text(Type):
+    size: int
+    python = str
+
+    @property
+    def rust(self) -> str:
+        return f"Text<{self.size}>"
+
+    def __str__(self) -> str:
+        return f"Annotated[str, {self.size}]"
+
+
+@dataclass(frozen=True)
+class Named(Type):
+    """A class of the user's."""
+
+    cls: type
+
+    @property
+    def python(self) -> type:
+        return self.cls
+
+    @property
+    def label(self) -> str:
+        return identifier(camel_case(self.cls.__name__))
+
+    @property
+    def rust(self) -> str:
+        return f"{self.label}Value" if self.label in _TAKEN_TYPES else self.label
+
+
+@dataclass(frozen=True)
+class Record(Named):
+    fields: Fields
+
+    @property
+    def parts(self) -> tuple[Type, ...]:
+        return tuple(of for _, of in self.fields)
+
+    def zero(self) -> Any:
+        return self.cls(**{name: of.zero() for name, of in self.fields})
+
+
+@dataclass(frozen=True)
+class Enum(Named):
+    cls: type[enum.Enum]
+
+    def zero(self) -> Any:
+        return next(iter(self.cls))
+
+
+@dataclass(frozen=True)
+class Union(Type):
+    """Its alternatives are sorted by label, because `typing` does not preserve their order."""
+
+    alternatives: tuple[Type, ...]
+
+    @property
+    def rust(self) -> str:
+        return "Or".join(member.label for member in self.alternatives)
+
+    @property
+    def parts(self) -> tuple[Type, ...]:
+        return self.alternatives
+
+    @property
+    def members(self) -> tuple[Type, ...]:
+        return self.alternatives
+
+    def zero(self) -> Any:
+        raise Unsupported(f"a union starts as `None`: write `{self} | None`")
+
+    def __str__(self) -> str:
+        return " | ".join(map(str, self.alternatives))
+
+
+@dataclass(frozen=True)
+class Option(Type):
+    inner: Type
+
+    @property
+    def rust(self) -> str:
+        return f"Option<{self.inner.rust}>"
+
+    @property
+    def parts(self) -> tuple[Type, ...]:
+        return (self.inner,)
+
+    @property
+    def members(self) -> tuple[Type, ...]:
+        return (*self.inner.members, NONE)
+
+    def zero(self) -> None:
+        return None
+
+    def __str__(self) -> str:
+        return f"{self.inner} | None"
+
+
+@dataclass(frozen=True)
+class Tuple(Type):
+    items: tuple[Type, ...]
+    python = tuple
+
+    def storable(self) -> Tuple:
+        """Returns this type, unless Rust lacks it. Other tuples can still be unpacked, indexed and iterated."""
+        if not 2 <= len(self.items) <= TUPLE_ITEMS_MAX:
+            raise Unsupported(f"a stored tuple has 2 to {TUPLE_ITEMS_MAX} items: write a record or a list")
+        return self
+
+    @property
+    def rust(self) -> str:
+        return f"({', '.join(item.rust for item in self.items)})"
+
+    @property
+    def label(self) -> str:
+        return "".join(["Tuple", *(item.label for item in self.items)])
+
+    @property
+    def parts(self) -> tuple[Type, ...]:
+        return self.items
+
+    def zero(self) -> Any:
+        return tuple(item.zero() for item in self.items)
+
+    def __str__(self) -> str:
+        return f"tuple[{', '.join(map(str, self.items))}]"
+
+
+@dataclass(frozen=True)
+class Container(Type):
+    item: Type
+    size: int
+    is_container: ClassVar[bool] = True
+
+    @property
+    def label(self) -> str:
+        return f"{self.python.__name__.title()}{self.item.label}{self.size}"
+
+    @property
+    def parts(self) -> tuple[Type, ...]:
+        return (self.item,)
+
+    def __str__(self) -> str:
+        return f"Annotated[{self.python.__name__}[{self.item}], {self.size}]"
+
+
+@dataclass(frozen=True)
+class List(Container):
+    python = list
+
+    @property
+    def rust(self) -> str:
+        return f"[{self.item.rust}; {self.size}]"
+
+    def zero(self) -> Any:
+        if self.item.is_container:
+            return [self.item.zero() for _ in range(self.size)]
+        return [self.item.zero()] * self.size
+
+
+@dataclass(frozen=True)
+class Deque(Container):
+    python = collections.deque
+
+    @property
+    def rust(self) -> str:
+        return f"Ring<{self.item.rust}, {self.size}>"
+
+    def zero(self) -> Any:
+        return collections.deque(maxlen=self.size)
+
+
+def variant_fields(member: Type) -> Fields:
+    """Returns the fields of a member's variant. A record lends its own."""
+    if isinstance(member, Record):
+        return member.fields
+    return () if member == NONE else (("value", member),)

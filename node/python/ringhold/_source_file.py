@@ -1,0 +1,120 @@
+"""Writes the translation of classes to a file, for `start` and for the command `ringhold translate`."""
+
+import argparse
+import importlib.util
+import inspect
+import json
+import os
+import subprocess
+import sys
+import traceback
+from collections.abc import Sequence
+from pathlib import Path
+
+from . import _binary
+from ._schema.classes import is_actor_class, own_members, type_name
+from ._schema.source import find_member
+from ._translate import HEADER, Translation, translate
+from .errors import Error, SourceError
+
+_DEFAULT_SLOT_BYTES = 128
+
+
+def write(translation: Translation, path: Path, binary: Path) -> int | None:
+    """Writes and checks the file. Returns the `queues.slot_bytes` that it needs, unless the default is enough."""
+    path.write_text(translation.text, "utf-8")
+    done = subprocess.run([binary, "check", "--json", path], stdin=subprocess.DEVNULL, capture_output=True, check=False)
+    try:
+        result = json.loads(done.stdout)
+    except ValueError:
+        raise Error(f"cannot check the translation with `{binary}`: {done.stderr.decode(errors='replace')}") from None
+    if failure := result.get("error"):
+        problem = next(iter(failure.get("problems", ())), {"line": 1, "message": failure["message"]})
+        origin, text = translation.origins[problem["line"] - 1], f"cannot compile this actor: {problem['message']}"
+        location = find_member(origin) if isinstance(origin, type) else origin
+        error = location.error(text) if location else SourceError(text)
+        error.code = failure.get("code", error.code)
+        raise error
+    if (slot_bytes := result.get("slot_bytes", 0)) is None:
+        largest = max(result["actors"], key=lambda actor: actor["reply_bytes"])
+        raise SourceError(
+            f"a reply of `{largest['name']}` has {largest['reply_bytes']:,} bytes, which no message can hold: "
+            "return less, or let clients read the attribute"
+        )
+    return int(slot_bytes) if slot_bytes > _DEFAULT_SLOT_BYTES else None
+
+
+def main(argv: Sequence[str]) -> int:
+    """Runs the command with all arguments but `translate`, and returns its exit code."""
+    arguments = _parser().parse_args(argv)
+    output = arguments.output or arguments.file.with_suffix(".rs")
+    try:
+        translation = translate(_classes(arguments.file))
+        slot_bytes = _replace(output, translation)
+    except (Error, OSError) as error:
+        code = getattr(error, "code", None) or "invalid_argument"
+        if arguments.json:
+            print(json.dumps({"error": {"code": code, "message": str(error)}}))
+        print(f"error: {error}", file=sys.stderr)
+        return 2
+    names = sorted(map(type_name, translation.sites))
+    if arguments.json:
+        print(json.dumps({"file": str(output), "actors": names, "slot_bytes": slot_bytes or _DEFAULT_SLOT_BYTES}))
+    else:
+        print(f"wrote {output}, with the actor types {', '.join(names)}")
+        if slot_bytes:
+            print(f"Its messages and replies need `queues.slot_bytes = {slot_bytes}`")
+    return 0
+
+
+def _parser() -> argparse.ArgumentParser:
+    parser = argparse.ArgumentParser(
+        prog="ringhold translate",
+        description="Imports a file of Python, and writes its classes of actors as Rust, for `node start --actors`.",
+    )
+    parser.add_argument("file", type=Path, metavar="FILE")
+    parser.add_argument("-o", "--output", type=Path, help="the file to write (default: FILE, ending in .rs)")
+    parser.add_argument("--json", action="store_true", help="print the result as JSON")
+    # Every command of the binary accepts it.
+    parser.add_argument("-v", "--verbose", action="count", help=argparse.SUPPRESS)
+    return parser
+
+
+def _classes(file: Path) -> list[type]:
+    """Imports the file, and returns its public classes that have messages, imported ones included."""
+    spec = importlib.util.spec_from_file_location(file.stem, file)
+    if not (file.is_file() and spec and spec.loader):
+        raise Error(f"cannot import {file}: name a file that ends in .py")
+    module = importlib.util.module_from_spec(spec)
+    sys.modules.setdefault(spec.name, module)
+    sys.path.insert(0, str(file.absolute().parent))
+    try:
+        spec.loader.exec_module(module)
+    except (Exception, SystemExit) as error:
+        lines = traceback.format_exception(error)
+        raise SourceError(
+            f"cannot import {file}:\n{''.join(x for x in lines[2:] if '<frozen ' not in x)}".rstrip()
+        ) from None
+    public = [value for name, value in vars(module).items() if not name.startswith("_") and is_actor_class(value)]
+    if not (classes := [cls for cls in public if _has_messages(cls)]):
+        raise SourceError(f"{file} has no actors: derive a class from `ringhold.Actor`, and give it a public method")
+    return classes
+
+
+def _has_messages(cls: type) -> bool:
+    return any(inspect.isfunction(member) and not name.startswith("_") for name, member in own_members(cls).items())
+
+
+def _replace(output: Path, translation: Translation) -> int | None:
+    """Replaces only an earlier translation, and only with a valid one."""
+    if output.exists() and not (output.is_file() and output.read_bytes().startswith(HEADER.encode())):
+        raise Error(f"cannot write {output}: it exists, and is no translation. Choose another name with --output")
+    draft = output.with_name(f".{output.name}.{os.getpid()}")
+    try:
+        slot_bytes = write(translation, draft, _binary.find())
+        draft.replace(output)
+    except OSError as error:
+        raise Error(f"cannot write {output}: {error.strerror}") from None
+    finally:
+        draft.unlink(missing_ok=True)
+    return slot_bytes

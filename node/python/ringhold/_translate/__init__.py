@@ -1,0 +1,12 @@
+"""Translates classes of actors to the Rust subset that nodes compile.
+
+A handler gives CPython's result or faults. So the translator refuses what it cannot reproduce, and adds a check
+wherever CPython would raise or a number would leave 64 bits.
+
+Every expression becomes statements, which do all that can fault or has an effect, and a `Value`, which is free of both.
+Read `code` first, then `values`, `expressions` and `statements`. `program` assembles the file.
+"""
+
+from .program import HEADER, Translation, translate
+
+__all__ = ["HEADER", "Translation", "translate"]

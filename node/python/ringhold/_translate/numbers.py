@@ -1,0 +1,201 @@
+"""The operators of `int` and `float`."""
+
+from __future__ import annotations
+
+import contextlib
+import operator
+from collections.abc import Callable
+from typing import Any
+
+from .._schema import types as t
+from .._schema.source import Unsupported
+from .code import UNKNOWN, Code, Value
+from .values import OVERFLOW, constant, convert, number, real
+
+# Floats hold all integers up to this one.
+EXACT_MAX = 2**53
+DOMAIN = "ValueError: math domain error"
+RANGE = "OverflowError: math range error"
+
+_FOLDED: dict[str, Callable[[Any, Any], Any]] = {
+    "+": operator.add,
+    "-": operator.sub,
+    "*": operator.mul,
+    "/": operator.truediv,
+    "//": operator.floordiv,
+    "%": operator.mod,
+    "**": operator.pow,
+    "<<": operator.lshift,
+    ">>": operator.rshift,
+    "&": operator.and_,
+    "|": operator.or_,
+    "^": operator.xor,
+}
+# A constant exponent or shift beyond this is left to the handler, which faults instead of filling the memory.
+_FOLDED_EXPONENT_MAX = 1024
+_STRICT = {"+": "strict_add", "-": "strict_sub", "*": "strict_mul"}
+
+# None of these can fault, because a fault would have no line of Python.
+HELPERS = {
+    "py_floor_div": """
+pub fn py_floor_div(a: f64, b: f64) -> f64 {
+    let rest = a % b;
+    let exact = (a - rest) / b;
+    let quotient = if rest != 0.0 && (b < 0.0) != (rest < 0.0) { exact - 1.0 } else { exact };
+    if quotient == 0.0 {
+        return py_copysign(0.0, a / b);
+    }
+    let floor = quotient.floor();
+    if quotient - floor > 0.5 { floor + 1.0 } else { floor }
+}""",
+    "py_mod": """
+pub fn py_mod(a: f64, b: f64) -> f64 {
+    let rest = a % b;
+    if rest == 0.0 { py_copysign(0.0, b) } else if (b < 0.0) != (rest < 0.0) { rest + b } else { rest }
+}""",
+    "py_copysign": """
+pub fn py_copysign(size: f64, sign: f64) -> f64 {
+    if sign.to_bits() >> 63 == 1 { -size.abs() } else { size.abs() }
+}""",
+    "py_round": """
+pub fn py_round(x: f64) -> f64 {
+    let away = x.round();
+    if (x - away).abs() == 0.5 { 2.0 * (x / 2.0).round() } else { away }
+}""",
+    "py_pow": """
+pub fn py_pow(base: i64, exponent: i64) -> Option<i64> {
+    let mut power = 1i64;
+    for bit in (0..64 - exponent.leading_zeros()).rev() {
+        power = power.checked_mul(power)?;
+        if (exponent >> bit) & 1 == 1 {
+            power = power.checked_mul(base)?;
+        }
+    }
+    Some(power)
+}""",
+}
+
+
+def folded(c: Code, op: str, left: Value, right: Value) -> Value | None:
+    """Lets Python compute an operation on constants. If it raises, the handler is left to fault."""
+    if left.constant is UNKNOWN or right.constant is UNKNOWN:
+        return None
+    with contextlib.suppress(ArithmeticError, ValueError, TypeError, Unsupported):
+        if op not in ("**", "<<") or right.constant <= _FOLDED_EXPONENT_MAX:
+            return constant(c, _FOLDED[op](left.constant, right.constant))
+    return None
+
+
+def binary(c: Code, op: str, left: Value, right: Value) -> Value:
+    if op in ("&", "|", "^") and t.BOOL in left.type.members and t.BOOL in right.type.members:
+        return c.pure(f"{convert(c, left, t.BOOL).atom} {op} {convert(c, right, t.BOOL).atom}", t.BOOL)
+    a, b = number(c, left), number(c, right)
+    is_fraction = op == "**" and b.constant is not UNKNOWN and b.constant < 0
+    if t.FLOAT in (a.type, b.type) or is_fraction:
+        return _of_floats(c, op, real(c, a), real(c, b))
+    if op == "/":
+        return _of_floats(c, op, exactly_real(c, a), exactly_real(c, b))
+    return _of_integers(c, op, a, b)
+
+
+def negative(c: Code, value: Value) -> Value:
+    if type(value.constant) in (int, float):
+        return constant(c, -value.constant)
+    value = number(c, value)
+    return c.pure(f"-{value.atom}", t.FLOAT) if value.type == t.FLOAT else strict(c, "-", constant(c, 0), value)
+
+
+def absolute(c: Code, value: Value) -> Value:
+    value = c.hold(number(c, value))
+    if value.type == t.INT:
+        c.check(f"{value.atom} != i64::MIN", OVERFLOW)
+    return c.pure(f"{value.atom}.abs()", value.type)
+
+
+def strict(c: Code, op: str, a: Value, b: Value) -> Value:
+    c.may_fault(OVERFLOW)
+    return c.let(f"{a.atom}.{_STRICT[op]}({b.code})", t.INT)
+
+
+def exactly_real(c: Code, value: Value) -> Value:
+    """Converts an operand that Python would not round."""
+    if value.type == t.INT and (value.constant is UNKNOWN or float(value.constant) != value.constant):
+        value = c.hold(value)
+        c.check(f"{value.atom}.unsigned_abs() <= {EXACT_MAX}", "OverflowError: the integer is beyond 2**53")
+    return real(c, value)
+
+
+def whole(c: Code, rounded: str) -> Value:
+    """Converts a float without a fraction."""
+    value = c.let(rounded, t.FLOAT)
+    c.check(
+        f"{value.code} >= {-(2.0**63)} && {value.code} < {2.0**63}", "OverflowError: the float is no 64-bit integer"
+    )
+    return Value(f"{value.code} as i64", t.INT)
+
+
+def float_power(c: Code, base: Value, exponent: Value) -> Value:
+    base, exponent = c.hold(base), c.hold(exponent)
+    x, y = base.atom, exponent.atom
+    power = c.let(f"{x} * {x}" if exponent.constant == 2 else f"{x}.powf({exponent.code})", t.FLOAT)
+    # From finite operands, Python raises or returns a complex number in exactly these cases.
+    c.check(
+        f"{power.code}.is_finite() || !{x}.is_finite() || !{y}.is_finite()",
+        "ArithmeticError: the power is too large, complex or a division by zero",
+    )
+    return power
+
+
+def _divides(c: Code, divisor: Value) -> bool:
+    """Records and returns whether a division can fault."""
+    if may_be_zero := divisor.constant is UNKNOWN or divisor.constant == 0:
+        c.may_fault("ZeroDivisionError: division by zero", "fault_division_by_zero")
+    return may_be_zero
+
+
+def _of_floats(c: Code, op: str, a: Value, b: Value) -> Value:
+    if op == "**":
+        return float_power(c, a, b)
+    if op in ("/", "//", "%") and _divides(c, b):
+        b = c.hold(b)
+        # Only the division of integers faults in Rust.
+        c.emit(f"if {b.atom} == 0.0 {{ let _ = 1 / ({b.atom} as i64); }}")
+    if op in ("//", "%"):
+        return c.pure(f"{'py_mod' if op == '%' else 'py_floor_div'}({a.code}, {b.code})", t.FLOAT)
+    if op not in ("+", "-", "*", "/"):
+        raise Unsupported(f"`{op}` needs integers: write `int(…)`")
+    return c.pure(f"{a.atom} {op} {b.atom}", t.FLOAT)
+
+
+def _of_integers(c: Code, op: str, a: Value, b: Value) -> Value:
+    if op in _STRICT:
+        return strict(c, op, a, b)
+    if op in ("&", "|", "^"):
+        return c.pure(f"{a.atom} {op} {b.atom}", t.INT)
+    a, b = c.hold(a), c.hold(b)
+    if op in ("//", "%"):
+        return _floored(c, op, a, b)
+    if b.constant is UNKNOWN or b.constant < 0:
+        what = "exponent of an integer: write `float(…)` for the base" if op == "**" else "shift count"
+        c.check(f"{b.atom} >= 0", f"ValueError: negative {what}")
+    if op == "**":
+        return strict(c, "*", a, a) if b.constant == 2 else c.unwrap(f"py_pow({a.code}, {b.code})", t.INT, OVERFLOW)
+    if op == ">>":
+        return c.pure(f"{a.atom} >> {b.atom}.min(63)", t.INT)
+    shifted = c.let(f"{a.atom} << {b.atom}.min(63)", t.INT)
+    c.check(f"{a.atom} == 0 || ({b.atom} < 64 && {shifted.code} >> {b.atom}.min(63) == {a.atom})", OVERFLOW)
+    return shifted
+
+
+def _floored(c: Code, op: str, a: Value, b: Value) -> Value:
+    if not _divides(c, b) and b.constant > 0:
+        return c.pure(f"{a.atom}.{'rem' if op == '%' else 'div'}_euclid({b.code})", t.INT)
+    if b.constant == 0:
+        # The checker refuses a division by a literal zero, even where it never runs.
+        b = c.let(b.code, t.INT)
+    rest = c.let(f"{a.atom} % {b.atom}", t.INT).code
+    is_rounded_up = f"{rest} != 0 && ({rest} ^ {b.atom}) < 0"
+    if op == "%":
+        return c.let(f"if {is_rounded_up} {{ {rest} + {b.atom} }} else {{ {rest} }}", t.INT)
+    c.check(f"{a.atom} != i64::MIN || {b.atom} != -1", OVERFLOW)
+    return c.let(f"{a.atom} / {b.atom} - (({is_rounded_up}) as i64)", t.INT)

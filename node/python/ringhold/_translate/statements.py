@@ -1,0 +1,291 @@
+"""Statements, and whole functions."""
+
+from __future__ import annotations
+
+import ast
+from dataclasses import dataclass
+from functools import partial
+from typing import TYPE_CHECKING
+
+from .._schema import hints
+from .._schema import types as t
+from .._schema.classes import Signature
+from .._schema.source import Unsupported, tree_of
+from . import expressions, loops, sequences
+from .code import NOTHING, Line, Value, Write
+from .scope import Scope
+from .values import convert, owned, widened
+
+if TYPE_CHECKING:
+    from .program import Module
+
+_REFUSED: dict[type, str] = {
+    ast.Try: "`try` is not supported, because an exception undoes the whole message: test with `if` first",
+    ast.With: "`with` is not supported: remove it",
+    ast.Match: "`match` is not supported: write `if`, with `==` or `isinstance`",
+    ast.FunctionDef: "nested functions are not supported: move it to the top level, or make it a `_method`",
+    ast.ClassDef: "nested classes are not supported: move it to the top level",
+    ast.Import: "a handler cannot import: move this to the top of the file",
+    ast.ImportFrom: "a handler cannot import: move this to the top of the file",
+    ast.Global: "a handler cannot change a global: make it an attribute of an actor",
+    ast.Nonlocal: "a handler cannot change an outer variable: make it an attribute of an actor",
+    ast.Delete: "`del` is not supported: assign another value",
+}
+
+
+@dataclass(frozen=True)
+class Function:
+    """A translated function."""
+
+    name: str
+    signature: Signature
+    file: str
+    lines: list[Line]
+    writes: list[Write]
+    """Its changes to the state."""
+    shared_result: str | None
+    """The attribute, parameter or constant whose container it returns. Only a client gets a copy of that."""
+
+
+class Body(Scope):
+    def __init__(self, module: Module, signature: Signature, tree: ast.FunctionDef) -> None:
+        super().__init__(module, signature, tree)
+        self.is_reachable = True
+        self.shared_result: str | None = None
+        # For each enclosing loop, the assigned variables at each of its exits.
+        self._exits: list[list[set[str]]] = []
+
+    def expr(self, node: ast.expr, want: t.Type | None = None) -> Value:
+        with self.at(node):
+            return expressions.expression(self, node, want)
+
+    def condition(self, node: ast.expr) -> Value:
+        with self.at(node):
+            return expressions.condition(self, node)
+
+    def parameter(self, name: str, of: t.Type) -> str:
+        """Declares a parameter, and returns it as Rust. A container is borrowed."""
+        code = self.name(name)
+        if of.is_container:
+            self.variables[name] = Value(f"(*{code})", of, owner=name, is_writable=False)
+        elif widened(of) == of:
+            self.variables[name] = Value(code, of)
+        else:
+            self.assign(name, Value(code, of))
+        self.assigned.add(name)
+        return f"{code}: &{of.rust}" if of.is_container else f"mut {code}: {of.rust}"
+
+    def statements(self, nodes: list[ast.stmt]) -> None:
+        for node in nodes:
+            if self.is_reachable:
+                with self.at(node):
+                    self._statement(node)
+
+    def _statement(self, node: ast.stmt) -> None:
+        match node:
+            case ast.Pass() | ast.Expr(value=ast.Constant()):
+                pass
+            case ast.Expr(value=value):
+                self.expr(value)
+            case ast.Assign(targets=targets, value=value):
+                self._assign(targets, value)
+            case ast.AnnAssign(target=target, annotation=annotation, value=value):
+                self._annotate(target, annotation)
+                if value:
+                    self._assign([target], value)
+            case ast.AugAssign():
+                self._update(node)
+            case ast.If():
+                self._if(node)
+            case ast.For(orelse=[_, *_]) | ast.While(orelse=[_, *_]):
+                raise Unsupported("`else` after a loop is not supported: set a `bool` before the `break`")
+            case ast.For():
+                self._for(node)
+            case ast.While():
+                self._while(node)
+            case ast.Break():
+                self._exits[-1].append(set(self.assigned))
+                self._leave("break;")
+            case ast.Continue():
+                self._leave("continue;")
+            case ast.Return(value=value):
+                self.give_back(self.expr(value, self.signature.result) if value else NOTHING)
+            case ast.Assert(test=test, msg=message):
+                self.check(self.condition(test).code, _cause("AssertionError", [message] if message else []))
+            case ast.Raise(exc=raised):
+                call = raised if isinstance(raised, ast.Call) else ast.Call(raised or ast.Name("Exception"), [], [])
+                self.fail(_cause(ast.unparse(call.func), call.args))
+                self.is_reachable = False
+            case _:
+                raise Unsupported(_REFUSED.get(type(node), "this statement is not supported: write a simpler one"))
+
+    def _leave(self, code: str) -> None:
+        self.emit(code)
+        self.is_reachable = False
+
+    def give_back(self, value: Value) -> None:
+        if value.owner and not self.owns(value):
+            self.shared_result = value.owner
+        self._leave(f"return {convert(self, value, self.signature.result).code}".rstrip() + ";")
+
+    def _annotate(self, target: ast.expr, annotation: ast.expr) -> None:
+        if not isinstance(target, ast.Name):
+            raise Unsupported("an attribute is declared in the class: move the annotation there")
+        text = (
+            annotation.value if isinstance(annotation, ast.Constant) and annotation.value else ast.unparse(annotation)
+        )
+        if str(text).endswith("Final"):
+            return
+        of = self.module.declare(hints.read_value(hints.evaluate(text, self.outer)))
+        if (self.variables.get(target.id) or self.declare(target.id, of)).type != of:
+            raise Unsupported(f"`{target.id}` has another type already: choose another name")
+
+    def _wanted(self, target: ast.expr) -> t.Type | None:
+        """Returns the type of a target without evaluating it."""
+        match target:
+            case ast.Name(id=name) if name in self.variables:
+                return self.variables[name].type
+            case ast.Attribute(value=base, attr=name) if self.is_self(base):
+                return dict(self.module.actor.state).get(name)
+            case ast.Subscript(value=base) if isinstance(container := self._wanted(base), t.Container):
+                return container.item
+        return None
+
+    def _assign(self, targets: list[ast.expr], node: ast.expr) -> None:
+        value = self.expr(node, self._wanted(targets[0]) if len(targets) == 1 else None)
+        if len(targets) > 1:
+            if value.type.is_container:
+                raise Unsupported("this would share a container between two names: assign each separately")
+            value = self.hold(value, variables=True)
+        for target in targets:
+            self._store(target, value)
+
+    def _store(self, target: ast.expr, value: Value) -> None:
+        match target:
+            case ast.Name(id="_"):
+                pass
+            case ast.Name(id=name):
+                self.assign(name, value)
+            case ast.Tuple(elts=targets) | ast.List(elts=targets):
+                for each, item in zip(targets, self.unpack(value, len(targets)), strict=True):
+                    self._store(each, item)
+            case ast.Attribute(value=base, attr=name) if self.is_self(base):
+                if not (of := self._wanted(target)):
+                    raise Unsupported(
+                        f"cannot assign to `self.{name}`: declare a new attribute as `name: int` in the class"
+                    )
+                self.emit(f"state.{t.identifier(name)} = {convert(self, owned(value), of).code};")
+                self.writes.append(Write(f"self.{name}", True))
+            case ast.Attribute(attr=name):
+                raise Unsupported(f"a record is frozen: assign `dataclasses.replace(record, {name}=…)` as a whole")
+            case ast.Subscript():
+                held = [owned(value)]
+                container, at = self.then(held, partial(self._item, target))
+                sequences.store(self, container, at, held[0])
+            case _:
+                raise Unsupported("this target is not supported: assign to names, attributes or items")
+
+    def _item(self, target: ast.Subscript) -> tuple[Value, str]:
+        base, index = self.operands([target.value, target.slice])
+        container = sequences.indexable(self, base)
+        return container, sequences.position(self, container, index)
+
+    def _update(self, node: ast.AugAssign) -> None:
+        if not isinstance(node.target, ast.Subscript):
+            self._store(node.target, expressions.binary(self, node.op, *self.operands([node.target, node.value])))
+            return
+        container, at = self._item(node.target)
+        earlier = [container, sequences.load(self, container, at)]
+        mark = len(self.writes)
+        right = self.then(earlier, partial(self.expr, node.value))
+        if isinstance(container.type, t.Deque) and any(each.owner == container.owner for each in self.writes[mark:]):
+            raise Unsupported(f"`{container.owner}` is changed while it is in use: split this into two statements")
+        sequences.store(self, container, at, expressions.binary(self, node.op, earlier[1], right))
+
+    def _if(self, node: ast.If) -> None:
+        """An `elif` becomes `else if` unless its condition needs statements."""
+        head, opened, ends = f"if {self.condition(node.test).atom}", 0, []
+        before = set(self.assigned)
+        while True:
+            with self.block(head):
+                ends += self._branch(node.body, before)
+            match node.orelse:
+                case [ast.If() as node]:
+                    with self.at(node), self.aside() as lines:
+                        head = f"if {self.condition(node.test).atom}"
+                    if lines:
+                        self.emit("else {")
+                        self.lines += lines
+                        opened += 1
+                    else:
+                        head = f"else {head}"
+                case []:
+                    ends.append(before)
+                    break
+                case rest:
+                    with self.block("else"):
+                        ends += self._branch(rest, before)
+                    break
+        for _ in range(opened):
+            self.emit("}")
+        self._join(ends)
+
+    def _branch(self, nodes: list[ast.stmt], before: set[str]) -> list[set[str]]:
+        """Translates statements, and returns the variables at their end, unless that is unreachable."""
+        self.assigned = set(before)
+        self.statements(nodes)
+        ends = [self.assigned] if self.is_reachable else []
+        self.assigned, self.is_reachable = set(before), True
+        return ends
+
+    def _join(self, ends: list[set[str]]) -> None:
+        self.is_reachable = bool(ends)
+        self.assigned = set.intersection(*ends) if ends else set()
+
+    def _for(self, node: ast.For) -> None:
+        over = loops.source(self, node.iter)
+        self._exits.append([])
+        with loops.looping(self, over) as (_, item), self.binding(node.target, item, is_private=False):
+            self._branch(node.body, self.assigned)
+        self._exits.pop()
+
+    def _while(self, node: ast.While) -> None:
+        self._exits.append([])
+        with self.block("loop"):
+            if (test := self.condition(node.test)).constant is not True:
+                self.emit(f"if !{test.atom} {{ break; }}")
+                self._exits[-1].append(set(self.assigned))
+            self._branch(node.body, self.assigned)
+        self._join(self._exits.pop())
+
+
+def _cause(name: str, arguments: list[ast.expr]) -> str:
+    """Describes an exception. Its arguments are not evaluated."""
+    match arguments:
+        case [ast.Constant(value=str(text))]:
+            return f"{name}: {text}"
+    return name
+
+
+def translate(module: Module, name: str, signature: Signature, is_method: bool, receiver: t.Type | None) -> Function:
+    tree = tree_of(signature.function)
+    body = Body(module, signature, tree)
+    first = next((each.arg for each in (*tree.args.posonlyargs, *tree.args.args)), "")
+    body.self_name = first if is_method else None
+    with body.at(tree):
+        parameters = ["state: &mut State", "ctx: &mut Context"] * is_method
+        parameters += [
+            body.parameter(*each) for each in [*([(first, receiver)] if receiver else []), *signature.parameters]
+        ]
+        body.statements(tree.body)
+        if body.is_reachable and t.NONE in signature.result.members:
+            body.give_back(NOTHING)
+        elif body.is_reachable:
+            if not any(isinstance(node, ast.Return) for node in ast.walk(tree)):
+                raise Unsupported(f"`{tree.name}` returns nothing: add a `return`, or annotate it with `-> None`")
+            body.fail(f"TypeError: the function ended without returning `{signature.result}`")
+    result = "" if signature.result == t.NONE else f" -> {signature.result.rust}"
+    head = [f"fn {name}({', '.join(parameters)}){result} {{", *body.declarations]
+    lines = [*(Line(text, tree.lineno) for text in head), *body.lines, Line("}", tree.lineno)]
+    writes = [write for write in dict.fromkeys(body.writes) if write.owner.startswith("self.")]
+    return Function(name, signature, body.file, lines, writes, body.shared_result)

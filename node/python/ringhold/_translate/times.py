@@ -1,0 +1,101 @@
+"""`datetime` and `timedelta`, which are microseconds in Rust. Every `datetime` is in UTC."""
+
+from __future__ import annotations
+
+import datetime as dt
+
+from .._schema import types as t
+from .._schema.source import Unsupported
+from . import numbers
+from .code import UNKNOWN, Code, Mismatch, Value
+from .values import MICROSECOND, constant, integer, number, present
+
+_SECOND, _DAY = 10**6, 86_400 * 10**6
+UNITS = {
+    "days": _DAY,
+    "seconds": _SECOND,
+    "microseconds": 1,
+    "milliseconds": 1000,
+    "minutes": 60 * _SECOND,
+    "hours": 3600 * _SECOND,
+    "weeks": 7 * _DAY,
+}
+_FIRST, _LAST = ((each.replace(tzinfo=dt.UTC) - t.EPOCH) // MICROSECOND for each in (dt.datetime.min, dt.datetime.max))
+# The unit of each attribute, and the number at which it wraps.
+_ATTRIBUTES: dict[t.Type, dict[str, tuple[int, int | None]]] = {
+    t.DELTA: {"days": (_DAY, None), "seconds": (_SECOND, 86_400), "microseconds": (1, _SECOND)},
+    t.TIME: {"hour": (3600 * _SECOND, 24), "minute": (60 * _SECOND, 60), "second": (_SECOND, 60)},
+}
+# 1970 began on a Thursday.
+_FIRST_WEEKDAY = 3
+
+
+def is_time(value: Value) -> bool:
+    return t.TIME in value.type.members or t.DELTA in value.type.members
+
+
+def micros(value: Value) -> Value:
+    known = value.constant // MICROSECOND if isinstance(value.constant, dt.timedelta) else UNKNOWN
+    return Value(f"{value.atom}.as_micros()" if known is UNKNOWN else f"{known}i64", t.INT, known)
+
+
+def duration(length: Value) -> Value:
+    return Value(f"Duration::from_micros({length.code})", t.DELTA)
+
+
+def _timestamp(c: Code, since_1970: Value) -> Value:
+    at = c.hold(since_1970).code
+    c.check(f"{at} >= {_FIRST} && {at} <= {_LAST}", "OverflowError: date value out of range")
+    return Value(f"Timestamp::from_micros({at})", t.TIME)
+
+
+def binary(c: Code, op: str, left: Value, right: Value) -> Value:
+    left, right = present(c, left), present(c, right)
+    a, b = (each.type if each.type in (t.TIME, t.DELTA) else number(c, each).type for each in (left, right))
+    forms = {(t.TIME, "+", t.DELTA), (t.DELTA, "+", t.TIME), (t.TIME, "-", t.DELTA), (t.TIME, "-", t.TIME)}
+    forms |= {(t.DELTA, each, t.DELTA) for each in ("+", "-", "%", "//", "/")}
+    if (a, op, b) not in {*forms, (t.DELTA, "*", t.INT), (t.INT, "*", t.DELTA), (t.DELTA, "//", t.INT)}:
+        raise Unsupported(f"`{a} {op} {b}` is not supported: compute with `total_seconds()`, or with integers")
+    result = numbers.binary(c, op, *(micros(each) if is_time(each) else each for each in (left, right)))
+    if a == b and op in ("/", "//"):
+        return result
+    return _timestamp(c, result) if (a == t.TIME) != (b == t.TIME) else duration(result)
+
+
+def construct(c: Code, arguments: dict[str, Value]) -> Value:
+    """Translates `timedelta(…)`."""
+    amounts = {unit: number(c, amount) for unit, amount in arguments.items()}
+    total = constant(c, 0)
+    for unit, amount in amounts.items():
+        if amount.type == t.FLOAT:
+            if len(amounts) > 1:
+                raise Unsupported("a float must be the only argument of `timedelta`: add two `timedelta`s")
+            return duration(_from_float(c, c.hold(amount), UNITS[unit]))
+        total = numbers.strict(c, "+", total, numbers.strict(c, "*", integer(c, amount), constant(c, UNITS[unit])))
+    return duration(total)
+
+
+def _from_float(c: Code, amount: Value, unit: int) -> Value:
+    """Like CPython, scales the whole part exactly and the fraction as a float, and rounds a half to even."""
+    exact = numbers.strict(c, "*", numbers.whole(c, f"{amount.atom}.trunc()"), constant(c, unit))
+    scaled = c.let(f"({amount.atom} - {amount.atom}.trunc()) * {float(unit)}", t.FLOAT).code
+    total = numbers.strict(c, "+", exact, Value(f"{scaled} as i64", t.INT))
+    rest = c.let(f"{scaled} - {scaled}.trunc()", t.FLOAT).code
+    is_kept = f"{rest}.abs() == 0.5 && {total.code} & 1 == 0"
+    return numbers.strict(c, "+", total, c.let(f"if {is_kept} {{ 0 }} else {{ {rest}.round() as i64 }}", t.INT))
+
+
+def attribute(c: Code, value: Value, name: str) -> Value:
+    if name not in (known := _ATTRIBUTES[value.type]):
+        raise Mismatch(f"`{value.type}.{name}` is not supported: use {', '.join(f'`{each}`' for each in known)}")
+    unit, wraps_at = known[name]
+    code = f"{micros(value).atom}.div_euclid({unit})"
+    return c.pure(f"{code}.rem_euclid({wraps_at})" if wraps_at else code, t.INT)
+
+
+def method(c: Code, value: Value, name: str) -> Value:
+    if (value.type, name) in ((t.DELTA, "total_seconds"), (t.TIME, "timestamp")):
+        return numbers.binary(c, "/", micros(value), constant(c, _SECOND))
+    if (value.type, name) == (t.TIME, "weekday"):
+        return c.pure(f"({micros(value).atom}.div_euclid({_DAY}) + {_FIRST_WEEKDAY}).rem_euclid(7)", t.INT)
+    raise Mismatch(f"`{value.type}.{name}` is not supported: times have `total_seconds()`, `timestamp()`, `weekday()`")

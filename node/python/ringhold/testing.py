@@ -1,0 +1,287 @@
+"""Runs classes of actors in plain CPython, for pytest and debuggers. It needs no node.
+
+cluster = ringhold.testing.Cluster()
+account = cluster.actors(Account)[7]
+assert account.deposit(500) == account.balance == 500
+"""
+
+from __future__ import annotations
+
+import bdb
+import collections
+import datetime as dt
+import heapq
+import inspect
+import itertools
+import operator
+import random
+import uuid
+from collections.abc import Iterator
+from dataclasses import dataclass, make_dataclass, replace
+from functools import partial
+from types import SimpleNamespace
+from typing import Any, Generic, cast
+
+from ._actors import A, Key, Message, Method, forwarder
+from ._codec import bound, find_message, member_of
+from ._declare import Timer
+from ._schema import types as t
+from ._schema.classes import describe, own_members
+from ._translate import translate
+from .errors import Error, Fault, MessageError, NoActor
+
+__all__ = ["Actors", "Cluster"]
+
+_START = dt.datetime(2026, 1, 1, tzinfo=dt.UTC)
+_MICROSECOND = dt.timedelta(microseconds=1)
+# Actors that send more than this in one call probably never settle.
+_MESSAGES_MAX = 1_000_000
+
+
+@dataclass(frozen=True)
+class _Delivery:
+    to: Actors[Any]
+    key: Any
+    method: str
+    arguments: dict[str, Any]
+    timer: int = 0
+
+
+class Cluster:
+    """Actors in this process, with a clock that only `advance` moves.
+
+    A call returns once all messages that it led to have been handled. If any of those handlers raises, its actor's
+    state is restored, and the call raises `Fault` with the handler's traceback.
+    """
+
+    def __init__(self, *, now: dt.datetime = _START, seed: int = 0) -> None:
+        self._now_us: int = (_conformed(t.TIME, now) - t.EPOCH) // _MICROSECOND
+        self.logged: list[str] = []
+        """The lines of `self.log`."""
+        self._random = random.Random(seed)
+        self._types: dict[type, Actors[Any]] = {}
+        self._queue: collections.deque[_Delivery] = collections.deque()
+        self._delayed: list[tuple[int, int, _Delivery]] = []
+        self._numbers = itertools.count(1)
+
+    @property
+    def now(self) -> dt.datetime:
+        """The time that handlers see."""
+        return t.EPOCH + self._now_us * _MICROSECOND
+
+    def actors(self, cls: type[A], /) -> Actors[A]:
+        """Returns the actors of a class. Raises `SourceError` if a node could not run it."""
+        if cls not in self._types:
+            translate([cls])
+            self._types[cls] = Actors(self, cls)
+        return self._types[cls]
+
+    def advance(self, time: dt.timedelta, /) -> None:
+        """Moves the clock, and delivers each delayed message at its time."""
+        if time < dt.timedelta():
+            raise ValueError(f"cannot advance by {time}: the clock only moves forward")
+        end = self._now_us + time // _MICROSECOND
+        self.settle()
+        while self._delayed and self._delayed[0][0] <= end:
+            self._now_us, _, delivery = heapq.heappop(self._delayed)
+            self._queue.append(delivery)
+            self.settle()
+        self._now_us = end
+
+    def settle(self) -> None:
+        """Handles the messages that a fault has left waiting."""
+        for _ in range(len(self._queue) + _MESSAGES_MAX):
+            if not self._queue:
+                return
+            delivery = self._queue.popleft()
+            delivery.to._handle(delivery)
+        self._queue.clear()
+        raise Error(f"the actors did not settle within {_MESSAGES_MAX:,} messages: let them pause with `self.after`")
+
+
+class Actors(Generic[A]):
+    """The actors of one class. A method of `actors[key]` is a message, and its attributes can be read and set."""
+
+    def __init__(self, cluster: Cluster, cls: type[A]) -> None:
+        self._cluster, self._cls, self._actor = cluster, cls, describe(cls)
+        self._states: dict[Any, dict[str, Any]] = {}
+        self._state_class = make_dataclass("State", list(dict(self._actor.state)), frozen=True)
+        members: dict[str, Any] = {"ask": self._ask, "tell": self._tell, "state": self._state}
+        members = {name: _as_method(function) for name, function in members.items()}
+        members |= dict.fromkeys(("id", "idempotent"), property(_needs_nodes))
+        members["__repr__"] = lambda handle: f"<test actor {self._actor.name}[{handle.key!r}]>"
+        members |= {name: property(partial(self._get, name), partial(self._set, name)) for name, _ in self._actor.state}
+        members |= {name: forwarder(name, self._ask) for name in self._actor.messages}
+        self._handle_class = type(cls.__name__, (cls,), members)
+
+    def __getitem__(self, key: Key) -> A:
+        if key == "":
+            raise MessageError("a key cannot be empty")
+        handle: Any = object.__new__(self._handle_class)
+        handle.key = _argument("the key", self._actor.key, key)
+        return cast(A, handle)
+
+    def __iter__(self) -> Iterator[A]:
+        """Iterates over the existing actors."""
+        return iter([self[key] for key in self._states])
+
+    def tell_every(self, message: Message | Method, /, **fields: Any) -> None:
+        """Sends a message to every existing actor."""
+        self._cluster._queue += [self._delivery(key, message, (), fields) for key in self._states]
+        self._cluster.settle()
+
+    def step_every(self, message: Message | Method, ticks: int = 1, /, **fields: Any) -> None:
+        """Does so `ticks` times."""
+        for _ in range(ticks):
+            self.tell_every(message, **fields)
+
+    def _ask(self, handle: A, message: Message | Method, /, *arguments: Any, **fields: Any) -> Any:
+        delivery = self._delivery(handle.key, message, arguments, fields)
+        self._cluster.settle()
+        reply = self._handle(delivery)
+        self._cluster.settle()
+        return reply
+
+    def _tell(self, handle: A, message: Message | Method, /, *arguments: Any, **fields: Any) -> None:
+        self._ask(handle, message, *arguments, **fields)
+
+    def _state(self, handle: A) -> Any:
+        return self._state_class(**self._copy(self._existing(handle)))
+
+    def _existing(self, handle: A) -> dict[str, Any]:
+        if handle.key not in self._states:
+            raise NoActor(f"`{self._actor.name}` {handle.key} does not exist: it has had no message, or has stopped")
+        return self._states[handle.key]
+
+    def _get(self, name: str, handle: A) -> Any:
+        return self._existing(handle)[name]
+
+    def _set(self, name: str, handle: A, value: Any) -> None:
+        value = _argument(f"`{name}`", dict(self._actor.state)[name], value)
+        self._states.setdefault(handle.key, self._new_state())[name] = value
+
+    def _new_state(self) -> dict[str, Any]:
+        return {name: of.zero() for name, of in self._actor.state}
+
+    def _copy(self, state: dict[str, Any]) -> dict[str, Any]:
+        return {name: _conformed(of, state[name]) for name, of in self._actor.state}
+
+    def _delivery(self, key: Any, message: Any, arguments: tuple[Any, ...], fields: dict[str, Any]) -> _Delivery:
+        found = find_message(self._actor, message)
+        given = bound(found, arguments, fields)
+        values = {name: _argument(f"`{name}`", of, given[name]) for name, of in found.signature.parameters}
+        return _Delivery(self, key, found.name, values)
+
+    def _handle(self, delivery: _Delivery) -> Any:
+        """Runs a handler on a copy of the state, and keeps the copy and the sent messages if it succeeds."""
+        # As on a node, any message creates its actor, even one that faults or whose timer is cancelled.
+        if delivery.key not in self._states:
+            self._states[delivery.key] = self._new_state()
+        cluster, state = self._cluster, self._copy(self._states[delivery.key])
+        if delivery.timer:
+            if not (timers := [each for each in state.values() if each == Timer(delivery.timer)]):
+                return None
+            timers[0].cancel()
+        actor, effects = object.__new__(self._cls), _Effects(cluster)
+        clock = {"now": cluster.now, "now_us": cluster._now_us}
+        vars(actor).update({name: value for name, value in clock.items() if name not in own_members(self._cls)})
+        vars(actor).update(state, key=delivery.key, _effects=effects)
+        signature = self._actor.messages[delivery.method].signature
+        given = inspect.BoundArguments(signature.bindable, collections.OrderedDict(delivery.arguments))
+        try:
+            reply = _conformed(signature.result, signature.function(actor, *given.args, **given.kwargs))
+            state = self._copy(vars(actor))
+        except bdb.BdbQuit:
+            raise
+        except Exception as error:
+            fault = Fault(f"`{self._actor.name}` {delivery.key} faulted in `{delivery.method}`: {error!r}")
+            raise fault.with_traceback(error.__traceback__) from error
+        self._states[delivery.key] = state
+        if effects.stops:
+            del self._states[delivery.key]
+        for delay_us, sent in effects.sent:
+            if delay_us > 0:
+                heapq.heappush(cluster._delayed, (cluster._now_us + delay_us, next(cluster._numbers), sent))
+            else:
+                cluster._queue.append(sent)
+        return reply
+
+
+def _needs_nodes(handle: object) -> None:
+    raise AttributeError("a test cluster has no ids or idempotency keys: use `ringhold.start`")
+
+
+def _as_method(function: Any) -> Any:
+    return lambda handle, /, *arguments, **fields: function(handle, *arguments, **fields)
+
+
+class _Effects:
+    """Collects the effects of one run of a handler."""
+
+    def __init__(self, cluster: Cluster) -> None:
+        self._cluster = cluster
+        self.random = cluster._random
+        self.log = cluster.logged.append
+        self.stops = False
+        self.sent: list[tuple[int, _Delivery]] = []
+        """Each with its delay in microseconds."""
+
+    def address(self, cls: type, key: Any, after: dt.timedelta | int | None = None, timer: Timer | None = None) -> Any:
+        """Returns an object whose methods send messages."""
+        to: Actors[Any] = self._cluster.actors(cls)
+
+        def send(name: str, /, *arguments: Any, **fields: Any) -> None:
+            delivery = to._delivery(to[key].key, name, arguments, fields)
+            delay_us = after // _MICROSECOND if isinstance(after, dt.timedelta) else after or 0
+            if timer:
+                timer._number = next(self._cluster._numbers)
+            self.sent.append((delay_us, replace(delivery, timer=timer._number) if timer else delivery))
+
+        return SimpleNamespace(**{name: partial(send, name) for name in to._actor.messages})
+
+
+def _argument(what: str, of: t.Type, value: Any) -> Any:
+    try:
+        return _conformed(of, value)
+    except (TypeError, ValueError, OverflowError) as error:
+        raise MessageError(f"invalid value for {what}: {error}", expected=str(of)) from None
+
+
+def _is_sequence(value: Any) -> bool:
+    return isinstance(value, list | tuple | collections.deque) or getattr(value, "ndim", 0) > 0
+
+
+def _conformed(of: t.Type, value: Any) -> Any:
+    """Returns a copy of a value as a node would store it. Raises if the type cannot hold it."""
+    match of:
+        case t.Option(inner):
+            return None if value is None else _conformed(inner, value)
+        case t.Union(members) if member := member_of(members, value):
+            return _conformed(member, value)
+        case t.Int() if hasattr(value, "__index__") and not isinstance(value, bool):
+            if (number := operator.index(value)) not in of.range:
+                raise OverflowError(f"{number} does not fit into `{of}`")
+            return number
+        case t.FLOAT if hasattr(value, "__float__") and not isinstance(value, bool):
+            return float(value)
+        case t.Text(size) if isinstance(value, str) and len(value.encode()) <= size and "\0" not in value:
+            return value
+        case t.UUID if isinstance(value, str):
+            return uuid.UUID(value)
+        case t.TIME if isinstance(value, dt.datetime) and value.utcoffset() is not None:
+            return value.astimezone(dt.UTC)
+        case t.DELTA if isinstance(value, dt.timedelta):
+            return _conformed(t.INT, value // _MICROSECOND) * _MICROSECOND
+        case t.TIMER if isinstance(value, Timer):
+            return replace(value)
+        case t.BOOL | t.NONE | t.UUID | t.Enum() if isinstance(value, of.python):
+            return value
+        case t.Record(cls, fields) if isinstance(value, cls):
+            return cls(**{name: _conformed(ty, getattr(value, name)) for name, ty in fields})
+        case t.Tuple(items) if _is_sequence(value) and len(value) == len(items):
+            return tuple(map(_conformed, items, value))
+        case t.List(item, size) if _is_sequence(value) and len(value) == size:
+            return [_conformed(item, each) for each in value]
+        case t.Deque(item, size) if _is_sequence(value) and len(value) <= size:
+            return collections.deque((_conformed(item, each) for each in value), size)
+    raise TypeError(f"expected `{of}`, found {value!r}")

@@ -1,0 +1,308 @@
+"""Classes of actors that use the whole Python subset."""
+
+import copy
+import dataclasses
+import enum
+import math
+import uuid
+from collections import deque
+from datetime import UTC, datetime, timedelta
+from typing import Annotated, ClassVar
+
+import ringhold
+from ringhold import i8, i32, record, u8, u32, u64
+
+SIZE, NO_SHARES = 4, 0
+STEPS = ((0, 1), (1, 0), (0, -1), (-1, 0))
+WEIGHTS = [0.5, 0.25, 0.125, 0.125, 1e16, -1e16, 3.0, 0.1, 0.2, 0.3]
+LAUNCH = datetime(2026, 3, 1, 9, 30, tzinfo=UTC)
+
+
+class State(enum.Enum):
+    IDLE = 5
+    BUSY = 7
+    Done = -1
+
+    def following(self) -> "State":
+        return State.BUSY if self is State.IDLE else State.Done
+
+
+@record
+class Point:
+    x: int
+    y: float = 1.5
+
+    @property
+    def size(self) -> float:
+        return abs(self.x) + abs(self.y)
+
+    def moved(self, by: int = 1) -> "Point":
+        return dataclasses.replace(self, x=self.x + by)
+
+
+@record
+class Circle:
+    radius: u8
+    type: State = State.IDLE
+
+
+@record
+class Square:
+    radius: i32
+    corner: Point
+
+
+@record
+class Empty:
+    pass
+
+
+ORIGIN = Point(0, 0.0)
+Shape = Circle | Square | Empty
+
+
+def gcd(a: int, b: int) -> int:
+    while b:
+        a, b = b, a % b
+    return abs(a)
+
+
+def largest(items: Annotated[list[i32], SIZE], *, scale: int = 1) -> int:
+    return max(items) * scale
+
+
+class Counting(ringhold.Actor):
+    calls: u32
+
+    def _count(self) -> int:
+        self.calls += 1
+        return self.calls
+
+
+class Lists(Counting):
+    LIMIT: ClassVar[int] = 100
+    items: Annotated[list[i32], SIZE]
+    grid: Annotated[list[Annotated[list[float], 3]], 2]
+    recent: Annotated[deque[int], 3]
+    points: Annotated[deque[Point], 2]
+
+    def _count(self) -> int:
+        self.items[0] += 1
+        return super()._count() * 2
+
+    @property
+    def total(self) -> int:
+        return sum(self.items)
+
+    @staticmethod
+    def _twice(n: int) -> int:
+        return 2 * n
+
+    def put(self, at: int, value: int) -> int:
+        self.items[at] = value
+        self.items[at - 1] -= self._twice(value) % self.LIMIT
+        return self.total + largest(self.items, scale=-1)
+
+    def order(self, at: int) -> tuple[int, int, int]:
+        self.items[self._count() % SIZE] += self.items[0] + self._count() + self.items[0]
+        self.items[at], self.items[0] = self.items[0], self.items[at]
+        return self.calls, self._count(), self.calls
+
+    def arrange(self, how: u8) -> Annotated[list[i32], SIZE]:
+        if how % 5 == 0:
+            self.items.sort()
+        elif how % 5 == 1:
+            self.items.reverse()
+        elif how // (how % 7) > 20:
+            self.items = [x // 2 + i for i, x in enumerate(self.items, 3)]
+        elif how % 5 == 3:
+            self.items = [how] * SIZE
+        else:
+            other = self.items.copy()
+            other[1] = self.items.count(0) + self.items.index(self.items[2])
+            self.items = sorted(other)
+        return self.items
+
+    def replace(self, items: Annotated[list[i32], SIZE]) -> bool:
+        before = list(self.items)
+        self.items = items.copy()
+        return all(a <= b for a, b in zip(before, items, strict=True)) or not any(items)
+
+    def heat(self, row: int, by: float) -> float:
+        old = copy.deepcopy(self.grid)
+        self.grid[row][-1] += by
+        for y, cells in enumerate(self.grid):
+            for x in range(len(cells)):
+                for dx, dy in STEPS:
+                    if not (0 <= x + dx < 3 and 0 <= y + dy < 2):
+                        continue
+                    cells[x] += WEIGHTS[dx + dy] * old[y + dy][x + dx] / 8
+        self.grid[0].sort()
+        return sum(cell * weight for cells in self.grid for cell in cells for weight in WEIGHTS if cell)
+
+    def queue(self, how: u8, value: int) -> int | None:
+        if how % 8 < 2:
+            self.recent.append(value)
+        elif how % 8 < 4:
+            self.recent.appendleft(value)
+        elif how % 8 == 4:
+            return len(self.recent) + self.recent.pop()
+        elif how % 8 == 5:
+            return self.recent.popleft()
+        elif how % 8 == 6:
+            self.recent[value] //= 2
+        elif value in self.recent:
+            self.recent.clear()
+        return min(self.recent, default=None)
+
+    def window(self) -> Annotated[deque[int], 3]:
+        return self.recent
+
+    def nearest(self, point: Point) -> Point:
+        if point not in self.points:
+            self.points.append(point.moved())
+        return min(reversed(self.points), key=lambda other: abs(other.size - point.size))
+
+    def walk(self, start: i8, stop: i8, step: i8) -> int:
+        total, i = 0, -1
+        for i in range(start, stop, step):
+            if i % 11 == 10:
+                break
+            total += gcd(i, stop)
+        for k in reversed(range(start, stop)):
+            total = (total * 3 + k) % 1009
+        while True:
+            total += 1
+            if total % 7 == 0:
+                last = total
+                break
+        return last + i + sum([n > 0 for n in self.items])
+
+
+class Shapes(ringhold.Actor):
+    state: State
+    shape: Shape | None
+    best: int | None
+    pair: tuple[u8, Point]
+    big: u64
+    _hidden: bool
+
+    def place(self, shape: Shape | None) -> Shape | None:
+        was, self.shape = self.shape, shape
+        self._hidden = was == shape
+        return was if was is not None else Empty()
+
+    def rank(self, either: State | int | None) -> int:
+        if NO_SHARES:
+            return sum(range(0, 5, NO_SHARES)) // NO_SHARES
+        return sum(i for i, state in enumerate(State) for _, _ in STEPS if either == state) + isinstance(
+            either, int | None
+        )
+
+    def radius(self) -> int:
+        return self.shape.radius
+
+    def classify(self, other: State) -> State | float | Point:
+        self.state = self.state.following() if self.state in (State.IDLE, State.BUSY) else other
+        if isinstance(self.shape, Square):
+            return self.shape.corner if self.shape.corner != ORIGIN else ORIGIN.moved(by=-2)
+        if isinstance(self.shape, Circle | Empty) and self._hidden:
+            return math.pi * other.value
+        return self.state
+
+    def offer(self, price: int | None) -> bool:
+        best: int | None = None
+        if price and (self.best is None or price < self.best):
+            best = price
+        self.best = best
+        return best == price
+
+    def raise_best(self, by: int = 2) -> int:
+        self.best += by
+        return self.best
+
+    def mix(self, pair: tuple[u8, Point], big: u64) -> tuple[Point, u64]:
+        count, point = self.pair
+        self.pair = (count + pair[0], Point(y=point.y - pair[1].y, x=point.x ^ pair[-1].x))
+        self.big = max(self.big, big) if big != 7 else self.key
+        if count == 13:
+            self.stop()
+        return point, self.big
+
+    def name(self, state: State) -> int:
+        if state is State.IDLE:
+            return 1
+        if state == State.BUSY:
+            return 2
+
+
+class Times(ringhold.Actor):
+    seen: datetime
+    spent: timedelta
+
+    def visit(self, at: datetime, stay: timedelta) -> timedelta:
+        self.spent += abs(stay) % timedelta(hours=5) - stay // 3
+        self.seen = max(self.seen, at + stay) if at > LAUNCH else at - 2 * self.spent
+        return -(self.seen - LAUNCH)
+
+    def parts(self, at: datetime, stay: timedelta) -> tuple[int, int, int, int, int, int, int]:
+        return at.hour, at.minute, at.second, at.weekday(), stay.days, stay.seconds, stay.microseconds
+
+    def seconds(self, stay: timedelta, unit: i8) -> tuple[float, float, int]:
+        return (
+            stay.total_seconds(),
+            LAUNCH.timestamp() + stay / timedelta(unit),
+            stay // timedelta(minutes=unit, days=1),
+        )
+
+    def length(self, x: float, half: i32) -> tuple[timedelta, timedelta, timedelta]:
+        return timedelta(seconds=x), timedelta(milliseconds=x), timedelta(microseconds=half / 2)
+
+
+class Door(ringhold.Actor):
+    """Closes unless it is held."""
+
+    key: Annotated[str, 12]
+    is_open: bool
+    closing: ringhold.Timer
+    opened_at: datetime
+
+    def open(self, by: uuid.UUID, stay: timedelta) -> None:
+        self.is_open, self.opened_at = True, self.now
+        self.after(stay, self.closing).close(by)
+        self.tell(Visitor, by).entered(self.key, (1, Point(2)), [3, 4])
+
+    def hold(self) -> bool:
+        was_set = self.closing.is_set()
+        self.closing.cancel()
+        return was_set
+
+    def close(self, by: uuid.UUID) -> None:
+        self.is_open = False
+        self.log(f"closed after {(self.now - self.opened_at) // timedelta(seconds=1)} s")
+        self.tell(Visitor, by, after=1_000).leave()
+
+
+class Visitor(ringhold.Actor):
+    key: uuid.UUID
+    door: Annotated[str, 12]
+    own: uuid.UUID | None
+    total: int
+
+    def entered(self, door: Annotated[str, 12], pair: tuple[int, Point], more: Annotated[list[int], 2]) -> None:
+        self.door, self.own = door, self.key
+        self.total += pair[0] + pair[1].x + sum(more) + (door == "front (1)")
+
+    def leave(self) -> None:
+        if self.door and self.own == self.key:
+            self.door = ""
+
+
+class Box(ringhold.Actor):
+    """It has no state, and its name is a keyword in Rust."""
+
+    def draw(self) -> tuple[float, float]:
+        return self.random(), self.random_normal()
+
+    def stop(self, loop: int, N: int = 3) -> int:
+        return loop * N

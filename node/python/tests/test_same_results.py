@@ -1,0 +1,244 @@
+"""A handler on a node gives CPython's result, or faults where a stated limit is reached.
+
+RINGHOLD_PROGRAM_SEED selects other random expressions and messages.
+"""
+
+import ast
+import math
+import os
+import random
+from collections import Counter, deque
+from datetime import UTC, datetime, timedelta
+
+import classes
+import pytest
+
+import ringhold
+from ringhold._schema import types as t
+from ringhold._schema.classes import describe
+
+SEED = int(os.environ.get("RINGHOLD_PROGRAM_SEED", "1"))
+INTEGERS = [0, 1, -1, 2, -2, 3, 7, -7, 62, 63, 64, 2**31, 2**32, 2**53, -(2**53), 2**53 + 1, 2**62, 2**63 - 1, -(2**63)]
+FLOATS = [0.0, -0.0, 0.5, -0.5, 1.0, -1.0, 1.5, 2.5, -2.5, 0.1, 3.0, 0.49999999999999994, 5e-324, 1e300, 2.0**53]
+FLOATS += [2.0**63, -(2.0**63), 709.0, 710.0, math.inf, -math.inf, math.nan]
+PARAMETERS = "a: int, b: int, x: float, y: float, p: bool"
+
+# I, F and B stand for an expression of that type, and N for any of them.
+FORMS = {
+    "I": [f"(I {op} I)" for op in "+ - * // % ** << >> & | ^".split()]
+    + ["(-I)", "(~I)", "(+I)", "(B + B)", "(I * B)", "abs(I)", "int(N)", "round(N)", "min(I, I)", "max(I, I, I)"]
+    + ["math.floor(F)", "math.ceil(F)", "math.trunc(F)", "divmod(I, I)[0]", "(I if N else I)", "(I, I, I)[I]"]
+    + ["sum(v * I for v in (I, I) if v)", "max([I, I], key=abs)", "sorted([I, I, I])[1]"],
+    "F": [f"({a} {op} {b})" for op in "+ - * / // %".split() for a, b in ("FF", "FN", "IF")]
+    + ["(I / I)", "(-F)", "abs(F)", "float(N)", "min(F, F)", "max(F, F)", "(F if N and N else F)", "divmod(F, N)[1]"]
+    + ["math.sqrt(N)", "math.fabs(N)", "math.fmod(N, N)", "math.copysign(N, N)", "math.radians(N)", "math.degrees(N)"]
+    + ["sum([F, F, F])", "max((F, F, F))", "sorted([F, F, F])[0]"],
+    "B": [f"(N {op} N)" for op in "< <= > >= == !=".split()]
+    + ["(N < N <= N)", "(B and B)", "(B or B)", "(not N)", "(B ^ B)", "(B & B)", "bool(N)", "(I in (I, I))"]
+    + ["math.isnan(N)", "math.isinf(F)", "math.isfinite(F)", "any(v > I for v in (I, I))", "((I, B) == (I, B))"],
+}
+INEXACT = [f"math.{name}(N)" for name in "exp log log2 log10 sin cos tan tanh atan".split()]
+INEXACT += ["math.atan2(N, N)", "math.pow(N, N)", "(F ** N)", "(I ** F)", "(F ** 2)", "(I ** -2)", "math.log(N, N)"]
+
+
+def integer(rng):
+    return rng.choice(INTEGERS) if rng.random() < 0.3 else rng.randint(-12, 12)
+
+
+def real(rng):
+    return rng.choice(FLOATS) if rng.random() < 0.4 else rng.uniform(-10, 10)
+
+
+def expanded(rng, form, depth):
+    def expression(kind):
+        kind = rng.choice("IIFFB") if kind == "N" else kind
+        if depth and rng.random() < 0.6:
+            return expanded(rng, rng.choice(FORMS[kind]), depth - 1)
+        literal = {"I": f"({integer(rng)})", "F": f"({rng.choice(FLOATS[:-3])})", "B": "True"}[kind]
+        return literal if rng.random() < 0.2 else rng.choice({"I": "ab", "F": "xy", "B": "p"}[kind])
+
+    return "".join(expression(letter) if letter in "IFBN" else letter for letter in form)
+
+
+class Limits(ast.NodeTransformer):
+    """Rewrites an expression so that it raises `Beyond` where the manual allows a handler to fault."""
+
+    def visit_BinOp(self, node):
+        op, operands = type(node.op).__name__, ast.unparse(ast.Tuple([self.visit(node.left), self.visit(node.right)]))
+        is_float = op == "Pow" and ast.unparse(node.right) == "-2"
+        symbol = ast.unparse(ast.BinOp(ast.Name("l"), node.op, ast.Name("r")))
+        return ast.parse(f"fits((lambda l, r: {symbol})(*operands({op!r}, {is_float}, *{operands})))", mode="eval").body
+
+    def visit_Compare(self, node):
+        self.generic_visit(node)
+        node.left, *node.comparators = (wrapped("comparable", each) for each in (node.left, *node.comparators))
+        return node
+
+    def visit_UnaryOp(self, node):
+        return wrapped("fits", self.generic_visit(node))
+
+    def visit_Call(self, node):
+        self.generic_visit(node)
+        if ast.unparse(node.func) in ("sorted", "math.copysign"):
+            node.args[-1] = wrapped("ordered", node.args[-1])
+        return wrapped("fits", node)
+
+
+class Beyond(Exception):
+    pass
+
+
+def wrapped(name, node):
+    return ast.Call(ast.Name(name), [node], [])
+
+
+def unless(is_beyond, value):
+    if is_beyond:
+        raise Beyond
+    return value
+
+
+def fits(value):
+    parts = value if isinstance(value, tuple) else [value]
+    return unless(any(type(v) is complex or (type(v) is int and v not in t.INT.range) for v in parts), value)
+
+
+def operands(op, is_float, left, right):
+    are_integers = float not in (type(left), type(right))
+    is_rounded = op == "Div" and max(abs(left), abs(right)) > 2**53
+    is_negative = op == "Pow" and right < 0 and not is_float
+    is_huge = op in ("Pow", "LShift") and right > 1000 and left not in ((0, 1, -1) if op == "Pow" else (0,))
+    return unless(are_integers and (is_rounded or is_negative or is_huge), (left, right))
+
+
+def checked_sum(items):
+    items = list(items)
+    for count in range(len(items)):
+        fits(sum(items[: count + 1]))
+    return sum(items)
+
+
+LIMITED = {
+    "math": math,
+    "fits": fits,
+    "operands": operands,
+    "sum": checked_sum,
+    "abs": lambda value: fits(abs(value)),
+    "comparable": lambda value: unless(type(value) is int and abs(value) > 2**53, value),
+    "ordered": lambda value: unless(any(v != v for v in (value if isinstance(value, list) else [value])), value),
+}
+
+
+def outcome(work, *arguments):
+    try:
+        return work(*arguments)
+    except ringhold.SourceError:
+        raise
+    except (ArithmeticError, ValueError, IndexError, TypeError, Beyond, ringhold.Fault) as error:
+        return error
+
+
+def translatable(kind, text, load):
+    """Refused expressions have constants that are out of range."""
+    source = f"class Probe(ringhold.Actor):\n    def it(self, {PARAMETERS}) -> {kind}:\n        return {text}\n"
+    try:
+        ringhold.testing.Cluster().actors(load(source).Probe)
+    except ringhold.SourceError as error:
+        assert "out of range" in str(error) or "does not fit" in str(error) or "expected `int`" in str(error), text
+        return False
+    return True
+
+
+@pytest.mark.parametrize("part", range(3))
+def test_random_expressions_agree(part, load):
+    rng, names = random.Random(f"{SEED} {part}"), {"I": "int", "F": "float", "B": "bool"}
+    forms = [(names[kind], form) for kind in FORMS for form in FORMS[kind]] + [("float", form) for form in INEXACT]
+    cases = [(kind, expanded(rng, form, part), form in INEXACT) for kind, form in forms]
+    cases = [case for case in cases if translatable(*case[:2], load)]
+    assert len(cases) > 0.8 * len(forms)
+    methods = [
+        f"    def e{n}(self, {PARAMETERS}) -> {kind}:\n        return {text}\n"
+        for n, (kind, text, _) in enumerate(cases)
+    ]
+    formulas, tally = load("class Formulas(ringhold.Actor):\n" + "".join(methods)).Formulas, Counter()
+    with ringhold.start(actors=[formulas], config={"actors": {"fast": ["formulas"]}}, timeout=120) as cluster:
+        for n, (_, text, is_inexact) in enumerate(cases):
+            rows = [(integer(rng), integer(rng), real(rng), real(rng), rng.random() < 0.5) for _ in range(300)]
+            columns = {name: list(column) for name, column in zip("abxyp", zip(*rows, strict=True), strict=True)}
+            replies = cluster.actors(formulas).ask_many(1, f"e{n}", **columns)
+            limited = ast.unparse(Limits().visit(ast.parse(text, mode="eval")))
+            within_limits = eval(f"lambda a, b, x, y, p: {limited}", dict(LIMITED))
+            for at, row in enumerate(rows):
+                got, expected = outcome(replies.__getitem__, at), outcome(within_limits, *row)
+                if isinstance(got, ringhold.Fault):
+                    assert isinstance(expected, Exception), f"{text} of {row} is {expected}, but: {got}"
+                else:
+                    if isinstance(expected, Beyond):
+                        expected = outcome(getattr(formulas, f"e{n}"), None, *row)
+                    assert agree(got, expected, is_inexact), f"{text} of {row} is {expected!r}, not {got!r}"
+                tally[isinstance(got, ringhold.Fault)] += 1
+    assert tally[False] > tally[True] > 1000, tally
+
+
+def agree(got, expected, is_inexact):
+    if is_inexact and type(expected) is float and math.isfinite(expected) and expected:
+        # A logarithm with a base divides two results, and the C library has its own error.
+        return abs(got - expected) <= 4 * math.ulp(expected)
+    return repr(got) == repr(expected)
+
+
+def value(rng, of):
+    match of:
+        case t.Int():
+            wanted = rng.choice([rng.randint(-5, 5), rng.randint(-5, 5), rng.randint(-300, 300), 2**31 - 1, 2**63])
+            return wanted if wanted in of.range else abs(wanted) % 100
+        case t.FLOAT:
+            return rng.choice([0.0, -0.0, 1.5, 0.0000005, 0.0000015, rng.uniform(-9, 9), rng.uniform(-1e9, 1e9)])
+        case t.TIME:
+            return datetime(rng.choice([1, 1969, 2026, 2027, 9999]), 1, 1, tzinfo=UTC) + abs(value(rng, t.DELTA))
+        case t.DELTA:
+            return timedelta(microseconds=rng.randint(-(10 ** rng.randint(0, 13)), 10 ** rng.randint(0, 13)))
+        case t.Enum(cls):
+            return rng.choice(list(cls))
+        case t.Record(cls, fields):
+            return cls(*(value(rng, each) for _, each in fields))
+        case t.Tuple(items):
+            return tuple(value(rng, each) for each in items)
+        case t.List(item, size):
+            return [value(rng, item) for _ in range(size)]
+    return None if (member := rng.choice(of.members)) == t.NONE else value(rng, member)
+
+
+def shown(state):
+    return {name: repr(list(it) if isinstance(it, deque) else it) for name, it in state.items()}
+
+
+@pytest.fixture(scope="module")
+def stateful():
+    config = {"actors": {"fast": ["lists", "shapes", "times"]}}
+    with ringhold.start(actors=[classes.Lists, classes.Shapes, classes.Times], config=config, timeout=120) as cluster:
+        yield cluster
+
+
+@pytest.mark.parametrize("cls", [classes.Lists, classes.Shapes, classes.Times])
+def test_random_messages_agree(cls, stateful):
+    rng, described, tally = random.Random(f"{SEED} {cls.__name__}"), describe(cls), Counter()
+    plain = ringhold.testing.Cluster().actors(cls)
+    for key in range(60):
+        ours, theirs = stateful.actors(cls)[key], plain[key]
+        for _ in range(50):
+            message = rng.choice(list(described.messages.values()))
+            arguments = [value(rng, of) for _, of in message.signature.parameters]
+            got, expected = (outcome(getattr(actor, message.name), *arguments) for actor in (ours, theirs))
+            about = f"{message.name}{arguments}: {expected!r} in CPython, and {got} on a node"
+            if isinstance(got, ringhold.Fault) and not isinstance(expected, ringhold.Fault):
+                # CPython may hold a number that is too large for a while. The states then differ.
+                assert "OverflowError" in str(got), about
+                tally["beyond"] += 1
+                break
+            assert isinstance(got, ringhold.Fault) or repr(got) == repr(expected), about
+            tally[message.name if not isinstance(got, ringhold.Fault) else "faults"] += 1
+            if any(actor.key == key for actor in plain):
+                real_state, plain_state = ringhold.Actor.state(ours), plain._states[key]
+                assert shown({name: getattr(real_state, name) for name in plain_state}) == shown(plain_state), about
+    assert all(tally[name] > 10 for name in [*described.messages, "faults"]) and tally["beyond"] < 30, tally

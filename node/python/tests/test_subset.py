@@ -1,0 +1,192 @@
+"""Python outside the subset is refused with its file, its line and a remedy. None of this needs a node."""
+
+import linecache
+
+import pytest
+
+import ringhold
+from ringhold._translate import translate
+
+ACTOR = """
+@ringhold.record
+class Point:
+    x: int
+def double(items: Annotated[list[int], 3]) -> Annotated[list[int], 3]:
+    return items
+TABLE, NAMES, SHARED = [1, 2, 3], {"a": 1}, [[0]] * 2
+class Probe(ringhold.Actor):
+    n: int
+    x: float
+    point: Point
+    items: Annotated[list[int], 3]
+    grid: Annotated[list[Annotated[list[int], 3]], 2]
+    recent: Annotated[deque[int], 3]
+    timer: ringhold.Timer
+    stop: int
+    def _reset(self) -> int:
+        self.items = [0] * 3
+        return 0
+    def _take(self, items: Annotated[list[int], 3]) -> None:
+        self.items[0] = 1
+    def go(self, n: int, given: Annotated[list[int], 3]) -> None:
+"""
+
+
+def refusal(load, source):
+    """Returns the error, which must be in the line that ends with `#`."""
+    module = load(source)
+    with pytest.raises(ringhold.SourceError) as raised:
+        ringhold.start(actors=[module.Probe])
+    [line] = [number for number, text in enumerate(source.splitlines(), 2) if text.endswith("#")]
+    error = raised.value
+    assert (error.file, error.line, error.code) == (module.__file__, line, "invalid_source"), error
+    assert str(error).startswith(f"{module.__file__}:{line}: ")
+    return str(error).splitlines()[0]
+
+
+@pytest.mark.parametrize(
+    ("body", "remedy"),
+    [
+        ("self.x = 1 #", "write `1.0`"),
+        ("self.x = max(0, self.x) #", "as in `0.0`"),
+        ("total = 0\ntotal += self.x #", "`total = 0.0`"),
+        ("self.n = self.n / 2 #", "write `int(…)`"),
+        ("self.n = 18446744073709551616 #", "write a float"),
+        ("best = None #", "best: int | None = None"),
+        ("if n:\n    a = 1\nself.n = a #", "assign it before"),
+        ("for i in range(3): pass\nself.n = i #", "assign it before"),
+        ("self.count = 1 #", "declare a new attribute"),
+        ("self.n = self.count #", "declare it in the class"),
+        ("self.n = missing #", "define or import it"),
+        ("self.n = NAMES['a'] #", "convert it to numbers"),
+        ("self.point.x = 1 #", "dataclasses.replace"),
+        ("self.n = n or 1 #", "a if condition else b"),
+        ("self.n = self.items[3] #", "there are 3 items"),
+        ("return 5 #", "annotate the function's result"),
+        ("self.go(n, given) #", "write a loop, or send a message"),
+        # Python would share these containers.
+        ("other = self.items #", "`.copy()`"),
+        ("self.items = given #", "`.copy()`"),
+        ("row = self.grid[0] #", "`.copy()`"),
+        ("a = b = [0] * 3 #", "assign each separately"),
+        ("self.grid = [[0] * 3] * 2 #", "for _ in range(M)"),
+        ("self.grid = [self.items, self.items] #", "`.copy()`"),
+        ("other = self.grid.copy() #", "copy.deepcopy"),
+        ("other = list(self.grid) #", "`.copy()`"),
+        ("other = self.items if n else given #", "`.copy()`"),
+        ("other = double(self.items) #", "return a `.copy()`"),
+        ("for pair in enumerate(self.grid): pass #", "unpack it"),
+        ("other = copy.deepcopy(SHARED) #", "for _ in range(M)"),
+        ("self._take(self.items) #", "pass a `.copy()`"),
+        ("given[0] = 1 #", "change a `.copy()`"),
+        ("TABLE[0] = 1 #", "change a `.copy()`"),
+        ("self.n = self.items[self._reset()] #", "two statements"),
+        ("for item in self.items: #\n    self._reset()", "loop over a `.copy()`"),
+        ("for item in self.recent: #\n    self.recent.append(1)", "loop over a `.copy()`"),
+        ("self.items.append(1) #", "Annotated[deque[int], N]"),
+        ("self.items = [i for i in range(n)] #", "constant length"),
+        ("self.n = sum(self.items[1:]) #", "`range` of indexes"),
+        ("pair = (n, n)\npair[0] = 1 #", "change a `.copy()`"),
+        ("(n, n).sort() #", "write a helper function"),
+        ("for i, item in reversed(enumerate(given)): pass #", "reversed(range("),
+        ("self.n = sum(1 for a in given for n in range(n)) #", "rename one"),
+        ("self.n = max((self._reset() for _ in given), default=self.n) #", "an earlier statement"),
+        ("for _ in given:\n    self.n = _ #", "give the variable a name"),
+        ("self.stop() #", "rename the attribute"),
+        ("other = self.timer #", "use the attribute itself"),
+        ("print(n) #", "self.log"),
+        ("self.log(f'{self.x:.2f}') #", "plain numbers"),
+        ("self.x = random.random() #", "self.random()"),
+        ("self.x = math.hypot(1, 2) #", "math.sqrt"),
+        ("self.x = round(self.x, 2) #", "round(x * 100) / 100"),
+        ("when = datetime.now() #", "self.now"),
+        ("self.tell(Probe, 1) #", "add the message"),
+        ("self.tell(Probe, 1)._reset() #", "public methods are `go`"),
+        ("self.tell(Probe, 1).go(1) #", "write `(n, given)`"),
+        ("self.tell(Probe, 'a').go(1, given) #", "expected `u64`"),
+        ("self.after(1.5).go(1, given) #", "timedelta(seconds=1.5)"),
+        ("self.ask('go') #", "let it tell you back"),
+        ("try: #\n    pass\nfinally:\n    pass", "test with `if` first"),
+        ("import os #", "top of the file"),
+        ("global TABLE #", "attribute of an actor"),
+        ("while n: #\n    pass\nelse:\n    pass", "set a `bool`"),
+        ("self.n = (\n    n +\n    (m := 1) #\n)", "write an assignment"),
+    ],
+)
+def test_a_statement_is_refused(body, remedy, load):
+    assert remedy in refusal(load, ACTOR + "".join(f"        {line}\n" for line in body.splitlines()))
+
+
+@pytest.mark.parametrize(
+    ("members", "remedy"),
+    [
+        ("items: list[int] #", "Annotated[list[int], 8]"),
+        ("name: str #", "Annotated[str, 32]"),
+        ("names: dict[int, int] #", "write `int`, `float`"),
+        ("items: Annotated[list[int], 0] #", "a number from 1"),
+        ("items: Annotated[list[int], 2] | None #", "use a tuple or a record"),
+        ("either: int | float #", "wrap each in a record"),
+        ("either: int | timedelta #", "| None`"),
+        ("who: uuid.UUID #", "`UUID | None`"),
+        ("price: float = 1.5 #", "set it in a message"),
+        ("key: float #", "`Annotated[str, N]`"),
+        ("größe: int #", "in ASCII"),
+        ("_key: int #", "choose another"),
+        ("other: 'Missing' #", "Define it at the top level"),
+        ("def __init__(self): pass #", "attributes start as zero"),
+        ("def add(self, n): pass #", "`n: int`"),
+        ("def add(self, *all: int): pass #", "name each parameter"),
+        ("def add(): pass #", "needs `self`"),
+        ("def add(self) -> int: pass #", "add a `return`"),
+        ("async def add(self): pass #", "write a plain `def`"),
+        ("def Go(self): pass\n    def go(self): pass #", "rename one"),
+        ("@functools.cache\n    def add(self): pass #", "remove it"),
+    ],
+)
+def test_a_declaration_is_refused(members, remedy, load):
+    assert remedy in refusal(load, f"class Probe(ringhold.Actor):\n    def go(self): pass\n    {members}")
+
+
+@pytest.mark.parametrize(
+    ("before", "remedy"),
+    [
+        ("@dataclasses.dataclass\nclass It: #\n    x: int", "@ringhold.record"),
+        ("@ringhold.record\nclass It:\n    x: 'It | None' #", "store an index or a key"),
+        ("@ringhold.record\nclass It:\n    def __post_init__(self): pass #", "with a plain name"),
+        ("@ringhold.record\nclass It:\n    x: dataclasses.InitVar[int] #", "a function that makes the record"),
+        ("class It(enum.Flag): #\n    A = 1", "write an `Enum`"),
+    ],
+)
+def test_a_type_is_refused_where_it_is_defined(before, remedy, load):
+    assert remedy in refusal(load, f"{before}\nclass Probe(ringhold.Actor):\n    def go(self, it: It): pass")
+
+
+def test_a_decorator_is_not_ignored(load):
+    decorator = "def twice(f):\n    @functools.wraps(f)\n    def inner(self): f(self); f(self)\n    return inner\n"
+    assert "remove it" in refusal(
+        load, f"{decorator}class Probe(ringhold.Actor):\n    @twice #\n    def go(self): pass"
+    )
+
+
+def test_a_cell_of_a_notebook_supplies_its_source(monkeypatch):
+    cell = "import ringhold\nclass Probe(ringhold.Actor):\n    n: {}\n    def go(self) -> None:\n        self.n += 1\n"
+
+    def run(name, text, is_known=True):
+        if is_known:
+            monkeypatch.setitem(linecache.cache, name, (len(text), None, text.splitlines(True), name))
+        exec(compile(text, name, "exec"), namespace := {"__name__": "cells"})
+        return translate([namespace["Probe"]])
+
+    assert "//@ line 5 of <cell 1>: self.n += 1" in run("<cell 1>", cell.format("int")).text
+    with pytest.raises(ringhold.SourceError, match="^<cell 2>:3: a list needs a size"):
+        run("<cell 2>", cell.format("list"))
+    with pytest.raises(ringhold.SourceError, match="define it in a file or a notebook"):
+        run("<stdin>", cell.format("int"), is_known=False)
+
+
+def test_the_order_of_methods_does_not_change_the_layout(load):
+    methods = ["    def b(self) -> int: return 1\n", "    def a(self, n: int) -> float | None: return None\n"]
+    texts = [
+        translate([load("class A(ringhold.Actor):\n" + "".join(each)).A]).text for each in (methods, methods[::-1])
+    ]
+    assert texts[0].partition("pub fn handle")[0] == texts[1].partition("pub fn handle")[0]
