@@ -12,11 +12,10 @@ from functools import partial
 from typing import TYPE_CHECKING, Any, ClassVar, Concatenate, Generic, ParamSpec, Self, TypeVar, cast, overload
 
 from . import _batch, _native
-from ._codec import Codec
+from ._codec import Codec, advising_text_keys
 from ._declare import Behaviour, effects_of
 from ._replies import Replies
 from ._values import ActorId, Record, attributes_of
-from .errors import MessageError
 
 Key = int | str | bytes | uuid.UUID
 Message = str | Record | dict[str, Any]
@@ -209,15 +208,14 @@ class ClassActors(Actors, Generic[A]):
         members: dict[str, Any] = {"_codec": codec, "key": property(lambda handle: codec.key(handle._key))}
         members |= {name: property(partial(_attribute, name)) for name, _ in codec.actor.state}
         members |= {name: forwarder(name, Actor.ask) for name in codec.actor.messages}
+        self._actor = codec.actor
         self._handle = cast(type[A], type(cls.__name__, (cls,), members))
 
     def __getitem__(self, key: Key) -> A:
-        try:
+        if type(key) is int:
             return self._handle(self._type, key)
-        except MessageError as error:
-            if isinstance(key, str) and error.expected.endswith("`u64`"):
-                error.args = (f"{error}. For text, declare `key: Annotated[str, 32]` in the class",)
-            raise
+        with advising_text_keys(self._actor, key):
+            return self._handle(self._type, key)
 
 
 def _attribute(name: str, handle: Actor) -> Any:

@@ -15,7 +15,7 @@ from typing import Any
 from . import _native
 from ._declare import Timer
 from ._schema import types as t
-from ._schema.classes import ActorClass, Message, describe
+from ._schema.classes import TEXT_KEYS, ActorClass, Message, describe
 from ._translate import translate
 from .errors import Error, Fault, MessageError, SourceError
 
@@ -40,6 +40,16 @@ def bound(message: Message, arguments: tuple[Any, ...], fields: dict[str, Any]) 
         raise TypeError(f"cannot call `{message.name}`: {error}") from None
     found.apply_defaults()
     return found.arguments
+
+
+@contextlib.contextmanager
+def advising_text_keys(actor: ActorClass, key: object) -> Iterator[None]:
+    try:
+        yield
+    except MessageError as error:
+        if isinstance(key, str) and actor.key == t.U64:
+            error.args = (f"{error}. {TEXT_KEYS}",)
+        raise
 
 
 class Codec:
@@ -112,6 +122,9 @@ class Codec:
             for site in self._sites:
                 if (site.location.line, site.code) == (int(found[1]), error.code):
                     causes[site.location, site.function].append(site.cause)
+            if causes and error.code == "fault_clamp_bounds":
+                # The node's reason lists the checks of Rust.
+                text = re.sub(r"the handler [^:]*$", "the handler faulted", text)
             for (at, function), possible in causes.items():
                 text += f'\n  File "{at.file}", line {at.line}, in {function}\n    {at.text}\n' + ", or\n".join(
                     possible

@@ -16,14 +16,14 @@ import itertools
 import operator
 import random
 import uuid
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from dataclasses import dataclass, make_dataclass, replace
 from functools import partial
 from types import SimpleNamespace
 from typing import Any, Generic, cast
 
 from ._actors import A, Key, Message, Method, forwarder
-from ._codec import bound, find_message, member_of
+from ._codec import advising_text_keys, bound, find_message, member_of
 from ._declare import Timer
 from ._schema import types as t
 from ._schema.classes import describe, own_members
@@ -118,12 +118,25 @@ class Actors(Generic[A]):
         if key == "":
             raise MessageError("a key cannot be empty")
         handle: Any = object.__new__(self._handle_class)
-        handle.key = _argument("the key", self._actor.key, key)
+        with advising_text_keys(self._actor, key):
+            handle.key = _argument("the key", self._actor.key, key)
         return cast(A, handle)
 
     def __iter__(self) -> Iterator[A]:
         """Iterates over the existing actors."""
         return iter([self[key] for key in self._states])
+
+    def tell_many(self, keys: Iterable[Key], message: Message | Method, /, **fields: Any) -> None:
+        """Sends a message for each key. A field is a column, unless its parameter takes it as one value."""
+        keys, types = list(keys), dict(find_message(self._actor, message).signature.parameters)
+        columns = {name: list(value) for name, value in fields.items() if _is_column(types.get(name, t.NONE), value)}
+        if any(len(column) != len(keys) for column in columns.values()):
+            raise MessageError(f"there are {len(keys)} keys: give each column as many rows")
+        rows = ({**fields, **{name: column[row] for name, column in columns.items()}} for row in range(len(keys)))
+        self._cluster._queue += [
+            self._delivery(self[key].key, message, (), row) for key, row in zip(keys, rows, strict=True)
+        ]
+        self._cluster.settle()
 
     def tell_every(self, message: Message | Method, /, **fields: Any) -> None:
         """Sends a message to every existing actor."""
@@ -154,7 +167,7 @@ class Actors(Generic[A]):
         return self._states[handle.key]
 
     def _get(self, name: str, handle: A) -> Any:
-        return self._existing(handle)[name]
+        return _conformed(dict(self._actor.state)[name], self._existing(handle)[name])
 
     def _set(self, name: str, handle: A, value: Any) -> None:
         value = _argument(f"`{name}`", dict(self._actor.state)[name], value)
@@ -247,6 +260,14 @@ def _argument(what: str, of: t.Type, value: Any) -> Any:
         raise MessageError(f"invalid value for {what}: {error}", expected=str(of)) from None
 
 
+def _is_column(of: t.Type, value: Any) -> bool:
+    try:
+        _conformed(of, value)
+    except (TypeError, ValueError, OverflowError):
+        return _is_sequence(value) or isinstance(value, range)
+    return False
+
+
 def _is_sequence(value: Any) -> bool:
     return isinstance(value, list | tuple | collections.deque) or getattr(value, "ndim", 0) > 0
 
@@ -262,7 +283,7 @@ def _conformed(of: t.Type, value: Any) -> Any:
             if (number := operator.index(value)) not in of.range:
                 raise OverflowError(f"{number} does not fit into `{of}`")
             return number
-        case t.FLOAT if hasattr(value, "__float__") and not isinstance(value, bool):
+        case t.FLOAT if hasattr(value, "__float__") and not (isinstance(value, bool) or _is_sequence(value)):
             return float(value)
         case t.Text(size) if isinstance(value, str) and len(value.encode()) <= size and "\0" not in value:
             return value

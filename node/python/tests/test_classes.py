@@ -127,6 +127,7 @@ def test_a_fault_names_its_line_and_undoes_the_message(cluster):
     with pytest.raises(ringhold.Fault) as raised:
         account.deposit(2**62)
     expected = f'File "{__file__}", line {line}, in deposit\n    self.balance += cents\nOverflowError'
+    assert "clamp" not in str(raised.value)
     assert expected in str(raised.value) and raised.value.code == "fault_clamp_bounds"
     with pytest.raises(ringhold.Fault, match="in share\n.*\nZeroDivisionError") as raised:
         account.share(0)

@@ -32,7 +32,7 @@ FORMS = {
     "F": [f"({a} {op} {b})" for op in "+ - * / // %".split() for a, b in ("FF", "FN", "IF")]
     + ["(I / I)", "(-F)", "abs(F)", "float(N)", "min(F, F)", "max(F, F)", "(F if N and N else F)", "divmod(F, N)[1]"]
     + ["math.sqrt(N)", "math.fabs(N)", "math.fmod(N, N)", "math.copysign(N, N)", "math.radians(N)", "math.degrees(N)"]
-    + ["sum([F, F, F])", "max((F, F, F))", "sorted([F, F, F])[0]"],
+    + ["sum([F, F, F])", "max((F, F, F))", "sorted([F, F, F])[0]", "sorted([F, F, F], reverse=True)[0]"],
     "B": [f"(N {op} N)" for op in "< <= > >= == !=".split()]
     + ["(N < N <= N)", "(B and B)", "(B or B)", "(not N)", "(B ^ B)", "(B & B)", "bool(N)", "(I in (I, I))"]
     + ["math.isnan(N)", "math.isinf(F)", "math.isfinite(F)", "any(v > I for v in (I, I))", "((I, B) == (I, B))"],

@@ -6,6 +6,7 @@ import uuid
 from datetime import timedelta
 
 import classes
+import numpy as np
 import pytest
 from classes import Box, Door, Lists, Point, Shapes, Visitor
 
@@ -74,6 +75,16 @@ def test_arguments_and_keys_are_checked_as_a_client_checks_them():
     assert repr(shapes.mix((0, Point(0)), 5)) == "(Point(x=1, y=2.0), 5)"
     with pytest.raises(ringhold.NoActor, match="has stopped"):
         _ = shapes.best
+
+
+def test_a_batch_takes_columns_and_single_values():
+    lists = Cluster().actors(Lists)
+    lists.tell_many(range(4), Lists.replace, items=[1, 2, 3, 4])
+    lists.tell_many(range(4), Lists.put, at=2, value=np.arange(4) * 50)
+    lists[0].items[0] = 99
+    assert [actor.items for actor in lists] == [[1, 2, value, 4] for value in (0, 50, 100, 150)]
+    with pytest.raises(ringhold.MessageError, match="as many rows"):
+        lists.tell_many([1, 2], Lists.put, at=0, value=[1])
 
 
 def test_random_numbers_repeat_with_the_seed():

@@ -37,6 +37,10 @@ pub fn check(path: &Path) -> Result<Checked, Failure> {
 }
 
 fn read(path: &Path, name: &str) -> Result<String, Failure> {
+    if path.extension().is_some_and(|extension| extension == "py") {
+        let why = format!("cannot read {name}: it is Python. Run `ringhold translate` on it, and name the result");
+        return Err(Failure::coded(Code::InvalidSource, why));
+    }
     let mut bytes = Vec::new();
     File::open(path)
         .and_then(|file| file.take(SOURCE_BYTES_MAX as u64 + 1).read_to_end(&mut bytes))

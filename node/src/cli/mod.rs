@@ -198,7 +198,7 @@ fn run(cli: Cli, types: BuiltIn, output: Output) -> Result<u8, Failure> {
         // The package's `ringhold` script runs these two commands itself.
         Command::Translate { file, .. } => {
             let command = format!("python -m ringhold translate {file:?}");
-            let text = format!("cannot translate without the Python package: install `ringhold`, and run `{command}`");
+            let text = format!("cannot translate without the Python package: install it, and run `{command}`");
             Err(Failure::new(exit::USAGE, text))
         }
         Command::Sql { query } => {

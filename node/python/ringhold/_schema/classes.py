@@ -19,6 +19,8 @@ from . import hints
 from . import types as t
 from .source import Unsupported, blamed, blamed_on, location_of
 
+TEXT_KEYS = "For text, declare `key: Annotated[str, 32]` in the class"
+
 _KEY_BYTES_MAX = 255
 # The attributes of handles, and the columns that every table has.
 _RESERVED = ("_type", "_key", "_name", "_handled", "_faults", "_effects", "_codec")

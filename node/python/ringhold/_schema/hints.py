@@ -71,7 +71,8 @@ def read(hint: Any, within: tuple[type, ...] = ()) -> t.Type:
         if cls in _SIMPLE:
             return _SIMPLE[cls]
         if cls in _SIZED:
-            raise Unsupported(f"a {cls.__name__} needs a size: write it as `{_SIZED[cls]}`")
+            item = getattr(arguments[0], "__name__", "…") if arguments else "int"
+            raise Unsupported(f"a {cls.__name__} needs a size: write it as `{_SIZED[cls].replace('int', item)}`")
         if cls is t.TIMER.python:
             raise Unsupported("a `Timer` cannot be passed or nested: declare it as an attribute of the actor")
         if cls and issubclass(cls, enum.Enum):

@@ -24,7 +24,9 @@ def bind(form: Callable[..., Any] | inspect.Signature, call: ast.Call) -> dict[s
         bound = signature.bind(*call.args, **{each.arg or "": each.value for each in call.keywords})
     except TypeError as error:
         takes = ", ".join(signature.parameters)
-        raise Unsupported(f"cannot call `{ast.unparse(call.func)}`: {error}. In a handler, write `({takes})`") from None
+        raise Unsupported(
+            f"cannot call `{ast.unparse(call.func)}`: {error}. In a handler it takes only `({takes})`"
+        ) from None
     written = [*call.args, *(each.value for each in call.keywords)]
     return dict(sorted(bound.arguments.items(), key=lambda pair: written.index(pair[1])))
 

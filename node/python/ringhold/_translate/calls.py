@@ -24,7 +24,7 @@ from .._schema.classes import own_classes
 from .._schema.source import Unsupported
 from . import compare, effects, loops, maths, sequences, times
 from .arguments import arguments, bind, matched
-from .code import NOTHING, UNKNOWN, Mismatch, Value
+from .code import NOTHING, UNKNOWN, Line, Mismatch, Value
 from .scope import Scope
 from .values import (
     Arm,
@@ -93,6 +93,8 @@ def _on_actor(s: Scope, member: Any, name: str, node: ast.Call) -> Value:
         return helper(s, member, node, is_method=True)
     if member is UNKNOWN and (result := effects.method(s, name, node)):
         return result
+    if member is UNKNOWN and effects.attribute(s, name):
+        raise Unsupported(f"`{name}` is an attribute: remove the parentheses")
     if name.startswith("__"):
         raise Unsupported("private names with `__` are not supported: begin it with one underscore")
     if name in dict(s.module.actor.state):
@@ -240,8 +242,16 @@ def _list(s: Scope, node: ast.Call, want: t.Type | None) -> Value:
 
 
 def _sorted(s: Scope, node: ast.Call, want: t.Type | None) -> Value:
-    made = _list(s, node, want)
+    nodes = bind(lambda items, /, *, reverse=False: None, node)
+    is_reversed = s.expr(nodes["reverse"]).constant if "reverse" in nodes else False
+    if not isinstance(is_reversed, bool):
+        raise Unsupported("`reverse` must be a constant: write `True` or `False`")
+    made = loops.collect(s, loops.source(s, nodes["items"]), lambda item: item, want)
+    # Equal items keep their order in both directions.
+    turn = [Line(f"{made.code}.reverse();", s.line)] * is_reversed
+    s.lines += turn
     sequences.sort(s, made)
+    s.lines += turn
     return made
 
 

@@ -8,7 +8,7 @@ from functools import partial
 from typing import Any
 
 from .._schema import types as t
-from .._schema.classes import is_actor_class
+from .._schema.classes import TEXT_KEYS, is_actor_class
 from .._schema.source import Unsupported
 from . import times
 from .arguments import arguments, bind
@@ -30,7 +30,8 @@ def attribute(s: Scope, name: str) -> Value | None:
 
 def method(s: Scope, name: str, call: ast.Call) -> Value | None:
     if name in ("tell", "after"):
-        raise Unsupported(f"this sends nothing: add the message, as in `{ast.unparse(call)}.method(…)`")
+        form = "tell(Class, key)" if name == "tell" else "after(delay)"
+        raise Unsupported(f"this sends nothing: add the message, as in `self.{form}.method(…)`")
     if name == "log":
         return _log(s, bind(lambda text, /: None, call)["text"])
     if name == "stop" or name in _DRAWN:
@@ -96,6 +97,8 @@ def send(s: Scope, address: ast.Call, how: str, name: str, call: ast.Call) -> Va
     given = dict(zip(nodes, values, strict=True))
 
     prefix = "" if receiver is s.module else f"{receiver.name}::"
+    if "key" in given and given["key"].type.python is str and receiver.actor.key == t.U64:
+        raise Unsupported(f"the keys of `{receiver.cls.__name__}` are integers. {TEXT_KEYS}")
     key = convert(s, given.get("key", Value("ctx.key()", receiver.actor.key)), receiver.actor.key)
     to = f"{prefix}id({(key := s.typed(key)).code})"
     if "key" in given and isinstance(key.type, t.Text):

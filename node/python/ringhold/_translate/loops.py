@@ -173,7 +173,10 @@ def _refuse_early_reads(clauses: list[ast.comprehension]) -> None:
 def collect(s: Scope, over: Source, element: Callable[[Value], Value], want: t.Type | None) -> Value:
     """Makes a list with one element for each item."""
     if (size := over.count.constant) is UNKNOWN or size == 0:
-        raise Unsupported("a list needs a constant length: build it from a list or a constant range, or write a loop")
+        raise Unsupported(
+            "a list needs a constant length: build it from a list, or pad it, as in "
+            "`[items[i] if i < len(items) else math.inf for i in range(N)]`"
+        )
     name = s.temporary()
     with s.aside() as lines, looping(s, over) as (at, item):
         value = owned(element(item))

@@ -32,7 +32,10 @@ def _rounded(form: str, c: Code, x: Value) -> Value:
 
 def _round(c: Code, x: Value, digits: Value | None = None) -> Value:
     if digits:
-        raise Unsupported("`round` with digits is not supported: write it as `round(x * 100) / 100`")
+        raise Unsupported(
+            "`round` with digits is not supported: round in the client, or write `round(x * 100) / 100`, "
+            "which can differ near a half"
+        )
     return _rounded("py_round({})", c, x)
 
 

@@ -48,6 +48,9 @@ def translate(classes: Iterable[type]) -> Translation:
         while waiting := [module for module in program.modules.values() if not module.functions]:
             waiting[0].translate()
         return program.finish()
+    except SourceError as error:
+        # The frames of the translator would only hide the user's line.
+        raise error.with_traceback(None) from None
     except Unsupported as error:
         raise SourceError(str(error)) from None
     except RecursionError:

@@ -73,6 +73,8 @@ class Scope(Code):
         """Returns the object that a global name or one of its attributes stands for, or else `UNKNOWN`."""
         match node:
             case ast.Name(id=name) if name not in (*self._locals, *self.variables, self.self_name):
+                if name not in self.outer and self.self_name and name in dict(self.module.actor.state):
+                    raise Unsupported(f"`{name}` is an attribute: write `{self.self_name}.{name}`")
                 if name not in self.outer:
                     raise Unsupported(f"`{name}` is not defined: define or import it before the cluster starts")
                 return self.outer[name]

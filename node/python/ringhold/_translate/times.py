@@ -26,6 +26,10 @@ _ATTRIBUTES: dict[t.Type, dict[str, tuple[int, int | None]]] = {
     t.DELTA: {"days": (_DAY, None), "seconds": (_SECOND, 86_400), "microseconds": (1, _SECOND)},
     t.TIME: {"hour": (3600 * _SECOND, 24), "minute": (60 * _SECOND, 60), "second": (_SECOND, 60)},
 }
+_OFFERED: dict[t.Type, str] = {
+    t.DELTA: "`days`, `seconds`, `microseconds` or `total_seconds()`",
+    t.TIME: "`hour`, `minute`, `second`, `weekday()` or `timestamp()`",
+}
 # 1970 began on a Thursday.
 _FIRST_WEEKDAY = 3
 
@@ -87,7 +91,7 @@ def _from_float(c: Code, amount: Value, unit: int) -> Value:
 
 def attribute(c: Code, value: Value, name: str) -> Value:
     if name not in (known := _ATTRIBUTES[value.type]):
-        raise Mismatch(f"`{value.type}.{name}` is not supported: use {', '.join(f'`{each}`' for each in known)}")
+        raise Mismatch(f"`{value.type}.{name}` is not supported: use {_OFFERED[value.type]}")
     unit, wraps_at = known[name]
     code = f"{micros(value).atom}.div_euclid({unit})"
     return c.pure(f"{code}.rem_euclid({wraps_at})" if wraps_at else code, t.INT)
@@ -98,4 +102,4 @@ def method(c: Code, value: Value, name: str) -> Value:
         return numbers.binary(c, "/", micros(value), constant(c, _SECOND))
     if (value.type, name) == (t.TIME, "weekday"):
         return c.pure(f"({micros(value).atom}.div_euclid({_DAY}) + {_FIRST_WEEKDAY}).rem_euclid(7)", t.INT)
-    raise Mismatch(f"`{value.type}.{name}` is not supported: times have `total_seconds()`, `timestamp()`, `weekday()`")
+    raise Mismatch(f"`{value.type}.{name}` is not supported: use {_OFFERED[value.type]}")

@@ -220,6 +220,8 @@ def _advice(value: Value, want: t.Type) -> str:
         return ": write `int(…)`, or declare the other type"
     if isinstance(want, t.Text) and isinstance(value.type, t.Text):
         return ": annotate both with the same size"
+    if value.type == t.NONE:
+        return f": allow `{want} | None`. Note that a sent message gives no reply"
     if want == t.NONE:
         return ": annotate the function's result"
     return ": give both the same type"

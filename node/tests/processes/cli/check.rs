@@ -64,6 +64,7 @@ meters.rs:6:37: `sum` may have no value here: assign it on every path, or give i
 
 #[test]
 fn a_file_that_cannot_be_checked_is_refused_with_a_code() {
+    run(tempfile::tempdir().unwrap().path(), &["check", "bank.py"]).ends(2).says("ringhold translate");
     assert_refused(b"// one\n// caf\xe9\n", "invalid_source", "line 2 is not UTF-8");
     assert_refused(" ".repeat(300_000), "source_limit", "larger than 256 KiB");
     assert_refused(
