@@ -4,10 +4,10 @@ import asyncio
 import inspect
 import json
 import subprocess
-import time
 from pathlib import Path
 
 import pytest
+from waiting import until
 
 import ringhold
 
@@ -19,15 +19,6 @@ def own():
     with ringhold.start(config={"devices": [device, device]}, timeout=60) as started:
         started.admin.set_settings(rebalance="manual")
         yield started
-
-
-def until(find):
-    """Returns the first result that is true."""
-    deadline = time.monotonic() + 120
-    while not (found := find()):
-        assert time.monotonic() < deadline
-        time.sleep(0.05)
-    return found
 
 
 def test_status_and_nodes_have_their_annotated_fields(cluster):

@@ -8,7 +8,6 @@ import pickle
 import runpy
 import subprocess
 import sys
-import time
 import uuid
 from collections import deque
 from datetime import UTC, datetime, timedelta
@@ -20,6 +19,7 @@ import pandas as pd
 import pytest
 from classes import Box, Circle, Door, Lists, Point, Shapes, State, Visitor
 from test_http import serving
+from waiting import until
 
 import ringhold
 
@@ -45,13 +45,6 @@ def cluster():
         patch.setenv("PATH", "")
         with ringhold.start(actors=[Account, Box, Door, Lists, Shapes], timeout=120) as started:
             yield started
-
-
-def eventually(test):
-    give_up = time.monotonic() + 120
-    while not test():
-        assert time.monotonic() < give_up
-        time.sleep(0.02)
 
 
 def line_of(file, text):
@@ -137,7 +130,7 @@ def test_a_fault_names_its_line_and_undoes_the_message(cluster):
     ):
         cluster.actors(Shapes)[4].radius()
     account.tell(Account.deposit, 2**62)
-    eventually(lambda: f"in line {line} of" in cluster.nodes[0].log.read_text())
+    until(lambda: f"in line {line} of" in cluster.nodes[0].log.read_text())
 
 
 def test_timers_and_messages_reach_typed_keys(cluster):
@@ -150,9 +143,9 @@ def test_timers_and_messages_reach_typed_keys(cluster):
     assert door.closing.is_set() and abs(door.opened_at - datetime.now(UTC)) < timedelta(minutes=10)
     assert door.hold() and not door.hold() and not door.closing.is_set()
     door.open(who, timedelta(milliseconds=-5))
-    eventually(lambda: visitor.total == 22 and visitor.door == "")
+    until(lambda: visitor.total == 22 and visitor.door == "")
     assert not door.is_open and not door.closing.is_set()
-    eventually(lambda: "closed after" in cluster.nodes[0].log.read_text())
+    until(lambda: "closed after" in cluster.nodes[0].log.read_text())
 
 
 def test_batches_tables_and_producers_accept_the_class(cluster):

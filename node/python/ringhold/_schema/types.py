@@ -52,7 +52,7 @@ class Type:
 
     @property
     def python(self) -> type:
-        """The class of its values. A union has none of its own."""
+        """The Python class of the values. For a union, this is `object`."""
         return object
 
     @property
