@@ -84,6 +84,8 @@ pub const UUID_BYTES: u32 = 36;
 /// A former version of the actor.
 pub struct Former {
     pub version: u32,
+    /// Whether it is marked `#[retired]`.
+    pub is_retired: bool,
     /// Its types and constants alone.
     pub module: Module,
     /// Its functions, as they are written.

@@ -19,13 +19,18 @@ const NEEDS_RUSTC: &str = "a conversion function needs a binary that is built wi
 #[derive(Serialize, Deserialize)]
 pub struct Described {
     version: u32,
+    is_retired: bool,
     key: Option<KeyType>,
     types: [Option<(Type, Type)>; 3],
 }
 
 /// Returns the former versions of the type with this schema, the newest first.
 pub fn versions(schema: &Schema, formers: Vec<Described>) -> Vec<Version> {
-    Version::all(schema, formers.into_iter().map(|of| Former::by_names(of.version, of.key, of.types)).collect())
+    let former = |Described { version, is_retired, key, types }| {
+        let former = Former::by_names(version, key, types);
+        if is_retired { former.retired() } else { former }
+    };
+    Version::all(schema, formers.into_iter().map(former).collect())
 }
 
 /// Checks and describes the former versions of an actor.
@@ -45,7 +50,8 @@ pub fn describe_all(actor: &Module, problems: &mut Problems) -> Vec<Described> {
             let old = describe(module, &own_type(module, &types[part].as_ref()?.ident, problems));
             Some((old.clone(), std::mem::replace(&mut next[part], old)))
         });
-        formers.push(Described { version: former.version, key: former.key.map(key_type), types });
+        let (version, is_retired) = (former.version, former.is_retired);
+        formers.push(Described { version, is_retired, key: former.key.map(key_type), types });
     }
     formers
 }

@@ -178,6 +178,54 @@ fn a_version_whose_fields_would_be_lost_is_not_registered() {
     assert_eq!(<account::Actor as Actor>::VERSION, 3);
 }
 
+/// Has lost a message and gained a reply in each version.
+#[ringhold::actor(version = 3)]
+pub mod reworked {
+    pub struct State {
+        pub amount: i64,
+    }
+    pub enum Message {
+        Read,
+    }
+    pub enum Reply {
+        Empty,
+        Is { amount: i64 },
+        Low,
+    }
+    pub fn handle(_state: &mut State, _message: Message, _ctx: &mut Context) {}
+    #[retired]
+    pub mod v2 {
+        pub enum Message {
+            Clear,
+            Read,
+        }
+        pub enum Reply {
+            Is { amount: i64 },
+            Low,
+        }
+    }
+    pub mod v1 {
+        pub enum Message {
+            Clear,
+            Double,
+            Read,
+        }
+        pub enum Reply {
+            Is { amount: i64 },
+        }
+    }
+}
+
+#[test]
+fn a_retired_version_and_those_before_it_convert_the_messages_that_remain() {
+    let mut registry = Registry::new();
+    registry.register::<reworked::Actor>().unwrap();
+    let first = &registry.get(reworked::Actor::TYPE).unwrap().formers[1];
+    assert_eq!(first.message(&reworked::v1::Message::Read.to_bytes()), Ok(reworked::Message::Read.to_bytes()));
+    assert!(first.message(&reworked::v1::Message::Clear.to_bytes()).is_err());
+    assert!(first.reply(&reworked::Reply::Empty.to_bytes()).is_err());
+}
+
 /// The first version of this type has a custom `Default`.
 #[ringhold::actor(version = 2)]
 pub mod particular {

@@ -11,7 +11,7 @@ mod class {
     pyo3::import_exception!(ringhold.errors, Deadline);
 }
 
-const CLOSED: &str = "the cluster was closed: connect again";
+const CLOSED: &str = "the cluster was closed: connect again, or after `deploy`, get a new handle";
 
 /// Creates the exception of a code, with the attributes `code` and `retry_safe`.
 pub fn coded(py: Python<'_>, code: Code, text: String) -> PyErr {

@@ -20,6 +20,7 @@ pub mod items {
         pub by_name: Map<Text<2>, (u8, f32), 3>,
         /// Too large to be copied as a whole before a handler runs.
         pub history: Ring<u64, 200>,
+        pub names: Text<9>,
         pub n: u32,
     }
 
@@ -52,6 +53,7 @@ pub mod items {
         if let (Some(first), Some(&Order { price, .. })) = (state.orders.first(), state.orders.last()) {
             n += (price - first.price) as u32;
         }
+        n += state.names.padded_bytes()[at.rem_euclid(9)] as u32;
         match state.by_name.iter().enumerate().max_by_key(|(_, (_, weights))| weights.1) {
             Some((0, (_, (1 | 2, _)))) => n += 1,
             Some(found) if *found.1.0 == name => n += found.0,
@@ -80,6 +82,9 @@ pub mod items {
                     state.by_sender.clear();
                 }
                 state.n += state.by_name.insert(name, (id, price as f32)) as u32;
+                if !state.names.push_str(name) || !state.names.push_str(",") {
+                    state.names = "";
+                }
                 state.n /= id as u32;
             }
             Message::Count { at, name } => ctx.reply(Reply::Number { n: count(state, at, name) }),

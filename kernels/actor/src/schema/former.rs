@@ -16,6 +16,7 @@ use crate::stack;
 /// A version as its module declares it: the types that differed in it, each with an optional conversion function.
 pub struct Former {
     version: u32,
+    is_retired: bool,
     key: Option<KeyType>,
     state: Option<Step>,
     message: Option<Step>,
@@ -102,7 +103,7 @@ type Convert = dyn Fn(&[u8]) -> Option<Vec<u8>> + Send + Sync;
 impl Former {
     /// Starts the declaration of a former version in which nothing differs.
     pub fn new(version: u32) -> Former {
-        Former { version, key: None, state: None, message: None, reply: None }
+        Former { version, is_retired: false, key: None, state: None, message: None, reply: None }
     }
 
     /// Declares a version without conversion functions. `types` are its state, message and reply, each with its type in the next
@@ -112,7 +113,14 @@ impl Former {
         let step = |(from, to)| Step { from, to, convert: None, function: None };
         let [state, message, reply] = types;
         let reply = reply.map(|(old, new)| step((new, old)));
-        Former { version, key, state: state.map(step), message: message.map(step), reply }
+        Former { version, is_retired: false, key, state: state.map(step), message: message.map(step), reply }
+    }
+
+    /// Declares that no client uses this version or an earlier one, so that their messages and replies need no counterparts.
+    #[must_use]
+    pub fn retired(mut self) -> Former {
+        self.is_retired = true;
+        self
     }
 
     /// Declares that the keys had another type than in the next version.
@@ -210,6 +218,7 @@ pub struct Version {
     pub schema: Schema,
     /// The hash of `schema`.
     pub layout_hash: u64,
+    is_retired: bool,
     state: Vec<Step>,
     message: Vec<Step>,
     /// From the present reply to that of this version.
@@ -265,6 +274,7 @@ impl Version {
                 Some(Step { function: Some(function), ..step })
             };
             let next = versions.last();
+            let is_retired = former.is_retired || next.is_some_and(|next| next.is_retired);
             let next_schema = next.map_or(schema, |next| &next.schema);
             let (key, mut schema) = (former.key.unwrap_or(next_schema.key_type()), without_key(next_schema));
             let steps = |of: fn(&Version) -> &Vec<Step>| next.map_or(Vec::new(), |next| of(next).clone());
@@ -283,9 +293,23 @@ impl Version {
             }
             let schema = schema.with_key(key);
             let layout_hash = schema.layout_hash();
-            versions.push(Version { version: former.version, schema, layout_hash, state, message, reply, now });
+            versions.push(Version {
+                version: former.version,
+                schema,
+                layout_hash,
+                is_retired,
+                state,
+                message,
+                reply,
+                now,
+            });
         }
         versions
+    }
+
+    /// Returns whether this version is [retired](Former::retired).
+    pub fn is_retired(&self) -> bool {
+        self.is_retired
     }
 
     /// If a conversion by field names would lose data, describes that data and the missing conversion function.
@@ -297,8 +321,8 @@ impl Version {
         }
         let steps = [
             (self.state.first(), Part::State),
-            (self.message.first(), Part::Message),
-            (self.reply.last(), Part::Reply),
+            (self.message.first().filter(|_| !self.is_retired), Part::Message),
+            (self.reply.last().filter(|_| !self.is_retired), Part::Reply),
         ];
         steps.into_iter().find_map(|(step, part)| {
             let step = step.filter(|step| step.convert.is_none())?;

@@ -5,7 +5,7 @@
 
 use proc_macro2::Ident;
 use quote::ToTokens;
-use syn::{Item, ItemMod, Path, Visibility};
+use syn::{Item, ItemMod, Meta, Path, Visibility};
 
 use super::errors::Errors;
 use super::items;
@@ -138,6 +138,7 @@ fn former(
     let consts = consts.iter().filter_map(|item| constant(&world, item)).collect();
     let key = items.iter().find_map(key_of).map(|ty| world.key_type(ty));
     let code = code.iter().map(|item| item.to_token_stream()).collect();
+    let is_retired = module.attrs.iter().any(|attr| matches!(&attr.meta, Meta::Path(path) if path.is_ident("retired")));
     let module = with_types(crate::ir::Module { consts, ..bare(module) }, world);
-    Some(Former { version, module, code, key, state, message, reply })
+    Some(Former { version, is_retired, module, code, key, state, message, reply })
 }

@@ -182,7 +182,8 @@ impl Checker<'_, '_> {
                 None => format!("{found} has no method `{name}`: the supported methods are {}", sequence.methods()),
             },
             Type::Builtin(BuiltinType::Text(_), _) => {
-                "a `Text` has `len()` and `is_empty()`, and is compared with `==`".to_owned()
+                "a `Text` has `len()`, `is_empty()`, `push_str(text)` and `padded_bytes()`, and is compared with `==`"
+                    .to_owned()
             }
             Type::Var(_) if advice.is_empty() => {
                 format!("cannot infer the type: annotate it, as in `5u32.{name}(..)` or `let x: u32 = ..`")

@@ -45,6 +45,7 @@ mod refuse;
 mod sequences;
 pub(crate) mod shared;
 mod sugar;
+mod texts;
 mod threads;
 mod times;
 mod tree;

@@ -1,4 +1,4 @@
-//! The methods of arrays, `Ring`, `Map` and `Text`. Each expands to code: see [`super::inline`].
+//! The methods of arrays, `Ring` and `Map`. Each expands to code: see [`super::inline`].
 //!
 //! `kernels/actor/src/value/collections/` defines the same `Ring` and `Map` for programs, and documents their fields. All counts
 //! are valid, so every length is clamped to the capacity and every slot is taken modulo it.
@@ -436,25 +436,5 @@ impl Checker<'_, '_> {
             }
         }
         Node::error(at)
-    }
-
-    /// Checks a method of a `Text`. Returns `None` where there is none of this name.
-    pub fn text_method(&mut self, place: PlaceNode, call: &ExprMethodCall, at: At) -> Option<Node> {
-        let span = call.method.span();
-        let Type::Builtin(BuiltinType::Text(length), _) = self.vars.shallow(&place.ty) else { return None };
-        let code = match call.method.to_string().as_str() {
-            "is_empty" if call.args.is_empty() => quote_spanned!(span=> __it.bytes[0] == 0),
-            "len" if call.args.is_empty() => quote_spanned! {span=> {
-                let mut __length = 0u32;
-                while __length < #length && __it.bytes[__length] != 0 { __length += 1; }
-                __length
-            }},
-            _ => return None,
-        };
-        let mut expansion = Expansion::new(&call.method, at);
-        let place = self.pin(&mut expansion, place);
-        let it = self.reference(place, false);
-        self.name(&mut expansion, "__it", it);
-        Some(self.expand(expansion, code))
     }
 }

@@ -98,7 +98,8 @@ fn formers(module: &Module) -> TokenStream {
         let message = part(at, "message", |of| &of.message, &module.enums[module.message].ident);
         let reply = part(at, "reply", |of| &of.reply, &module.enums[module.reply].ident);
         let key = module.formers[at].key.map(types::key_type).map(|key| quote!(.key(#key)));
-        quote!(::ringhold::rt::Former::new(#version) #key #state #message #reply)
+        let retired = module.formers[at].is_retired.then(|| quote!(.retired()));
+        quote!(::ringhold::rt::Former::new(#version) #retired #key #state #message #reply)
     });
     quote! {
         fn formers() -> ::std::vec::Vec<::ringhold::rt::Former> {

@@ -50,9 +50,11 @@ pub mod kinds {
         }
     }
 
+    #[retired]
     pub mod v2 {
         pub enum Message {
             Put { side: Side, count: u8 },
+            Gone,
         }
     }
 

@@ -166,6 +166,8 @@ impl Conversion {
             Ok(payload) => payload,
             // The payload was never a valid message. The device refuses it, as it would have before.
             Err(NotConverted::NoValue(_)) => Vec::new(),
+            // The device makes a dead letter of it.
+            Err(NotConverted::NeedsFunction { .. }) if of.is_retired() => Vec::new(),
             Err(why) => return Err(self.failed(of, &format!("a message to actor {}", header.to().key), why)),
         };
         let mut header = *header;
@@ -261,6 +263,38 @@ mod tests {
                 Reply::Is { watts: watts as u16 }
             }
         }
+    }
+
+    #[ringhold::actor(name = "meter", version = 2)]
+    pub mod without_set {
+        pub struct State {
+            pub watts: u16,
+        }
+        pub enum Message {
+            Reset,
+        }
+        pub enum Reply {
+            Is { watts: u16 },
+        }
+        pub fn handle(_state: &mut State, _message: Message, _ctx: &mut Context) {}
+        #[retired]
+        pub mod v1 {
+            pub enum Message {
+                Set { watts: u16 },
+            }
+        }
+    }
+
+    #[test]
+    fn a_message_that_only_a_retired_version_has_is_left_for_the_device_to_refuse() {
+        let (old, mut registry) = (ActorType::of::<before::Actor>(), Registry::new());
+        registry.register::<without_set::Actor>().unwrap();
+        let former = Conversion::from_node(&[("meter".into(), old.layout_hash)].into(), &Arc::new(registry));
+        let message = before::Message::Set { watts: 700 }.to_bytes();
+        let tell =
+            Header::new(Kind::Tell, ActorId::new(old.type_id, Key(3)), ActorId::default(), message.len(), Hlc(1));
+        let (header, payload) = former.message(&tell, &message).unwrap().unwrap();
+        assert_eq!((header.len, payload), (0, Vec::new()));
     }
 
     #[test]

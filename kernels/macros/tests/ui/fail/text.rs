@@ -20,6 +20,7 @@ pub mod probe {
         if state.name == 5 {}
         if state.name < state.name {}
         let first = state.name.chars();
+        let fits = state.name.push_str(state.total);
     }
 }
 
