@@ -12,7 +12,7 @@ from ._batch import hashed
 from ._build import build
 from ._changes import Change, Changes
 from ._cluster import Cluster, connect
-from ._declare import Timer, i8, i16, i32, record, u8, u16, u32, u64
+from ._declare import LATER, Asker, Timer, i8, i16, i32, record, u8, u16, u32, u64
 from ._frames import column
 from ._native import __version__
 from ._nodes import LocalCluster, start
@@ -36,10 +36,12 @@ from .errors import (
 )
 
 __all__ = [
+    "LATER",
     "Actor",
     "ActorId",
     "Actors",
     "Admin",
+    "Asker",
     "Change",
     "Changes",
     "ClassActors",

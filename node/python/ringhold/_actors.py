@@ -7,7 +7,7 @@ import copy
 import datetime as dt
 import json
 import uuid
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from functools import partial
 from typing import TYPE_CHECKING, Any, ClassVar, Concatenate, Generic, ParamSpec, Self, TypeVar, cast, overload
 
@@ -15,6 +15,7 @@ from . import _batch, _native
 from ._codec import Codec, advising_text_keys
 from ._declare import Behaviour, effects_of
 from ._replies import Replies
+from ._schema.classes import type_name
 from ._values import ActorId, Record, attributes_of
 
 Key = int | str | bytes | uuid.UUID
@@ -69,6 +70,14 @@ class BaseActors:
             codec.check(actor_type)
         else:
             vars(self).update(attributes_of(json.loads(actor_type.schema_text()), taken=dir(self)))
+
+    def _renew(self, connection: _native.Connection, classes: Iterable[type]) -> None:
+        """Continues on the connection that follows a deploy, with the deployed class of its name."""
+        if self._type.name in connection.type_names():
+            actor_type = connection.actor_type(self._type.name)
+            cls = [cls for cls in classes if self._codec and type_name(cls) == actor_type.name]
+            vars(self).clear()
+            type(self).__init__(self, actor_type, *cast(Any, cls))
 
     def within(self, seconds: float, /) -> Self:
         """Returns the same actors with another timeout for their asks."""

@@ -13,7 +13,7 @@ from functools import cached_property
 from typing import Any
 
 from . import _native
-from ._declare import Timer
+from ._declare import Asker, Timer
 from ._schema import types as t
 from ._schema.classes import TEXT_KEYS, ActorClass, Message, describe
 from ._translate import translate
@@ -151,6 +151,8 @@ def _column(of: t.Type, value: Any) -> Any:
 
 
 def _depth(value: Any) -> int:
+    if isinstance(value, dict):
+        return 1
     return 1 + _depth(next(iter(value), None)) if isinstance(value, list | collections.deque) else 0
 
 
@@ -168,6 +170,8 @@ def _written(of: t.Type, value: Any) -> Any:
             return {member.label: inside} if t.variant_fields(member) else member.label
         case t.Tuple(items) if isinstance(value, tuple) and len(value) == len(items):
             return tuple(map(_written, items, value))
+        case t.Dict(item, _, key) if isinstance(value, dict):
+            return {_written(key, name): _written(item, each) for name, each in value.items()}
         case t.Container(item) if isinstance(value, list | tuple | collections.deque):
             return [_written(item, each) for each in value]
     return value
@@ -206,6 +210,10 @@ def _read(of: t.Type, native: Any) -> Any:
             return [_read(item, each) for each in native]
         case t.Deque(item, size):
             return collections.deque((_read(item, each) for each in native), size)
+        case t.Dict(item, _, key):
+            return {_read(key, name): _read(item, each) for name, each in native.items()}
+        case t.Asker():
+            return Asker()
         case t.UUID:
             return uuid.UUID(native)
         case t.TIMER:

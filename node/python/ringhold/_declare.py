@@ -4,7 +4,9 @@ from __future__ import annotations
 
 import dataclasses
 import datetime as dt
-from typing import TYPE_CHECKING, Annotated, Any, Self, TypeAlias, TypeVar, cast, dataclass_transform
+import enum
+from collections.abc import Callable
+from typing import TYPE_CHECKING, Annotated, Any, Generic, Self, TypeAlias, TypeVar, cast, dataclass_transform
 
 from .errors import Error
 
@@ -51,6 +53,27 @@ class Timer:
         self._number = 0
 
 
+@dataclasses.dataclass(frozen=True, eq=False)
+class Asker(Generic[_T]):
+    """The right to answer one ask, from `Actor.asker`. An attribute keeps it as `Asker[Reply] | None`."""
+
+    _answer: Callable[[Any], None] | None = dataclasses.field(default=None, repr=False)
+
+    def answer(self, reply: _T, /) -> None:
+        """Answers the ask. Only the first answer counts."""
+        if self._answer is None:
+            raise Error("only an actor's own methods can answer")
+        self._answer(reply)
+
+
+class Later(enum.Enum):
+    LATER = enum.auto()
+
+
+LATER: Any = Later.LATER
+"""A method returns this instead of a reply, if it has kept `self.asker()`."""
+
+
 class Behaviour:
     """The attributes and methods of `self` in a handler. A node runs their translation, and `testing` runs these."""
 
@@ -69,6 +92,14 @@ class Behaviour:
         An `int` counts microseconds. With `timer`, an attribute, the message replaces that timer's earlier one.
         """
         return cast(Self, effects_of(self).address(type(self), self.key, delay, timer))
+
+    def asker(self) -> Asker[Any]:
+        """Returns the right to answer the current message later. Keep it, and `return ringhold.LATER`."""
+        return effects_of(self).asker()
+
+    def forward(self, to: type[_T], key: Any, /) -> _T:
+        """Lets another actor reply to the current message: `return self.forward(Account, 7).deposit(500)`."""
+        return cast(_T, effects_of(self).address(to, key, forwards=True))
 
     def stop(self) -> None:
         """Deletes this actor when the handler has ended."""

@@ -1,12 +1,17 @@
 """A cluster on this machine, for notebooks and tests."""
 
+import contextlib
 from collections.abc import Mapping
 from typing import Any
 
 from . import _connect, _native
+from ._actors import A, Actor, ClassActors
 from ._cluster import Cluster
 from ._connect import Folder
+from ._deploy import Deployer
 from ._processes import READY_TIMEOUT, ActorTypes, Local, Processes
+from ._tells import FailedTells
+from .errors import Deadline
 
 
 def start(
@@ -34,7 +39,7 @@ def start(
     """
     processes = Processes(nodes, actors, binary, data_dir, config, ready_timeout)
     try:
-        return LocalCluster(processes.connect(timeout).wait(), processes)
+        return LocalCluster(processes.connect(timeout).wait(), processes, timeout)
     except BaseException:
         processes.stop()
         raise
@@ -43,9 +48,29 @@ def start(
 class LocalCluster(Cluster, Local):
     """Nodes that `start` runs, and a connection to them."""
 
-    def __init__(self, connection: _native.Connection, processes: Processes) -> None:
+    def __init__(self, connection: _native.Connection, processes: Processes, timeout: float = _connect.TIMEOUT) -> None:
         Cluster.__init__(self, connection)
         Local.__init__(self, processes)
+        self._timeout, self._deployer = timeout, Deployer(processes)
+
+    def deploy(self, cls: type[A], /, *more: type[Actor]) -> ClassActors[A]:
+        """Restarts the nodes with new or edited classes, keeps all actors, and returns those of the first class.
+
+        New attributes start as zero. A change that would lose data raises `SourceError` before anything stops.
+        """
+        deployer, is_settled = self._deployer, False
+        deployer.check([cls, *more])
+        if not deployer.restarting:
+            self.flush()
+            with contextlib.suppress(Deadline):
+                self.settle()
+                is_settled = True
+        if deployer.prepare([cls, *more], is_settled):
+            super().close()
+            deployer.restart()
+            self._connection = deployer.resume(self._processes.connect(self._timeout).wait(), self._actors.values())
+            self._failed_tells = FailedTells(self._connection)
+        return self.actors(cls)
 
     def close(self) -> None:
         """Flushes all tells, and stops the nodes after a last checkpoint. Removes a temporary data directory."""

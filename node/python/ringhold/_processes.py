@@ -1,6 +1,7 @@
 """Runs the nodes of a cluster as child processes that do not outlive Python."""
 
 import contextlib
+import hashlib
 import json
 import os
 import selectors
@@ -16,8 +17,9 @@ from pathlib import Path
 from typing import Any
 
 from . import _binary, _connect, _exit, _native, _source_file
+from ._deployed import Deployed
 from ._schema.classes import is_actor_class
-from ._translate import Translation, translate
+from ._translate import Pending, Translation
 from .errors import Error
 
 ActorTypes = str | os.PathLike[str] | type | Iterable[type]
@@ -72,6 +74,9 @@ class Node:
     def stop(self) -> None:
         """Stops the node with SIGTERM, after a last checkpoint, and waits until it is gone."""
         self._process.terminate()
+        self._wait_until_stopped()
+
+    def _wait_until_stopped(self) -> None:
         try:
             self._process.wait(_STOP_LIMIT_S)
         except subprocess.TimeoutExpired:
@@ -132,8 +137,9 @@ class Processes:
             raise ValueError(f"nodes is {count!r}: it must be a whole number from 1 on")
         self.binary = _binary.find(binary)
         self.nodes: list[Node] = []
-        self._sections = _sections(count, config or {})
-        source = None if actors is None else _source(actors, self._sections)
+        self.sections = _sections(count, config or {})
+        self._slot_bytes: int | None = self.sections.get("queues", {}).get("slot_bytes")
+        source = None if actors is None else _source(actors, self.sections)
         self._timeout, self._deadline = timeout, time.monotonic() + timeout
         self._folder = Path(tempfile.mkdtemp(prefix="ringhold-"))
         self._watchdog = subprocess.Popen(
@@ -146,15 +152,26 @@ class Processes:
         _running.add(self)
         try:
             self.data_dir = self._folder / "data" if data_dir is None else Path(data_dir).expanduser().absolute()
-            if source:
-                self._use(source)
-            self._start(count)
+            self.deployed = Deployed(self.data_dir)
+            if not isinstance(source, list):
+                self.sections |= {"actors": {**self.sections.get("actors", {}), "source": source}} if source else {}
+                self._start(count)
+                return
+            translation = self.deployed.translate(source, Pending.ANY)
+            self.sections = self.sections_for(translation)
+            with self.deployed.starting(translation, lambda: any(node.address for node in self.nodes)):
+                self._start(count)
         except BaseException:
             self.stop(orderly=False)
             raise
 
+    @property
+    def is_open(self) -> bool:
+        return self in _running
+
     def connect(self, timeout: float) -> "_native.Call[_native.Connection]":
-        return _connect.begin([node.address for node in self.nodes], self.data_dir, None, timeout, _connect.STUCK_AFTER)
+        addresses = [node.address for node in sorted(self.nodes, key=lambda node: not node.running)]
+        return _connect.begin(addresses, self.data_dir, None, timeout, _connect.STUCK_AFTER)
 
     def stop(self, *, orderly: bool = True) -> None:
         """Stops the nodes, after a last checkpoint if `orderly`. Does nothing the second time, or after a fork."""
@@ -182,7 +199,7 @@ class Processes:
 
     def start_again(self, node: Node, wait: bool) -> None:
         """Starts a node unless it is running."""
-        if self not in _running:
+        if not self.is_open:
             raise Error(f"cannot start {node.name}: its cluster is closed, or belongs to the parent process")
         if not node.running:
             # This closes its pipe. A member of a cluster finds the other nodes without `--join`.
@@ -197,12 +214,34 @@ class Processes:
                 raise node._failure(f"it was not ready in time ({reasons})")
             time.sleep(_POLL_S)
 
-    def _use(self, source: Path | Translation) -> None:
-        """Configures the actor types. For classes, that includes slots that are large enough."""
-        path = source if isinstance(source, Path) else self._folder / "actors.rs"
-        self._sections["actors"] = {**self._sections.get("actors", {}), "source": path}
-        if isinstance(source, Translation) and (slot_bytes := _source_file.write(source, path, self.binary)):
-            self._sections["queues"] = {"slot_bytes": slot_bytes, **self._sections.get("queues", {})}
+    def restart(self, nodes: list[Node]) -> None:
+        """Stops nodes together, and starts them again with the present `sections`."""
+        for node in nodes:
+            node._process.terminate()
+        for node in nodes:
+            node._wait_until_stopped()
+        for node in nodes:
+            self.start_again(node, wait=False)
+        for node in nodes:
+            self.start_again(node, wait=True)
+        self._deadline = time.monotonic() + self._timeout
+        while len(nodes) == len(self.nodes) > 1 and (missing := self._missing()):
+            self._pause(missing)
+
+    def sections_for(self, translation: Translation) -> dict[str, Any]:
+        """Writes and checks a source file, and returns a configuration for it, with slots that are large enough."""
+        # A running node keeps its file, in case this one is refused.
+        path = self._folder / f"actors-{hashlib.sha256(translation.text.encode()).hexdigest()[:12]}.rs"
+        sections = {**self.sections, "actors": {**self.sections.get("actors", {}), "source": path}}
+        if (needed := _source_file.write(translation, path, self.binary)) and not self._slot_bytes:
+            sections["queues"] = {**sections.get("queues", {}), "slot_bytes": needed}
+        return sections
+
+    def configure(self, name: str, sections: Mapping[str, Any]) -> Path:
+        """Writes the configuration file of a node."""
+        file, named = self._folder / f"{name}.toml", {**sections, "node": {**sections["node"], "name": name}}
+        file.write_text("".join(f"{_toml(key)} = {_toml(value)}\n" for key, value in named.items()), "utf-8")
+        return file
 
     def _start(self, count: int) -> None:
         folders = [self.data_dir, *(self.data_dir / f"node-{number}" for number in range(2, count + 1))]
@@ -231,10 +270,7 @@ class Processes:
         return self.nodes[-1]
 
     def _run(self, name: str, data_dir: Path, log: Path, *arguments: str) -> "subprocess.Popen[bytes]":
-        file = self._folder / f"{name}.toml"
-        sections = {**self._sections, "node": {**self._sections["node"], "name": name}}
-        file.write_text("".join(f"{_toml(key)} = {_toml(value)}\n" for key, value in sections.items()), "utf-8")
-        command = [str(self.binary), "node", "start", "--json", "--config", str(file)]
+        command = [str(self.binary), "node", "start", "--json", "--config", str(self.configure(name, self.sections))]
         # If Python is a service of systemd, its nodes must not report in its name.
         environment = {key: value for key, value in os.environ.items() if key != "NOTIFY_SOCKET"}
         # A node looks for NVRTC among this interpreter's packages.
@@ -267,7 +303,7 @@ class Processes:
                     raise waiting[0]._failure("it did not listen in time; `ready_timeout` gives it longer")
 
     def _token(self) -> str:
-        while "error" in (answer := self._ask(self.nodes[0], "cluster", "token", "--valid", "10m")):
+        while "error" in (answer := self.ask(self.nodes[0], "cluster", "token", "--valid", "10m")):
             self._pause(answer["error"]["message"])
         return str(answer["token"])
 
@@ -275,7 +311,7 @@ class Processes:
         """Returns the first thing that the cluster lacks before it serves, and can lose a node."""
         first = self.nodes[0]
         if len(self.nodes) > 1:
-            status = self._ask(first, "cluster", "status")
+            status = self.ask(first, "cluster", "status")
             if "error" in status:
                 return str(status["error"]["message"])
             settings = {setting["name"]: setting["value"] for setting in status["settings"]}
@@ -286,7 +322,7 @@ class Processes:
             balancing = status["rebalance"]["balancing"] or {}
             if any(node["shards"] == 0 for node in status["nodes"]) or balancing.get("planned"):
                 # The cluster would do this automatically, after a pause.
-                self._ask(first, "cluster", "rebalance", "--yes")
+                self.ask(first, "cluster", "rebalance", "--yes")
                 return "the shards are not spread over all nodes"
             if balancing.get("moving"):
                 return "shards are moving"
@@ -297,7 +333,7 @@ class Processes:
 
     def _not_ready(self, node: Node) -> str | None:
         """Returns why a node is not ready, or `None` if it is."""
-        health = self._ask(node, "health", "ready")
+        health = self.ask(node, "health", "ready")
         if health.get("ready"):
             return None
         return f"{node.name}: {health['error']['message'] if 'error' in health else health['reasons']}"
@@ -311,7 +347,7 @@ class Processes:
             raise self.nodes[0]._failure(f"its cluster was not ready ({missing}); `ready_timeout` gives it longer")
         time.sleep(_POLL_S)
 
-    def _ask(self, node: Node, *arguments: str) -> Any:
+    def ask(self, node: Node, *arguments: str) -> Any:
         """Runs a `ringhold` command as the operator, and returns its JSON output."""
         command = [str(self.binary), "--json", "--address", node.address, "--data-dir", str(self.data_dir), *arguments]
         done = subprocess.run(command, stdin=subprocess.DEVNULL, capture_output=True, check=False)
@@ -359,7 +395,7 @@ def _sections(count: int, config: Mapping[str, Any]) -> dict[str, Any]:
     return sections
 
 
-def _source(actors: ActorTypes, sections: Mapping[str, Any]) -> Path | Translation:
+def _source(actors: ActorTypes, sections: Mapping[str, Any]) -> Path | list[type]:
     if "source" in sections.get("actors", {}):
         raise ValueError("both `actors` and the config's `actors.source` give the actor types: remove one")
     if isinstance(actors, str | os.PathLike):
@@ -371,7 +407,7 @@ def _source(actors: ActorTypes, sections: Mapping[str, Any]) -> Path | Translati
         raise TypeError(
             f"actors is {actors!r}: give a list of subclasses of ringhold.Actor, or the path of a Rust file"
         )
-    return translate(classes)
+    return classes
 
 
 def _toml(value: object) -> str:

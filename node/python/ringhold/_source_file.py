@@ -18,6 +18,9 @@ from ._translate import HEADER, Translation, translate
 from .errors import Error, SourceError
 
 _DEFAULT_SLOT_BYTES = 128
+# The largest payload of each size of slot, and the bytes of it that an asker takes: see docs/limits.md.
+_PAYLOADS = {128: 60, 256: 156, 512: 348, 1024: 732, 2048: 1500, 4096: 3036}
+_ASKER_BYTES = 12
 
 
 def write(translation: Translation, path: Path, binary: Path) -> int | None:
@@ -35,13 +38,15 @@ def write(translation: Translation, path: Path, binary: Path) -> int | None:
         error = location.error(text) if location else SourceError(text)
         error.code = failure.get("code", error.code)
         raise error
-    if (slot_bytes := result.get("slot_bytes", 0)) is None:
-        largest = max(result["actors"], key=lambda actor: actor["reply_bytes"])
-        raise SourceError(
-            f"a reply of `{largest['name']}` has {largest['reply_bytes']:,} bytes, which no message can hold: "
-            "return less, or let clients read the attribute"
-        )
-    return int(slot_bytes) if slot_bytes > _DEFAULT_SLOT_BYTES else None
+    sizes = [(each[f"{part}_bytes"], part, each["name"]) for each in result["actors"] for part in ("message", "reply")]
+    size, part, name = max(sizes)
+    for slot_bytes, payload in _PAYLOADS.items():
+        if size + _ASKER_BYTES * translation.defers <= payload:
+            return slot_bytes if slot_bytes > _DEFAULT_SLOT_BYTES else None
+    raise SourceError(
+        f"a {part} of `{name}` has {size:,} bytes, which no message can hold: "
+        "send less, or let clients read the attribute"
+    )
 
 
 def main(argv: Sequence[str]) -> int:

@@ -8,6 +8,7 @@ async with await ringhold.aio.connect(data_dir="ringhold-data") as cluster:
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import weakref
 from collections.abc import Callable, Iterable, Mapping
 from typing import TYPE_CHECKING, Any, Concatenate, Generic, Self, TypeVar, cast, overload
@@ -16,6 +17,7 @@ from . import _batch, _changes, _connect, _native, _tables
 from ._actors import A, BaseActor, BaseActors, Key, Message, Method, P, R, batched, encoded, explaining, forwarder
 from ._changes import AsyncChanges as Changes
 from ._codec import Codec
+from ._deploy import Deployer
 from ._processes import READY_TIMEOUT, ActorTypes, Local, Processes
 from ._producers import AsyncProducer as Producer
 from ._replies import Replies
@@ -24,6 +26,7 @@ from ._tables import AsyncSnapshot as Snapshot
 from ._tables import AsyncTable as Table
 from ._tells import FailedTells
 from .admin import AsyncAdmin as Admin
+from .errors import Deadline
 
 __all__ = [
     "Actor",
@@ -286,7 +289,7 @@ async def start(
     starting = loop.run_in_executor(None, Processes, nodes, actors, binary, data_dir, config, ready_timeout)
     try:
         processes = await asyncio.shield(starting)
-        return LocalCluster(await _run(processes.connect(timeout)), processes)
+        return LocalCluster(await _run(processes.connect(timeout)), processes, timeout)
     except BaseException:
         # A thread cannot be cancelled, so its nodes are stopped once they are there.
         starting.add_done_callback(lambda done: None if done.exception() else done.result().stop(orderly=False))
@@ -296,9 +299,28 @@ async def start(
 class LocalCluster(Cluster, Local):
     """Nodes that `start` runs, and a connection to them."""
 
-    def __init__(self, connection: _native.Connection, processes: Processes) -> None:
+    def __init__(self, connection: _native.Connection, processes: Processes, timeout: float = _connect.TIMEOUT) -> None:
         Cluster.__init__(self, connection)
         Local.__init__(self, processes)
+        self._timeout, self._deployer = timeout, Deployer(processes)
+
+    async def deploy(self, cls: type[A], /, *more: type) -> ClassActors[A]:
+        """Applies new or edited classes as `ringhold.LocalCluster.deploy` does."""
+        deployer, is_settled = self._deployer, False
+        await asyncio.to_thread(deployer.check, [cls, *more])
+        if not deployer.restarting:
+            await self.flush()
+            with contextlib.suppress(Deadline):
+                await self.settle()
+                is_settled = True
+        if await asyncio.to_thread(deployer.prepare, [cls, *more], is_settled):
+            await super().close()
+            await asyncio.to_thread(deployer.restart)
+            self._connection = deployer.resume(
+                await _run(self._processes.connect(self._timeout)), self._actors.values()
+            )
+            self._failed_tells = FailedTells(self._connection)
+        return await self.actors(cls)
 
     async def close(self) -> None:
         """Flushes all tells, and stops the nodes after a last checkpoint. Removes a temporary data directory."""

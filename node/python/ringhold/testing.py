@@ -16,19 +16,20 @@ import itertools
 import operator
 import random
 import uuid
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
+from concurrent.futures import Future
 from dataclasses import dataclass, make_dataclass, replace
 from functools import partial
 from types import SimpleNamespace
 from typing import Any, Generic, cast
 
-from ._actors import A, Key, Message, Method, forwarder
+from ._actors import A, Key, Message, Method, P, R, forwarder
 from ._codec import advising_text_keys, bound, find_message, member_of
-from ._declare import Timer
+from ._declare import LATER, Asker, Timer
 from ._schema import types as t
 from ._schema.classes import describe, own_members
 from ._translate import translate
-from .errors import Error, Fault, MessageError, NoActor
+from .errors import Deadline, Error, Fault, MessageError, NoActor
 
 __all__ = ["Actors", "Cluster"]
 
@@ -45,6 +46,8 @@ class _Delivery:
     method: str
     arguments: dict[str, Any]
     timer: int = 0
+    reply: Future[Any] | None = None
+    """Where the answer goes, if this is an ask."""
 
 
 class Cluster:
@@ -63,6 +66,9 @@ class Cluster:
         self._queue: collections.deque[_Delivery] = collections.deque()
         self._delayed: list[tuple[int, int, _Delivery]] = []
         self._numbers = itertools.count(1)
+        self._running: _Effects | None = None
+        # The ask of each asker, until it is answered.
+        self._asks: dict[Asker[Any], Future[Any]] = {}
 
     @property
     def now(self) -> dt.datetime:
@@ -75,6 +81,13 @@ class Cluster:
             translate([cls])
             self._types[cls] = Actors(self, cls)
         return self._types[cls]
+
+    def begin(self, method: Callable[P, R], /, *arguments: P.args, **fields: P.kwargs) -> Future[R]:
+        """Asks without waiting for a deferred reply: `waiting = cluster.begin(account.wait_for, 500)`."""
+        handle: Any = getattr(method, "__self__", None)
+        if not any(type(handle) is each._handle_class for each in self._types.values()):
+            raise TypeError(f"cannot begin {method!r}: give a method of an actor, as in `actors[key].method`")
+        return self._types[type(handle).__base__ or object]._begin(handle, method.__name__, arguments, fields)
 
     def advance(self, time: dt.timedelta, /) -> None:
         """Moves the clock, and delivers each delayed message at its time."""
@@ -149,14 +162,22 @@ class Actors(Generic[A]):
             self.tell_every(message, **fields)
 
     def _ask(self, handle: A, message: Message | Method, /, *arguments: Any, **fields: Any) -> Any:
-        delivery = self._delivery(handle.key, message, arguments, fields)
-        self._cluster.settle()
-        reply = self._handle(delivery)
-        self._cluster.settle()
+        if not (reply := self._begin(handle, message, arguments, fields)).done():
+            raise Deadline("the reply is deferred: write `cluster.begin(actor.method, …)`, which returns a future")
+        return reply.result()
+
+    def _begin(self, handle: A, message: Any, arguments: tuple[Any, ...], fields: dict[str, Any]) -> Future[Any]:
+        reply: Future[Any] = Future()
+        self._deliver(replace(self._delivery(handle.key, message, arguments, fields), reply=reply))
         return reply
 
     def _tell(self, handle: A, message: Message | Method, /, *arguments: Any, **fields: Any) -> None:
-        self._ask(handle, message, *arguments, **fields)
+        self._deliver(self._delivery(handle.key, message, arguments, fields))
+
+    def _deliver(self, delivery: _Delivery) -> None:
+        self._cluster.settle()
+        self._handle(delivery)
+        self._cluster.settle()
 
     def _state(self, handle: A) -> Any:
         return self._state_class(**self._copy(self._existing(handle)))
@@ -185,7 +206,7 @@ class Actors(Generic[A]):
         values = {name: _argument(f"`{name}`", of, given[name]) for name, of in found.signature.parameters}
         return _Delivery(self, key, found.name, values)
 
-    def _handle(self, delivery: _Delivery) -> Any:
+    def _handle(self, delivery: _Delivery) -> None:
         """Runs a handler on a copy of the state, and keeps the copy and the sent messages if it succeeds."""
         # As on a node, any message creates its actor, even one that faults or whose timer is cancelled.
         if delivery.key not in self._states:
@@ -193,22 +214,28 @@ class Actors(Generic[A]):
         cluster, state = self._cluster, self._copy(self._states[delivery.key])
         if delivery.timer:
             if not (timers := [each for each in state.values() if each == Timer(delivery.timer)]):
-                return None
+                return
             timers[0].cancel()
-        actor, effects = object.__new__(self._cls), _Effects(cluster)
+        signature = self._actor.messages[delivery.method].signature
+        actor, effects = object.__new__(self._cls), _Effects(cluster, delivery.reply, signature.result)
+        had = [*_askers(self._actor.state, state), *_askers(signature.parameters, delivery.arguments)]
         clock = {"now": cluster.now, "now_us": cluster._now_us}
         vars(actor).update({name: value for name, value in clock.items() if name not in own_members(self._cls)})
         vars(actor).update(state, key=delivery.key, _effects=effects)
-        signature = self._actor.messages[delivery.method].signature
         given = inspect.BoundArguments(signature.bindable, collections.OrderedDict(delivery.arguments))
+        cluster._running = effects
         try:
-            reply = _conformed(signature.result, signature.function(actor, *given.args, **given.kwargs))
+            if (result := signature.function(actor, *given.args, **given.kwargs)) is not LATER:
+                effects.answers.append((delivery.reply, _conformed(signature.result, result)))
             state = self._copy(vars(actor))
         except bdb.BdbQuit:
             raise
         except Exception as error:
             fault = Fault(f"`{self._actor.name}` {delivery.key} faulted in `{delivery.method}`: {error!r}")
+            _finish(delivery.reply, fault)
             raise fault.with_traceback(error.__traceback__) from error
+        finally:
+            cluster._running = None
         self._states[delivery.key] = state
         if effects.stops:
             del self._states[delivery.key]
@@ -217,7 +244,29 @@ class Actors(Generic[A]):
                 heapq.heappush(cluster._delayed, (cluster._now_us + delay_us, next(cluster._numbers), sent))
             else:
                 cluster._queue.append(sent)
-        return reply
+        for reply, value in effects.answers:
+            _finish(reply, value)
+        kept = [] if effects.stops else list(_askers(self._actor.state, state))
+        for _, sent in effects.sent:
+            kept += _askers(sent.to._actor.messages[sent.method].signature.parameters, sent.arguments)
+        still_open = [*map(cluster._asks.get, kept), *(sent.reply for _, sent in effects.sent)]
+        for reply in {delivery.reply, *map(cluster._asks.get, had)}.difference(still_open):
+            _finish(reply, Fault(f"`{self._actor.name}` {delivery.key} dropped an ask without a reply"))
+
+
+def _finish(reply: Future[Any] | None, outcome: Any) -> None:
+    """Only the first answer counts."""
+    if reply and not reply.done():
+        (reply.set_exception if isinstance(outcome, Fault) else reply.set_result)(outcome)
+
+
+def _askers(fields: t.Fields, values: dict[str, Any]) -> Iterator[Asker[Any]]:
+    parts = [values[name] for name, of in fields if of.has_askers]
+    while parts:
+        if isinstance(part := parts.pop(), Asker):
+            yield part
+        elif isinstance(part, dict) or _is_sequence(part):
+            parts += part.values() if isinstance(part, dict) else part
 
 
 def _needs_nodes(handle: object) -> None:
@@ -231,24 +280,49 @@ def _as_method(function: Any) -> Any:
 class _Effects:
     """Collects the effects of one run of a handler."""
 
-    def __init__(self, cluster: Cluster) -> None:
-        self._cluster = cluster
+    def __init__(self, cluster: Cluster, reply: Future[Any] | None, result: t.Type) -> None:
+        self._cluster, self._reply, self._result = cluster, reply, result
         self.random = cluster._random
         self.log = cluster.logged.append
         self.stops = False
         self.sent: list[tuple[int, _Delivery]] = []
         """Each with its delay in microseconds."""
+        self.answers: list[tuple[Future[Any] | None, Any]] = []
 
-    def address(self, cls: type, key: Any, after: dt.timedelta | int | None = None, timer: Timer | None = None) -> Any:
+    def asker(self) -> Asker[Any]:
+        def answer(value: Any) -> None:
+            if not self._cluster._running:
+                raise Error("only an actor's own methods can answer")
+            self._cluster._running.answers.append((self._reply, _conformed(self._result, value)))
+
+        asker: Asker[Any] = Asker(answer)
+        if self._reply:
+            self._cluster._asks[asker] = self._reply
+            self._reply.add_done_callback(lambda _: self._cluster._asks.pop(asker))
+        return asker
+
+    def address(
+        self,
+        cls: type,
+        key: Any,
+        after: dt.timedelta | int | None = None,
+        timer: Timer | None = None,
+        *,
+        forwards: bool = False,
+    ) -> Any:
         """Returns an object whose methods send messages."""
         to: Actors[Any] = self._cluster.actors(cls)
 
-        def send(name: str, /, *arguments: Any, **fields: Any) -> None:
+        def send(name: str, /, *arguments: Any, **fields: Any) -> Any:
             delivery = to._delivery(to[key].key, name, arguments, fields)
+            if forwards:
+                self.sent.append((0, replace(delivery, reply=self._reply)))
+                return LATER
             delay_us = after // _MICROSECOND if isinstance(after, dt.timedelta) else after or 0
             if timer:
                 timer._number = next(self._cluster._numbers)
             self.sent.append((delay_us, replace(delivery, timer=timer._number) if timer else delivery))
+            return None
 
         return SimpleNamespace(**{name: partial(send, name) for name in to._actor.messages})
 
@@ -295,7 +369,7 @@ def _conformed(of: t.Type, value: Any) -> Any:
             return _conformed(t.INT, value // _MICROSECOND) * _MICROSECOND
         case t.TIMER if isinstance(value, Timer):
             return replace(value)
-        case t.BOOL | t.NONE | t.UUID | t.Enum() if isinstance(value, of.python):
+        case t.BOOL | t.NONE | t.UUID | t.Enum() | t.Asker() if isinstance(value, of.python):
             return value
         case t.Record(cls, fields) if isinstance(value, cls):
             return cls(**{name: _conformed(ty, getattr(value, name)) for name, ty in fields})
@@ -305,4 +379,6 @@ def _conformed(of: t.Type, value: Any) -> Any:
             return [_conformed(item, each) for each in value]
         case t.Deque(item, size) if _is_sequence(value) and len(value) <= size:
             return collections.deque((_conformed(item, each) for each in value), size)
+        case t.Dict(item, size, key) if isinstance(value, dict) and len(value) <= size:
+            return {_conformed(key, name): _conformed(item, each) for name, each in value.items()}
     raise TypeError(f"expected `{of}`, found {value!r}")

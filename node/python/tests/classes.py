@@ -306,3 +306,172 @@ class Box(ringhold.Actor):
 
     def stop(self, loop: int, N: int = 3) -> int:
         return loop * N
+
+
+Word = Annotated[str, 6]
+RATES = {"ab": 1.5, "é": -2.0, "": 0.25}
+NEXT = {State.IDLE: (State.BUSY, 1), State.BUSY: (State.Done, 2)}
+
+
+class Tables(ringhold.Actor):
+    counts: Annotated[dict[Word, i32], 3]
+    places: Annotated[dict[u8, Point | None], 2]
+    by_state: Annotated[dict[State, Shape], 3]
+
+    def count(self, word: Word, by: i8) -> int:
+        if word not in self.counts and len(self.counts) == 3:
+            del self.counts[min(self.counts, key=self.counts.get)]
+        self.counts[word] = self.counts.get(word, 0) + by
+        self.counts[word] *= 2
+        return len(self.counts)
+
+    def take(self, word: Annotated[str, 9], how: u8) -> int | None:
+        if how % 4 == 0:
+            return self.counts.pop(word)
+        if how % 4 == 1:
+            return self.counts.pop(word, None)
+        return self.counts[word] if how % 4 == 2 else self.counts.get(word)
+
+    def halve(self, grows: bool) -> Annotated[dict[Word, i32], 3]:
+        for word, count in self.counts.items():
+            self.counts[word] = count // 2
+            if grows and len(self.counts) == 1:
+                self.counts["new"] = 1
+        for word in self.counts.copy():
+            if not self.counts[word]:
+                del self.counts[word]
+        return self.counts
+
+    def place(self, at: int, point: Point | None) -> Point | None:
+        if len(self.places) > 1 and at not in self.places:
+            self.places.clear()
+        return self.places.setdefault(abs(at) % 3, point) if at else self.places.get(at - 300, ORIGIN)
+
+    def rate(self, word: Word, given: Annotated[dict[State, Shape], 3]) -> float:
+        self.by_state = given.copy() if given else {State.Done: Empty(), State.IDLE: Circle(2), State.Done: Circle(3)}  # noqa: F601
+        steps = sum(NEXT[state][1] * at for at, state in enumerate(self.by_state.keys()) if state in NEXT)
+        return RATES.get(word, 4.0) * steps + sum(RATES.values()) + RATES[max(RATES)]
+
+
+class Texts(ringhold.Actor):
+    name: Annotated[str, 12]
+    other: Word | None
+
+    def compare(self, a: Word, b: Annotated[str, 9]) -> tuple[bool, bool, bool, bool, bool, bool, bool, int]:
+        return a < b, a >= b, a == b, a in b, b.startswith(a), b.endswith((a, "é")), self.name <= "b", len(a + b)
+
+    def extend(self, more: Word) -> Annotated[str, 12]:
+        self.name = max(more, "ab") if len(self.name) > 3 else self.name + more
+        return self.name
+
+    def shorten(self, text: Annotated[str, 9]) -> bool:
+        was, self.other = self.other, text if text != "a" else None
+        return was == text
+
+    def show(self, n: int | None, big: u64, state: State, flag: bool) -> Annotated[str, 80]:
+        text: Annotated[str, 80] = f"{n}({self.other})"
+        text += str(big) + f"{state.name} {flag}{-(2**63)}"
+        return text
+
+
+class Patterns(ringhold.Actor):
+    last: int
+
+    def shape(self, shape: Shape | None) -> int:
+        match shape:
+            case Circle(0) | Empty():
+                size = 0
+            case Circle(radius, State.BUSY | State.Done as state) if radius > self._next() % 4:
+                size = radius * state.value
+            case Square(corner=Point(x, y=1.5)) | Square(x, Point(1 | -1)):
+                size = x
+            case Circle() | Square() as other:
+                size = -other.radius
+            case None:
+                size = 99
+        return size
+
+    def _next(self) -> int:
+        self.last += 1
+        return self.last
+
+    def pair(self, a: int, b: State | float | None, flag: bool) -> float:
+        match a, b, flag:
+            case (0, None, _) | (_, State.IDLE, False):
+                a = 50
+            case (1 | 2 as a, float(x), True) if x > 0:
+                return a * x
+            case _, float() as x, False:
+                return x
+            case a, State() as x, _ if a % 2:
+                return float(x.value)
+            case _, 0, _:
+                raise ValueError
+        return float(a)
+
+    def word(self, word: Word | None, state: State) -> int:
+        for turn in range(3):
+            match word:
+                case "a" | "ab" if turn:
+                    break
+                case str(text) if len(text) > turn:
+                    continue
+                case None:
+                    return turn
+            self.last += 1
+        match state:
+            case State.IDLE:
+                return self.last
+            case State.BUSY:
+                return -self.last
+
+
+class Stock(ringhold.Actor):
+    """Answers buyers once it has enough."""
+
+    count: int
+    buyers: Annotated[deque[tuple[int, ringhold.Asker[int | Empty]]], 2]
+    watcher: ringhold.Asker[None] | None
+
+    def add(self, count: int) -> int:
+        assert count > 0
+        self.count += count
+        while self.buyers and self.buyers[0][0] <= self.count:
+            wanted, buyer = self.buyers.popleft()
+            self.count -= wanted
+            buyer.answer(self.count)
+        if self.watcher:
+            self.watcher.answer(None)
+            self.watcher = None
+        return self.count
+
+    def buy(self, count: int) -> int | Empty:
+        if count <= self.count:
+            self.count -= count
+            return self.count
+        self.buyers.append((count, self.asker()))
+        return ringhold.LATER
+
+    def watch(self) -> None:
+        self.watcher = self.asker()
+        return ringhold.LATER
+
+    def buy_from(self, other: int, count: int) -> int | Empty:
+        return self.forward(Stock, other).buy(count)
+
+    def wait(self, delay: timedelta) -> int | Empty:
+        self.after(delay).give_up(self.asker())
+        return ringhold.LATER
+
+    def give_up(self, asker: ringhold.Asker[Empty]) -> None:
+        asker.answer(Empty())
+
+    def close(self) -> None:
+        self.stop()
+
+
+class Supplier(ringhold.Actor):
+    def deliver(self, to: int, count: int) -> int | None:
+        if count == 0:
+            return None
+        return self.forward(Stock, to).add(count)

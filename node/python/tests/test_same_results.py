@@ -206,6 +206,13 @@ def value(rng, of):
             return tuple(value(rng, each) for each in items)
         case t.List(item, size):
             return [value(rng, item) for _ in range(size)]
+        case t.Dict(item, size, key):
+            return {value(rng, key): value(rng, item) for _ in range(rng.randint(0, size))}
+        case t.Text(size):
+            text = "".join(rng.choices("aaabbé€😀", k=rng.choice([0, 1, 1, 1, 2, 2, 4])))
+            return text.encode()[:size].decode(errors="ignore")
+        case t.BOOL:
+            return rng.random() < 0.5
     return None if (member := rng.choice(of.members)) == t.NONE else value(rng, member)
 
 
@@ -213,14 +220,17 @@ def shown(state):
     return {name: repr(list(it) if isinstance(it, deque) else it) for name, it in state.items()}
 
 
+STATEFUL = [classes.Lists, classes.Patterns, classes.Shapes, classes.Tables, classes.Texts, classes.Times]
+
+
 @pytest.fixture(scope="module")
 def stateful():
-    config = {"actors": {"fast": ["lists", "shapes", "times"]}}
-    with ringhold.start(actors=[classes.Lists, classes.Shapes, classes.Times], config=config, timeout=120) as cluster:
+    config = {"actors": {"fast": [describe(cls).name for cls in STATEFUL]}}
+    with ringhold.start(actors=STATEFUL, config=config, timeout=120) as cluster:
         yield cluster
 
 
-@pytest.mark.parametrize("cls", [classes.Lists, classes.Shapes, classes.Times])
+@pytest.mark.parametrize("cls", STATEFUL)
 def test_random_messages_agree(cls, stateful):
     rng, described, tally = random.Random(f"{SEED} {cls.__name__}"), describe(cls), Counter()
     plain = ringhold.testing.Cluster().actors(cls)

@@ -13,7 +13,12 @@ class Point:
     x: int
 def double(items: Annotated[list[int], 3]) -> Annotated[list[int], 3]:
     return items
-TABLE, NAMES, SHARED = [1, 2, 3], {"a": 1}, [[0]] * 2
+TABLE, NAMES, SHARED, FEW = [1, 2, 3], {"a": 1}, [[0]] * 2, {1, 2}
+class Other(ringhold.Actor):
+    def size(self) -> int:
+        return 1
+    def keep(self, asker: ringhold.Asker[None] | None) -> None:
+        asker = self.asker()
 class Probe(ringhold.Actor):
     n: int
     x: float
@@ -23,6 +28,8 @@ class Probe(ringhold.Actor):
     recent: Annotated[deque[int], 3]
     timer: ringhold.Timer
     stop: int
+    name: Annotated[str, 8]
+    counts: Annotated[dict[int, int], 3]
     def _reset(self) -> int:
         self.items = [0] * 3
         return 0
@@ -61,7 +68,30 @@ def refusal(load, source):
         ("self.n = self.now().hour #", "remove the parentheses"),
         ("self.n = self.tell(Probe, 1).go(1, given) #", "gives no reply"),
         ("self.n = missing #", "define or import it"),
-        ("self.n = NAMES['a'] #", "convert it to numbers"),
+        ("self.n = len(FEW) #", "convert it to numbers"),
+        ("NAMES['b'] = 1 #", "change a `.copy()`"),
+        ("seen = {} #", "Annotated[dict[int, int], 8]"),
+        ("other = self.counts #", "`.copy()`"),
+        ("self.counts.update({}) #", "annotate the variable"),
+        ("self.n = self.counts[self.x] #", "write `int(…)`"),
+        ("for k in self.counts: #\n    del self.counts[k]", "loop over a `.copy()`"),
+        ("del self.items[0] #", "only the entries of a dict"),
+        ("text = ''\ntext += self.name #", "Annotated[str, 64]"),
+        ("self.name = self.name.lower() #", "prepare it in the client"),
+        ("self.name = f'{self.x}' #", "format an integer"),
+        ("self.name = f'{n:03}' #", "only the value"),
+        ("self.name += n #", "write an f-string"),
+        ("match given: #\n    case _: pass", "a tuple of its items"),
+        ("match n:\n    case Point(): pass #", "can never match"),
+        ("match n, n:\n    case (a, *rest): pass #", "write `_`"),
+        ("match self.point:\n    case Point(y=1): pass #", "each of its fields"),
+        ("match n:\n    case {1: a}: pass #", "name each part"),
+        ("match n:\n    case a: pass\nself.n = a #", "assign it before"),
+        ("match n:\n    case 1: a = 1\nself.n = a #", "assign it before"),
+        ("return ringhold.LATER #", "keep `self.asker()`"),
+        ("self.forward(Probe, 1).go(n, given) #", "write `return self.forward"),
+        ("return self.forward(Other, 1).size() #", "that result too"),
+        ("return self.forward(Other, 1).keep(None) #", "cannot go to another class"),
         ("self.point.x = 1 #", "dataclasses.replace"),
         ("self.n = n or 1 #", "a if condition else b"),
         ("self.n = self.items[3] #", "there are 3 items"),
@@ -125,7 +155,13 @@ def test_a_statement_is_refused(body, remedy, load):
     [
         ("items: list[int] #", "Annotated[list[int], 8]"),
         ("name: str #", "Annotated[str, 32]"),
-        ("names: dict[int, int] #", "write `int`, `float`"),
+        ("names: dict[int, float] #", "Annotated[dict[int, float], 8]"),
+        ("names: set[int] #", "write a number"),
+        ("names: Annotated[dict[float, int], 2] #", "use an integer"),
+        ("who: ringhold.Asker[int] #", "`Asker[int] | None`"),
+        ("def add(self) -> ringhold.Asker[int]: pass #", "return another value"),
+        ("def add(self): self._keep()\n    def _keep(self): self.asker() #", "only a public method"),
+        ("def add(self): self.keep() #\n    def keep(self): self.asker()", "forward the message"),
         ("items: Annotated[list[int], 0] #", "a number from 1"),
         ("items: Annotated[list[int], 2] | None #", "use a tuple or a record"),
         ("either: int | float #", "wrap each in a record"),

@@ -179,6 +179,8 @@ def _message(
         raise Unsupported(f"another method is also the message `{message.variant}`: rename one")
     for parameter, _ in message.signature.parameters:
         t.identifier(parameter)
+    if message.signature.result.has_askers:
+        raise Unsupported("a reply cannot contain an asker: return another value")
     for member in message.signature.result.members:
         if replies.setdefault(member.label, member) != member:
             raise Unsupported(f"two types of replies are named `{member.label}`: rename one")

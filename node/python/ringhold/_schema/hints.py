@@ -12,7 +12,7 @@ import typing
 from collections.abc import Mapping
 from typing import Annotated, Any
 
-from .._declare import Width
+from .._declare import Asker, Width
 from . import types as t
 from .source import Unsupported, blamed_on
 
@@ -24,9 +24,10 @@ _SIMPLE: dict[object, t.Type] = {int: t.INT, None: t.NONE} | {
 _SIZED = {
     list: "Annotated[list[int], 8]",
     collections.deque: "Annotated[deque[int], 8]",
+    dict: "Annotated[dict[int, int], 8]",
     str: "Annotated[str, 32]",
 }
-_TYPES = "`int`, `float`, `bool`, a time, a record, an enum, a tuple, a union, or a sized `list`, `deque` or `str`"
+_TYPES = "a number, a time, a record, an enum, a tuple, a union, or a sized `list`, `deque`, `dict` or `str`"
 # The translation would ignore these.
 _OVERRIDES = ("__init__", "__new__", "__post_init__", "__eq__", "__ne__", "__bool__", "__len__", "__getattribute__")
 
@@ -71,8 +72,13 @@ def read(hint: Any, within: tuple[type, ...] = ()) -> t.Type:
         if cls in _SIMPLE:
             return _SIMPLE[cls]
         if cls in _SIZED:
-            item = getattr(arguments[0], "__name__", "…") if arguments else "int"
-            raise Unsupported(f"a {cls.__name__} needs a size: write it as `{_SIZED[cls].replace('int', item)}`")
+            items = ", ".join(each.__name__ if isinstance(each, type) else "…" for each in arguments)
+            example = f"Annotated[{cls.__name__}[{items}], 8]" if items else _SIZED[cls]
+            raise Unsupported(f"a {cls.__name__} needs a size: write it as `{example}`")
+        if cls is Asker:
+            if not arguments:
+                raise Unsupported("an asker needs the type of its reply: write it as `Asker[int]`")
+            return t.Asker(read(arguments[0], within))
         if cls is t.TIMER.python:
             raise Unsupported("a `Timer` cannot be passed or nested: declare it as an attribute of the actor")
         if cls and issubclass(cls, enum.Enum):
@@ -109,8 +115,10 @@ def _annotated(inner: Any, notes: tuple[object, ...], within: tuple[type, ...]) 
         raise Unsupported(f"invalid size {size}: write a number from 1 to {ITEMS_MAX:,}")
     if cls is str:
         return t.Text(size)
-    if len(items := typing.get_args(inner)) != 1 or items[0] in (None, type(None)):
+    if len(items := typing.get_args(inner)) != 1 + (cls is dict) or items[-1] in (None, type(None)):
         raise Unsupported(f"the items need a type: write it as `{_SIZED[cls]}`")
+    if cls is dict:
+        return t.Dict(read(items[1], within), size, read(items[0], within)).checked()
     return t.List(read(items[0], within), size) if cls is list else t.Deque(_value(items[0], within, "a deque"), size)
 
 
@@ -121,6 +129,8 @@ def _union(given: list[t.Type]) -> t.Type:
     distinct = min(len({each.python for each in others}), len({each.label for each in others}))
     if len(numbers) > 1 or distinct < len(others):
         raise Unsupported("the members of this union cannot be told apart: keep one, or wrap each in a record")
+    if len(others) > 1 and any(member.has_askers for member in others):
+        raise Unsupported("a union cannot contain an asker: give it an attribute of its own, with `| None`")
     inner = others[0] if len(others) == 1 else t.Union(tuple(others))
     return t.Option(inner) if t.NONE in members else inner
 
@@ -157,7 +167,9 @@ def _record(cls: type, within: tuple[type, ...]) -> t.Record:
             if field.name not in hints:
                 raise Unsupported("the fields of a record are final already: write the type alone")
             t.identifier(field.name)
-            fields.append((field.name, _value(hints[field.name], (*within, cls), "a record")))
+            if (of := _value(hints[field.name], (*within, cls), "a record")).has_askers:
+                raise Unsupported("a record cannot contain an asker: keep both in a tuple")
+            fields.append((field.name, of))
     return t.Record(cls, tuple(fields))
 
 

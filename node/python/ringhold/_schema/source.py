@@ -7,9 +7,10 @@ import contextlib
 import inspect
 import linecache
 import sys
+import weakref
 from collections.abc import Iterator
 from dataclasses import dataclass
-from types import FunctionType
+from types import CodeType, FunctionType
 
 from ..errors import SourceError
 
@@ -47,8 +48,19 @@ def location_of(function: FunctionType) -> Location:
     return Location(function.__code__.co_filename, function.__code__.co_firstlineno)
 
 
+# A deployed function keeps its source when its file is edited.
+_trees: weakref.WeakKeyDictionary[FunctionType, tuple[CodeType, ast.FunctionDef]] = weakref.WeakKeyDictionary()
+
+
 def tree_of(function: FunctionType) -> ast.FunctionDef:
     """Parses one function, because a notebook cannot supply the source of a class."""
+    # IPython's autoreload replaces the code of a function.
+    if function not in _trees or _trees[function][0] is not function.__code__:
+        _trees[function] = function.__code__, _parsed(function)
+    return _trees[function][1]
+
+
+def _parsed(function: FunctionType) -> ast.FunctionDef:
     code = function.__code__
     if code.co_name == "<lambda>":
         raise Unsupported("a lambda is not supported here: write a function with annotations")

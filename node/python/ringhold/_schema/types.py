@@ -78,6 +78,10 @@ class Type:
         for part in self.parts:
             yield from part.walk()
 
+    @property
+    def has_askers(self) -> bool:
+        return any(isinstance(part, Asker) for part in self.walk())
+
     def __str__(self) -> str:
         return self.python.__name__
 
@@ -153,6 +157,24 @@ class Text(Type):
 
     def __str__(self) -> str:
         return f"Annotated[str, {self.size}]"
+
+
+@dataclass(frozen=True)
+class Asker(Type):
+    reply: Type
+    module: str = ""
+    """The module of the actor that was asked, if that is another."""
+    python = _declare.Asker
+
+    @property
+    def rust(self) -> str:
+        return f"{self.module}::Asker" if self.module else "Asker"
+
+    def zero(self) -> Any:
+        raise Unsupported(f"an asker has no initial value: write `{self} | None`")
+
+    def __str__(self) -> str:
+        return f"Asker[{self.reply}]"
 
 
 @dataclass(frozen=True)
@@ -314,6 +336,36 @@ class Deque(Container):
 
     def zero(self) -> Any:
         return collections.deque(maxlen=self.size)
+
+
+@dataclass(frozen=True)
+class Dict(Container):
+    """Its items are the values."""
+
+    key: Type
+    python = dict
+
+    @property
+    def rust(self) -> str:
+        return f"Map<{self.key.rust}, {self.item.rust}, {self.size}>"
+
+    @property
+    def label(self) -> str:
+        return f"Dict{self.key.label}{self.item.label}{self.size}"
+
+    @property
+    def parts(self) -> tuple[Type, ...]:
+        return (self.key, self.item)
+
+    def checked(self) -> Dict:
+        if not (self.key == BOOL or isinstance(self.key, Int | Text | Enum)):
+            raise Unsupported(f"a key of a dict cannot be `{self.key}`: use an integer, sized text or an enum")
+        if self.item.is_container:
+            raise Unsupported(f"a dict cannot contain a {self.item.python.__name__}: use a tuple or a record")
+        return self
+
+    def __str__(self) -> str:
+        return f"Annotated[dict[{self.key}, {self.item}], {self.size}]"
 
 
 def variant_fields(member: Type) -> Fields:

@@ -8,5 +8,6 @@ Read `code` first, then `values`, `expressions` and `statements`. `program` asse
 """
 
 from .program import HEADER, Translation, translate
+from .versions import History, Pending
 
-__all__ = ["HEADER", "Translation", "translate"]
+__all__ = ["HEADER", "History", "Pending", "Translation", "translate"]

@@ -22,7 +22,7 @@ from .._schema import hints
 from .._schema import types as t
 from .._schema.classes import own_classes
 from .._schema.source import Unsupported
-from . import compare, effects, loops, maths, sequences, times
+from . import compare, dicts, effects, loops, maths, sequences, texts, times
 from .arguments import arguments, bind, matched
 from .code import NOTHING, UNKNOWN, Line, Mismatch, Value
 from .scope import Scope
@@ -51,6 +51,7 @@ _ADVICE: dict[object, str] = {
     random.gauss: "write `mean + deviation * self.random_normal()`",
     random.randint: "write `low + int(self.random() * (high - low + 1))`",
     random.uniform: "write `low + self.random() * (high - low)`",
+    dict: "write a dict in braces, or use `.copy()`",
     collections.deque: "declare a deque as an attribute, and empty it with `.clear()`",
 } | dict.fromkeys(loops.SOURCES, "use it in a `for`, a generator or `list(…)`")
 _NO_CALL = ast.Call(ast.Name("property"), [], [])
@@ -62,14 +63,23 @@ def call(s: Scope, node: ast.Call, want: t.Type | None) -> Value:
     base, name = node.func.value, node.func.attr
     if (found := own_member(s, base, name)) is not None:
         return _on_actor(s, found, name, node)
-    if isinstance(base, ast.Call) and isinstance(base.func, ast.Attribute) and base.func.attr in ("tell", "after"):
-        if own_member(s, base.func.value, base.func.attr) is UNKNOWN:
-            return effects.send(s, base, base.func.attr, name, node)
+    if how := sending(s, node):
+        if how == "forward":
+            raise Unsupported("a forwarded message gives the reply: write `return self.forward(Class, key).method(…)`")
+        return effects.send(s, node, how)
     if node.args and s.is_self(node.args[0]) and isinstance(s.static(base), type):
         raise Unsupported(f"cannot call a method through its class: write `self.{name}(…)` or `super().{name}(…)`")
     if isinstance(s.static(base), types.ModuleType | type):
         return _static(s, s.static(node.func), node, want)
     return by_case(s, s.expr(base), lambda receiver: _on_value(s, receiver, name, node))
+
+
+def sending(s: Scope, node: ast.expr | None) -> str | None:
+    """Recognises `self.tell(…).name(…)`, and returns `tell`, or likewise `after` or `forward`."""
+    match node:
+        case ast.Call(func=ast.Attribute(value=ast.Call(func=ast.Attribute(value=base, attr=how)))):
+            return how if how in effects.ADDRESSES and own_member(s, base, how) is UNKNOWN else None
+    return None
 
 
 def own_member(s: Scope, base: ast.expr, name: str) -> Any:
@@ -107,6 +117,8 @@ def helper(
 ) -> Value:
     """Calls a function of the user's: a method of the actor, a method of a value, or neither."""
     callee = s.module.function(function, is_method, receiver.type if receiver else None)
+    if callee.defers:
+        raise Unsupported(f"`{function.__name__}` replies later, so it has no result: forward the message to it")
     if callee.shared_result:
         raise Unsupported(f"`{function.__name__}` would share `{callee.shared_result}`: let it return a `.copy()`")
     first = [convert(s, receiver, receiver.type)] if receiver else []
@@ -135,8 +147,13 @@ def _on_value(s: Scope, receiver: Value, name: str, node: ast.Call) -> Value:
         value = times.method(s, receiver, name)
         bind(lambda: None, node)
         return value
-    if isinstance(of, t.Text):
-        raise Mismatch(f"text has no method `{name}` in a handler: compare it with `==`, or prepare it in the client")
+    if isinstance(of, t.Asker) and name == "answer":
+        return effects.answer(s, *_after(s, receiver, [_one(node)], of.reply))
+    if isinstance(of, t.Text | t.Dict) and not node.keywords:
+        receiver, *given = _after(s, receiver, node.args, None)
+        if isinstance(of, t.Text):
+            return texts.method(s, receiver, name, given)
+        return dicts.method(s, dicts.named(receiver), name, given)
     if not (of.is_container or (isinstance(of, t.Tuple) and name in ("count", "index"))) or node.keywords:
         raise Mismatch(f"this call of `{of}.{name}` is not supported: write a helper function")
     receiver, *given = _after(s, receiver, node.args, of.item if isinstance(of, t.Container) else None)
@@ -237,6 +254,13 @@ def _classes(s: Scope, node: ast.expr) -> list[Any]:
     return [found]
 
 
+def _length(s: Scope, node: ast.Call, want: t.Type | None) -> Value:
+    value = present(s, s.expr(_one(node)))
+    if isinstance(value.type, t.Text):
+        return texts.length(s, value)
+    return dicts.length(s, value) if isinstance(value.type, t.Dict) else sequences.length(s, value)
+
+
 def _list(s: Scope, node: ast.Call, want: t.Type | None) -> Value:
     return loops.collect(s, loops.source(s, _one(node)), lambda item: item, want)
 
@@ -287,10 +311,11 @@ _SPECIAL: dict[object, Callable[[Scope, ast.Call, t.Type | None], Value]] = {
     dataclasses.replace: _replace,
     dt.timedelta: _timedelta,
     isinstance: _isinstance,
-    len: lambda s, node, want: sequences.length(s, s.expr(_one(node))),
+    len: _length,
     list: _list,
     max: partial(_extreme, ">"),
     min: partial(_extreme, "<"),
     sorted: _sorted,
+    str: lambda s, node, want: texts.formatted(s, s.expr(_one(node))),
     sum: lambda s, node, want: loops.total(s, _one(node)),
 }

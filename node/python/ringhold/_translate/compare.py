@@ -6,9 +6,10 @@ import enum
 
 from .._schema import types as t
 from .._schema.source import Unsupported
+from . import texts
 from .code import UNKNOWN, Code, Mismatch, Value
 from .numbers import exactly_real
-from .values import by_case, constant, convert, items_of, number
+from .values import by_case, common_type, constant, convert, items_of, number
 
 
 def _is_number(value: Value) -> bool:
@@ -16,15 +17,17 @@ def _is_number(value: Value) -> bool:
 
 
 def order(c: Code, op: str, a: Value, b: Value) -> Value:
-    """Compares numbers or times."""
+    """Compares numbers, times or texts."""
     if len(a.type.members) > 1 or len(b.type.members) > 1:
         b = c.hold(b)
         return by_case(c, a, lambda x: by_case(c, b, lambda y: order(c, op, x, y), t.BOOL), t.BOOL)
     if _is_number(a) and _is_number(b):
         if a.type != b.type or a.type == t.BOOL:
             a, b = _alike(c, a, b)
+    elif a.type.python is b.type.python is str:
+        return texts.order(c, op, a, b)
     elif a.type != b.type or a.type not in (t.TIME, t.DELTA):
-        raise Mismatch(f"`{a.type} {op} {b.type}` is not supported: compare numbers, or times of the same kind")
+        raise Mismatch(f"`{a.type} {op} {b.type}` is not supported: compare numbers, texts, or times of one kind")
     return c.pure(f"{a.atom} {op} {b.atom}", t.BOOL)
 
 
@@ -59,6 +62,8 @@ def equal(c: Code, a: Value, b: Value, *, is_item: bool = False) -> Value:
         return _all(c, [equal(c, x, y, is_item=True) for x, y in pairs])
     if isinstance(a.type, t.Text):
         return _equal_texts(c, a, b)
+    if isinstance(a.type, t.Asker):
+        raise Unsupported("cannot compare askers: keep a number beside each")
     if a.type.is_container or a.type == t.TIMER:
         raise Unsupported(f"cannot compare a whole {a.type.python.__name__}: compare its items with `all` and `zip`")
     return c.pure(f"{a.atom} == {b.atom}", t.BOOL)
@@ -79,11 +84,10 @@ def _all(c: Code, conditions: list[Value]) -> Value:
 
 
 def _equal_texts(c: Code, a: Value, b: Value) -> Value:
-    if a.constant is not UNKNOWN:
-        if b.constant is not UNKNOWN:
-            return constant(c, a.constant == b.constant)
-        a, b = b, a
-    return c.pure(f"{c.hold(a).atom} == {convert(c, b, a.type).atom}", t.BOOL)
+    if UNKNOWN not in (a.constant, b.constant):
+        return constant(c, a.constant == b.constant)
+    of = common_type([a, b])
+    return c.pure(f"{c.typed(convert(c, a, of)).atom} == {convert(c, b, of).atom}", t.BOOL)
 
 
 def _is_none(c: Code, value: Value) -> Value:

@@ -1,25 +1,34 @@
-"""The methods of `self` that the runtime provides: sends, timers, logs and random numbers."""
+"""The methods of `self` that the runtime provides: sends, replies, timers, logs and random numbers."""
 
 from __future__ import annotations
 
 import ast
 from collections.abc import Callable
 from functools import partial
-from typing import Any
+from types import FunctionType
+from typing import TYPE_CHECKING, Any
 
 from .._schema import types as t
-from .._schema.classes import TEXT_KEYS, is_actor_class
-from .._schema.source import Unsupported
+from .._schema.classes import TEXT_KEYS, Message, describe, is_actor_class, own_members
+from .._schema.source import Unsupported, tree_of
 from . import times
 from .arguments import arguments, bind
-from .code import NOTHING, Value, Write
+from .code import NOTHING, Code, Value, Write
 from .scope import Scope
-from .values import by_case, convert, integer, literal, number, quoted
+from .values import by_case, convert, integer, literal, number, quoted, variant
+
+if TYPE_CHECKING:
+    from .program import Module
 
 _LOGGED_MAX = 3
 _READ = {
     "now": Value("ctx.time()", t.TIME),
     "now_us": Value("ctx.now_us() as i64", t.INT),
+}
+ADDRESSES: dict[str, Callable[..., Any]] = {
+    "tell": lambda to, key, /, *, after=None: None,
+    "after": lambda delay, timer=None: None,
+    "forward": lambda to, key, /: None,
 }
 _DRAWN = {"random": "random_uniform", "random_normal": "random_normal"}
 
@@ -29,9 +38,12 @@ def attribute(s: Scope, name: str) -> Value | None:
 
 
 def method(s: Scope, name: str, call: ast.Call) -> Value | None:
-    if name in ("tell", "after"):
-        form = "tell(Class, key)" if name == "tell" else "after(delay)"
+    if name in ADDRESSES:
+        form = "after(delay)" if name == "after" else f"{name}(Class, key)"
         raise Unsupported(f"this sends nothing: add the message, as in `self.{form}.method(…)`")
+    if name == "asker":
+        bind(lambda: None, call)
+        return s.let("ctx.asker()", t.Asker(s.signature.result))
     if name == "log":
         return _log(s, bind(lambda text, /: None, call)["text"])
     if name == "stop" or name in _DRAWN:
@@ -43,6 +55,43 @@ def method(s: Scope, name: str, call: ast.Call) -> Value | None:
     if name in ("ask", "state"):
         raise Unsupported("a handler cannot wait: write `self.tell(Other, key).method(…)`, and let it tell you back")
     return None
+
+
+def defers(cls: type, function: FunctionType) -> bool:
+    """Returns whether a method uses `self.asker` or `self.forward`. It then replies instead of returning."""
+    own = {*own_members(cls), *dict(describe(cls).state)}
+    actor = function.__code__.co_varnames[:1]
+    for node in ast.walk(tree_of(function)):
+        match node:
+            case ast.Attribute(value=ast.Name(id=name), attr="asker" | "forward" as used) if (name,) == actor:
+                if used not in own:
+                    return True
+            case ast.Attribute(value=ast.Call(func=ast.Name(id="super")), attr="asker" | "forward"):
+                return True
+    return False
+
+
+def reply(c: Code, value: Value, asker: Value | None = None) -> None:
+    """Replies to the current message, or answers an asker."""
+
+    def emit(member: Value) -> Value:
+        if asker is None:
+            c.emit(f"ctx.reply({variant(c, 'Reply', member)});")
+        else:
+            c.emit(f"ctx.answer({asker.code}, {variant(c, asker.type.rust.removesuffix('Asker') + 'Reply', member)});")
+        return NOTHING
+
+    by_case(c, value, emit, t.NONE)
+
+
+def answer(s: Scope, asker: Value, value: Value) -> Value:
+    assert isinstance(asker.type, t.Asker)
+    if not s.self_name:
+        raise Unsupported("only a method of the actor can answer: move this into a `_method`")
+    for member in set(asker.type.reply.members) - set(s.module.actor.replies.values()):
+        raise Unsupported(f"no public method returns `{member}`: give the asker the result of the method that defers")
+    reply(s, convert(s, value, asker.type.reply), s.typed(asker))
+    return NOTHING
 
 
 def timer_method(s: Scope, timer: Value, name: str, call: ast.Call) -> Value:
@@ -77,42 +126,59 @@ def _log(s: Scope, node: ast.expr) -> Value:
     return NOTHING
 
 
-def send(s: Scope, address: ast.Call, how: str, name: str, call: ast.Call) -> Value:
-    """Translates `self.tell(…).name(…)` or `self.after(…).name(…)`."""
-    forms: dict[str, Callable[..., Any]] = {
-        "tell": lambda to, key, /, *, after=None: None,
-        "after": lambda delay, timer=None: None,
-    }
-    nodes, receiver = bind(forms[how], address), s.module
-    if how == "tell":
+def send(s: Scope, call: ast.Call, how: str) -> Value:
+    """Translates `self.tell(…).name(…)`, or the same with `after` or `forward`."""
+    assert isinstance(call.func, ast.Attribute) and isinstance(call.func.value, ast.Call)
+    nodes, receiver, name = bind(ADDRESSES[how], call.func.value), s.module, call.func.attr
+    if how != "after":
         if not is_actor_class(cls := s.static(nodes.pop("to"))):
-            raise Unsupported("cannot find the receiver's class: write `self.tell(Class, key).method(…)`")
+            raise Unsupported(f"cannot find the receiver's class: write `self.{how}(Class, key).method(…)`")
         receiver = s.module.send_to(cls)
     if name not in receiver.actor.messages:
         known = ", ".join(f"`{each}`" for each in receiver.actor.messages)
         raise Unsupported(f"`{receiver.cls.__name__}` has no message `{name}`: its public methods are {known}")
-    message, timer = receiver.actor.messages[name], _timer(s, nodes.pop("timer")) if "timer" in nodes else None
+    message, timer = receiver.actor.messages[name], _timer(s, nodes.pop("timer")) if "timer" in nodes else ""
+    is_own = receiver is s.module
+    if not is_own and any(of.has_askers for _, of in message.signature.parameters):
+        raise Unsupported("an asker cannot go to another class: write `return self.forward(Class, key).method(…)`")
+    if how == "forward":
+        _check_forward(s, receiver, message)
     values = s.operands(list(nodes.values()))
     fields = s.then(values, partial(arguments, s, message.signature, call))
     given = dict(zip(nodes, values, strict=True))
 
-    prefix = "" if receiver is s.module else f"{receiver.name}::"
+    prefix = "" if is_own else f"{receiver.name}::"
     if "key" in given and given["key"].type.python is str and receiver.actor.key == t.U64:
         raise Unsupported(f"the keys of `{receiver.cls.__name__}` are integers. {TEXT_KEYS}")
     key = convert(s, given.get("key", Value("ctx.key()", receiver.actor.key)), receiver.actor.key)
     to = f"{prefix}id({(key := s.typed(key)).code})"
     if "key" in given and isinstance(key.type, t.Text):
         s.check(f"!{key.code}.is_empty()", "ValueError: a key cannot be empty")
-    variant, shape = message.variant, message.signature.parameters
+    chosen = receiver.variant(message, timer, s.module if how == "forward" and not is_own else None)
     codes = [s.typed(value).code for value in fields]
     if timer:
-        variant, shape = s.module.timed_message(message, timer)
         s.emit(f"state.{t.identifier(timer)} = ctx.timer();")
         s.writes.append(Write(f"self.{timer}", True))
         codes.append(f"state.{t.identifier(timer)}")
-    sent = literal(f"{prefix}Message::{variant}", shape, codes)
+    if chosen.asked:
+        codes.append("ctx.asker()")
+    sent = f"{to}, {literal(f'{prefix}Message::{chosen.name}', chosen.fields, codes)}"
+    if how == "forward" and is_own:
+        s.emit(f"ctx.forward({sent});")
+        return NOTHING
     delay = given.get("delay") or given.get("after") or NOTHING
-    return by_case(s, delay, partial(_emit_send, s, f"{to}, {sent}"), t.NONE)
+    if delay.type != t.NONE:
+        receiver.delayed.add(chosen.name)
+    return by_case(s, delay, partial(_emit_send, s, sent), t.NONE)
+
+
+def _check_forward(s: Scope, receiver: Module, message: Message) -> None:
+    if not set(message.signature.result.members) <= set(s.signature.result.members):
+        raise Unsupported(f"`{message.name}` returns `{message.signature.result}`: give this method that result too")
+    if receiver is not s.module and defers(receiver.cls, message.signature.function):
+        raise Unsupported(
+            f"`{message.name}` replies later, which only its own class can forward to: let clients ask it"
+        )
 
 
 def _emit_send(s: Scope, arguments: str, delay: Value) -> Value:

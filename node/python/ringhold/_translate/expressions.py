@@ -9,7 +9,7 @@ from functools import partial
 from .._schema import hints
 from .._schema import types as t
 from .._schema.source import Unsupported
-from . import calls, compare, effects, loops, numbers, sequences, times
+from . import calls, compare, dicts, effects, loops, numbers, sequences, texts, times
 from .code import NOTHING, UNKNOWN, Mismatch, Value
 from .scope import Scope
 from .values import (
@@ -20,6 +20,7 @@ from .values import (
     convert,
     integer,
     items_of,
+    make_dict,
     make_list,
     make_tuple,
     number,
@@ -46,12 +47,11 @@ OPERATORS: dict[type, str] = {
 }
 _ORDERS: dict[type, str] = {ast.Lt: "<", ast.LtE: "<=", ast.Gt: ">", ast.GtE: ">="}
 _REFUSED: dict[type, str] = {
-    ast.Dict: "dicts are not supported: use a record, a list, or an actor for each key",
-    ast.DictComp: "dicts are not supported: use a record, a list, or an actor for each key",
+    ast.DictComp: "dict comprehensions are not supported: fill the dict in a loop",
     ast.Set: "sets are not supported: use a tuple or a list",
     ast.SetComp: "sets are not supported: use a tuple or a list",
     ast.GeneratorExp: "a generator is supported only in `sum`, `min`, `max`, `any` and `all`: write a loop",
-    ast.JoinedStr: "a handler cannot build text: use an f-string only in `self.log`",
+    ast.FormattedValue: "format options are not supported: write only the value between the braces",
     ast.Lambda: "a lambda is supported only as the `key` of `min` and `max`: write a function with annotations",
     ast.NamedExpr: "`:=` is not supported: write an assignment before this statement",
     ast.Slice: "slices are not supported: loop over a `range` of indexes",
@@ -70,7 +70,8 @@ def expression(s: Scope, node: ast.expr, want: t.Type | None) -> Value:
         case ast.Attribute(value=base, attr=name):
             return _attribute(s, base, name)
         case ast.Subscript(value=base, slice=index):
-            return sequences.subscript(s, *s.operands([base, index]))
+            container, key = s.operands([base, index])
+            return (dicts.load if isinstance(container.type, t.Dict) else sequences.subscript)(s, container, key)
         case ast.Call():
             return calls.call(s, node, want)
         case ast.BinOp(left=ast.List(elts=[item]), op=ast.Mult(), right=count):
@@ -95,7 +96,23 @@ def expression(s: Scope, node: ast.expr, want: t.Type | None) -> Value:
             return make_list([owned(each) for each in s.operands(items, [item_type] * len(items))], item_type)
         case ast.ListComp():
             return loops.comprehension(s, node, want)
+        case ast.Dict(keys=keys, values=items):
+            return _dict(s, keys, items, want)
+        case ast.JoinedStr(values=parts):
+            return texts.joined(s, s.operands(parts))
+        case ast.FormattedValue(value=inner, conversion=-1, format_spec=None):
+            return texts.formatted(s, s.expr(inner))
     raise Unsupported(_REFUSED.get(type(node), "this expression is not supported: write a simpler one"))
+
+
+def _dict(s: Scope, keys: list[ast.expr | None], items: list[ast.expr], want: t.Type | None) -> Value:
+    if not isinstance(want, t.Dict):
+        raise Unsupported("a dict needs a size: annotate the variable, as in `seen: Annotated[dict[int, int], 8] = {}`")
+    if not all(keys):
+        raise Unsupported("`**` is not supported: write out the entries")
+    nodes = [node for pair in zip(keys, items, strict=True) for node in pair if node]
+    values = s.operands(nodes, [want.key, want.item] * len(items))
+    return make_dict(s, zip(values[::2], values[1::2], strict=True), want)
 
 
 def condition(s: Scope, node: ast.expr) -> Value:
@@ -107,8 +124,11 @@ def condition(s: Scope, node: ast.expr) -> Value:
 def binary(s: Scope, operator: ast.operator, left: Value, right: Value) -> Value:
     if not (op := OPERATORS.get(type(operator))):
         raise Unsupported("`@` is not supported: write a loop")
-    if any(each.type.python in (list, tuple, str) for each in (left, right)):
-        raise Unsupported(f"`{op}` is not supported for lists, tuples or text: write a loop, or `[0] * N`")
+    is_text = any(member.python is str for each in (left, right) for member in each.type.members)
+    if is_text and op == "+" and all(len(set(each.type.members) - {t.NONE}) == 1 for each in (left, right)):
+        return texts.joined(s, [left, right])
+    if is_text or any(each.type.python in (list, tuple, dict) for each in (left, right)):
+        raise Unsupported(f"this `{op}` is not supported for collections or text: write a loop, or `[0] * N`")
     if value := numbers.folded(s, op, left, right):
         return value
     return (times.binary if times.is_time(left) or times.is_time(right) else numbers.binary)(s, op, left, right)
@@ -146,9 +166,9 @@ def _field(s: Scope, value: Value, name: str) -> Value:
     of = value.type
     if isinstance(of, t.Record) and name in dict(of.fields):
         return items_of(s, value)[list(dict(of.fields)).index(name)]
-    if isinstance(of, t.Enum) and name == "value":
+    if isinstance(of, t.Enum) and name in ("name", "value"):
         subject = s.hold(value).code
-        arms: list[Arm] = [(f"{constant(s, each).code} =>", [], constant(s, each.value)) for each in of.cls]
+        arms: list[Arm] = [(f"{constant(s, each).code} =>", [], constant(s, getattr(each, name))) for each in of.cls]
         return choose(s, arms, None, f"match {subject}")
     if isinstance(of, t.Named) and isinstance(member := hints.inherited(of.cls, name), property):
         return calls.helper(s, member.fget, receiver=value)
@@ -214,7 +234,11 @@ def _compared(s: Scope, op: ast.cmpop, a: Value, b: Value) -> Value:
         result = compare.equal(s, a, b)
     elif isinstance(op, ast.Is | ast.IsNot):
         result = compare.identical(s, a, b)
-    elif (b := present(s, b)).type.python is tuple and b.type.parts:
+    elif isinstance((b := present(s, b)).type, t.Dict):
+        result = dicts.contains(s, b, a)
+    elif isinstance(b.type, t.Text):
+        result = texts.has(s, b, a)
+    elif b.type.python is tuple and b.type.parts:
         a = s.hold(a)
         result = lazily(s, False, [partial(compare.equal, s, a, item, is_item=True) for item in items_of(s, s.hold(b))])
     else:

@@ -7,6 +7,7 @@ import contextlib
 import enum
 import itertools
 import sys
+import types
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass, replace
 from functools import partial
@@ -14,7 +15,7 @@ from typing import cast
 
 from .._schema import types as t
 from .._schema.source import Unsupported
-from . import compare, numbers, sequences
+from . import compare, dicts, numbers, sequences
 from .code import UNKNOWN, Value, Write
 from .scope import Scope, stored_names
 from .values import constant, convert, filler, integer, number, owned, present, storable, widened
@@ -28,6 +29,8 @@ class Source:
     item: Callable[[str], Value]
     containers: tuple[Value, ...] = ()
     is_reversible: bool = False
+    checks: tuple[Callable[[], None], ...] = ()
+    """They run after the last turn."""
 
 
 def source(s: Scope, node: ast.expr) -> Source:
@@ -36,6 +39,8 @@ def source(s: Scope, node: ast.expr) -> Source:
             raise Unsupported("a generator is supported only in `sum`, `min`, `max`, `any` and `all`: write a loop")
         if isinstance(members := s.static(node), enum.EnumType):
             return _of_container(s, constant(s, tuple(cast(type[enum.Enum], members))))
+        if view := _view(s, node):
+            return view
         function = s.static(node.func) if isinstance(node, ast.Call) and isinstance(node.func, ast.Name) else None
         if not isinstance(node, ast.Call) or not any(function is each for each in SOURCES):
             return _of_container(s, s.expr(node))
@@ -57,7 +62,40 @@ def source(s: Scope, node: ast.expr) -> Source:
 SOURCES = (range, reversed, enumerate, zip)
 
 
+def _view(s: Scope, node: ast.expr) -> Source | None:
+    """Recognises `keys()`, `values()` and `items()` of a dict. A record may have such methods too."""
+    match node:
+        case ast.Call(func=ast.Attribute(value=base, attr=view), args=[], keywords=[]) if view in dicts.VIEWS:
+            is_super = isinstance(base, ast.Call) and s.static(base.func) is super
+            if s.is_self(base) or is_super or isinstance(s.static(base), type | types.ModuleType):
+                return None
+            with s.aside() as lines:
+                container = s.expr(base)
+            if isinstance(container.type, t.Dict):
+                s.lines += lines
+                return _of_dict(s, dicts.named(container), view)
+    return None
+
+
+def _of_dict(s: Scope, container: Value, view: str) -> Source:
+    count = s.hold(dicts.length(s, container))
+
+    def check_size() -> None:
+        s.check(f"{dicts.length(s, container).code} == {count.code}", "RuntimeError: the dict grew during the loop")
+
+    def item(at: str) -> Value:
+        if count.constant is UNKNOWN:
+            check_size()
+        if view == "items":
+            return _together([dicts.entry(s, container, part, at) for part in ("keys", "values")])
+        return dicts.entry(s, container, view, at)
+
+    return Source(count, item, (container,), checks=(check_size,) * (count.constant is UNKNOWN))
+
+
 def _of_container(s: Scope, value: Value) -> Source:
+    if isinstance(value.type, t.Dict):
+        return _of_dict(s, dicts.named(value), "keys")
     container = sequences.indexable(s, value)
     return Source(s.hold(sequences.length(s, container)), partial(sequences.load, s, container), (container,), True)
 
@@ -84,7 +122,7 @@ def _range(s: Scope, bounds: list[Value]) -> Source:
 
 def _reversed(inner: Source) -> Source:
     if not inner.is_reversible:
-        raise Unsupported("Python cannot reverse this: write `reversed(range(len(items)))`")
+        raise Unsupported("cannot reverse this: write `reversed(range(len(items)))`")
     return Source(inner.count, lambda at: inner.item(f"({inner.count.atom} - 1 - {at})"), inner.containers)
 
 
@@ -119,12 +157,13 @@ def _zipped(s: Scope, nodes: list[ast.expr], strict: ast.expr | None) -> Source:
     else:
         count = s.let(counts[0].atom + "".join(f".min({other.code})" for other in counts[1:]), t.INT)
     containers = tuple(container for each in sources for container in each.containers)
-    return Source(count, lambda at: _together([each.item(at) for each in sources]), containers)
+    checks = tuple(check for each in sources for check in each.checks)
+    return Source(count, lambda at: _together([each.item(at) for each in sources]), containers, checks=checks)
 
 
 @contextlib.contextmanager
 def _unchanged(s: Scope, over: Source) -> Iterator[None]:
-    """Refuses a block that replaces a list that is being iterated, or changes such a deque."""
+    """Refuses a block that replaces an iterated list, changes such a deque, or removes from such a dict."""
     mark = len(s.writes)
     yield
     for container in over.containers:
@@ -140,6 +179,8 @@ def looping(s: Scope, over: Source, label: str = "") -> Iterator[tuple[str, Valu
     at = s.temporary()
     with _unchanged(s, over), s.block(f"{label}{': ' * bool(label)}for {at} in 0i64..{over.count.atom}"):
         yield at, over.item(at)
+    for check in over.checks:
+        check()
 
 
 @contextlib.contextmanager

@@ -14,10 +14,11 @@ from .._schema import types as t
 from .._schema.classes import Message, describe, read_signature
 from .._schema.source import Location, Unsupported, blamed, blamed_on, location_of
 from ..errors import SourceError
-from . import numbers, statements
-from .code import Code, Names, Site, Value, plain
+from . import declarations, effects, numbers, statements, versions
+from .code import NOTHING, Code, Names, Site, Value, plain
 from .statements import Function
-from .values import by_case, literal, variant
+from .values import literal
+from .versions import History, Layout
 
 _T = TypeVar("_T", bound=t.Type)
 
@@ -37,17 +38,50 @@ class Translation:
     origins: list[Origin]
     sites: dict[type, list[Site]]
     """The places where each class can fault. It includes the classes that the given ones send to."""
+    layouts: dict[str, list[Layout]]
+    """The history of each actor type, including this translation."""
+    defers: bool
+    """Whether a message or a reply may travel with an asker."""
 
 
-def translate(classes: Iterable[type]) -> Translation:
-    """Translates classes of actors, and all that they send to. Raises `SourceError`."""
+@dataclass(frozen=True)
+class Variant:
+    """A variant of an actor's `Message`. Clients use those of the methods, and need not supply a timer or an asker."""
+
+    message: Message
+    timer: str
+    asked: Module | None
+    """The class that has forwarded an ask."""
+
+    @property
+    def name(self) -> str:
+        suffix = f"By{t.camel_case(self.timer)}" if self.timer else ""
+        return self.message.variant + (f"For{t.camel_case(self.asked.actor.name)}" if self.asked else suffix)
+
+    @property
+    def fields(self) -> t.Fields:
+        signature = self.message.signature
+        if not (self.timer or self.asked):
+            return signature.parameters
+        name, of = ("asker", t.Asker(signature.result, self.asked.name)) if self.asked else ("timer", t.TIMER)
+        while name in dict(signature.parameters):
+            name += "0"
+        return (*signature.parameters, (name, of))
+
+
+def translate(classes: Iterable[type], others: Iterable[type] = (), history: History | None = None) -> Translation:
+    """Translates classes of actors, and all that they send to. Raises `SourceError`.
+
+    Args:
+        others: Classes to add, unless the translation has an actor type of their name by then.
+        history: The layouts that stored actors may have.
+    """
     program = _Program()
     try:
-        for cls in classes:
-            program.module(cls)
-        while waiting := [module for module in program.modules.values() if not module.functions]:
-            waiting[0].translate()
-        return program.finish()
+        program.add(classes)
+        for cls in others:
+            program.add([] if describe(cls).name in program.modules else [cls])
+        return program.finish(history or History())
     except SourceError as error:
         # The frames of the translator would only hide the user's line.
         raise error.with_traceback(None) from None
@@ -61,6 +95,12 @@ class _Program:
     def __init__(self) -> None:
         self.modules: dict[str, Module] = {}
         self._types: dict[str, t.Type] = {}
+
+    def add(self, classes: Iterable[type]) -> None:
+        for cls in classes:
+            self.module(cls)
+        while waiting := [module for module in self.modules.values() if not module.functions]:
+            waiting[0].translate()
 
     def module(self, cls: type) -> Module:
         name = describe(cls).name
@@ -78,10 +118,13 @@ class _Program:
                     f"two different types are named `{part}`: rename one, or run the cells that use it again"
                 )
 
-    def finish(self) -> Translation:
-        modules = [self.modules[name] for name in sorted(self.modules)]
-        actors = [line for module in modules for line in module.lines()]
-        shared = [line for name in sorted(self._types) for line in _declaration(self._types[name])]
+    def finish(self, history: History) -> Translation:
+        modules, layouts = [self.modules[name] for name in sorted(self.modules)], dict(history.layouts)
+        for module in modules:
+            module.keep_timers(history)
+            layouts[module.actor.name] = versions.updated(module, history)
+        actors = [line for module in modules for line in module.lines(layouts[module.actor.name])]
+        shared = [line for name in sorted(self._types) for line in declarations.value_type(self._types[name])]
         code = "\n".join(text for text, _ in actors)
         for name, helper in numbers.HELPERS.items():
             if f"{name}(" in code:
@@ -90,7 +133,9 @@ class _Program:
         head = [HEADER, "", "#[ringhold::shared]", _LINTS, f"pub mod {_SHARED} {{", *shared, "}"]
         lines = [*((text, None) for text in head), *actors]
         text = "\n".join(_indented(text for text, _ in lines)) + "\n"
-        return Translation(text, [origin for _, origin in lines], {each.cls: list(each.sites) for each in modules})
+        sites = {each.cls: list(each.sites) for each in modules}
+        defers = any(function and function.defers for each in modules for function in each.functions.values())
+        return Translation(text, [origin for _, origin in lines], sites, layouts, defers)
 
 
 class Module:
@@ -103,11 +148,13 @@ class Module:
         self.sites: dict[Site, None] = {}
         self.functions: dict[tuple[FunctionType, t.Type | bool], Function | None] = {}
         """`None` marks a function that is being translated."""
+        self.delayed: set[str] = set()
+        """The variants that are sent with a delay."""
         self._program = program
         self._names = Names()
         self._receivers: set[str] = set()
         self._constants: dict[str, str] = {}
-        self._timed: dict[str, tuple[Message, str]] = {}
+        self._variants = {each.variant: Variant(each, "", None) for each in self.actor.messages.values()}
 
     def translate(self) -> None:
         with blamed_on(self.cls):
@@ -130,13 +177,25 @@ class Module:
         """Returns the name of a constant table."""
         return self._constants.setdefault(f"{of.rust} = {code}", f"TABLE_{len(self._constants) + 1}")
 
-    def timed_message(self, message: Message, timer: str) -> tuple[str, t.Fields]:
-        """Returns a variant that carries a timer besides the message, so that clients need not supply one."""
-        name = f"{message.variant}By{t.camel_case(timer)}"
-        is_taken = any(other.variant == name for other in self.actor.messages.values())
-        if is_taken or self._timed.setdefault(name, (message, timer)) != (message, timer):
-            raise Unsupported(f"this needs a message named `{name}`, which exists already: rename the timer")
-        return name, _timed_fields(message)
+    def variant(self, message: Message, timer: str = "", asked: Module | None = None) -> Variant:
+        """Returns the variant for a message, which may also carry a timer, or the asker of another class."""
+        wanted = Variant(message, timer, asked)
+        if self._variants.setdefault(wanted.name, wanted) != wanted:
+            raise Unsupported(f"this needs a message named `{wanted.name}`, which exists already: rename a method")
+        if asked:
+            self._receivers.add(asked.name)
+        return wanted
+
+    def variants(self) -> list[Variant]:
+        """Returns the variants of the methods, and then the others."""
+        plain_count, variants = len(self.actor.messages), list(self._variants.values())
+        return variants[:plain_count] + sorted(variants[plain_count:], key=lambda each: each.name)
+
+    def keep_timers(self, history: History) -> None:
+        """Keeps the variants of pending timers that the class no longer sets."""
+        for each in history.waiting(self.actor.name).values():
+            if each["method"] in self.actor.messages and (each["timer"], t.TIMER) in self.actor.state:
+                self.variant(self.actor.messages[each["method"]], each["timer"])
 
     def function(self, function: FunctionType, is_method: bool, receiver: t.Type | None) -> Function:
         key = (function, receiver or is_method)
@@ -152,54 +211,42 @@ class Module:
             raise Unsupported(f"`{function.__name__}` calls itself: write a loop, or send a message")
         return found
 
-    def lines(self) -> list[tuple[str, Origin]]:
-        actor = self.actor
-        timed = [(name, *self._timed[name]) for name in sorted(self._timed)]
-        messages = [(each.variant, each, "") for each in actor.messages.values()] + timed
-        named = f', name = "{actor.name}"' * (self.name != actor.name)
-        head = ["", *_about(self.cls), f"#[ringhold::actor(key = {actor.key.rust}{named})]", _LINTS]
+    def lines(self, layouts: list[Layout]) -> list[tuple[str, Origin]]:
+        actor, variants, version = self.actor, self.variants(), layouts[-1]["version"]
+        options = f', name = "{actor.name}"' * (self.name != actor.name) + f", version = {version}" * (version > 1)
+        head = ["", *_about(self.cls), f"#[ringhold::actor(key = {actor.key.rust}{options})]", _LINTS]
         head += [f"pub mod {self.name} {{", f"use super::{_SHARED}::*;"]
         head += [f"use super::{name};" for name in sorted(self._receivers)]
         head += [f"const {name}: {value};" for value, name in self._constants.items()]
-        head += ["", *_struct("State", actor.state), "", "pub enum Message {"]
-        for name, message, timer in messages:
-            fields = _timed_fields(message) if timer else message.signature.parameters
-            head += [*([] if timer else _about(message.signature.function)), _variant(name, fields)]
-        head += ["}", "", *_enum("Reply", actor.replies.values()), ""]
+        head += ["", *declarations.struct("State", actor.state), "", "pub enum Message {"]
+        for each in variants:
+            head += [] if each.timer or each.asked else _about(each.message.signature.function)
+            head.append(declarations.variant(each.name, each.fields))
+        head += ["}", "", *declarations.enum("Reply", actor.replies.values()), ""]
         head += ["pub fn handle(state: &mut State, message: Message, ctx: &mut Context) {", "match message {"]
-        head += [*(line for each in messages for line in self._arm(*each)), "}", "}"]
+        head += [*(line for each in variants for line in self._arm(each)), "}", "}"]
         functions = [line for function in self.functions.values() if function for line in _marked(function)]
-        return [*((text, self.cls) for text in head), *functions, ("}", self.cls)]
+        tail = [*versions.former_versions(layouts), "}"]
+        return [*((text, self.cls) for text in head), *functions, *((text, self.cls) for text in tail)]
 
-    def _arm(self, name: str, message: Message, timer: str) -> list[str]:
+    def _arm(self, variant: Variant) -> list[str]:
         """Calls the method of a message, and replies with its result."""
-        signature = message.signature
-        c = Code(self, location_of(signature.function), message.name)
-        names = [c.name(each) for each, _ in signature.parameters]
-        passed = [f"{'&' * of.is_container}{each}" for each, (_, of) in zip(names, signature.parameters, strict=True)]
-        call = f"{self.function(signature.function, True, None).name}({', '.join(['state', 'ctx', *passed])})"
-        fields = _timed_fields(message) if timer else signature.parameters
-        with c.block(f"{literal(f'Message::{name}', fields, names + ['_'] * bool(timer))} =>"):
-            if timer:
-                c.emit(f"state.{t.identifier(timer)}.cancel();")
-            if timer or signature.result == t.NONE:
+        signature = variant.message.signature
+        c = Code(self, location_of(signature.function), variant.message.name)
+        names = [c.name(each) for each, _ in variant.fields]
+        passed = [f"{'&' * of.is_container}{each}" for each, (_, of) in zip(names, signature.parameters, strict=False)]
+        function = self.function(signature.function, True, None)
+        call = f"{function.name}({', '.join(['state', 'ctx', *passed])})"
+        with c.block(f"{literal(f'Message::{variant.name}', variant.fields, names)} =>"):
+            if variant.timer:
+                c.emit(f"state.{t.identifier(variant.timer)}.cancel();")
+            replies = not (variant.timer or function.defers)
+            if not replies or signature.result == t.NONE:
                 c.emit(f"{call};")
-            if not timer:
-                result = Value("", t.NONE) if signature.result == t.NONE else c.let(call, signature.result)
-                by_case(c, result, lambda value: _reply(c, value), t.NONE)
+            if replies:
+                result = NOTHING if signature.result == t.NONE else c.let(call, signature.result)
+                effects.reply(c, result, Value(names[-1], variant.fields[-1][1]) if variant.asked else None)
         return [line.text for line in c.lines]
-
-
-def _reply(c: Code, value: Value) -> Value:
-    c.emit(f"ctx.reply({variant(c, 'Reply', value)});")
-    return Value("", t.NONE)
-
-
-def _timed_fields(message: Message) -> t.Fields:
-    parameters, name = message.signature.parameters, "timer"
-    while name in dict(parameters):
-        name += "0"
-    return (*parameters, (name, t.TIMER))
 
 
 def _printable(text: str) -> str:
@@ -223,24 +270,6 @@ def _marked(function: Function) -> list[tuple[str, Origin]]:
             lines.append((f"//@ line {origin} of {quote}", location))
         lines.append((text, location))
     return lines
-
-
-def _variant(name: str, fields: t.Fields) -> str:
-    return f"{literal(name, fields, [of.rust for _, of in fields])},"
-
-
-def _enum(name: str, members: Iterable[t.Type]) -> list[str]:
-    return [f"pub enum {name} {{", *(_variant(each.label, t.variant_fields(each)) for each in members), "}"]
-
-
-def _struct(name: str, fields: t.Fields) -> list[str]:
-    return [f"pub struct {name} {{", *(f"pub {t.identifier(field)}: {of.rust}," for field, of in fields), "}"]
-
-
-def _declaration(of: t.Type) -> list[str]:
-    if isinstance(of, t.Enum):
-        return [f"pub enum {of.rust} {{", *(f"{t.identifier(member.name)}," for member in of.cls), "}"]
-    return _struct(of.rust, of.fields) if isinstance(of, t.Record) and of.fields else _enum(of.rust, of.members)
 
 
 def _indented(lines: Iterable[str]) -> Iterable[str]:

@@ -23,8 +23,14 @@ def stored_names(node: ast.AST) -> Iterator[str]:
     if isinstance(node, ast.Name) and isinstance(node.ctx, ast.Store):
         yield node.id
     elif not isinstance(node, ast.comprehension):
+        if isinstance(node, ast.MatchAs) and node.name:
+            yield node.name
         for child in ast.iter_child_nodes(node):
             yield from stored_names(child)
+
+
+def _text_bytes(of: t.Type) -> int:
+    return sum(part.size for part in of.walk() if isinstance(part, t.Text))
 
 
 class Scope(Code):
@@ -39,6 +45,8 @@ class Scope(Code):
         """The variables that have a value on every path to the current statement."""
         self.declarations: list[str] = []
         self._locals = set(stored_names(tree))
+        self._inferred: set[str] = set()
+        """The Rust names of the variables that have no annotation."""
 
     def expr(self, node: ast.expr, want: t.Type | None = None) -> Value:
         """Translates an expression. `want` guides literals and branches, and the caller converts the result."""
@@ -49,7 +57,7 @@ class Scope(Code):
         raise NotImplementedError
 
     @contextlib.contextmanager
-    def at(self, node: ast.expr | ast.stmt) -> Iterator[None]:
+    def at(self, node: ast.expr | ast.stmt | ast.pattern) -> Iterator[None]:
         """Attributes errors and faults to the line of a node."""
         around, self.line = self.line, node.lineno
         try:
@@ -102,7 +110,10 @@ class Scope(Code):
         return variable
 
     def assign(self, name: str, value: Value) -> None:
-        variable = self.variables.get(name) or self.declare(name, widened(value.type))
+        if not (variable := self.variables.get(name)):
+            self._inferred.add((variable := self.declare(name, widened(value.type))).code)
+        if variable.code in self._inferred and 0 < _text_bytes(variable.type) < _text_bytes(value.type):
+            raise Unsupported(f"`{name}` began as shorter text: annotate it, as in `{name}: Annotated[str, 64] = …`")
         if variable.owner and not self.owns(variable):
             raise Unsupported(f"`{name}` refers to a container that belongs elsewhere: choose another name")
         try:

@@ -19,7 +19,7 @@ def indexable(c: Code, value: Value) -> Value:
     value = present(c, value)
     if isinstance(value.type, t.Tuple):
         value = replace(make_list(items_of(c, c.hold(value))), constant=value.constant, is_writable=False)
-    if not isinstance(value.type, t.Container):
+    if not isinstance(value.type, t.List | t.Deque):
         raise Mismatch(f"`{value.type}` has no items in a handler: use a list, a deque or a tuple")
     if value.owner and value.items is None:
         return value
@@ -36,7 +36,7 @@ def length(c: Code, value: Value) -> Value:
     if isinstance(value.type, t.Deque):
         return Value(f"{indexable(c, value).atom}.len() as i64", t.INT)
     if not isinstance(value.type, t.List | t.Tuple):
-        raise Mismatch(f"`len` of `{value.type}` is not supported: use a list, a deque or a tuple")
+        raise Mismatch(f"`len` of `{value.type}` is not supported: use it on a collection or on text")
     return constant(c, value.type.size if isinstance(value.type, t.List) else len(value.type.items))
 
 
@@ -70,7 +70,7 @@ def store(c: Code, container: Value, at: str, value: Value) -> None:
     of = container.type
     assert isinstance(of, t.Container)
     code = convert(c, value, of.item).code
-    _write(c, container, is_replaced=of.item.is_container)
+    write(c, container, is_replaced=of.item.is_container)
     if isinstance(of, t.Deque):
         item = c.let(code, of.item).code
         c.emit(f"if let Some(slot) = {container.atom}.get_mut({at}) {{ *slot = {item}; }}")
@@ -88,7 +88,7 @@ def subscript(c: Code, value: Value, index: Value) -> Value:
     return load(c, container, position(c, container, index))
 
 
-def _write(c: Code, container: Value, *, is_replaced: bool = False) -> None:
+def write(c: Code, container: Value, *, is_replaced: bool = False) -> None:
     if not container.is_writable:
         raise Unsupported("cannot change a parameter, a constant or a tuple: change a `.copy()` of it")
     c.writes.append(Write(container.owner or "", is_replaced))
@@ -121,7 +121,7 @@ def method(c: Code, value: Value, name: str, arguments: list[Value]) -> Value:
         if of.item.is_container:
             raise Unsupported("this copy would share the inner containers: write `copy.deepcopy(…)`")
         return copied(c, container)
-    _write(c, container, is_replaced=of.item.is_container)
+    write(c, container, is_replaced=of.item.is_container)
     if isinstance(of, t.Deque):
         return _of_deque(c, container.atom, of, name, arguments)
     match name, arguments:

@@ -3,17 +3,20 @@
 from __future__ import annotations
 
 import ast
+import contextlib
+from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 from functools import partial
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, NamedTuple
 
+from .._declare import LATER
 from .._schema import hints
 from .._schema import types as t
 from .._schema.classes import Signature
 from .._schema.source import Unsupported, tree_of
-from . import expressions, loops, sequences
+from . import calls, dicts, effects, expressions, loops, patterns, sequences
 from .code import NOTHING, Line, Value, Write
-from .scope import Scope
+from .scope import Scope, stored_names
 from .values import convert, owned, widened
 
 if TYPE_CHECKING:
@@ -22,14 +25,12 @@ if TYPE_CHECKING:
 _REFUSED: dict[type, str] = {
     ast.Try: "`try` is not supported, because an exception undoes the whole message: test with `if` first",
     ast.With: "`with` is not supported: remove it",
-    ast.Match: "`match` is not supported: write `if`, with `==` or `isinstance`",
     ast.FunctionDef: "nested functions are not supported: move it to the top level, or make it a `_method`",
     ast.ClassDef: "nested classes are not supported: move it to the top level",
     ast.Import: "a handler cannot import: move this to the top of the file",
     ast.ImportFrom: "a handler cannot import: move this to the top of the file",
     ast.Global: "a handler cannot change a global: make it an attribute of an actor",
     ast.Nonlocal: "a handler cannot change an outer variable: make it an attribute of an actor",
-    ast.Delete: "`del` is not supported: assign another value",
 }
 
 
@@ -45,6 +46,16 @@ class Function:
     """Its changes to the state."""
     shared_result: str | None
     """The attribute, parameter or constant whose container it returns. Only a client gets a copy of that."""
+    defers: bool
+    """Whether it may reply later. It then sends its own replies, and has no result."""
+
+
+class _Item(NamedTuple):
+    """The target `container[index]`, whose index has been evaluated."""
+
+    container: Value
+    load: Callable[[], Value]
+    store: Callable[[Value], None]
 
 
 class Body(Scope):
@@ -52,6 +63,7 @@ class Body(Scope):
         super().__init__(module, signature, tree)
         self.is_reachable = True
         self.shared_result: str | None = None
+        self.defers = False
         # For each enclosing loop, the assigned variables at each of its exits.
         self._exits: list[list[set[str]]] = []
 
@@ -97,6 +109,11 @@ class Body(Scope):
                 self._update(node)
             case ast.If():
                 self._if(node)
+            case ast.Match():
+                self._match(node)
+            case ast.Delete(targets=targets):
+                for each in targets:
+                    self._delete(each)
             case ast.For(orelse=[_, *_]) | ast.While(orelse=[_, *_]):
                 raise Unsupported("`else` after a loop is not supported: set a `bool` before the `break`")
             case ast.For():
@@ -108,6 +125,11 @@ class Body(Scope):
                 self._leave("break;")
             case ast.Continue():
                 self._leave("continue;")
+            case ast.Return(value=ast.Call() as call) if calls.sending(self, call) == "forward":
+                effects.send(self, call, "forward")
+                self._leave("return;")
+            case ast.Return(value=value) if self.defers and value and self.static(value) is LATER:
+                self._leave("return;")
             case ast.Return(value=value):
                 self.give_back(self.expr(value, self.signature.result) if value else NOTHING)
             case ast.Assert(test=test, msg=message):
@@ -126,7 +148,10 @@ class Body(Scope):
     def give_back(self, value: Value) -> None:
         if value.owner and not self.owns(value):
             self.shared_result = value.owner
-        self._leave(f"return {convert(self, value, self.signature.result).code}".rstrip() + ";")
+        value = convert(self, value, self.signature.result)
+        if self.defers:
+            effects.reply(self, value)
+        self._leave("return;" if self.defers or not value.code else f"return {value.code};")
 
     def _annotate(self, target: ast.expr, annotation: ast.expr) -> None:
         if not isinstance(target, ast.Name):
@@ -180,27 +205,85 @@ class Body(Scope):
                 raise Unsupported(f"a record is frozen: assign `dataclasses.replace(record, {name}=…)` as a whole")
             case ast.Subscript():
                 held = [owned(value)]
-                container, at = self.then(held, partial(self._item, target))
-                sequences.store(self, container, at, held[0])
+                self.then(held, partial(self._item, target)).store(held[0])
             case _:
                 raise Unsupported("this target is not supported: assign to names, attributes or items")
 
-    def _item(self, target: ast.Subscript) -> tuple[Value, str]:
+    def _item(self, target: ast.Subscript) -> _Item:
         base, index = self.operands([target.value, target.slice])
+        if isinstance(base.type, t.Dict):
+            container, key = dicts.named(base), self.hold(index)
+            return _Item(
+                container, partial(dicts.load, self, container, key), partial(dicts.store, self, container, key)
+            )
         container = sequences.indexable(self, base)
-        return container, sequences.position(self, container, index)
+        at = sequences.position(self, container, index)
+        return _Item(
+            container, partial(sequences.load, self, container, at), partial(sequences.store, self, container, at)
+        )
 
     def _update(self, node: ast.AugAssign) -> None:
         if not isinstance(node.target, ast.Subscript):
             self._store(node.target, expressions.binary(self, node.op, *self.operands([node.target, node.value])))
             return
-        container, at = self._item(node.target)
-        earlier = [container, sequences.load(self, container, at)]
+        container, load, store = self._item(node.target)
+        earlier = [container, load()]
         mark = len(self.writes)
         right = self.then(earlier, partial(self.expr, node.value))
         if isinstance(container.type, t.Deque) and any(each.owner == container.owner for each in self.writes[mark:]):
             raise Unsupported(f"`{container.owner}` is changed while it is in use: split this into two statements")
-        sequences.store(self, container, at, expressions.binary(self, node.op, earlier[1], right))
+        store(expressions.binary(self, node.op, earlier[1], right))
+
+    def _delete(self, target: ast.expr) -> None:
+        if isinstance(target, ast.Subscript):
+            container, key = self.operands([target.value, target.slice])
+            if isinstance(container.type, t.Dict):
+                dicts.method(self, dicts.named(container), "pop", [key])
+                return
+        raise Unsupported("`del` removes only the entries of a dict: assign another value")
+
+    def _match(self, node: ast.Match) -> None:
+        """Each case is nested in the `else` of the one before. The last needs no test if the cases cover the type."""
+        subject = self.expr(node.subject)
+        if subject.type.is_container:
+            raise Unsupported(f"cannot match a whole {subject.type.python.__name__}: match a tuple of its items")
+        subject = subject if subject.type == t.NONE else self.hold(subject, variables=True)
+        before, ends, remaining = set(self.assigned), [], patterns.possibilities(subject.type)
+        with contextlib.ExitStack() as opened:
+            for case in node.cases:
+                with self.at(case.pattern):
+                    if not patterns.can_match(self, case.pattern, subject):
+                        raise Unsupported(f"this pattern can never match `{subject.type}`: remove it")
+                    condition = patterns.test(self, case.pattern, subject)
+                    if case.guard:
+                        guard = partial(self._guard, case.pattern, case.guard, subject)
+                        condition = expressions.lazily(self, True, [partial(self.hold, condition), guard])
+                    else:
+                        remaining -= patterns.covered(self, case.pattern, subject.type)
+                    with self.block(f"if {condition.atom}") if remaining else contextlib.nullcontext():
+                        with self._capturing(case.pattern, subject) as fresh:
+                            ends += [end - fresh for end in self._branch(case.body, self.assigned)]
+                if not remaining:
+                    break
+                opened.enter_context(self.block("else"))
+        self._join([*ends, before] if remaining else ends)
+
+    def _guard(self, pattern: ast.pattern, guard: ast.expr, subject: Value) -> Value:
+        with self._capturing(pattern, subject):
+            return self.hold(self.condition(guard))
+
+    @contextlib.contextmanager
+    def _capturing(self, pattern: ast.pattern, subject: Value) -> Iterator[set[str]]:
+        """Assigns the names of a pattern, and yields those that are new. Like a loop's, they end with the block."""
+        names = sorted(set(stored_names(pattern)))
+        values = [self.hold(patterns.captured(self, pattern, subject, name)) for name in names]
+        fresh, exits = set(names) - self.assigned, self._exits[-1] if self._exits else []
+        mark = len(exits)
+        with contextlib.ExitStack() as bound:
+            for name, value in zip(names, values, strict=True):
+                bound.enter_context(self.binding(ast.Name(name, ast.Store()), value, is_private=False))
+            yield fresh
+        exits[mark:] = [each - fresh for each in exits[mark:]]
 
     def _if(self, node: ast.If) -> None:
         """An `elif` becomes `else if` unless its condition needs statements."""
@@ -273,6 +356,11 @@ def translate(module: Module, name: str, signature: Signature, is_method: bool, 
     first = next((each.arg for each in (*tree.args.posonlyargs, *tree.args.args)), "")
     body.self_name = first if is_method else None
     with body.at(tree):
+        body.defers = is_method and effects.defers(module.cls, signature.function)
+        if body.defers and all(
+            each.signature.function is not signature.function for each in module.actor.messages.values()
+        ):
+            raise Unsupported("only a public method can reply later: move `asker` or `forward` there")
         parameters = ["state: &mut State", "ctx: &mut Context"] * is_method
         parameters += [
             body.parameter(*each) for each in [*([(first, receiver)] if receiver else []), *signature.parameters]
@@ -284,8 +372,8 @@ def translate(module: Module, name: str, signature: Signature, is_method: bool, 
             if not any(isinstance(node, ast.Return) for node in ast.walk(tree)):
                 raise Unsupported(f"`{tree.name}` returns nothing: add a `return`, or annotate it with `-> None`")
             body.fail(f"TypeError: the function ended without returning `{signature.result}`")
-    result = "" if signature.result == t.NONE else f" -> {signature.result.rust}"
+    result = "" if signature.result == t.NONE or body.defers else f" -> {signature.result.rust}"
     head = [f"fn {name}({', '.join(parameters)}){result} {{", *body.declarations]
     lines = [*(Line(text, tree.lineno) for text in head), *body.lines, Line("}", tree.lineno)]
     writes = [write for write in dict.fromkeys(body.writes) if write.owner.startswith("self.")]
-    return Function(name, signature, body.file, lines, writes, body.shared_result)
+    return Function(name, signature, body.file, lines, writes, body.shared_result, body.defers)

@@ -14,6 +14,7 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import replace
 from typing import Any
 
+from .._declare import LATER
 from .._schema import hints
 from .._schema import types as t
 from .._schema.source import Unsupported
@@ -54,6 +55,14 @@ def _constant(c: Code, value: Any, name: str) -> Value:
         if len(rows := [id(row) for row in _lists(value)]) > len(set(rows)):
             raise Unsupported(f"the rows of {name} are one shared list: build it as `[[0] * N for _ in range(M)]`")
         return replace(make_list([constant(c, item, name) for item in value]), owner=name, is_writable=False)
+    if cls is dict and value:
+        keys, items = (
+            make_list([constant(c, each, name) for each in part]).type for part in (value.keys(), value.values())
+        )
+        of_dict = t.Dict(storable(items.parts[0]), len(value), keys.parts[0]).checked()
+        return Value("", of_dict, owner=name, is_writable=False)
+    if value is LATER:
+        raise Unsupported("`LATER` is no value: keep `self.asker()` in a public method, and write `return LATER`")
     if isinstance(value, enum.Enum):
         of = c.module.declare(hints.read(cls))
         return Value(f"{of.rust}::{t.identifier(value.name)}", of)
@@ -100,7 +109,7 @@ def make_record(of: t.Record, fields: Sequence[Value]) -> Value:
 
 def make_tuple(items: Sequence[Value]) -> Value:
     if any(item.type.is_container for item in items):
-        raise Unsupported("a tuple cannot contain a list or a deque: use a variable for each")
+        raise Unsupported("a tuple cannot contain a list, a deque or a dict: use a variable for each")
     return Value("", t.Tuple(tuple(item.type for item in items)), items=tuple(items))
 
 
@@ -108,6 +117,28 @@ def make_list(items: Sequence[Value], item_type: t.Type | None = None) -> Value:
     if not items:
         raise Unsupported("a list keeps its length, so it cannot be empty: write `[0] * N`, or use a deque")
     return Value("", t.List(item_type or common_type(items), len(items)), items=tuple(items))
+
+
+def make_dict(c: Code, entries: Iterable[tuple[Value, Value]], of: t.Dict) -> Value:
+    made = c.let("Map::new()", of, mutable=True)
+    for key, item in entries:
+        insert(c, made, key, item)
+    return made
+
+
+def insert(c: Code, container: Value, key: Value, item: Value) -> None:
+    of = container.type
+    assert isinstance(of, t.Dict)
+    key, item = c.typed(convert(c, key, of.key)), c.typed(convert(c, item, of.item))
+    is_stored = c.let(f"{container.atom}.insert({key.code}, {item.code})", t.BOOL)
+    c.check(is_stored.code, f"OverflowError: the dict is full, with {of.size} entries")
+
+
+def joined_text(c: Code, parts: Iterable[Value], of: t.Text) -> tuple[Value, Value]:
+    """Concatenates texts. Also returns whether they fit."""
+    made = c.let('""', of, mutable=True)
+    pushes = [f"{made.code}.push_str({c.typed(part).code})" for part in parts]
+    return made, c.let(" && ".join(pushes) or "true", t.BOOL)
 
 
 def items_of(c: Code, value: Value) -> tuple[Value, ...]:
@@ -171,6 +202,8 @@ def _joined(a: t.Type, b: t.Type) -> t.Type:
             return t.INT
         case t.Text(), t.Text():
             return t.Text(max(a.size, b.size))
+        case (t.Option(inner), other) | (other, t.Option(inner)) if inner.python is other.python is str:
+            return t.Option(_joined(inner, other))
         case t.Tuple(), t.Tuple() if len(a.items) == len(b.items):
             return t.Tuple(tuple(map(_joined, a.items, b.items)))
     advice = "write floats, as in `0.0` or `float(n)`" if {a, b} == {t.INT, t.FLOAT} else "annotate a variable for it"
@@ -187,6 +220,9 @@ def owned(value: Value) -> Value:
 def convert(c: Code, value: Value, want: t.Type) -> Value:
     """Returns the value as this type. The code of the result is complete, and an integer that does not fit faults."""
     of = value.type
+    if isinstance(value.constant, dict) and isinstance(want, t.Dict):
+        entries = ((constant(c, key), constant(c, item)) for key, item in value.constant.items())
+        return replace(make_dict(c, entries, want), owner=value.owner, is_writable=False)
     if of == want and value.items is None and not (isinstance(of, t.Text) and value.constant is not UNKNOWN):
         return replace(value, type=storable(of)) if of != t.NONE else value
     if len(of.members) > 1:
@@ -204,6 +240,13 @@ def convert(c: Code, value: Value, want: t.Type) -> Value:
             if len(value.constant.encode()) > size:
                 raise Unsupported(f"this text is longer than {size} bytes: shorten it, or declare a larger size")
             return Value(value.code, want)
+        case t.Text(size) if isinstance(of, t.Text):
+            text, fits = joined_text(c, [value], want)
+            if size < of.size:
+                c.check(fits.code, f"ValueError: the text is longer than {size} bytes")
+            return text
+        case t.Asker(reply) if isinstance(of, t.Asker) and set(reply.members) <= set(of.reply.members):
+            return Value(value.code, want)
         case t.Tuple(items) if isinstance(of, t.Tuple) and len(items) == len(of.items):
             given = items_of(c, c.hold(value))
             return Value(f"({', '.join(convert(c, *pair).code for pair in zip(given, items, strict=True))})", want)
@@ -218,8 +261,6 @@ def _advice(value: Value, want: t.Type) -> str:
         return f": write `{'float(…)' if value.constant is UNKNOWN else float(value.constant)}`"
     if want.python is int and value.type in (t.FLOAT, t.BOOL):
         return ": write `int(…)`, or declare the other type"
-    if isinstance(want, t.Text) and isinstance(value.type, t.Text):
-        return ": annotate both with the same size"
     if value.type == t.NONE:
         return f": allow `{want} | None`. Note that a sent message gives no reply"
     if want == t.NONE:
@@ -281,7 +322,7 @@ def truth(c: Code, value: Value) -> Value:
         raise Unsupported(f"some members of `{of}` are false: compare with a member")
     if of == t.TIMER:
         raise Unsupported("a timer is always true: write `.is_set()`")
-    if isinstance(of, t.Text | t.Deque):
+    if isinstance(of, t.Text | t.Deque | t.Dict):
         return Value(f"!{value.atom}.is_empty()", t.BOOL)
     zero = "0" if isinstance(of, t.Int) else {t.FLOAT.rust: "0.0", t.DELTA.rust: "Duration::ZERO"}.get(of.rust)
     return Value(f"{value.atom} != {zero}", t.BOOL) if zero else constant(c, of != t.NONE)
@@ -351,6 +392,8 @@ def filler(c: Code, of: t.Type) -> str:
             return f"[{filler(c, item)}; {size}]"
         case t.Deque():
             return "Ring::new()"
+        case t.Dict():
+            return "Map::new()"
         case t.Union(members):
             return convert(c, constant(c, members[0].zero()), of).code
     return convert(c, constant(c, of.zero()), of).code
