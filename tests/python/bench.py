@@ -1,17 +1,19 @@
 #!/usr/bin/env python3
-"""Measures the Python package and `ringhold http` beside the Rust client, Numba, Redis, Ray and a bare hyper server.
+"""Measures the Python package and `ringhold http` beside Rust, Numba, Mesa, Redis, Ray and a bare hyper server.
 
 It needs the package `ringhold` and NumPy. A peer that is missing is skipped. See tests/README.md.
 """
 
 import argparse
 import json
+import math
 import os
 import platform
 import shutil
 import sys
 from pathlib import Path
 
+import class_sides
 import peers
 import sides
 import web
@@ -83,7 +85,35 @@ def http(cluster, options):
         yield compare(name, budget, options, web.asks(address, accounts), bare)
 
 
-SECTIONS = {section.__name__: section for section in (tell, producer, every, ask_many, aio, ask, http)}
+def classes(_, options):
+    """Ticks of `step_every` on one worker, without checkpoints. The account's peer is compiled into the binary. The
+    window's peer is a source file, and each message takes the deviation of 100 numbers."""
+    for name, work, cls, (peer, rust), count in [
+        ("deposits", class_sides.deposits, class_sides.Account, ("Rust, compiled in", None), options.rows),
+        ("windows", class_sides.windows, class_sides.Window, ("Rust", class_sides.WINDOW_IN_RUST), options.rows // 20),
+    ]:
+        ours = work("Python", options.binary, cls, count)
+        yield compare(name, round(1 / 1.2, 3), options, ours, work(peer, options.binary, rust, count))
+
+
+def deploy(_, options):
+    """From defining a class with one more attribute until its first reply, on a node with 10,000 actors."""
+    ours = class_sides.deploys(options.binary, 10_000)
+    yield compare("edits", None, options, ours, class_sides.new_clusters(options.binary))
+
+
+def agents(_, options):
+    """The 120 days of `epidemic.ipynb` for {rows:,} people, without creating them, in three turns without a warm-up.
+    Mesa runs the same methods with `agents.do`."""
+    few = argparse.Namespace(**vars(options) | {"turns": min(options.turns, 3), "warm_up": False})
+    with class_sides.notebook_model(math.isqrt(options.rows)) as model:
+        ours = class_sides.epidemic(options.binary, model)
+        yield compare("agent steps", 50, few, ours, class_sides.mesa_epidemic(model))
+
+
+SECTIONS = {
+    section.__name__: section for section in (tell, producer, every, ask_many, aio, ask, http, classes, deploy, agents)
+}
 
 
 def parse_options():
@@ -112,7 +142,7 @@ def report(summary):
 
     print(f"  {summary['name']}, a second")
     for side, rates in summary["messages_per_s"].items():
-        print(f"    {side:<52} {spread(rates, ',.0f')}")
+        print(f"    {side:<52} {spread(rates, ',.0f' if rates['min'] >= 100 else '.2f')}")
     if summary["skipped"]:
         print(f"    skipped: {summary['skipped']}")
     else:

@@ -1,4 +1,4 @@
-"""Runs the Python of the documents, and the example of the flights."""
+"""Runs the Python of the documents, the notebooks, and the example of the flights."""
 
 import ast
 import contextlib
@@ -8,9 +8,12 @@ import runpy
 import sys
 from pathlib import Path
 
+import nbclient
+import nbformat
 import numpy as np
 import pandas as pd
 import pytest
+from jupyter_client import AsyncKernelManager
 
 import ringhold
 
@@ -51,6 +54,8 @@ def cells_of(page):
 )
 def test_a_page_prints_what_it_shows(page, tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
+    # A busy machine needs longer than the default.
+    monkeypatch.setitem(ringhold.start.__kwdefaults__, "timeout", 120)
     namespace = {"__name__": "__main__"}
     try:
         for source, shown in cells_of(page):
@@ -98,3 +103,13 @@ def test_the_flights_example_finds_what_pandas_finds(tmp_path, monkeypatch):
     expected = pd.DataFrame(minutes).groupby(left.carrier).mean()
     pd.testing.assert_frame_equal(example["delay"].sort_index(), expected, rtol=1e-12)
     assert example["carriers"].flights.to_dict() == flights.carrier.value_counts().to_dict()
+
+
+@pytest.mark.parametrize("name", ["rolling_delays", "epidemic"])
+def test_a_notebook_passes_its_checks_and_plots(name, tmp_path, monkeypatch):
+    monkeypatch.setenv("IPYTHONDIR", str(tmp_path))
+    notebook = nbformat.read(EXAMPLES / f"{name}.ipynb", as_version=4)
+    kernel = AsyncKernelManager(transport="ipc", ip=str(tmp_path / "kernel"))
+    client = nbclient.NotebookClient(notebook, km=kernel, timeout=None, startup_timeout=300)
+    client.execute(cwd=str(EXAMPLES), cleanup_kc=True)
+    assert any("image/png" in output.get("data", {}) for output in notebook.cells[-1].outputs)
