@@ -1,8 +1,11 @@
 """Restarts the nodes of a local cluster with edited classes."""
 
+import contextlib
+import os
 import threading
 import time
 from collections.abc import Iterable, Sequence
+from pathlib import Path
 from typing import Any
 
 from . import _native
@@ -10,10 +13,11 @@ from ._actors import BaseActors
 from ._processes import Node, Processes
 from ._schema.classes import is_actor_class
 from ._translate import Pending, Translation
-from .errors import Error, SourceError
+from .errors import Error, Overloaded, SourceError
 
 # A device publishes its counts more often than this.
 _QUIET_S = 0.25
+_CONTAINER_LIMIT = Path("/sys/fs/cgroup/memory.max")
 
 
 class Deployer:
@@ -50,12 +54,16 @@ class Deployer:
             if not (is_settled and self._has_no_timers(nodes)):
                 raise
             translation = processes.deployed.translate(classes, Pending.NONE)
-        sections = processes.sections_for(translation)
+        sections, state_bytes = processes.sections_for(translation)
         if not self.restarting:
             if sections == processes.sections:
                 processes.deployed.record(translation)
                 return False
-            self._check_upgrade(nodes, sections)
+            if not nodes:
+                raise Error("cannot deploy: no node is running. Start them first")
+            types = [found for node in nodes for found in self._ask(node, "actor", "types")]
+            self._check_upgrade(nodes[0], sections, types)
+            self._check_memory(len(nodes), types, state_bytes)
         self._prepared = translation, sections
         self.restarting = self.restarting or nodes
         return True
@@ -84,21 +92,32 @@ class Deployer:
         devices = [device for node in nodes for device in self._ask(node, "devices")["devices"]]
         return [(device["timers"] + device["inbox_used"], device["handled"]) for device in devices]
 
-    def _check_upgrade(self, nodes: list[Node], sections: dict[str, Any]) -> None:
-        if not nodes:
-            raise Error("cannot deploy: no node is running. Start them first")
-        file = self._processes.configure(nodes[0].name, sections)
-        problems = self._ask(nodes[0], "node", "upgrade-check", "--config", str(file))["problems"]
+    def _check_upgrade(self, node: Node, sections: dict[str, Any], types: list[Any]) -> None:
+        file = self._processes.configure(node.name, sections)
+        problems = self._ask(node, "node", "upgrade-check", "--config", str(file))["problems"]
         # Classes replace the samples, of which only those without actors may change or go.
-        for found in self._ask(nodes[0], "actor", "types") if problems else []:
-            others = [problem for problem in problems if not problem.startswith(f"`{found['name']}` has ")]
-            if found["actors"] and others != problems:
-                raise Error(
-                    f"cannot deploy: the actors of the type `{found['name']}` would be lost. Start a new cluster"
-                )
-            problems = others
-        if problems:
-            raise Error(f"cannot deploy: {problems[0]}")
+        for name in (found["name"] for found in types if found["actors"]):
+            if any(problem.startswith(f"`{name}` has ") for problem in problems):
+                raise Error(f"cannot deploy: the actors of the type `{name}` would be lost. Start a new cluster")
+        about_types = tuple(f"`{found['name']}` has " for found in types)
+        for problem in problems:
+            if not problem.startswith(about_types):
+                raise Error(f"cannot deploy: {problem}")
+
+    def _check_memory(self, node_count: int, types: list[Any], state_bytes: dict[str, int]) -> None:
+        """States that have outgrown the memory could not be shrunk again. A checkpoint needs a copy of them."""
+        before = sum(found["actors"] * found["state_bytes"] for found in types)
+        after = sum(found["actors"] * state_bytes.get(found["name"], found["state_bytes"]) for found in types)
+        limits = [os.sysconf("SC_PHYS_PAGES") * os.sysconf("SC_PAGE_SIZE")]
+        with contextlib.suppress(OSError, ValueError):
+            limits.append(int(_CONTAINER_LIMIT.read_text()))
+        if each := self._processes.sections.get("limits", {}).get("memory_bytes"):
+            limits.append(each * node_count)
+        if after > max(before, min(limits) // 2):
+            raise Overloaded(
+                f"cannot deploy: the states would take {after >> 20:,} MiB, more than half of the "
+                f"{min(limits) >> 20:,} MiB that the nodes may use: make the attributes smaller"
+            )
 
     def _ask(self, node: Node, *arguments: str) -> Any:
         if "error" in (answer := self._processes.ask(node, *arguments)):

@@ -21,10 +21,10 @@ class Deployed:
         self.classes: list[type] = []
         self._history = _read(self._file)
 
-    def translate(self, classes: Sequence[type], pending: Pending) -> Translation:
-        """Translates these classes, and the deployed ones that they do not replace."""
+    def translate(self, classes: Sequence[type], pending: Pending | None = None) -> Translation:
+        """Translates these classes, and the deployed ones that remain. `pending` defaults to the stored value."""
         try:
-            return translate(classes, self.classes, History(self._history.layouts, pending))
+            return translate(classes, self.classes, History(self._history.layouts, pending or self._history.pending))
         except SourceError as error:
             names = set(map(type_name, classes))
             for cls in self.classes:
@@ -34,8 +34,12 @@ class Deployed:
             raise
 
     def record(self, translation: Translation) -> None:
-        _write(self._file, History(translation.layouts))
-        self.classes, self._history = list(translation.sites), History(translation.layouts)
+        _write(self._file, History(translation.layouts, Pending.ANY))
+        self.classes, self._history = list(translation.sites), History(translation.layouts, Pending.ANY)
+
+    def record_settled(self) -> None:
+        """Notes that the nodes have stopped with no messages but delayed ones."""
+        _write(self._file, History(self._history.layouts, Pending.DELAYED))
 
     @contextlib.contextmanager
     def starting(self, translation: Translation, has_started: Callable[[], bool]) -> Iterator[None]:
@@ -44,7 +48,7 @@ class Deployed:
             # The first node creates the directory.
             yield
         else:
-            _write(self._file, History(translation.layouts))
+            _write(self._file, History(translation.layouts, Pending.ANY))
             try:
                 yield
             except BaseException:
@@ -61,7 +65,7 @@ def _read(file: Path) -> History:
             raise Error(f"cannot read {file}, which has format {stored['format']}: use the release that wrote it")
         if not all(each[-1]["rust"] and each[-1]["messages"] for each in stored["types"].values()):
             raise ValueError
-        return History(stored["types"])
+        return History(stored["types"], Pending[stored["pending"]])
     except (FileNotFoundError, NotADirectoryError):
         return History()
     except OSError as error:
@@ -74,7 +78,7 @@ def _write(file: Path, history: History) -> None:
     draft = file.with_suffix(".new")
     try:
         with draft.open("w", encoding="utf-8") as out:
-            json.dump({"format": _FORMAT, "types": history.layouts}, out)
+            json.dump({"format": _FORMAT, "pending": history.pending.name, "types": history.layouts}, out)
             out.flush()
             os.fsync(out.fileno())
         draft.replace(file)

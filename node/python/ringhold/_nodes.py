@@ -9,9 +9,9 @@ from ._actors import A, Actor, ClassActors
 from ._cluster import Cluster
 from ._connect import Folder
 from ._deploy import Deployer
-from ._processes import READY_TIMEOUT, ActorTypes, Local, Processes
+from ._processes import CLOSING_SETTLE_S, READY_TIMEOUT, ActorTypes, Local, Processes
 from ._tells import FailedTells
-from .errors import Deadline
+from .errors import Deadline, Error
 
 
 def start(
@@ -74,7 +74,12 @@ class LocalCluster(Cluster, Local):
 
     def close(self) -> None:
         """Flushes all tells, and stops the nodes after a last checkpoint. Removes a temporary data directory."""
+        is_settled = False
         try:
+            if self._processes.keeps_classes:
+                with contextlib.suppress(Error):
+                    self._connection.settle(CLOSING_SETTLE_S).wait()
+                    is_settled = True
             super().close()
         finally:
-            self._processes.stop()
+            self._processes.stop(is_settled=is_settled)

@@ -19,13 +19,15 @@ from typing import Any
 from . import _binary, _connect, _exit, _native, _source_file
 from ._deployed import Deployed
 from ._schema.classes import is_actor_class
-from ._translate import Pending, Translation
+from ._translate import Translation
 from .errors import Error
 
 ActorTypes = str | os.PathLike[str] | type | Iterable[type]
 """A Rust file, or classes of actors."""
 
 READY_TIMEOUT = 120.0
+CLOSING_SETTLE_S = 5.0
+"""How long `close` lets classes settle, so that the next `start` may remove their methods."""
 
 _ANY_PORT = "127.0.0.1:0"
 _POLL_S = 0.05
@@ -157,8 +159,8 @@ class Processes:
                 self.sections |= {"actors": {**self.sections.get("actors", {}), "source": source}} if source else {}
                 self._start(count)
                 return
-            translation = self.deployed.translate(source, Pending.ANY)
-            self.sections = self.sections_for(translation)
+            translation = self.deployed.translate(source)
+            self.sections, _ = self.sections_for(translation)
             with self.deployed.starting(translation, lambda: any(node.address for node in self.nodes)):
                 self._start(count)
         except BaseException:
@@ -169,11 +171,16 @@ class Processes:
     def is_open(self) -> bool:
         return self in _running
 
+    @property
+    def keeps_classes(self) -> bool:
+        """Whether a later `start` may find the actors of its classes."""
+        return self.is_open and bool(self.deployed.classes) and self._folder not in self.data_dir.parents
+
     def connect(self, timeout: float) -> "_native.Call[_native.Connection]":
         addresses = [node.address for node in sorted(self.nodes, key=lambda node: not node.running)]
         return _connect.begin(addresses, self.data_dir, None, timeout, _connect.STUCK_AFTER)
 
-    def stop(self, *, orderly: bool = True) -> None:
+    def stop(self, *, orderly: bool = True, is_settled: bool = False) -> None:
         """Stops the nodes, after a last checkpoint if `orderly`. Does nothing the second time, or after a fork."""
         try:
             _running.remove(self)
@@ -187,6 +194,10 @@ class Processes:
                 for node in self.nodes:
                     with contextlib.suppress(subprocess.TimeoutExpired):
                         node._process.wait(deadline - time.monotonic())
+                if is_settled and not any(node.running for node in self.nodes):
+                    # Without the note, the next start is only stricter.
+                    with contextlib.suppress(Error):
+                        self.deployed.record_settled()
         finally:
             # The watchdog has not been waited for, so no other group can have its number.
             with contextlib.suppress(ProcessLookupError):
@@ -228,14 +239,15 @@ class Processes:
         while len(nodes) == len(self.nodes) > 1 and (missing := self._missing()):
             self._pause(missing)
 
-    def sections_for(self, translation: Translation) -> dict[str, Any]:
-        """Writes and checks a source file, and returns a configuration for it, with slots that are large enough."""
+    def sections_for(self, translation: Translation) -> tuple[dict[str, Any], dict[str, int]]:
+        """Writes and checks a source file. Returns a configuration with large enough slots, and the states' sizes."""
         # A running node keeps its file, in case this one is refused.
         path = self._folder / f"actors-{hashlib.sha256(translation.text.encode()).hexdigest()[:12]}.rs"
         sections = {**self.sections, "actors": {**self.sections.get("actors", {}), "source": path}}
-        if (needed := _source_file.write(translation, path, self.binary)) and not self._slot_bytes:
+        needed, state_bytes = _source_file.write(translation, path, self.binary)
+        if needed and not self._slot_bytes:
             sections["queues"] = {**sections.get("queues", {}), "slot_bytes": needed}
-        return sections
+        return sections, state_bytes
 
     def configure(self, name: str, sections: Mapping[str, Any]) -> Path:
         """Writes the configuration file of a node."""

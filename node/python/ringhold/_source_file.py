@@ -23,8 +23,8 @@ _PAYLOADS = {128: 60, 256: 156, 512: 348, 1024: 732, 2048: 1500, 4096: 3036}
 _ASKER_BYTES = 12
 
 
-def write(translation: Translation, path: Path, binary: Path) -> int | None:
-    """Writes and checks the file. Returns the `queues.slot_bytes` that it needs, unless the default is enough."""
+def write(translation: Translation, path: Path, binary: Path) -> tuple[int | None, dict[str, int]]:
+    """Writes and checks the file. Returns the `queues.slot_bytes` if it needs more, and each type's bytes of state."""
     path.write_text(translation.text, "utf-8")
     done = subprocess.run([binary, "check", "--json", path], stdin=subprocess.DEVNULL, capture_output=True, check=False)
     try:
@@ -42,7 +42,8 @@ def write(translation: Translation, path: Path, binary: Path) -> int | None:
     size, part, name = max(sizes)
     for slot_bytes, payload in _PAYLOADS.items():
         if size + _ASKER_BYTES * translation.defers <= payload:
-            return slot_bytes if slot_bytes > _DEFAULT_SLOT_BYTES else None
+            state_bytes = {each["name"]: each["state_bytes"] for each in result["actors"]}
+            return slot_bytes if slot_bytes > _DEFAULT_SLOT_BYTES else None, state_bytes
     raise SourceError(
         f"a {part} of `{name}` has {size:,} bytes, which no message can hold: "
         "send less, or let clients read the attribute"
@@ -116,7 +117,7 @@ def _replace(output: Path, translation: Translation) -> int | None:
         raise Error(f"cannot write {output}: it exists, and is no translation. Choose another name with --output")
     draft = output.with_name(f".{output.name}.{os.getpid()}")
     try:
-        slot_bytes = write(translation, draft, _binary.find())
+        slot_bytes, _ = write(translation, draft, _binary.find())
         draft.replace(output)
     except OSError as error:
         raise Error(f"cannot write {output}: {error.strerror}") from None

@@ -18,7 +18,7 @@ from ._actors import A, BaseActor, BaseActors, Key, Message, Method, P, R, batch
 from ._changes import AsyncChanges as Changes
 from ._codec import Codec
 from ._deploy import Deployer
-from ._processes import READY_TIMEOUT, ActorTypes, Local, Processes
+from ._processes import CLOSING_SETTLE_S, READY_TIMEOUT, ActorTypes, Local, Processes
 from ._producers import AsyncProducer as Producer
 from ._replies import Replies
 from ._schema.classes import type_name
@@ -26,7 +26,7 @@ from ._tables import AsyncSnapshot as Snapshot
 from ._tables import AsyncTable as Table
 from ._tells import FailedTells
 from .admin import AsyncAdmin as Admin
-from .errors import Deadline
+from .errors import Deadline, Error
 
 __all__ = [
     "Actor",
@@ -324,7 +324,12 @@ class LocalCluster(Cluster, Local):
 
     async def close(self) -> None:
         """Flushes all tells, and stops the nodes after a last checkpoint. Removes a temporary data directory."""
+        is_settled = False
         try:
+            if self._processes.keeps_classes:
+                with contextlib.suppress(Error):
+                    await _run(self._connection.settle(CLOSING_SETTLE_S))
+                    is_settled = True
             await super().close()
         finally:
-            await asyncio.to_thread(self._processes.stop)
+            await asyncio.to_thread(self._processes.stop, is_settled=is_settled)

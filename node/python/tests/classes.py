@@ -337,6 +337,8 @@ class Tables(ringhold.Actor):
             self.counts[word] = count // 2
             if grows and len(self.counts) == 1:
                 self.counts["new"] = 1
+                if count % 3:
+                    break
         for word in self.counts.copy():
             if not self.counts[word]:
                 del self.counts[word]
@@ -349,7 +351,9 @@ class Tables(ringhold.Actor):
 
     def rate(self, word: Word, given: Annotated[dict[State, Shape], 3]) -> float:
         self.by_state = given.copy() if given else {State.Done: Empty(), State.IDLE: Circle(2), State.Done: Circle(3)}  # noqa: F601
-        steps = sum(NEXT[state][1] * at for at, state in enumerate(self.by_state.keys()) if state in NEXT)
+        rates: Annotated[dict[Word, float], 4] = RATES.copy()
+        rates[word] = 3.0
+        steps = len(rates) + sum(NEXT[state][1] * at for at, state in enumerate(self.by_state.keys()) if state in NEXT)
         return RATES.get(word, 4.0) * steps + sum(RATES.values()) + RATES[max(RATES)]
 
 
@@ -446,9 +450,17 @@ class Stock(ringhold.Actor):
         return self.count
 
     def buy(self, count: int) -> int | Empty:
-        if count <= self.count:
-            self.count -= count
+        if count > self.count:
+            self.buyers.append((count, self.asker()))
+            return ringhold.LATER
+        self.count -= count
+        return self.count
+
+    def buy_within(self, count: int, delay: timedelta) -> int | Empty:
+        asker = self.asker()
+        if count == 0:
             return self.count
+        self.after(delay).give_up(asker)
         self.buyers.append((count, self.asker()))
         return ringhold.LATER
 
@@ -458,10 +470,6 @@ class Stock(ringhold.Actor):
 
     def buy_from(self, other: int, count: int) -> int | Empty:
         return self.forward(Stock, other).buy(count)
-
-    def wait(self, delay: timedelta) -> int | Empty:
-        self.after(delay).give_up(self.asker())
-        return ringhold.LATER
 
     def give_up(self, asker: ringhold.Asker[Empty]) -> None:
         asker.answer(Empty())

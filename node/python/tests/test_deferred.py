@@ -67,7 +67,9 @@ def test_a_later_message_answers(cluster):
 
 def test_an_asker_travels_with_a_timer_and_a_forwarded_message(cluster):
     stocks = cluster.actors(Stock)
-    assert cluster.result(cluster.begin(stocks[2].wait, timedelta(milliseconds=10))) == Empty()
+    assert cluster.result(cluster.begin(stocks[2].buy_within, 1, timedelta(milliseconds=10))) == Empty()
+    buying = cluster.begin(stocks[6].buy_within, 1, timedelta(days=1))
+    assert stocks[6].add(3) == cluster.result(buying) == stocks[6].buy_within(0, timedelta()) == 2
     for key in range(10, 20):
         buying = cluster.begin(stocks[2].buy_from, key, 5)
         assert cluster.actors(Supplier)[key].deliver(key, 5 + key) == cluster.result(buying) == key

@@ -110,8 +110,12 @@ def test_three_nodes_keep_their_actors_and_timers(load, tmp_path):
         assert cluster.actors(second.Account)["k7"].balance == 107 and cluster.actors(deployed)[1000].count == 10
 
 
-def test_start_converts_stored_actors_and_refuses_a_loss(load, tmp_path):
-    versions = [load(COUNTER.format(1) + more).Counter for more in ("", "    a: int", "    a: int\n    b: int")]
+def test_start_converts_stored_actors_and_refuses_a_loss(load, tmp_path, monkeypatch):
+    monkeypatch.setattr(ringhold._nodes, "CLOSING_SETTLE_S", 120)
+    versions = [
+        load(COUNTER.format(1) + more).Counter
+        for more in ("    def gone(self): pass", "    a: int", "    a: int\n    b: int")
+    ]
     data = tmp_path / "data"
     with ringhold.start(actors=versions[0], data_dir=data, timeout=120) as cluster:
         cluster.actors(versions[0])[1].add(5)
@@ -136,6 +140,11 @@ def test_a_refused_deploy_stops_nothing(load):
         for old, new, expected in [
             ("balance", "total", "`self.balance` is gone"),
             ("bonus", "reward", "pending messages to `Account.bonus`.*when no timers are pending"),
+            (
+                "def bonus(self, cents: ringhold.i32",
+                "def bonus(self, cents: int, times: int = 1",
+                "instead of its default",
+            ),
             ("return self.balance", "print(1)", "cannot call `print`"),
             ("    closing:", "    large: Annotated[list[tuple[int, int, int]], 1_000_000]\n    closing:", "MiB"),
         ]:
@@ -206,7 +215,11 @@ def test_deploy_needs_checkpoints_and_the_configuration_must_fit(load):
     with ringhold.start(config={"checkpoints": {"enabled": "off"}}) as cluster:
         with pytest.raises(ringhold.Error, match="without checkpoints"):
             cluster.deploy(counter)
-    with ringhold.start(actors=counter, config={"queues": {"slot_bytes": 128}}, timeout=120) as cluster:
+    config = {"queues": {"slot_bytes": 128}, "limits": {"memory_bytes": 2**30}}
+    with ringhold.start(actors=counter, config=config, timeout=120) as cluster:
+        cluster.actors(counter).tell_many(range(100), "add", n=0)
+        with pytest.raises(ringhold.Overloaded, match="would take 762 MiB"):
+            cluster.deploy(load(COUNTER.format(1) + "    large: Annotated[list[int], 1_000_000]").Counter)
         with pytest.raises(ringhold.Error, match="slot_bytes"):
             cluster.deploy(second)
         assert cluster.actors(counter)[1].add(1) == 1
@@ -226,8 +239,12 @@ class Small:
     x: ringhold.u8
 @ringhold.record
 class Large:
-    y: float
     x: int
+    y: float = 0.0
+@ringhold.record
+class Rated:
+    x: int
+    rate: float = 1.0
 @ringhold.record
 class Named:
     x: int
@@ -254,6 +271,7 @@ LOST = [
     ("int", "timedelta"),
     ("ringhold.u64", "ringhold.Timer"),
     ("Bare", "Small"),
+    ("Small", "Rated"),
     ("Small | None", "Small | Large | None"),
     ("Small | None", "Named | None"),
     ("Annotated[list[int], 2]", "Annotated[list[int], 3]"),

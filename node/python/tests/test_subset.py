@@ -81,6 +81,10 @@ def refusal(load, source):
         ("self.name = f'{self.x}' #", "format an integer"),
         ("self.name = f'{n:03}' #", "only the value"),
         ("self.name += n #", "write an f-string"),
+        ("for k in list(self.counts): pass #", "over a `.copy()`"),
+        ("other = NAMES.copy() #", "annotate the variable"),
+        ("assert self.counts == {} #", "write `not …`"),
+        ("match n:\n    case self.n: pass #", "if x =="),
         ("match given: #\n    case _: pass", "a tuple of its items"),
         ("match n:\n    case Point(): pass #", "can never match"),
         ("match n, n:\n    case (a, *rest): pass #", "write `_`"),
@@ -229,3 +233,9 @@ def test_the_order_of_methods_does_not_change_the_layout(load):
         translate([load("class A(ringhold.Actor):\n" + "".join(each)).A]).text for each in (methods, methods[::-1])
     ]
     assert texts[0].partition("pub fn handle")[0] == texts[1].partition("pub fn handle")[0]
+
+
+def test_a_long_match_is_not_nested(load, tmp_path):
+    cases = "".join(f"            case {n}: return {n * n}\n" for n in range(100))
+    module = load(f"class A(ringhold.Actor):\n    def go(self, n: int) -> int:\n        match n:\n{cases}")
+    ringhold._source_file.write(translate([module.A]), tmp_path / "a.rs", ringhold._binary.find())

@@ -71,7 +71,7 @@ def call(s: Scope, node: ast.Call, want: t.Type | None) -> Value:
         raise Unsupported(f"cannot call a method through its class: write `self.{name}(…)` or `super().{name}(…)`")
     if isinstance(s.static(base), types.ModuleType | type):
         return _static(s, s.static(node.func), node, want)
-    return by_case(s, s.expr(base), lambda receiver: _on_value(s, receiver, name, node))
+    return by_case(s, s.expr(base), lambda receiver: _on_value(s, receiver, name, node, want))
 
 
 def sending(s: Scope, node: ast.expr | None) -> str | None:
@@ -132,12 +132,12 @@ def helper(
     s.writes += callee.writes
     code, result = f"{callee.name}({', '.join(passed)})", callee.signature.result
     if result != t.NONE:
-        return s.let(code, result)
+        return s.let(code, result, mutable=result.is_container)
     s.emit(f"{code};")
     return NOTHING
 
 
-def _on_value(s: Scope, receiver: Value, name: str, node: ast.Call) -> Value:
+def _on_value(s: Scope, receiver: Value, name: str, node: ast.Call, want: t.Type | None) -> Value:
     of = receiver.type
     if isinstance(of, t.Named) and inspect.isfunction(method := hints.inherited(of.cls, name)):
         return helper(s, method, node, receiver=receiver)
@@ -153,7 +153,7 @@ def _on_value(s: Scope, receiver: Value, name: str, node: ast.Call) -> Value:
         receiver, *given = _after(s, receiver, node.args, None)
         if isinstance(of, t.Text):
             return texts.method(s, receiver, name, given)
-        return dicts.method(s, dicts.named(receiver), name, given)
+        return dicts.method(s, dicts.named(receiver), name, given, want)
     if not (of.is_container or (isinstance(of, t.Tuple) and name in ("count", "index"))) or node.keywords:
         raise Mismatch(f"this call of `{of}.{name}` is not supported: write a helper function")
     receiver, *given = _after(s, receiver, node.args, of.item if isinstance(of, t.Container) else None)
@@ -255,10 +255,12 @@ def _classes(s: Scope, node: ast.expr) -> list[Any]:
 
 
 def _length(s: Scope, node: ast.Call, want: t.Type | None) -> Value:
-    value = present(s, s.expr(_one(node)))
-    if isinstance(value.type, t.Text):
-        return texts.length(s, value)
-    return dicts.length(s, value) if isinstance(value.type, t.Dict) else sequences.length(s, value)
+    def of(value: Value) -> Value:
+        if isinstance(value.type, t.Text):
+            return texts.length(s, value)
+        return dicts.length(s, value) if isinstance(value.type, t.Dict) else sequences.length(s, value)
+
+    return by_case(s, present(s, s.expr(_one(node))), of)
 
 
 def _list(s: Scope, node: ast.Call, want: t.Type | None) -> Value:

@@ -98,6 +98,8 @@ class Code:
         self.function = function
         self.lines: list[Line] = []
         self.writes: list[Write] = []
+        self.taken_asker: Value | None = None
+        """In a method that calls `self.asker`: an optional variable for it, because Rust gives it out only once."""
         self._names = Names()
         self._temporaries = 0
 

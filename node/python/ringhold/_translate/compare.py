@@ -72,11 +72,11 @@ def equal(c: Code, a: Value, b: Value, *, is_item: bool = False) -> Value:
 def _equal_members(c: Code, a: Value, b: Value, is_item: bool) -> Value:
     """Members of different kinds are unequal, unless one is an enum that is also a number or text."""
     kinds = [float if _is_number(each) else each.type.python for each in (a, b)]
-    if kinds[0] is not kinds[1] and not any(
-        issubclass(k, enum.Enum) and issubclass(k, int | float | str) for k in kinds
-    ):
-        return constant(c, False)
-    return equal(c, a, b, is_item=is_item)
+    if kinds[0] is kinds[1]:
+        return equal(c, a, b, is_item=is_item)
+    if all(issubclass(kind, int | float | str) for kind in kinds) and any(issubclass(k, enum.Enum) for k in kinds):
+        raise Unsupported(f"cannot compare `{a.type}` with `{b.type}`: use the `.value` of the enum")
+    return constant(c, False)
 
 
 def _all(c: Code, conditions: list[Value]) -> Value:

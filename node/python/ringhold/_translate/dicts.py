@@ -8,9 +8,10 @@ from .._schema import types as t
 from .._schema.source import Unsupported
 from . import compare, sequences
 from .code import NOTHING, UNKNOWN, Code, Mismatch, Value
-from .values import Arm, choose, common_type, constant, insert
+from .values import Arm, choose, constant, convert, insert
 
 VIEWS = ("keys", "values", "items")
+NO_SIZE = "a new dict needs a size: annotate the variable, as in `seen: Annotated[dict[int, int], 8] = {}`"
 
 _MISSING = "KeyError: the key is not in the dict"
 _METHODS = "`clear`, `copy`, `get`, `pop` and `setdefault`, and in loops `items`, `keys` and `values`"
@@ -83,11 +84,10 @@ def _get(c: Code, container: Value, key: Value, default: Value | None, *, remove
         c.lines += lines
         return found
     arms: list[Arm] = [(f"if {at} >= 0", lines, found), ("else", [], default)]
-    is_member = any(member.python is default.type.python for member in found.type.members)
-    return choose(c, arms, found.type if is_member and len(found.type.members) > 1 else common_type([found, default]))
+    return choose(c, arms, None)
 
 
-def method(c: Code, container: Value, name: str, arguments: list[Value]) -> Value:
+def method(c: Code, container: Value, name: str, arguments: list[Value], want: t.Type | None = None) -> Value:
     match name, arguments:
         case "get", [key, *default] if len(default) < 2:
             return _get(c, container, key, [*default, NOTHING][0], removes=False)
@@ -102,6 +102,10 @@ def method(c: Code, container: Value, name: str, arguments: list[Value]) -> Valu
             sequences.write(c, container, is_replaced=True)
             c.emit(f"{container.atom}.clear();")
             return NOTHING
+        case "copy", [] if container.constant is not UNKNOWN:
+            if not isinstance(want, t.Dict):
+                raise Unsupported(NO_SIZE)
+            return Value(convert(c, container, want).code, want)
         case "copy", []:
             return sequences.copied(c, container)
     raise Unsupported(f"this call of `{name}` is not supported: a dict has {_METHODS}")

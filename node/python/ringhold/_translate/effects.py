@@ -43,7 +43,7 @@ def method(s: Scope, name: str, call: ast.Call) -> Value | None:
         raise Unsupported(f"this sends nothing: add the message, as in `self.{form}.method(…)`")
     if name == "asker":
         bind(lambda: None, call)
-        return s.let("ctx.asker()", t.Asker(s.signature.result))
+        return _asker(s)
     if name == "log":
         return _log(s, bind(lambda text, /: None, call)["text"])
     if name == "stop" or name in _DRAWN:
@@ -57,31 +57,39 @@ def method(s: Scope, name: str, call: ast.Call) -> Value | None:
     return None
 
 
-def defers(cls: type, function: FunctionType) -> bool:
-    """Returns whether a method uses `self.asker` or `self.forward`. It then replies instead of returning."""
-    own = {*own_members(cls), *dict(describe(cls).state)}
+def deferrals(cls: type, function: FunctionType) -> set[str]:
+    """Returns which of `self.asker` and `self.forward` a method uses. With either, it replies instead of returning."""
     actor = function.__code__.co_varnames[:1]
+    used: set[str] = set()
     for node in ast.walk(tree_of(function)):
         match node:
-            case ast.Attribute(value=ast.Name(id=name), attr="asker" | "forward" as used) if (name,) == actor:
-                if used not in own:
-                    return True
-            case ast.Attribute(value=ast.Call(func=ast.Name(id="super")), attr="asker" | "forward"):
-                return True
-    return False
+            case ast.Attribute(value=ast.Name(id=name), attr="asker" | "forward" as attribute) if (name,) == actor:
+                used |= {attribute} - {*own_members(cls), *dict(describe(cls).state)}
+            case ast.Attribute(value=ast.Call(func=ast.Name(id="super")), attr="asker" | "forward" as attribute):
+                used.add(attribute)
+    return used
+
+
+def _asker(s: Scope) -> Value:
+    if not (taken := s.taken_asker):
+        return s.let("ctx.asker()", t.Asker(s.signature.result))
+    asker = s.let(f"match {taken.code} {{ Some(inner) => inner, None => ctx.asker() }}", t.Asker(s.signature.result))
+    s.emit(f"{taken.code} = Some({asker.code});")
+    return asker
 
 
 def reply(c: Code, value: Value, asker: Value | None = None) -> None:
-    """Replies to the current message, or answers an asker."""
+    """Replies to the current message, or answers an asker, which may be optional."""
 
-    def emit(member: Value) -> Value:
-        if asker is None:
-            c.emit(f"ctx.reply({variant(c, 'Reply', member)});")
+    def emit(member: Value, to: Value) -> Value:
+        if isinstance(to.type, t.Asker):
+            enum = f"{to.type.module}::Reply" if to.type.module else "Reply"
+            c.emit(f"ctx.answer({to.code}, {variant(c, enum, member)});")
         else:
-            c.emit(f"ctx.answer({asker.code}, {variant(c, asker.type.rust.removesuffix('Asker') + 'Reply', member)});")
+            c.emit(f"ctx.reply({variant(c, 'Reply', member)});")
         return NOTHING
 
-    by_case(c, value, emit, t.NONE)
+    by_case(c, asker or NOTHING, lambda to: by_case(c, value, partial(emit, to=to), t.NONE), t.NONE)
 
 
 def answer(s: Scope, asker: Value, value: Value) -> Value:
@@ -161,9 +169,11 @@ def send(s: Scope, call: ast.Call, how: str) -> Value:
         s.writes.append(Write(f"self.{timer}", True))
         codes.append(f"state.{t.identifier(timer)}")
     if chosen.asked:
-        codes.append("ctx.asker()")
+        codes.append(_asker(s).code)
     sent = f"{to}, {literal(f'{prefix}Message::{chosen.name}', chosen.fields, codes)}"
     if how == "forward" and is_own:
+        if s.taken_asker:
+            s.check(f"{s.taken_asker.code}.is_none()", "RuntimeError: cannot forward after `self.asker()`")
         s.emit(f"ctx.forward({sent});")
         return NOTHING
     delay = given.get("delay") or given.get("after") or NOTHING
@@ -175,7 +185,7 @@ def send(s: Scope, call: ast.Call, how: str) -> Value:
 def _check_forward(s: Scope, receiver: Module, message: Message) -> None:
     if not set(message.signature.result.members) <= set(s.signature.result.members):
         raise Unsupported(f"`{message.name}` returns `{message.signature.result}`: give this method that result too")
-    if receiver is not s.module and defers(receiver.cls, message.signature.function):
+    if receiver is not s.module and deferrals(receiver.cls, message.signature.function):
         raise Unsupported(
             f"`{message.name}` replies later, which only its own class can forward to: let clients ask it"
         )

@@ -107,7 +107,7 @@ def expression(s: Scope, node: ast.expr, want: t.Type | None) -> Value:
 
 def _dict(s: Scope, keys: list[ast.expr | None], items: list[ast.expr], want: t.Type | None) -> Value:
     if not isinstance(want, t.Dict):
-        raise Unsupported("a dict needs a size: annotate the variable, as in `seen: Annotated[dict[int, int], 8] = {}`")
+        raise Unsupported(dicts.NO_SIZE)
     if not all(keys):
         raise Unsupported("`**` is not supported: write out the entries")
     nodes = [node for pair in zip(keys, items, strict=True) for node in pair if node]
@@ -124,8 +124,8 @@ def condition(s: Scope, node: ast.expr) -> Value:
 def binary(s: Scope, operator: ast.operator, left: Value, right: Value) -> Value:
     if not (op := OPERATORS.get(type(operator))):
         raise Unsupported("`@` is not supported: write a loop")
-    is_text = any(member.python is str for each in (left, right) for member in each.type.members)
-    if is_text and op == "+" and all(len(set(each.type.members) - {t.NONE}) == 1 for each in (left, right)):
+    is_text = any({member.python for member in each.type.members} - {type(None)} == {str} for each in (left, right))
+    if is_text and op == "+":
         return texts.joined(s, [left, right])
     if is_text or any(each.type.python in (list, tuple, dict) for each in (left, right)):
         raise Unsupported(f"this `{op}` is not supported for collections or text: write a loop, or `[0] * N`")
@@ -214,6 +214,8 @@ def lazily(s: Scope, is_and: bool, operands: Sequence[Callable[[], Value]]) -> V
 def _chain(s: Scope, left: Value, ops: Sequence[ast.cmpop], nodes: Sequence[ast.expr]) -> Value:
     """Translates `a < b < c`, which evaluates `b` once, and `c` only if needed."""
     node, earlier = nodes[0], [left]
+    if isinstance(node, ast.Dict):
+        raise Unsupported("cannot compare with a dict in braces: write `not …`, or test a tuple of keys")
     if isinstance(ops[0], ast.In | ast.NotIn):
         if isinstance(node, ast.Call) and s.static(node.func) is range:
             raise Unsupported("`in range(…)` is not supported: write `low <= x < high`")
@@ -236,7 +238,7 @@ def _compared(s: Scope, op: ast.cmpop, a: Value, b: Value) -> Value:
         result = compare.identical(s, a, b)
     elif isinstance((b := present(s, b)).type, t.Dict):
         result = dicts.contains(s, b, a)
-    elif isinstance(b.type, t.Text):
+    elif any(member.python is str for member in b.type.members):
         result = texts.has(s, b, a)
     elif b.type.python is tuple and b.type.parts:
         a = s.hold(a)

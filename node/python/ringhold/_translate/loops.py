@@ -30,7 +30,7 @@ class Source:
     containers: tuple[Value, ...] = ()
     is_reversible: bool = False
     checks: tuple[Callable[[], None], ...] = ()
-    """They run after the last turn."""
+    """They run before each turn, and after the last."""
 
 
 def source(s: Scope, node: ast.expr) -> Source:
@@ -84,8 +84,6 @@ def _of_dict(s: Scope, container: Value, view: str) -> Source:
         s.check(f"{dicts.length(s, container).code} == {count.code}", "RuntimeError: the dict grew during the loop")
 
     def item(at: str) -> Value:
-        if count.constant is UNKNOWN:
-            check_size()
         if view == "items":
             return _together([dicts.entry(s, container, part, at) for part in ("keys", "values")])
         return dicts.entry(s, container, view, at)
@@ -177,10 +175,13 @@ def _unchanged(s: Scope, over: Source) -> Iterator[None]:
 def looping(s: Scope, over: Source, label: str = "") -> Iterator[tuple[str, Value]]:
     """Opens a loop, and yields the position and the item of a turn."""
     at = s.temporary()
-    with _unchanged(s, over), s.block(f"{label}{': ' * bool(label)}for {at} in 0i64..{over.count.atom}"):
+    turns = over.count.atom + " + 1" * bool(over.checks)
+    with _unchanged(s, over), s.block(f"{label}{': ' * bool(label)}for {at} in 0i64..{turns}"):
+        for check in over.checks:
+            check()
+        if over.checks:
+            s.emit(f"if {at} == {over.count.atom} {{ break; }}")
         yield at, over.item(at)
-    for check in over.checks:
-        check()
 
 
 @contextlib.contextmanager
@@ -213,6 +214,8 @@ def _refuse_early_reads(clauses: list[ast.comprehension]) -> None:
 
 def collect(s: Scope, over: Source, element: Callable[[Value], Value], want: t.Type | None) -> Value:
     """Makes a list with one element for each item."""
+    if over.checks:
+        raise Unsupported("a list needs a constant length, which a dict lacks: loop over the dict, or over a `.copy()`")
     if (size := over.count.constant) is UNKNOWN or size == 0:
         raise Unsupported(
             "a list needs a constant length: build it from a list, or pad it, as in "

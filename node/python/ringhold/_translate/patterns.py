@@ -9,7 +9,7 @@ from functools import partial
 from .._schema import types as t
 from .._schema.source import Unsupported
 from . import compare
-from .code import Mismatch, Value
+from .code import UNKNOWN, Mismatch, Value
 from .expressions import lazily
 from .scope import Scope, stored_names
 from .values import Arm, by_case, choose, constant, items_of, truth
@@ -27,7 +27,10 @@ def test(s: Scope, pattern: ast.pattern, value: Value) -> Value:
         case ast.MatchOr(patterns=alternatives):
             return lazily(s, False, [partial(test, s, each, value) for each in alternatives])
         case ast.MatchValue(value=wanted):
-            return compare.equal(s, value, s.expr(wanted))
+            # A guard could change anything else between the test and the captures.
+            if (expected := s.expr(wanted)).constant is UNKNOWN:
+                raise Unsupported("a pattern compares only with constants: write `case x if x == …`")
+            return compare.equal(s, value, expected)
         case ast.MatchSingleton(value=wanted):
             return by_case(s, value, partial(_is, s, wanted), t.BOOL)
         case ast.MatchClass() | ast.MatchSequence():

@@ -45,8 +45,8 @@ class Scope(Code):
         """The variables that have a value on every path to the current statement."""
         self.declarations: list[str] = []
         self._locals = set(stored_names(tree))
-        self._inferred: set[str] = set()
-        """The Rust names of the variables that have no annotation."""
+        self.never_narrowed: set[str] = set()
+        """The Rust names of the parameters and unannotated variables, whose sizes of text a user may overlook."""
 
     def expr(self, node: ast.expr, want: t.Type | None = None) -> Value:
         """Translates an expression. `want` guides literals and branches, and the caller converts the result."""
@@ -98,7 +98,7 @@ class Scope(Code):
         if name == "_":
             raise Unsupported("`_` cannot be read: give the variable a name")
         if name not in self.assigned:
-            raise Unsupported(f"`{name}` may have no value here: assign it before the loop or the `if`")
+            raise Unsupported(f"`{name}` may have no value here: assign it before the loop, the `if` or the `match`")
         return self.variables[name]
 
     def declare(self, name: str, of: t.Type) -> Value:
@@ -111,9 +111,9 @@ class Scope(Code):
 
     def assign(self, name: str, value: Value) -> None:
         if not (variable := self.variables.get(name)):
-            self._inferred.add((variable := self.declare(name, widened(value.type))).code)
-        if variable.code in self._inferred and 0 < _text_bytes(variable.type) < _text_bytes(value.type):
-            raise Unsupported(f"`{name}` began as shorter text: annotate it, as in `{name}: Annotated[str, 64] = …`")
+            self.never_narrowed.add((variable := self.declare(name, widened(value.type))).code)
+        if variable.code in self.never_narrowed and 0 < _text_bytes(variable.type) < _text_bytes(value.type):
+            raise Unsupported(f"`{name}` began as shorter text: begin a variable as `text: Annotated[str, 64] = …`")
         if variable.owner and not self.owns(variable):
             raise Unsupported(f"`{name}` refers to a container that belongs elsewhere: choose another name")
         try:

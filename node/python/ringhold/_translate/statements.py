@@ -82,6 +82,7 @@ class Body(Scope):
             self.variables[name] = Value(f"(*{code})", of, owner=name, is_writable=False)
         elif widened(of) == of:
             self.variables[name] = Value(code, of)
+            self.never_narrowed.add(code)
         else:
             self.assign(name, Value(code, of))
         self.assigned.add(name)
@@ -150,7 +151,7 @@ class Body(Scope):
             self.shared_result = value.owner
         value = convert(self, value, self.signature.result)
         if self.defers:
-            effects.reply(self, value)
+            effects.reply(self, value, self.taken_asker)
         self._leave("return;" if self.defers or not value.code else f"return {value.code};")
 
     def _annotate(self, target: ast.expr, annotation: ast.expr) -> None:
@@ -243,30 +244,38 @@ class Body(Scope):
         raise Unsupported("`del` removes only the entries of a dict: assign another value")
 
     def _match(self, node: ast.Match) -> None:
-        """Each case is nested in the `else` of the one before. The last needs no test if the cases cover the type."""
+        """Becomes a chain of `if`, as in `_if`. The last case needs no test if the cases cover the type."""
         subject = self.expr(node.subject)
         if subject.type.is_container:
             raise Unsupported(f"cannot match a whole {subject.type.python.__name__}: match a tuple of its items")
         subject = subject if subject.type == t.NONE else self.hold(subject, variables=True)
         before, ends, remaining = set(self.assigned), [], patterns.possibilities(subject.type)
         with contextlib.ExitStack() as opened:
-            for case in node.cases:
+            for number, case in enumerate(node.cases):
                 with self.at(case.pattern):
-                    if not patterns.can_match(self, case.pattern, subject):
-                        raise Unsupported(f"this pattern can never match `{subject.type}`: remove it")
-                    condition = patterns.test(self, case.pattern, subject)
-                    if case.guard:
-                        guard = partial(self._guard, case.pattern, case.guard, subject)
-                        condition = expressions.lazily(self, True, [partial(self.hold, condition), guard])
-                    else:
-                        remaining -= patterns.covered(self, case.pattern, subject.type)
-                    with self.block(f"if {condition.atom}") if remaining else contextlib.nullcontext():
-                        with self._capturing(case.pattern, subject) as fresh:
-                            ends += [end - fresh for end in self._branch(case.body, self.assigned)]
+                    with self.aside() as lines:
+                        head = f"if {self._case(case, subject).atom}"
+                    remaining -= set() if case.guard else patterns.covered(self, case.pattern, subject.type)
+                    if not remaining:
+                        head = "else" if number else ""
+                    elif lines and number:
+                        opened.enter_context(self.block("else"))
+                    elif number:
+                        head = f"else {head}"
+                    self.lines += lines if remaining else []
+                    with self.block(head), self._capturing(case.pattern, subject) as fresh:
+                        ends += [end - fresh for end in self._branch(case.body, self.assigned)]
                 if not remaining:
                     break
-                opened.enter_context(self.block("else"))
         self._join([*ends, before] if remaining else ends)
+
+    def _case(self, case: ast.match_case, subject: Value) -> Value:
+        if not patterns.can_match(self, case.pattern, subject):
+            raise Unsupported(f"this pattern can never match `{subject.type}`: remove it")
+        tests = [partial(patterns.test, self, case.pattern, subject)]
+        if case.guard:
+            tests.append(partial(self._guard, case.pattern, case.guard, subject))
+        return expressions.lazily(self, True, tests)
 
     def _guard(self, pattern: ast.pattern, guard: ast.expr, subject: Value) -> Value:
         with self._capturing(pattern, subject):
@@ -356,7 +365,10 @@ def translate(module: Module, name: str, signature: Signature, is_method: bool, 
     first = next((each.arg for each in (*tree.args.posonlyargs, *tree.args.args)), "")
     body.self_name = first if is_method else None
     with body.at(tree):
-        body.defers = is_method and effects.defers(module.cls, signature.function)
+        deferrals = effects.deferrals(module.cls, signature.function) if is_method else set()
+        body.defers = bool(deferrals)
+        if "asker" in deferrals:
+            body.taken_asker = body.let("None", t.Option(t.Asker(signature.result)), mutable=True)
         if body.defers and all(
             each.signature.function is not signature.function for each in module.actor.messages.values()
         ):

@@ -8,14 +8,16 @@ from .._schema import hints
 from .._schema import types as t
 from .._schema.source import Unsupported
 from .code import UNKNOWN, Code, Mismatch, Value
-from .values import by_case, constant, convert, items_of, joined_text, make_list, present
+from .values import by_case, constant, convert, items_of, joined_text, make_list
 
 _DIGITS_MAX = 20
 _METHODS = "text has only `startswith` and `endswith` in a handler: prepare it in the client"
 
 
 def _text(c: Code, value: Value) -> Value:
-    if not isinstance((value := present(c, value)).type, t.Text):
+    if len(value.type.members) > 1:
+        return by_case(c, value, lambda member: _text(c, member))
+    if not isinstance(value.type, t.Text):
         raise Mismatch(f"expected text, found `{value.type}`: write an f-string")
     return value
 

@@ -7,6 +7,7 @@ Python's terms, and writes each earlier layout as a retired former version. Layo
 from __future__ import annotations
 
 import enum
+import inspect
 import re
 from collections.abc import Mapping
 from dataclasses import dataclass, field
@@ -25,7 +26,8 @@ class Shape(TypedDict):
 
     name: str
     kind: str
-    has_zero: bool
+    not_zero: str
+    """Why a new field of this shape cannot start as zero, or else empty."""
     limits: NotRequired[list[int]]
     """The least and the greatest number, or length."""
     parts: dict[str, Shape]
@@ -103,7 +105,7 @@ def _layout(module: Module, delayed: set[str]) -> Layout:
             "method": each.message.name,
             "timer": each.timer,
             "is_delayed": each.name in delayed,
-            "fields": _fields_shape(each.fields),
+            "fields": _fields_shape(each.fields, each.message.signature.bindable),
         }
         for each in variants
     }
@@ -116,12 +118,23 @@ def _plain(fields: t.Fields) -> t.Fields:
     return tuple((name, t.Simple(object, re.sub(r"(\w+::)?\bAsker\b", "ActorId", of.rust), "")) for name, of in fields)
 
 
-def _fields_shape(fields: t.Fields) -> Shape:
-    return {"name": "", "kind": "fields", "has_zero": True, "parts": {name: _shape(of) for name, of in fields}}
+def _fields_shape(fields: t.Fields, form: inspect.Signature | None = None) -> Shape:
+    """`form` has the defaults of the fields."""
+    parts = {name: _shape(of) for name, of in fields}
+    for name, of in fields:
+        if form and name in form.parameters and not parts[name]["not_zero"]:
+            if (default := form.parameters[name].default) is not inspect.Parameter.empty and default != of.zero():
+                parts[name]["not_zero"] = "would be zero instead of its default"
+    return {"name": "", "kind": "fields", "not_zero": "", "parts": parts}
+
+
+def _member_shape(member: t.Type) -> Shape:
+    form = inspect.signature(member.cls) if isinstance(member, t.Record) else None
+    return _fields_shape(t.variant_fields(member), form)
 
 
 def _shape(of: t.Type) -> Shape:
-    shape: Shape = {"name": str(of), "kind": of.python.__name__, "has_zero": _has_zero(of), "parts": {}}
+    shape: Shape = {"name": str(of), "kind": of.python.__name__, "not_zero": _why_not_zero(of), "parts": {}}
     match of:
         case t.Int():
             shape["limits"] = [of.range.start, of.range.stop - 1]
@@ -135,21 +148,21 @@ def _shape(of: t.Type) -> Shape:
         case t.Tuple(items):
             shape["parts"] = {f"[{at}]": _shape(item) for at, item in enumerate(items)}
         case t.Record(_, fields) if fields:
-            shape["kind"], shape["parts"] = "fields", _fields_shape(fields)["parts"]
+            shape["kind"], shape["parts"] = "fields", _member_shape(of)["parts"]
         case t.Enum(cls):
             shape["kind"], shape["parts"] = "variants", {member.name: _fields_shape(()) for member in cls}
         case t.Record() | t.Union():
             shape["kind"] = "variants"
-            shape["parts"] = {member.label: _fields_shape(t.variant_fields(member)) for member in of.members}
+            shape["parts"] = {member.label: _member_shape(member) for member in of.members}
     return shape
 
 
-def _has_zero(of: t.Type) -> bool:
+def _why_not_zero(of: t.Type) -> str:
     try:
         (of.item if isinstance(of, t.List) else of).zero()
     except Unsupported:
-        return False
-    return True
+        return "has no initial value without `| None`"
+    return ""
 
 
 def _lost(was: Shape, now: Shape, path: str) -> str | None:
@@ -161,8 +174,8 @@ def _lost(was: Shape, now: Shape, path: str) -> str | None:
         inner = f"{path}{'.' * name[:1].isidentifier()}{name}"
         if name not in now["parts"]:
             return f"`{inner}` is gone"
-        if name not in was["parts"] and not now["parts"][name]["has_zero"]:
-            return f"the new `{inner}` has no initial value without `| None`"
+        if name not in was["parts"] and (why := now["parts"][name]["not_zero"]):
+            return f"the new `{inner}` {why}"
         if name in was["parts"] and (lost := _lost(was["parts"][name], now["parts"][name], inner)):
             return lost
     return None
