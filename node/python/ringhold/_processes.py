@@ -233,9 +233,11 @@ class Processes:
             node._wait_until_stopped()
         for node in nodes:
             self.start_again(node, wait=False)
+        self._deadline = time.monotonic() + self._timeout
+        # A command that precedes the node would take a second to try again.
+        self._wait_for_addresses(nodes)
         for node in nodes:
             self.start_again(node, wait=True)
-        self._deadline = time.monotonic() + self._timeout
         while len(nodes) == len(self.nodes) > 1 and (missing := self._missing()):
             self._pause(missing)
 
@@ -266,13 +268,13 @@ class Processes:
         first = self._spawn("node-1", self.data_dir, "--listen", listen)
         for folder in returning:
             self._spawn(folder.name, folder, "--listen", _ANY_PORT, "--join", listen)
-        self._wait_for_addresses()
+        self._wait_for_addresses([node for node in self.nodes if not node.address])
         for folder in folders[1:]:
             if folder not in returning:
                 token = self._folder / f"{folder.name}.token"
                 token.write_text(self._token())
                 self._spawn(folder.name, folder, "--listen", _ANY_PORT, "--join", first.address, "--token", str(token))
-        self._wait_for_addresses()
+        self._wait_for_addresses([node for node in self.nodes if not node.address])
         while missing := self._missing():
             self._pause(missing)
 
@@ -300,17 +302,18 @@ class Processes:
         except OSError as error:
             raise Error(f"`{self.binary}` cannot be run: {error.strerror}") from None
 
-    def _wait_for_addresses(self) -> None:
+    def _wait_for_addresses(self, nodes: list[Node]) -> None:
         """Waits for all new nodes at once, because one may be waiting for another that has failed."""
         with selectors.DefaultSelector() as selector:
-            for node in self.nodes:
-                if not node.address and node._process.stdout:
+            for node in (waiting := list(nodes)):
+                if node._process.stdout:
                     selector.register(node._process.stdout, selectors.EVENT_READ, node)
-            while waiting := [node for node in self.nodes if not node.address]:
+            while waiting:
                 events = selector.select(min(self._deadline - time.monotonic(), _SELECT_MAX_S))
                 for key, _ in events:
                     key.data._read_address()
                     selector.unregister(key.fileobj)
+                    waiting.remove(key.data)
                 if not events and time.monotonic() >= self._deadline:
                     raise waiting[0]._failure("it did not listen in time; `ready_timeout` gives it longer")
 

@@ -84,6 +84,7 @@ pub struct Timer {
 /// Flags that describe the running handler's message and effects. They share one byte, so that the worker can set and test them
 /// together.
 #[derive(Clone, Copy, Default)]
+#[repr(transparent)]
 pub struct RunFlags(u8);
 
 impl RunFlags {
@@ -103,6 +104,11 @@ impl RunFlags {
     #[inline(always)]
     pub fn any(self, of: RunFlags) -> bool {
         self.0 & of.0 != 0
+    }
+
+    /// Returns the byte, which generated code tests.
+    pub fn bits(self) -> u8 {
+        self.0
     }
 }
 

@@ -3,11 +3,11 @@
 use std::mem::offset_of;
 
 use cranelift_codegen::ir::condcodes::IntCC;
-use cranelift_codegen::ir::types::{I32, I64};
+use cranelift_codegen::ir::types::{I8, I32, I64};
 use cranelift_codegen::ir::{InstBuilder, Value};
 use ringhold_actor::id::SHARDS;
 use ringhold_actor::log_line::{LogLine, VALUES_MAX};
-use ringhold_actor::outbox::Outbox;
+use ringhold_actor::outbox::{Outbox, RunFlags};
 use ringhold_actor::timer::TIMERS;
 use ringhold_actor::untyped::{Frame, Sending, Service};
 use ringhold_compiler::ir::{Expr, ExprKind, Float, Int, Ty};
@@ -190,11 +190,24 @@ impl<'m> Builder<'_, 'm> {
     pub fn reply(&mut self, reply: &'m Expr) -> Option<Val> {
         let (value, shape) = (self.expr(reply)?, self.shape(&reply.ty));
         let ([header, outbox], bytes) = (self.header_and_outbox(), self.word(shape.bytes as usize));
+        // The reply to a tell is only counted, which is not worth a call.
+        let (asked, told, end) = (self.b.create_block(), self.b.create_block(), self.b.create_block());
+        let flags = self.load(I8, Address::of(outbox).plus(offset_of!(Outbox, done) as u32));
+        let is_asked = ins!(self.band(flags, self.int(I8, RunFlags::ASKED.bits().into())));
+        self.b.ins().brif(is_asked, asked, &[], told, &[]);
+        self.b.switch_to_block(told);
+        let counter = Address::of(outbox).plus(offset_of!(Outbox, replies_unasked) as u32);
+        let count = ins!(self.iadd(self.load(I64, counter), self.word(1)));
+        self.store(count, counter);
+        self.b.ins().jump(end, &[]);
+        self.b.switch_to_block(asked);
         let room = self.call_for(I64, Service::ReserveReply, &[header, outbox, bytes]);
         self.encode_outgoing((&value, &shape, shape.bytes as usize), Some(room), |this, buffer| {
             let [header, outbox] = this.header_and_outbox();
             this.call(Service::Reply, &[header, outbox, buffer, bytes]);
-        })
+        })?;
+        self.enter(end);
+        Some(Val::Zero)
     }
 
     pub fn answer(&mut self, asker: &'m Expr, reply: &'m Expr) -> Option<Val> {

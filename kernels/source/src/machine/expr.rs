@@ -6,15 +6,15 @@ use cranelift_codegen::ir::types::{I8, I32};
 use cranelift_codegen::ir::{InstBuilder, Type, Value};
 use proc_macro2::Ident;
 use ringhold_actor::untyped::Sending;
-use ringhold_compiler::ir::{BinOp, Expr, ExprKind, Place, Threads, Ty};
+use ringhold_compiler::ir::{BinOp, Builtin, Expr, ExprKind, Place, Threads, Ty};
 use ringhold_compiler::native::line;
 use ringhold_compiler::walk::Part;
 
-use super::Actor;
 use super::builder::Builder;
 use super::flow::Counting;
 use super::shape::{Kind, Shape};
 use super::values::Val;
+use super::{Actor, checks};
 
 /// An array of literals with more items is stored in the image.
 const BUILT_ITEMS_MAX: usize = 2;
@@ -68,6 +68,11 @@ impl<'m> Builder<'_, 'm> {
                 let is_equal = self.equal(&a, &b, &shape);
                 self.b.ins().bxor_imm_u(is_equal, i64::from(*op == BinOp::Ne))
             }
+            K::Binary(BinOp::Eq, left, right)
+                if let Some((builtin, operands)) = checks::tested_for_overflow(left, right) =>
+            {
+                self.fits(builtin, operands)?
+            }
             K::Binary(op, left, right) => {
                 let operands = (self.number(left)?, self.number(right)?);
                 self.binary(*op, operands, &left.ty, right, line(expr.span))
@@ -78,6 +83,9 @@ impl<'m> Builder<'_, 'm> {
             }
             K::Cast(value) => {
                 self.number(value).map(|from| self.register(ty, |this, to| this.cast(from, &value.ty, to, ty)))?
+            }
+            K::Builtin(Builtin::Clamp, arguments) if let Some(condition) = checks::asserted(arguments) => {
+                self.assertion(condition, expr, line(expr.span))?
             }
             K::Builtin(builtin, arguments) => {
                 let values: Vec<Value> =
@@ -134,7 +142,7 @@ impl<'m> Builder<'_, 'm> {
     }
 
     /// Calls `make` with the register type of a scalar.
-    fn register(&mut self, ty: &Ty, make: impl FnOnce(&mut Self, Type) -> Value) -> Value {
+    pub fn register(&mut self, ty: &Ty, make: impl FnOnce(&mut Self, Type) -> Value) -> Value {
         let of = self.shape(ty).scalar().expect("it is a number");
         make(self, of)
     }

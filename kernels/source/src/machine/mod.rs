@@ -9,6 +9,7 @@
 mod bounds;
 mod builder;
 mod calls;
+mod checks;
 mod codec;
 mod context;
 mod entries;

@@ -240,7 +240,7 @@ impl Builder<'_, '_> {
     }
 
     /// Returns the wrapped result of a saturating operation, and whether it has wrapped.
-    fn overflowing(&mut self, builtin: Builtin, a: Value, b: Value, ty: &Ty) -> (Value, Value) {
+    pub fn overflowing(&mut self, builtin: Builtin, a: Value, b: Value, ty: &Ty) -> (Value, Value) {
         match (builtin, is_signed(ty)) {
             (Builtin::SaturatingAdd, true) => ins!(self.sadd_overflow(a, b)),
             (Builtin::SaturatingAdd, false) => ins!(self.uadd_overflow(a, b)),

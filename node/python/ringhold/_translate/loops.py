@@ -6,6 +6,7 @@ import ast
 import contextlib
 import enum
 import itertools
+import re
 import sys
 import types
 from collections.abc import Callable, Iterator
@@ -16,7 +17,7 @@ from typing import cast
 from .._schema import types as t
 from .._schema.source import Unsupported
 from . import compare, dicts, numbers, sequences
-from .code import UNKNOWN, Value, Write
+from .code import UNKNOWN, Line, Value, Write
 from .scope import Scope, stored_names
 from .values import constant, convert, filler, integer, number, owned, present, storable, widened
 
@@ -31,6 +32,8 @@ class Source:
     is_reversible: bool = False
     checks: tuple[Callable[[], None], ...] = ()
     """They run before each turn, and after the last."""
+    iterator: str = ""
+    """A Rust iterator over references to the same items, which is faster but borrows the container."""
 
 
 def source(s: Scope, node: ast.expr) -> Source:
@@ -95,7 +98,9 @@ def _of_container(s: Scope, value: Value) -> Source:
     if isinstance(value.type, t.Dict):
         return _of_dict(s, dicts.named(value), "keys")
     container = sequences.indexable(s, value)
-    return Source(s.hold(sequences.length(s, container)), partial(sequences.load, s, container), (container,), True)
+    count, item = s.hold(sequences.length(s, container)), partial(sequences.load, s, container)
+    is_plain = container.is_writable and not container.type.parts[0].is_container
+    return Source(count, item, (container,), True, iterator=f"{container.atom}.iter()" if is_plain else "")
 
 
 def _range(s: Scope, bounds: list[Value]) -> Source:
@@ -130,7 +135,7 @@ def _together(items: list[Value]) -> Value:
 
 
 def _enumerated(s: Scope, inner: Source, start: list[ast.expr]) -> Source:
-    inner = replace(inner, is_reversible=False)
+    inner = replace(inner, is_reversible=False, iterator="")
     if not start:
         return replace(inner, item=lambda at: _together([Value(at, t.INT), inner.item(at)]))
     with _unchanged(s, inner):
@@ -174,14 +179,23 @@ def _unchanged(s: Scope, over: Source) -> Iterator[None]:
 @contextlib.contextmanager
 def looping(s: Scope, over: Source, label: str = "") -> Iterator[tuple[str, Value]]:
     """Opens a loop, and yields the position and the item of a turn."""
-    at = s.temporary()
-    turns = over.count.atom + " + 1" * bool(over.checks)
-    with _unchanged(s, over), s.block(f"{label}{': ' * bool(label)}for {at} in 0i64..{turns}"):
+    at, mark = s.temporary(), len(s.writes)
+    with s.aside() as first:
         for check in over.checks:
             check()
         if over.checks:
             s.emit(f"if {at} == {over.count.atom} {{ break; }}")
-        yield at, over.item(at)
+        item = over.item(at)
+    with _unchanged(s, over), s.aside() as body:
+        yield at, item
+    # The body must not need the position, change the container, or lend the state to a method.
+    is_changed = any(write.owner == each.owner for write in s.writes[mark:] for each in over.containers)
+    if over.iterator and not is_changed and not any(re.search(rf"\b{at}\b|\(state, ctx", line.text) for line in body):
+        turns, first = over.iterator, [Line(f"let {item.code}: {item.type.rust} = *{at};", s.line)]
+    else:
+        turns = f"0i64..{over.count.atom}{' + 1' * bool(over.checks)}"
+    with s.block(f"{label}{': ' * bool(label)}for {at} in {turns}"):
+        s.lines += first + body
 
 
 @contextlib.contextmanager
