@@ -236,9 +236,8 @@ class Processes:
         self._deadline = time.monotonic() + self._timeout
         # A command that precedes the node would take a second to try again.
         self._wait_for_addresses(nodes)
-        for node in nodes:
-            self.start_again(node, wait=True)
-        while len(nodes) == len(self.nodes) > 1 and (missing := self._missing()):
+        # While a replica is down, nodes serve without ever being ready.
+        while len(nodes) == len(self.nodes) and (missing := self._missing()):
             self._pause(missing)
 
     def sections_for(self, translation: Translation) -> tuple[dict[str, Any], dict[str, int]]:
