@@ -6,6 +6,7 @@ import contextlib
 import copy
 import datetime as dt
 import json
+import time
 import uuid
 from collections.abc import Callable, Iterable
 from functools import partial
@@ -17,6 +18,10 @@ from ._declare import Behaviour, effects_of
 from ._replies import Replies
 from ._schema.classes import type_name
 from ._values import ActorId, Record, attributes_of
+from .errors import Error
+
+_FAILOVER_MAX_S = 30
+_RETRY_PAUSE_S = 0.1
 
 Key = int | str | bytes | uuid.UUID
 Message = str | Record | dict[str, Any]
@@ -228,4 +233,12 @@ class ClassActors(Actors, Generic[A]):
 
 
 def _attribute(name: str, handle: Actor) -> Any:
-    return getattr(Actor.state(handle), name)
+    """Like a method, an attribute outlasts the failover of its actor."""
+    deadline = time.monotonic() + _FAILOVER_MAX_S
+    while True:
+        try:
+            return getattr(Actor.state(handle), name)
+        except Error as error:
+            if error.code not in ("interrupted", "unavailable") or time.monotonic() > deadline:
+                raise
+        time.sleep(_RETRY_PAUSE_S)

@@ -82,6 +82,22 @@ def test_a_handle_is_an_instance_with_the_usual_methods(cluster):
         Account()
 
 
+def test_an_attribute_is_read_again_during_a_failover(cluster, monkeypatch):
+    account, state, codes = cluster.actors(Account)[9], ringhold.Actor.state, ["denied", "interrupted", "unavailable"]
+    account.deposit(3)
+
+    def failing(handle):
+        if codes:
+            (error := ringhold.Error()).code = codes.pop(0)
+            raise error
+        return state(handle)
+
+    monkeypatch.setattr(ringhold.Actor, "state", failing)
+    with pytest.raises(ringhold.Error):
+        _ = account.balance
+    assert account.balance == 3 and not codes
+
+
 def test_wrong_calls_send_nothing(cluster):
     account = cluster.actors(Account)[2]
     with pytest.raises(TypeError, match="cannot call `deposit`: missing"):

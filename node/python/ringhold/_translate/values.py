@@ -257,6 +257,8 @@ def convert(c: Code, value: Value, want: t.Type) -> Value:
 
 
 def _advice(value: Value, want: t.Type) -> str:
+    if str(want) == str(value.type):
+        return ": it has been defined twice, so define all classes that use it again, and deploy them together"
     if want == t.FLOAT and value.type.python in (int, bool):
         return f": write `{'float(…)' if value.constant is UNKNOWN else float(value.constant)}`"
     if want.python is int and value.type in (t.FLOAT, t.BOOL):

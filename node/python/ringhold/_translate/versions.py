@@ -190,12 +190,20 @@ def _check_state(cls: type, was: Layout, now: Layout) -> None:
             )
 
 
+def _by(variant: Variant) -> str:
+    return f", or its timer `{variant['timer']}` is" if variant["timer"] else ""
+
+
 def _check_messages(cls: type, waiting: dict[str, Variant], now: Layout, pending: Pending) -> None:
     for name, was in waiting.items():
         method, found = was["method"], now["messages"].get(name)
-        lost = _lost(was["fields"], found["fields"], method) if found else f"the message `{name}` is gone"
+        lost = _lost(was["fields"], found["fields"], method) if found else f"it is gone{_by(was)}"
         if lost:
-            until = "no timers are pending" if pending is Pending.DELAYED else "the cluster runs and has settled"
+            until = (
+                "no timers are pending, including cancelled ones"
+                if pending is Pending.DELAYED
+                else "the cluster runs and has settled"
+            )
             with blamed_on(cls, method):
                 raise Unsupported(
                     f"cannot keep the pending messages to `{cls.__name__}.{method}`, because {lost}: undo that, "
