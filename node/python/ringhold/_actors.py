@@ -80,9 +80,11 @@ class BaseActors:
         """Continues on the connection that follows a deploy, with the deployed class of its name."""
         if self._type.name in connection.type_names():
             actor_type = connection.actor_type(self._type.name)
-            cls = [cls for cls in classes if self._codec and type_name(cls) == actor_type.name]
+            found = (
+                [cls for cls in (*classes, self._codec.cls) if type_name(cls) == actor_type.name] if self._codec else []
+            )
             vars(self).clear()
-            type(self).__init__(self, actor_type, *cast(Any, cls))
+            type(self).__init__(self, actor_type, *cast(Any, found[:1]))
 
     def within(self, seconds: float, /) -> Self:
         """Returns the same actors with another timeout for their asks."""

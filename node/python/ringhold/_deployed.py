@@ -4,6 +4,7 @@ import contextlib
 import json
 import os
 import sys
+import zlib
 from collections.abc import Callable, Iterator, Sequence
 from pathlib import Path
 
@@ -63,22 +64,26 @@ def _read(file: Path) -> History:
         stored = json.loads(file.read_bytes())
         if stored["format"] != _FORMAT:
             raise Error(f"cannot read {file}, which has format {stored['format']}: use the release that wrote it")
-        if not all(each[-1]["rust"] and each[-1]["messages"] for each in stored["types"].values()):
+        if stored["crc32"] != _checksum(stored["types"]):
             raise ValueError
         return History(stored["types"], Pending[stored["pending"]])
     except (FileNotFoundError, NotADirectoryError):
         return History()
     except OSError as error:
         raise Error(f"cannot read {file}: {error.strerror}") from None
-    except (ValueError, LookupError, TypeError, AttributeError):
+    except (ValueError, LookupError, TypeError):
         raise Error(f"{file} is damaged: restore it, or remove it and start with the classes that ran last") from None
 
 
+def _checksum(layouts: object) -> int:
+    return zlib.crc32(json.dumps(layouts).encode())
+
+
 def _write(file: Path, history: History) -> None:
-    draft = file.with_suffix(".new")
+    draft, stored = file.with_suffix(".new"), {"format": _FORMAT, "pending": history.pending.name}
     try:
         with draft.open("w", encoding="utf-8") as out:
-            json.dump({"format": _FORMAT, "pending": history.pending.name, "types": history.layouts}, out)
+            json.dump(stored | {"crc32": _checksum(history.layouts), "types": history.layouts}, out)
             out.flush()
             os.fsync(out.fileno())
         draft.replace(file)

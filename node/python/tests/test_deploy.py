@@ -126,8 +126,9 @@ def test_start_converts_stored_actors_and_refuses_a_loss(load, tmp_path, monkeyp
         assert cluster.actors(versions[1])[1].add(1) == 6
     with pytest.raises(ringhold.SourceError, match="`self.a` is gone"):
         ringhold.start(actors=versions[0], data_dir=data)
-    for damaged in ("", "[]", '{"format": 1, "types": {"counter": []}}', '{"format": 1, "types": {"counter": [{}]}}'):
-        (data / "python-layouts.json").write_text(damaged)
+    text = (file := data / "python-layouts.json").read_text()
+    for damaged in ("", "[]", text[:-1], text.replace("pub a:", "pub b:")):
+        file.write_text(damaged)
         with pytest.raises(ringhold.Error, match="is damaged"):
             ringhold.start(actors=versions[1], data_dir=data)
 
