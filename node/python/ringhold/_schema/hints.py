@@ -130,7 +130,7 @@ def _union(given: list[t.Type]) -> t.Type:
     if len(numbers) > 1 or distinct < len(others):
         raise Unsupported("the members of this union cannot be told apart: keep one, or wrap each in a record")
     if len(others) > 1 and any(member.has_askers for member in others):
-        raise Unsupported("a union cannot contain an asker: give it an attribute of its own, with `| None`")
+        raise Unsupported("a union cannot contain an asker: declare a separate attribute as `Asker[…] | None`")
     inner = others[0] if len(others) == 1 else t.Union(tuple(others))
     return t.Option(inner) if t.NONE in members else inner
 
