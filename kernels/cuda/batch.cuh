@@ -245,10 +245,21 @@ RH_FN void end_step(Worker& worker, u32 count, u64 now_us) {
     end_batch(worker, count, now_us);
 }
 
+// Sends the output of a batch that came from the rings, and takes its messages out of them. All threads of the group call it.
+template <class Group>
+RH_FN void finish_step(Worker& worker, u32 count, u64 now_us) {
+    if (thread_index() < batch_max) send_entries(worker);
+    Group::sync();
+    worker.intake().template take<Group>(count);
+    if (thread_index() == 0) end_step(worker, count, now_us);
+    Group::sync();
+}
+
 // The result of a step of the first warp that has taken nothing, because the whole block is needed.
 static constexpr u32 needs_block = ~0u;
 
-// Takes one step, and returns how many messages it ran. All threads of the group call it and get the same result.
+// Takes one step, and returns how many messages it ran. All threads of the group call it and get the same result. If the batch
+// is interrupted, the worker must do nothing else before `resume_batch`.
 template <class Group>
 RH_OUTLINE u32 step() {
     Worker worker;
@@ -269,11 +280,7 @@ RH_OUTLINE u32 step() {
     // A batch ends before a broadcast, because sorting would change their order.
     count = count < ~worker.shared.first_every ? count : ~worker.shared.first_every;
     if (count > 0) run_batch<Group>(worker, count);
-    if (me < batch_max) send_entries(worker);
-    Group::sync();
-    worker.intake().template take<Group>(count);
-    if (me == 0) end_step(worker, count, now_us);
-    Group::sync();
+    if (!is_interrupted()) finish_step<Group>(worker, count, now_us);
     return count;
 }
 

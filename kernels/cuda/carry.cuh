@@ -57,6 +57,9 @@ RH_OUTLINE void carry_tenants(Memory memory) {
     }
 }
 
+// `Pulse` of `kernels/src/segment/telemetry.rs`.
+static constexpr u32 idle_pulse = 1, busy_pulse = 2, stopped_pulse = 3;
+
 // How often an idle worker gets a heartbeat.
 static constexpr u64 idle_beat_us = 1000;
 
@@ -128,8 +131,8 @@ RH_OUTLINE void carry(Memory memory, bool last) {
             store_changed(memory.host<u64>(at + segment::type_counts::busy_ns), copy.busy_ns, load_relaxed_gpu(&counts.busy_ns));
         }
         tell(told::free_bytes, free_bytes);
-        // `Pulse`: idle 1, busy 2, stopped 3. Release, at sys scope: pairs with the acquire in `Link::read_worker`.
-        const u32 pulse = last ? 3u : idle ? 1u : 2u;
+        // Release, at sys scope: pairs with the acquire in `Link::read_worker`.
+        const u32 pulse = last ? stopped_pulse : idle ? idle_pulse : busy_pulse;
         u64& last_pulse = memory.last_told(worker, told::pulse);
         if (pulse != last_pulse || is_careful(memory)) store_release_sys(memory.told<u32>(worker, told::pulse), pulse);
         last_pulse = pulse;

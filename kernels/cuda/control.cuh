@@ -85,78 +85,114 @@ RH_FN u32 begin_cut(const Memory& memory, u32& cuts, u32 wishes) {
 // How long a device that is asked to stop while its clock is wrong waits for the correction.
 static constexpr u64 right_time_ns_max = 1000000000;
 
-// Sends heartbeats and counters to the host, passes the host's requests to the device, and coordinates the shutdown.
+// The state of the control block's first thread. It lasts from one launch to the next.
+struct Controller {
+    Mapping mapping;
+    // The last request for the time that it has answered.
+    u64 answered;
+    // When the node asked for a stop, and the ingress blocks' polls at that time.
+    u64 stopping_since;
+    u64 polls[shape::ring_pairs];
+    u32 cuts;
+    bool may_tell, stopping, ending, loaded;
+
+    // Returns whether the device has work outside of its workers.
+    RH_MEMBER bool has_work(const Memory& memory, u32 wishes, u64 leaving) const {
+        return !loaded || !may_tell || stopping || leaving != 0 || (wishes & wish::cut) != 0 || is_cutting(memory.control(), cuts);
+    }
+
+    // Passes the node's requests on, and coordinates the shutdown. Returns the new wishes.
+    RH_MEMBER u32 decide(const Memory& memory, bool keeps, u32 wishes) {
+        Control& control = memory.control();
+        // Acquire, at gpu scope: pairs with the release in `restore`. A device is up once it has restored its state.
+        const bool loads = !loaded;
+        loaded = !keeps || load_acquire_gpu(&control.loaded.word) == shape::workers;
+        if (loads && loaded) store_release_sys(memory.host<u32>(shape::segment_kernel + segment::kernel::up), 1u);
+        const u32 why = load_relaxed_gpu(&control.failed.word);
+        if (why != 0) {
+            store_release_sys(memory.host<u32>(shape::segment_kernel + segment::kernel::failed), why);
+            wishes |= wish::leave;
+        }
+        if (keeps && loaded) wishes = begin_cut(memory, cuts, wishes);
+        // Relaxed, at sys scope: like the next word, it publishes nothing else. The block reads it after a barrier.
+        control.last_tenant = (u32)load_relaxed_sys(memory.host<u64>(shape::segment_tenants + segment::tenants::any));
+        // Relaxed, at sys scope: the word publishes nothing else.
+        const bool asks = load_relaxed_sys(memory.host<u32>(shape::segment_node + segment::node::asks)) != 0;
+        wishes = asks ? wishes | wish::ask : wishes & ~wish::ask;
+        // Acquire, at sys scope: pairs with the release in `Link::stop`; everything pushed before it is visible.
+        const u32 asked = load_acquire_sys(memory.host<u32>(shape::segment_node + segment::node::stop));
+        if (asked == shape::stop_at_once) wishes |= wish::leave;
+        if (!stopping && asked != 0) {
+            stopping = true;
+            stopping_since = nanoseconds();
+            note_polls(memory, polls);
+        }
+        // If the host requests a stop and does not correct the clock, the device stops anyway.
+        const bool waits = !may_tell && !(stopping && nanoseconds() - stopping_since > right_time_ns_max);
+        wishes = waits ? wishes | wish::stand_still : wishes & ~wish::stand_still;
+        // No message is in a ring, a spill list or a handler.
+        if (stopping && !waits && !ending && is_ingress_empty(memory, polls) && is_at_rest(memory, 0)) ending = true;
+        if (ending) {
+            wishes |= wish::give_up;
+            // A cut that is in progress, or was requested meanwhile, must be sent too.
+            if (is_at_rest(memory, shape::workers) && leaving(memory) == 0 && !is_cutting(control, cuts)) wishes |= wish::end;
+        }
+        return wishes;
+    }
+};
+
+// Ends a pass, and returns how many messages are leaving the device. Runs on the first thread, after `carry` and a barrier.
+RH_FN u64 publish_pass(const Memory& memory, u64 pass) {
+    const u64 count = leaving(memory);
+    store_relaxed_sys(memory.host<u64>(shape::segment_kernel + segment::kernel::leaving), count);
+    // Relaxed, at both scopes: the word publishes nothing else.
+    store_relaxed_sys(memory.host<u32>(shape::segment_device + segment::device::throttled),
+                      (u32)load_relaxed_gpu(&memory.control().throttled.word));
+    // Release, at sys scope: a reader that sees the pass also sees the copied counters, and the messages that had left before it.
+    store_release_sys(memory.host<u64>(shape::segment_kernel + segment::kernel::passes), pass);
+    return count;
+}
+
+// Sends heartbeats and counters to the host, and passes the host's requests to the device.
 RH_OUTLINE void run_control(const Memory& memory, IoShared& shared) {
     Control& control = memory.control();
-    // The node's stop word, and the kernel's own line: whether it is up, why it failed, and how many passes it has made.
-    const u32* const stop = memory.host<u32>(shape::segment_node + segment::node::stop);
-    u32* const up = memory.host<u32>(shape::segment_kernel + segment::kernel::up);
-    u32* const failed = memory.host<u32>(shape::segment_kernel + segment::kernel::failed);
-    u64* const passes = memory.host<u64>(shape::segment_kernel + segment::kernel::passes);
-    u64* const still_leaving = memory.host<u64>(shape::segment_kernel + segment::kernel::leaving);
-    const bool keeps = control.keeps != 0;
-    u32 cuts = 0;
-    u64 since[shape::ring_pairs], pass = 0, answered = 0, stopping_since = 0;
-    Mapping mapping{0, 0, 0, 0, 0};
-    bool may_tell = false, stopping = false, ending = false, loaded = false;
+    const bool keeps = control.keeps != 0, is_first = thread_index() == 0;
+    Controller controller = shape::returns ? *memory.saved<Controller>(shape::workers) : Controller{};
+    // The host counts the passes while no kernel runs.
+    u64 pass = shape::returns && is_first ? load_relaxed_sys(memory.host<u64>(shape::segment_kernel + segment::kernel::passes)) : 0;
     u32 wishes = control.wishes.word;
+    Launch launch{};
+    if constexpr (shape::returns) launch.begin(memory);
     for (;;) {
         carry_hands(memory);
         carry(memory, false);
+        const bool sees_work = shape::returns && launch.sees_work(memory, &shared.word);
         sync_block();
-        if (thread_index() == 0) {
-            may_tell = keep_time(memory, mapping, answered, may_tell);
-            store_relaxed_sys(still_leaving, leaving(memory));
-            // Relaxed, at both scopes: the word publishes nothing else.
-            store_relaxed_sys(memory.host<u32>(shape::segment_device + segment::device::throttled),
-                              (u32)load_relaxed_gpu(&control.throttled.word));
-            // Release, at sys scope, both: a reader that sees the pass also sees the copied counters, and the messages that had
-            // left before the pass.
-            store_release_sys(passes, ++pass);
-            // Acquire, at gpu scope: pairs with the release in `restore`. A device is up once it has restored its state.
-            const bool loads = !loaded;
-            loaded = !keeps || load_acquire_gpu(&control.loaded.word) == shape::workers;
-            if (loads && loaded) store_release_sys(up, 1u);
-            const u32 why = load_relaxed_gpu(&control.failed.word);
-            if (why != 0) {
-                store_release_sys(failed, why);
-                wishes |= wish::leave;
-            }
-            if (keeps && loaded) wishes = begin_cut(memory, cuts, wishes);
-            // Relaxed, at sys scope: like the next word, it publishes nothing else. The block reads it after a barrier.
-            control.last_tenant = (u32)load_relaxed_sys(memory.host<u64>(shape::segment_tenants + segment::tenants::any));
-            // Relaxed, at sys scope: the word publishes nothing else.
-            const bool asks = load_relaxed_sys(memory.host<u32>(shape::segment_node + segment::node::asks)) != 0;
-            wishes = asks ? wishes | wish::ask : wishes & ~wish::ask;
-            // Acquire, at sys scope: pairs with the release in `Link::stop`; everything pushed before it is visible.
-            const u32 asked = load_acquire_sys(stop);
-            if (asked == shape::stop_at_once) wishes |= wish::leave;
-            if (!stopping && asked != 0) {
-                stopping = true;
-                stopping_since = nanoseconds();
-                for (u32 ring_pair = 0; ring_pair < shape::ring_pairs; ring_pair++) {
-                    since[ring_pair] = load_relaxed_gpu(&memory.ingress_polls(ring_pair)) >> 1;
-                }
-            }
-            // If the host requests a stop and does not correct the clock, the device stops anyway.
-            const bool waits = !may_tell && !(stopping && nanoseconds() - stopping_since > right_time_ns_max);
-            wishes = waits ? wishes | wish::stand_still : wishes & ~wish::stand_still;
-            if (stopping && !waits && !ending && nothing_under_way(memory, since)) ending = true;
-            if (ending) {
-                wishes |= wish::give_up;
-                // A cut that is in progress, or was requested meanwhile, must be sent too.
-                if (is_at_rest(memory, shape::workers) && leaving(memory) == 0 && !is_cutting(control, cuts)) wishes |= wish::end;
+        if (is_first) {
+            controller.may_tell = keep_time(memory, controller.mapping, controller.answered, controller.may_tell);
+            const u64 leaving = publish_pass(memory, ++pass);
+            wishes = controller.decide(memory, keeps, wishes);
+            if (shape::returns && launch.is_due_to_end(memory, sees_work || controller.has_work(memory, wishes, leaving))) {
+                wishes |= wish::suspend;
             }
             // Release, at gpu scope: pairs with the acquire in `stand_still_while_wanted`, which then sees the new time.
             store_release_gpu(&control.wishes.word, wishes);
         }
-        if (any<BlockGroup>(thread_index() == 0 && is_over(memory), &shared.word)) break;
+        if (any<BlockGroup>(is_first && (is_over(memory) || (shape::returns && Launch::is_finished(memory))), &shared.word)) break;
         rest_between_passes();
     }
+    const bool is_suspended = shape::returns && !is_over(memory);
     // A device that abandons its messages reports its last activity, like one whose host was killed.
-    carry(memory, ending);
+    carry(memory, controller.ending && !is_suspended);
+    const bool is_busy = is_suspended && Launch::has_busy_worker(memory, 0, false, &shared.word);
     sync_block();
-    if (thread_index() == 0) store_release_sys(passes, pass + 1);
+    if (!is_first) return;
+    const u64 leaving = publish_pass(memory, pass + 1);
+    if (!is_suspended) return;
+    *memory.saved<Controller>(shape::workers) = controller;
+    // Relaxed, at gpu scope: a worker may have failed after the last pass. The next launch reports that.
+    const bool has_failed = load_relaxed_gpu(&control.failed.word) != 0;
+    Launch::hand_over(memory, wishes, is_busy || has_failed || controller.has_work(memory, wishes, leaving));
 }
 
 }  // namespace rh

@@ -20,25 +20,46 @@ RH_FN u32 cut_due(const Memory& memory, u32 wishes, u32 done) {
 }
 
 // Waits until all blocks have incremented a counter of `Control` in this cut, and calls `waits` repeatedly meanwhile. Runs on the
-// first thread. Returns false if the device must end at once.
+// first thread. Returns false if the block is interrupted.
 template <class Waits>
 RH_FN bool wait_for_all(const Memory& memory, u32* counter, u32 cut, const Waits& waits) {
     // Acquire, at gpu scope: pairs with the release of each block that has arrived. The full count makes all their writes
     // visible.
     while ((i32)(load_acquire_gpu(counter) - cut * cut_blocks) < 0) {
-        // Relaxed, at gpu scope: the flag is never cleared.
-        if ((load_relaxed_gpu(&memory.control().wishes.word) & wish::leave) != 0) return false;
+        if (must_return(memory)) return false;
         waits();
         pause(100);
     }
     return true;
 }
 
-// Announces that this block has stopped, and waits until all have. Runs on the first thread, after a barrier of its block.
+// Makes the first thread wait in the same way, and gives all threads the result.
 template <class Waits>
-RH_FN bool stand(const Memory& memory, u32 cut, const Waits& waits) {
-    add_release_gpu(&memory.control().stood.word, 1);
-    return wait_for_all(memory, &memory.control().stood.word, cut, waits);
+RH_FN bool wait_together(const Memory& memory, Part& part, u32* counter, u32 cut, const Waits& waits) {
+    if (thread_index() == 0) part.over = !wait_for_all(memory, counter, cut, waits);
+    sync_block();
+    return part.over == 0;
+}
+
+// The stages with which a block's part begins. Its first thread calls `prepare`, announces that the block has stopped, and waits until all
+// have. No block sends again before all have noted their part, which the first warp does by `note`.
+template <class Prepare, class Waits, class Note>
+RH_FN bool stand(const Memory& memory, Stages& stages, Part& part, u32 cut, const Prepare& prepare, const Waits& waits, const Note& note) {
+    Control& control = memory.control();
+    const auto announce = [&] {
+        sync_block();
+        if (thread_index() == 0) prepare(), add_release_gpu(&control.stood.word, 1);
+        return true;
+    };
+    const auto wait_and_note = [&] {
+        if (!wait_together(memory, part, &control.stood.word, cut, waits)) return false;
+        if (warp_index() == 0) note();
+        sync_block();
+        // Release, at gpu scope: pairs with the acquire in `wait_for_all`; the tails are loaded before any block adds to them again.
+        if (thread_index() == 0) add_release_gpu(&control.noted.word, 1);
+        return true;
+    };
+    return stages.run(announce) && stages.run(wait_and_note);
 }
 
 // A worker's staging memory.
@@ -51,13 +72,15 @@ struct Staging {
         store_relaxed_gpu(&worker.memory.counters(worker.number).steps, ++worker.shared.steps);
     }
     RH_MEMBER u64 room(Part& part, bool first) const {
-        if (!first) fill(part, false);
+        if (!first) hand_over(part, false);
+        if (!first || (shape::returns && bookmark.is_full != 0)) wait_until_taken(part);
+        if (is_late()) part.over = 1;
         return shape::staging_words - part.at;
     }
     RH_MEMBER void written(Part&) const {}
 
-    // Hands over the staged words. If more will follow, waits until they are taken. Runs on the first thread.
-    RH_MEMBER void fill(Part& part, bool last) const {
+    // Hands the staged words to the egress block. Like the next method, it runs on the first thread.
+    RH_MEMBER void hand_over(const Part& part, bool last) const {
         Staged& copy = worker.memory.staged(worker.number);
         copy.words = part.at;
         copy.last = last;
@@ -67,16 +90,20 @@ struct Staging {
         worker.shared.fillings = filled;
         // Release, at gpu scope: pairs with the acquire in `stream_up`. The barrier orders the block's stores before it.
         store_release_gpu(&copy.filled.word, filled);
-        if (last) return;
+    }
+
+    RH_MEMBER void wait_until_taken(Part& part) const {
+        if constexpr (shape::returns) bookmark.is_full = 1;
         // Acquire, at gpu scope: pairs with the release in `stream_up`; the loads of the words that are overwritten next are done.
-        while (load_acquire_gpu(&copy.taken.word) != filled) {
-            if ((load_relaxed_gpu(&worker.memory.control().wishes.word) & wish::leave) != 0) {
+        while (load_acquire_gpu(&worker.memory.staged(worker.number).taken.word) != worker.shared.fillings) {
+            if (must_return(worker.memory)) {
                 part.over = 1;
                 return;
             }
             waits();
             pause(1000);
         }
+        if constexpr (shape::returns) bookmark.is_full = 0;
         part.at = 0;
     }
 };
@@ -178,25 +205,20 @@ RH_OUTLINE void free_gone(Slot* slot) {
     });
 }
 
-// Captures a worker's actors for a cut: all of them, or only the changed and the removed ones.
+// Captures the actors on a worker's list of changes. Unless the cut is whole, it also records the removed ones.
 RH_OUTLINE bool capture_actors(bool whole) {
     Worker worker;
     const u32 me = thread_index();
     const Table& table = worker.table();
-    // If the device started empty, all actors are already on the list before its first cut.
-    if (whole && worker.shared.kept != 0) {
-        change_all();
-        sync_block();
-    }
     const u32* changes = worker.memory.changes(worker.number);
     const u32 count = worker.shared.changes;
-    for (u32 from = 0; from < count; from += shape::threads) {
+    for (u32 from = resumed_position(); from < count; from += shape::threads) {
         Slot* slot = from + me < count ? table.slot(changes[from + me]) : nullptr;
         const bool lives = slot != nullptr && slot->type_id != 0;
         const bool changed = lives && (slot->marks & marked::changed) != 0;
         const bool gone = slot != nullptr && !lives && (slot->handled & slot_gone) != 0;
         const bool removed = gone && !whole && Worker::find(slot->key, (u32)slot->handled) == nullptr;
-        if (!emit_slot(changed || removed ? slot : nullptr, removed)) return false;
+        if (!emit_slot(changed || removed ? slot : nullptr, removed)) return interrupt_at(from);
         if (changed) {
             slot->marks = marked::kept;
         } else if (gone) {
@@ -230,7 +252,7 @@ RH_OUTLINE bool capture_list(u32 head, record::Kind kind, u32 phase) {
     Worker worker;
     WorkerShared& shared = worker.shared;
     Part& part = shared.part;
-    if (thread_index() == 0) part.next = head;
+    if (thread_index() == 0) part.next = resumed_position() != 0 ? resumed_position() : head;
     for (;;) {
         sync_block();
         if (thread_index() == 0) gather();
@@ -238,30 +260,30 @@ RH_OUTLINE bool capture_list(u32 head, record::Kind kind, u32 phase) {
         const u32 count = part.count;
         if (count == 0) return true;
         const Message* message = thread_index() < count ? &worker.entries()[shared.meta[thread_index()]].message : nullptr;
-        if (!emit_message(Staging{worker}, part, kind, phase, 0, message)) return false;
+        if (!emit_message(Staging{worker}, part, kind, phase, 0, message)) return interrupt_at(shared.meta[0]);
     }
 }
 
 // Captures a worker's messages for a cut. Those in its rings are lined up, beginning with its ring to itself.
-RH_OUTLINE bool capture_messages() {
+RH_FN bool capture_messages(Stages& stages) {
     Worker worker;
-    const u32 me = thread_index();
     WorkerShared& shared = worker.shared;
-    const Staging sink{worker};
+    const auto line = [&](u32 from, u32 to) {
+        return stages.run([&] { return emit_line(Staging{worker}, shared.part, record::queued, worker.intake(), from, to); });
+    };
+    const auto list = [&](u32 head, record::Kind kind, u32 phase) { return stages.run([&] { return capture_list(head, kind, phase); }); };
     const u32 own = intake_shared.end[0];
     // The worker's messages to itself come first, because restored messages may be among them.
-    if (!emit_line(sink, shared.part, record::queued, worker.intake(), 0, own) ||
-        !capture_list(worker.entries().list(worker.number).head, record::queued, 0) ||
-        (shared.sweep.deferred.head != 0 && !capture_list(shared.sweep.deferred.head, record::queued, 0)) ||
-        !emit_line(sink, shared.part, record::queued, worker.intake(), own, worker.intake().total())) {
+    if (!line(0, own) || !list(worker.entries().list(worker.number).head, record::queued, 0) ||
+        (shared.sweep.deferred.head != 0 && !list(shared.sweep.deferred.head, record::queued, 0)) ||
+        !line(own, worker.intake().total())) {
         return false;
     }
     // Spilled messages come after those in the rings of all workers.
     for (u32 to = 0; to < shape::workers && shared.pool.spilling != 0; to++) {
-        if (to != worker.number && !capture_list(worker.entries().list(to).head, record::queued, 1)) return false;
+        if (to != worker.number && !list(worker.entries().list(to).head, record::queued, 1)) return false;
     }
-    return capture_list(worker.entries().list(to_replies).head, record::out, 0) &&
-           capture_list(worker.entries().list(to_away).head, record::out, 0);
+    return list(worker.entries().list(to_replies).head, record::out, 0) && list(worker.entries().list(to_away).head, record::out, 0);
 }
 
 // Captures a worker's new timers, and all that are due by the cut's time. Their order does not matter.
@@ -270,20 +292,25 @@ RH_OUTLINE bool capture_timers() {
     const Timers& timers = worker.shared.timers;
     const u64 replaced_us = worker.memory.control().timers_replaced_us;
     if (timers.count == 0 || (timers.has_new == 0 && timers.heap[0].due_us > replaced_us)) return true;
-    for (u32 at = thread_index();; at += shape::threads) {
+    // Each thread has its own position.
+    u32& position = worker.shared.meta[thread_index()];
+    for (u32 at = resumed_position() != 0 ? position : thread_index();; at += shape::threads) {
         while (at < timers.count && timers.heap[at].is_new == 0 && timers.heap[at].due_us > replaced_us) at += shape::threads;
         const bool there = at < timers.count;
         u64 found;
         prefix(worker.shared.part.sums, there, found);
         if (found == 0) return true;
-        if (there) timers.heap[at].is_new = 0;
         const Message* message = there ? &worker.entries()[timers.heap[at].entry].message : nullptr;
         const u64 due_us = there ? timers.heap[at].due_us : 0;
-        if (!emit_message(Staging{worker}, worker.shared.part, record::timer, 0, due_us, message)) return false;
+        if (!emit_message(Staging{worker}, worker.shared.part, record::timer, 0, due_us, message)) {
+            position = at;
+            return interrupt_at(1);
+        }
+        if (there) timers.heap[at].is_new = 0;
     }
 }
 
-// Takes part in the cut `shared.cut`, between two steps. All threads call it. Returns false if the device must end at once.
+// Takes part in the cut `shared.cut`, between two steps. All threads call it. Returns false if the worker is interrupted.
 RH_OUTLINE bool take_part() {
     Worker worker;
     const Memory& memory = worker.memory;
@@ -291,35 +318,38 @@ RH_OUTLINE bool take_part() {
     Part& part = shared.part;
     Control& control = memory.control();
     const Staging sink{worker};
-    const auto waits = [&] { sink.waits(); };
     const u32 cut = shared.cut;
-    sync_block();
-    if (thread_index() == 0) {
+    const auto prepare = [&] {
         shared.stood_ns = nanoseconds();
         // Relaxed, at gpu scope: `stand` provides the ordering.
         max_relaxed_gpu(&control.timers_replaced_us, shared.timers.removed_us);
-        part.over = !stand(memory, cut, waits);
         part.at = 0;
+    };
+    const auto waits = [&] { sink.waits(); };
+    const auto list_all = [&] {
+        // If the device started empty, all actors are already on the list before its first cut.
+        if (control.whole != 0 && shared.kept != 0) change_all();
+        sync_block();
+        return true;
+    };
+    const auto hand_over = [&] {
+        sync_block();
+        if (thread_index() == 0) sink.hand_over(part, true);
+        return true;
+    };
+    Stages stages;
+    if (!stand(memory, stages, part, cut, prepare, waits, [&] { worker.intake().look(worker.number); }) || !stages.run(list_all) ||
+        !stages.run([&] { return capture_actors(control.whole != 0); }) || !capture_messages(stages) ||
+        !stages.run([] { return capture_timers(); }) || !stages.run(hand_over) ||
+        !wait_together(memory, part, &control.noted.word, cut, waits)) {
+        return false;
     }
-    sync_block();
-    // All blocks have stopped, and none sends before all have noted their part.
-    if (warp_index() == 0) worker.intake().look(worker.number);
-    sync_block();
-    // Release, at gpu scope: pairs with the acquire in `wait_for_all`; the tails are loaded before any block adds to them again.
-    if (thread_index() == 0) add_release_gpu(&control.noted.word, 1);
-    if (part.over != 0) return false;
-    sync_block();
-    if (!capture_actors(control.whole != 0) || !capture_messages() || !capture_timers()) return false;
-    sync_block();
     if (thread_index() == 0) {
-        sink.fill(part, true);
-        part.over = !wait_for_all(memory, &control.noted.word, cut, waits);
         shared.cut = 0;
         shared.cuts = cut;
         shared.timers.removed_us = shared.timers.has_new = 0;
     }
-    sync_block();
-    return part.over == 0;
+    return stages.finish();
 }
 
 }  // namespace rh

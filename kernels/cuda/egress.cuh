@@ -85,22 +85,21 @@ RH_FN u32 carry_lone(const Intake<egress_sources>& intake, Lookout<egress_source
     }
 }
 
-RH_OUTLINE void run_egress(Memory memory, IoShared& shared, u32 ring_pair) {
-    const Intake<egress_sources> intake{memory, shape::workers + ring_pair};
-    const u64* const consumed = memory.host_worker(ring_pair, segment::worker::egress_consumed);
+// Continues the host's ring at `tail`, until the block must return. Returns the new tail.
+RH_FN u64 carry_all(const Intake<egress_sources>& intake, IoShared& shared, u32 ring_pair, const u64* consumed, u64 tail) {
+    const Memory& memory = intake.memory;
     const bool is_last = thread_index() == shape::threads - 1;
     Stream& stream = shared.stream;
-    u64 tail = find_tail(memory, ring_pair, consumed);
-    intake.set_up();
-    if (thread_index() == 0) stream.cut = stream.open = stream.part.at = 0;
+    if (Stages::are_unfinished() && !begin_stream(memory, stream, ring_pair, stream.cut, tail)) return tail;
     Lookout<egress_sources> lookout{};
-    for (u32 rounds = 0, carried = 0, room = 0;;) {
+    // Relaxed, at gpu scope: this block is the only writer.
+    for (u32 rounds = 0, carried = shape::returns ? load_relaxed_gpu(&memory.carried(ring_pair)) : 0, room = 0;;) {
         sync_block();
         if (is_last) look_for_wishes(memory, shared, stream.cut);
         if (warp_index() == 0) intake.look(intake_shared.next_first);
         sync_block();
         if (const u32 cut = shared.cut) {
-            if (!begin_stream(memory, stream, ring_pair, cut, tail)) return;
+            if (!begin_stream(memory, stream, ring_pair, cut, tail)) return tail;
             continue;
         }
         if (stream.open != 0 && stream_up(memory, stream, ring_pair)) rounds = 0;
@@ -117,7 +116,7 @@ RH_OUTLINE void run_egress(Memory memory, IoShared& shared, u32 ring_pair) {
             carry_out(intake, ring_pair, tail, count);
             intake.take<BlockGroup>(count);
         } else if (shared.over != 0) {
-            return;
+            return tail;
         } else if (stream.open == 0 && room > 0) {
             sync_block();
             const u32 most = room < polls_max ? room : polls_max;
@@ -133,6 +132,18 @@ RH_OUTLINE void run_egress(Memory memory, IoShared& shared, u32 ring_pair) {
         rounds = count > 0 ? 0 : rounds + (rounds < 1000000);
         rest(rounds);
     }
+}
+
+RH_OUTLINE void run_egress(Memory memory, IoShared& shared, u32 ring_pair) {
+    const Intake<egress_sources> intake{memory, shape::workers + ring_pair};
+    const u64* const consumed = memory.host_worker(ring_pair, segment::worker::egress_consumed);
+    u64 tail = is_resumed(memory) ? bookmark.tail : find_tail(memory, ring_pair, consumed);
+    if (!is_resumed(memory)) {
+        intake.set_up();
+        if (thread_index() == 0) shared.stream.cut = shared.stream.open = shared.stream.part.at = 0;
+    }
+    tail = carry_all(intake, shared, ring_pair, consumed, tail);
+    if (shape::returns && thread_index() == 0) bookmark.tail = tail;
 }
 
 }  // namespace rh

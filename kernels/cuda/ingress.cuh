@@ -77,14 +77,16 @@ RH_OUTLINE void run_ingress(Memory memory, IoShared& shared, u32 ring_pair) {
     u64* const begun = memory.host_worker(ring_pair, segment::worker::ingress + segment::ingress::begun);
     u64* const polls = &memory.ingress_polls(ring_pair);
     // The messages that a previous host had begun were lost with it. Only the device's side writes this word.
-    u64 head = load_relaxed_sys(begun), empty = 0;
+    u64 head = load_relaxed_sys(begun), empty = shape::returns ? load_relaxed_gpu(polls) >> 1 : 0;
+    u32 cuts = shape::returns ? bookmark.cuts : 0;
     if (me == 0) {
         store_relaxed_sys(consumed, head);
         shared.word = 0;
     }
-    for (u32 to = me; to < outlet_count; to += shape::threads) outlets[to] = Outlet{};
+    for (u32 to = me; to < outlet_count && !is_resumed(memory); to += shape::threads) outlets[to] = Outlet{};
     if (memory.control().keeps != 0 && !feed_workers(memory, shared.stream.part, ring_pair)) return;
-    for (u32 rounds = 0, cuts = 0, count = 0, reach = reach_min;;) {
+    if (Stages::are_unfinished() && !note_taken(memory, shared.stream.part, ring_pair, cuts, head)) return;
+    for (u32 rounds = 0, count = 0, reach = reach_min;;) {
         sync_block();
         Flit loaded[staged_flits];
         // Relaxed, at sys scope: pairs with the stores of `flit.rs`. A flit proves its own arrival.
@@ -94,7 +96,7 @@ RH_OUTLINE void run_ingress(Memory memory, IoShared& shared, u32 ring_pair) {
         // All this overlaps with the trip over PCIe.
         set_limits(memory, ring_pair);
         if (me == shape::threads - 1) {
-            // Release, at gpu scope: pairs with the acquire in `nothing_under_way`, which then sees the tails of all that was passed
+            // Release, at gpu scope: pairs with the acquire in `is_ingress_empty`, which then sees the tails of all that was passed
             // on. Relaxed is enough to retract that.
             if (rounds > 0 && shared.word == 0) store_release_gpu(polls, ++empty << 1 | 1);
             else store_relaxed_gpu(polls, empty << 1);

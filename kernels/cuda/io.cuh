@@ -13,16 +13,17 @@ struct IoShared {
     u32 over;
     Stream stream;
 };
+RH_SHARED IoShared io_shared;
 
 // Sets `shared.cut` and `shared.over`, which are read between two barriers. Runs on one thread.
 RH_FN void look_for_wishes(const Memory& memory, IoShared& shared, u32 done) {
     // Relaxed, at gpu scope, as in `is_over`: `cut_due` provides the ordering.
     const u32 wishes = load_relaxed_gpu(&memory.control().wishes.word);
     shared.cut = cut_due(memory, wishes, done);
-    shared.over = (wishes & (wish::end | wish::leave)) != 0;
+    shared.over = (wishes & (wish::end | wish::interrupt)) != 0;
 }
 
-// Returns whether this block must return.
+// Returns whether the device has ended for good.
 RH_FN bool is_over(const Memory& memory) {
     // Relaxed, at gpu scope: the flags are never cleared, and nothing is published with them.
     return (load_relaxed_gpu(&memory.control().wishes.word) & (wish::end | wish::leave)) != 0;

@@ -1,21 +1,19 @@
-// The ring kernel: one launch, which returns when the node has asked it to stop, or when it has failed.
+// The ring kernel. It ends when the node has asked it to stop, or when it has failed. The endless kernel runs in one launch until then,
+// and the kernel that returns in many: see `bookmark.cuh`.
 //
-// Blocks: the workers, then one for control, then an ingress block for each ring pair of the segment, then the egress blocks.
-// All are resident at once (the launch is cooperative), because they wait for each other.
+// All blocks are resident at once (the launch is cooperative), because they wait for each other.
 #ifndef RH_KERNEL
 #define RH_KERNEL
 
 namespace rh {
 
-static constexpr u32 blocks = shape::workers + 1 + 2 * shape::ring_pairs;
-
-RH_SHARED IoShared io_shared;
 static_assert(sizeof(WorkerShared) + sizeof(IoShared) + sizeof(staged) + sizeof(outlets) + sizeof(IntakeShared) +
-                      sizeof(known_actors) + sizeof(Timed) <= 48 * 1024,
-              "a block may have 48 KiB of shared memory without asking: see `places_that_fit`");
+                      sizeof(known_actors) + sizeof(Timed) + (shape::returns ? sizeof(Bookmark) : 0) <= shared_bytes_max,
+              "the shared memory fits: see `places_that_fit`");
 
-RH_FN void ring_kernel(const Memory& memory, u64 epoch_offset_ns) {
-    const u32 block = block_index();
+// Prepares a block in the first launch. All threads call it.
+RH_FN void set_up_block(const Memory& memory, u32 block, u64 epoch_offset_ns) {
+    if (shape::returns && thread_index() == 0) bookmark = Bookmark{};
     if (block < shape::workers) {
         if (thread_index() == 0) {
             worker_shared.memory = memory;
@@ -49,6 +47,18 @@ RH_FN void ring_kernel(const Memory& memory, u64 epoch_offset_ns) {
             memory.control().wishes.word = wish::stand_still;
         }
     }
+}
+
+RH_FN void ring_kernel(const Memory& memory, u64 epoch_offset_ns) {
+    const u32 block = block_index();
+    if (!is_resumed(memory)) set_up_block(memory, block, epoch_offset_ns);
+    else if (block != shape::workers) resume(memory);
+    // A quota may have changed while no kernel ran.
+    else carry_tenants(memory);
+    if (shape::returns && block == shape::workers && thread_index() == 0) {
+        // Relaxed, at sys scope: written before the launch.
+        memory.launches().length_ns = load_relaxed_sys(memory.host<u64>(shape::segment_kernel + segment::kernel::launch_ns));
+    }
     sync_block();
     if (thread_index() == 0) {
         u32* const started = &memory.control().started.word;
@@ -61,6 +71,7 @@ RH_FN void ring_kernel(const Memory& memory, u64 epoch_offset_ns) {
     else if (block == shape::workers) run_control(memory, io_shared);
     else if (block < shape::workers + 1 + shape::ring_pairs) run_ingress(memory, io_shared, block - shape::workers - 1);
     else run_egress(memory, io_shared, block - shape::workers - 1 - shape::ring_pairs);
+    if (shape::returns && block != shape::workers) suspend(memory);
 }
 
 }  // namespace rh
@@ -77,22 +88,35 @@ rh_ring_kernel(unsigned char* arena, unsigned char* segment, unsigned long long 
 
 #else
 
-// Runs the kernel over an arena of its own. Returns 0 when it has ended, or an errno if there is no memory for the arena.
-RH_EXPORT int rh_ring_kernel(unsigned char* segment, unsigned long long epoch_offset_ns) {
+RH_EXPORT const bool rh_returns = rh::shape::returns;
+
+// Runs one launch, and returns 0 or an errno. `*arena` is null before the first launch, which allocates the arena. The last one frees it.
+RH_EXPORT int rh_ring_kernel(void** arena, unsigned char* segment, unsigned long long epoch_offset_ns) {
     struct Arguments {
         rh::Memory memory;
         rh::u64 epoch_offset_ns;
     };
-    // The memory is zeroed, and the system allocates it on first touch.
-    void* arena = mmap(nullptr, rh::arena::bytes, PROT_READ | PROT_WRITE, MAP_PRIVATE | MAP_ANONYMOUS | MAP_NORESERVE, -1, 0);
-    if (arena == MAP_FAILED) return errno;
-    const Arguments arguments{rh::Memory{static_cast<rh::u8*>(arena), segment}, epoch_offset_ns};
+    if (*arena == nullptr) {
+        // The memory is zeroed, and the system allocates it on first touch.
+        void* mapped = mmap(nullptr, rh::arena::bytes, PROT_READ | PROT_WRITE, MAP_PRIVATE | MAP_ANONYMOUS | MAP_NORESERVE, -1, 0);
+        if (mapped == MAP_FAILED) return errno;
+        *arena = mapped;
+    }
+    const Arguments arguments{rh::Memory{static_cast<rh::u8*>(*arena), segment}, epoch_offset_ns};
     const auto body = [](const void* argument) {
         const Arguments& given = *static_cast<const Arguments*>(argument);
+        if (rh::is_resumed(given.memory)) {
+            // On a GPU, other kernels have used the shared memory meanwhile.
+            rh::each_shared_word([](rh::u64& word, rh::u32 number) { word = (number + 1) * 0x9e3779b97f4a7c15ull; });
+            rh::sync_block();
+        }
         rh::ring_kernel(given.memory, given.epoch_offset_ns);
     };
     rh::emulated::launch(rh::blocks, body, &arguments);
-    munmap(arena, rh::arena::bytes);
+    if (rh::load_relaxed_sys(arguments.memory.host<rh::u32>(rh::shape::segment_kernel + rh::segment::kernel::suspended)) == 0) {
+        munmap(*arena, rh::arena::bytes);
+        *arena = nullptr;
+    }
     return 0;
 }
 

@@ -15,6 +15,11 @@ struct alignas(128) Line {
 
 RH_FN constexpr u32 bits_below(u32 number) { return number < 2 ? 0 : 1 + bits_below(number / 2); }
 
+// The workers, then one block for control, then an ingress block for each ring pair of the segment, then the egress blocks.
+static constexpr u32 blocks = shape::workers + 1 + 2 * shape::ring_pairs;
+// A block may have this much shared memory without asking.
+static constexpr u32 shared_bytes_max = 48 * 1024;
+
 // Messages travel between blocks in rings with one writer and one reader. A reader is a worker, or an egress block, which is
 // numbered after the workers. The writers of a reader are its *sources*. Those of a worker are all workers, and then its ingress
 // block. Those of an egress block are the workers of its ring pair.
@@ -84,6 +89,8 @@ struct alignas(128) Counters {
     u32 taken;
     // The tail of its ingress ring, less this, is how many messages wait in all its rings and in its spill list for itself.
     u32 level;
+    // When its first timer is due, or ~0. Only a kernel that returns has it.
+    u64 due_us;
     // The number of the message that a thread has finished last.
     Line<u32> progress;
 };
@@ -145,6 +152,10 @@ static constexpr u32 leave = 8;
 static constexpr u32 cut = 16;
 // The node itself is asking an actor, so messages from outside are admitted even if a worker's rings are nearly full.
 static constexpr u32 ask = 32;
+// Every block returns as soon as it can, and resumes in the next launch: see `bookmark.cuh`.
+static constexpr u32 suspend = shape::returns ? 64 : 0;
+// Either of these ends all waits.
+static constexpr u32 interrupt = leave | suspend;
 }  // namespace wish
 
 // The pages that no worker has.
@@ -198,6 +209,17 @@ struct Control {
     Line<u32> loaded;
     // Records of traced messages that were begun.
     Line<u64> traces;
+};
+
+// More words for all blocks of a kernel that returns.
+struct Launches {
+    // This is not the first launch. Written at the end of the one before.
+    u32 resumes;
+    // How long this launch may take. Private to the control block.
+    u64 length_ns;
+    Line<u64> deadline_ns;
+    // Blocks that have suspended in this launch.
+    Line<u32> suspended;
 };
 
 // Written to the segment for the host, which explains each error.
@@ -375,7 +397,10 @@ static constexpr u64 in_hand = aligned(staged + shape::workers * sizeof(Staged))
 static constexpr u64 fed = aligned(in_hand + shape::ring_pairs * sizeof(InHand));
 static constexpr u64 eaten = aligned(fed + shape::ring_pairs * sizeof(Line<u64>));
 static constexpr u64 broadcasts = aligned(eaten + shape::workers * sizeof(Line<u64>));
-static constexpr u64 known_bytes = aligned(broadcasts + shape::workers * sizeof(Broadcast));
+static constexpr u64 launches = aligned(broadcasts + shape::workers * sizeof(Broadcast));
+static constexpr u64 positions = aligned(launches + sizeof(Launches));
+static constexpr u64 saved = aligned(positions + (u64)shape::workers * shape::threads * sizeof(u32));
+static constexpr u64 known_bytes = shape::returns ? aligned(saved + (u64)blocks * shared_bytes_max) : launches;
 static_assert(known_bytes < 1ull << 31, "what lies at a known place is small");
 
 // The regions whose offsets are looked up, in memory order. For sm_120, ptxas 12.9 crashes on an address with a constant offset
@@ -466,6 +491,14 @@ struct Memory {
     }
     // How many of those words a worker has consumed.
     RH_MEMBER u64& eaten(u32 worker) const { return at<Line<u64>>(arena::eaten, worker)->word; }
+    RH_MEMBER Launches& launches() const { return *at<Launches>(arena::launches); }
+    // How far the run that begins at position `from` of a worker's batch has come.
+    RH_MEMBER u32& position(u32 worker, u32 from) const { return *at<u32>(arena::positions, worker * shape::threads + from); }
+    // A block's state between two launches.
+    template <class T>
+    RH_MEMBER T* saved(u32 block) const {
+        return at<T>(arena::saved + (u64)block * shared_bytes_max);
+    }
     RH_MEMBER u16 owner(u64 key) const { return at<u16>(arena::owners)[shard_of(key)]; }
 
     // Returns the high bits of `Key::mix` of `kernels/actor/src/id/mod.rs`.

@@ -50,16 +50,22 @@ RH_FN bool is_at_rest(const Memory& memory, u32 ended) {
     return first.idle == shape::workers && second.idle == shape::workers && first.taken == second.taken && first.ended >= ended;
 }
 
-// Returns whether nothing is in flight: no message is in a ring, a spill list or a handler. `polls` counts an ingress block's empty
-// polls. Each block must have had three since `since`: it reports a poll during the next one, so the first two may be
-// older.
-RH_FN bool nothing_under_way(const Memory& memory, const u64* since) {
+// Notes how many empty polls each ingress block has made.
+RH_FN void note_polls(const Memory& memory, u64* since) {
+    for (u32 ring_pair = 0; ring_pair < shape::ring_pairs; ring_pair++) {
+        since[ring_pair] = load_relaxed_gpu(&memory.ingress_polls(ring_pair)) >> 1;
+    }
+}
+
+// Returns whether the ingress blocks have passed on all that the node had pushed before `note_polls`. Each block must have had three
+// empty polls since then: it reports a poll during the next one, so the first two may be older.
+RH_FN bool is_ingress_empty(const Memory& memory, const u64* since) {
     for (u32 ring_pair = 0; ring_pair < shape::ring_pairs; ring_pair++) {
         // Acquire, at gpu scope: pairs with the release in `run_ingress`.
         const u64 polls = load_acquire_gpu(&memory.ingress_polls(ring_pair));
         if ((polls & 1) == 0 || (polls >> 1) < since[ring_pair] + 3) return false;
     }
-    return is_at_rest(memory, 0);
+    return true;
 }
 
 // Returns how many messages have left their workers and are not in the host's rings yet.

@@ -24,7 +24,7 @@ struct Part {
     u64 at;
     u64 room;
     u64 moved;
-    // The device must end at once, so nothing will read the records.
+    // The block is interrupted: it must return at once.
     u32 over;
     // How many entries of a list are processed together, and the entry after them.
     u32 count;
@@ -52,12 +52,13 @@ RH_FN u64 prefix(u64* sums, u64 value, u64& total) {
 
 // Writes a record of `words` words for each thread that has one, in thread order. All threads of the block call it. All of them
 // call `write(fits, at)`, which writes only if `fits`. The sink reports how much room there is, and makes more. Returns false if
-// the device must end at once.
+// the block is interrupted. It then resumes with a call for the same records.
 template <class Sink, class Write>
 RH_FN bool emit(const Sink& sink, Part& part, u32 words, const Write& write) {
-    u64 total, sent = 0;
+    u64 total;
     const u64 end = prefix(part.sums, words, total);
-    bool done = words == 0;
+    u64 sent = shape::returns ? bookmark.written : 0;
+    bool done = words == 0 || (shape::returns && end <= sent);
     for (bool first = true; sent < total; first = false) {
         if (thread_index() == 0) {
             part.moved = sent;
@@ -75,6 +76,7 @@ RH_FN bool emit(const Sink& sink, Part& part, u32 words, const Write& write) {
         if (thread_index() == 0) {
             part.at += moved - sent;
             sink.written(part);
+            if constexpr (shape::returns) bookmark.written = moved < total ? moved : 0;
         }
         sent = moved;
     }
@@ -113,11 +115,11 @@ RH_OUTLINE bool emit_message(const Sink& sink, Part& part, record::Kind kind, u3
 // Writes the messages `from` to `to` of an intake's line. All threads of the block call it.
 template <class Sink, u32 sources>
 RH_OUTLINE bool emit_line(const Sink& sink, Part& part, record::Kind kind, Intake<sources> intake, u32 from, u32 to) {
-    for (; from < to; from += shape::threads) {
+    for (u32 at = from + resumed_position(); at < to; at += shape::threads) {
         Message message;
-        const bool there = from + thread_index() < to;
-        if (there) intake.read(from + thread_index(), 0, message);
-        if (!emit_message(sink, part, kind, 0, 0, there ? &message : nullptr)) return false;
+        const bool there = at + thread_index() < to;
+        if (there) intake.read(at + thread_index(), 0, message);
+        if (!emit_message(sink, part, kind, 0, 0, there ? &message : nullptr)) return interrupt_at(at - from);
     }
     return true;
 }

@@ -46,6 +46,7 @@ RH_OUTLINE void publish(bool idle) {
     // Relaxed, at gpu scope, all: while a worker is busy, its counts are for monitoring and for approximate levels.
 #pragma unroll
     for (u32 i = 0; i < sizeof(counts) / sizeof(counts[0]); i++) store_relaxed_gpu(counts[i].at, counts[i].value);
+    if constexpr (shape::returns) store_relaxed_gpu(&to.due_us, shared.timers.count != 0 ? shared.timers.heap[0].due_us : ~0ull);
     publish_levels(shared, to);
     shared.published_ns = nanoseconds();
     // Release, at gpu scope: pairs with the acquire in `carry` and the fence in `is_at_rest`. A reader that sees an idle worker
@@ -75,7 +76,7 @@ RH_FN bool holds_messages(const WorkerShared& shared) {
 // failed, and the supervisor must notice.
 static constexpr i64 stand_still_ns_max = 2000000000;
 
-// Pauses for as long as the control block requests it, or until the kernel must end.
+// Pauses for as long as the control block requests it, or until the block must return.
 RH_OUTLINE void stand_still_while_wanted() {
     Worker worker;
     WorkerShared& shared = worker.shared;
@@ -84,7 +85,8 @@ RH_OUTLINE void stand_still_while_wanted() {
         // Acquire, at gpu scope: pairs with the release in `run_control`, so a worker that resumes uses the new time.
         shared.wishes = load_acquire_gpu(&worker.memory.control().wishes.word);
         shared.epoch_offset_ns = load_relaxed_gpu(&worker.memory.control().epoch_offset_ns.word);
-        if ((shared.wishes & wish::stand_still) == 0 || (shared.wishes & (wish::end | wish::leave)) != 0) return;
+        if constexpr (shape::returns) bookmark.deadline_ns = load_relaxed_gpu(&worker.memory.launches().deadline_ns.word);
+        if ((shared.wishes & wish::stand_still) == 0 || (shared.wishes & (wish::end | wish::interrupt)) != 0) return;
         // Signed, because the clock itself is in doubt.
         if ((i64)(nanoseconds() - since) < stand_still_ns_max) shared.steps++;
         publish(!holds_messages(shared));
@@ -96,7 +98,9 @@ RH_OUTLINE void stand_still_while_wanted() {
 RH_OUTLINE void give_up_timers() {
     Worker worker;
     WorkerShared& shared = worker.shared;
-    for (u32 at = shared.keeps != 0 ? 0 : shared.timers.pop(~0ull); at != 0; at = shared.timers.pop(~0ull)) {
+    // A few at a time, so that the worker can be interrupted.
+    for (u32 count = 0; count < shape::threads && shared.keeps == 0 && shared.timers.count != 0; count++) {
+        const u32 at = shared.timers.pop(~0ull);
         Header& header = worker.entries()[at].message.header;
         worker.entries()[at].destination = to_away;
         header.kind = dead_letter;
@@ -131,6 +135,7 @@ RH_OUTLINE Next look_around(u32 count, u32& rounds) {
         publish(false);
         return Next::end;
     }
+    if ((shared.wishes & wish::suspend) != 0) return Next::end;
     // The request was seen before the step that found nothing, so nothing arrived after it.
     if (idle && (shared.wishes & wish::end) != 0) return Next::end;
     shared.cut = cut_due(worker.memory, shared.wishes, shared.cuts);

@@ -20,14 +20,14 @@ struct Restore {
 
     RH_MEMBER u64 word(u64 number) const { return worker.memory.feed(ring_pair, at + number); }
 
-    // Waits until `words` words of the next record have arrived. Returns false if the device must end at once.
+    // Waits until `words` words of the next record have arrived. Returns false if the worker is interrupted.
     RH_MEMBER bool wait_for(u64 words) {
         while (come - at < words) {
             // Release, at gpu scope: pairs with the acquire in `feed_workers`; our loads are done.
             store_release_gpu(&worker.memory.eaten(worker.number), at);
             // Acquire, at gpu scope: pairs with the release in `feed_workers`.
             come = load_acquire_gpu(&worker.memory.fed(ring_pair));
-            if ((load_relaxed_gpu(&worker.memory.control().wishes.word) & wish::leave) != 0) return false;
+            if (must_return(worker.memory)) return false;
             if (come - at < words) pause(1000);
         }
         return true;
@@ -136,12 +136,14 @@ struct Restore {
     }
 };
 
-// Restores the worker from its records. All threads call it. Returns false if the device must end at once.
+// Restores the worker from its records. All threads call it. Returns false if the worker is interrupted.
 RH_OUTLINE bool restore() {
     Worker worker;
     const u32 me = thread_index();
     Part& part = worker.shared.part;
-    Restore restore{worker, worker.number % shape::ring_pairs, 0, 0};
+    // An interrupted worker has published its position. Relaxed, at gpu scope: it is the only writer.
+    const u64 eaten = shape::returns && me == 0 ? load_relaxed_gpu(&worker.memory.eaten(worker.number)) : 0;
+    Restore restore{worker, worker.number % shape::ring_pairs, eaten, eaten};
     for (;;) {
         if (me == 0) restore.next(part);
         sync_block();
@@ -158,17 +160,19 @@ RH_OUTLINE bool restore() {
         // `run_control`.
         store_release_gpu(&worker.memory.eaten(worker.number), ~(u64)0);
         add_release_gpu(&worker.memory.control().loaded.word, 1);
+        if constexpr (shape::returns) bookmark.is_restored = 1;
     }
     return true;
 }
 
 // Feeds the records to the ring pair's workers until they have all of them. All threads of the ingress block call it. Returns
-// false if the device must end at once.
+// false if the block is interrupted.
 RH_OUTLINE bool feed_workers(Memory memory, Part& part, u32 ring_pair) {
     // The node's count of bytes written, and the host's count of bytes taken: see `staging.rs`.
     const u64* const written = memory.host_staging(ring_pair, 128);
     u64* const taken = memory.host_staging(ring_pair, 8);
-    for (u64 fed = 0;;) {
+    // Relaxed, at gpu scope: this block is the only writer.
+    for (u64 fed = shape::returns ? load_relaxed_gpu(&memory.fed(ring_pair)) : 0;;) {
         if (thread_index() == 0) {
             u64 slowest = ~(u64)0;
             for (u32 worker = ring_pair; worker < shape::workers; worker += shape::ring_pairs) {
@@ -181,7 +185,7 @@ RH_OUTLINE bool feed_workers(Memory memory, Part& part, u32 ring_pair) {
             const u64 come = load_acquire_sys(written) / 8 - fed, room = shape::feed_words - (fed - slowest);
             part.moved = slowest == ~(u64)0;
             part.room = part.moved != 0 ? 0 : come < room ? come : room;
-            part.over = (load_relaxed_gpu(&memory.control().wishes.word) & wish::leave) != 0;
+            part.over = must_return(memory);
         }
         sync_block();
         if (part.over != 0) return false;

@@ -75,7 +75,8 @@ struct Progress {
     u32 replies;
 };
 
-// Runs the handler for the messages up to position `to`, one at least. Returns early if one has another outcome than usual.
+// Runs the handler for the messages up to position `to`, one at least. Returns early if one has another outcome than usual, or if
+// the launch's time is up.
 RH_FN Outcome run_through(u32 type_index, Slot* slot, Progress& progress, u32 to, bool admitted) {
     Worker worker;
     const WorkerShared& shared = worker.shared;
@@ -96,7 +97,7 @@ RH_FN Outcome run_through(u32 type_index, Slot* slot, Progress& progress, u32 to
             progress.replies += turned.replies;
             // Relaxed, at gpu scope: the control block only watches it change.
             store_relaxed_gpu(beat, earlier + ++progress.at);
-        } while ((outcome == Outcome::handled) & (progress.at < to));
+        } while ((outcome == Outcome::handled) & (progress.at < to) & !is_late());
     });
     progress.at -= outcome == Outcome::declined;
     progress.handled += progress.at - from;
@@ -111,9 +112,10 @@ RH_OUTLINE void run(u32 from, u32 to) {
     const bool wary = shared.suspects != 0 || shared.careful_until_ns != 0;
     // Some message of the batch is ahead of the clock, so the clock must observe each one before it runs.
     const bool ahead = shared.latest > shared.hlc;
-    Running running{shared.slot[from], false};
-    Progress progress{from, 0, 0};
-    for (Outcome outcome = Outcome::handled; progress.at < to;) {
+    const bool resumes = shape::returns && bookmark.resumes_batch != 0;
+    Running running{shared.slot[from], resumes && shared.stopped[from]};
+    Progress progress{resumes ? worker.memory.position(worker.number, from) : from, 0, 0};
+    for (Outcome outcome = Outcome::handled; progress.at < to && !is_late();) {
         const u32 at = progress.at;
         const bool admits = (outcome == Outcome::declined) | wary | (running.actor() == nullptr);
         if (RH_RARELY(admits)) {
@@ -144,6 +146,10 @@ RH_OUTLINE void run(u32 from, u32 to) {
     shared.slot[from] = running.slot;
     shared.stopped[from] = running.gone;
     if (running.gone) exchange_shared(&shared.stops, 1u);
+    if constexpr (shape::returns) {
+        worker.memory.position(worker.number, from) = progress.at;
+        if (RH_RARELY(progress.at < to)) exchange_shared(&bookmark.is_interrupted, 1u);
+    }
 }
 
 // Refuses a run of messages whose type is not registered.

@@ -12,8 +12,8 @@ typedef MessageOf<staged_bytes> Place;
 // Returns how many of these places fit beside a worker's other shared memory. `kernel.cuh` checks the estimate.
 RH_FN constexpr u32 places_that_fit(u32 places) {
     const u32 place = places <= 128 ? sizeof(Flit) * (staged_flits + 1) : sizeof(Place);
-    const u32 bytes = 3104 + 4 * shape::threads + 96 * warps + 32 * shape::workers + (41 + place) * places;
-    return places <= 32 || bytes <= 48 * 1024 ? places : places_that_fit(places / 2);
+    const u32 bytes = (shape::returns ? 3168 : 3104) + 4 * shape::threads + 96 * warps + 32 * shape::workers + (41 + place) * places;
+    return places <= 32 || bytes <= shared_bytes_max ? places : places_that_fit(places / 2);
 }
 
 // The most messages of a worker's batch.

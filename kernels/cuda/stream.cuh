@@ -37,7 +37,7 @@ struct Upward {
         store_relaxed_sys(memory.staging_up(ring_pair, at), word);
     }
     RH_MEMBER u64 room(Part& part, bool) const {
-        if ((load_relaxed_gpu(&memory.control().wishes.word) & wish::leave) != 0) part.over = 1;
+        if (must_return(memory)) part.over = 1;
         // Acquire, at sys scope: pairs with the release in `Reader::read`; the node has read the words that are overwritten next.
         const u64 used = part.at * 8 - load_acquire_sys(memory.host_staging(ring_pair, 136));
         return (shape::staging_bytes - used) / 8;
@@ -49,44 +49,32 @@ struct Upward {
 };
 
 // Does the ingress block's part in a cut: says how many messages it has `taken` from the host's ring. All threads call it. Returns
-// false if the device must end at once.
+// false if the block is interrupted.
 RH_OUTLINE bool note_taken(Memory memory, Part& part, u32 ring_pair, u32 cut, u64 taken) {
-    if (thread_index() == 0) memory.in_hand(ring_pair).taken = taken;
-    sync_block();
-    if (thread_index() == 0) {
-        const auto waits_on = [] {};
-        part.over = !stand(memory, cut, waits_on);
-        add_release_gpu(&memory.control().noted.word, 1);
-        // A message delivered before all blocks have noted their part would be in a worker's part, yet not count as taken in this
-        // one.
-        if (part.over == 0) part.over = !wait_for_all(memory, &memory.control().noted.word, cut, waits_on);
-    }
-    sync_block();
-    return part.over == 0;
+    const auto prepare = [&] {
+        memory.in_hand(ring_pair).taken = taken;
+        if constexpr (shape::returns) bookmark.cuts = cut;
+    };
+    Stages stages;
+    // A message delivered before all blocks have noted their part would be in a worker's part, yet not count as taken in this one.
+    return stand(memory, stages, part, cut, prepare, [] {}, [] {}) &&
+           wait_together(memory, part, &memory.control().noted.word, cut, [] {}) && stages.finish();
 }
 
 // Does the egress block's part in a cut: stops, and sends the messages that wait for it. All threads call it. The block has filled
-// the host's ring up to `tail`. Returns false if the device must end at once.
+// the host's ring up to `tail`. Returns false if the block is interrupted.
 RH_OUTLINE bool begin_stream(Memory memory, Stream& stream, u32 ring_pair, u32 cut, u64 tail) {
     const Intake<egress_sources> intake{memory, shape::workers + ring_pair};
-    Part& part = stream.part;
-    sync_block();
-    if (thread_index() == 0) {
-        part.over = !stand(memory, cut, [] {});
+    const auto prepare = [&] {
         stream.cut = cut;
         stream.worker = ring_pair;
         stream.from = stream.hlc = stream.pause_ns = 0;
         stream.open = 1;
         stream.egress = tail;
-    }
-    sync_block();
-    // All blocks have stopped, and none sends before all have noted their part.
-    if (warp_index() == 0) intake.look(0);
-    const bool over = part.over != 0;
-    sync_block();
-    // Release, at gpu scope: as in `take_part`.
-    if (thread_index() == 0) add_release_gpu(&memory.control().noted.word, 1);
-    return !over && emit_line(Upward{memory, ring_pair}, part, record::out, intake, 0, intake.total());
+    };
+    const auto send = [&] { return emit_line(Upward{memory, ring_pair}, stream.part, record::out, intake, 0, intake.total()); };
+    Stages stages;
+    return stand(memory, stages, stream.part, cut, prepare, [] {}, [&] { intake.look(0); }) && stages.run(send) && stages.finish();
 }
 
 // Writes the last record of a ring pair's part, and announces the end. Runs on the first thread. Returns false if there is no
@@ -130,7 +118,7 @@ RH_OUTLINE bool stream_up(Memory memory, Stream& stream, u32 ring_pair) {
             stream.there = end_stream(memory, stream, ring_pair);
         } else {
             Staged& copy = memory.staged(stream.worker);
-            // Acquire, at gpu scope: pairs with the release in `Staging::fill`.
+            // Acquire, at gpu scope: pairs with the release in `Staging::hand_over`.
             if (load_acquire_gpu(&copy.filled.word) != load_relaxed_gpu(&copy.taken.word)) {
                 const u64 room = sink.room(part, true), left = copy.words - stream.from;
                 const u64 most = room < stream_words ? room : stream_words;
@@ -156,7 +144,7 @@ RH_OUTLINE bool stream_up(Memory memory, Stream& stream, u32 ring_pair) {
             const bool last = copy.last != 0;
             if (copy.hlc > stream.hlc) stream.hlc = copy.hlc;
             if (last && copy.pause_ns > stream.pause_ns) stream.pause_ns = copy.pause_ns;
-            // Release, at gpu scope: pairs with the acquire in `Staging::fill`; our loads are done.
+            // Release, at gpu scope: pairs with the acquire in `Staging::wait_until_taken`; our loads are done.
             store_release_gpu(&copy.taken.word, load_relaxed_gpu(&copy.filled.word));
             if (last) stream.worker += shape::ring_pairs;
         }

@@ -61,6 +61,18 @@ RH_FN void stage_tell(Worker& worker) {
     shared.stopped[me] = false;
 }
 
+// Sends the output of a round, and counts it. All threads call it, after a barrier.
+RH_FN void finish_round(Worker& worker, u32 count) {
+    WorkerShared& shared = worker.shared;
+    if (thread_index() < batch_max) send_entries(worker);
+    sync_block();
+    if (thread_index() != 0) return;
+    if (shared.sweep.page == 0) end_sweep(worker);
+    else shared.sweep.phase = Phase::running;
+    end_batch(worker, count, shared.watch.step_us);
+    shared.sweep.finished = (u32)shared.finished;
+}
+
 // Runs the next actors of the sweep. All threads call it.
 RH_FN void run_round(Worker& worker) {
     WorkerShared& shared = worker.shared;
@@ -78,13 +90,8 @@ RH_FN void run_round(Worker& worker) {
     if (is_wide(worker.broadcast().type_index)) run_in_turn(count);
     else if (me < count) run(me, me + 1);
     sync_block();
-    if (me < batch_max) send_entries(worker);
-    sync_block();
-    if (me != 0) return;
-    if (shared.sweep.page == 0) end_sweep(worker);
-    else shared.sweep.phase = Phase::running;
-    end_batch(worker, count, shared.watch.step_us);
-    shared.sweep.finished = (u32)shared.finished;
+    if (!is_interrupted()) finish_round(worker, count);
+    else if (me == 0) shared.count = count;
 }
 
 // Begins the sweep that is due, or continues the running one, if nothing prevents that. All threads call it.

@@ -31,7 +31,7 @@ const RESOURCE: [CUresult; 10] = [
 ];
 
 /// Lists only the codes that the calls of [`super`] can return.
-const PROGRAMMER: [CUresult; 26] = [
+const PROGRAMMER: [CUresult; 27] = [
     CUDA_ERROR_INVALID_VALUE,
     CUDA_ERROR_NOT_INITIALIZED,
     CUDA_ERROR_INVALID_IMAGE,
@@ -48,6 +48,8 @@ const PROGRAMMER: [CUresult; 26] = [
     CUDA_ERROR_ILLEGAL_STATE,
     CUDA_ERROR_NOT_FOUND,
     CUDA_ERROR_ILLEGAL_ADDRESS,
+    // A kernel that returns reaches a display's watchdog only if a handler does.
+    CUDA_ERROR_LAUNCH_TIMEOUT,
     CUDA_ERROR_ASSERT,
     CUDA_ERROR_HOST_MEMORY_ALREADY_REGISTERED,
     CUDA_ERROR_HOST_MEMORY_NOT_REGISTERED,
@@ -60,13 +62,12 @@ const PROGRAMMER: [CUresult; 26] = [
     CUDA_ERROR_NOT_SUPPORTED,
 ];
 
-const FATAL: [CUresult; 8] = [
+const FATAL: [CUresult; 7] = [
     CUDA_ERROR_NO_DEVICE,
     CUDA_ERROR_INVALID_DEVICE,
     CUDA_ERROR_DEVICE_NOT_LICENSED,
     CUDA_ERROR_ECC_UNCORRECTABLE,
     CUDA_ERROR_NVLINK_UNCORRECTABLE,
-    CUDA_ERROR_LAUNCH_TIMEOUT,
     CUDA_ERROR_SYSTEM_DRIVER_MISMATCH,
     CUDA_ERROR_COMPAT_NOT_SUPPORTED_ON_DEVICE,
 ];
@@ -118,8 +119,8 @@ mod tests {
         let of = |codes: &[i32], class| codes.iter().all(|code| Class::of(*code) == class);
         // Out of memory, busy, launches that are too large.
         assert!(of(&[2, 46, 701, 720], Class::Resource));
-        // Illegal address, assertion, illegal instruction, unspecified launch failure.
-        assert!(of(&[700, 710, 715, 719], Class::Programmer));
+        // Illegal address, watchdog, assertion, illegal instruction, unspecified launch failure.
+        assert!(of(&[700, 702, 710, 715, 719], Class::Programmer));
         // No GPU, uncorrectable errors of memory and of NVLink.
         assert!(of(&[100, 214, 220], Class::Fatal));
         // An error contained in its process, a server that is not ready, an unknown error, and future codes.

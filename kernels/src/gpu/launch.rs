@@ -12,7 +12,7 @@ use super::driver::{self, Absent, Driver, Gpu, OUT_OF_MEMORY};
 use super::program::Program;
 use crate::ring_kernel::clock_map::Options;
 use crate::ring_kernel::cuda::Source;
-use crate::ring_kernel::pump::Pump;
+use crate::ring_kernel::pump::{Next, Pump};
 use crate::ring_kernel::{self, ARENA_BYTES, KERNEL, Plan};
 use crate::segment::bell::{Bell, EventBell};
 use crate::segment::{Segment, Shape};
@@ -107,10 +107,15 @@ pub fn program(registry: &Registry, shape: &Shape, plan: &Plan) -> Result<Progra
 pub struct Device {
     // The fields are dropped in this order: each before the ones that it uses.
     stream: Stream,
-    _module: Module,
+    module: Module,
     arena: Memory,
     arena_bytes: u64,
     _pinned: Pinned,
+    grid: Grid,
+    /// The arguments of `kernel.cuh`.
+    arguments: [u64; 3],
+    /// Whether the last launch may still be running.
+    is_running: bool,
     pump: Pump,
     segment: Arc<Segment>,
 }
@@ -118,7 +123,7 @@ pub struct Device {
 /// The result of polling a device.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Look {
-    /// It is running. Poll again after this time.
+    /// It is running, or idle. Poll again after this time.
     Runs(Duration),
     /// Its kernel has ended cleanly, at the node's request.
     Ended,
@@ -181,18 +186,23 @@ impl Device {
         // SAFETY: the clock kernels wrote the arena's first word, which this sets to zero again.
         unsafe { stream.zero(&arena, 8) }.and_then(|()| stream.wait()).map_err(classify_call)?;
         let arguments = [arena.address, pinned.address, epoch_offset_ns];
-        // SAFETY: these are the arguments of `kernel.cuh`; arena and segment live as long as the device.
-        unsafe { stream.launch_cooperative(&kernel, grid, &arguments) }.map_err(classify_call)?;
-        let pump = Pump::new(segment.clone(), node, Options { device_tick_ns, ..Options::default() });
-        Ok(Device {
-            stream,
-            _module: module,
-            arena,
-            arena_bytes: needs_bytes,
-            _pinned: pinned,
-            pump,
-            segment: segment.clone(),
-        })
+        let mut pump = Pump::new(segment.clone(), node, Options { device_tick_ns, ..Options::default() });
+        if plan.returns {
+            pump.begin_launch();
+        }
+        let (arena_bytes, _pinned, segment) = (needs_bytes, pinned, segment.clone());
+        let mut device =
+            Device { stream, module, arena, arena_bytes, _pinned, grid, arguments, is_running: false, pump, segment };
+        device.launch()?;
+        Ok(device)
+    }
+
+    fn launch(&mut self) -> Result<(), Error> {
+        let kernel = self.module.kernel(KERNEL).map_err(classify_call)?;
+        // SAFETY: the arena and the segment in the arguments live as long as the device.
+        unsafe { self.stream.launch_cooperative(&kernel, self.grid, &self.arguments) }.map_err(classify_call)?;
+        self.is_running = true;
+        Ok(())
     }
 
     /// Waits between two polls: see [`Pump::wait`].
@@ -200,31 +210,36 @@ impl Device {
         self.pump.wait(bell, pause);
     }
 
-    /// Checks whether the kernel is still running, and does the work that the kernel cannot do itself: see [`Pump`].
+    /// Checks whether the kernel is still running, does the work that the kernel cannot do itself, and launches a kernel that has
+    /// returned: see [`Pump`].
     ///
     /// # Errors
-    /// If the kernel did not end cleanly. The error says how it ended.
+    /// If the kernel did not end cleanly, or cannot be launched again. The error says why.
     pub fn look(&mut self) -> Result<Look, Error> {
-        let done = self.stream.is_done().map_err(Error::Sticky)?;
-        // Pump after querying the stream, so that the kernel's last writes are seen.
-        let pause = self.pump.look();
-        match (done, self.segment.kernel().failed.load(Acquire)) {
-            (false, _) => Ok(Look::Runs(pause)),
-            (true, 0) => {
+        self.is_running = self.is_running && !self.stream.is_done().map_err(Error::Sticky)?;
+        match self.pump.step(self.is_running) {
+            Next::Wait(pause) => Ok(Look::Runs(pause)),
+            Next::Launch => self.launch().map(|()| Look::Runs(Duration::ZERO)),
+            Next::End => self.end().map(|()| Look::Ended),
+        }
+    }
+
+    fn end(&self) -> Result<(), Error> {
+        match self.segment.kernel().failed.load(Acquire) {
+            0 => {
                 // Wipe the actors' states, so that the next program to get this memory cannot read them.
                 // SAFETY: the kernel has ended, and the arena is `arena_bytes` long.
                 unsafe { self.stream.zero(&self.arena, self.arena_bytes) }.map_err(Error::Sticky)?;
-                self.stream.wait().map_err(Error::Sticky)?;
-                Ok(Look::Ended)
+                self.stream.wait().map_err(Error::Sticky)
             }
-            (true, 1) => Err(Error::KernelOutOfMemory),
-            (true, 2) => Err(Error::RestoreOutOfMemory),
-            (true, code) => Err(Error::KernelFailed(code)),
+            1 => Err(Error::KernelOutOfMemory),
+            2 => Err(Error::RestoreOutOfMemory),
+            code => Err(Error::KernelFailed(code)),
         }
     }
 }
 
-/// Returns the ring kernel's number of blocks, as `kernel.cuh` counts them: the workers, one for control, and two for each ring
+/// Returns the ring kernel's number of blocks, as `memory.cuh` counts them: the workers, one for control, and two for each ring
 /// pair.
 pub fn blocks(shape: &Shape) -> u32 {
     shape.workers + 1 + 2 * shape.ring_pairs() as u32

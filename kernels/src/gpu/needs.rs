@@ -46,7 +46,6 @@ pub enum Unmet {
     OldCompiler { has: Version },
     Driver { runs: Version, compiler: Version },
     Architecture { has: Capability, compiler: Toolchain },
-    KernelTimeout,
     ComputeProhibited,
     FreeMemory { has_bytes: u64 },
 }
@@ -79,9 +78,6 @@ pub fn check(gpu: &Gpu, needs: &Needs) -> Vec<Unmet> {
             }
         }
     }
-    if gpu.kernel_timeout {
-        unmet.push(Unmet::KernelTimeout);
-    }
     if gpu.compute_prohibited {
         unmet.push(Unmet::ComputeProhibited);
     }
@@ -113,7 +109,6 @@ impl Unmet {
             Unmet::OldCompiler { .. } => "old_compiler",
             Unmet::Driver { .. } => "driver",
             Unmet::Architecture { .. } => "architecture",
-            Unmet::KernelTimeout => "kernel_timeout",
             Unmet::ComputeProhibited => "compute_prohibited",
             Unmet::FreeMemory { .. } => "free_memory",
         }
@@ -167,11 +162,6 @@ impl fmt::Display for Unmet {
                     Some(oldest) if has.architecture() < *oldest => "an older one",
                     _ => "a newer one",
                 }
-            ),
-            Unmet::KernelTimeout => write!(
-                f,
-                "it drives a display, so its driver kills kernels after a few seconds, but a ring kernel runs for as long as the \
-                 node: use a GPU without a display, or set `Option \"Interactive\" \"off\"` for it in xorg.conf"
             ),
             Unmet::ComputeProhibited => {
                 write!(f, "its compute mode prohibits all use: `nvidia-smi -i GPU -c DEFAULT` changes that")
@@ -237,22 +227,23 @@ mod tests {
     }
 
     #[test]
+    fn a_gpu_that_drives_a_display_lacks_nothing() {
+        assert_eq!(check(&Gpu { kernel_timeout: true, ..h100() }, &needs()), []);
+    }
+
+    #[test]
     fn everything_that_is_lacking_is_named_at_once() {
         let gpu = Gpu {
             capability: Capability { major: 6, minor: 1 },
             memory_bytes: MEMORY_BYTES_MIN - 1,
             driver: Version { major: 12, minor: 8 },
             cooperative_launch: false,
-            kernel_timeout: true,
             compute_prohibited: true,
             ..h100()
         };
         let unmet = check(&gpu, &newest());
         let kinds: Vec<_> = unmet.iter().map(Unmet::kind).collect();
-        assert_eq!(
-            kinds,
-            ["capability", "cooperative_launch", "memory", "driver", "kernel_timeout", "compute_prohibited"]
-        );
+        assert_eq!(kinds, ["capability", "cooperative_launch", "memory", "driver", "compute_prohibited"]);
         assert!(unmet[0].to_string().starts_with("its compute capability is 6.1 and 7.0 is needed"));
         assert!(unmet[2].to_string().starts_with("it has 1023 MiB of memory and a device needs 1024 MiB"));
         assert!(unmet[3].to_string().contains("CUDA up to 12.8, but the compiler generates code for CUDA 13.0"));

@@ -23,6 +23,10 @@ const LATE_POLL_INTERVAL_NS: u64 = 50_000;
 /// even for a device that is slow to answer.
 const REPLY_DEADLINE_NS: u64 = 1_000_000_000;
 
+/// The values of [`ClockLine::paused`]: the mapping is wrong, or it is merely outdated after the device was idle.
+const WRONG: u64 = 1;
+const OUTDATED: u64 = 2;
+
 /// The published state of a device's clock.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ClockReading {
@@ -34,7 +38,7 @@ pub struct ClockReading {
     pub pauses: u64,
     /// The total time that the device has been paused since its clock was first mapped.
     pub paused_ns: u64,
-    /// The device must not report the time now.
+    /// The device must not report the time now, because its mapping is wrong.
     pub paused: bool,
 }
 
@@ -50,13 +54,33 @@ pub struct ClockHost {
     due_ns: u64,
     /// When the device was paused, if it still is.
     paused_ns: Option<u64>,
+    /// Since when no kernel runs, if the device is idle.
+    suspended_ns: Option<u64>,
 }
 
 impl ClockHost {
     /// Attaches to the host's end. The device must not report the time until the first [`Effect::Resume`].
     pub fn new(segment: Arc<Segment>, clock: Box<dyn SteadyClock>, options: Options) -> ClockHost {
-        segment.clock().paused.store(1, Relaxed);
-        ClockHost { segment, clock, map: ClockMap::new(options), asked: 0, waits: None, due_ns: 0, paused_ns: None }
+        segment.clock().paused.store(WRONG, Relaxed);
+        let map = ClockMap::new(options);
+        ClockHost { segment, clock, map, asked: 0, waits: None, due_ns: 0, paused_ns: None, suspended_ns: None }
+    }
+
+    /// Records that the device is idle, with no kernel that could reply. Do not step until [`ClockHost::resume`].
+    pub fn suspend(&mut self) {
+        self.waits = None;
+        self.suspended_ns.get_or_insert_with(|| self.clock.now_ns());
+    }
+
+    /// Prepares a launch. If the mapping has become too old, the device does not report the time until there is a new one. That does
+    /// not count as a pause.
+    pub fn resume(&mut self) {
+        let Some(suspended_ns) = self.suspended_ns.take() else { return };
+        if self.map.resume(suspended_ns, self.clock.now_ns()) {
+            // The launch orders this before the device's loads.
+            self.segment.clock().paused.store(OUTDATED, Relaxed);
+            self.due_ns = 0;
+        }
     }
 
     /// Asks the device for its time if a sample is due, and processes the reply if it has arrived. It takes at most 20 µs. During
@@ -154,7 +178,7 @@ impl ClockLine {
                     samples: self.samples.load(Relaxed),
                     pauses: self.pauses.load(Relaxed),
                     paused_ns: self.paused_ns.load(Relaxed),
-                    paused: self.paused.load(Relaxed) != 0,
+                    paused: self.paused.load(Relaxed) == WRONG,
                 };
                 // Pairs with the fence in `publish`: a reader that has read a word stored after that fence sees the odd version.
                 fence(Acquire);
@@ -167,7 +191,7 @@ impl ClockLine {
     fn publish(&self, effect: &Effect, figures: Figures) {
         if matches!(effect, Effect::Pause { .. }) {
             // This is ordered before the next request, which is stored with release.
-            self.paused.store(1, Relaxed);
+            self.paused.store(WRONG, Relaxed);
         }
         let version = self.version.load(Relaxed);
         self.version.store(version + 1, Relaxed);

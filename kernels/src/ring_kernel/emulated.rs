@@ -18,7 +18,7 @@ use ringhold_actor::id::fnv1a;
 use crate::ring_kernel;
 use crate::ring_kernel::clock_map::Options;
 use crate::ring_kernel::cuda::HOST_OPTIONS;
-use crate::ring_kernel::pump::Pump;
+use crate::ring_kernel::pump::{Next, Pump};
 use crate::segment::Segment;
 use crate::segment::bell::{Bell, EventBell};
 
@@ -52,9 +52,11 @@ pub enum Failure {
     Host(String),
 }
 
-type Kernel = unsafe extern "C" fn(segment: *mut u8, epoch_offset_ns: u64) -> i32;
+type Kernel = unsafe extern "C" fn(arena: *mut usize, segment: *mut u8, epoch_offset_ns: u64) -> i32;
 /// The symbol of a word in the emulated device: see [`Program::set_clock_ahead_ns`].
 const CLOCK_AHEAD: &str = "rh_clock_ahead_ns";
+/// The symbol of the constant that says whether the kernel returns.
+const RETURNS: &str = "rh_returns";
 
 /// An idle emulated device polls for requests once a millisecond, or whenever it gets processor time. That limits how precisely
 /// its clock is known, so a mapping that is off by less than this is no reason to pause.
@@ -63,6 +65,7 @@ const CLOCK_ROUND_TRIP_MAX_NS: u64 = 5_000_000;
 /// A compiled ring kernel.
 pub struct Program {
     kernel: Kernel,
+    returns: bool,
     clock_ahead_ns: *const AtomicU64,
     // Declared last, so that it is unloaded after the fields that point into it are dropped.
     _library: libloading::Library,
@@ -93,8 +96,11 @@ impl Program {
         let kernel = *kernel.map_err(|error| Error::Load { path: library.clone(), error })?;
         // SAFETY: `emulated.cuh` defines it as a word of 64 bits, and accesses it as an atomic.
         let clock_ahead_ns = unsafe { loaded.get::<*const AtomicU64>(CLOCK_AHEAD.as_bytes()) };
-        let clock_ahead_ns = *clock_ahead_ns.map_err(|error| Error::Load { path: library, error })?;
-        Ok(Program { kernel, clock_ahead_ns, _library: loaded })
+        let clock_ahead_ns = *clock_ahead_ns.map_err(|error| Error::Load { path: library.clone(), error })?;
+        // SAFETY: `kernel.cuh` defines it as a constant of this type.
+        let returns = unsafe { loaded.get::<*const bool>(RETURNS.as_bytes()).map(|at| **at) };
+        let returns = returns.map_err(|error| Error::Load { path: library, error })?;
+        Ok(Program { kernel, returns, clock_ahead_ns, _library: loaded })
     }
 
     /// Sets the clock of this program's devices ahead of the host's by `ahead_ns`, or behind it if that is negative. This
@@ -124,37 +130,49 @@ impl Program {
         node: Arc<dyn Bell>,
         own: Arc<EventBell>,
     ) -> Result<Host, Error> {
-        let (program, served) = (self.clone(), segment.clone());
-        let thread = |error| Error::Io { what: "cannot start a thread for", path: "the device".into(), error };
-        // Create the pump before the kernel starts, so that the kernel never reports unmapped time.
         let options = Options {
             round_trip_max_ns: CLOCK_ROUND_TRIP_MAX_NS,
             pause_ns: CLOCK_ROUND_TRIP_MAX_NS,
             ..Options::default()
         };
         let mut pump = Pump::new(segment.clone(), node, options);
-        let kernel = std::thread::Builder::new()
-            .name("ring-kernel".into())
-            .spawn(move || {
-                // SAFETY: the kernel was compiled for this segment's shape, and the segment outlives the call.
-                match unsafe { (program.kernel)(served.base().as_ptr(), epoch_offset_ns()) } {
-                    0 => Ok(()),
-                    code => Err(format!("no memory for the emulated device: {}", io::Error::from_raw_os_error(code))),
-                }
-            })
-            .map_err(thread)?;
+        if self.returns {
+            pump.begin_launch();
+        }
+        let (program, served) = (self.clone(), segment.clone());
         let pumped = std::thread::Builder::new()
             .name("pump".into())
-            .spawn(move || {
-                while !kernel.is_finished() {
-                    let pause = pump.look();
-                    pump.wait(&own, pause);
-                }
-                pump.look();
-                kernel.join().map_err(|_| "the emulated ring kernel panicked".to_owned())?
-            })
-            .map_err(thread)?;
+            .spawn(move || program.serve(&served, pump, &own))
+            .map_err(|error| Error::Io { what: "cannot start a thread for", path: "the device".into(), error })?;
         Ok(Host { pumped, segment: segment.clone() })
+    }
+
+    /// Launches the kernel as often as the pump says.
+    fn serve(&self, segment: &Segment, mut pump: Pump, own: &EventBell) -> Result<(), String> {
+        // The arena's address, which the first launch sets.
+        let mut arena = 0;
+        loop {
+            // SAFETY: the kernel was compiled for this segment's shape, and `arena` is as its last launch left it.
+            let launch = || unsafe { (self.kernel)(&mut arena, segment.base().as_ptr(), epoch_offset_ns()) };
+            let next = std::thread::scope(|scope| {
+                let kernel = std::thread::Builder::new().name("ring-kernel".into()).spawn_scoped(scope, launch);
+                let kernel =
+                    kernel.map_err(|error| format!("cannot start a thread for the emulated device: {error}"))?;
+                let next = loop {
+                    match pump.step(!kernel.is_finished()) {
+                        Next::Wait(pause) => pump.wait(own, pause),
+                        next => break next,
+                    }
+                };
+                match kernel.join().map_err(|_| "the emulated ring kernel panicked".to_owned())? {
+                    0 => Ok(next),
+                    code => Err(format!("no memory for the emulated device: {}", io::Error::from_raw_os_error(code))),
+                }
+            })?;
+            if next == Next::End {
+                return Ok(());
+            }
+        }
     }
 }
 

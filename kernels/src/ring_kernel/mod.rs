@@ -9,6 +9,7 @@ pub mod clock_map;
 pub mod cuda;
 pub mod emulated;
 pub mod pump;
+pub mod relaunch;
 
 use std::fmt::Write;
 
@@ -27,12 +28,13 @@ use crate::segment::{
 
 /// The parts of the device runtime, in dependency order. They depend on [`cuda::PRELUDE`], the device's sizes, and, from
 /// `worker.cuh` on, the actors.
-pub const RUNTIME: [(&str, &str); 40] = [
+pub const RUNTIME: [(&str, &str); 43] = [
     ("machine.cuh", include_str!("../../cuda/machine.cuh")),
     ("emulated.cuh", include_str!("../../cuda/emulated.cuh")),
     ("flit.cuh", include_str!("../../cuda/flit.cuh")),
     ("memory.cuh", include_str!("../../cuda/memory.cuh")),
     ("group.cuh", include_str!("../../cuda/group.cuh")),
+    ("bookmark.cuh", include_str!("../../cuda/bookmark.cuh")),
     ("staged.cuh", include_str!("../../cuda/staged.cuh")),
     ("outlet.cuh", include_str!("../../cuda/outlet.cuh")),
     ("intake.cuh", include_str!("../../cuda/intake.cuh")),
@@ -67,6 +69,8 @@ pub const RUNTIME: [(&str, &str); 40] = [
     ("egress.cuh", include_str!("../../cuda/egress.cuh")),
     ("quiet.cuh", include_str!("../../cuda/quiet.cuh")),
     ("carry.cuh", include_str!("../../cuda/carry.cuh")),
+    ("suspend.cuh", include_str!("../../cuda/suspend.cuh")),
+    ("launch.cuh", include_str!("../../cuda/launch.cuh")),
     ("control.cuh", include_str!("../../cuda/control.cuh")),
 ];
 const ENTRY: (&str, &str) = ("kernel.cuh", include_str!("../../cuda/kernel.cuh"));
@@ -104,11 +108,13 @@ pub struct Plan {
     pub page_bytes: u64,
     /// Pages of the whole device.
     pub pages: u32,
+    /// Whether the kernel returns between short launches, instead of running in one: see [`relaunch`].
+    pub returns: bool,
 }
 
 impl Plan {
     /// Divides about `bytes` of device memory between the workers. Three eighths are for actors. The rest is for waiting
-    /// messages, the index, the lists of changes, and the copies of cuts.
+    /// messages, the index, the lists of changes, and the copies of cuts. The kernel is endless.
     pub fn divide(bytes: u64, threads: u32, registry: &Registry, shape: &Shape) -> Plan {
         let workers = u64::from(shape.workers);
         let page_bytes = page_bytes(registry);
@@ -125,6 +131,7 @@ impl Plan {
             page_bytes,
             pages: (bytes / 8 * 3 / page_bytes)
                 .clamp(workers * registry.types().len() as u64, PAGE_BYTES_MAX / page_bytes) as u32,
+            returns: false,
         }
     }
 
@@ -240,6 +247,7 @@ fn sizes(text: &mut String, registry: &Registry, shape: &Shape, plan: &Plan) {
     text.push_str("// ---- the sizes of this device\nnamespace rh {\nnamespace shape {\n");
     small.iter().for_each(|(name, value)| _ = writeln!(text, "static constexpr u32 {name} = {value}u;"));
     large.iter().for_each(|(name, value)| _ = writeln!(text, "static constexpr u64 {name} = {value}ull;"));
+    let _ = writeln!(text, "static constexpr bool returns = {};", plan.returns);
     text.push_str("}  // namespace shape\n}  // namespace rh\n");
     segment_words(text);
 }
@@ -259,7 +267,7 @@ fn segment_words(text: &mut String) {
     offsets!(text, "device", DeviceLine: throttled);
     offsets!(text, "tenants", Tenants: any, shared_types, of);
     offsets!(text, "clock", ClockLine: request, paused, reply, device_ns, version, reference_ns, offset_ns, rate_ppb, floor_ns, samples);
-    offsets!(text, "kernel", KernelLine: up, failed, passes, leaving);
+    offsets!(text, "kernel", KernelLine: up, failed, passes, leaving, launch_ns, suspended, due_us, epoch);
     offsets!(text, "worker", WorkerBlock: ingress, egress_consumed, telemetry, timings);
     offsets!(text, "ingress", IngressWords: consumed, begun);
     offsets!(text, "telemetry", Telemetry: pulse, hand_type, hand_key, finished, beat_us, accepted, sent, faults, dead, replies,
@@ -274,6 +282,7 @@ fn segment_words(text: &mut String) {
         ("lines_per_ms", log_line::LINES_PER_MS.into()),
         ("lines_per_run", log_line::LINES_PER_RUN as u64),
         ("traced_later_one_in", trace::LATER_ONE_IN),
+        ("launch_per_linger", relaunch::LAUNCH_PER_LINGER),
         ("tenants_max", TENANTS_MAX as u64),
         ("tenant_mark", MARK.into()),
         ("shared_types_max", registry::TYPES_MAX as u64),

@@ -1,11 +1,15 @@
-//! Rings bells and reads the wall time on behalf of a ring kernel, which can do neither.
+//! Rings bells and reads the wall time on behalf of a ring kernel, which can do neither. It also says when to launch a kernel that
+//! returns.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering::{Acquire, Relaxed, Release};
 use std::time::{Duration, Instant};
 
+use ringhold_actor::clock::SteadyClock;
+
 use crate::ring_kernel::clock_host::ClockHost;
 use crate::ring_kernel::clock_map::Options;
+use crate::ring_kernel::relaunch::{self, Due, LAUNCH_TIME};
 use crate::segment::Segment;
 use crate::segment::bell::{Bell, EventBell, wake};
 use crate::segment::ring::Consumer;
@@ -13,8 +17,23 @@ use crate::segment::ring::Consumer;
 /// How long the pump spins for a reply after a push. A GPU should answer in a few microseconds, far less than the shortest sleep.
 const SPIN: Duration = Duration::from_micros(20);
 
+/// The intervals between polls: soon after activity, when more is likely, and otherwise, when polls should cost next to nothing.
+const BUSY_INTERVAL: Duration = Duration::from_micros(50);
+const IDLE_INTERVAL: Duration = Duration::from_millis(1);
+
+/// What the owner of a pump does next.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Next {
+    /// [Wait](Pump::wait) for this long, and step again.
+    Wait(Duration),
+    /// Launch the kernel again.
+    Launch,
+    /// The kernel has ended for good.
+    End,
+}
+
 /// Polls a segment on behalf of the ring kernel that serves it. It is a state machine: the thread that waits for the kernel to
-/// end calls [`Pump::look`] repeatedly.
+/// end calls [`Pump::step`] repeatedly.
 pub struct Pump {
     segment: Arc<Segment>,
     node: Arc<dyn Bell>,
@@ -28,20 +47,60 @@ pub struct Pump {
     staged: u64,
     /// Polls since something last happened.
     idle: u32,
+    /// When a kernel that returns was last launched.
+    launched: Option<Instant>,
 }
 
 impl Pump {
-    /// Creates a pump. `options` describe the device's clock.
+    /// Creates a pump. Do so before the first launch, so that the kernel never reports unmapped time. `options` describe the device's
+    /// clock.
     pub fn new(segment: Arc<Segment>, node: Arc<dyn Bell>, options: Options) -> Pump {
         segment.device().pid.store(std::process::id(), Release);
         segment.worker(0).parked.0.store(1, Relaxed);
         let clock = ClockHost::new(segment.clone(), Box::new(segment.host_clock()), options);
-        Pump { segment, node, clock, up: false, freed: 0, swept: None, staged: 0, idle: 0 }
+        Pump { segment, node, clock, up: false, freed: 0, swept: None, staged: 0, idle: 0, launched: None }
     }
 
-    /// Polls once. It marks the device as running once its kernel is up, wakes a node that waits for messages or for room, and
-    /// keeps the device's clock mapped. Returns how long to wait before the next poll.
+    /// Prepares a launch of a kernel that returns. [`Pump::step`] does so for all but the first.
+    pub fn begin_launch(&mut self) {
+        self.clock.resume();
+        relaunch::begin_launch(&self.segment);
+        self.launched = Some(Instant::now());
+    }
+
+    /// Polls once. Find out first whether the kernel `is_running`, so that the poll sees its last writes.
+    pub fn step(&mut self, is_running: bool) -> Next {
+        if is_running {
+            let pause = self.look();
+            // A busy device stands still from the end of one launch until the next.
+            let ends_soon = self.launched.is_some_and(|launched| launched.elapsed() + IDLE_INTERVAL >= LAUNCH_TIME);
+            return Next::Wait(if ends_soon { pause.min(BUSY_INTERVAL) } else { pause });
+        }
+        self.notify();
+        match relaunch::poll(&self.segment, self.segment.host_clock().now_ns() / 1_000) {
+            Due::End => Next::End,
+            Due::Idle(time) => {
+                self.clock.suspend();
+                Next::Wait(time.min(IDLE_INTERVAL))
+            }
+            Due::Launch => {
+                self.begin_launch();
+                Next::Launch
+            }
+        }
+    }
+
+    /// Polls a running kernel once, and keeps its clock mapped. Returns how long to wait before the next poll.
     pub fn look(&mut self) -> Duration {
+        self.notify();
+        // `step` has already published any pause or new mapping to the device, and counted it for `status`.
+        let _ = self.clock.step();
+        let rest = if self.idle < 100 { BUSY_INTERVAL } else { IDLE_INTERVAL };
+        rest.min(Duration::from_nanos(self.clock.idle_ns()))
+    }
+
+    /// Marks the device as running once its kernel is up, and wakes a node that waits for messages or for room.
+    fn notify(&mut self) {
         self.idle = self.idle.saturating_add(1);
         if !self.up && self.segment.kernel().up.load(Acquire) != 0 {
             self.up = true;
@@ -72,14 +131,9 @@ impl Pump {
             (self.freed, self.swept, self.idle) = (freed, swept, 0);
             wake(&self.segment.node().wants_room, &*self.node);
         }
-        // `step` has already published any pause or new mapping to the device, and counted it for `status`.
-        let _ = self.clock.step();
-        // Poll often soon after activity, when more is likely. When idle, poll so rarely that it costs next to nothing.
-        let rest = Duration::from_micros(if self.idle < 100 { 50 } else { 1_000 });
-        rest.min(Duration::from_nanos(self.clock.idle_ns()))
     }
 
-    /// Waits for the pause that [`Pump::look`] returned, or until the node pushes a message. `bell` is the first worker's.
+    /// Waits for the pause that [`Pump::step`] returned, or until the node pushes a message. `bell` is the first worker's.
     pub fn wait(&mut self, bell: &EventBell, pause: Duration) {
         bell.wait(Some(pause));
         // The word stays set between waits. The node clears it when it rings, so a push either rings or precedes this swap.
@@ -88,7 +142,7 @@ impl Pump {
         }
         self.idle = 0;
         let began = Instant::now();
-        while !self.has_output(0) && began.elapsed() < SPIN {
+        while !relaunch::is_idle(&self.segment) && !self.has_output(0) && began.elapsed() < SPIN {
             std::hint::spin_loop();
         }
     }

@@ -584,6 +584,9 @@ impl Segment {
         kernel.failed.store(0, Ordering::Relaxed);
         kernel.passes.store(0, Ordering::Relaxed);
         kernel.leaving.store(0, Ordering::Relaxed);
+        kernel.launch_ns.store(0, Ordering::Relaxed);
+        kernel.launches.store(0, Ordering::Relaxed);
+        kernel.suspended.store(0, Ordering::Relaxed);
         self.device().throttled.store(0, Ordering::Relaxed);
         self.device().compiling.store(0, Ordering::Relaxed);
         for of in &self.tenants().of {

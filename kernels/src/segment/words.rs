@@ -70,6 +70,17 @@ pub struct KernelLine {
     pub leaving: AtomicU64,
     /// Bytes that the device has for its actors. Written by the device host, before the kernel starts.
     pub table_bytes_max: AtomicU64,
+    /// How long a launch may take, or zero for an endless kernel. Like `launches`, it is written by the device host: see
+    /// [`crate::ring_kernel::relaunch`].
+    pub launch_ns: AtomicU64,
+    /// How often a kernel that returns was launched.
+    pub launches: AtomicU64,
+    /// Non-zero if the kernel has returned and must be launched again. The device host clears it before that launch.
+    pub suspended: AtomicU32,
+    /// When a suspended kernel has work again, by the host's clock: zero if it has some now, or else the time of its first timer.
+    pub due_us: AtomicU64,
+    /// The epoch of the last cut that a suspended kernel has begun.
+    pub epoch: AtomicU64,
 }
 
 /// How a device's own clock is mapped to its host's: see [`crate::ring_kernel::clock_host`]. All zero if the device uses the host's clock.
@@ -83,7 +94,7 @@ pub struct KernelLine {
 pub struct ClockLine {
     /// The number of the newest request, counted from 1. Written by the device host.
     pub request: AtomicU64,
-    /// Non-zero while the device must not report the time: its mapping is wrong, and a new one is on its way.
+    /// Non-zero while the device must not report the time: its mapping is wrong or outdated, and a new one is on its way.
     pub paused: AtomicU64,
     /// The number of the newest request that was answered. Written by the device.
     pub reply: AtomicU64,

@@ -20,6 +20,7 @@ mod actors;
 mod engine;
 mod former;
 mod memory;
+mod relaunch;
 mod switch;
 mod timers;
 mod walks;

@@ -19,7 +19,7 @@ fn written(world: &mut World, timers: usize, whole: bool) -> usize {
 
 #[test]
 fn a_cut_contains_only_the_changed_timers() {
-    let engines: [world::Choose; 2] = [|_| Engine::Cpu { workers: 3 }, |_| CUT[1]];
+    let engines: [world::Choose; 3] = [|_| Engine::Cpu { workers: 3 }, |_| CUT[1], |_| relaunch::RETURNING[0]];
     for choose in engines {
         let world = &mut World::new(1, true, choose);
         (0..3).for_each(|key| world.tell(walker::Message::Later, key));

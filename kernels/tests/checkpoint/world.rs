@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use ringhold_kernels::bell::Bell;
@@ -18,7 +19,7 @@ use ringhold_kernels::segment::{Framing, Segment, Shape};
 use ringhold_kernels::worker::{Bells, Worker, workers};
 
 use super::actors::{barrel, crate_of_wine, gambler, listener, mayfly, spinner, tile, walker, wide};
-use super::engine::{Kernel, TIMEOUT_CLOCK};
+use super::engine::{Kernel, LAUNCH_NS, TIMEOUT_CLOCK};
 
 /// Returns a function that tells whether a wait which begins now is still within its time.
 pub fn start_timeout() -> impl Fn() -> bool {
@@ -52,19 +53,24 @@ pub enum Engine {
     /// Workers that the test steps manually, in an order chosen by a seed.
     Cpu { workers: u32 },
     /// The ring kernel, with its numbers of workers, ring pairs, and threads per block. Its inboxes are tiny, or have
-    /// the default size.
-    Kernel { workers: u32, ring_pairs: u32, threads: u32, full_inboxes: bool },
+    /// the default size. It is endless, or returns at random moments.
+    Kernel { workers: u32, ring_pairs: u32, threads: u32, full_inboxes: bool, returns: bool },
 }
 
 impl Engine {
     /// Returns a ring kernel with tiny inboxes.
     pub const fn kernel(workers: u32, ring_pairs: u32, threads: u32) -> Engine {
-        Engine::Kernel { workers, ring_pairs, threads, full_inboxes: false }
+        Engine::Kernel { workers, ring_pairs, threads, full_inboxes: false, returns: false }
     }
 
     pub const fn with_full_inboxes(self) -> Engine {
-        let Engine::Kernel { workers, ring_pairs, threads, .. } = self else { panic!("a ring kernel") };
-        Engine::Kernel { workers, ring_pairs, threads, full_inboxes: true }
+        let Engine::Kernel { workers, ring_pairs, threads, returns, .. } = self else { panic!("a ring kernel") };
+        Engine::Kernel { workers, ring_pairs, threads, full_inboxes: true, returns }
+    }
+
+    pub const fn returning(self) -> Engine {
+        let Engine::Kernel { workers, ring_pairs, threads, full_inboxes, .. } = self else { panic!("a ring kernel") };
+        Engine::Kernel { workers, ring_pairs, threads, full_inboxes, returns: true }
     }
 
     pub fn workers(self) -> u32 {
@@ -159,9 +165,12 @@ impl Device {
         let bells = bells(self.engine.workers() as usize);
         self.running = match self.engine {
             Engine::Cpu { .. } => Running::Workers(workers(&self.segment, registry, &bells)),
-            Engine::Kernel { threads, .. } => {
+            Engine::Kernel { threads, returns, .. } => {
+                if returns {
+                    self.segment.kernel().launch_ns.store(LAUNCH_NS.end, Relaxed);
+                }
                 let plan = Plan::divide(self.memory_bytes, threads, registry, self.segment.shape());
-                let plan = Plan { staging_bytes: 2048, ..plan };
+                let plan = Plan { staging_bytes: 2048, returns, ..plan };
                 let source = ring_kernel::source(registry, self.segment.shape(), &plan).unwrap();
                 Running::Kernel(Box::new(Kernel::start(&source, threads, &self.segment, bells.node)))
             }
@@ -218,6 +227,10 @@ impl Device {
                     "the kernel has ended by itself: {}",
                     self.segment.kernel().failed.load(std::sync::atomic::Ordering::Acquire)
                 );
+                if matches!(self.engine, Engine::Kernel { returns: true, .. }) {
+                    let launch_ns = LAUNCH_NS.start + random.below(LAUNCH_NS.end - LAUNCH_NS.start);
+                    self.segment.kernel().launch_ns.store(launch_ns, Relaxed);
+                }
                 host.advance();
             }
             Running::Nothing => panic!("nothing runs the device"),

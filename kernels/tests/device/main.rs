@@ -34,6 +34,7 @@ mod keys;
 mod large;
 mod lone;
 mod measured;
+mod relaunch;
 mod states;
 mod stop;
 mod sweeps;
@@ -253,6 +254,8 @@ enum Engine {
     Cpu,
     /// The ring kernel with this many threads per block.
     Emulated(u32),
+    /// The same for the kernel that returns.
+    Returning(u32),
 }
 
 const ENGINES: [Engine; 4] = [Engine::Cpu, Engine::Emulated(1), Engine::Emulated(32), Engine::Emulated(64)];
@@ -316,8 +319,9 @@ impl Bench {
         link.begin_term();
         let running = match engine {
             Engine::Cpu => Running::Workers(workers(&segment, &registry, &bells)),
-            Engine::Emulated(threads) => {
-                let plan = Plan::divide(MEMORY_BYTES, threads, &registry, &shape);
+            Engine::Emulated(threads) | Engine::Returning(threads) => {
+                let returns = matches!(engine, Engine::Returning(_));
+                let plan = Plan { returns, ..Plan::divide(MEMORY_BYTES, threads, &registry, &shape) };
                 let source = ring_kernel::source(&registry, &shape, &plan).unwrap();
                 let folder = Path::new(env!("CARGO_TARGET_TMPDIR"));
                 let program = Program::compile(&source, &sanitizer(), folder).unwrap_or_else(|e| panic!("{e}"));

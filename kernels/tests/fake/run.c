@@ -43,9 +43,17 @@
 int fake_live;
 static unsigned long long arena_bytes = 4096;
 
-typedef int (*Kernel)(unsigned char* segment, unsigned long long epoch_offset_ns);
+typedef int (*Kernel)(void** arena, unsigned char* segment, unsigned long long epoch_offset_ns);
 static struct { void* library; Kernel run; } module;
-static struct { Kernel run; unsigned char* segment; unsigned long long offset; int started, done; pthread_t thread; } launched;
+static struct {
+    Kernel run;
+    void** arena;
+    unsigned char* segment;
+    unsigned long long offset;
+    int started, done;
+    double began_s;
+    pthread_t thread;
+} launched;
 static const void* const clock_kernel = &clock_kernel;
 static const void* const tick_kernel = &tick_kernel;
 
@@ -111,8 +119,15 @@ int cuOccupancyMaxActiveBlocksPerMultiprocessor(int* blocks, void* kernel, int t
     return 0;
 }
 
+/* The watchdog counts processor time, so that it does not depend on the machine's load. */
+static double processor_s(void) {
+    struct timespec ran;
+    clock_gettime(CLOCK_PROCESS_CPUTIME_ID, &ran);
+    return (double)ran.tv_sec + (double)ran.tv_nsec / 1e9;
+}
+
 static void* run(void* nothing) {
-    launched.run(launched.segment, launched.offset);
+    launched.run(launched.arena, launched.segment, launched.offset);
     __atomic_store_n(&launched.done, 1, __ATOMIC_RELEASE);
     return nothing;
 }
@@ -133,11 +148,12 @@ int cuStreamQuery(void* handle) {
     (void)handle;
     while (HANG && launched.started) pause();
     if (CRASH != 0 && launched.started) return CRASH;
-    return launched.started && !__atomic_load_n(&launched.done, __ATOMIC_ACQUIRE) ? 600 : 0;
+    if (!launched.started || __atomic_load_n(&launched.done, __ATOMIC_ACQUIRE)) return 0;
+    return WATCHDOG && processor_s() - launched.began_s > 2 ? 702 : 600;
 }
 int cuLaunchCooperativeKernel(void* kernel, unsigned x, unsigned y, unsigned z, unsigned threads, unsigned by, unsigned bz,
                               unsigned shared, void* stream, void** arguments) {
-    (void)shared, (void)stream;
+    (void)shared;
     if (y != 1 || z != 1 || by != 1 || bz != 1 || threads == 0) return 1;
     if (kernel == clock_kernel) {
         struct timespec now;
@@ -150,8 +166,12 @@ int cuLaunchCooperativeKernel(void* kernel, unsigned x, unsigned y, unsigned z, 
         return 0;
     }
     if (x > RESIDENT * MULTIPROCESSORS) return 720;
-    /* The arena is zero; the library has one of its own. */
-    for (size_t i = 0; i < arena_bytes; i++) if ((*(unsigned char**)arguments[0])[i] != 0) return 1;
+    /* The library allocates another arena, and keeps its address in the first word of this one. The rest stays zero. */
+    for (size_t i = launched.started ? 8 : 0; i < arena_bytes; i++) if ((*(unsigned char**)arguments[0])[i] != 0) return 1;
+    const int failed = cuStreamSynchronize(stream);
+    if (failed) return failed;
+    launched.began_s = processor_s();
+    launched.arena = *(void***)arguments[0];
     launched.run = (Kernel)kernel;
     launched.segment = *(unsigned char**)arguments[1];
     launched.offset = *(unsigned long long*)arguments[2];

@@ -11,6 +11,7 @@ use super::connect;
 use super::exit::{self, Failure};
 use super::output::{Output, Table, bytes, counted, fine_span, number, span};
 use crate::client::text::{reason_text, reason_word};
+use crate::device::sharing;
 
 /// `node log`.
 pub fn log(globals: &Globals, level: &str, output: Output) -> Result<u8, Failure> {
@@ -191,6 +192,11 @@ fn notes(device: &DeviceStatus) -> String {
         notes.push_str(&format!("{}: restarted; its last host: {}\n", device.name, device.detail));
     }
     let name = &device.name;
+    if let Some(backend) = device.backend.strip_suffix(sharing::MARK) {
+        notes.push_str(&format!(
+            "{name}: shares {backend}: its kernel runs in short launches, and not while it is idle\n"
+        ));
+    }
     for backend in device.backends.iter().filter(|backend| backend.breaker != BreakerState::Closed) {
         let then = match (backend.breaker, backend.retry_ms) {
             (BreakerState::Trying, _) => "is being retried".into(),

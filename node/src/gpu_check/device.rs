@@ -6,7 +6,7 @@ use std::sync::atomic::Ordering::{Acquire, Relaxed, Release};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
-use ringhold_kernels::bell::Bell;
+use ringhold_kernels::bell::{Bell, EventBell};
 use ringhold_kernels::checkpoint::{self, Cut};
 use ringhold_kernels::emulated;
 use ringhold_kernels::gpu::driver::{Driver, Gpu};
@@ -17,7 +17,7 @@ use ringhold_kernels::link::{Link, Reading, Refused};
 use ringhold_kernels::message::{Header, Inspected, Kind, Reason};
 use ringhold_kernels::outbox::Owners;
 use ringhold_kernels::plain::Plain;
-use ringhold_kernels::ring_kernel::Plan;
+use ringhold_kernels::ring_kernel::{Plan, relaunch};
 use ringhold_kernels::segment::{STOP_AT_ONCE, Segment};
 
 use super::kernel::{Code, Kernel, Launches};
@@ -73,6 +73,8 @@ pub struct Device<'a> {
     kernel: &'a Kernel,
     pub link: Link,
     segment: Arc<Segment>,
+    /// The bell of the device's host, which [`Link::ring`] rings.
+    bell: Arc<EventBell>,
     host: Option<Host>,
     pub answers: Vec<(Header, Vec<u8>)>,
     pub start_time: Duration,
@@ -112,11 +114,12 @@ impl<'a> Device<'a> {
     fn new(kernel: &'a Kernel, owners: &Owners, checkpoints: bool) -> Result<Device<'a>, Failed> {
         let segment = Segment::create(kernel.shape, kernel.registry.layout_hash(), owners);
         let segment = segment.map_err(failed)?;
-        let bell: Arc<dyn Bell> = Arc::new(NoBell);
-        let link = Link::new(segment.clone(), Arc::new(vec![bell; kernel.shape.workers as usize]));
+        let bell = Arc::new(EventBell::new().map_err(failed)?);
+        let link =
+            Link::new(segment.clone(), Arc::new(vec![bell.clone() as Arc<dyn Bell>; kernel.shape.workers as usize]));
         let (start_time, up_since) = (Duration::ZERO, Instant::now());
         let mut device =
-            Device { kernel, link, segment, host: None, answers: Vec::new(), start_time, up_since, checkpoints };
+            Device { kernel, link, segment, bell, host: None, answers: Vec::new(), start_time, up_since, checkpoints };
         device.launch()?;
         Ok(device)
     }
@@ -134,13 +137,16 @@ impl<'a> Device<'a> {
             self.link.begin_term();
         }
         (self.kernel.on_launch)(&self.segment, &self.kernel.text);
+        let bell = self.bell.clone();
         self.host = Some(match &self.kernel.code {
-            Code::Emulated(program) => Host::Emulated(program.start(&self.segment, Arc::new(NoBell)).map_err(failed)?),
+            Code::Emulated(program) => {
+                Host::Emulated(program.start_with_bell(&self.segment, Arc::new(NoBell), bell).map_err(failed)?)
+            }
             Code::Cuda { gpu, cubin } => {
                 let (gpu, cubin, plan) = (gpu.clone(), cubin.clone(), self.kernel.plan);
                 let (segment, timeout) = (self.segment.clone(), self.kernel.launch_timeout);
                 let launches = self.kernel.launches.clone();
-                Host::Cuda(std::thread::spawn(move || serve(&gpu, &cubin, &plan, &segment, timeout, &launches)))
+                Host::Cuda(std::thread::spawn(move || serve(&gpu, &cubin, &plan, &segment, &bell, timeout, &launches)))
             }
         });
         while !self.link.is_running() {
@@ -341,12 +347,13 @@ impl<'a> Device<'a> {
     }
 }
 
-/// Starts the kernel on the GPU and serves it until it ends, which is before `timeout`.
+/// Starts the kernel on the GPU and serves it until it ends. No launch takes as long as `timeout`.
 fn serve(
     gpu: &Gpu,
     cubin: &[u8],
     plan: &Plan,
     segment: &Arc<Segment>,
+    bell: &EventBell,
     timeout: Option<Duration>,
     launches: &Launches,
 ) -> Result<(), Failed> {
@@ -362,15 +369,21 @@ fn serve(
         _ => failed(error),
     };
     let mut device = device.map_err(|error| fatal("the ring kernel cannot be launched", error))?;
-    let (began, mut result) = (Instant::now(), Ok(()));
+    let (mut began, mut launched, mut result) = (Instant::now(), 1, Ok(()));
     launches.count.fetch_add(1, Relaxed);
     while let Look::Runs(pause) = device.look().map_err(explain)? {
+        if segment.kernel().launches.load(Relaxed) > launched {
+            (began, launched) = (Instant::now(), launched + 1);
+            launches.count.fetch_add(1, Relaxed);
+        } else if relaunch::is_idle(segment) {
+            began = Instant::now();
+        }
         // The kernel needs the rest of the time to exit.
         if let Some(timeout) = timeout.filter(|timeout| began.elapsed() > *timeout / 10 * 9) {
             segment.node().stop.store(STOP_AT_ONCE, Release);
             result = Err(format!("its launch reached --launch-timeout {timeout:?}"));
         }
-        std::thread::sleep(pause);
+        device.wait(bell, pause);
         launches.longest_ms.fetch_max(began.elapsed().as_millis() as u64, Relaxed);
     }
     result

@@ -10,7 +10,7 @@ use ringhold_kernels::gpu::budget;
 use ringhold_kernels::gpu::compile::{Compiler, options};
 use ringhold_kernels::gpu::driver::{Driver, Gpu};
 use ringhold_kernels::gpu::launch;
-use ringhold_kernels::gpu::needs::{self, MEMORY_BYTES_MIN, Needs, Unmet};
+use ringhold_kernels::gpu::needs::{self, MEMORY_BYTES_MIN, Needs};
 use ringhold_kernels::gpu::program::Program;
 use ringhold_kernels::id::{Key, shard_of};
 use ringhold_kernels::outbox::{AWAY, Owner, Owners, SHARDS};
@@ -24,7 +24,7 @@ use super::{Failed, expect, failed};
 /// How long a launch keeps starting new work by default. With its last round, it stays well below a second.
 pub const WORK_TIME: Duration = Duration::from_millis(400);
 
-/// A GPU that can run short launches, and the compiler for it.
+/// A GPU that can run a device, and the compiler for it.
 pub struct Card {
     pub gpu: Gpu,
     pub compiler: Compiler,
@@ -38,8 +38,7 @@ impl Card {
         let gpu = gpus.swap_remove(number as usize).map_err(failed)?;
         let compiler = Compiler::find().map_err(failed)?;
         let needs = Needs { memory_bytes: MEMORY_BYTES_MIN, compiler: Some(compiler.toolchain().clone()) };
-        let unmet = needs::check(&gpu, &needs).into_iter().filter(|unmet| *unmet != Unmet::KernelTimeout);
-        let unmet: Vec<_> = unmet.map(failed).collect();
+        let unmet: Vec<_> = needs::check(&gpu, &needs).into_iter().map(failed).collect();
         expect(unmet.is_empty(), || unmet.join("; "))?;
         Ok(Card { gpu, compiler })
     }
@@ -85,13 +84,23 @@ pub struct Sizes {
     pub slot_bytes: u32,
     /// Device memory, in bytes.
     pub memory: u64,
+    /// Whether the kernel returns between short launches, as on a shared GPU.
+    pub returns: bool,
 }
 
 impl Sizes {
     /// Returns the workers and rings that a node would choose.
     pub fn of(multiprocessors: u32, threads: u32, memory: u64) -> Sizes {
         let workers = budget::workers(multiprocessors);
-        Sizes { workers, ring_pairs: budget::ring_pairs(workers), threads, slots: 16_384, slot_bytes: 128, memory }
+        Sizes {
+            workers,
+            ring_pairs: budget::ring_pairs(workers),
+            threads,
+            slots: 16_384,
+            slot_bytes: 128,
+            memory,
+            returns: false,
+        }
     }
 
     /// Returns the shape and the plan for these sizes and actors.
@@ -108,7 +117,7 @@ impl Sizes {
             staging_bytes: 1 << 20,
             ..Shape::default()
         };
-        (shape, Plan::divide(self.memory, self.threads, registry, &shape))
+        (shape, Plan { returns: self.returns, ..Plan::divide(self.memory, self.threads, registry, &shape) })
     }
 }
 

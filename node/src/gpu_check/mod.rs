@@ -16,6 +16,7 @@ pub mod latency;
 pub mod model;
 pub mod random;
 pub mod rounds;
+pub mod shared;
 pub mod speed;
 pub mod steps;
 pub mod values;

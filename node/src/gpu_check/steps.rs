@@ -13,7 +13,7 @@ use ringhold_kernels::ring_kernel::THREADS_MIN;
 use super::correctness::{self, Checked};
 use super::figure::{Figure, Measured};
 use super::kernel::{Card, Kernel, Sizes};
-use super::{Failed, actors, ceilings, expect, failed, latency, speed};
+use super::{Failed, actors, ceilings, expect, failed, latency, shared, speed};
 use crate::client::text::bytes;
 use crate::shipped::rod;
 
@@ -38,6 +38,11 @@ const MEASUREMENTS: [Step<Measured>; 6] = [
     ("messages between all actors", speed::between_all),
     ("checkpoint", speed::checkpoint),
 ];
+
+/// The steps of the kernel that returns.
+const SHARED_CHECKS: [Step<Checked>; 1] = [("shared: messages keep their order", correctness::ordering)];
+const SHARED_MEASUREMENTS: [Step<Measured>; 2] =
+    [(shared::WAKE, shared::wake), ("shared: messages between all actors", shared::between_all)];
 
 /// A part of the report, or a change in the check's activity.
 pub enum Event {
@@ -80,20 +85,37 @@ pub fn run(number: u32, launch_timeout: Duration, report: impl Fn(Event)) -> Res
     let (workers, memory, seconds) = (sizes.workers, bytes(sizes.memory), kernel.compile_time.as_secs());
     report(Event::Fact("kernel", format!("{workers} workers, a budget of {memory}, compiled in {seconds} s")));
 
+    let (count, longest_ms) = run_steps(&kernel, &CHECKS, &MEASUREMENTS, &report)?;
+
+    report(Event::Compiling("the ring kernel for a shared GPU"));
+    let mut kernel = Kernel::for_card(&card, shared::registry(), Sizes { returns: true, ..sizes }, None)?;
+    kernel.launch_timeout = Some(launch_timeout);
+    report(Event::Launching);
+    let (shared_count, shared_ms) = run_steps(&kernel, &SHARED_CHECKS, &SHARED_MEASUREMENTS, &report)?;
+    let shared = format!("shared: {shared_count}, the longest {shared_ms} ms");
+    report(Event::Fact("launches", format!("{count} of the ring kernel, the longest {longest_ms} ms; {shared}")));
+    Ok(())
+}
+
+/// Returns how often the steps have launched the kernel, and the milliseconds of the longest launch.
+fn run_steps(
+    kernel: &Kernel,
+    checks: &[Step<Checked>],
+    measurements: &[Step<Measured>],
+    report: impl Fn(Event),
+) -> Result<(u64, u64), Failed> {
     let launches = &kernel.launches;
-    let checks = CHECKS.into_iter().map(|(name, check)| Event::Checked(name, check(&kernel)));
-    let measurements = MEASUREMENTS
-        .into_iter()
-        .map(|(name, measure)| measure(&kernel).map_or_else(|why| Event::Checked(name, Err(why)), Event::Measured));
+    let checks = checks.iter().map(|(name, check)| Event::Checked(name, check(kernel)));
+    let measurements = measurements
+        .iter()
+        .map(|(name, measure)| measure(kernel).map_or_else(|why| Event::Checked(name, Err(why)), Event::Measured));
     for event in checks.chain(measurements) {
         report(event);
         if let Some(why) = launches.fatal.get() {
             return Err(why.to_string());
         }
     }
-    let (count, longest_ms) = (launches.count.load(Relaxed), launches.longest_ms.load(Relaxed));
-    report(Event::Fact("launches", format!("{count} of the ring kernel, the longest {longest_ms} ms")));
-    Ok(())
+    Ok((launches.count.load(Relaxed), launches.longest_ms.load(Relaxed)))
 }
 
 pub fn registry() -> Registry {
@@ -109,7 +131,7 @@ fn describe(Card { gpu, compiler }: &Card, driver: &Driver, free_bytes: u64) -> 
     let (linux, processor) = (system.release().to_string_lossy(), system.machine().to_string_lossy());
     let integrated = if gpu.integrated { ", shared with the host" } else { "" };
     let release = driver.release.as_ref().map(|release| format!("{release}, ")).unwrap_or_default();
-    let watchdog = if gpu.kernel_timeout { "with a watchdog, so a node cannot use this GPU" } else { "no watchdog" };
+    let watchdog = if gpu.kernel_timeout { "with a watchdog, so a node shares this GPU" } else { "no watchdog" };
     [
         ("ringhold", format!("{}, {build}", env!("CARGO_PKG_VERSION"))),
         ("host", format!("Linux {linux}, {processor}, {cores} cores")),

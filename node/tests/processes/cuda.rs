@@ -143,6 +143,67 @@ fn actors_answer_from_a_cuda_device_whose_kernel_is_compiled_once() {
 }
 
 #[test]
+#[ignore = "slow"]
+fn a_gpu_with_a_display_is_shared_and_a_handler_that_outlasts_its_watchdog_is_named() {
+    const MILL: &str = "#[ringhold::actor]
+    pub mod mill {
+        pub struct State { pub turns: u64 }
+        pub enum Message { Turn { times: u64 }, Keep }
+        pub enum Reply { Turned { turns: u64 } }
+        pub fn handle(state: &mut State, message: Message, ctx: &mut Context) {
+            match message {
+                Message::Turn { times } => {
+                    while times == 0 {}
+                    state.turns += times;
+                }
+                Message::Keep => ctx.send(ctx.id(), Message::Keep),
+            }
+            ctx.reply(Reply::Turned { turns: state.turns });
+        }
+    }";
+    let machine = Machine::new(&["GIB=1", "WATCHDOG=1"]);
+    machine.forbid_fallback();
+    let file = machine.folder.path().join("node.toml");
+    let more =
+        "[supervision]\nstalled_after = \"10m\"\n[actors]\nsource = \"mill.rs\"\n[node]\ndrain_timeout = \"1s\"\n";
+    fs::write(&file, fs::read_to_string(&file).unwrap() + more).unwrap();
+    fs::write(machine.folder.path().join("mill.rs"), MILL).unwrap();
+    let node = machine.node();
+    let device = || node.json(&["devices"])["devices"][0].clone();
+    let turn = || node.json(&["actor", "ask", "mill", "7", r#"{"Turn": {"times": 1}}"#])["Turned"]["turns"].clone();
+    assert_eq!((turn(), &device()["backend"]), (json!(1), &json!("cuda:0 (shared)")));
+
+    node.json(&["actor", "tell", "mill", "7", r#"{"Turn": {"times": 0}}"#]);
+    machine.wait_for("a message to mill 7 crashed its worker twice");
+    let named =
+        "a handler outlasted the watchdog of the GPU's display (CUDA error 702)); it was running a message of mill 7";
+    assert!(machine.log().contains(named), "{}", machine.log());
+    assert_eq!(turn(), json!(2));
+
+    // A busy device outlives the watchdog, which allows a launch 2 s of processor time.
+    let pid = device()["pid"].clone();
+    node.json(&["actor", "tell", "mill", "8", r#""Keep""#]);
+    let processor_s = || {
+        let stat = fs::read_to_string(format!("/proc/{pid}/stat")).unwrap();
+        stat.rsplit(')').next().unwrap().split_whitespace().nth(11).unwrap().parse::<u64>().unwrap() / 100
+    };
+    let before = processor_s();
+    testkit::until("a busy device", || (processor_s() >= before + 4).then_some(()));
+    assert_eq!((turn(), &device()["pid"]), (json!(3), &pid));
+    assert!(node.end().success(), "{}", machine.log());
+}
+
+#[test]
+fn a_request_to_share_the_gpu_must_be_yes_or_no() {
+    let machine = Machine::new(&["GIB=1"]);
+    let output =
+        machine.command(&["node", "start", "--listen", "127.0.0.1:0"]).env("RINGHOLD_SHARE_GPU", "on").output();
+    let (code, stderr) =
+        output.map(|output| (output.status.code(), String::from_utf8(output.stderr).unwrap())).unwrap();
+    assert!(code == Some(1) && stderr.contains("RINGHOLD_SHARE_GPU = \"on\""), "{stderr}");
+}
+
+#[test]
 fn a_gpu_that_cannot_be_had_is_told_at_once() {
     let machine = Machine::new(&["GIB=1"]);
     let config = "[[devices]]\nkind = \"cuda\"\ngpu = 1\n";

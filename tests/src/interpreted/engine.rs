@@ -5,7 +5,6 @@ use std::collections::HashMap;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use ringhold_kernels::bell::Bell;
-use ringhold_kernels::gpu::launch::blocks;
 use ringhold_kernels::segment::Segment;
 use ringhold_ptx::{Fault, Module, Options, Pace};
 
@@ -14,6 +13,9 @@ use crate::differential::nvrtc::Nvrtc;
 
 /// The clock of timeouts. The calling thread does all the work, so a busy machine must not count against a seed.
 pub const TIMEOUT_CLOCK: rustix::time::ClockId = rustix::time::ClockId::ThreadCPUTime;
+
+/// The range of a launch's time, if the kernel returns. Its workers begin after about 20 µs.
+pub const LAUNCH_NS: std::ops::Range<u64> = 15_000..70_000;
 
 /// How long a kernel runs during one action of its host.
 const MOMENT_NS: u64 = 2_000;
@@ -123,11 +125,9 @@ impl Kernel {
 
 impl Drop for Kernel {
     fn drop(&mut self) {
-        let Launched { machine, segment, .. } = &self.launched;
-        let instructions: u64 = (0..blocks(segment.shape())).map(|block| machine.counts(block).instructions).sum();
         TRIAL.with_borrow_mut(|trial| {
-            trial.instructions += instructions;
-            trial.now_ns = machine.now_ns();
+            trial.instructions += self.launched.instructions();
+            trial.now_ns = self.launched.now_ns();
         });
     }
 }

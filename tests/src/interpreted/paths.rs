@@ -6,6 +6,7 @@
 use std::fmt::Write;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
 
 use ringhold::rt::{Actor, MessageOf};
 use ringhold_kernels::bell::Bell;
@@ -16,6 +17,7 @@ use ringhold_kernels::id::{ActorId, Key, SHARDS};
 use ringhold_kernels::link::Link;
 use ringhold_kernels::message::{Header, Kind};
 use ringhold_kernels::outbox::{AWAY, Owners, shard_of};
+use ringhold_kernels::ring_kernel::relaunch::LAUNCH_TIME;
 use ringhold_kernels::ring_kernel::{self, Plan, THREADS_MIN};
 use ringhold_kernels::segment::{Framing, Segment, Shape};
 use ringhold_ptx::{Counts, Module, Options, Pace, Spent};
@@ -76,7 +78,17 @@ pub struct Paths {
     source: String,
 }
 
+/// The assumed time from a kernel's end until the next launch runs: one poll of the host, its wake-up, and the launch.
+const HOST_RELAUNCH_NS: f64 = 150_000.0;
+
 impl Paths {
+    /// Returns the share of each throughput that this kernel, which returns, loses against the endless one.
+    pub fn losses(&self, endless: &Paths) -> [(&'static str, f64); 4] {
+        let ns = |paths: &Paths, path| paths.costs.iter().find(|(name, _)| *name == path).expect(path).1.predicted_ns;
+        let working = 1.0 - (ns(self, RELAUNCH) + HOST_RELAUNCH_NS) / LAUNCH_TIME.as_nanos() as f64;
+        [HOT, IN_AND_OUT, AMONG_MANY, SWEEP].map(|path| (path, 1.0 - working * ns(endless, path) / ns(self, path)))
+    }
+
     /// Formats the cost of each path, with its `lines` most expensive lines.
     pub fn table(&self, lines: usize) -> String {
         let mut table = format!(
@@ -196,12 +208,13 @@ fn keys(workers: u32, holds: impl Fn(u32) -> bool) -> impl Iterator<Item = u64> 
 struct Kernel {
     shape: Shape,
     layout_hash: u64,
+    returns: bool,
     source: String,
     module: Arc<Module>,
 }
 
 impl Kernel {
-    fn new(workers: u32) -> Result<Kernel, String> {
+    fn new(workers: u32, returns: bool) -> Result<Kernel, String> {
         let registry = players::registry().map_err(|e| e.to_string())?;
         let types = registry.types().len() as u32;
         let shape = Shape {
@@ -212,16 +225,17 @@ impl Kernel {
             ..Shape::default()
         };
         let plan = Plan::divide(MEMORY_BYTES_A_WORKER * u64::from(workers), THREADS_MIN, &registry, &shape);
-        let source = ring_kernel::source(&registry, &shape, &plan).map_err(|e| e.to_string())?;
+        let source = ring_kernel::source(&registry, &shape, &Plan { returns, ..plan }).map_err(|e| e.to_string())?;
         let ptx = Nvrtc::find().ok_or("there is no NVRTC")?.ptx(&source, ARCHITECTURE)?;
         let mut module = Module::read(&String::from_utf8_lossy(&ptx))?;
         module.calibrate(stall_counts(&Assembled::new(&ptx, ARCHITECTURE)?.instructions()?));
-        Ok(Kernel { shape, layout_hash: registry.layout_hash(), source, module: Arc::new(module) })
+        Ok(Kernel { shape, layout_hash: registry.layout_hash(), returns, source, module: Arc::new(module) })
     }
 }
 
 impl Bench {
-    fn new(kernel: &Kernel, keeps: bool) -> Result<Bench, String> {
+    /// `launch` is the time of each launch, if the kernel returns.
+    fn new(kernel: &Kernel, keeps: bool, launch: Duration) -> Result<Bench, String> {
         let workers = kernel.shape.workers;
         let segment =
             Segment::create(kernel.shape, kernel.layout_hash, &Owners::from_fn(|shard| owner(shard, workers)))
@@ -235,6 +249,9 @@ impl Bench {
             (0..ring_pairs(workers)).for_each(|ring_pair| _ = link.send_down(ring_pair as usize, &down));
         } else {
             link.begin_term();
+        }
+        if kernel.returns {
+            segment.kernel().launch_ns.store(launch.as_nanos() as u64, Relaxed);
         }
         let options = Options { pace: Pace::Model, seed: 1, late_stores: false, start_ns: 2_000_000_000_000_000_000 };
         let launched = Launched::new(kernel.module.clone(), THREADS_MIN, &segment, options);
@@ -415,14 +432,37 @@ const SECOND: u32 = 1;
 /// A part of the mangled name of the function that runs a handler.
 const HANDLER: &str = "6handleI";
 
-/// Measures all paths on a device with this many workers, which must be at least two. A cost includes a block's work
+/// Names of the paths that limit a device's throughput, and of the path that only a kernel that returns has.
+pub const HOT: &str = "message to a hot actor";
+pub const IN_AND_OUT: &str = "ask among many, in and out of a ring pair";
+pub const AMONG_MANY: &str = "message among many, in a worker";
+pub const SWEEP: &str = "actor in a sweep, in a worker";
+pub const RELAUNCH: &str = "relaunch, without the host's part";
+
+/// Returns how long a relaunch keeps a busy worker from running handlers. `pass` makes the message with which two of its actors begin
+/// to pass a ball, and `hop_ns` is the time of a pass.
+fn relaunch(kernel: &Kernel, one: u64, pass: impl Fn(u32) -> player::Message, hop_ns: f64) -> Result<Cost, String> {
+    let mut bench = Bench::new(kernel, false, Duration::from_micros(500))?;
+    bench.push(Kind::Tell, one, pass(u32::MAX))?;
+    let began_ns = bench.launched.now_ns();
+    let mut after = |launches: u64| {
+        bench.run_until(|bench| bench.link.segment().kernel().launches.load(Relaxed) == launches)?;
+        Ok::<_, String>(
+            (bench.launched.now_ns() - began_ns) as f64 - bench.link.read()[FIRST as usize].finished as f64 * hop_ns,
+        )
+    };
+    let (first, last) = (after(2)?, after(6)?);
+    Ok(Cost { predicted_ns: (last - first) / 4.0, ..Cost::default() })
+}
+
+/// Measures all paths on a device with this many workers, which must be at least two, and whose kernel is endless or `returns`. A cost includes a block's work
 /// while it waits for the next message.
 ///
 /// # Errors
 /// If there is no NVRTC, or the kernel misbehaves.
-pub fn all(workers: u32) -> Result<Paths, String> {
-    let kernel = Kernel::new(workers)?;
-    let mut bench = Bench::new(&kernel, false)?;
+pub fn all(workers: u32, returns: bool) -> Result<Paths, String> {
+    let kernel = Kernel::new(workers, returns)?;
+    let mut bench = Bench::new(&kernel, false, LAUNCH_TIME)?;
     let keys_of = |worker: u32| keys(workers, move |owner| owner == worker);
     let [one, other, there] = [(FIRST, 0), (FIRST, 1), (SECOND, 0)]
         .map(|(worker, number)| keys_of(worker).nth(number).expect("there are many"));
@@ -440,7 +480,7 @@ pub fn all(workers: u32) -> Result<Paths, String> {
     let hot = |bench: &mut Bench, balls| {
         (1..=balls).try_for_each(|ball| bench.push(Kind::Tell, one, player::Message::Catch { last: ball == balls }))
     };
-    costs.push(("message to a hot actor", bench.each(&[FIRST], (500, 1_500), 1, hot)?));
+    costs.push((HOT, bench.each(&[FIRST], (500, 1_500), 1, hot)?));
 
     let asked: Vec<u64> = keys(workers, |owner| owner % ring_pairs(workers) == 0).take(1_024).collect();
     let mut all = |times: usize| {
@@ -450,16 +490,16 @@ pub fn all(workers: u32) -> Result<Paths, String> {
     };
     all(1_024)?;
     let (few, many) = (all(1_024)?, all(4_096)?);
-    costs.push(("ask among many, in and out of a ring pair", many.more_than(&few, 3_072)));
+    costs.push((IN_AND_OUT, many.more_than(&few, 3_072)));
 
     bench.roam(20)?;
     let ((few, less), (many, more)) = (bench.roam(10)?, bench.roam(30)?);
     let mut busy = many.more_than(&few, more - less);
     // The messages are spread over all workers, so scale the time to one worker.
     busy.predicted_ns *= f64::from(workers);
-    costs.push(("message among many, in a worker", busy));
+    costs.push((AMONG_MANY, busy));
 
-    let mut bench = Bench::new(&kernel, true)?;
+    let mut bench = Bench::new(&kernel, true, LAUNCH_TIME)?;
     let mut cut_after_changing = |epoch: u64, actors: usize| {
         bench.time(&[], actors, |bench| {
             keys_of(FIRST).take(actors).try_for_each(|key| bench.push(Kind::Ask, key, player::Message::Count))
@@ -471,6 +511,9 @@ pub fn all(workers: u32) -> Result<Paths, String> {
     let (few, many) = (cut_after_changing(2, 1_000)?, cut_after_changing(3, 4_000)?);
     costs.push(("actor of 256 bytes in a checkpoint, in a worker", many.more_than(&few, 3_000)));
     cut_after_changing(4, SWEPT)?;
-    costs.push(("actor in a sweep, in a worker", bench.sweep(one)?));
+    costs.push((SWEEP, bench.sweep(one)?));
+    if returns {
+        costs.push((RELAUNCH, relaunch(&kernel, one, pass_to(other), costs[0].1.predicted_ns)?));
+    }
     Ok(Paths { costs, source: kernel.source })
 }

@@ -27,7 +27,11 @@ const KERNELS: [Engine; 5] = [
     Engine::kernel(2, 1, 256).with_full_inboxes(),
 ];
 
-/// Returns how a seed picks its kernels. Each of the first five seeds uses a single kernel, so that together they cover
+/// Kernels that return.
+const RETURNING: [Engine; 2] =
+    [Engine::kernel(3, 2, 32).returning(), Engine::kernel(2, 1, 64).with_full_inboxes().returning()];
+
+/// Returns how a seed picks its kernels. Each of the first seven seeds uses a single kernel, so that together they cover
 /// all kernels. The other seeds mix kernels.
 fn kernels_of(seed: u64) -> Choose {
     match seed {
@@ -36,7 +40,12 @@ fn kernels_of(seed: u64) -> Choose {
         2 => |_| KERNELS[2],
         3 => |_| KERNELS[3],
         4 => |_| KERNELS[4],
-        _ => |random| KERNELS[random.below(KERNELS.len() as u64) as usize],
+        5 => |_| RETURNING[0],
+        6 => |_| RETURNING[1],
+        _ => |random| match random.below(3) {
+            0 => RETURNING[random.below(RETURNING.len() as u64) as usize],
+            _ => KERNELS[random.below(KERNELS.len() as u64) as usize],
+        },
     }
 }
 

@@ -45,7 +45,9 @@ fn a_card_with_a_watchdog_and_little_free_memory_is_measured() {
     assert!(line("driver").contains("with a watchdog") && line("kernel").contains("2 workers, a budget of 256.0 MiB"));
     assert!(line("hop within a worker").ends_with(" 340 ns") && line("messages between").ends_with(" 1.20 G/s"));
     assert!(line("launches").contains("9 of the ring kernel") && line("checkpoint pause").ends_with('s'));
-    assert_eq!(stdout.lines().filter(|line| line.starts_with("ok ")).count(), 3);
+    assert_eq!(stdout.lines().filter(|line| line.starts_with("ok ")).count(), 4);
+    assert!(line("shared: ask with no kernel").ends_with('s') && line("shared: messages between").ends_with("/s"));
+    assert!(line("launches").contains("; shared: "));
 }
 
 #[test]

@@ -26,7 +26,7 @@ fn actors_keep_their_order_and_their_number_on_any_schedule() {
         return;
     }
     // One seed for each kernel, and one that mixes them.
-    for seed in 0..6 {
+    for seed in 0..8 {
         let ran = seeds::run(seed, None);
         assert_eq!(ran.failed, None, "seed {seed}");
         assert!(ran.instructions > 1_000_000, "seed {seed} ran {}", ran.instructions);

@@ -18,6 +18,9 @@
 //! are then discarded. If the mapping in use is certainly off by more than [`Options::pause_ns`], the device must stop reporting
 //! the time ([`Effect::Pause`]) until there is a new mapping ([`Effect::Resume`]).
 //!
+//! **An idle device** may have no kernel that could be sampled. Afterwards an old mapping is replaced before it is used again
+//! ([`ClockMap::resume`]), because the clocks have drifted, or the machine has slept.
+//!
 //! **Mapped time never runs backwards** unless the device's clock does. A mapping that is slightly off is *slewed* rather than
 //! stepped: it converges on the true time gradually. A mapping that was far off is corrected at once if that moves time forward.
 //! Otherwise it stands still until time has caught up with the latest time that it has reported ([`Mapping::floor_ns`]). If the
@@ -60,6 +63,13 @@ pub struct Options {
     pub device_tick_ns: u64,
     /// The longest interval between two samples. The first intervals are shorter.
     pub sample_interval_ns: u64,
+}
+
+impl Options {
+    /// Returns the age of a mapping beyond which an idle device does not resume with it. A running device gets two in this time.
+    pub fn age_max_ns(&self) -> u64 {
+        2 * u64::from(self.filter_samples) * self.sample_interval_ns
+    }
 }
 
 impl Default for Options {
@@ -171,6 +181,8 @@ pub struct ClockMap {
     fit: Fit,
     /// The mapping that was returned last.
     mapping: Option<Mapping>,
+    /// The host's time of that.
+    issued_ns: u64,
     /// The last valid sample.
     last: Option<Sample>,
     /// No mapping may report a time before this, because an earlier mapping may already have reported it.
@@ -212,6 +224,7 @@ impl ClockMap {
             kept: VecDeque::new(),
             fit: Fit::default(),
             mapping: None,
+            issued_ns: 0,
             last: None,
             reported_ns: 0,
             figures: Figures::default(),
@@ -246,6 +259,25 @@ impl ClockMap {
         effect
     }
 
+    /// Continues after the device has not read its clock since the host's time `suspended_ns`. Returns whether the mapping is too
+    /// old: the device must then not report the time until the next [`Effect::Resume`].
+    pub fn resume(&mut self, suspended_ns: u64, now_ns: u64) -> bool {
+        if self.state != State::Running || now_ns.saturating_sub(self.issued_ns) <= self.options.age_max_ns() {
+            return false;
+        }
+        self.raise_floor(suspended_ns);
+        self.forget_samples();
+        // The old mapping reports nothing more, so it must not raise the floor again.
+        (self.state, self.mapping) = (State::Calibrating, None);
+        true
+    }
+
+    fn forget_samples(&mut self) {
+        self.kept.clear();
+        self.fit.forget();
+        (self.tightest, self.taken) = (None, 0);
+    }
+
     fn point(&self, sample: &Sample) -> Option<Point> {
         let Sample { before_ns, device_ns, after_ns } = *sample;
         let round_trip_ns = after_ns.checked_sub(before_ns)?;
@@ -275,7 +307,7 @@ impl ClockMap {
     }
 
     fn calibrate(&mut self, sample: &Sample, point: Point) -> Option<Effect> {
-        self.raise_floor(sample);
+        self.raise_floor(sample.after_ns);
         if self.tightest.is_some_and(|other| point.excess(&other, self.drift_max()) > 0.0) {
             // A clock was stepped in the meantime, so the earlier samples are useless.
             (self.tightest, self.taken) = (None, 0);
@@ -298,10 +330,8 @@ impl ClockMap {
         let pause = off_by_ns > self.options.pause_ns;
         if contradiction || pause {
             self.figures.contradictions += 1;
-            self.raise_floor(sample);
-            self.kept.clear();
-            self.fit.forget();
-            (self.tightest, self.taken) = (None, 0);
+            self.raise_floor(sample.after_ns);
+            self.forget_samples();
         }
         if pause {
             self.figures.pauses += 1;
@@ -346,6 +376,7 @@ impl ClockMap {
         let at = sample.device_ns as i64;
         let off_ns = (offset_ns - self.fit.offset_at(at)).unsigned_abs();
         let bent_ppb = (rate_ppb - self.fit.drift_ppb()).unsigned_abs();
+        self.issued_ns = sample.after_ns;
         *self.mapping.insert(Mapping {
             reference_ns: sample.device_ns,
             offset_ns,
@@ -358,13 +389,13 @@ impl ClockMap {
         })
     }
 
-    /// Records the latest time that the mapping in use may have reported by the end of a sample, even if a clock was stepped
+    /// Records the latest time that the mapping in use may have reported by the host's time `until_ns`, even if a clock was stepped
     /// since the previous sample.
-    fn raise_floor(&mut self, sample: &Sample) {
+    fn raise_floor(&mut self, until_ns: u64) {
         let (Some(mapping), Some(last)) = (&self.mapping, &self.last) else { return };
         // Assume that the device's clock ran as fast as it can until it was set back just now. Its drift and the mapping's rate
         // are each below 1,000 ppm.
-        let passed_ns = sample.after_ns.saturating_sub(last.before_ns);
+        let passed_ns = until_ns.saturating_sub(last.before_ns);
         self.reported_ns = self.reported_ns.max(mapping.host_ns(last.device_ns) + passed_ns + passed_ns / 400);
     }
 

@@ -205,6 +205,28 @@ fn a_clock_that_is_stepped_costs_a_pause_and_time_goes_on_from_what_was_told() {
 }
 
 #[test]
+fn an_idle_device_resumes_with_the_right_time_and_without_a_pause() {
+    for seed in 0..200 {
+        let mut world = World::new(seed);
+        world.run(SECOND / 100);
+        for _ in 0..50 {
+            let (suspended_ns, idle) = (world.host(), 1_000_000 << world.below(24));
+            world.now += idle;
+            if world.map.resume(suspended_ns, world.host()) {
+                // The machine may have slept.
+                world.device_origin += world.below(2) as i128 * idle;
+                world.reader = Reader { told: world.reader.told, ..Reader::default() };
+                while world.sample().is_none() {}
+                let off = world.reader.mapping.unwrap().host_ns(world.device()).abs_diff(world.host());
+                assert!(off < 1_000_000, "seed {seed}: off by {off} ns after {idle} ns");
+            }
+            world.run(SECOND / 500);
+        }
+        assert_eq!(world.map.figures().pauses, 0, "seed {seed}");
+    }
+}
+
+#[test]
 fn steps_may_come_while_the_device_is_paused() {
     for seed in 0..200 {
         let mut world = World::new(seed);

@@ -33,7 +33,7 @@ use super::exit_reason::ExitReason;
 use super::gpu_monitor::GpuMonitor;
 use super::host::{EMULATED_BYTES, Planned, workers};
 use super::machine::FREE_MEMORY_TIMEOUT;
-use super::topology;
+use super::{sharing, topology};
 use crate::config::{self, Cores, DeviceKind, Fallback, Host};
 use crate::runtime::logs;
 use crate::runtime::program::own_program;
@@ -148,8 +148,8 @@ fn settle_cores(planned: &mut [Planned], system: &Path, allowed: &str) {
     }
 }
 
-/// Returns a warning for each GPU that several devices share but that runs only one kernel at a time. A device's kernel
-/// never exits, so the driver has to preempt it to run another.
+/// Returns a warning for each GPU that several devices share but that runs only one kernel at a time. The driver has to
+/// preempt one device's kernel to run another.
 fn take_turns(planned: &[Planned], probed: &Probed) -> Vec<String> {
     let devices = config::Devices(planned.iter().map(|planned| planned.device.clone()).collect());
     let shared = (0..).zip(&probed.gpus).filter(|(gpu, about)| about.mps != Some(true) && sharers(&devices, *gpu) > 1);
@@ -392,7 +392,8 @@ pub fn serve(
         bytes >> 20
     );
     let threads = ring_kernel::threads(registry, THREADS_MIN);
-    let plan = Plan::divide(bytes, threads, registry, segment.shape());
+    let returns = sharing::is_wanted(gpu.kernel_timeout);
+    let plan = Plan { returns, ..Plan::divide(bytes, threads, registry, segment.shape()) };
     segment.kernel().table_bytes_max.store(plan.table_bytes(segment.shape().workers), Ordering::Relaxed);
     let compile = || code(&compiler, &gpu, registry, segment, &plan, kernels);
     let code = with_progress(&segment.device().compiling, REPORT_INTERVAL, compile)?;

@@ -187,7 +187,7 @@ fn meaning(code: i32) -> &'static str {
         214 => "an uncorrectable memory error",
         220 => "an uncorrectable NVLink error",
         700 => "an access to an illegal address",
-        702 => "a timeout: the driver limits kernels, because the GPU drives a display",
+        702 => "a timeout: a handler outlasted the watchdog of the GPU's display",
         710 => "a failed assertion",
         714 => "an error in its hardware stack",
         715 => "an illegal instruction",

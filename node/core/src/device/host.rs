@@ -31,6 +31,7 @@ use tokio::task::{JoinHandle, block_in_place};
 
 use super::cuda::{self, Failed, Place};
 use super::exit_reason::ExitReason;
+use super::sharing;
 use super::supervisor::Over;
 use crate::config::{self, DeviceKind};
 use crate::runtime::logs;
@@ -417,6 +418,7 @@ pub fn serve(
     if kind == DeviceKind::Emulated {
         let plan =
             Plan::divide(place.memory_bytes.unwrap_or(EMULATED_BYTES), EMULATED_THREADS, &registry, segment.shape());
+        let plan = Plan { returns: sharing::is_wanted(false), ..plan };
         segment.kernel().table_bytes_max.store(plan.table_bytes(segment.shape().workers), Relaxed);
         let source = ring_kernel::source(&registry, segment.shape(), &plan).map_err(|e| failed(e.to_string()))?;
         let program = Program::compile(&source, &[], kernels).map_err(|e| failed(e.to_string()))?;

@@ -30,6 +30,7 @@ mod rate;
 mod restore;
 mod retained;
 pub(crate) mod scrub;
+pub mod sharing;
 pub(crate) mod snapshot;
 pub(crate) mod stamps;
 mod status;

@@ -5,19 +5,21 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use ringhold_kernels::clock_host::ClockReading;
+use ringhold_kernels::clock_map::Options;
 use ringhold_kernels::gpu::nvml::Usage;
 use ringhold_kernels::hlc::Hlc;
 use ringhold_kernels::id::ActorId;
 use ringhold_kernels::link::{Reading, TimingCounts};
 use ringhold_kernels::message::Reason;
+use ringhold_kernels::ring_kernel::relaunch;
 use ringhold_kernels::segment::Shape;
 use ringhold_kernels::telemetry::Pulse;
 use ringhold_wire::wire::{
     CheckpointStatus, ClockStatus, DeviceKind, DeviceState, DeviceStatus, WorkerState, WorkerStatus,
 };
 
-use super::Device;
 use super::gateway::Totals;
+use super::{Device, sharing};
 use crate::config;
 
 /// The backpressure signals of a device.
@@ -65,12 +67,16 @@ pub struct DeviceFigures {
     /// How often the device's clock was compared with the host's, and how long the device was paused because its time
     /// was wrong.
     pub clock: Option<(u64, Duration)>,
+    /// If the device shares its GPU: how often its current host has launched the kernel, and whether the device is idle without one.
+    pub launches: Option<(u64, bool)>,
     /// The GPU's usage, and the number of errors that it has reported.
     pub gpu: Option<(Usage, u64)>,
 }
 
-fn clock_status(clock: &ClockReading, at_us: u64) -> ClockStatus {
-    let now_ns = at_us * 1_000;
+/// A kernel that returns replaces an old mapping before it uses the time, so the error of that mapping does not grow.
+fn clock_status(clock: &ClockReading, at_us: u64, returns: bool) -> ClockStatus {
+    let issued_ns = clock.mapping.host_ns(clock.mapping.reference_ns);
+    let now_ns = (at_us * 1_000).min(if returns { issued_ns + Options::default().age_max_ns() } else { u64::MAX });
     ClockStatus {
         offset_ns: clock.mapping.offset_at_ns(now_ns),
         drift_ppb: clock.mapping.drift_ppb,
@@ -159,6 +165,8 @@ impl Device {
             memory: (readings.iter().map(|r| r.table_bytes).sum(), segment.kernel().table_bytes_max.load(Relaxed)),
             free_bytes: readings.iter().map(|r| r.free_bytes).sum(),
             clock: segment.clock().read().map(|clock| (clock.samples, Duration::from_nanos(clock.paused_ns))),
+            launches: relaunch::returns(&segment)
+                .then(|| (segment.kernel().launches.load(Relaxed), relaunch::is_idle(&segment))),
             gpu: segment.gpu().read(),
         }
     }
@@ -180,7 +188,7 @@ impl Device {
         let report = self.report.lock();
         let running = report.state == DeviceState::Running;
         let per_second = self.rate.lock().per_second(self.origin.elapsed(), totals.finished);
-        let shape = segment.shape();
+        let (shape, returns) = (segment.shape(), relaunch::returns(&segment));
         let sum = |f: fn(&Reading) -> u64| readings.iter().map(f).sum::<u64>();
         let age_ms = |r: &Reading| at_us.saturating_sub(r.beat_us) / 1000;
         DeviceStatus {
@@ -191,7 +199,7 @@ impl Device {
                 config::DeviceKind::Cuda => DeviceKind::Cuda,
                 config::DeviceKind::Emulated => DeviceKind::Emulated,
             },
-            backend,
+            backend: if returns { backend + sharing::MARK } else { backend },
             backends: report.backends.clone(),
             state: report.state,
             detail: report.detail.clone(),
@@ -221,7 +229,7 @@ impl Device {
             spilled_now: sum(|r| r.spilled_now),
             dead_letters: totals.dead,
             unhandled,
-            clock: segment.clock().read().map(|clock| clock_status(&clock, at_us)),
+            clock: segment.clock().read().map(|clock| clock_status(&clock, at_us, returns)),
             shards: self.shards.owned_by(self.index).len() as u32,
             checkpoints: self.checkpointing.figures().map(|figures| CheckpointStatus {
                 epoch: figures.epoch,

@@ -16,7 +16,7 @@ use crate::config::rule::{Names, Rule, quoted};
 use crate::config::{
     Checks, Config, CoreList, Cores, Device, DeviceKind, Error, Invalid, Overrides, Problem, Source, SourceFields,
 };
-use crate::device::{cuda, topology};
+use crate::device::{cuda, sharing, topology};
 
 /// Loads a configuration like [`Config::load`], and checks whether a node with these actor types can start with it.
 /// GPUs are left to [`check_gpus`], because their driver may be slow to answer.
@@ -78,6 +78,7 @@ fn check_of_node(config: &Config, registry: &Registry) -> Vec<Problem> {
     problems.extend(data_dir(config));
     problems.extend(certificates(config));
     problems.extend(compiler(config));
+    problems.extend(sharing_variable());
     problems.extend(cores(config, &topology::allowed()));
     problems
 }
@@ -211,6 +212,16 @@ fn compiler(config: &Config) -> Option<Problem> {
     let error = emulated::find_compiler().err()?;
     let (field, value) = (format!("devices[{index}].kind"), quoted(DeviceKind::Emulated.word()));
     Some(problem(&field, value, "a kind of device that this machine can run", error.to_string()))
+}
+
+fn sharing_variable() -> Option<Problem> {
+    let value = quoted(&sharing::is_requested().err()?);
+    Some(problem(
+        sharing::VARIABLE,
+        value,
+        "1 or 0",
+        "set this environment variable to 1 to share the GPUs, or unset it",
+    ))
 }
 
 /// Finds GPUs that are configured by number and cannot run a device. At the first start there is no checkpoint that

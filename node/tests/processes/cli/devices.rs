@@ -148,10 +148,9 @@ fn every_gpu_is_listed_with_what_keeps_it_from_running_a_device() {
     let second = &found["gpus"][1];
     assert_eq!((&second["usable"], &second["memory_free_bytes"]), (&json!(false), &Value::Null));
     let kinds: Vec<_> = second["unmet"].as_array().unwrap().iter().map(|unmet| &unmet["kind"]).collect();
-    assert_eq!(kinds, ["capability", "kernel_timeout"]);
+    assert_eq!(kinds, ["capability"], "its display is no obstacle");
     let text = machine.run(&[]);
     assert!(text.contains("cuda:1: its compute capability is 6.1 and 7.0 is needed"), "{text}");
-    assert!(text.contains("cuda:1: it drives a display"), "{text}");
     let line = text.lines().find(|line| line.starts_with("cuda:0")).unwrap();
     assert!(line.contains("80.0 GiB  79.0 GiB") && line.ends_with("yes"), "{text}");
 }

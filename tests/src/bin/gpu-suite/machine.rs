@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use ringhold::gpu_check::kernel::{Card, Kernel, Sizes};
 use ringhold::gpu_check::{Failed, expect};
-use ringhold_kernels::gpu::needs::Unmet;
 use ringhold_kernels::registry::Registry;
 use ringhold_kernels::ring_kernel::{self, THREADS_MIN};
 
@@ -23,7 +22,10 @@ impl Machine {
     /// If it cannot run a device.
     pub fn cuda(number: u32) -> Result<Machine, Failed> {
         let card = Card::open(number)?;
-        expect(!card.gpu.kernel_timeout, || format!("{}; `ringhold gpu-check` works on it", Unmet::KernelTimeout))?;
+        expect(!card.gpu.kernel_timeout, || {
+            "it drives a display, whose watchdog would end the suite's long launches; `ringhold gpu-check` works on it"
+                .into()
+        })?;
         Ok(Machine::Cuda(Box::new(card)))
     }
 
@@ -50,7 +52,15 @@ impl Machine {
     /// Returns the sizes that a node would choose, except for the memory.
     pub fn sizes(&self) -> Sizes {
         let Some(Card { gpu, .. }) = self.card() else {
-            return Sizes { workers: 2, ring_pairs: 1, threads: 32, slots: 16_384, slot_bytes: 128, memory: 1 << 30 };
+            return Sizes {
+                workers: 2,
+                ring_pairs: 1,
+                threads: 32,
+                slots: 16_384,
+                slot_bytes: 128,
+                memory: 1 << 30,
+                returns: false,
+            };
         };
         Sizes::of(gpu.multiprocessors, ring_kernel::threads(&actors::for_kernels(), THREADS_MIN), gpu.memory_bytes / 2)
     }

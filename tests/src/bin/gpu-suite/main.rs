@@ -172,8 +172,15 @@ mod tests {
     use super::*;
 
     /// As on an H200.
-    const USUAL: Sizes =
-        Sizes { workers: 123, ring_pairs: 4, threads: 256, slots: 16_384, slot_bytes: 128, memory: 70 << 30 };
+    const USUAL: Sizes = Sizes {
+        workers: 123,
+        ring_pairs: 4,
+        threads: 256,
+        slots: 16_384,
+        slot_bytes: 128,
+        memory: 70 << 30,
+        returns: false,
+    };
 
     #[test]
     #[ignore = "needs NVRTC"]

@@ -142,7 +142,10 @@ fn recipe(specimens: &[Specimen], usual: Sizes) -> Result<(Registry, Sizes), Fai
     let slot_bytes = [128, 256, 512, 1024, 2048].into_iter().find(room).ok_or("a program's messages are too large")?;
     // As many as a device without wider actors has.
     let threads = usual.threads.min(THREADS_MIN);
-    Ok((registry, Sizes { workers: 1, ring_pairs: 1, threads, slots: 1024, slot_bytes, memory: 256 << 20 }))
+    Ok((
+        registry,
+        Sizes { workers: 1, ring_pairs: 1, threads, slots: 1024, slot_bytes, memory: 256 << 20, returns: false },
+    ))
 }
 
 /// How many random states a program's handler can start from; a power of two.

@@ -92,7 +92,7 @@ fn register_narrow(registry: &mut Registry) -> Result<(), ringhold_kernels::regi
 type Kernel = (&'static str, bool, (u32, String));
 
 /// Returns the threads per block and the source of a device's kernel.
-fn kernel(registry: &Registry) -> (u32, String) {
+fn kernel(registry: &Registry, returns: bool) -> (u32, String) {
     let shape = Shape {
         workers: 132,
         ring_pairs: 4,
@@ -101,14 +101,14 @@ fn kernel(registry: &Registry) -> (u32, String) {
         ..Shape::default()
     };
     let threads = ring_kernel::threads(registry, THREADS_MIN);
-    let plan = Plan::divide(16 << 30, threads, registry, &shape);
+    let plan = Plan { returns, ..Plan::divide(16 << 30, threads, registry, &shape) };
     (threads, ring_kernel::source(registry, &shape, &plan).expect("these actors fit the default slots"))
 }
 
 fn main() -> ExitCode {
     let mut registry = Registry::new();
     ringhold::shipped::register(&mut registry).expect("the shipped actors have names of their own");
-    let shipped = kernel(&registry);
+    let shipped = kernel(&registry, false);
     let mut wanted = Vec::new();
     for argument in std::env::args().skip(1) {
         match argument.parse().ok().filter(|number| ARCHITECTURES.contains(number)) {
@@ -130,8 +130,12 @@ fn main() -> ExitCode {
     // Code that calls through a pointer, as wide actors do, keeps its values in memory during the call.
     let mut narrow = Registry::new();
     register_narrow(&mut narrow).expect("they have names of their own");
-    let kernels: [Kernel; 3] =
-        [("narrow", false, kernel(&narrow)), ("shipped", true, shipped), ("and widest", true, kernel(&registry))];
+    let kernels: [Kernel; 4] = [
+        ("narrow", false, kernel(&narrow, false)),
+        ("returning", false, kernel(&narrow, true)),
+        ("shipped", true, shipped),
+        ("and widest", true, kernel(&registry, false)),
+    ];
     let Some(nvrtc) = Nvrtc::find() else {
         println!("skipped: no NVRTC ({HOW_TO_GET_IT})");
         return ExitCode::SUCCESS;
@@ -151,7 +155,7 @@ fn main() -> ExitCode {
             fit
         })
     });
-    if all_fit == [true; 3] { ExitCode::SUCCESS } else { ExitCode::FAILURE }
+    if all_fit == [true; 4] { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }
 
 /// Returns a row for each architecture with one kernel's resource use, and whether all are within the limits.

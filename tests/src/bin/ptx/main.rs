@@ -3,7 +3,7 @@
 //!
 //! As `ptx demo` and `ptx gpu-check` it also acts as the shipped binary, for tests that give it a fake driver.
 //!
-//! It exits with 0 if no seed failed, with 1 if one did, and with 2 if there is no compiler, no assembler or no kernel.
+//! It exits with 0 if no seed failed, with 1 if one did or sharing costs too much, and with 2 if there is no compiler, no assembler or no kernel.
 
 use std::ops::Range;
 use std::process::ExitCode;
@@ -27,6 +27,9 @@ struct Arguments {
     /// The workers of the device whose paths are measured. An H200 has 123, which takes minutes
     #[arg(long, default_value_t = 2, value_parser = clap::value_parser!(u32).range(2..=256))]
     workers: u32,
+    /// Measures the kernel that returns instead, and fails if it loses more than 5 % of any throughput of the endless kernel
+    #[arg(long)]
+    shared: bool,
     /// Lists this many of the most expensive C++ lines for each path
     #[arg(long, default_value_t = 0)]
     lines: usize,
@@ -40,6 +43,18 @@ fn range(text: &str) -> Result<Range<u64>, String> {
     let (from, to) = text.split_once("..").ok_or_else(wrong)?;
     let (from, to) = (from.parse().map_err(|_| wrong())?, to.parse().map_err(|_| wrong())?);
     if from < to { Ok(from..to) } else { Err(wrong()) }
+}
+
+/// The share of its throughput that a device may lose by sharing its GPU.
+const LOSS_MAX: f64 = 0.05;
+
+/// The share of the throughput that is lost on each path.
+type Losses = Vec<(&'static str, f64)>;
+
+fn measure(workers: u32, shared: bool) -> Result<(paths::Paths, Losses), String> {
+    let paths = paths::all(workers, shared)?;
+    let losses = if shared { paths.losses(&paths::all(workers, false)?).into() } else { Vec::new() };
+    Ok((paths, losses))
 }
 
 /// The roles in which a node starts this program, and the commands that use a GPU.
@@ -57,7 +72,7 @@ fn main() -> ExitCode {
         ringhold::shipped::register(&mut registry).expect("the shipped types have distinct names");
         return ringhold::cli::main(registry);
     }
-    let Arguments { seeds, plant, workers, lines, json } = Arguments::parse();
+    let Arguments { seeds, plant, workers, shared, lines, json } = Arguments::parse();
     if Nvrtc::look().is_none() {
         eprintln!("there is no NVRTC, which compiles the kernels: {}", nvrtc::HOW_TO_GET_IT);
         return ExitCode::from(2);
@@ -84,20 +99,26 @@ fn main() -> ExitCode {
         }
     }
     std::panic::set_hook(hook);
-    let paths = match paths::all(workers) {
-        Ok(paths) => paths,
+    let (paths, losses) = match measure(workers, shared) {
+        Ok(measured) => measured,
         Err(why) => {
             eprintln!("the paths: {why}");
             return ExitCode::FAILURE;
         }
     };
-    let (count, failed) = (seeds.end - seeds.start, !failures.is_empty());
+    let (count, failed) =
+        (seeds.end - seeds.start, !failures.is_empty() || losses.iter().any(|(_, loss)| *loss > LOSS_MAX));
     if json {
         let costs: Map<_, _> = paths.costs.iter().map(|(name, cost)| (name.to_string(), json!(cost))).collect();
-        println!("{}", json!({"seeds": count, "failures": failures, "instructions": instructions, "paths": costs}));
+        let losses: Map<_, _> = losses.iter().map(|(name, loss)| (name.to_string(), json!(loss))).collect();
+        println!(
+            "{}",
+            json!({"seeds": count, "failures": failures, "instructions": instructions, "paths": costs, "losses": losses})
+        );
     } else {
         println!("{count} seeds, {} failures, {} million instructions\n", failures.len(), instructions / 1_000_000);
         print!("{}", paths.table(lines));
+        losses.iter().for_each(|(name, loss)| println!("{name:48}{:6.1} % less throughput", loss * 100.0));
     }
     ExitCode::from(u8::from(failed))
 }

@@ -425,6 +425,10 @@ const FIGURES: &[Metric<DeviceFigures>] = &[
         "Share of the actors' allocated memory that is no longer in use",
         |d| (d.memory.0 > 0).then(|| d.free_bytes as f64 / d.memory.0 as f64),
     ),
+    counter("kernel_launches", "Launches of the ring kernel, on a shared GPU", |d| count(d.launches?.0)),
+    gauge("kernel_suspended", None, "1 while a device on a shared GPU is idle, with no kernel running", |d| {
+        count(d.launches?.1.into())
+    }),
     counter("clock_samples", "How often the device's clock was compared with the host's", |d| count(d.clock?.0)),
     seconds("clock_paused", "How long the device was paused because its time was wrong", |d| {
         Some(d.clock?.1.as_secs_f64())
