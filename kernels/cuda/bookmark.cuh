@@ -22,6 +22,8 @@ struct Bookmark {
     u32 is_interrupted;
     // The runs of the batch begin at their saved positions.
     u32 resumes_batch;
+    // A resumed batch runs one message even if the deadline has passed, so that launches of any length make progress.
+    u32 owes_message;
     u32 is_restored;
     // An ingress block's last cut, and the tail of an egress block's ring to the host.
     u32 cuts;
@@ -34,7 +36,12 @@ RH_FN bool is_resumed(const Memory& memory) { return shape::returns && memory.la
 // Returns whether a waiting block must return. Relaxed, at gpu scope: these wishes last as long as the launch, and publish nothing.
 RH_FN bool must_return(const Memory& memory) { return (load_relaxed_gpu(&memory.control().wishes.word) & wish::interrupt) != 0; }
 
-RH_FN bool is_late() { return shape::returns && nanoseconds() >= bookmark.deadline_ns; }
+// The end of a worker's time in this launch. A loop over messages keeps a copy in registers, because a load would delay each of them.
+struct Deadline {
+    u64 ns = shape::returns ? bookmark.deadline_ns : 0;
+
+    RH_MEMBER bool has_passed() const { return shape::returns && nanoseconds() >= ns; }
+};
 
 // Returns whether a batch is unfinished. A barrier lies between its runs and this.
 RH_FN bool is_interrupted() { return shape::returns && bookmark.is_interrupted != 0; }

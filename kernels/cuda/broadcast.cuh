@@ -86,7 +86,9 @@ RH_FN u32 merge_deferred(Worker& worker) {
 // Lets the deferred messages up to the next broadcast run, as restored ones. They follow all that the worker has sent itself.
 RH_FN void release_deferred(Worker& worker) {
     WorkerShared& shared = worker.shared;
-    for (u32& head = shared.sweep.deferred.head; head != 0 && worker.entries()[head].message.header.kind != every;) {
+    u32& head = shared.sweep.deferred.head;
+    // A batch at a time, so that the worker can be interrupted.
+    for (u32 count = 0; count < batch_max && head != 0 && worker.entries()[head].message.header.kind != every; count++) {
         const u32 entry = head;
         head = worker.entries()[entry].next;
         worker.entries().spill(shared.pool, worker.number, entry);

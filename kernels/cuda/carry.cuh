@@ -15,6 +15,11 @@ RH_FN void store_changed(u64* to, u64& last, u64 value) {
 // Returns whether workers overwrite their pulses and hands in host memory, which outdates the copies: see `say_hand`.
 RH_FN bool is_careful(const Memory& memory) { return memory.control().careful_until_ns != 0; }
 
+// Returns whether a worker waits for the next launch. That takes as long as another worker's handler, and is no stall of this one.
+RH_FN bool is_suspended(const Memory& memory, u32 worker) {
+    return shape::returns && load_relaxed_gpu(&memory.counters(worker).is_suspended) != 0;
+}
+
 // Reports to the host one actor that each worker is running. Each warp covers different workers.
 RH_OUTLINE void carry_hands(Memory memory) {
     for (u32 worker = warp_index(); worker < shape::workers; worker += warps) {
@@ -29,6 +34,7 @@ RH_OUTLINE void carry_hands(Memory memory) {
         }
         const u32 found = ballot(type != 0);
         if (warp_lane_index() != (found == 0 ? 0 : lowest(found))) continue;
+        if (found == 0 && is_suspended(memory, worker)) store_relaxed_sys(memory.told<u32>(worker, segment::telemetry::hand_type), 0u);
         // There is none between two batches.
         u64& last_hlc = memory.last_told(worker, segment::telemetry::hand_hlc);
         if (found == 0 && last_hlc == 0 && !is_careful(memory)) continue;
@@ -60,7 +66,7 @@ RH_OUTLINE void carry_tenants(Memory memory) {
 // `Pulse` of `kernels/src/segment/telemetry.rs`.
 static constexpr u32 idle_pulse = 1, busy_pulse = 2, stopped_pulse = 3;
 
-// How often an idle worker gets a heartbeat.
+// How often an idle or suspended worker gets a heartbeat.
 static constexpr u64 idle_beat_us = 1000;
 
 // Copies the counters to the host. Each thread covers different workers.
@@ -80,7 +86,8 @@ RH_OUTLINE void carry(Memory memory, bool last) {
         // Any progress counts as a heartbeat: a step, or a message within a step.
         const u64 beat = load_relaxed_gpu(&counters.steps) << 32 | load_relaxed_gpu(&counters.progress.word);
         Noted& noted = memory.noted(worker);
-        if (beat != noted.beat || (idle && now_us - memory.last_told(worker, told::beat_us) >= idle_beat_us)) {
+        const bool waits = idle || is_suspended(memory, worker);
+        if (beat != noted.beat || (waits && now_us - memory.last_told(worker, told::beat_us) >= idle_beat_us)) {
             tell(told::beat_us, now_us);
             noted.beat = beat;
         }

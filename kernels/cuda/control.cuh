@@ -181,14 +181,14 @@ RH_OUTLINE void run_control(const Memory& memory, IoShared& shared) {
         if (any<BlockGroup>(is_first && (is_over(memory) || (shape::returns && Launch::is_finished(memory))), &shared.word)) break;
         rest_between_passes();
     }
-    const bool is_suspended = shape::returns && !is_over(memory);
+    const bool resumes = shape::returns && !is_over(memory);
     // A device that abandons its messages reports its last activity, like one whose host was killed.
-    carry(memory, controller.ending && !is_suspended);
-    const bool is_busy = is_suspended && Launch::has_busy_worker(memory, 0, false, &shared.word);
+    carry(memory, controller.ending && !resumes);
+    const bool is_busy = resumes && Launch::has_busy_worker(memory, 0, false, &shared.word);
     sync_block();
     if (!is_first) return;
     const u64 leaving = publish_pass(memory, pass + 1);
-    if (!is_suspended) return;
+    if (!resumes) return;
     *memory.saved<Controller>(shape::workers) = controller;
     // Relaxed, at gpu scope: a worker may have failed after the last pass. The next launch reports that.
     const bool has_failed = load_relaxed_gpu(&control.failed.word) != 0;

@@ -74,7 +74,7 @@ struct Staging {
     RH_MEMBER u64 room(Part& part, bool first) const {
         if (!first) hand_over(part, false);
         if (!first || (shape::returns && bookmark.is_full != 0)) wait_until_taken(part);
-        if (is_late()) part.over = 1;
+        if (Deadline{}.has_passed()) part.over = 1;
         return shape::staging_words - part.at;
     }
     RH_MEMBER void written(Part&) const {}
@@ -180,10 +180,16 @@ RH_OUTLINE bool emit_slot(Slot* slot, bool removed) {
 }
 
 // Puts all actors on the list of changes. All threads call it. Each loads several entries at once, because most are empty.
-RH_OUTLINE void change_all() {
+// Returns false if the worker is interrupted.
+RH_OUTLINE bool change_all() {
     Worker worker;
     constexpr u32 at_once = shape::index_slots / shape::threads < 8 ? 1 : 8;
-    for (u32 from = thread_index(); from < shape::index_slots; from += at_once * shape::threads) {
+    // Each thread has its own position.
+    u32& position = worker.shared.meta[thread_index()];
+    u32 from = resumed_position() != 0 ? position : thread_index();
+    const Deadline deadline;
+    for (bool is_late = false; from < shape::index_slots && !is_late; from += at_once * shape::threads) {
+        is_late = deadline.has_passed();
         u64 entries[at_once];
 #pragma unroll
         for (u32 i = 0; i < at_once; i++) entries[i] = worker.table().index()[from + i * shape::threads];
@@ -194,6 +200,9 @@ RH_OUTLINE void change_all() {
             if ((slot.marks & marked::changed) == 0) worker.change(slot);
         }
     }
+    if constexpr (!shape::returns) return true;
+    position = from;
+    return !any<BlockGroup>(from < shape::index_slots, &worker.shared.word) || interrupt_at(1);
 }
 
 RH_OUTLINE void free_gone(Slot* slot) {
@@ -328,7 +337,7 @@ RH_OUTLINE bool take_part() {
     const auto waits = [&] { sink.waits(); };
     const auto list_all = [&] {
         // If the device started empty, all actors are already on the list before its first cut.
-        if (control.whole != 0 && shared.kept != 0) change_all();
+        if (control.whole != 0 && shared.kept != 0 && !change_all()) return false;
         sync_block();
         return true;
     };

@@ -44,7 +44,7 @@ RH_OUTLINE void resume_batch() {
     const u32 me = thread_index(), count = shared.count;
     const bool is_round = shared.sweep.phase == Phase::round;
     sync_block();
-    if (me == 0) bookmark.is_interrupted = 0, bookmark.resumes_batch = 1;
+    if (me == 0) bookmark.is_interrupted = 0, bookmark.resumes_batch = bookmark.owes_message = 1;
     sync_block();
     if (me < count && begins_run(shared, me) && shared.meta[me] >> 16 != no_type) {
         const u32 end = end_of_run(shared, me, count);
@@ -53,7 +53,7 @@ RH_OUTLINE void resume_batch() {
     sync_block();
     run_in_turn(count);
     sync_block();
-    if (me == 0) bookmark.resumes_batch = 0;
+    if (me == 0) bookmark.resumes_batch = bookmark.owes_message = 0;
     if (is_interrupted()) return;
     if (is_round) finish_round(worker, count);
     else finish_step<BlockGroup>(worker, count, shared.watch.step_us);

@@ -89,8 +89,9 @@ struct alignas(128) Counters {
     u32 taken;
     // The tail of its ingress ring, less this, is how many messages wait in all its rings and in its spill list for itself.
     u32 level;
-    // When its first timer is due, or ~0. Only a kernel that returns has it.
+    // Only in a kernel that returns: when its first timer is due, or ~0, and whether it waits for the next launch.
     u64 due_us;
+    u32 is_suspended;
     // The number of the message that a thread has finished last.
     Line<u32> progress;
 };

@@ -125,6 +125,7 @@ struct Queue {
         const u32 where = front.known.where;
         const u64 hlc = shared.hlc + 1;
         u32 ticks = shared.ticks;
+        const Deadline deadline;
         Turned turned;
         do {
             // No other thread takes stamps, so they need no atomic.
@@ -139,7 +140,7 @@ struct Queue {
             // Relaxed, at gpu scope: as in `run_through`.
             store_relaxed_gpu(&memory.counters(worker).progress.word, ++served.ran);
         } while (((front.differs | (front.known.where ^ where) | (u32)turned.outcome) == 0) & (front.lap != to_replies) &
-                 !front.needs_step & (served.ran != most) & !is_late());
+                 !front.needs_step & (served.ran != most) & !deadline.has_passed());
         head -= turned.outcome == Outcome::declined;
         served.ran -= turned.outcome == Outcome::declined;
         return turned.outcome;
@@ -177,7 +178,7 @@ struct Queue {
                 typedef typename decltype(tag)::Actor A;
                 if constexpr (A::threads_per_actor == 1) outcome = run_type<A>(front, served, until, slot);
             });
-            if (RH_RARELY(is_late())) most = served.ran;
+            if (RH_RARELY(Deadline{}.has_passed())) most = served.ran;
             if (RH_RARELY((outcome != Outcome::handled) | is_timed | (head == tail))) {
                 if (is_timed) timed_last.ended_ns = nanoseconds();
                 if (outcome == Outcome::stopped) remove_now(slot);

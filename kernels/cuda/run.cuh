@@ -83,6 +83,7 @@ RH_FN Outcome run_through(u32 type_index, Slot* slot, Progress& progress, u32 to
     Hand* const hand = &worker.memory.hand(worker.number, thread_index());
     u32* const beat = &worker.memory.counters(worker.number).progress.word;
     const u32 from = progress.at, earlier = (u32)shared.finished;
+    const Deadline deadline;
     Outcome outcome = Outcome::handled;
     with_own_type(type_index, [&](auto tag) {
         const u32* metas = shared.meta + from;
@@ -95,9 +96,10 @@ RH_FN Outcome run_through(u32 type_index, Slot* slot, Progress& progress, u32 to
             const Turned turned = handle<typename decltype(tag)::Actor>(turn);
             outcome = turned.outcome;
             progress.replies += turned.replies;
-            // Relaxed, at gpu scope: the control block only watches it change.
-            store_relaxed_gpu(beat, earlier + ++progress.at);
-        } while ((outcome == Outcome::handled) & (progress.at < to) & !is_late());
+            progress.at++;
+            // Relaxed, at gpu scope: the control block only watches it change. In a kernel that returns, each launch is a heartbeat.
+            if constexpr (!shape::returns) store_relaxed_gpu(beat, earlier + progress.at);
+        } while ((outcome == Outcome::handled) & (progress.at < to) & !deadline.has_passed());
     });
     progress.at -= outcome == Outcome::declined;
     progress.handled += progress.at - from;
@@ -115,7 +117,9 @@ RH_OUTLINE void run(u32 from, u32 to) {
     const bool resumes = shape::returns && bookmark.resumes_batch != 0;
     Running running{shared.slot[from], resumes && shared.stopped[from]};
     Progress progress{resumes ? worker.memory.position(worker.number, from) : from, 0, 0};
-    for (Outcome outcome = Outcome::handled; progress.at < to && !is_late();) {
+    for (Outcome outcome = Outcome::handled; progress.at < to;) {
+        // A message that was declined has had its turn, and is not finished.
+        if (RH_RARELY(Deadline{}.has_passed()) && outcome != Outcome::declined && exchange_shared(&bookmark.owes_message, 0u) == 0) break;
         const u32 at = progress.at;
         const bool admits = (outcome == Outcome::declined) | wary | (running.actor() == nullptr);
         if (RH_RARELY(admits)) {

@@ -23,10 +23,17 @@ RH_FN void each_shared_word(const F& f) {
     of(known_actors);
 }
 
+// Relaxed, at gpu scope: it is a hint for `carry`.
+RH_FN void report_suspension(const Memory& memory, bool is_suspended) {
+    if (thread_index() != 0 || block_index() >= shape::workers) return;
+    store_relaxed_gpu(&memory.counters(block_index()).is_suspended, (u32)is_suspended);
+}
+
 // All threads call it, before a barrier.
 RH_OUTLINE void resume(Memory memory) {
     const u64* const saved = memory.saved<u64>(block_index());
     each_shared_word([&](u64& word, u32 number) { word = saved[number]; });
+    report_suspension(memory, false);
 }
 
 // All threads call it, as the last thing that the block does.
@@ -36,6 +43,7 @@ RH_OUTLINE void suspend(Memory memory) {
     if (thread_index() == 0) worker_shared.part.over = io_shared.stream.part.over = 0;
     sync_block();
     each_shared_word([&](u64& word, u32 number) { saved[number] = word; });
+    report_suspension(memory, !is_over(memory));
     sync_block();
     // Release, at gpu scope: pairs with the acquire in `Launch::is_finished`. It is cumulative over the barrier.
     if (thread_index() == 0) add_release_gpu(&memory.launches().suspended.word, 1);

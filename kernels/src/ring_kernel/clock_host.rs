@@ -8,8 +8,10 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering::{Acquire, Relaxed, Release};
 use std::sync::atomic::fence;
+use std::time::Duration;
 
 use ringhold_actor::clock::SteadyClock;
+use rustix::time::{ClockId, clock_gettime};
 
 use crate::ring_kernel::clock_map::{ClockMap, Effect, Figures, Mapping, Options, Sample};
 use crate::segment::{ClockLine, Segment};
@@ -22,6 +24,9 @@ const LATE_POLL_INTERVAL_NS: u64 = 50_000;
 /// How long the host waits for a reply before it gives up. A paused device depends on these replies too, so the deadline allows
 /// even for a device that is slow to answer.
 const REPLY_DEADLINE_NS: u64 = 1_000_000_000;
+
+/// A smaller change of [`time_asleep`] may come from the delay between its two readings.
+const SLEEP_MIN: Duration = Duration::from_millis(100);
 
 /// The values of [`ClockLine::paused`]: the mapping is wrong, or it is merely outdated after the device was idle.
 const WRONG: u64 = 1;
@@ -56,6 +61,8 @@ pub struct ClockHost {
     paused_ns: Option<u64>,
     /// Since when no kernel runs, if the device is idle.
     suspended_ns: Option<u64>,
+    /// How long the machine had slept before the last launch.
+    slept: Duration,
 }
 
 impl ClockHost {
@@ -63,7 +70,17 @@ impl ClockHost {
     pub fn new(segment: Arc<Segment>, clock: Box<dyn SteadyClock>, options: Options) -> ClockHost {
         segment.clock().paused.store(WRONG, Relaxed);
         let map = ClockMap::new(options);
-        ClockHost { segment, clock, map, asked: 0, waits: None, due_ns: 0, paused_ns: None, suspended_ns: None }
+        ClockHost {
+            segment,
+            clock,
+            map,
+            asked: 0,
+            waits: None,
+            due_ns: 0,
+            paused_ns: None,
+            suspended_ns: None,
+            slept: time_asleep(),
+        }
     }
 
     /// Records that the device is idle, with no kernel that could reply. Do not step until [`ClockHost::resume`].
@@ -72,14 +89,15 @@ impl ClockHost {
         self.suspended_ns.get_or_insert_with(|| self.clock.now_ns());
     }
 
-    /// Prepares a launch. If the mapping has become too old, the device does not report the time until there is a new one. That does
+    /// Prepares a launch. If the mapping has become too old or the machine has slept, the device does not report the time until there is a new one. That does
     /// not count as a pause.
     pub fn resume(&mut self) {
-        let Some(suspended_ns) = self.suspended_ns.take() else { return };
-        if self.map.resume(suspended_ns, self.clock.now_ns()) {
+        let (now_ns, before) = (self.clock.now_ns(), std::mem::replace(&mut self.slept, time_asleep()));
+        let (suspended_ns, has_slept) = (self.suspended_ns.take(), self.slept > before + SLEEP_MIN);
+        if (suspended_ns.is_some() || has_slept) && self.map.resume(suspended_ns.unwrap_or(now_ns), now_ns, has_slept) {
             // The launch orders this before the device's loads.
             self.segment.clock().paused.store(OUTDATED, Relaxed);
-            self.due_ns = 0;
+            (self.waits, self.due_ns) = (None, 0);
         }
     }
 
@@ -154,6 +172,12 @@ impl ClockHost {
     }
 }
 
+/// Returns how long the machine has slept since it booted. The host's clock stops meanwhile, and a GPU's may not.
+fn time_asleep() -> Duration {
+    let read = |clock| Duration::try_from(clock_gettime(clock)).unwrap_or_default();
+    read(ClockId::Boottime).saturating_sub(read(ClockId::Monotonic))
+}
+
 /// How many attempts a reader makes while the host is publishing.
 const READ_TRIES: usize = 64;
 
@@ -219,7 +243,7 @@ impl ClockLine {
 #[cfg(test)]
 mod tests {
     use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64};
-    use std::time::{Duration, Instant};
+    use std::time::Instant;
 
     use ringhold_actor::clock::MonotonicClock;
     use ringhold_actor::outbox::Owners;

@@ -45,7 +45,10 @@ pub fn poll(segment: &Arc<Segment>, now_us: u64) -> Due {
     let idle_us = kernel.due_us.load(Relaxed).saturating_sub(now_us + early_us);
     let has_cut = node.restores.load(Relaxed) != 0 && node.epoch.load(Relaxed) != kernel.epoch.load(Relaxed);
     let has_message = |ring_pair| !Consumer::attach(segment.ingress(ring_pair)).is_empty();
-    if idle_us == 0 || has_cut || node.stop.load(Relaxed) != 0 || (0..segment.shape().ring_pairs()).any(has_message) {
+    // The clock was found to be wrong at the very end of the launch, and its correction needs a kernel.
+    let is_paused = segment.clock().paused.load(Relaxed) != 0;
+    let is_wanted = has_cut || is_paused || node.stop.load(Relaxed) != 0;
+    if idle_us == 0 || is_wanted || (0..segment.shape().ring_pairs()).any(has_message) {
         return Due::Launch;
     }
     for worker in 0..segment.shape().workers as usize {

@@ -156,7 +156,9 @@ pub fn compare(world: &mut World, mut model: Model, about: &str) {
         world.ask_cut();
         world.step();
     }
-    assert!(world.missing.is_empty() && world.committed.others.is_empty(), "{about}: all is done");
+    let others = world.committed.others.iter().flat_map(|(_, bytes)| checkpoint::records(bytes));
+    let (missing, others) = (&world.missing, Vec::from_iter(others));
+    assert!(missing.is_empty() && others.is_empty(), "{about}: not all is done: {missing:?} {others:?}");
     compare_actors(&world.committed.actors, &model, 5, about);
 }
 

@@ -155,6 +155,34 @@ fn slow_messages_are_spread_over_launches_and_keep_their_order() {
     assert_eq!(finished(&bench), u64::from(2 * COUNT + 3));
 }
 
+/// The supervisor must blame only the worker that holds the launch up.
+#[test]
+#[ignore = "slow"]
+fn a_busy_worker_that_waits_for_the_next_launch_has_heartbeats_and_no_actor_in_hand() {
+    let mut bench = bench();
+    let owners = bench.link.owners().clone();
+    let [busy, slow] = [0, 1].map(|worker| grinder::id((0u64..).find(|key| owners.of(Key(*key)) == worker).unwrap()));
+    bench.push(Kind::Tell, busy, 0, grinder::Message::Grind { number: 0, rounds: 1_000_000, left: u32::MAX });
+    wait_until(&mut bench, "not busy", |bench| bench.link.read()[0].hand_type != 0);
+    let (mut seen, mut last) = (0, None);
+    while seen < 5 {
+        let before = bench.link.read()[1].finished;
+        bench.push(Kind::Tell, slow, 0, grinder::Message::Grind { number: 0, rounds: 400_000_000, left: 0 });
+        wait_until(&mut bench, "a handler does not end", |bench| {
+            let (launch, reading) = (launches(bench), bench.link.read()[0]);
+            let now = (launch, reading.finished, reading.beat_us);
+            let beats =
+                last.replace(now).is_some_and(|last: (_, _, _)| (last.0, last.1) == (now.0, now.1) && last.2 < now.2);
+            seen += u32::from(beats && reading.pulse == Pulse::Busy && reading.hand_type == 0);
+            bench.link.read()[1].finished > before
+        });
+        assert!(before < 20, "the waiting worker looks stalled");
+    }
+    bench.link.stop_at_once();
+    let Running::Kernel { host, .. } = &mut bench.running else { unreachable!() };
+    host.take().unwrap().join().unwrap();
+}
+
 #[test]
 #[ignore = "slow"]
 fn an_interrupted_sweep_reaches_each_wide_actor_once() {

@@ -13,7 +13,6 @@ use super::exit::{self, Failure};
 use super::output::{Output, Table, bytes};
 use super::status::{devices_text, with_reasons};
 use crate::device::machine::{Found, Machine};
-use crate::device::sharing;
 
 /// How long to look for a node that the user has not named.
 const IMPLICIT_NODE_TIMEOUT: Duration = Duration::from_secs(1);
@@ -73,7 +72,7 @@ pub fn fallback(globals: &Globals, name: &str, output: Output) -> Result<u8, Fai
         loop {
             let devices = admin.devices().await?;
             if let Some(device) = devices.iter().find(|device| device.name == name)
-                && device.backend.trim_end_matches(sharing::MARK) == to
+                && device.backend == to
                 && device.state == DeviceState::Running
             {
                 output.result(json!({"device": name, "backend": to}), || {

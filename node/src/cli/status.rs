@@ -11,7 +11,6 @@ use super::connect;
 use super::exit::{self, Failure};
 use super::output::{Output, Table, bytes, counted, fine_span, number, span};
 use crate::client::text::{reason_text, reason_word};
-use crate::device::sharing;
 
 /// `node log`.
 pub fn log(globals: &Globals, level: &str, output: Output) -> Result<u8, Failure> {
@@ -37,6 +36,7 @@ pub fn with_reasons(status: &impl serde::Serialize, devices: &[DeviceStatus]) ->
     let mut value = serde_json::to_value(status).expect("a status is maps with text for keys");
     for (json, device) in value["devices"].as_array_mut().into_iter().flatten().zip(devices) {
         let counts = device.unhandled.iter().map(|(reason, count)| (reason_word(*reason), json!(count)));
+        json["shares_gpu"] = device.shares_gpu().into();
         json["unhandled"] = Value::Object(counts.collect());
     }
     value
@@ -192,7 +192,8 @@ fn notes(device: &DeviceStatus) -> String {
         notes.push_str(&format!("{}: restarted; its last host: {}\n", device.name, device.detail));
     }
     let name = &device.name;
-    if let Some(backend) = device.backend.strip_suffix(sharing::MARK) {
+    if device.shares_gpu() {
+        let backend = &device.backend;
         notes.push_str(&format!(
             "{name}: shares {backend}: its kernel runs in short launches, and not while it is idle\n"
         ));

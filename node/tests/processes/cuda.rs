@@ -128,7 +128,7 @@ fn actors_answer_from_a_cuda_device_whose_kernel_is_compiled_once() {
             (&device["name"], &device["kind"], &device["state"]),
             (&json!("cuda0"), &json!("cuda"), &json!("running"))
         );
-        assert_eq!(device["workers"].as_array().unwrap().len(), 2);
+        assert_eq!((device["workers"].as_array().unwrap().len(), &device["shares_gpu"]), (2, &json!(false)));
         // The device uses three quarters of the GiB. Actors get three eighths of that, plus 2^22 index slots of 8 bytes
         // per worker.
         let for_actors = &node.json(&["cluster", "devices"])["devices"][0]["memory_bytes"];
@@ -171,7 +171,7 @@ fn a_gpu_with_a_display_is_shared_and_a_handler_that_outlasts_its_watchdog_is_na
     let node = machine.node();
     let device = || node.json(&["devices"])["devices"][0].clone();
     let turn = || node.json(&["actor", "ask", "mill", "7", r#"{"Turn": {"times": 1}}"#])["Turned"]["turns"].clone();
-    assert_eq!((turn(), &device()["backend"]), (json!(1), &json!("cuda:0 (shared)")));
+    assert_eq!((turn(), &device()["shares_gpu"]), (json!(1), &json!(true)));
 
     node.json(&["actor", "tell", "mill", "7", r#"{"Turn": {"times": 0}}"#]);
     machine.wait_for("a message to mill 7 crashed its worker twice");

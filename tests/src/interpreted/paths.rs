@@ -489,8 +489,8 @@ pub fn all(workers: u32, returns: bool) -> Result<Paths, String> {
         })
     };
     all(1_024)?;
-    let (few, many) = (all(1_024)?, all(4_096)?);
-    costs.push((IN_AND_OUT, many.more_than(&few, 3_072)));
+    let (few, many) = (all(1_024)?, all(13_312)?);
+    costs.push((IN_AND_OUT, many.more_than(&few, 12_288)));
 
     bench.roam(20)?;
     let ((few, less), (many, more)) = (bench.roam(10)?, bench.roam(30)?);

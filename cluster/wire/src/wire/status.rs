@@ -184,6 +184,15 @@ pub struct DeviceStatus {
     pub shards: u32,
 }
 
+impl DeviceStatus {
+    /// Returns whether the device shares its GPU with other programs: its kernel runs in short launches, and not while it is idle.
+    pub fn shares_gpu(&self) -> bool {
+        let is_shared =
+            |backend: &BackendStatus| backend.breaker == BreakerState::Closed && backend.why == BackendStatus::SHARED;
+        self.backends.iter().any(is_shared)
+    }
+}
+
 /// A device's checkpoints.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CheckpointStatus {
@@ -230,10 +239,15 @@ pub struct RecoveryStatus {
 pub struct BackendStatus {
     pub name: String,
     pub breaker: BreakerState,
-    /// Why its circuit breaker opened; empty if it is closed.
+    /// Why its circuit breaker opened. If that is closed, this is empty or [`BackendStatus::SHARED`].
     pub why: String,
     /// The time until the next retry if the breaker is open; `None` if an operator has to fix the backend first.
     pub retry_ms: Option<u64>,
+}
+
+impl BackendStatus {
+    /// The `why` of the backend that runs a device, if the device shares its GPU.
+    pub const SHARED: &str = "shared";
 }
 
 /// The state of a backend's circuit breaker.

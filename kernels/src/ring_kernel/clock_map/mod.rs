@@ -260,9 +260,9 @@ impl ClockMap {
     }
 
     /// Continues after the device has not read its clock since the host's time `suspended_ns`. Returns whether the mapping is too
-    /// old: the device must then not report the time until the next [`Effect::Resume`].
-    pub fn resume(&mut self, suspended_ns: u64, now_ns: u64) -> bool {
-        if self.state != State::Running || now_ns.saturating_sub(self.issued_ns) <= self.options.age_max_ns() {
+    /// old, or the machine `has_slept`. The device must then not report the time until the next [`Effect::Resume`].
+    pub fn resume(&mut self, suspended_ns: u64, now_ns: u64, has_slept: bool) -> bool {
+        if !has_slept && now_ns.saturating_sub(self.issued_ns) <= self.options.age_max_ns() {
             return false;
         }
         self.raise_floor(suspended_ns);

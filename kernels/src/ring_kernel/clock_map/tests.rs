@@ -212,9 +212,10 @@ fn an_idle_device_resumes_with_the_right_time_and_without_a_pause() {
         for _ in 0..50 {
             let (suspended_ns, idle) = (world.host(), 1_000_000 << world.below(24));
             world.now += idle;
-            if world.map.resume(suspended_ns, world.host()) {
-                // The machine may have slept.
-                world.device_origin += world.below(2) as i128 * idle;
+            // The host's clock stops while the machine sleeps.
+            let has_slept = world.below(4) == 0;
+            world.device_origin += i128::from(has_slept) * 8 * 3_600 * SECOND;
+            if world.map.resume(suspended_ns, world.host(), has_slept) {
                 world.reader = Reader { told: world.reader.told, ..Reader::default() };
                 while world.sample().is_none() {}
                 let off = world.reader.mapping.unwrap().host_ns(world.device()).abs_diff(world.host());

@@ -74,6 +74,8 @@ struct ProbedGpu {
     memory_free_bytes: Option<u64>,
     integrated: bool,
     multiprocessors: u32,
+    /// Whether the GPU drives a display.
+    kernel_timeout: bool,
     usable: bool,
     unmet: Vec<Reason>,
     /// The reason why the GPU does not answer.
@@ -173,7 +175,10 @@ const WORKERS_UNSEEN: u32 = 32;
 
 /// `cpus` is the location of devices without a GPU.
 fn decide(devices: &config::Devices, probed: &Probed, cpus: &placement::Place) -> Vec<Planned> {
-    let usable = || (0..).zip(&probed.gpus).filter(|(_, gpu)| gpu.usable).map(|(number, _)| number);
+    // A GPU with a display is chosen automatically only if there is no other.
+    let has_other = probed.gpus.iter().any(|gpu| gpu.usable && !gpu.kernel_timeout);
+    let is_chosen = |gpu: &ProbedGpu| gpu.usable && !(gpu.kernel_timeout && has_other);
+    let usable = || (0..).zip(&probed.gpus).filter(|(_, gpu)| is_chosen(gpu)).map(|(number, _)| number);
     let mut planned = Vec::new();
     for device in &devices.0 {
         match device.kind {
@@ -219,7 +224,8 @@ fn one(
         planned.device.workers.get_or_insert(workers(number, sharers(all, number)));
         // For a GPU that becomes usable later, its host makes the budget.
         let gpu = probed.gpus.get(number as usize).filter(|gpu| gpu.usable && gpu.memory_bytes > 0);
-        let takes = gpu.map(|gpu| gpu.capacity().share_bytes(sharers(all, number)));
+        let takes =
+            gpu.map(|gpu| gpu.capacity().share_bytes(sharing::budget_parts(sharers(all, number), gpu.kernel_timeout)));
         planned.device.memory_bytes = device.memory_bytes.or(takes);
         planned.place = probed.gpus.get(number as usize).map(|gpu| gpu.place.clone()).unwrap_or_default();
     }
@@ -384,7 +390,8 @@ pub fn serve(
         let why = needs::Unmet::FreeMemory { has_bytes: free_bytes };
         return Err(Failed::new(ExitReason::OutOfMemory, format!("cuda:{} ({}): {why}", gpu.number, gpu.name)));
     }
-    let bytes = place.memory_bytes.unwrap_or_else(|| capacity.late_share_bytes(place.sharers));
+    let parts = sharing::budget_parts(place.sharers, gpu.kernel_timeout);
+    let bytes = place.memory_bytes.unwrap_or_else(|| capacity.late_share_bytes(parts));
     info!(
         "cuda:{} has {} MiB of free memory; the device's budget is {} MiB",
         gpu.number,
@@ -393,6 +400,11 @@ pub fn serve(
     );
     let threads = ring_kernel::threads(registry, THREADS_MIN);
     let returns = sharing::is_wanted(gpu.kernel_timeout);
+    if returns {
+        let why =
+            if gpu.kernel_timeout { "it drives a display".into() } else { format!("{} is set", sharing::VARIABLE) };
+        info!("the device shares cuda:{}, because {why}", gpu.number);
+    }
     let plan = Plan { returns, ..Plan::divide(bytes, threads, registry, segment.shape()) };
     segment.kernel().table_bytes_max.store(plan.table_bytes(segment.shape().workers), Ordering::Relaxed);
     let compile = || code(&compiler, &gpu, registry, segment, &plan, kernels);

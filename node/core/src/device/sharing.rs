@@ -1,18 +1,12 @@
-//! Decides whether a device shares its GPU with other programs, by running a [kernel that returns](relaunch).
+//! Decides whether a device shares its GPU with other programs, by running a kernel that returns.
 //!
 //! The request is an environment variable, which device hosts inherit. So it works in the same way for the command line, for Python
 //! and for an embedded node, whose [`Config`](crate::config::Config) cannot gain a field.
 
 use std::ffi::OsStr;
 
-#[cfg(doc)]
-use ringhold_kernels::ring_kernel::relaunch;
-
 /// The variable that makes all devices of a node share their GPUs.
 pub const VARIABLE: &str = "RINGHOLD_SHARE_GPU";
-
-/// Follows the name of a backend in the status of a device that shares its GPU.
-pub const MARK: &str = " (shared)";
 
 /// Returns whether the variable asks for sharing. The error is its invalid value.
 pub fn is_requested() -> Result<bool, String> {
@@ -27,16 +21,14 @@ fn parse(value: &OsStr) -> Result<bool, String> {
     }
 }
 
-/// Returns whether a device host runs the kernel that returns. Its node has checked the variable.
+/// Returns whether a device shares its GPU. The node has checked the variable at its start.
 pub(super) fn is_wanted(has_watchdog: bool) -> bool {
-    let is_wanted = has_watchdog || is_requested() == Ok(true);
-    if is_wanted {
-        let why = if has_watchdog { "the GPU drives a display".into() } else { format!("{VARIABLE} is set") };
-        tracing::info!(
-            "the device shares its GPU, because {why}: its kernel runs in short launches, and not while it is idle"
-        );
-    }
-    is_wanted
+    has_watchdog || is_requested() == Ok(true)
+}
+
+/// Returns the number of parts in a GPU's default memory budget. On a shared GPU, other programs get as much as a device.
+pub(super) fn budget_parts(devices: u32, has_watchdog: bool) -> u32 {
+    devices.max(1) + u32::from(is_wanted(has_watchdog))
 }
 
 #[cfg(test)]

@@ -5,21 +5,21 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use ringhold_kernels::clock_host::ClockReading;
-use ringhold_kernels::clock_map::Options;
 use ringhold_kernels::gpu::nvml::Usage;
 use ringhold_kernels::hlc::Hlc;
 use ringhold_kernels::id::ActorId;
 use ringhold_kernels::link::{Reading, TimingCounts};
 use ringhold_kernels::message::Reason;
 use ringhold_kernels::ring_kernel::relaunch;
-use ringhold_kernels::segment::Shape;
+use ringhold_kernels::segment::{Segment, Shape};
 use ringhold_kernels::telemetry::Pulse;
 use ringhold_wire::wire::{
-    CheckpointStatus, ClockStatus, DeviceKind, DeviceState, DeviceStatus, WorkerState, WorkerStatus,
+    BackendStatus, BreakerState, CheckpointStatus, ClockStatus, DeviceKind, DeviceState, DeviceStatus, WorkerState,
+    WorkerStatus,
 };
 
+use super::Device;
 use super::gateway::Totals;
-use super::{Device, sharing};
 use crate::config;
 
 /// The backpressure signals of a device.
@@ -73,10 +73,10 @@ pub struct DeviceFigures {
     pub gpu: Option<(Usage, u64)>,
 }
 
-/// A kernel that returns replaces an old mapping before it uses the time, so the error of that mapping does not grow.
-fn clock_status(clock: &ClockReading, at_us: u64, returns: bool) -> ClockStatus {
-    let issued_ns = clock.mapping.host_ns(clock.mapping.reference_ns);
-    let now_ns = (at_us * 1_000).min(if returns { issued_ns + Options::default().age_max_ns() } else { u64::MAX });
+fn clock_status(clock: &ClockReading, at_us: u64, segment: &Segment) -> ClockStatus {
+    // A kernel that returns replaces an old mapping before it uses the time, so the error does not grow while it is idle.
+    let now_ns =
+        if relaunch::returns(segment) { clock.mapping.host_ns(clock.mapping.reference_ns) } else { at_us * 1_000 };
     ClockStatus {
         offset_ns: clock.mapping.offset_at_ns(now_ns),
         drift_ppb: clock.mapping.drift_ppb,
@@ -188,7 +188,11 @@ impl Device {
         let report = self.report.lock();
         let running = report.state == DeviceState::Running;
         let per_second = self.rate.lock().per_second(self.origin.elapsed(), totals.finished);
-        let (shape, returns) = (segment.shape(), relaunch::returns(&segment));
+        let (shape, mut backends) = (segment.shape(), report.backends.clone());
+        let current = backends.iter_mut().find(|of| of.name == backend && of.breaker == BreakerState::Closed);
+        if let Some(current) = current.filter(|_| relaunch::returns(&segment)) {
+            current.why = BackendStatus::SHARED.into();
+        }
         let sum = |f: fn(&Reading) -> u64| readings.iter().map(f).sum::<u64>();
         let age_ms = |r: &Reading| at_us.saturating_sub(r.beat_us) / 1000;
         DeviceStatus {
@@ -199,8 +203,8 @@ impl Device {
                 config::DeviceKind::Cuda => DeviceKind::Cuda,
                 config::DeviceKind::Emulated => DeviceKind::Emulated,
             },
-            backend: if returns { backend + sharing::MARK } else { backend },
-            backends: report.backends.clone(),
+            backend,
+            backends,
             state: report.state,
             detail: report.detail.clone(),
             pid: report.pid,
@@ -229,7 +233,7 @@ impl Device {
             spilled_now: sum(|r| r.spilled_now),
             dead_letters: totals.dead,
             unhandled,
-            clock: segment.clock().read().map(|clock| clock_status(&clock, at_us, returns)),
+            clock: segment.clock().read().map(|clock| clock_status(&clock, at_us, &segment)),
             shards: self.shards.owned_by(self.index).len() as u32,
             checkpoints: self.checkpointing.figures().map(|figures| CheckpointStatus {
                 epoch: figures.epoch,

@@ -41,6 +41,15 @@ fn auto_is_every_usable_gpu_and_otherwise_the_cpu() {
 }
 
 #[test]
+fn auto_takes_a_gpu_with_a_display_only_if_there_is_no_other_and_leaves_half_of_the_budget() {
+    let auto = || vec![config::Device::default()];
+    let display = || ProbedGpu { kernel_timeout: true, memory_bytes: 8 << 30, ..usable(24) };
+    assert_eq!(planned(auto(), vec![display(), usable(132)]), [("cuda0".into(), 1, Some(123))]);
+    assert_eq!(planned(auto(), vec![old(), display()]), [("cuda0".into(), 1, Some(21))]);
+    assert_eq!(decided(auto(), vec![display()])[0].device.memory_bytes, Some(3 << 30));
+}
+
+#[test]
 fn devices_on_one_gpu_divide_its_multiprocessors() {
     let two = vec![device(DeviceKind::Cuda), device(DeviceKind::Cuda), device(DeviceKind::Cpu)];
     let expected = [("cuda0".into(), 0, Some(61)), ("cuda1".into(), 0, Some(61)), ("cpu0".into(), 0, None)];
