@@ -117,9 +117,8 @@ RH_OUTLINE void run(u32 from, u32 to) {
     const bool resumes = shape::returns && bookmark.resumes_batch != 0;
     Running running{shared.slot[from], resumes && shared.stopped[from]};
     Progress progress{resumes ? worker.memory.position(worker.number, from) : from, 0, 0};
-    for (Outcome outcome = Outcome::handled; progress.at < to;) {
-        // A message that was declined has had its turn, and is not finished.
-        if (RH_RARELY(Deadline{}.has_passed()) && outcome != Outcome::declined && exchange_shared(&bookmark.owes_message, 0u) == 0) break;
+    const u32 owed = resumes && progress.at < to && exchange_shared(&bookmark.owes_message, 0u) != 0 ? progress.at : to;
+    for (Outcome outcome = Outcome::handled; progress.at < to && !(Deadline{}.has_passed() && progress.at != owed);) {
         const u32 at = progress.at;
         const bool admits = (outcome == Outcome::declined) | wary | (running.actor() == nullptr);
         if (RH_RARELY(admits)) {

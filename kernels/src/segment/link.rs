@@ -619,7 +619,7 @@ impl Link {
             readings.iter().all(idle) && begun == finished
         };
         let counters = |readings: &[Reading]| -> Vec<_> {
-            readings.iter().map(|r| (r.accepted, r.sent, r.finished, r.moved)).collect()
+            readings.iter().map(|r| (r.accepted, r.sent, r.finished, r.moved, r.timers)).collect()
         };
         // Acquire pairs with the ring kernel's release: the counters are from this pass or a later one.
         let pass = self.segment.kernel().passes.load(Acquire);

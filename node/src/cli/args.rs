@@ -165,7 +165,8 @@ pub(super) enum Command {
 pub(super) enum NodeCommand {
     /// Run a node until SIGTERM or SIGINT, then drain it and exit with 0
     ///
-    /// With --json, the command prints one line with the node's address once it listens.
+    /// With --json, the command prints one line with the node's address once it listens. With RINGHOLD_SHARE_GPU=1 in the
+    /// environment, an idle node leaves its GPUs to other programs.
     Start {
         /// The address to listen at, overriding the configuration; port 0 takes any free port
         #[arg(long, value_name = "IP:PORT", value_parser = rule::address)]
