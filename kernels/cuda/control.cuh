@@ -162,7 +162,7 @@ RH_OUTLINE void run_control(const Memory& memory, IoShared& shared) {
     u64 pass = shape::returns && is_first ? load_relaxed_sys(memory.host<u64>(shape::segment_kernel + segment::kernel::passes)) : 0;
     u32 wishes = control.wishes.word;
     Launch launch{};
-    if constexpr (shape::returns) launch.begin(memory);
+    if constexpr (shape::returns) launch.length_ns = memory.launches().length_ns;
     for (;;) {
         carry_hands(memory);
         carry(memory, false);

@@ -7,21 +7,22 @@ namespace rh {
 
 // One launch, in the registers of the control block's threads.
 struct Launch {
-    u64 began_ns;
     u64 length_ns;
+    // Zero during the first pass.
+    u64 began_ns;
     // When the device last had work, and the ingress blocks' polls at that time.
     u64 active_ns;
     u64 polls[shape::ring_pairs];
     // The messages that this thread's workers had finished in the last pass.
     u64 finished;
 
-    // All threads call it, once all blocks have started.
+    // Starts the launch's time. Runs on the first thread after the first pass, for which the workers wait. So they get at least one more
+    // pass, however slow the machine is.
     RH_MEMBER void begin(const Memory& memory) {
         began_ns = active_ns = nanoseconds();
-        length_ns = memory.launches().length_ns;
         note_polls(memory, polls);
         // Relaxed, at gpu scope: the end of `wish::stand_still` publishes it.
-        if (thread_index() == 0) store_relaxed_gpu(&memory.launches().deadline_ns.word, began_ns + length_ns);
+        store_relaxed_gpu(&memory.launches().deadline_ns.word, began_ns + length_ns);
     }
 
     // How long an idle kernel waits for more work.
@@ -52,6 +53,10 @@ struct Launch {
     // Returns whether the blocks must suspend. Idleness is only a guess here, which is verified after they have. Runs on the first
     // thread.
     RH_MEMBER bool is_due_to_end(const Memory& memory, bool has_work) {
+        if (began_ns == 0) {
+            begin(memory);
+            return false;
+        }
         const u64 now_ns = nanoseconds();
         if (has_work) {
             active_ns = now_ns;
