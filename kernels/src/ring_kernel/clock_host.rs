@@ -89,8 +89,8 @@ impl ClockHost {
         self.suspended_ns.get_or_insert_with(|| self.clock.now_ns());
     }
 
-    /// Prepares a launch. If the mapping has become too old or the machine has slept, the device does not report the time until there is a new one. That does
-    /// not count as a pause.
+    /// Prepares a launch. If the mapping has become too old or the machine has slept, the device does not report the time until there
+    /// is a new one. That does not count as a pause.
     pub fn resume(&mut self) {
         let (now_ns, before) = (self.clock.now_ns(), std::mem::replace(&mut self.slept, time_asleep()));
         let (suspended_ns, has_slept) = (self.suspended_ns.take(), self.slept > before + SLEEP_MIN);

@@ -3,6 +3,8 @@
 use std::io;
 use std::path::Path;
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use ringhold::Registry;
@@ -16,9 +18,12 @@ use ringhold_kernels::ring_kernel::{self, Plan};
 use ringhold_kernels::segment::{STOP_AT_ONCE, Segment};
 use ringhold_wire::network::BoxFuture;
 
-/// Behaves like the real devices, except for emulated ones.
+/// Behaves like the real devices, except for emulated ones. Every second one of those runs the kernel that returns.
 #[derive(Default)]
-pub struct RingDevices(RealDevices);
+pub struct RingDevices {
+    real: RealDevices,
+    next_returns: AtomicBool,
+}
 
 impl Devices for RingDevices {
     fn host(
@@ -29,17 +34,19 @@ impl Devices for RingDevices {
         registry: &Arc<Registry>,
     ) -> io::Result<Box<dyn DeviceHost>> {
         if config.kind != DeviceKind::Emulated {
-            return self.0.host(config, sharers, workers, registry);
+            return self.real.host(config, sharers, workers, registry);
         }
         let bell: Arc<dyn Bell> = Arc::<NotifyBell>::default();
         let (workers, registry) = (Arc::new(vec![bell; workers]), registry.clone());
-        Ok(Box::new(RingHost { registry, workers, node: Arc::default(), running: None }))
+        let returns = self.next_returns.fetch_not(Relaxed);
+        Ok(Box::new(RingHost { registry, returns, workers, node: Arc::default(), running: None }))
     }
 }
 
 struct RingHost {
     registry: Arc<Registry>,
-    /// These bells are never rung, because a ring kernel polls.
+    returns: bool,
+    /// These bells are never rung, because a ring kernel and its host poll.
     workers: Arc<Vec<Arc<dyn Bell>>>,
     node: Arc<NotifyBell>,
     running: Option<(Host, Arc<Segment>)>,
@@ -55,9 +62,9 @@ impl DeviceHost for RingHost {
     }
 
     fn start(&mut self, segment: &Arc<Segment>) -> io::Result<Option<u32>> {
-        let plan = Plan::divide(BYTES, THREADS, &self.registry, segment.shape());
+        let plan = Plan { returns: self.returns, ..Plan::divide(BYTES, THREADS, &self.registry, segment.shape()) };
         let table_bytes = plan.table_bytes(segment.shape().workers);
-        segment.kernel().table_bytes_max.store(table_bytes, std::sync::atomic::Ordering::Relaxed);
+        segment.kernel().table_bytes_max.store(table_bytes, Relaxed);
         let source = ring_kernel::source(&self.registry, segment.shape(), &plan).map_err(io::Error::other)?;
         let folder = Path::new(env!("CARGO_TARGET_TMPDIR"));
         let program = Program::compile(&source, &[], folder).map_err(io::Error::other)?;
