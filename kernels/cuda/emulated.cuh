@@ -185,6 +185,10 @@ RH_SCHEDULER static void fiber_main() {
     __sanitizer_finish_switch_fiber(nullptr, nullptr, nullptr);
 #endif
     b.body(b.argument);
+#if defined(__SANITIZE_THREAD__)
+    // The end of a launch orders all its accesses before the next launch. Pairs with the acquire in `block_main`.
+    __tsan_release(&b.origin);
+#endif
     Fiber& self = b.fiber[b.current];
     self.done = true;
     if (--b.live == 0) switch_fiber(self, b.origin);
@@ -223,6 +227,9 @@ RH_SCHEDULER static void* block_main(void* argument) {
     }
     b.current = 0;
     switch_fiber(b.origin, b.fiber[0]);
+#if defined(__SANITIZE_THREAD__)
+    __tsan_acquire(&b.origin);
+#endif
     for (Fiber& fiber : b.fiber) {
 #if defined(__SANITIZE_THREAD__)
         __tsan_destroy_fiber(fiber.sanitizer);

@@ -11,8 +11,12 @@ use ringhold_kernels::segment::Segment;
 /// The clock of timeouts. The kernel runs on other threads, for which the test waits.
 pub const TIMEOUT_CLOCK: rustix::time::ClockId = rustix::time::ClockId::Monotonic;
 
-/// The range of a launch's time, if the kernel returns. Its workers begin after about a millisecond.
-pub const LAUNCH_NS: std::ops::Range<u64> = 500_000..4_000_000;
+/// Returns the range of a launch's time, if the kernel returns. Its workers begin after about a millisecond. ThreadSanitizer slows
+/// their steps and the start of their threads about a hundredfold, so they would get nothing done in that time.
+pub fn launch_ns() -> std::ops::Range<u64> {
+    let slowdown = if sanitizer().contains(&"-fsanitize=thread") { 100 } else { 1 };
+    slowdown * 500_000..slowdown * 4_000_000
+}
 
 /// Returns the compiler options for the sanitizer that `RINGHOLD_SANITIZER` names, if any: `thread` or `address`. Its
 /// library must be preloaded.

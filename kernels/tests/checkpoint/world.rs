@@ -19,7 +19,7 @@ use ringhold_kernels::segment::{Framing, Segment, Shape};
 use ringhold_kernels::worker::{Bells, Worker, workers};
 
 use super::actors::{barrel, crate_of_wine, gambler, listener, mayfly, spinner, tile, walker, wide};
-use super::engine::{Kernel, LAUNCH_NS, TIMEOUT_CLOCK};
+use super::engine::{Kernel, TIMEOUT_CLOCK, launch_ns};
 
 /// Returns a function that tells whether a wait which begins now is still within its time.
 pub fn start_timeout() -> impl Fn() -> bool {
@@ -167,7 +167,7 @@ impl Device {
             Engine::Cpu { .. } => Running::Workers(workers(&self.segment, registry, &bells)),
             Engine::Kernel { threads, returns, .. } => {
                 if returns {
-                    self.segment.kernel().launch_ns.store(LAUNCH_NS.end, Relaxed);
+                    self.segment.kernel().launch_ns.store(launch_ns().end, Relaxed);
                 }
                 let plan = Plan::divide(self.memory_bytes, threads, registry, self.segment.shape());
                 let plan = Plan { staging_bytes: 2048, returns, ..plan };
@@ -228,8 +228,8 @@ impl Device {
                     self.segment.kernel().failed.load(std::sync::atomic::Ordering::Acquire)
                 );
                 if matches!(self.engine, Engine::Kernel { returns: true, .. }) {
-                    let launch_ns = LAUNCH_NS.start + random.below(LAUNCH_NS.end - LAUNCH_NS.start);
-                    self.segment.kernel().launch_ns.store(launch_ns, Relaxed);
+                    let std::ops::Range { start, end } = launch_ns();
+                    self.segment.kernel().launch_ns.store(start + random.below(end - start), Relaxed);
                 }
                 host.advance();
             }

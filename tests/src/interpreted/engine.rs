@@ -14,8 +14,10 @@ use crate::differential::nvrtc::Nvrtc;
 /// The clock of timeouts. The calling thread does all the work, so a busy machine must not count against a seed.
 pub const TIMEOUT_CLOCK: rustix::time::ClockId = rustix::time::ClockId::ThreadCPUTime;
 
-/// The range of a launch's time, if the kernel returns. Its workers begin after about 20 µs.
-pub const LAUNCH_NS: std::ops::Range<u64> = 15_000..70_000;
+/// Returns the range of a launch's time, if the kernel returns. Its workers begin after about 20 µs.
+pub fn launch_ns() -> std::ops::Range<u64> {
+    15_000..70_000
+}
 
 /// How long a kernel runs during one action of its host.
 const MOMENT_NS: u64 = 2_000;
