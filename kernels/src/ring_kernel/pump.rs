@@ -21,7 +21,7 @@ const SPIN: Duration = Duration::from_micros(20);
 const BUSY_INTERVAL: Duration = Duration::from_micros(50);
 const IDLE_INTERVAL: Duration = Duration::from_millis(1);
 
-/// What the owner of a pump does next.
+/// The next action of the thread that owns a pump.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Next {
     /// [Wait](Pump::wait) for this long, and step again.

@@ -15,7 +15,7 @@ pub const LAUNCH_TIME: Duration = Duration::from_millis(50);
 /// An idle kernel waits for more work for this part of a launch's time, and for any timer that is due meanwhile.
 pub const LAUNCH_PER_LINGER: u64 = 25;
 
-/// What to do about a kernel that is not running.
+/// The action that is due for a kernel that is not running.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Due {
     /// Call [`begin_launch`], and launch it.
