@@ -6,7 +6,10 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use ::actix::{Actor, Addr, Arbiter, ArbiterHandle, AsyncContext, Context, Handler, Message, System};
+use ::actix::{
+    Actor, ActorContext, ActorState, Addr, Arbiter, ArbiterHandle, AsyncContext, Context, Handler, Message, Running,
+    System,
+};
 use tokio::sync::oneshot;
 
 use super::{Done, report};
@@ -425,10 +428,19 @@ impl Driver {
     }
 }
 
-actor!(Brief);
+impl Actor for Brief {
+    type Context = Context<Self>;
+
+    /// Only the handler stops this actor. actix would also stop an actor whose last address is gone, and checks for that after reading
+    /// the mailbox. A message that another thread sends between the two steps would be lost.
+    fn stopping(&mut self, ctx: &mut Context<Self>) -> Running {
+        if ctx.state() == ActorState::Running { Running::Continue } else { Running::Stop }
+    }
+}
+
 handles!(Brief, Work, |state, Work, ctx| {
     state.0.do_send(Complete);
-    ::actix::ActorContext::stop(ctx);
+    ctx.stop();
 });
 actor!(Driver);
 handles!(Driver, Start, |state, Start(rounds, done), ctx| {
