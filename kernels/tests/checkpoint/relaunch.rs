@@ -30,7 +30,7 @@ fn wait_for_launches(cutting: &mut Cutting, count: u64) {
 #[test]
 #[ignore = "slow"]
 fn a_cut_that_waits_for_the_node_is_the_same_as_that_of_an_endless_kernel() {
-    let cut = |engine| {
+    let cut = |engine, most_bytes: usize| {
         let mut cutting = Cutting::new(engine);
         cutting.fill(7);
         (2..200).for_each(|key| cutting.push(Kind::Tell, walker::Message::Later, key));
@@ -38,8 +38,13 @@ fn a_cut_that_waits_for_the_node_is_the_same_as_that_of_an_endless_kernel() {
         let returns = relaunch::returns(&cutting.device.segment);
         cutting.wait("is idle", |cutting| !returns || relaunch::is_idle(&cutting.device.segment));
         cutting.device.link.ask_cut(1, true);
+        let mut collected = 0;
         while !cutting.device.link.collect_cut(0, 1, &mut cutting.part, 1_000) {
-            cutting.began = Instant::now();
+            assert!(cutting.part.len() <= most_bytes, "the cut repeats its records");
+            if cutting.part.len() > collected {
+                (collected, cutting.began) = (cutting.part.len(), Instant::now());
+            }
+            assert!(cutting.began.elapsed() < Duration::from_secs(60), "the cut stands still after {collected} bytes");
             let segment = cutting.device.segment.clone();
             if returns && segment.staging(0).host.0.epoch.load(Acquire) != 1 {
                 let launches = segment.kernel().launches.load(Relaxed);
@@ -56,10 +61,10 @@ fn a_cut_that_waits_for_the_node_is_the_same_as_that_of_an_endless_kernel() {
             })
             .collect();
         records.sort();
-        records
+        (records, cutting.part.len())
     };
-    let endless = cut(CUT[1]);
-    assert!(endless.len() > 400 && cut(RETURNING[0]) == endless);
+    let (endless, bytes) = cut(CUT[1], usize::MAX);
+    assert!(endless.len() > 400 && cut(RETURNING[0], 2 * bytes).0 == endless);
 }
 
 /// A trial host waits like this for the checkpoint of the device that it takes over.
