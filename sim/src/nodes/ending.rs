@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use ringhold::client::Client;
 use ringhold_kernels::message::Reason;
+use ringhold_storage::dead_letters::{DeadLetters, Filter};
 use ringhold_wire::wire::IDLE_TIMEOUT;
 use tokio::time::{sleep, timeout};
 
@@ -62,6 +63,7 @@ impl World {
         let newest = self.newest();
         figures.failovers = newest.iter().flat_map(|state| state.devices.values()).map(|device| device.term - 1).sum();
         *self.figures.lock() = figures;
+        self.trace_dead_letters();
         let mut refused: BTreeSet<u32> = BTreeSet::new();
         // A node that stopped gracefully refused the messages that it had not admitted yet.
         for reason in [Reason::Overloaded, Reason::Stopping] {
@@ -92,6 +94,15 @@ impl World {
         };
         check::check(&evidence).into_iter().for_each(|violation| self.violation(violation));
         evidence
+    }
+
+    fn trace_dead_letters(&self) {
+        for site in &self.sites {
+            let listed = site.letters.list(&Filter::default(), usize::MAX).expect("letters in memory can be read");
+            for (_, letter) in listed.letters {
+                self.trace.event(format_args!("node {} has {letter:?}", site.number));
+            }
+        }
     }
 
     /// Waits for the cluster to settle. Once a client is told that it has settled, no more messages may be handled.

@@ -13,7 +13,7 @@ use ringhold::{ActorId, Registry};
 use ringhold_kernels::actor::Actor;
 use ringhold_kernels::message::Reason;
 use ringhold_kernels::plain::Plain;
-use ringhold_storage::dead_letters::{self, DeadLetters};
+use ringhold_storage::dead_letters::{self, DeadLetter, DeadLetters};
 use ringhold_wire::wire::{Request, Response};
 use tokio::task::JoinSet;
 use tokio::time::sleep;
@@ -37,11 +37,20 @@ const PATIENCE: Duration = Duration::from_secs(300);
 /// A client's operations and their outcomes.
 pub type Log = Arc<Mutex<Vec<(Operation, ClientOutcome)>>>;
 
-/// Returns the words of the messages that became dead letters for this reason.
+/// Returns the words of the messages to journals and sketches that became dead letters for this reason. Other workloads share the
+/// nodes, and their messages have other layouts.
 pub fn refused(letters: &dyn DeadLetters, reason: Reason) -> BTreeSet<u32> {
     let filter = dead_letters::Filter { reason: Some(reason), ..dead_letters::Filter::default() };
     let listed = letters.list(&filter, usize::MAX).expect("letters in memory can be read");
-    listed.letters.iter().filter_map(|(_, letter)| word_of(&letter.payload)).collect()
+    let is_ours =
+        |letter: &&DeadLetter| [journal::Actor::TYPE, sketch::Actor::TYPE].contains(&letter.header.to().type_id);
+    listed
+        .letters
+        .iter()
+        .map(|(_, letter)| letter)
+        .filter(is_ours)
+        .filter_map(|letter| word_of(&letter.payload))
+        .collect()
 }
 
 /// Returns the word that a message makes its actor log, if any.
@@ -216,5 +225,35 @@ impl Driver {
                 moments.lock().saw(at, began, (count as usize, trail));
             }
         });
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use ringhold::Key;
+    use ringhold_kernels::hlc::Hlc;
+    use ringhold_kernels::id::TypeId;
+    use ringhold_kernels::message::{Header, Kind};
+
+    use super::*;
+
+    #[test]
+    fn a_dead_letter_of_another_type_excuses_no_lost_word() {
+        let letter = |type_id, payload: Vec<u8>| DeadLetter {
+            header: Header::new(Kind::Tell, ActorId::new(type_id, Key(1)), ActorId::default(), payload.len(), Hlc(1)),
+            payload,
+            reason: Reason::Overloaded,
+            at_us: 1,
+            device: String::new(),
+            history: Vec::new(),
+            layout: None,
+        };
+        let put = |what| journal::Message::Put { what }.to_bytes();
+        let other = TypeId::of("tile");
+        let letters = dead_letters::InMemory::new(10);
+        letters
+            .append(&[letter(sketch::Actor::TYPE, put(2)), letter(other, put(4)), letter(other, vec![0xff])])
+            .unwrap();
+        assert_eq!(refused(&letters, Reason::Overloaded), BTreeSet::from([2]));
     }
 }
