@@ -31,7 +31,8 @@
 use std::ops::RangeInclusive;
 
 use ringhold_actor::hlc::Hlc;
-use ringhold_actor::id::{ActorId, Key, TypeId};
+pub use ringhold_actor::id::reserved::{IDEMPOTENCY_KEYS, PRODUCERS};
+use ringhold_actor::id::{ActorId, Key, TypeId, reserved};
 use ringhold_actor::message::{HEADER_BYTES, Header, Kind as MessageKind, Reason};
 
 /// The kind of a record. The node defines further kinds: [`NODE_KINDS`].
@@ -54,12 +55,6 @@ pub enum Kind {
 
 /// Kinds whose bodies only the node understands.
 pub const NODE_KINDS: RangeInclusive<u8> = 7..=19;
-
-/// The type id of `Actor` and `Removed` records that store idempotency keys. They belong to a shard and change like actors, so
-/// increments, compaction, replicas and backups treat them alike. They are never sent to a device.
-pub const IDEMPOTENCY_KEYS: TypeId = TypeId(u32::MAX - 1);
-/// Likewise for the records of named producers.
-pub const PRODUCERS: TypeId = TypeId(u32::MAX - 2);
 
 /// Bytes of a record before its body.
 pub const HEAD_BYTES: usize = 8;
@@ -112,7 +107,7 @@ impl<'a> Record<'a> {
     /// Returns whether the record is stored among the actors, but belongs to their gateway.
     #[inline]
     pub fn is_gateway_state(&self) -> bool {
-        self.is_idempotency_key() || self.is_of_producer()
+        matches!(self, Record::Actor { id, .. } if reserved::is_shard_record(id.type_id))
     }
 
     /// Returns the replacement for a message whose payload exceeds `payload_bytes_max` and so does not fit its slots. That is an

@@ -8,7 +8,7 @@ use crate::actor::{Actor, Context, Fault, FaultKind, MessageOf};
 use crate::asker::{self, waiting_in};
 use crate::former::Version;
 use crate::handler::random::Dice;
-use crate::id::{TypeId, claim_key, fnv1a};
+use crate::id::{TypeId, claim_key, fnv1a, reserved};
 use crate::message::{Header, payload_bytes_max, slot_bytes_for};
 use crate::outbox::{Outbox, RunFlags};
 use crate::plain::{Plain, write_zeros};
@@ -245,7 +245,7 @@ pub enum Error {
     /// The type with this name is already registered.
     #[error("actor type `{0}` is registered twice: register each module once")]
     Twice(String),
-    /// The names of these two types hash to the same id.
+    /// The names of these two types hash to the same id, or the second name hashes to a reserved id.
     #[error("actor types `{0}` and `{1}` have the same type id: rename one with `#[ringhold::actor(name = \"…\")]`")]
     SameId(String, String),
     /// Two types are modules with the same name. The fields are the two types and the module.
@@ -306,6 +306,15 @@ pub const ACTOR_OVERHEAD_BYTES: usize = 32;
 /// The maximum number of actor types in one binary.
 pub const TYPES_MAX: usize = 1024;
 
+/// Checks that no tenant's actors of this type would have a [`reserved`] id.
+#[doc(hidden)]
+pub fn check_id(name: &str, id: TypeId) -> Result<(), Error> {
+    match reserved::conflict(id) {
+        Some(purpose) => Err(Error::SameId(format!("(reserved for {purpose})"), name.into())),
+        None => Ok(()),
+    }
+}
+
 /// Checks that the former versions of a type can be told apart, and converted without loss.
 #[doc(hidden)]
 pub fn check_formers(name: &str, layout_hash: u64, formers: &[Version]) -> Result<(), Error> {
@@ -363,6 +372,7 @@ impl Registry {
         if new.state_bytes > STATE_BYTES_MAX {
             return Err(Error::StateTooLarge { name, bytes: new.state_bytes });
         }
+        check_id(&name, new.type_id)?;
         let ids = || Tenant::all().map(|tenant| (new.type_id.of_tenant(tenant), tenant));
         if let Some(old) = ids().find_map(|(id, _)| self.get(id)) {
             let same_name = old.schema.name == name;

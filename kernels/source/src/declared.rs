@@ -46,6 +46,9 @@ pub(crate) fn all(actors: &[Module], problems: &mut Problems) -> Vec<Declared> {
 
 fn one(actor: &Module, problems: &mut Problems) -> Declared {
     let (schema, name) = (schema::of_actor(actor), &actor.name);
+    if let Err(error) = registry::check_id(name, schema.type_id()) {
+        problems.at(actor.ident.span(), error);
+    }
     if schema.state.size() > STATE_BYTES_MAX {
         let error = Error::StateTooLarge { name: name.clone(), bytes: schema.state.size() };
         problems.at(actor.structs[actor.state].ident.span(), error);

@@ -9,6 +9,7 @@ use std::marker::PhantomData;
 
 use crate::actor::Actor;
 use crate::hlc::Hlc;
+pub use crate::id::reserved::ANSWERS;
 use crate::id::{ActorId, Key, SHARDS, TypeId, shard_of};
 use crate::message::{Header, Kind, Reason, version_byte, version_of};
 use crate::outbox::{Outbox, RunFlags};
@@ -80,9 +81,6 @@ unsafe impl<A: Actor> Plain for Asker<A> {
         unsafe { ActorId::read(from) }.map(Asker::new)
     }
 }
-
-/// A type that no actor has. Messages to it are for a gateway.
-pub const ANSWERS: TypeId = TypeId(u32::MAX);
 
 /// The size of the trailer that follows the message of a forwarded ask, and the reply in an answer.
 pub const TRAILER_BYTES: usize = 12;

@@ -6,7 +6,9 @@
 
 use crate::actor::Context;
 use crate::hlc::Hlc;
-use crate::id::{ActorId, Key, TypeId};
+#[doc(hidden)]
+pub use crate::id::reserved::TIMERS;
+use crate::id::{ActorId, Key};
 use crate::plain::Plain;
 use crate::schema;
 
@@ -15,10 +17,6 @@ use crate::schema;
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
 #[repr(transparent)]
 pub struct Timer(ActorId);
-
-/// A type that no actor has.
-#[doc(hidden)]
-pub const TIMERS: TypeId = TypeId(u32::MAX - 1);
 
 /// How many timers with distinct numbers one run of a handler can make.
 const TIMERS_MAX: u64 = 64;

@@ -1,5 +1,6 @@
 //! Identifiers: keys, actor types, actors.
 
+pub mod reserved;
 pub mod tenant;
 mod typed;
 
@@ -299,7 +300,7 @@ impl fmt::Debug for Key {
 
 /// Identifies an actor type. It is a hash of the registered name, so that it means the same on every node.
 ///
-/// Zero is not an actor type: it marks a client waiting for a reply.
+/// Some ids are [`reserved`]. Zero marks a client that waits for a reply.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord, Default, serde::Serialize, serde::Deserialize)]
 #[repr(transparent)]
 pub struct TypeId(pub u32);
