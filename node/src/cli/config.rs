@@ -10,7 +10,7 @@ use super::Globals;
 use super::exit::{self, Failure};
 use super::output::Output;
 use super::types::{BuiltIn, SourceArgs};
-use crate::config::{Checks, Config, Error, Overrides, Source, SourceFields};
+use crate::config::{Checks, Config, Error, NodeSettings, Overrides, Source};
 use crate::node::preflight;
 
 pub fn default(output: Output) -> Result<u8, Failure> {
@@ -34,7 +34,8 @@ pub fn check(
         Some(file) => Some(Source::open(file)?),
         None => None,
     };
-    let registry = types.with_file(args.actors.or_else(|| SourceFields::read(source.as_ref()).file).as_deref())?;
+    let registry =
+        types.with_file(args.actors.or_else(|| NodeSettings::source_file_in(source.as_ref()?)).as_deref())?;
     match preflight::load_checked(source, &overrides(globals), &registry, preflight::check) {
         Ok(_) => {
             output.result(json!({"valid": true, "file": name, "problems": []}), || match &name {
@@ -64,12 +65,12 @@ fn from_stdin() -> Result<Source, Failure> {
 /// node's address and its data directory.
 pub fn values(globals: &Globals) -> Result<Config, Failure> {
     let source = globals.config.as_deref().map(Source::open).transpose()?;
-    Ok(Config::check_all(source, &overrides(globals), Checks::Values)?)
+    Ok(NodeSettings::check_all(source, &overrides(globals), Checks::Values)?.into_config())
 }
 
 /// Loads the configuration, and checks that it suits this machine. Unlike [`Config::load`], this accepts a source file.
 pub fn load(file: Option<&Path>, overrides: &Overrides) -> Result<Config, Error> {
-    Config::check_all(file.map(Source::open).transpose()?, overrides, Checks::Machine)
+    NodeSettings::load(file, overrides).map(NodeSettings::into_config)
 }
 
 pub fn overrides(globals: &Globals) -> Overrides {

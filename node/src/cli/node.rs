@@ -22,7 +22,7 @@ use super::types::BuiltIn;
 use super::{Globals, config};
 use crate::backup::Schedule;
 use crate::config::rule::span_ms;
-use crate::config::{Config, DeviceKind, Log, Overrides};
+use crate::config::{Config, DeviceKind, Log, NodeSettings, Overrides};
 use crate::device::cuda::{ALL_GPUS, Place};
 use crate::device::host;
 use crate::device::machine::Machine;
@@ -49,7 +49,7 @@ pub fn start(
     let log = |config: &Config| {
         logs::start(&Log { level: logs::raised(config.log.level, globals.verbose), ..config.log.clone() });
     };
-    let mut config = preflight::load(file, &overrides, &registry).map_err(|error| {
+    let mut settings = preflight::load_settings(file, &overrides, &registry).map_err(|error| {
         // Scripts must be able to tell an invalid configuration from one that merely does not suit this machine or
         // binary.
         let code = config::load(file, &overrides).map_or(exit::USAGE, |config| {
@@ -58,7 +58,8 @@ pub fn start(
         });
         Failure { code, ..Failure::from(error) }
     })?;
-    log(&config);
+    let config = settings.config_mut();
+    log(config);
     if let Some(killed_after) = std::env::var_os(STOP_TIMEOUT) {
         let drain_timeout = drain_timeout(config.node.drain_timeout, &killed_after.to_string_lossy())?;
         if drain_timeout < config.node.drain_timeout {
@@ -70,6 +71,7 @@ pub fn start(
             config.node.drain_timeout = drain_timeout;
         }
     }
+    let config = config.clone();
     // The devices use the other half of the cores.
     let cores = std::thread::available_parallelism().map_or(1, |n| n.get());
     let runtime = tokio::runtime::Builder::new_multi_thread()
@@ -112,7 +114,7 @@ pub fn start(
             }
             reporter.reports().waits_for.set("");
         }
-        serve(Run { config, registry: Arc::new(registry), signals }, reporter, service, output).await
+        serve(Run { settings, registry: Arc::new(registry), signals }, reporter, service, output).await
     });
     // A driver or a disk that does not answer can hold up the start of a node, but must not hold up its end.
     runtime.shutdown_timeout(SHUTDOWN_TIMEOUT);
@@ -146,7 +148,7 @@ const START_AGAIN: Duration = Duration::from_secs(3);
 
 /// The inputs for starting and restarting a node.
 struct Run {
-    config: Config,
+    settings: NodeSettings,
     registry: Arc<Registry>,
     signals: Signals,
 }
@@ -186,8 +188,8 @@ async fn serve(
         output::written()?;
     }
     // Clients and other nodes know it there.
-    run.config.node.listen = address;
-    run.config.health.listen = node.health_address();
+    run.settings.config_mut().node.listen = address;
+    run.settings.config_mut().health.listen = node.health_address();
     let mut patience = UNFIT_AFTER;
     loop {
         let (began, stores) = (Instant::now(), node.open_stores());
@@ -213,14 +215,15 @@ async fn serve(
 impl Run {
     /// Starts the node. Returns `None` if it is asked to stop meanwhile.
     async fn start(&mut self, reporter: Result<Reporter, Error>) -> Result<Option<Node>, Error> {
-        let (config, registry) = (self.config.clone(), self.registry.clone());
+        let settings = self.settings.clone();
+        let registry = self.registry.clone();
         // Run it in its own task, so that signals are handled while the node starts.
         let mut starting = tokio::spawn(async move {
             // Open the data directory before the port: if another process uses both, the directory gives the better
             // error. A large store takes long to open, and must not block the only thread, which also runs the
             // heartbeat.
-            let environment = tokio::task::block_in_place(|| Environment::real(&config))?;
-            Node::start_reporting(&config, registry, environment, reporter?).await
+            let environment = tokio::task::block_in_place(|| Environment::real(settings.config()))?;
+            Node::start_reporting(&settings, registry, environment, reporter?).await
         });
         let node = tokio::select! {
             started = &mut starting => match started {
@@ -250,7 +253,7 @@ impl Run {
     ) -> Result<Option<Node>, Failure> {
         let mut why = String::from("its disk and its certificate allow it");
         loop {
-            let reporter = reporter(&self.config).map(|mut reporter| {
+            let reporter = reporter(self.settings.config()).map(|mut reporter| {
                 reporter.beat();
                 *service = Some(ServiceManager::tell(reporter.reports().clone()));
                 reporter
@@ -297,7 +300,7 @@ impl Run {
         if let Some(service) = service {
             service.serves();
         }
-        let _backups = Schedule::start(&node, &self.config)
+        let _backups = Schedule::start(&node, self.settings.config())
             .map_err(|error| failed(&format!("cannot start scheduled backups: {error}")))?;
         let why = tokio::select! {
             name = self.signals.next() => name,
@@ -324,7 +327,7 @@ impl Run {
                     }
                 }
                 if let Some(service) = service {
-                    service.drains(self.config.node.drain_timeout);
+                    service.drains(self.settings.config().node.drain_timeout);
                 }
                 return tokio::select! {
                     _ = ending => Ok(Ended::Stopped),
@@ -335,7 +338,7 @@ impl Run {
             }
         };
         info!("{why}: the node drains; another signal stops it immediately");
-        let drain_timeout = self.config.node.drain_timeout;
+        let drain_timeout = self.settings.config().node.drain_timeout;
         if let Some(service) = service {
             service.drains(drain_timeout);
         }

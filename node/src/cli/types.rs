@@ -13,7 +13,7 @@ use super::output::printable;
 use super::values::path;
 use super::{Globals, checker};
 use crate::client::Code;
-use crate::config::{Source, SourceFields};
+use crate::config::{NodeSettings, Source};
 
 #[derive(Args, Clone, Debug, Default)]
 pub(super) struct SourceArgs {
@@ -92,5 +92,5 @@ fn cannot_load(file: &Path, code: Code, why: &str) -> Failure {
 
 /// Returns the configuration's source file. The errors of a configuration are reported when it is loaded.
 fn configured(globals: &Globals) -> Option<PathBuf> {
-    SourceFields::read(Source::open(globals.config.as_deref()?).ok().as_ref()).file
+    NodeSettings::source_file_in(&Source::open(globals.config.as_deref()?).ok()?)
 }

@@ -20,7 +20,7 @@ pub fn check(globals: &Globals, registry: &Registry, output: Output) -> Result<u
     let source = globals.config.as_deref().map(Source::open).transpose()?;
     let loaded = preflight::load_checked(source, &config::overrides(globals), registry, preflight::check_beside);
     let (config, mut problems) = match loaded {
-        Ok(config) => (Some(config), Vec::new()),
+        Ok(settings) => (Some(settings.into_config()), Vec::new()),
         Err(Error::Invalid(invalid)) => (None, invalid.problems.iter().map(ToString::to_string).collect()),
         Err(error) => return Err(error.into()),
     };

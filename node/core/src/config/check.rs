@@ -11,12 +11,13 @@ use ringhold_storage::checkpoints::replica_of;
 
 use super::DEVICES_MAX;
 use super::rule::{Rule, quoted, span_text};
-use super::{Config, DeviceKind, Host, Problem, SourceFields, Visitor};
+use super::{Config, DeviceKind, Host, NodeSettings, Problem, Visitor};
 use crate::config::secret::redacted;
 
 /// Returns every problem with these values on this machine.
-pub fn check(config: &Config) -> Vec<Problem> {
-    let mut checker = Checker { problems: values(config), ..Checker::default() };
+pub fn check(settings: &NodeSettings) -> Vec<Problem> {
+    let config = settings.config();
+    let mut checker = Checker { problems: values(settings), ..Checker::default() };
     if checker.fine(["node.data_dir"; 2]) {
         checker.data_dir(&config.node.data_dir);
     }
@@ -25,17 +26,12 @@ pub fn check(config: &Config) -> Vec<Problem> {
 }
 
 /// Returns the problems that do not depend on the machine.
-pub fn values(config: &Config) -> Vec<Problem> {
+pub fn values(settings: &NodeSettings) -> Vec<Problem> {
+    let config = settings.config();
     let mut checker = Checker::default();
-    config.clone().visit(&mut SourceFields::default(), &mut checker);
+    settings.clone().visit(&mut checker);
     checker.devices(config);
     checker.between_fields(config);
-    checker.problems
-}
-
-pub fn source_fields(fields: &SourceFields) -> Vec<Problem> {
-    let mut checker = Checker { prefix: "actors".into(), ..Checker::default() };
-    fields.clone().visit(&mut checker);
     checker.problems
 }
 

@@ -5,7 +5,7 @@ use super::location::LocationRule;
 use super::rule::{
     Address, AutoOr, Choice, HostPort, HostPorts, Name, Names, Optional, PathTo, PowerOfTwo, Range, Span, Spans, Url,
 };
-use super::{Config, Device, DeviceKind, Fallback, Host, Overflow, SourceFields, Visitor};
+use super::{Device, DeviceKind, Fallback, Host, NodeSettings, Overflow, Visitor};
 use crate::runtime::logs::{Format, Level};
 
 impl Device {
@@ -71,28 +71,11 @@ impl Device {
     }
 }
 
-impl SourceFields {
-    pub(super) fn visit<V: Visitor>(&mut self, v: &mut V) {
-        v.field(
-            "source",
-            &mut self.file,
-            Optional(PathTo, "/etc/ringhold/actors.rs"),
-            "A Rust file with actor types, which the node compiles when it starts: see docs/source-files.md. They replace \
-             the sample types, and are `committed`. `--actors` overrides it.",
-        );
-        v.field(
-            "fast",
-            &mut self.fast,
-            Names,
-            "The actor types of the source file that have the grade `fast` instead. The same on all nodes of a cluster.",
-        );
-    }
-}
-
-impl Config {
+impl NodeSettings {
     /// Visits every field, with its rule and its documentation.
-    pub(super) fn visit<V: Visitor>(&mut self, source: &mut SourceFields, v: &mut V) {
-        let node = &mut self.node;
+    pub(super) fn visit<V: Visitor>(&mut self, v: &mut V) {
+        let NodeSettings { config, source_file, fast_types } = self;
+        let node = &mut config.node;
         v.section("node", "The node itself.");
         v.field("name", &mut node.name, Optional(Name, "node-1"), "A name for display. Unset: the host's name.");
         v.field(
@@ -155,7 +138,7 @@ impl Config {
              work.",
         );
 
-        let tls = &mut self.tls;
+        let tls = &mut config.tls;
         v.section(
             "tls",
             "Every connection uses mutual TLS. Set all three, or none: then the node creates a certificate authority \
@@ -184,11 +167,11 @@ impl Config {
             "devices",
             "What runs the actors: one [[devices]] table for each device, at least one. `devices=\"auto\"`, before any \
              section, stands for one table of kind auto.",
-            &mut self.devices.0,
+            &mut config.devices.0,
             Device::visit,
         );
 
-        let queues = &mut self.queues;
+        let queues = &mut config.queues;
         let slots = PowerOfTwo::new(16, 1 << 20);
         v.section(
             "queues",
@@ -267,10 +250,22 @@ impl Config {
         );
 
         v.section("actors", "Settings for all actors.");
-        source.visit(v);
+        v.field(
+            "source",
+            source_file,
+            Optional(PathTo, "/etc/ringhold/actors.rs"),
+            "A Rust file with actor types, which the node compiles when it starts: see docs/source-files.md. They replace \
+             the sample types, and are `committed`. `--actors` overrides it.",
+        );
+        v.field(
+            "fast",
+            fast_types,
+            Names,
+            "The actor types of the source file that have the grade `fast` instead. The same on all nodes of a cluster.",
+        );
         v.field(
             "threads_per_actor",
-            &mut self.actors.threads_per_actor,
+            &mut config.actors.threads_per_actor,
             Range::new(1, 1_024),
             "The most GPU threads that the registered actor types may use for one actor: a node whose types ask for \
              more does not start. A CPU device runs each handler on one thread.",
@@ -278,7 +273,7 @@ impl Config {
 
         v.field(
             "committed",
-            &mut self.actors.committed,
+            &mut config.actors.committed,
             Names,
             "The actor types of grade `committed`: their replies, and their messages to other devices, are sent only \
              once a checkpoint with everything that led to them is on disk. Other compiled-in types are `fast`. The \
@@ -287,7 +282,7 @@ impl Config {
 
         v.field(
             "shared",
-            &mut self.actors.shared,
+            &mut config.actors.shared,
             Names,
             "The actor types whose actors are shared by all tenants. Each tenant has separate actors of all other \
              types: see docs/tenants.md. The same on all nodes of a cluster.",
@@ -295,13 +290,13 @@ impl Config {
 
         v.field(
             "deadlines",
-            &mut self.actors.deadlines,
+            &mut config.actors.deadlines,
             Spans { each: Span::new(100, 3_600_000), example: "bank.account" },
             "How long a worker may hold one message of an actor type, if that is not supervision.stalled_after: longer \
              for types that work for long, shorter for types that never do.",
         );
 
-        let checkpoints = &mut self.checkpoints;
+        let checkpoints = &mut config.checkpoints;
         v.section(
             "checkpoints",
             "Checkpoints restore a device's actors after a crash or a restart: see docs/recovery.md.",
@@ -353,11 +348,11 @@ impl Config {
         );
 
         v.section("limits", "Limits on the node's resources.");
-        v.field("sessions", &mut self.limits.sessions, Range::new(1, 1_024), "Clients connected at a time.");
+        v.field("sessions", &mut config.limits.sessions, Range::new(1, 1_024), "Clients connected at a time.");
 
         v.field(
             "memory_bytes",
-            &mut self.limits.memory_bytes,
+            &mut config.limits.memory_bytes,
             Optional(Range::new(64 << 20, 1 << 50), "17179869184"),
             "The memory that the node and its device hosts may use, in bytes. From 80 % of it on, load is shed in the \
              order that docs/overload.md describes. Unset: the limit of the container or the unit that the node runs \
@@ -367,20 +362,20 @@ impl Config {
         v.section("backup", "Scheduled backups of the whole cluster: see docs/backup.md.");
         v.field(
             "destination",
-            &mut self.backup.destination,
+            &mut config.backup.destination,
             Optional(LocationRule, "s3://bucket/prefix"),
             "Where the backups are stored. S3 needs the usual AWS_* variables in the node's environment. Of the nodes \
              that have a destination, one makes each backup. Unset: this node makes none.",
         );
         v.field(
             "interval",
-            &mut self.backup.interval,
+            &mut config.backup.interval,
             Span::new(1_000, 8_760 * 3_600_000),
             "The cluster makes one backup in each such interval, counted from the Unix epoch.",
         );
         v.field(
             "kept",
-            &mut self.backup.kept,
+            &mut config.backup.kept,
             Range::new(1, 100_000),
             "How many scheduled backups are kept. Older ones are deleted after each good one.",
         );
@@ -388,7 +383,7 @@ impl Config {
         v.section("dead_letters", "Messages that were not handled, with the reason: see `ringhold deadletter`.");
         v.field(
             "kept",
-            &mut self.dead_letters.kept,
+            &mut config.dead_letters.kept,
             Range::new(0, 1_000_000),
             "How many of the newest are kept; all are counted.",
         );
@@ -396,7 +391,7 @@ impl Config {
         v.section("health", "Monitoring from outside: see docs/health.md and docs/metrics.md.");
         v.field(
             "listen",
-            &mut self.health.listen,
+            &mut config.health.listen,
             Optional(Address, "127.0.0.1:7480"),
             "Where the node's health and metrics are served over HTTP (TCP), without authentication: /live, /ready, \
              /serving, /devices and /metrics. Unset: nowhere.",
@@ -405,19 +400,19 @@ impl Config {
         v.section("telemetry", "Metrics and traces for OpenTelemetry: see docs/traces.md.");
         v.field(
             "otlp",
-            &mut self.telemetry.otlp,
+            &mut config.telemetry.otlp,
             Optional(Url, "http://127.0.0.1:4318"),
             "The collector that metrics and traces are sent to, by OTLP over HTTP. Unset: the one that OpenTelemetry's \
              standard environment variables name, if any. Those variables override this section.",
         );
         v.field(
             "traced_one_in",
-            &mut self.telemetry.traced_one_in,
+            &mut config.telemetry.traced_one_in,
             Range::new(0, 1_000_000_000),
             "Starts a trace for one in this many untraced client messages. 0: none.",
         );
 
-        let supervision = &mut self.supervision;
+        let supervision = &mut config.supervision;
         v.section("supervision", "How the node supervises its devices.");
         v.field(
             "stalled_after",
@@ -456,7 +451,7 @@ impl Config {
         );
         v.field("breaker_retry_max", &mut supervision.breaker_retry_max, Span::new(1, 86_400_000), "… up to this.");
 
-        let log = &mut self.log;
+        let log = &mut config.log;
         v.section(
             "log",
             "Logs go to stderr. A log that is not read blocks nothing: lines are dropped, and the log says how many.",

@@ -1,8 +1,8 @@
 //! A node's configuration: one TOML file, in which every field has a default.
 //!
-//! Each field is declared once, in `Config::visit`, with its rule and its documentation. Reading, checking and printing
+//! Each field is declared once, in `NodeSettings::visit`, with its rule and its documentation. Reading, checking and printing
 //! (`ringhold config default`) are passes over that declaration, so they cannot disagree. A file is checked as a whole:
-//! [`Config::load`] returns every problem, each with field, value, rule and fix.
+//! [`NodeSettings::load`] returns every problem, each with field, value, rule and fix.
 
 mod check;
 mod cores;
@@ -13,6 +13,7 @@ mod print;
 mod read;
 #[doc(hidden)]
 pub mod rule;
+mod settings;
 #[doc(hidden)]
 mod source;
 mod typed;
@@ -28,11 +29,15 @@ pub use cores::{CoreList, Cores};
 pub use location::{Location, S3Url};
 pub use ringhold_wire::secret;
 #[doc(hidden)]
+pub use settings::Checks;
+pub use settings::NodeSettings;
+#[doc(hidden)]
 pub use source::Source;
 
+use ringhold_kernels::registry::Registry;
 use rule::Rule;
 
-/// All settings of a node. `Config::default()` is a working configuration.
+/// The configuration of a node. `Config::default()` works as it is. Newer keys are in [`NodeSettings`].
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Config {
     pub node: Node,
@@ -177,38 +182,6 @@ pub struct Actors {
     pub deadlines: BTreeMap<String, Duration>,
 }
 
-/// The fields of `[actors]` that concern a source file. They are not part of [`Config`], because the registry is built from them
-/// before a node is configured.
-#[derive(Clone, Debug, Default)]
-#[doc(hidden)]
-pub struct SourceFields {
-    pub file: Option<PathBuf>,
-    /// The types of the file that are not `committed`.
-    pub fast: Vec<String>,
-}
-
-impl SourceFields {
-    /// Reads the fields, or returns the defaults if one is invalid. [`Config::check_all`] reports that.
-    pub fn read(source: Option<&Source>) -> SourceFields {
-        let mut fields = SourceFields::default();
-        if let Some(text) = source.and_then(|source| source.text().ok()) {
-            read::read(text, &mut Config::default(), &mut fields, &mut Vec::new());
-        }
-        if check::source_fields(&fields).is_empty() { fields } else { SourceFields::default() }
-    }
-
-    /// Returns the problem for a program that would ignore the file.
-    pub(crate) fn unused_file(&self) -> Option<Problem> {
-        Some(Problem {
-            field: "actors.source".into(),
-            line: None,
-            value: rule::quoted(&self.file.as_ref()?.display().to_string()),
-            rule: "used only by the command line".into(),
-            fix: "remove it: an embedded node runs the types that its program registers".into(),
-        })
-    }
-}
-
 #[derive(Clone, Debug, PartialEq)]
 pub struct Checkpoints {
     pub enabled: bool,
@@ -288,18 +261,6 @@ impl Devices {
     }
 }
 
-/// How thoroughly a configuration is checked. Each level includes the previous one.
-#[derive(Clone, Copy)]
-#[doc(hidden)]
-pub enum Checks<'a> {
-    /// Checks the rules of the fields, which is enough to find a node and its data.
-    Values,
-    /// Also checks that the values fit this machine.
-    Machine,
-    /// Also runs this function to find further problems.
-    Also(&'a dyn Fn(&Config) -> Vec<Problem>),
-}
-
 /// A pass over all fields, in the order of the file.
 trait Visitor: Sized {
     /// Starts the table `[name]`, which contains the following fields.
@@ -325,55 +286,19 @@ impl Config {
 
     /// Returns this configuration as a file that documents every field.
     pub fn to_toml(&self) -> String {
-        print::print(self)
+        print::print(self.clone().into())
     }
 
-    /// Reads the file, if there is one, applies `overrides`, and checks the result. It refuses `actors.source`, which only the
-    /// command line uses.
+    /// Like [`NodeSettings::load`], but drops the newer keys. It refuses `actors.source`, which only the command line uses.
     pub fn load(file: Option<&Path>, overrides: &Overrides) -> Result<Config, Error> {
         let source = file.map(Source::open).transpose()?;
-        let fields = SourceFields::read(source.as_ref());
-        Config::check_all(source, overrides, Checks::Also(&|_| fields.unused_file().into_iter().collect()))
-    }
-
-    #[doc(hidden)]
-    pub fn check_all(source: Option<Source>, overrides: &Overrides, checks: Checks<'_>) -> Result<Config, Error> {
-        let mut config = Config::default();
-        let mut problems = Vec::new();
-        let (mut lines, mut source_fields) = (read::Lines::default(), SourceFields::default());
-        if let Some(source) = &source {
-            lines = read::read(source.text()?, &mut config, &mut source_fields, &mut problems);
-        }
-        overrides.apply(&mut config, &mut lines);
-        let mut found = match checks {
-            Checks::Values => check::values(&config),
-            Checks::Machine | Checks::Also(_) => config.check(),
-        };
-        found.extend(check::source_fields(&source_fields));
-        if let Checks::Also(check) = checks {
-            // Report at most one problem for each field.
-            let more = check(&config).into_iter();
-            let more: Vec<Problem> = more.filter(|more| found.iter().all(|known| known.field != more.field)).collect();
-            found.extend(more);
-        }
-        for problem in found {
-            // A field that could not be read now has its default value, so a second problem with it would be noise.
-            if !problems.iter().any(|known| known.field == problem.field) {
-                problems.push(lines.place(problem));
-            }
-        }
-        read::leave_out_consequences(&mut problems);
-        problems.sort_by_key(|problem| problem.line.unwrap_or(usize::MAX));
-        if problems.is_empty() {
-            Ok(config)
-        } else {
-            Err(Error::Invalid(Invalid { file: source.and_then(|source| source.file), problems }))
-        }
+        let unused = |settings: &NodeSettings| settings.unused_source_file(&Registry::new()).into_iter().collect();
+        NodeSettings::check_all(source, overrides, Checks::Also(&unused)).map(NodeSettings::into_config)
     }
 
     /// Returns every problem with these values on this machine.
     pub fn check(&self) -> Vec<Problem> {
-        check::check(self)
+        check::check(&self.clone().into())
     }
 }
 

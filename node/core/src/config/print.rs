@@ -3,18 +3,18 @@
 use std::fmt::Write;
 
 use super::rule::Rule;
-use super::{Config, SourceFields, Visitor};
+use super::{NodeSettings, Visitor};
 
 const WIDTH: usize = 96;
 
-pub fn print(config: &Config) -> String {
+pub fn print(mut settings: NodeSettings) -> String {
     let mut printer = Printer(String::new());
     printer.comment(
         "The configuration of a Ringhold node. Every field is optional; here each has its default, and those \
          that have none are commented out. Check a file with `ringhold config check FILE`, use it with \
          `ringhold node start --config FILE`.",
     );
-    config.clone().visit(&mut SourceFields::default(), &mut printer);
+    settings.visit(&mut printer);
     printer.0
 }
 

@@ -8,7 +8,7 @@ use toml::Spanned;
 use toml::de::{DeTable, DeValue};
 
 use super::rule::Rule;
-use super::{Config, Problem, SourceFields, Visitor, typed};
+use super::{NodeSettings, Problem, Visitor, typed};
 use crate::config::secret::{redacted, redacted_part};
 
 /// The line on which each field is set.
@@ -31,7 +31,7 @@ impl Lines {
 }
 
 /// Reads the fields that the text sets. A field that cannot be read keeps its value, and is reported as a problem.
-pub fn read(text: &str, config: &mut Config, source: &mut SourceFields, problems: &mut Vec<Problem>) -> Lines {
+pub fn read(text: &str, settings: &mut NodeSettings, problems: &mut Vec<Problem>) -> Lines {
     let (document, errors) = DeTable::parse_recoverable(text);
     for error in errors {
         let line = error.span().map(|span| line_at(text, span.start));
@@ -41,7 +41,7 @@ pub fn read(text: &str, config: &mut Config, source: &mut SourceFields, problems
         }
     }
     let mut known = FieldNames::default();
-    Config::default().visit(&mut SourceFields::default(), &mut known);
+    NodeSettings::default().visit(&mut known);
     let mut reader = Reader {
         text,
         document: document.get_ref(),
@@ -53,7 +53,7 @@ pub fn read(text: &str, config: &mut Config, source: &mut SourceFields, problems
         lines: Lines::default(),
         problems,
     };
-    config.visit(source, &mut reader);
+    settings.visit(&mut reader);
     reader.finish_table();
     reader.unknown_sections();
     reader.lines

@@ -1,7 +1,5 @@
 use std::fs;
 
-use ringhold_kernels::registry::Registry;
-
 use super::*;
 
 /// Returns the problems of a file with this text, one line each.
@@ -25,7 +23,8 @@ fn load(text: &str) -> Result<Config, Error> {
 }
 
 fn load_bytes(bytes: &[u8], checks: Checks<'_>) -> Result<Config, Error> {
-    Config::check_all(Some(Source { file: None, bytes: bytes.into() }), &Overrides::default(), checks)
+    NodeSettings::check_all(Some(Source { file: None, bytes: bytes.into() }), &Overrides::default(), checks)
+        .map(NodeSettings::into_config)
 }
 
 fn says(text: &str, expected: &[&str]) {
@@ -356,9 +355,10 @@ fn what_would_keep_a_node_from_starting_is_found_before() {
          deadlines = {{ zebra = \"5s\" }}\n",
         foreign.display().to_string()
     );
-    let Err(Error::Invalid(invalid)) =
-        load_bytes(text.as_bytes(), Checks::Also(&|config| crate::node::preflight::check(config, &registry)))
-    else {
+    let Err(Error::Invalid(invalid)) = load_bytes(
+        text.as_bytes(),
+        Checks::Also(&|settings| crate::node::preflight::check(settings.config(), &registry)),
+    ) else {
         panic!("no node starts with that")
     };
     let fields: Vec<(&str, Option<usize>)> = invalid.problems.iter().map(|p| (p.field.as_str(), p.line)).collect();
@@ -383,7 +383,9 @@ fn what_would_keep_a_node_from_starting_is_found_before() {
     }
     // A client that only connects to the node does not need a configuration that could start it.
     assert_eq!(load_bytes(text.as_bytes(), Checks::Values).unwrap().node.listen.port(), 7420);
-    assert!(load_bytes(b"", Checks::Also(&|config| crate::node::preflight::check(config, &registry))).is_ok());
+    assert!(
+        load_bytes(b"", Checks::Also(&|settings| crate::node::preflight::check(settings.config(), &registry))).is_ok()
+    );
 }
 
 #[test]
@@ -468,4 +470,19 @@ fn a_program_that_embeds_a_node_refuses_a_source_file() {
     std::fs::write(&path, "[actors]\nsource = \"meters.rs\"").unwrap();
     let error = Config::load(Some(&path), &Overrides::default()).unwrap_err().to_string();
     assert!(error.contains("node.toml:2: actors.source") && error.contains("only by the command line"), "{error}");
+}
+
+#[tokio::test]
+async fn newer_keys_are_kept_and_an_embedded_node_does_not_ignore_its_source_file() {
+    let folder = tempfile::tempdir().unwrap();
+    let path = folder.path().join("node.toml");
+    std::fs::write(&path, "[actors]\nsource = \"meters.rs\"\nfast = [\"meter\"]\nthreads_per_actor = 7").unwrap();
+    let settings = NodeSettings::load(Some(&path), &Overrides::default()).unwrap();
+    assert_eq!(settings.source_file(), Some(Path::new("meters.rs")));
+    assert_eq!(settings.fast_types(), ["meter"]);
+    assert_eq!(settings.config().actors.threads_per_actor, 7);
+
+    let (environment, _) = crate::node::Environment::in_memory().unwrap();
+    let error = crate::node::Node::start_with(&settings, Registry::new(), environment).await.err().unwrap().to_string();
+    assert!(error.contains("actors.source") && error.contains("only by the command line"), "{error}");
 }

@@ -19,7 +19,7 @@ use tokio::time::Instant;
 
 use crate::admin::Admin;
 use crate::admin::audit::{Audit, By, Change};
-use crate::config::{self, Config};
+use crate::config::{self, Config, NodeSettings};
 use crate::device::host::{Devices, Planned, workers};
 use crate::device::scrub::Scrubber;
 use crate::device::{Outlet, emptied};
@@ -46,24 +46,37 @@ use super::{ControlGuard, Environment, Error, Node, Storage, export};
 impl Node {
     /// Starts a node, and waits until its devices are up and its server is listening.
     pub fn start(config: &Config, registry: Registry, environment: Environment) -> BoxFuture<'_, Result<Node, Error>> {
+        Box::pin(async move { Node::start_with(&config.clone().into(), registry, environment).await })
+    }
+
+    /// Like [`Node::start`], with the keys that [`Config`] lacks.
+    pub fn start_with(
+        settings: &NodeSettings,
+        registry: Registry,
+        environment: Environment,
+    ) -> BoxFuture<'_, Result<Node, Error>> {
         Box::pin(async move {
-            let mut reporter = reporter(config)?;
+            let mut reporter = reporter(settings.config())?;
             if reporter.address().is_some() {
                 reporter.beat();
             }
-            Node::start_reporting(config, Arc::new(registry), environment, reporter).await
+            Node::start_reporting(settings, Arc::new(registry), environment, reporter).await
         })
     }
 
     /// Like `start`, for a node whose health is already being reported.
     #[doc(hidden)]
     pub fn start_reporting(
-        config: &Config,
+        settings: &NodeSettings,
         registry: Arc<Registry>,
         environment: Environment,
         mut reporter: Reporter,
     ) -> BoxFuture<'_, Result<Node, Error>> {
         Box::pin(async move {
+            if let Some(problem) = settings.unused_source_file(&registry) {
+                return Err(Error::Failed(format!("cannot start the node: {problem}")));
+            }
+            let config = settings.config();
             check_actor_types(config, &registry)?;
             let Environment { network, devices: makers, storage } = environment;
             let configured = config.devices.0.clone();
