@@ -26,7 +26,8 @@ pub async fn types(caller: &Caller, request: Request, name: Option<&str>) -> Res
     let limit = Query::parse(request.uri(), &["timeout"])?.timeout(caller.deadline)?;
     let admin = caller.cluster.session()?.client.admin().within(limit);
     let types = admin.actor_types().await?;
-    let describe = |found: &ActorType| dynamic::type_json(found, (caller.type_version)(found));
+    let versions = dynamic::type_versions(&admin, &types, &*caller.type_version).await?;
+    let describe = |found: &ActorType| dynamic::type_json(found, versions.get(found));
     Ok(body::json(&match name {
         Some(name) => describe(dynamic::find_type(&types, name)?),
         None => types.iter().map(describe).collect(),
@@ -44,7 +45,8 @@ pub async fn state(caller: &Caller, request: Request, type_name: &str, typed: &s
     let tenant = query.other_tenant(&admin).await?.map(String::from);
     let (key, names) = (parse_key(found, typed)?, query.names(&dynamic::type_names(&types))?);
     let actor = NamedActor { type_id: found.type_id, key: key.key.into(), typed: typed.into(), tenant };
-    let (actor, version) = (dynamic::inspect(&admin, found, &key, actor).await?, (caller.type_version)(found));
+    let actor = dynamic::inspect(&admin, found, &key, actor).await?;
+    let version = dynamic::type_versions(&admin, std::slice::from_ref(found), &*caller.type_version).await?.get(found);
     Ok(body::json(&dynamic::state_json(found, key.key, &actor, &names, version)?))
 }
 

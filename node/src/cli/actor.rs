@@ -8,6 +8,7 @@ use ringhold_kernels::json::{self, TypeNames};
 use ringhold_kernels::registry::Registry;
 use ringhold_kernels::schema::{Field, Type};
 use ringhold_wire::tls::DEFAULT_TENANT;
+use ringhold_wire::wire::query::TypeVersions;
 use ringhold_wire::wire::{ActorState, ActorType, Busy, BusyOfTenants, NamedActor};
 use serde_json::{Value, json};
 use tokio::time::timeout;
@@ -26,15 +27,16 @@ use crate::client::{AskError, Code, Error, Idempotent};
 pub fn types(globals: &Globals, name: Option<&str>, registry: &Registry, output: Output) -> Result<u8, Failure> {
     connect::run(globals, async |admin| {
         let types = admin.actor_types().await?;
-        let describe = |found: &ActorType| type_json(found, version(found, registry));
+        let versions = dynamic::type_versions(admin, &types, |found| version(found, registry)).await?;
+        let describe = |found: &ActorType| type_json(found, versions.get(found));
         match name {
             Some(name) => {
                 let found = find_type(&types, name)?;
-                output.result(describe(found), || type_text(found, registry));
+                output.result(describe(found), || type_text(found, versions.get(found)));
             }
             None => {
                 let all: Vec<Value> = types.iter().map(describe).collect();
-                output.result(all, || types_text(&types, registry));
+                output.result(all, || types_text(&types, &versions));
             }
         }
         Ok(exit::OK)
@@ -124,8 +126,10 @@ pub fn inspect(
         let found = find_type(&types, &args.type_name)?;
         let key = parse_key(found, &args.key)?;
         let actor = dynamic::inspect(admin, found, &key, named(found, &key, args, of)).await?;
-        let value = state_json(found, key.key, &actor, &type_names(&types), version(found, registry))?;
-        output.result(&value, || state_text(args, &actor, version(found, registry), &value["state"]));
+        let known = |found: &ActorType| version(found, registry);
+        let version = dynamic::type_versions(admin, std::slice::from_ref(found), known).await?.get(found);
+        let value = state_json(found, key.key, &actor, &type_names(&types), version)?;
+        output.result(&value, || state_text(args, &actor, version, &value["state"]));
         Ok(exit::OK)
     })
 }
@@ -258,7 +262,7 @@ pub fn version(found: &ActorType, registry: &Registry) -> Option<u32> {
     registry.by_name(&found.schema.name)?.version_of(found.layout_hash)
 }
 
-fn types_text(types: &[ActorType], registry: &Registry) -> String {
+fn types_text(types: &[ActorType], versions: &TypeVersions) -> String {
     let mut table =
         Table::new(["TYPE", "ID", "LAYOUT", ">VERSION", ">STATE BYTES", ">ACTORS", ">HANDLED", ">FAULTS", "ABOUT"]);
     for found in types {
@@ -266,7 +270,7 @@ fn types_text(types: &[ActorType], registry: &Registry) -> String {
             found.schema.name.clone(),
             format!("0x{:08x}", found.type_id.0),
             format!("{:016x}", found.layout_hash),
-            version(found, registry).map_or("?".into(), |version| version.to_string()),
+            versions.get(found).map_or("?".into(), |version| version.to_string()),
             number(found.schema.state.size() as u64),
             number(found.actors),
             number(found.handled),
@@ -277,9 +281,9 @@ fn types_text(types: &[ActorType], registry: &Registry) -> String {
     if table.is_empty() { "the node has no actor types: register some in its `main`\n".into() } else { table.text() }
 }
 
-fn type_text(found: &ActorType, registry: &Registry) -> String {
+fn type_text(found: &ActorType, version: Option<u32>) -> String {
     let schema = &found.schema;
-    let of = version(found, registry).map_or(String::new(), |version| format!(" (version {version})"));
+    let of = version.map_or(String::new(), |version| format!(" (version {version})"));
     let key = match schema.key_type() {
         KeyType::Untyped => String::new(),
         key => format!("key: {key}\n\n"),

@@ -6,6 +6,7 @@ use std::ops::Range;
 use serde::{Deserialize, Serialize};
 
 use super::plan::{Move, Plan};
+use super::query;
 use crate::numbers::{DeviceNumber, NodeNumber};
 use crate::tls::{Grant, SigningRequest};
 use crate::wire;
@@ -71,6 +72,8 @@ pub enum Request {
     Scrub,
     /// The recorded access tokens, as a quorum confirms them.
     AccessTokens,
+    /// Carries every newer query, so that this enum need not grow.
+    Query(#[serde(with = "query::envelope")] query::Request),
 }
 
 /// The answer to a [`Request`].
@@ -114,6 +117,7 @@ pub enum Response {
     /// `None` if the node makes no checkpoints.
     Scrub(Option<Scrub>),
     AccessTokens(Vec<TokenRecord>),
+    Query(query::Response),
 }
 
 /// The state of a cluster's disks.

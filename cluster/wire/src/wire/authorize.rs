@@ -118,7 +118,7 @@ mod tests {
 
     use super::*;
     use crate::tls::{Grant, Permission};
-    use crate::wire::{CLUSTER_RULES, RULES, decode_beginning};
+    use crate::wire::{CLUSTER_RULES, RULES, admin, decode_beginning, query};
 
     const SHOP: Tenant = Tenant(200);
     /// The id that the type of [`every_request`] has for the actors of [`SHOP`].
@@ -155,6 +155,7 @@ mod tests {
                 let mut bytes = [0; 128];
                 (bytes[0], bytes[at]) = (variant, value);
                 requests.extend(decode_beginning::<Request>(&bytes).ok());
+                requests.extend(decode_beginning::<query::Request>(&bytes).ok().map(Request::from));
             }
         }
         let reached: BTreeSet<&str> = requests.iter().map(|request| request.rule().what).collect();
@@ -182,10 +183,10 @@ mod tests {
                 text.split("tenant: ").skip(1).filter(|rest| rest.starts_with(|c: char| c.is_ascii_digit()));
             assert!(numbers.all(|number| number.starts_with("200")), "{text}");
             assert!(request.rule().needs == Permission::Observe || own_ids == 1, "it may change anything: {text}");
-            assert!(
-                !text.contains("DeadLetters") && !text.starts_with("Busy") && !text.starts_with("Cluster"),
-                "{text}"
-            );
+            assert!(!text.contains("DeadLetters") && !text.starts_with("Busy"), "{text}");
+            if let Request::Cluster(request) = request {
+                assert!(matches!(request, admin::Request::Query(_)), "{text}");
+            }
         }
     }
 

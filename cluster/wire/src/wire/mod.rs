@@ -29,6 +29,7 @@
 //! | requests and responses | `request.rs`, `status.rs`, `letters.rs` |
 //! | error codes, and how they travel; errors of the previous release | `code.rs`, `failed.rs`; `compat.rs` |
 //! | operators' requests about the cluster; plans for moving shards | `admin.rs`, `plan.rs` |
+//! | the request to which new queries are added | `query.rs` |
 //! | tables of actors, and their changes | `table.rs` |
 //! | importing and deleting actors | `edit.rs` |
 //! | recent metrics, slow asks and traces | `recent.rs` |
@@ -63,6 +64,7 @@ mod letters;
 mod limits;
 pub mod plan;
 mod preamble;
+pub mod query;
 pub mod recent;
 mod request;
 mod rules;
@@ -86,7 +88,7 @@ pub use status::*;
 /// The TLS application protocol (ALPN). The handshake refuses peers with any other.
 pub const ALPN: &[u8] = b"ringhold/1";
 /// The version of everything in this directory and in [`crate::frame`]. Raise it with any change that an older peer would misread.
-pub const VERSION: u16 = 9;
+pub const VERSION: u16 = 10;
 /// The oldest version that this build speaks: that of the first release.
 pub const VERSION_MIN: u16 = 6;
 const _: () = assert!(VERSION_MIN < VERSION);

@@ -8,8 +8,7 @@ use serde::{Deserialize, Serialize};
 use super::Close;
 use super::{DeadLetters, DeviceStatus, Failed, Health, LetterFilter, LettersDone, Owners, Status, VERSION_MIN, admin};
 
-/// A request from a client to a node, one per stream. New variants are appended and get their version in [`Request::since`],
-/// because a node of the previous release would close the connection on them.
+/// A request from a client to a node, one per stream. This enum is frozen: add new queries to [`super::query`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Request {
     Status,
@@ -104,9 +103,10 @@ pub enum Request {
 }
 
 impl Request {
-    /// Returns the first protocol version that has this request.
+    /// Returns the first protocol version that has this request. An older node would close the connection on it.
     pub const fn since(&self) -> u16 {
         match self {
+            Request::Cluster(admin::Request::Query(_)) => super::query::SINCE,
             Request::Cluster(admin::Request::AccessTokens) => 9,
             Request::Table(super::table::Request::MayBroadcast | super::table::Request::BroadcastFailures { .. }) => 9,
             Request::Table(super::table::Request::MayUseIdempotencyKeys | super::table::Request::MayUseProducers) => 9,

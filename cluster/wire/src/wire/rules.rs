@@ -8,7 +8,7 @@ use std::fmt;
 
 use super::compat::NEEDS_ROLE;
 use super::{
-    ActorRequest, Code, EditRequest, EditScope, EditStep, Failed, LetterRequest, Request, admin, recent, table,
+    ActorRequest, Code, EditRequest, EditScope, EditStep, Failed, LetterRequest, Request, admin, query, recent, table,
 };
 use crate::tls::{Permission, Principal};
 
@@ -219,6 +219,11 @@ rules! {
         admin::Request::BackupPart { .. } => Rule::part_of("fetch a part of a backup"),
         admin::Request::EndBackup { .. } => Rule::part_of("end a backup"),
     }
+    through {
+        // Every client may learn that the node is too old for its query.
+        admin::Request::Query(query::Request::Unknown) => Request::Health.rule(),
+        admin::Request::Query(query::Request::TypeVersions) => Request::ActorTypes.rule(),
+    }
 }
 
 #[cfg(test)]
@@ -250,6 +255,7 @@ mod tests {
             missing::<LetterRequest>("LetterRequest", Request::PATTERNS),
             missing::<ActorRequest>("ActorRequest", Request::PATTERNS),
             missing::<admin::Request>("admin::Request", admin::Request::PATTERNS),
+            missing::<query::Request>("query::Request", admin::Request::PATTERNS),
         ];
         assert_eq!(missing.concat(), Vec::<String>::new(), "these requests have no rule of their own");
     }

@@ -100,6 +100,7 @@ impl ClusterAdmin<'_> {
             | Request::Migrate { .. }
             | Request::BackUp { .. }
             | Request::BackupPart { .. }
+            | Request::Query(_)
             | Request::EndBackup { .. } => Err(Failed::new(Code::Unavailable, "the node has no devices yet")),
         }
     }

@@ -73,7 +73,11 @@ pub(super) async fn request(
     });
     let mut response = match request {
         // These wait for nothing, so operators can diagnose a node whose other requests are all blocked.
-        Request::Status | Request::Devices | Request::Health | Request::ActorTypes => {
+        Request::Status
+        | Request::Devices
+        | Request::Health
+        | Request::ActorTypes
+        | Request::Cluster(admin::Request::Query(wire::query::Request::TypeVersions)) => {
             shared.services().requests.request(request).await
         }
         Request::Tenancy => Response::Tenancy(shared.services().catalog.tenancy(session.tenant())),

@@ -154,6 +154,9 @@ impl Requests for Script {
         };
         let to = ActorId::new(TypeId::of("account"), key("bob"));
         let response = match request {
+            Request::Cluster(ringhold_wire::wire::admin::Request::Query(_)) => {
+                Response::Failed(Failed::new(ringhold::client::Code::UpgradeRequired, "the node is too old"))
+            }
             Request::Cluster(_) | Request::Owners => Response::Failed(Failed::text("the node stands alone")),
             Request::LeaveBackend { .. } => Response::Failed(Failed::text("there is nothing to fall back to")),
             Request::Status => Response::Status(Box::new(Status {

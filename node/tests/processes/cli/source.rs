@@ -3,8 +3,9 @@
 use std::fs;
 use std::path::Path;
 
-use ringhold::client::{Client, Options};
+use ringhold::client::{Client, Code, Options};
 use ringhold::shipped::account;
+use ringhold_wire::wire::query;
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::json;
 
@@ -55,7 +56,7 @@ fn its_types_replace_the_samples_and_are_committed() {
     // No checkpoint is due before the node is killed.
     let config = configure(folder.path(), METERS, "[checkpoints]\ninterval = \"10m\"\ncommitted_interval = \"10m\"");
     let node = Node::start_with(folder.path(), &config);
-    let types = ringhold(&node, &["actor", "types", "--json", "--config", "node.toml"]).ends(0).json();
+    let types = ringhold(&node, &["actor", "types", "--json"]).ends(0).json();
     assert_eq!(
         (types.as_array().unwrap().len(), &types[0]["name"], &types[0]["version"]),
         (1, &json!("meter"), &json!(1))
@@ -65,6 +66,17 @@ fn its_types_replace_the_samples_and_are_committed() {
     fault.ends(5).says("divided by zero").says("line 9");
     node.kill();
     assert_eq!(used(&Node::start_with(folder.path(), &config), 1), 6);
+}
+
+#[tokio::test]
+async fn a_query_of_a_later_release_is_refused_and_the_connection_stays_open() {
+    let folder = scratch();
+    let node = Node::start_with(folder.path(), "");
+    let client = node.client().await;
+    let refused = client.request(query::Request::Unknown.into(), testkit::PATIENCE).await.unwrap_err();
+    assert_eq!(refused.code(), Code::UpgradeRequired, "{refused}");
+    client.request(query::Request::TypeVersions.into(), testkit::PATIENCE).await.unwrap();
+    assert_eq!(client.stats().reconnects, 0);
 }
 
 #[tokio::test]
@@ -136,7 +148,9 @@ fn every_kind_of_host_runs_them_and_a_later_version_converts_them() {
     let converting = wider.replace("::actor]\npub mod meter {", former);
     check(&converting).ends(0).prints("`meter`: version 1 becomes 2");
     node.stop();
-    assert_eq!(used(&Node::start_with(folder.path(), &configure(folder.path(), &converting, device)), 5), 15);
+    let node = Node::start_with(folder.path(), &configure(folder.path(), &converting, device));
+    assert_eq!(used(&node, 5), 15);
+    ringhold(&node, &["actor", "inspect", "meter", "7"]).ends(0).prints("(version 2)");
 }
 
 #[test]

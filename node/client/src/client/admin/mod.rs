@@ -52,7 +52,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use ringhold_wire::network::BoxFuture;
-use ringhold_wire::wire::{ActorRequest, Request, Response, recent};
+use ringhold_wire::wire::{ActorRequest, Request, Response, admin, query, recent};
 use tokio::time::Instant;
 
 use super::{Client, Error};
@@ -170,6 +170,15 @@ impl Admin {
     /// Returns the actor types of the connected node, with their schemas and that node's counters.
     pub async fn actor_types(&self) -> Result<Vec<ActorType>, Error> {
         call!(self, Request::ActorTypes, Response::ActorTypes(types) => types)
+    }
+
+    /// Returns the version numbers of the connected node's actor types.
+    pub(super) async fn type_versions(&self) -> Result<query::TypeVersions, Error> {
+        call!(
+            self,
+            query::Request::TypeVersions.into(),
+            Response::Cluster(admin::Response::Query(query::Response::TypeVersions(versions))) => versions
+        )
     }
 
     /// Returns the client's tenant, and the other tenants that it may name.

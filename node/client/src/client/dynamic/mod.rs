@@ -12,9 +12,11 @@ use ringhold_actor::message::payload_bytes_max;
 use ringhold_actor::schema::{Schema, Type};
 use ringhold_actor::suggest;
 use ringhold_wire::tls::{DEFAULT_TENANT, check_tenant};
+use ringhold_wire::wire::query::TypeVersions;
 use ringhold_wire::wire::{ActorState, ActorType, Tenancy};
 use serde_json::{Value, json};
 
+use super::admin::Admin;
 use super::{AskError, Code, Error, invalid, refusal};
 pub use keys::{check_owner, check_target, inspect, key_from_json, look_up_key, parse_key};
 pub use letters::{DecodedLetter, letter_filter, parse_reason};
@@ -137,6 +139,27 @@ pub fn examples(schema: &Schema) -> Vec<String> {
         Type::Enum(messages) => json::examples(messages),
         _ => Vec::new(),
     }
+}
+
+/// Returns the version numbers of these types. The node is asked only if `known` lacks one.
+pub async fn type_versions(
+    admin: &Admin,
+    types: &[ActorType],
+    known: impl Fn(&ActorType) -> Option<u32>,
+) -> Result<TypeVersions, Error> {
+    if types.iter().any(|of| known(of).is_none()) {
+        match admin.type_versions().await {
+            Err(error) if error.code() == Code::UpgradeRequired => {}
+            answer => return answer,
+        }
+    }
+    let mut versions = TypeVersions::default();
+    for of in types {
+        if let Some(version) = known(of) {
+            versions.insert(of.type_id, of.layout_hash, version);
+        }
+    }
+    Ok(versions)
 }
 
 /// Describes an actor type. `version` is its version, if known.

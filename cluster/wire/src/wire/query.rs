@@ -1,0 +1,103 @@
+//! The request to which new queries are added. It needs no further protocol version.
+//!
+//! A node closes the connection on a request that it cannot decode. A query travels inside a length-prefixed envelope instead, so a
+//! node that does not know it reads [`Request::Unknown`], and answers with [`Code::UpgradeRequired`](super::Code).
+//!
+//! To add a query, append a variant to both enums, give it a rule in `rules.rs`, and answer it in `node/core/src/admin/query.rs`.
+//! A released variant never changes: an answer with more fields needs a new query.
+
+use std::collections::BTreeMap;
+
+use ringhold_actor::id::TypeId;
+use serde::{Deserialize, Serialize};
+
+use super::{ActorType, admin};
+
+/// The first protocol version that has the envelope.
+pub(super) const SINCE: u16 = 10;
+
+/// A query from a client.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub enum Request {
+    /// A query of a later release.
+    Unknown,
+    /// The version numbers of the node's actor types.
+    TypeVersions,
+}
+
+/// The answer to the [`Request`] with the same name.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub enum Response {
+    TypeVersions(TypeVersions),
+}
+
+impl From<Request> for super::Request {
+    fn from(query: Request) -> super::Request {
+        super::Request::Cluster(admin::Request::Query(query))
+    }
+}
+
+/// Version numbers by type and layout hash.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct TypeVersions(BTreeMap<(TypeId, u64), u32>);
+
+impl TypeVersions {
+    pub fn insert(&mut self, type_id: TypeId, layout_hash: u64, version: u32) {
+        self.0.insert((type_id, layout_hash), version);
+    }
+
+    /// Returns the version of the type, if it has this layout.
+    pub fn get(&self, of: &ActorType) -> Option<u32> {
+        self.0.get(&(of.type_id, of.layout_hash)).copied()
+    }
+}
+
+/// Encodes a query as a byte string. The audit log, which is JSON, shows the query itself.
+pub(super) mod envelope {
+    use serde::ser::Error;
+    use serde::{Deserialize, Deserializer, Serialize, Serializer};
+    use serde_bytes::ByteBuf;
+
+    use super::Request;
+    use crate::wire::{decode, encode};
+
+    pub fn serialize<S: Serializer>(query: &Request, serializer: S) -> Result<S::Ok, S::Error> {
+        if serializer.is_human_readable() {
+            return query.serialize(serializer);
+        }
+        let with_length = encode(query).map_err(S::Error::custom)?;
+        serializer.serialize_bytes(&with_length[4..])
+    }
+
+    pub fn deserialize<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Request, D::Error> {
+        if deserializer.is_human_readable() {
+            return Request::deserialize(deserializer);
+        }
+        Ok(decode(&ByteBuf::deserialize(deserializer)?).unwrap_or(Request::Unknown))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::wire::{self, decode, encode};
+
+    /// `Request::Cluster` and `admin::Request::Query`.
+    const TAGS: [u8; 2] = [12, 27];
+
+    #[test]
+    fn a_query_keeps_its_encoding() {
+        let request = wire::Request::from(Request::TypeVersions);
+        let bytes = [&TAGS[..], &[1, 1]].concat();
+        assert_eq!(encode(&request).unwrap()[4..], bytes);
+        assert_eq!(decode::<wire::Request>(&bytes).unwrap(), request);
+    }
+
+    #[test]
+    fn a_query_of_a_later_release_is_read_as_unknown() {
+        let with_two_fields = [&TAGS[..], &[3, 200, 7, 9]].concat();
+        assert_eq!(decode::<wire::Request>(&with_two_fields).unwrap(), Request::Unknown.into());
+    }
+}
