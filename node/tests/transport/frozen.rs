@@ -1,4 +1,5 @@
-//! Matches every exhaustive enum and builds every struct with only public fields, as a program for release 0.2.0 may.
+//! Matches every exhaustive enum and builds every struct with only public fields, as a program for any release up to b5156826
+//! may.
 //! The test is that this file compiles.
 //!
 //! **Do not change an entry: a compile error here means that users' programs break.** Report a new failure through
@@ -349,6 +350,42 @@ enums! {
         Tenancy { 0: admin::Tenancy }, Table { 0: _ }, Edit { 0: _ }, Recent { 0: _ }, Audit { 0: Vec<String> },
     }
 }
+
+// The types that b5156826 added are extensible. Their fields and signatures must stay.
+const _: fn(client::ProducerInfo) -> (String, u64, u64) = |info| (info.name, info.position, info.active_us);
+const _: fn(&client::StepError) -> (client::Code, u64, Option<Key>) =
+    |error| (error.code(), error.ticks_done(), error.key());
+const _: () = {
+    async fn _broadcasts(client: &client::Client) -> (Result<(), client::Error>, Result<(), client::StepError>) {
+        let message = counter::Message::Read;
+        (client.tell_every(message).await, client.step_every(message, 1u64, Duration::ZERO).await)
+    }
+
+    async fn _idempotency_keys(client: &client::Client) -> Result<counter::Reply, client::AskError> {
+        let sender: client::Idempotent = client.idempotent("key").within(Duration::ZERO);
+        sender.tell(1u64, counter::Message::Read).await?;
+        sender.ask(1u64, counter::Message::Read).await
+    }
+
+    async fn _producers(client: &client::Client) -> Result<Vec<client::ProducerInfo>, client::Error> {
+        let mut producer: client::Producer = client.producer("name").await?;
+        let offset: u64 = producer.position().max(producer.next_offset());
+        producer.tell_at(offset, 1u64, counter::Message::Read).await?;
+        producer.tell(1u64, counter::Message::Read).await?;
+        producer.flush().await?;
+        producer.close().await?;
+        client.delete_producer("name").await?;
+        client.producers().await
+    }
+
+    async fn _batches(
+        producer: &mut client::Producer,
+        batch: &impl client::Messages,
+    ) -> Result<(), client::BatchError> {
+        producer.tell_many(batch).await?;
+        producer.tell_many_at(&[0u64], batch).await
+    }
+};
 
 // Programs for the release before 0.2.0 may call this method. The node does not.
 const _: fn(&ringhold::membership::ReplicaStore, &str) -> bool = ringhold::membership::ReplicaStore::has;

@@ -5,6 +5,7 @@ mod devices;
 mod load;
 mod node;
 mod released;
+mod released_features;
 mod source;
 mod start;
 mod storage;

@@ -1,0 +1,59 @@
+"""This release opens the data of Python actors that b5156826 stored: see node/tests/released."""
+
+import json
+import subprocess
+from pathlib import Path
+
+import pytest
+
+import ringhold
+
+ARCHIVE = Path(__file__).parents[2] / "tests/released/b5156826/python.tar.gz"
+
+# The data was written with these two versions. Do not change them.
+FIRST = """
+@ringhold.record
+class Entry:
+    cents: ringhold.i32
+class Account(ringhold.Actor):
+    key: Annotated[str, 8]
+    balance: int
+    recent: Annotated[deque[Entry], 2]
+    closing: ringhold.Timer
+    def deposit(self, cents: ringhold.i32) -> int:
+        self.balance += cents
+        self.recent.append(Entry(cents))
+        return self.balance
+    def promise(self, delay: timedelta) -> None:
+        self.after(delay, self.closing).deposit(100)
+"""
+SECOND = FIRST.replace("    balance: int\n", "    balance: int\n    note: Annotated[str, 12]\n")
+
+
+@pytest.fixture
+def data(tmp_path):
+    subprocess.run(["tar", "-xzf", ARCHIVE, "-C", tmp_path], check=True)
+    return tmp_path / "data"
+
+
+def check_accounts(cluster, module):
+    accounts = cluster.actors(module.Account)
+    ada = accounts["ada"].state()
+    assert (ada.balance, list(ada.recent), ada.closing.is_set()) == (12, [module.Entry(5), module.Entry(7)], True)
+    assert accounts["bob"].deposit(1) == 4
+
+
+def test_the_same_class_keeps_its_layouts(load, data):
+    stored = json.loads((data / "python-layouts.json").read_text())["types"]
+    same = load(SECOND)
+    with ringhold.start(actors=same.Account, data_dir=data, timeout=120) as cluster:
+        check_accounts(cluster, same)
+    assert json.loads((data / "python-layouts.json").read_text())["types"] == stored
+
+
+def test_a_changed_class_is_compared_with_the_stored_layouts(load, data):
+    with pytest.raises(ringhold.SourceError, match="`self.note` is gone"):
+        ringhold.start(actors=load(FIRST).Account, data_dir=data)
+    wider = load(SECOND.replace("    balance: int\n", "    visits: int\n    balance: int\n"))
+    with ringhold.start(actors=wider.Account, data_dir=data, timeout=120) as cluster:
+        check_accounts(cluster, wider)
