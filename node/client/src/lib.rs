@@ -4,7 +4,7 @@
 //! that name, because the code that [`actor`] generates uses it:
 //!
 //! ```toml
-//! ringhold = { package = "ringhold-client", version = "0.2" }
+//! ringhold = { package = "ringhold-client", version = "0.3" }
 //! ```
 //!
 //! Read [`client::Client`] first.
