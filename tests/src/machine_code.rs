@@ -5,6 +5,8 @@ use std::process::Command;
 
 use tempfile::TempDir;
 
+use crate::compiled::cached;
+
 /// Installation instructions, for the message of a skipped check.
 pub const HOW_TO_GET_THEM: &str = "pip install --target DIR 'nvidia-cuda-nvcc-cu12==12.9.*' nvidia-cuda-nvdisasm, then set \
     RINGHOLD_PTXAS and RINGHOLD_NVDISASM to the two programs";
@@ -46,8 +48,17 @@ impl Assembled {
         let directory = tempfile::tempdir().map_err(|e| format!("cannot create a temporary directory: {e}"))?;
         std::fs::write(directory.path().join("kernel.ptx"), ptx).map_err(|e| format!("cannot write the PTX: {e}"))?;
         let arguments = ["-v", "-lineinfo", &format!("-arch=sm_{architecture}"), "-o", "kernel.cubin", "kernel.ptx"];
-        let [_, report] = run(PTXAS, &directory, &arguments)?;
-        Ok(Assembled { directory, report })
+        let cubin = directory.path().join("kernel.cubin");
+        let ptxas = std::env::var_os(PTXAS).unwrap_or_default();
+        // The report, a zero, and the machine code.
+        let output = cached(ptxas.as_ref(), &[ptx, arguments.join(" ").as_bytes()], || {
+            let [_, report] = run(PTXAS, &directory, &arguments)?;
+            let code = std::fs::read(&cubin).map_err(|e| format!("cannot read the machine code: {e}"))?;
+            Ok([report.as_bytes(), &[0], &code].concat())
+        })?;
+        let end = output.iter().position(|byte| *byte == 0).expect("a zero follows the report");
+        std::fs::write(&cubin, &output[end + 1..]).map_err(|e| format!("cannot write the machine code: {e}"))?;
+        Ok(Assembled { directory, report: String::from_utf8_lossy(&output[..end]).into_owned() })
     }
 
     /// Disassembles the code. `nvdisasm` 13 reads `sm_75` and newer.

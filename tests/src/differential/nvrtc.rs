@@ -1,10 +1,12 @@
 //! NVIDIA's run-time compiler, loaded if it is installed. It needs no GPU.
 
 use std::ffi::{CStr, CString, c_char, c_int, c_void};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use libloading::{Library, Symbol};
 use ringhold_kernels::cuda;
+
+use crate::compiled::cached;
 
 /// Installation instructions, for the message of a skipped check.
 pub const HOW_TO_GET_IT: &str = "pip install --target DIR 'nvidia-cuda-nvrtc-cu12==12.9.*', then set RINGHOLD_NVRTC \
@@ -12,7 +14,10 @@ pub const HOW_TO_GET_IT: &str = "pip install --target DIR 'nvidia-cuda-nvrtc-cu1
 
 const NAMES: [&str; 3] = ["libnvrtc.so.12", "libnvrtc.so.13", "libnvrtc.so"];
 
-pub struct Nvrtc(Library);
+pub struct Nvrtc {
+    library: Library,
+    file: PathBuf,
+}
 
 type Program = *mut c_void;
 type Create = unsafe extern "C" fn(
@@ -44,8 +49,11 @@ impl Nvrtc {
     /// Like `find`, but never panics. For callers that can work without NVRTC.
     pub fn look() -> Option<Nvrtc> {
         let folder = std::env::var_os("RINGHOLD_NVRTC").unwrap_or_default();
-        // SAFETY: loading NVRTC runs nothing but its own initialisers.
-        NAMES.iter().find_map(|name| unsafe { Library::new(Path::new(&folder).join(name)) }.ok()).map(Nvrtc)
+        NAMES.iter().find_map(|name| {
+            let file = Path::new(&folder).join(name);
+            // SAFETY: loading NVRTC runs nothing but its own initialisers.
+            Some(Nvrtc { library: unsafe { Library::new(&file) }.ok()?, file })
+        })
     }
 
     /// Returns the supported architectures, such as 70 for `sm_70`.
@@ -77,6 +85,13 @@ impl Nvrtc {
 
     /// Compiles the source. Returns PTX for a `compute_` architecture, and no bytes otherwise.
     fn run(&self, source: &str, architecture: &str) -> Result<Vec<u8>, String> {
+        // This file adds options, and decides which warnings count.
+        let options = cuda::NVRTC_OPTIONS.join(" ") + include_str!("nvrtc.rs");
+        let inputs = [source, architecture, &options].map(str::as_bytes);
+        cached(&self.file, &inputs, || self.run_uncached(source, architecture))
+    }
+
+    fn run_uncached(&self, source: &str, architecture: &str) -> Result<Vec<u8>, String> {
         let create: Symbol<Create> = self.function("nvrtcCreateProgram");
         let compile: Symbol<Compile> = self.function("nvrtcCompileProgram");
         let log_size: Symbol<Size> = self.function("nvrtcGetProgramLogSize");
@@ -127,6 +142,6 @@ impl Nvrtc {
 
     fn function<T>(&self, name: &str) -> Symbol<'_, T> {
         // SAFETY: the types above match nvrtc.h, which has not changed them since CUDA 11.2.
-        unsafe { self.0.get(name.as_bytes()) }.unwrap_or_else(|e| panic!("NVRTC lacks {name}: {e}"))
+        unsafe { self.library.get(name.as_bytes()) }.unwrap_or_else(|e| panic!("NVRTC lacks {name}: {e}"))
     }
 }

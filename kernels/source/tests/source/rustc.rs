@@ -11,7 +11,6 @@ pub fn errors(project: &str, programs: &[&str]) -> Vec<Option<String>> {
     let (workspace, root) =
         (Path::new(env!("CARGO_MANIFEST_DIR")).join("../.."), Path::new(env!("CARGO_TARGET_TMPDIR")).join("rustc"));
     let directory = root.join(project);
-    let _ = fs::remove_dir_all(&directory);
     fs::create_dir_all(directory.join("src")).unwrap();
     let manifest = format!(
         "[package]\nname = {project:?}\nedition = \"2024\"\n[workspace]\n[profile.dev]\ndebug = false\n\
@@ -21,14 +20,14 @@ pub fn errors(project: &str, programs: &[&str]) -> Vec<Option<String>> {
     fs::write(directory.join("Cargo.toml"), manifest).unwrap();
     fs::copy(workspace.join("Cargo.lock"), directory.join("Cargo.lock")).unwrap();
     for (number, program) in programs.iter().enumerate() {
-        fs::write(directory.join(format!("src/p{number}.rs")), program).unwrap();
+        update(&directory.join(format!("src/p{number}.rs")), program);
     }
     // One error may keep rustc from looking for others, so the remaining programs are compiled again until they pass.
     let mut errors = vec![None; programs.len()];
     loop {
         let remaining = (0..programs.len()).filter(|number| errors[*number].is_none());
         let modules: String = remaining.map(|number| format!("pub mod p{number};\n")).collect();
-        fs::write(directory.join("src/lib.rs"), modules).unwrap();
+        update(&directory.join("src/lib.rs"), &modules);
         let mut cargo = Command::new(env!("CARGO"));
         cargo.args(["rustc", "--offline", "--profile=check", "--message-format=json", "--", "--cap-lints=allow"]);
         let output = cargo
@@ -54,5 +53,12 @@ pub fn errors(project: &str, programs: &[&str]) -> Vec<Option<String>> {
             "cargo failed: {}\n{stdout}",
             String::from_utf8_lossy(&output.stderr)
         );
+    }
+}
+
+/// Writes a file unless it has this text already, so that cargo does not compile the same valid programs again.
+fn update(file: &Path, text: &str) {
+    if fs::read_to_string(file).ok().as_deref() != Some(text) {
+        fs::write(file, text).unwrap();
     }
 }

@@ -203,9 +203,15 @@ mod tests {
         ];
         for (name, program) in programs {
             let began = Instant::now();
-            let compiled = compiler.compile(&program, 90).unwrap_or_else(|error| panic!("{name}: {error}"));
-            let (bytes, took) = (compiled.cubin.len(), began.elapsed());
-            println!("{name}: {bytes} bytes after {took:?}; {}", compiled.log);
+            let options = ringhold_kernels::gpu::compile::options(90).join(" ");
+            let compile = || compiler.compile(&program, 90).map(|compiled| compiled.cubin).map_err(|e| e.to_string());
+            let cubin = ringhold_tests::compiled::cached(
+                compiler.file(),
+                &[program.text(), &options].map(str::as_bytes),
+                compile,
+            );
+            let bytes = cubin.unwrap_or_else(|error| panic!("{name}: {error}")).len();
+            println!("{name}: {bytes} bytes after {:?}", began.elapsed());
         }
     }
 }
