@@ -132,9 +132,19 @@ fn idle_tokens_make_room_and_lose_nothing() {
     let new_token = || signed_by(&node.folder.join("tls"), "page", Permission::Use);
     let mut feed = http.until_with("/changes/account", &new_token(), 200);
     // Until the table is full, each of these tokens retains a tell.
-    for _ in 0..520 {
-        http.tell_with(&new_token(), "alice");
-    }
+    let tell_with_new_tokens = |count| {
+        for _ in 0..count {
+            http.tell_with(&new_token(), "alice");
+        }
+    };
+    // Every token polls its node, so a single sender would wait behind all earlier tokens at each round trip.
+    std::thread::scope(|scope| {
+        for _ in 0..20 {
+            scope.spawn(|| tell_with_new_tokens(25));
+        }
+    });
+    // The table fills up with these.
+    tell_with_new_tokens(20);
     assert_eq!((http.metric("tokens"), http.metric("abandoned_tells_total")), (512, 0));
     assert_eq!(feed.event("rows").1[0]["_name"], "alice", "a token with an open stream is not idle");
     assert_eq!(cli(&node, &["actor", "ask", "account", "alice", "Read"])["Balance"]["cents"], 520 * 5);
