@@ -78,3 +78,31 @@ def test_a_directory_with_other_files_is_refused(checkout, tmp_path):
     notes.touch()
     assert "contains other files" in run(checkout, RINGHOLD_CI_TARGET=str(tmp_path / "home")).stderr
     assert notes.exists()
+
+
+def test_the_binaries_of_releases_outlast_the_builds(checkout, tmp_path):
+    released = tmp_path / "cache/target/released-0123abcd"
+    released.write_bytes(os.urandom(41 << 20))
+    assert "Compiling" in run(checkout, RINGHOLD_CI_BUILDS_MIB="40").stderr
+    assert released.exists()
+
+
+def test_a_library_is_compiled_again_only_for_another_source_or_option(tmp_path):
+    calls, compiler = tmp_path / "calls", tmp_path / "c++"
+    # Its arguments are `-shared OPTION -o LIBRARY SOURCE`. It refuses an empty source.
+    compiler.write_text(f'#!/bin/sh\necho >>"{calls}"\ntest -s "$5" && echo "$2 $(cat "$5")" >"$4"\n')
+    compiler.chmod(0o755)
+    variables = os.environ | {"RINGHOLD_CI_CXX": str(compiler), "RINGHOLD_COMPILED": str(tmp_path)}
+
+    def build(name, option, text):
+        source, library = tmp_path / f"{name}.cpp", tmp_path / f"{name}.so"
+        source.write_text(text)
+        command = [Path(__file__).with_name("cached-c++"), "-shared", option, "-o", library, source]
+        has_passed = subprocess.run(command, env=variables, check=False).returncode == 0
+        return library.read_text().strip() if has_passed else None, len(calls.read_text())
+
+    assert build("a", "-O1", "one") == ("-O1 one", 1)
+    assert build("b", "-O1", "one") == ("-O1 one", 1)
+    assert build("c", "-O1", "two") == ("-O1 two", 2)
+    assert build("d", "-O2", "two") == ("-O2 two", 3)
+    assert [build("e", "-O1", ""), build("e", "-O1", "")] == [(None, 4), (None, 5)]

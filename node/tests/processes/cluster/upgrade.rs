@@ -27,6 +27,8 @@ fn a_cluster_of_the_last_release_is_upgraded_node_by_node_while_it_works() {
     let copies = if is_from_0_1 { 2 } else { 3 };
     let is_whole = |status: &Value| in_sync(status).len() == copies && three_voters(status);
     a.until("all copies in sync", is_whole);
+    // Two releases report 0.2.0. The later one has broadcasts, idempotency keys and producers.
+    let has_state_5 = testkit::run(Command::new(&place.binary).args(["producer", "--help"])).0 == 0;
 
     if is_from_0_1 {
         // The client refuses a request that these nodes cannot decode.
@@ -74,16 +76,7 @@ fn a_cluster_of_the_last_release_is_upgraded_node_by_node_while_it_works() {
     // The first node is rolled back once, after it has stored commits.
     for (at, binary) in [(0, &new), (0, &old), (0, &new), (1, &new), (2, &new)] {
         asked_by_both([&nodes[0].1, &nodes[1].1, &nodes[2].1]);
-        for too_new in [&["tell-every", "counter", add][..], &["ask", "counter", "1000", add, "--idempotency-key", "a"]]
-        {
-            let (code, stdout, stderr) = nodes[0].1.run(&[&["actor"], too_new, &["--json"]].concat());
-            assert!(
-                code == 1 && [&stdout, &stderr].iter().any(|text| text.contains("upgrade_required")),
-                "{stdout}{stderr}"
-            );
-        }
-        let (code, stdout, stderr) = nodes[0].1.run(&["producer", "list", "--json"]);
-        assert!(code == 1 && stdout.contains("upgrade_required"), "{stdout}{stderr}");
+        check_newer_messages(&nodes[0].1, has_state_5);
         // The node's address must be free before it restarts.
         let (name, node) = &mut nodes[at];
         node.signal(Signal::TERM);
@@ -128,10 +121,31 @@ fn a_cluster_of_the_last_release_is_upgraded_node_by_node_while_it_works() {
         let folder = a.folder.clone();
         a.stop();
         let (code, _, stderr) = testkit::run(Command::new(&old).args(["storage", "verify", "--data-dir"]).arg(folder));
-        assert!(code != 0 && stderr.contains("have format 3"), "{stderr}");
+        if has_state_5 {
+            assert_eq!(code, 0, "no format has changed: {stderr}");
+        } else {
+            assert!(code != 0 && stderr.contains("have format 3"), "{stderr}");
+        }
         testkit::until("its revocation by name", || {
             b.run(&["http", "token", "revoke", "early"]);
             runtime.block_on(admin.revoked()).ok()?.pop()
         });
+    }
+}
+
+/// Checks that a cluster with nodes of both releases accepts the messages of state version 5 only if the older release has them.
+fn check_newer_messages(node: &Node, are_known: bool) {
+    let commands = [
+        &["actor", "tell-every", "counter", "Read"][..],
+        &["actor", "ask", "counter", "1000", "Read", "--idempotency-key", "mixed"],
+        &["producer", "list"],
+    ];
+    for command in commands {
+        let (code, stdout, stderr) = node.run(&[command, &["--json", "--deadline", "60s"]].concat());
+        if are_known {
+            assert_eq!(code, 0, "{stdout}{stderr}");
+        } else {
+            assert!(code == 1 && stdout.contains("upgrade_required"), "{stdout}{stderr}");
+        }
     }
 }
