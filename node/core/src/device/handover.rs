@@ -45,8 +45,9 @@ impl Device {
         let Some(checkpointer) = self.checkpointing.get() else { return false };
         let mut why = String::from("its host was not up");
         let made = timeout(limit, async {
-            // A permanently failed device has nothing newer than its last checkpoint.
-            while self.given_up().is_none() {
+            // A permanently failed device has nothing newer than its last checkpoint. A retirement that began before the
+            // drain may finish now, and leaves nothing to store.
+            while self.given_up().is_none() && !self.is_retired() {
                 if !self.is_running() {
                     sleep(POLL_INTERVAL).await;
                     continue;

@@ -161,3 +161,12 @@ async fn a_node_that_stops_does_not_wait_for_what_an_actor_keeps_to_answer_later
     client.close().await.unwrap();
     drop((b, c));
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_device_that_is_retired_during_a_drain_needs_no_last_checkpoint() {
+    let node = Setup::new(1, &authority(), types!(ringhold::shipped::counter::Actor)).start().await;
+    let device = node.router().devices()[0].clone();
+    device.hold_to_end();
+    device.retire();
+    assert!(device.hand_over(node.router().clone(), PATIENCE).await);
+}

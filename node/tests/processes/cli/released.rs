@@ -4,7 +4,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::RwLock;
-use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
+use std::sync::mpsc::{self, TryRecvError};
 use std::thread;
 
 use ringhold_kernels::trial::skipped;
@@ -168,14 +168,16 @@ fn a_cluster_of_the_last_release_is_upgraded_node_by_node_while_its_clients_go_o
     let all = members.iter().map(|member| member.listen.as_str()).collect::<Vec<_>>().join(",");
 
     const KEYS: u64 = 20;
-    let done = AtomicBool::new(false);
     // A command exits with code 3, before sending anything, if the node that it asks for the actor types stops at that
     // moment. So the sender is not given the address of a node that is restarting.
     let serving = RwLock::new(all.clone());
     let sent = thread::scope(|scope| {
-        let sending = scope.spawn(|| {
+        // Dropping `upgrading` stops the sender, also if an assertion fails.
+        let (upgrading, upgraded) = mpsc::channel::<()>();
+        let (old, serving) = (&old, &serving);
+        let sending = scope.spawn(move || {
             let mut sent = 0;
-            while !done.load(SeqCst) {
+            while upgraded.try_recv() == Err(TryRecvError::Empty) {
                 let key = (sent % KEYS).to_string();
                 old(&serving.read().unwrap(), &["actor", "tell", "counter", &key, "{\"Add\": {\"amount\": 1}}"])
                     .ends(0);
@@ -198,13 +200,18 @@ fn a_cluster_of_the_last_release_is_upgraded_node_by_node_while_its_clients_go_o
             now(&["cluster", "rebalance", "--yes"]);
             let others: Vec<_> = all.split(',').filter(|at| *at != members[number].listen).collect();
             *serving.write().unwrap() = others.join(",");
+            // The drain of b5156826 or earlier times out if the node retires a stand-in device at that moment.
+            testkit::until("no stand-in device", || {
+                let status = old(&members[number].listen, &["status", "--json"]).ends(0).json();
+                (status["devices"].as_array().unwrap().len() == 1).then_some(())
+            });
             nodes.remove(number).stop();
             nodes.insert(number, members[number].start(testkit::ringhold(), &[]));
             *serving.write().unwrap() = all.clone();
             now(&["node", "drain", &id, "--undo"]);
         }
         now(&["cluster", "rebalance", "--yes"]);
-        done.store(true, SeqCst);
+        drop(upgrading);
         sending.join().unwrap()
     });
     let count = |key: u64| {
