@@ -124,6 +124,16 @@ fn many_more_results_are_less_than_one_unit_from_the_exact_ones() {
 }
 
 #[test]
+fn a_kernel_calls_the_functions_instead_of_inlining_them() {
+    let mut registry = ringhold::Registry::new();
+    registry.register::<Actor>().unwrap();
+    let definitions = registry.types()[0].cuda_functions.lines().filter(|line| line.starts_with("RH_OUTLINE "));
+    let outlined: Vec<&str> = definitions.filter_map(|line| line.split('(').next()?.rsplit("rh_").next()).collect();
+    assert!(["exp", "powf", "sin", "atan2"].iter().all(|name| outlined.contains(name)), "{outlined:?}");
+    assert!(!outlined.contains(&"exact_sum"), "small helpers stay inline");
+}
+
+#[test]
 fn zeros_infinities_and_nans_give_the_results_of_the_standard_library() {
     let positive =
         [0.0, 1.0, 0.5, 2.0, 3.0, 5e-324, 1e-300, 710.0, 746.0, 9_007_199_254_740_991.0, f64::MAX, f64::INFINITY];

@@ -16,7 +16,7 @@ use super::names;
 use super::patterns::{self, Alternative};
 use super::threads::Inside;
 use crate::faults;
-use crate::front::is_signed;
+use crate::front::{is_outlined, is_signed};
 use crate::ir::{
     Argument, Arm, BinOp, Block, Builtin, Expr, ExprKind, Float, Function, Local, Module, ParamKind, Pass, Place,
     Projection, Statement, Ty, UnOp,
@@ -134,7 +134,8 @@ impl<'a> Lower<'a> {
         let result = if function.can_fault { "rh::Fault".into() } else { self.ty(&function.result) };
         let name = names::function(id, &function.ident, self.undo.is_some());
         let mut text = self.loops.concat();
-        text.push_str(&format!("{template}RH_FN {result} {name}({}) {{\n", params.join(", ")));
+        let linkage = if is_outlined(&function.ident) { "RH_OUTLINE" } else { "RH_FN" };
+        text.push_str(&format!("{template}{linkage} {result} {name}({}) {{\n", params.join(", ")));
         for line in &self.lines {
             text.push_str(line);
             text.push('\n');

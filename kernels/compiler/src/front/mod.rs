@@ -66,6 +66,7 @@ use self::errors::Errors;
 use self::infer::Type;
 pub(crate) use self::infer::is_signed;
 use self::items::kept;
+pub use self::math::is_outlined;
 use self::shared::{Import, code_of, unqualified};
 pub use self::shared::{Used, wanted};
 use self::world::{INTS, Named, World};

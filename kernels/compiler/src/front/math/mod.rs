@@ -51,6 +51,12 @@ pub fn is_added(name: &Ident) -> bool {
     name.to_string().starts_with("__rh_")
 }
 
+/// Returns whether a function implements a method of floats, or draws a normal variate. These are too large to inline at every call.
+pub fn is_outlined(function: &Ident) -> bool {
+    let mut methods = OF_FLOATS.iter().map(|(name, _)| *name).chain(["random_normal"]);
+    is_added(function) && methods.any(|name| added_name(name, function.span()) == *function)
+}
+
 /// Returns the name that an item or a local of the library has in a module.
 fn added_name(name: &str, span: Span) -> Ident {
     let name = if name == "powi" { "powf" } else { name };
