@@ -3,6 +3,7 @@
 use std::collections::VecDeque;
 
 use super::BILLION;
+use super::trend::Slopes;
 
 /// A sample as the fit sees it.
 #[derive(Clone, Copy, Debug)]
@@ -28,7 +29,7 @@ pub(super) struct Fit {
     origin: (i64, i64),
     mean: (f64, f64),
     /// Nanoseconds of offset per nanosecond.
-    slope: f64,
+    pub(super) slope: f64,
     pub(super) slope_error: f64,
     /// The point where the line is most accurate, and how far it may be off there.
     anchor: (f64, f64),
@@ -36,7 +37,7 @@ pub(super) struct Fit {
 
 impl Fit {
     /// Fits a line to the points. It keeps the slope of `prior`, the previous fit, unless the points give a more accurate one.
-    pub(super) fn new(points: &VecDeque<Point>, prior: &Fit, slope_max: f64) -> Fit {
+    pub(super) fn new(points: &VecDeque<Point>, prior: &Fit, slopes: Slopes) -> Fit {
         let newest = points.back().expect("a fit is made of what was just kept");
         let origin = (newest.device_ns, newest.offset_ns);
         let centred = |p: &Point| ((p.device_ns - origin.0) as f64, (p.offset_ns - origin.1) as f64);
@@ -56,12 +57,12 @@ impl Fit {
             xy += w * (x - mean.0) * (y - mean.1);
             xr += w * (x - mean.0).abs() * point.radius_ns as f64;
         }
-        // Even without any points, the true slope is known to be within `slope_max`.
+        // Even without any points, the true slope is known to be among `slopes`.
         let slope = prior.slope;
-        let slope_error = slope.abs() + slope_max;
+        let slope_error = (slope - slopes.min).max(slopes.max - slope);
         let (slope, slope_error) = match xr / xx {
             // The true slope is within the limit too, so clamping can only bring the slope closer to it.
-            error if xx > 0.0 && error < slope_error => ((xy / xx).clamp(-slope_max, slope_max), error),
+            error if xx > 0.0 && error < slope_error => (slopes.clamp(xy / xx), error),
             _ => (slope, slope_error),
         };
 
@@ -75,9 +76,9 @@ impl Fit {
         Fit { origin, mean, slope, slope_error, anchor: anchor.expect("there is the newest") }
     }
 
-    /// Discards the points, but keeps their slope, which is still the best guess.
-    pub(super) fn forget(&mut self) {
-        *self = Fit { slope: self.slope, ..Fit::default() };
+    /// Returns a fit without points, which only has a guess of the slope.
+    pub(super) fn with_slope(slope: f64) -> Fit {
+        Fit { slope, ..Fit::default() }
     }
 
     pub(super) fn offset_at(&self, device_ns: i64) -> i64 {

@@ -12,11 +12,14 @@
 //! mean. Its error is a bound, not an estimate. At a sample, the line is off by at most half the sample's round trip plus the
 //! sample's distance from the line. For the tightest sample, that is half the shortest round trip plus the fit's residual. The
 //! slope is a weighted sum of the samples' offsets, so it is off by at most the same sum of their half round trips. All this
-//! holds while the device's clock runs at a steady rate, within [`Options::drift_max_ppb`] of the host's.
+//! holds while the drift is steady, and within [`Options::drift_max_ppb`] of the *assumed drift*, which is zero at first.
 //!
 //! **A sample that contradicts the fit** disproves that assumption: a clock was stepped, or changed its rate. All earlier samples
 //! are then discarded. If the mapping in use is certainly off by more than [`Options::pause_ns`], the device must stop reporting
 //! the time ([`Effect::Pause`]) until there is a new mapping ([`Effect::Resume`]).
+//!
+//! **A large, steady drift** would contradict every new fit. A virtual machine's clock can be off by several percent, and so can one
+//! that is being corrected. So a [`Trend`] outlasts the discarded samples, and corrects the assumed drift for the next fit.
 //!
 //! **An idle device** may have no kernel that could be sampled. Afterwards an old mapping is replaced before it is used again
 //! ([`ClockMap::resume`]), because the clocks have drifted, or the machine has slept.
@@ -30,15 +33,20 @@
 mod fit;
 #[cfg(test)]
 mod tests;
+mod trend;
 
 use std::collections::VecDeque;
 
 use fit::{Fit, Point};
+use trend::{Slopes, Trend};
 
 /// One second, in nanoseconds; also one, in parts per billion.
 const BILLION: i128 = 1_000_000_000;
 /// No clock reaches this time before the year 2116. A sample that does is refused.
 const TIME_MAX_NS: u64 = 1 << 62;
+
+/// The largest drift that is followed. Linux lets the rate of its clock be changed by 10 %.
+const DRIFT_LIMIT: f64 = 0.125;
 
 /// The parameters for computing and checking a mapping.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -49,7 +57,7 @@ pub struct Options {
     pub filter_samples: u32,
     /// How many kept samples the fit uses.
     pub window: usize,
-    /// The largest difference between the rates of two working clocks.
+    /// The largest difference between the true drift and the assumed one.
     pub drift_max_ppb: u64,
     /// The device is paused when its mapping is certainly off by more than this.
     pub pause_ns: u64,
@@ -155,9 +163,11 @@ impl Mapping {
         self.offset_ns.saturating_add(self.grown(self.device_ns(host_ns)) as i64)
     }
 
-    /// Converts a host time to device time. The result is exact except for the clocks' drift.
+    /// Converts a host time to device time.
     pub fn device_ns(&self, host_ns: u64) -> u64 {
-        (host_ns as i128 - self.offset_ns as i128).clamp(0, u64::MAX as i128) as u64
+        let since_ns = host_ns as i128 - self.line_ns(self.reference_ns);
+        let on_device_ns = since_ns * BILLION / (BILLION + self.rate_ppb as i128).max(1);
+        (self.reference_ns as i128 + on_device_ns).clamp(0, u64::MAX as i128) as u64
     }
 
     fn line_ns(&self, device_ns: u64) -> i128 {
@@ -179,6 +189,9 @@ pub struct ClockMap {
     taken: u32,
     kept: VecDeque<Point>,
     fit: Fit,
+    trend: Trend,
+    /// The slopes that a fit may have: those around the assumed drift.
+    slopes: Slopes,
     /// The mapping that was returned last.
     mapping: Option<Mapping>,
     /// The host's time of that.
@@ -212,7 +225,7 @@ pub struct Figures {
 
 impl ClockMap {
     /// # Panics
-    /// If drift and slew together could exceed 1,000 ppm. The limit exists because devices compute with 64 bits.
+    /// If drift and slew together could exceed 1,000 ppm. The floor of a mapping relies on that limit.
     pub fn new(options: Options) -> ClockMap {
         assert!(options.drift_max_ppb + options.slew_max_ppb <= 1_000_000, "a mapping bends by at most 1,000 ppm");
         assert!(options.filter_samples > 0 && options.window > 1 && options.slew_over_ns > 0);
@@ -223,6 +236,8 @@ impl ClockMap {
             taken: 0,
             kept: VecDeque::new(),
             fit: Fit::default(),
+            trend: Trend::default(),
+            slopes: Slopes::around(0.0, options.drift_max_ppb as f64 / BILLION as f64),
             mapping: None,
             issued_ns: 0,
             last: None,
@@ -251,6 +266,7 @@ impl ClockMap {
             return None;
         };
         self.figures.samples += 1;
+        self.trend.add(point);
         let effect = match self.state {
             State::Calibrating => self.calibrate(&sample, point),
             State::Running => self.run(&sample, point),
@@ -265,6 +281,9 @@ impl ClockMap {
         if !has_slept && now_ns.saturating_sub(self.issued_ns) <= self.options.age_max_ns() {
             return false;
         }
+        if has_slept {
+            self.trend = Trend::default();
+        }
         self.raise_floor(suspended_ns);
         self.forget_samples();
         // The old mapping reports nothing more, so it must not raise the floor again.
@@ -274,8 +293,20 @@ impl ClockMap {
 
     fn forget_samples(&mut self) {
         self.kept.clear();
-        self.fit.forget();
+        self.begin_fit();
         (self.tightest, self.taken) = (None, 0);
+    }
+
+    /// Begins a fit without points. It keeps the previous slope, unless the trend disproves that.
+    fn begin_fit(&mut self) {
+        let (possible, mut slope) = (self.trend.slopes(), self.fit.slope);
+        if !possible.contains(slope) {
+            let usual = Slopes::around(0.0, self.drift_max());
+            let is_usual = possible.intersect(usual).is_some();
+            self.slopes = if is_usual { usual } else { Slopes::around(possible.middle(), self.drift_max()) };
+            slope = self.slopes.clamp(possible.middle());
+        }
+        self.fit = Fit::with_slope(slope);
     }
 
     fn point(&self, sample: &Sample) -> Option<Point> {
@@ -308,11 +339,12 @@ impl ClockMap {
 
     fn calibrate(&mut self, sample: &Sample, point: Point) -> Option<Effect> {
         self.raise_floor(sample.after_ns);
-        if self.tightest.is_some_and(|other| point.excess(&other, self.drift_max()) > 0.0) {
+        if self.tightest.is_some_and(|other| point.excess(&other, DRIFT_LIMIT) > 0.0) {
             // A clock was stepped in the meantime, so the earlier samples are useless.
             (self.tightest, self.taken) = (None, 0);
         }
         let kept = self.filter(point)?;
+        self.begin_fit();
         self.add_point(kept);
         self.state = State::Running;
         Some(Effect::Resume(self.issue_mapping(sample, self.fit.offset_at(point.device_ns), self.fit.drift_ppb())))
@@ -350,7 +382,7 @@ impl ClockMap {
             self.kept.pop_front();
         }
         self.kept.push_back(point);
-        self.fit = Fit::new(&self.kept, &self.fit, self.drift_max());
+        self.fit = Fit::new(&self.kept, &self.fit, self.slopes);
     }
 
     /// Slews the mapping in use towards the true time.
@@ -363,9 +395,9 @@ impl ClockMap {
         let slew_ppb = slew_ppb.clamp(-(slew_max_ppb as i128), slew_max_ppb as i128) as i64;
         let rate_ppb = self.fit.drift_ppb() + slew_ppb;
         // A flatter line starts high enough to stay above the old one until the device has adopted it. That is at most `adopt_ns`
-        // after the sample's end, and meanwhile the device's clock may run 1,000 ppm faster. The extra two nanoseconds cover the
+        // after the sample's end, and meanwhile the device's clock may run up to a sixth faster. The extra two nanoseconds cover the
         // rounding of both lines.
-        let until_ns = (sample.after_ns - sample.before_ns + adopt_ns) as i128 * 1_001 / 1_000;
+        let until_ns = (sample.after_ns - sample.before_ns + adopt_ns) as i128 * 7 / 6;
         let flatter_ppb = (old.rate_ppb - rate_ppb).max(0) as i128;
         let lift_ns = flatter_ppb * until_ns / BILLION + 2;
         self.issue_mapping(sample, offset_ns + lift_ns as i64, rate_ppb)
@@ -394,7 +426,7 @@ impl ClockMap {
     fn raise_floor(&mut self, until_ns: u64) {
         let (Some(mapping), Some(last)) = (&self.mapping, &self.last) else { return };
         // Assume that the device's clock ran as fast as it can until it was set back just now. Its drift and the mapping's rate
-        // are each below 1,000 ppm.
+        // are each within 1,000 ppm of the assumed drift.
         let passed_ns = until_ns.saturating_sub(last.before_ns);
         self.reported_ns = self.reported_ns.max(mapping.host_ns(last.device_ns) + passed_ns + passed_ns / 400);
     }

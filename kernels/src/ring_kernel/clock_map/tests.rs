@@ -20,6 +20,8 @@ struct World {
     trip_max: u64,
     map: ClockMap,
     reader: Reader,
+    /// The map does not know a large drift yet, so the error bounds do not hold even for a new mapping.
+    is_learning: bool,
 }
 
 #[derive(Default)]
@@ -50,7 +52,18 @@ impl World {
         let trip_max = 1_000 + below(20_000);
         let map = ClockMap::new(Options { device_tick_ns: device_tick as u64, ..Options::default() });
         let reader = Reader::default();
-        World { random, now: 0, host_origin, device_origin, device_ppb, device_tick, trip_max, map, reader }
+        World {
+            random,
+            now: 0,
+            host_origin,
+            device_origin,
+            device_ppb,
+            device_tick,
+            trip_max,
+            map,
+            reader,
+            is_learning: false,
+        }
     }
 
     fn below(&mut self, n: u64) -> u64 {
@@ -98,7 +111,7 @@ impl World {
         let Some(mapping) = self.reader.mapping else { return };
         let (device, truth) = (self.device(), self.host());
         let (time, error) = (mapping.host_ns(device), mapping.error_at_ns(device));
-        if !self.reader.stepped {
+        if !self.reader.stepped && !self.is_learning {
             let off = time.abs_diff(truth);
             assert!(off <= error, "off by {off} ns and said {error}: {mapping:?} {:?}", self.map);
         }
@@ -302,6 +315,54 @@ fn a_pace_that_changes_is_followed() {
         assert!((drift + world.device_ppb).abs() < 3_000, "seed {seed}: {drift} for {}", -world.device_ppb);
         let off = mapping.host_ns(world.device()).abs_diff(world.host());
         assert!(off < 10_000, "seed {seed}: {off} ns");
+    }
+}
+
+/// Drifts of up to 10 %, in parts per billion.
+const LARGE_DRIFTS: [i128; 8] =
+    [700_000, -3_000_000, 26_000_000, -30_000_000, 70_000_000, -70_000_000, 100_000_000, -100_000_000];
+
+#[test]
+fn a_large_steady_drift_costs_pauses_only_when_it_begins_and_ends() {
+    for seed in 0..200 {
+        let mut world = World::new(seed);
+        for device_ppb in [LARGE_DRIFTS[seed as usize % 8], 0] {
+            let device = world.device() as i128;
+            world.device_ppb = device_ppb;
+            world.device_origin += device - world.device() as i128;
+            (world.reader.stepped, world.is_learning) = (true, true);
+            let before = world.map.figures().pauses;
+            world.run(2 * SECOND);
+            let pauses = world.map.figures().pauses;
+            assert!(pauses - before <= 4, "seed {seed}: {} pauses", pauses - before);
+            world.run(10 * SECOND);
+            (world.reader.stepped, world.is_learning) = (false, false);
+            world.run(10 * SECOND);
+            assert_eq!(world.map.figures().pauses, pauses, "seed {seed}");
+            let mapping = world.map.mapping.unwrap();
+            let drift = -device_ppb * BILLION / (BILLION + device_ppb);
+            assert!((mapping.drift_ppb as i128 - drift).abs() < 5_000, "seed {seed}: {mapping:?} for {drift}");
+            assert!(mapping.device_ns(world.host()).abs_diff(world.device()) < 100_000, "seed {seed}");
+        }
+    }
+}
+
+#[test]
+fn a_device_that_runs_in_short_launches_learns_a_large_drift_too() {
+    for seed in 0..200 {
+        let mut world = World::new(seed);
+        world.device_ppb = LARGE_DRIFTS[seed as usize % 8];
+        (world.reader.ran_back, world.reader.stepped, world.is_learning) = (true, true, true);
+        let mut pauses = Vec::new();
+        for _ in 0..100 {
+            world.run(SECOND / 500);
+            let suspended_ns = world.host();
+            world.now += world.below(SECOND as u64) as i128;
+            world.map.resume(suspended_ns, world.host(), false);
+            world.reader.mapping = None;
+            pauses.push(world.map.figures().pauses);
+        }
+        assert!(pauses[99] <= 4 && pauses[20] == pauses[99], "seed {seed}: {pauses:?}");
     }
 }
 
