@@ -123,6 +123,8 @@ pub enum Binary {
     Xor,
     Left,
     Right,
+    /// Shifts an unsigned number right, and keeps this many bits.
+    Field(u8),
 }
 
 impl Binary {
@@ -201,6 +203,7 @@ impl Binary {
                 }
             }
             Binary::Right if is_signed => ((x as i64) >> by.min(ty.bits - 1)) as u64,
+            Binary::Field(bits) => x.checked_shr(by).unwrap_or(0) & !u64::MAX.checked_shl(bits.into()).unwrap_or(0),
             Binary::Right => {
                 if by < ty.bits {
                     x >> by

@@ -260,6 +260,8 @@ impl Parser {
             let word = self.word()?;
             match &*word {
                 ".align" => align = self.number()? as usize,
+                // A hint that a kernel's parameter is an address.
+                ".ptr" => {}
                 _ if word.starts_with('.') => element = Type::read(&word[1..])?.bytes(),
                 _ => break word,
             }

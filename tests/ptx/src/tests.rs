@@ -43,6 +43,13 @@ fn threads_that_take_different_ways_meet_again() {
 }
 
 #[test]
+fn a_field_of_bits_is_extracted() {
+    let mut numbers = [0; 64];
+    run(1, "bfe.u32 %r1, %r0, 2, 3; st.global.u32 [%rd2], %r1;", &mut numbers, options(Pace::Host, 1)).unwrap();
+    assert!(numbers.into_iter().eq((0..64).map(|thread| thread >> 2 & 7)), "{numbers:?}");
+}
+
+#[test]
 fn memory_that_is_not_a_kernels_own_is_not_touched() {
     let mut numbers = [0; 63];
     let fault = run(1, "st.global.u32 [%rd2], %r0;", &mut numbers, options(Pace::Host, 1)).unwrap_err();

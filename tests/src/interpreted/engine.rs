@@ -8,7 +8,7 @@ use ringhold_kernels::bell::Bell;
 use ringhold_kernels::segment::Segment;
 use ringhold_ptx::{Fault, Module, Options, Pace};
 
-use super::{ARCHITECTURE, Launched};
+use super::{Launched, seeds_architecture};
 use crate::differential::nvrtc::Nvrtc;
 
 /// The clock of timeouts. The calling thread does all the work, so a busy machine must not count against a seed.
@@ -60,7 +60,7 @@ pub fn compile(source: &str) -> Result<Arc<Module>, String> {
         return Ok(module.clone());
     }
     let nvrtc = Nvrtc::find().ok_or("there is no NVRTC")?;
-    let ptx = nvrtc.ptx(source, ARCHITECTURE)?;
+    let ptx = nvrtc.ptx(source, seeds_architecture())?;
     let module = Arc::new(Module::read(&String::from_utf8_lossy(&ptx))?);
     made.insert(source.to_owned(), module.clone());
     Ok(module)

@@ -33,6 +33,12 @@ use ringhold_ptx::{Fault, Machine, Module, Options, Range, aligned};
 /// The GPU that the code is for.
 pub const ARCHITECTURE: u32 = 90;
 
+/// Returns the GPU whose code the seeds run: [`ARCHITECTURE`], unless `RINGHOLD_PTX_ARCHITECTURE` names another.
+pub fn seeds_architecture() -> u32 {
+    let named = std::env::var("RINGHOLD_PTX_ARCHITECTURE");
+    named.map_or(ARCHITECTURE, |number| number.parse().expect("RINGHOLD_PTX_ARCHITECTURE is a number such as 120"))
+}
+
 /// A ring kernel that was launched for a segment, with its memory. A kernel that returns is launched again when that is due.
 pub struct Launched {
     /// The last launch.

@@ -122,6 +122,14 @@ impl Parser {
                 operands!(a, b, c);
                 Op::MulAdd(ty, has("rz"), into, [a, b, c])
             }
+            "bfe" if last()?.kind == Kind::Unsigned => {
+                let (into, ty) = (into!(), last()?);
+                operands!(of, at, len);
+                let (Source::Value(at), Source::Value(len)) = (at, len) else {
+                    return Err("only constant fields are known".into());
+                };
+                Op::Binary(Binary::Field(len as u8), ty, into, of, Source::Value(at & 0xff))
+            }
             "bfi" => {
                 let (into, ty) = (into!(), last()?);
                 operands!(a, b, at, len);
