@@ -10,9 +10,10 @@ use std::path::{Path, PathBuf};
 use cudarc::nvrtc::sys::{self, nvrtcResult};
 use libloading::Library;
 
-use super::driver::Version;
+use super::driver::{Gpu, Version};
+use super::launch;
 use super::library::{self, NotFound, number_of, symbols};
-use super::needs::{COMPILER_MIN, Toolchain};
+use super::needs::{self, COMPILER_MIN, Toolchain, Unmet};
 use super::pip;
 use super::program::{Place, Program};
 use crate::ring_kernel::cuda::NVRTC_OPTIONS;
@@ -26,6 +27,20 @@ pub const HOW_TO_GET_IT: &str = "install the CUDA toolkit, or the compiler alone
 
 /// Oldest first, because its output runs on the most drivers.
 const LIBRARIES: [&str; 3] = ["libnvrtc.so.12", "libnvrtc.so.13", "libnvrtc.so"];
+
+/// CUDA 13.2.0 and 13.2.1 are reported to miscompile bytes that are read from words (llama.cpp issue 28581), which the ring kernel
+/// does. NVRTC does not report its patch level.
+const SUSPECT: Version = Version { major: 13, minor: 2 };
+
+/// How well a compiler suits a GPU, from best to worst.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Fit {
+    Good,
+    Suspect,
+    Fails,
+    Unsuited,
+    TooOld,
+}
 
 /// The program's name in the compiler's diagnostics.
 const PROGRAM_NAME: &CStr = c"actors.cu";
@@ -138,34 +153,55 @@ impl Compiler {
     /// finds (in `LD_LIBRARY_PATH` or the system's libraries), that of a CUDA toolkit in its usual place, or one that pip has
     /// installed. It picks a compiler that is too old for the ring kernel only if there is no other.
     pub fn find() -> Result<Compiler, Absent> {
+        Compiler::search(|compiler| if compiler.toolchain.version < COMPILER_MIN { Fit::TooOld } else { Fit::Good })
+    }
+
+    /// Searches like [`Compiler::find`], for the first compiler that suits this GPU and its driver, and compiles a small kernel. If
+    /// there is none, it returns the closest one, so that the caller can report what that lacks.
+    pub fn for_gpu(gpu: &Gpu) -> Result<Compiler, Absent> {
+        Compiler::search(|compiler| match needs::check_compiler(gpu, &compiler.toolchain).first() {
+            Some(Unmet::OldCompiler { .. }) => Fit::TooOld,
+            Some(_) => Fit::Unsuited,
+            None if compiler.compile_trial(gpu).is_some_and(|compiled| compiled.is_err()) => Fit::Fails,
+            None if compiler.toolchain.version == SUSPECT => Fit::Suspect,
+            None => Fit::Good,
+        })
+    }
+
+    fn search(fit: impl Fn(&Compiler) -> Fit) -> Result<Compiler, Absent> {
         let names = LIBRARIES.map(PathBuf::from);
         let Some(folder) = std::env::var_os(DIRECTORY_VARIABLE).map(PathBuf::from) else {
             let toolkit = ["CUDA_HOME", "CUDA_PATH"].into_iter().filter_map(std::env::var_os).map(PathBuf::from);
             let toolkit = toolkit.chain([PathBuf::from("/usr/local/cuda")]).map(|folder| folder.join("lib64"));
             let files =
                 names.clone().into_iter().chain(toolkit.flat_map(|folder| names.clone().map(|n| folder.join(n))));
-            return Compiler::first(files.chain(pip::libraries()), Absent::NoLibrary);
+            return Compiler::best(files.chain(pip::libraries()), fit, Absent::NoLibrary);
         };
         let files = names.map(|name| folder.join(name));
-        Compiler::first(files, |looked| Absent::NotInFolder { folder, looked })
+        Compiler::best(files, fit, |looked| Absent::NotInFolder { folder, looked })
     }
 
-    /// Loads the first of these files that can compile the ring kernel. Otherwise it returns an older compiler, or the most
-    /// relevant error.
-    fn first(
+    /// Loads the first of these files with the best fit. If none loads, it returns the most relevant error.
+    fn best(
         files: impl IntoIterator<Item = PathBuf>,
+        fit: impl Fn(&Compiler) -> Fit,
         none: impl FnOnce(NotFound) -> Absent,
     ) -> Result<Compiler, Absent> {
-        let (mut looked, mut broken, mut old) = (Vec::new(), None, None);
+        let mut looked = Vec::new();
+        let mut broken = None;
+        let mut others = Vec::new();
         for file in files {
             match library::open([file]).map(Compiler::load) {
-                Ok(Ok(compiler)) if compiler.toolchain.version >= COMPILER_MIN => return Ok(compiler),
-                Ok(Ok(compiler)) => drop(old.get_or_insert(compiler)),
-                Ok(Err(why)) => drop(broken.get_or_insert(why)),
+                Ok(Ok(compiler)) => match fit(&compiler) {
+                    Fit::Good => return Ok(compiler),
+                    fit => others.push((fit, compiler)),
+                },
+                Ok(Err(why)) => broken = broken.or(Some(why)),
                 Err(NotFound(why)) => looked.extend(why),
             }
         }
-        old.ok_or_else(|| broken.unwrap_or_else(|| none(NotFound(looked))))
+        let closest = others.into_iter().min_by_key(|(fit, _)| *fit).map(|(_, compiler)| compiler);
+        closest.ok_or_else(|| broken.unwrap_or_else(|| none(NotFound(looked))))
     }
 
     fn load((library, file): (ManuallyDrop<Library>, PathBuf)) -> Result<Compiler, Absent> {
@@ -174,7 +210,10 @@ impl Compiler {
             Err(missing) => return Err(Absent::Broken { library: file, missing }),
         };
         match toolchain(&calls) {
-            Ok(toolchain) => Ok(Compiler { calls, toolchain, file }),
+            Ok(toolchain) => {
+                load_builtins(&file, toolchain.version);
+                Ok(Compiler { calls, toolchain, file })
+            }
             Err(error) => Err(Absent::Silent { library: file, error }),
         }
     }
@@ -187,6 +226,12 @@ impl Compiler {
     /// Returns the file that it was loaded from: a path, or a name that the loader resolved.
     pub fn file(&self) -> &Path {
         &self.file
+    }
+
+    /// Compiles the small kernel of [`launch::trial`]. Returns `None` if this compiler does not know the GPU.
+    pub fn compile_trial(&self, gpu: &Gpu) -> Option<Result<Compiled, Error>> {
+        let architecture = needs::architecture(gpu.capability, &self.toolchain.architectures)?;
+        Some(self.compile(&launch::trial_program(), architecture))
     }
 
     /// Compiles to machine code for `architecture`, as in 90 for `sm_90`.
@@ -231,6 +276,13 @@ impl Compiler {
             code => Err(Error::Failed(Failed { call: "nvrtcCompileProgram", code, log })),
         }
     }
+}
+
+/// Loads the builtins that lie beside a compiler, which later asks the loader for them by name. NVRTC 13.0 from pip has no `RUNPATH`,
+/// so the loader finds them only if they are loaded already.
+fn load_builtins(compiler: &Path, version: Version) {
+    // If they are elsewhere, the loader may still find them. Otherwise a compilation reports them as missing.
+    let _ = library::open([compiler.with_file_name(format!("libnvrtc-builtins.so.{version}"))]);
 }
 
 /// Fetches an output of the compiler, after asking for its size.

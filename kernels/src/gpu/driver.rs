@@ -272,9 +272,9 @@ impl Driver {
         let (mut free, mut total) = (0, 0);
         let asked = call!(self, self.calls, cuCtxPushCurrent_v2(context)).and_then(|()| {
             let asked = call!(self, self.calls, cuMemGetInfo_v2(&mut free, &mut total));
-            call!(self, self.calls, cuCtxPopCurrent_v2(&mut context)).and(asked)
+            asked.and(call!(self, self.calls, cuCtxPopCurrent_v2(&mut context)))
         });
-        call!(self, self.calls, cuDevicePrimaryCtxRelease_v2(device)).and(asked)?;
+        asked.and(call!(self, self.calls, cuDevicePrimaryCtxRelease_v2(device)))?;
         Ok(gpu.available_bytes(free as u64))
     }
 

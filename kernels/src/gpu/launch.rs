@@ -1,7 +1,9 @@
 //! Runs a ring kernel on a GPU: starts a device from machine code and a segment, and watches it until it ends.
 
 use std::fmt::Write;
+use std::ptr::NonNull;
 use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Acquire;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
@@ -99,6 +101,35 @@ pub fn program(registry: &Registry, shape: &Shape, plan: &Plan) -> Result<Progra
     let actors: Vec<_> =
         registry.types().iter().map(|actor| (actor.schema.name.as_str(), Source::from(actor))).collect();
     Ok(Program::new(text, &actors))
+}
+
+/// Returns the program for [`trial`].
+pub(super) fn trial_program() -> Program {
+    Program::new(CLOCK_TEXT.into(), &[])
+}
+
+/// Launches a small kernel in the same way as a ring kernel. Returns whether its store to the host's memory has arrived.
+///
+/// # Safety
+/// The code is the result of [`Compiler::compile_trial`](super::compile::Compiler::compile_trial).
+pub unsafe fn trial(driver: Driver, gpu: &Gpu, code: &[u8]) -> Result<bool, Error> {
+    /// The largest page of the supported processors.
+    #[repr(C, align(65536))]
+    struct Page(AtomicU64);
+
+    // It is leaked, because a kernel may still be running after an error.
+    let page: &Page = Box::leak(Box::new(Page(AtomicU64::new(u64::MAX))));
+    let context = Context::new(driver, gpu.number)?;
+    // SAFETY: guaranteed by the caller.
+    let module = unsafe { context.module(code) }.map_err(classify_call)?;
+    let kernel = module.kernel(CLOCK).map_err(classify_call)?;
+    // SAFETY: the page is aligned and is never freed. Its only word is atomic.
+    let pinned = unsafe { context.pin(NonNull::from(page).cast(), size_of::<Page>()) }.map_err(classify_call)?;
+    let stream = context.stream().map_err(classify_call)?;
+    // SAFETY: the kernel takes the address of 8 bytes.
+    let launched = unsafe { stream.launch_cooperative(&kernel, Grid { blocks: 1, threads: 1 }, &[pinned.address]) };
+    launched.and_then(|()| stream.wait()).map_err(classify_call)?;
+    Ok(page.0.load(Acquire) != u64::MAX)
 }
 
 /// A device that runs on a GPU. One thread owns it.

@@ -1,6 +1,7 @@
 //! The requirements that a GPU must meet to run a device, and which of them it fails.
 
 use std::fmt;
+use std::path::PathBuf;
 
 use serde::Serialize;
 
@@ -16,6 +17,9 @@ pub const COMPILER_MIN: Version = Version { major: 12, minor: 4 };
 
 /// The memory that every device needs for its tables, its queues and the first actors.
 pub const MEMORY_BYTES_MIN: u64 = 1 << 30;
+
+/// The remedy for a failure that only the driver can explain.
+pub const CHECK_THE_DRIVER: &str = "check `nvidia-smi` and the kernel log";
 
 /// The requirements for a GPU on this machine.
 #[derive(Clone, Debug)]
@@ -48,6 +52,8 @@ pub enum Unmet {
     Architecture { has: Capability, compiler: Toolchain },
     ComputeProhibited,
     FreeMemory { has_bytes: u64 },
+    CompilerFails { file: PathBuf, why: String },
+    LaunchFails { why: String },
 }
 
 /// Lists everything that keeps the GPU from running a device.
@@ -65,21 +71,26 @@ pub fn check(gpu: &Gpu, needs: &Needs) -> Vec<Unmet> {
     }
     match &needs.compiler {
         None => unmet.push(Unmet::NoCompiler),
-        Some(compiler) if compiler.version < COMPILER_MIN => {
-            unmet.push(Unmet::OldCompiler { has: compiler.version });
-        }
-        Some(compiler) => {
-            if gpu.driver.major < compiler.version.major {
-                unmet.push(Unmet::Driver { runs: gpu.driver, compiler: compiler.version });
-            }
-            // Report an old GPU only once.
-            if has >= CAPABILITY_MIN && architecture(has, &compiler.architectures).is_none() {
-                unmet.push(Unmet::Architecture { has, compiler: compiler.clone() });
-            }
-        }
+        Some(compiler) => unmet.extend(check_compiler(gpu, compiler)),
     }
     if gpu.compute_prohibited {
         unmet.push(Unmet::ComputeProhibited);
+    }
+    unmet
+}
+
+/// Lists everything that keeps a compiler from making code for the GPU.
+pub fn check_compiler(gpu: &Gpu, compiler: &Toolchain) -> Vec<Unmet> {
+    if compiler.version < COMPILER_MIN {
+        return vec![Unmet::OldCompiler { has: compiler.version }];
+    }
+    let mut unmet = Vec::new();
+    if gpu.driver.major < compiler.version.major {
+        unmet.push(Unmet::Driver { runs: gpu.driver, compiler: compiler.version });
+    }
+    // `check` reports a GPU that is too old.
+    if gpu.capability >= CAPABILITY_MIN && architecture(gpu.capability, &compiler.architectures).is_none() {
+        unmet.push(Unmet::Architecture { has: gpu.capability, compiler: compiler.clone() });
     }
     unmet
 }
@@ -111,6 +122,8 @@ impl Unmet {
             Unmet::Architecture { .. } => "architecture",
             Unmet::ComputeProhibited => "compute_prohibited",
             Unmet::FreeMemory { .. } => "free_memory",
+            Unmet::CompilerFails { .. } => "compiler_fails",
+            Unmet::LaunchFails { .. } => "launch_fails",
         }
     }
 }
@@ -142,7 +155,7 @@ impl fmt::Display for Unmet {
                 mib(&FREE_BYTES_MIN)
             ),
             Unmet::NoCompiler => {
-                write!(f, "this machine has no compiler (NVRTC) for the GPU's code: install one")
+                write!(f, "this machine has no compiler (NVRTC) for the GPU's code: {HOW_TO_GET_IT}")
             }
             Unmet::OldCompiler { has } => write!(
                 f,
@@ -151,18 +164,23 @@ impl fmt::Display for Unmet {
             Unmet::Driver { runs, compiler } => write!(
                 f,
                 "its driver supports CUDA up to {runs}, but the compiler generates code for CUDA {compiler}: install a newer \
-                 driver, or select a compiler from CUDA {} with RINGHOLD_NVRTC",
+                 driver, or a compiler from CUDA {}: {HOW_TO_GET_IT}",
                 runs.major
             ),
             Unmet::Architecture { has, compiler } => write!(
                 f,
-                "its compute capability is {has} and the compiler, from CUDA {}, does not support it: select {} with RINGHOLD_NVRTC",
+                "its compute capability is {has} and the compiler, from CUDA {}, does not support it, so it needs {}: \
+                 {HOW_TO_GET_IT}",
                 compiler.version,
                 match compiler.architectures.iter().min() {
                     Some(oldest) if has.architecture() < *oldest => "an older one",
                     _ => "a newer one",
                 }
             ),
+            Unmet::CompilerFails { file, why } => {
+                write!(f, "the compiler {} cannot compile a small kernel: {why}; {HOW_TO_GET_IT}", file.display())
+            }
+            Unmet::LaunchFails { why } => write!(f, "it cannot run a small kernel: {why}; {CHECK_THE_DRIVER}"),
             Unmet::ComputeProhibited => {
                 write!(f, "its compute mode prohibits all use: `nvidia-smi -i GPU -c DEFAULT` changes that")
             }
@@ -270,12 +288,9 @@ mod tests {
     fn a_compiler_must_know_the_gpu() {
         let with = |major, minor| Gpu { capability: Capability { major, minor }, ..h100() };
         let v100 = check(&with(7, 0), &newest());
-        assert!(
-            v100.len() == 1 && v100[0].to_string().ends_with("select an older one with RINGHOLD_NVRTC"),
-            "{v100:?}"
-        );
+        assert!(v100.len() == 1 && v100[0].to_string().contains("needs an older one: install"), "{v100:?}");
         let next = check(&with(13, 0), &newest());
-        assert!(next.len() == 1 && next[0].to_string().ends_with("select a newer one with RINGHOLD_NVRTC"), "{next:?}");
+        assert!(next.len() == 1 && next[0].to_string().contains("needs a newer one: install"), "{next:?}");
     }
 
     #[test]

@@ -52,6 +52,8 @@
 #endif
 
 int cuInit(unsigned flags) { return flags == 0 ? INIT : 1; }
+/* NVIDIA's compiler calls this in any driver that it finds. */
+int cuGetExportTable(void) { return 801; }
 int cuDriverGetVersion(int* version) { *version = VERSION; return 0; }
 
 static int say(int code, const char** text, const char* unknown, const char* no_device) {

@@ -1,4 +1,4 @@
-/* A compiler that compiles nothing, for tests: it only tells what it could. */
+/* A compiler whose machine code is empty, for tests. */
 #ifndef MAJOR
 #define MAJOR 12
 #endif
@@ -7,9 +7,13 @@
 #endif
 /* What it returns wherever it is asked to compile. */
 #ifndef CODE
-#define CODE 11
+#define CODE 0
 #endif
-static const int architectures[] = {70, 75, 80, 86, 89, 90, 100, 120};
+/* Its architecture for an H100. */
+#ifndef HOPPER
+#define HOPPER 90
+#endif
+static const int architectures[] = {70, 75, 80, 86, 89, HOPPER, 100, 120};
 int nvrtcVersion(int* major, int* minor) { *major = MAJOR; *minor = MINOR; return 0; }
 int nvrtcGetNumSupportedArchs(int* count) { *count = 8; return 0; }
 int nvrtcGetSupportedArchs(int* to) { for (int i = 0; i < 8; i++) to[i] = architectures[i]; return 0; }

@@ -5,12 +5,12 @@
 #include <string.h>
 #include <unistd.h>
 
-/* Whether it refuses every program. */
+/* Whether it refuses every ring kernel. */
 #ifndef REFUSES
 #define REFUSES 0
 #endif
 
-static struct { char* source; char* log; char* code; size_t code_bytes; } program;
+static struct { char* source; char* log; char* code; size_t code_bytes; } program = {.log = ""};
 
 int nvrtcVersion(int* major, int* minor) { *major = 12; *minor = 9; return 0; }
 int nvrtcGetNumSupportedArchs(int* count) { *count = 1; return 0; }
@@ -39,9 +39,10 @@ int nvrtcCompileProgram(void* of, int count, const char* const* options) {
     int for_90 = 0;
     for (int i = 0; i < count; i++) for_90 |= strcmp(options[i], "--gpu-architecture=sm_90") == 0;
     if (!for_90) return 5;
+    const int is_ring_kernel = strstr(program.source, "rh_ring_kernel") != NULL;
     /* It takes as long as the working directory has this file. */
-    while (access("slow-compiler", F_OK) == 0) usleep(10000);
-    if (REFUSES) {
+    while (is_ring_kernel && access("slow-compiler", F_OK) == 0) usleep(10000);
+    if (is_ring_kernel && REFUSES) {
         program.log = strdup("actors.cu(1): error: it is not to be\n");
         return 6;
     }

@@ -95,7 +95,7 @@ pub(super) enum Command {
         command: Option<DevicesCommand>,
     },
 
-    /// Check and measure Ringhold on a GPU of this machine, in about two minutes; needs no node
+    /// Check and measure Ringhold on a GPU of this machine, in about three minutes; needs no node
     ///
     /// It compares results with the CPU's, times the main paths, and prints a short report. It also works on a GPU that
     /// drives a display. The exit code is 1 if a step fails, and 2 if nothing was measured.
@@ -165,8 +165,7 @@ pub(super) enum Command {
 pub(super) enum NodeCommand {
     /// Run a node until SIGTERM or SIGINT, then drain it and exit with 0
     ///
-    /// With --json, the command prints one line with the node's address once it listens. With RINGHOLD_SHARE_GPU=1 in the
-    /// environment, an idle node leaves its GPUs to other programs.
+    /// With --json, the command prints one line with the node's address once it listens.
     Start {
         /// The address to listen at, overriding the configuration; port 0 takes any free port
         #[arg(long, value_name = "IP:PORT", value_parser = rule::address)]

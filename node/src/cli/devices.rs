@@ -12,7 +12,7 @@ use super::connect;
 use super::exit::{self, Failure};
 use super::output::{Output, Table, bytes};
 use super::status::{devices_text, with_reasons};
-use crate::device::machine::{Found, Machine};
+use crate::device::machine::{Depth, Found, Machine};
 
 /// How long to look for a node that the user has not named.
 const IMPLICIT_NODE_TIMEOUT: Duration = Duration::from_secs(1);
@@ -23,8 +23,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// given by address may run on another machine, so this machine is not shown then.
 pub fn run(globals: &Globals, output: Output) -> Result<u8, Failure> {
     let asked = globals.tls.is_some() || globals.data_dir.is_some() || globals.config.is_some();
-    let machine = globals.address.is_empty().then(|| Machine::look(true));
-    let asked = asked || machine.is_none();
+    let asked = asked || !globals.address.is_empty();
     let deadline = if asked { globals.deadline } else { globals.deadline.min(IMPLICIT_NODE_TIMEOUT) };
     let devices =
         match connect::run(&Globals { deadline, ..globals.clone() }, async |admin| Ok(admin.devices().await?)) {
@@ -32,6 +31,10 @@ pub fn run(globals: &Globals, output: Output) -> Result<u8, Failure> {
             Err(failure) if !asked && [exit::UNREACHABLE, exit::REFUSED].contains(&failure.code) => Err(failure),
             Err(failure) => return Err(failure),
         };
+    // A small kernel would interrupt the node's, which already shows that the GPU works.
+    let is_in_use = |gpu| devices.iter().flatten().any(|device| device.backend == format!("cuda:{gpu}"));
+    let depth = |gpu| if is_in_use(gpu) { Depth::Measure } else { Depth::Try };
+    let machine = globals.address.is_empty().then(|| Machine::inspect(depth));
     let value = json!({
         "machine": machine,
         "devices": devices.as_ref().ok().map(|devices| with_reasons(&json!({"devices": devices}), devices)["devices"].take()),

@@ -25,7 +25,7 @@ use crate::config::rule::span_ms;
 use crate::config::{Config, DeviceKind, Log, NodeSettings, Overrides};
 use crate::device::cuda::{ALL_GPUS, Place};
 use crate::device::host;
-use crate::device::machine::Machine;
+use crate::device::machine::{Depth, Machine};
 use crate::node::{Environment, Error, Node, OpenStores, preflight, reporter};
 use crate::runtime::logs;
 use crate::telemetry::health::report::Reporter;
@@ -426,7 +426,15 @@ fn inherited(fd: RawFd) -> Option<OwnedFd> {
 
 /// Reports this machine's GPUs to the node that started this process.
 pub fn gpu_probe(measured: Vec<String>) -> u8 {
-    let machine = Machine::inspect(|number| measured.iter().any(|gpu| gpu == ALL_GPUS || gpu.parse() == Ok(number)));
+    let machine = Machine::inspect(|number| {
+        if measured.iter().any(|gpu| gpu == ALL_GPUS) {
+            Depth::Try
+        } else if measured.contains(&number.to_string()) {
+            Depth::Measure
+        } else {
+            Depth::Describe
+        }
+    });
     let machine = serde_json::to_string(&machine).expect("a machine is maps with text for keys");
     output::print(&machine);
     exit::OK

@@ -1,6 +1,8 @@
 //! A node with a CUDA device on a machine with a fake driver and compiler. All Ringhold code is the production code,
 //! and threads imitate the GPU (`kernels/tests/fake`).
 
+mod first_run;
+
 use std::fs;
 use std::process::{Command, ExitStatus};
 use std::time::{Duration, Instant};
@@ -35,7 +37,10 @@ impl Machine {
         let mut command = testkit::ringhold();
         command.args(args).current_dir(self.folder.path());
         command.env("LD_LIBRARY_PATH", self.folder.path()).env("RINGHOLD_NVRTC", self.folder.path());
-        command.env_remove("CUDA_VISIBLE_DEVICES").env("FAKE_XID", self.folder.path().join("xid"));
+        command
+            .env_remove("CUDA_VISIBLE_DEVICES")
+            .env_remove("RINGHOLD_KERNEL_CACHE")
+            .env("FAKE_XID", self.folder.path().join("xid"));
         command
     }
 
@@ -204,6 +209,20 @@ fn a_request_to_share_the_gpu_must_be_yes_or_no() {
 }
 
 #[test]
+fn a_devices_own_field_decides_whether_it_shares_its_gpu() {
+    for (field, variable, budget) in [("on", "0", 768), ("off", "1", 1536)] {
+        let machine = Machine::new(&["GIB=2"]);
+        machine.library("libnvrtc.so.12", "nvrtc_run.c", &["REFUSES=1"]);
+        let config = format!("[[devices]]\nfallback = \"none\"\nshare = \"{field}\"\n");
+        fs::write(machine.folder.path().join("node.toml"), config).unwrap();
+        let mut command = machine.command(&["node", "start", "--config", "node.toml", "--listen", "127.0.0.1:0"]);
+        let stderr = String::from_utf8(command.env("RINGHOLD_SHARE_GPU", variable).output().unwrap().stderr).unwrap();
+        assert!(stderr.contains(&format!("the device's budget is {budget} MiB")), "{stderr}");
+        assert_eq!(stderr.contains("the device shares cuda:0"), field == "on", "{stderr}");
+    }
+}
+
+#[test]
 fn a_gpu_that_cannot_be_had_is_told_at_once() {
     let machine = Machine::new(&["GIB=1"]);
     let config = "[[devices]]\nkind = \"cuda\"\ngpu = 1\n";
@@ -271,7 +290,7 @@ fn a_gpu_that_does_not_answer_ends_its_host_before_a_kernel_runs() {
     let began = Instant::now();
     let asked =
         "cuda:0 (Fake H100, PCI 0000:3b:00.0) was asked how much of its memory is free and has not answered for 20 s";
-    while !machine.log().contains("the GPU does not answer; its log has the unanswered call") {
+    while !machine.log().contains("the GPU does not answer: cuda:0") {
         assert!(child.try_wait().unwrap().is_none(), "the node lives on: {}", machine.log());
         assert!(began.elapsed() < PATIENCE, "{}", machine.log());
         std::thread::sleep(Duration::from_millis(20));

@@ -8,8 +8,29 @@ use super::rule::{
 use super::{Device, DeviceKind, Fallback, Host, NodeSettings, Overflow, Visitor};
 use crate::runtime::logs::{Format, Level};
 
+/// The fields of a `[[devices]]` table.
+#[derive(Default)]
+struct DeviceTable {
+    device: Device,
+    share: Option<bool>,
+}
+
+impl DeviceTable {
+    fn visit<V: Visitor>(&mut self, v: &mut V) {
+        self.device.visit(v);
+        v.field(
+            "share",
+            &mut self.share,
+            Optional(Choice(&[("on", true), ("off", false)]), "on"),
+            "on: the device leaves its GPU to other programs while it is idle, and takes less of its memory. off: its \
+             kernel never ends. A GPU that drives a display is always shared. Unset: on if the node's environment has \
+             RINGHOLD_SHARE_GPU=1.",
+        );
+    }
+}
+
 impl Device {
-    pub(super) fn visit<V: Visitor>(&mut self, v: &mut V) {
+    fn visit<V: Visitor>(&mut self, v: &mut V) {
         v.field(
             "kind",
             &mut self.kind,
@@ -74,7 +95,7 @@ impl Device {
 impl NodeSettings {
     /// Visits every field, with its rule and its documentation.
     pub(super) fn visit<V: Visitor>(&mut self, v: &mut V) {
-        let NodeSettings { config, source_file, fast_types } = self;
+        let NodeSettings { config, source_file, fast_types, shares_gpu } = self;
         let node = &mut config.node;
         v.section("node", "The node itself.");
         v.field("name", &mut node.name, Optional(Name, "node-1"), "A name for display. Unset: the host's name.");
@@ -163,13 +184,17 @@ impl NodeSettings {
             "The private key of the node's certificate. PEM.",
         );
 
+        let table = |(index, device)| DeviceTable { device, share: shares_gpu.get(&index).copied() };
+        let mut tables: Vec<_> = config.devices.0.drain(..).enumerate().map(table).collect();
         v.sections(
             "devices",
             "What runs the actors: one [[devices]] table for each device, at least one. `devices=\"auto\"`, before any \
              section, stands for one table of kind auto.",
-            &mut config.devices.0,
-            Device::visit,
+            &mut tables,
+            DeviceTable::visit,
         );
+        *shares_gpu = tables.iter().enumerate().filter_map(|(index, table)| Some((index, table.share?))).collect();
+        config.devices.0 = tables.into_iter().map(|table| table.device).collect();
 
         let queues = &mut config.queues;
         let slots = PowerOfTwo::new(16, 1 << 20);

@@ -1,5 +1,6 @@
 //! Everything that a configuration file sets, and how a file is loaded.
 
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use ringhold_kernels::registry::Registry;
@@ -14,6 +15,8 @@ pub struct NodeSettings {
     pub(super) config: Config,
     pub(super) source_file: Option<PathBuf>,
     pub(super) fast_types: Vec<String>,
+    /// `share` of the devices that set it, by their index.
+    pub(super) shares_gpu: BTreeMap<usize, bool>,
 }
 
 /// How thoroughly a configuration is checked. Each level includes the previous one.
@@ -69,6 +72,11 @@ impl NodeSettings {
     /// Returns `actors.fast`: the types of the source file that are not `committed`.
     pub fn fast_types(&self) -> &[String] {
         &self.fast_types
+    }
+
+    /// Returns `share` of the device with this index in [`Config::devices`], if it is set.
+    pub fn shares_gpu(&self, device: usize) -> Option<bool> {
+        self.shares_gpu.get(&device).copied()
     }
 
     /// Returns a valid `actors.source`, whatever other problems the configuration has. The full check needs the types of that file.

@@ -40,6 +40,15 @@ fn the_printed_default_is_the_default() {
 }
 
 #[test]
+fn each_device_has_its_own_share() {
+    let text = "[[devices]]\n[[devices]]\nshare = \"on\"\n[[devices]]\nshare = \"off\"\n";
+    let source = Source { file: None, bytes: text.into() };
+    let settings = NodeSettings::check_all(Some(source), &Overrides::default(), Checks::Values).unwrap();
+    assert_eq!([0, 1, 2].map(|device| settings.shares_gpu(device)), [None, Some(true), Some(false)]);
+    assert!(problems("[[devices]]\nshare = \"yes\"\n")[0].contains("devices[0].share"));
+}
+
+#[test]
 fn the_book_shows_the_default() {
     let book = include_str!("../../../../deploy/ringhold.toml");
     assert_eq!(book, Config::default().to_toml(), "regenerate it: ringhold config default > deploy/ringhold.toml");

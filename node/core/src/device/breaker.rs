@@ -102,10 +102,15 @@ impl Breakers {
         while breaker.failed.front().is_some_and(|at| *at + window < now) {
             breaker.failed.pop_front();
         }
-        let untrusted = remedy == Remedy::GiveUp || self.leaving.is_some();
-        if !untrusted && breaker.failed.len() < self.limits.failures as usize {
+        if remedy != Remedy::GiveUp && self.leaving.is_none() && breaker.failed.len() < self.limits.failures as usize {
             return Verdict::Stay;
         }
+        self.fail_over(now, remedy, why, jitter)
+    }
+
+    /// Works like [`Breakers::failed`], but leaves the backend however seldom it has failed.
+    pub fn fail_over(&mut self, now: Duration, remedy: Remedy, why: &str, jitter: f64) -> Verdict {
+        let untrusted = remedy == Remedy::GiveUp || self.leaving.is_some();
         let Some(to) = self.others().find(|other| self.may_be_used(*other, now)) else { return Verdict::Stay };
         let why = self.leaving.take().unwrap_or_else(|| why.into());
         self.open(self.current, now, untrusted, &why, jitter);

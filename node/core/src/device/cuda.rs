@@ -3,6 +3,7 @@
 //! The node itself never loads a driver, because a driver that crashes or hangs takes its process with it. Only device
 //! hosts and the [`PROBE`] process load one.
 
+use std::io::Write;
 use std::mem::ManuallyDrop;
 use std::path::Path;
 use std::process::{Command, Stdio};
@@ -18,7 +19,7 @@ use ringhold_kernels::gpu::class::Class;
 use ringhold_kernels::gpu::compile::{self, Compiler, options};
 use ringhold_kernels::gpu::driver::{self, Driver, Gpu};
 use ringhold_kernels::gpu::launch::{self, Look};
-use ringhold_kernels::gpu::needs::{self, MEMORY_BYTES_MIN, Needs};
+use ringhold_kernels::gpu::needs::{self, CHECK_THE_DRIVER, MEMORY_BYTES_MIN, Needs};
 use ringhold_kernels::gpu::nvml::Health;
 use ringhold_kernels::gpu::xid::Xid;
 use ringhold_kernels::registry::Registry;
@@ -26,20 +27,21 @@ use ringhold_kernels::ring_kernel::{self, Plan, THREADS_MIN};
 use ringhold_kernels::segment::{STOP_AT_ONCE, Segment};
 use ringhold_storage::kernels::{Kernels, Recipe};
 use serde::Deserialize;
-use tracing::{error, info, warn};
+use tracing::{info, warn};
 
 use super::compilation::{REPORT_INTERVAL, with_progress};
 use super::exit_reason::ExitReason;
 use super::gpu_monitor::GpuMonitor;
 use super::host::{EMULATED_BYTES, Planned, workers};
-use super::machine::FREE_MEMORY_TIMEOUT;
-use super::{sharing, topology};
+use super::machine::GPU_TIMEOUT;
+use super::sharing::{self, Sharing};
+use super::topology;
 use crate::config::{self, Cores, DeviceKind, Fallback, Host};
 use crate::runtime::logs;
 use crate::runtime::program::own_program;
 
 /// The name of the hidden role that lists the machine's GPUs, by printing a [`super::machine::Machine`] as JSON. Its
-/// arguments are the numbers of the GPUs whose free memory it measures, or [`ALL_GPUS`].
+/// arguments are the numbers of the GPUs whose free memory it measures, or [`ALL_GPUS`], which also tries each.
 pub const PROBE: &str = "gpu-probe";
 pub const ALL_GPUS: &str = "all";
 
@@ -47,6 +49,8 @@ pub const ALL_GPUS: &str = "all";
 /// (`nvidia-persistenced`), it initializes each GPU again, which takes 1 to 3 s.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(20);
 const PROBE_LIMIT_OF_GPU: Duration = Duration::from_secs(4);
+/// The base if no device asks for a GPU by its number. The node then does without GPUs rather than keep its user waiting.
+const AUTO_PROBE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// How long to wait for a GPU to report the cause of a driver error.
 const REPORT_TIMEOUT: Duration = Duration::from_millis(500);
@@ -64,6 +68,8 @@ struct Probed {
     gpus: Vec<ProbedGpu>,
     /// The reason why there are no GPUs.
     no_gpus: Option<String>,
+    /// Whether that reason is a failure.
+    driver_fails: bool,
 }
 
 #[derive(Debug, Default, Deserialize)]
@@ -99,13 +105,13 @@ impl ProbedGpu {
 
     fn why_not(&self) -> Option<String> {
         let unmet = || self.unmet.iter().map(|unmet| unmet.reason.as_str()).collect::<Vec<_>>().join("; ");
-        (!self.usable).then(|| self.error.clone().unwrap_or_else(unmet))
+        (!self.usable).then(|| self.error.as_ref().map_or_else(unmet, |error| format!("{error}; {CHECK_THE_DRIVER}")))
     }
 }
 
 /// Plans a node's devices by resolving everything that the configuration leaves open: kinds, GPUs, the workers on each
 /// GPU, and each device's fallbacks.
-pub fn plan(devices: &config::Devices) -> Vec<Planned> {
+pub fn plan(devices: &config::Devices, sharing: &Sharing) -> Vec<Planned> {
     let on_a_gpu = |device: &config::Device| match device.kind {
         DeviceKind::Auto => device.host == Host::Process,
         kind => kind == DeviceKind::Cuda,
@@ -114,8 +120,9 @@ pub fn plan(devices: &config::Devices) -> Vec<Planned> {
     let budgeted = devices.0.iter().filter(|device| on_a_gpu(device) && device.memory_bytes.is_none());
     let measured =
         budgeted.map(|device| if device.kind == DeviceKind::Auto { ALL_GPUS.into() } else { device.gpu.to_string() });
-    let probed = if devices.0.iter().any(on_a_gpu) { probe(measured.collect()) } else { Probed::default() };
-    let mut planned = decide(devices, &probed, &topology::of_this_process());
+    let timeout = probe_timeout(devices, gpus_in(Path::new(topology::SYSTEM)));
+    let probed = if devices.0.iter().any(on_a_gpu) { probe(measured.collect(), timeout) } else { Probed::default() };
+    let mut planned = decide(devices, sharing, &probed, &topology::of_this_process());
     settle_cores(&mut planned, Path::new(topology::SYSTEM), &topology::allowed());
     take_turns(&planned, &probed).iter().for_each(|why| warn!("{why}"));
     planned
@@ -174,7 +181,7 @@ fn take_turns(planned: &[Planned], probed: &Probed) -> Vec<String> {
 const WORKERS_UNSEEN: u32 = 32;
 
 /// `cpus` is the location of devices without a GPU.
-fn decide(devices: &config::Devices, probed: &Probed, cpus: &placement::Place) -> Vec<Planned> {
+fn decide(devices: &config::Devices, sharing: &Sharing, probed: &Probed, cpus: &placement::Place) -> Vec<Planned> {
     // A GPU with a display is chosen automatically only if there is no other.
     let has_other = probed.gpus.iter().any(|gpu| gpu.usable && !gpu.kernel_timeout);
     let is_chosen = |gpu: &ProbedGpu| gpu.usable && !(gpu.kernel_timeout && has_other);
@@ -191,7 +198,7 @@ fn decide(devices: &config::Devices, probed: &Probed, cpus: &placement::Place) -
     }
     let planned = config::Devices(planned);
     let idle = usable().filter(|gpu| sharers(&planned, *gpu) == 0).collect::<Vec<u32>>();
-    planned.0.iter().map(|device| one(device, &planned, &idle, probed, cpus)).collect()
+    planned.0.iter().map(|device| one(device, sharing.is_asked_of(device), &planned, &idle, probed, cpus)).collect()
 }
 
 /// Returns the devices that an `auto` device becomes on these GPUs.
@@ -204,6 +211,7 @@ pub fn on_each(device: &config::Device, gpus: impl Iterator<Item = u32>) -> impl
 
 fn one(
     device: &config::Device,
+    shares_gpu: bool,
     all: &config::Devices,
     idle: &[u32],
     probed: &Probed,
@@ -224,8 +232,8 @@ fn one(
         planned.device.workers.get_or_insert(workers(number, sharers(all, number)));
         // For a GPU that becomes usable later, its host makes the budget.
         let gpu = probed.gpus.get(number as usize).filter(|gpu| gpu.usable && gpu.memory_bytes > 0);
-        let takes =
-            gpu.map(|gpu| gpu.capacity().share_bytes(sharing::budget_parts(sharers(all, number), gpu.kernel_timeout)));
+        let parts = |gpu: &ProbedGpu| sharing::budget_parts(sharers(all, number), shares_gpu || gpu.kernel_timeout);
+        let takes = gpu.map(|gpu| gpu.capacity().share_bytes(parts(gpu)));
         planned.device.memory_bytes = device.memory_bytes.or(takes);
         planned.place = probed.gpus.get(number as usize).map(|gpu| gpu.place.clone()).unwrap_or_default();
     }
@@ -248,11 +256,20 @@ pub fn sharers(devices: &config::Devices, gpu: u32) -> u32 {
     devices.0.iter().filter(|device| device.kind == DeviceKind::Cuda && device.gpu == gpu).count() as u32
 }
 
+/// Returns how long the probe may take on a machine with this many GPUs on its bus. Under WSL2 there are none.
+fn probe_timeout(devices: &config::Devices, gpus: u32) -> Duration {
+    if devices.0.iter().any(|device| device.kind == DeviceKind::Cuda) {
+        PROBE_TIMEOUT + (PROBE_LIMIT_OF_GPU + GPU_TIMEOUT) * gpus
+    } else {
+        AUTO_PROBE_TIMEOUT + PROBE_LIMIT_OF_GPU * gpus.max(1)
+    }
+}
+
 /// Probes for GPUs in a child process of this binary. If the probe fails, its error becomes the reason why there are no
 /// GPUs.
-fn probe(measured: Vec<String>) -> Probed {
-    let none = |why: String| Probed { no_gpus: Some(why), ..Probed::default() };
-    let probed = match ask(measured).map(|text| serde_json::from_str::<Probed>(&text)) {
+fn probe(measured: Vec<String>, timeout: Duration) -> Probed {
+    let none = |why: String| Probed { no_gpus: Some(why), driver_fails: true, ..Probed::default() };
+    let probed = match ask(measured, timeout).map(|text| serde_json::from_str::<Probed>(&text)) {
         Ok(Ok(probed)) => probed,
         Ok(Err(_)) => none("the GPU probe process gave an invalid answer".into()),
         Err(why) => none(why),
@@ -260,12 +277,14 @@ fn probe(measured: Vec<String>) -> Probed {
     for (number, gpu) in probed.gpus.iter().enumerate() {
         match gpu.why_not() {
             None => info!("cuda:{number} ({}) can run a device", gpu.name),
-            Some(why) => warn!("cuda:{number} ({}) cannot run a device: {why}", gpu.name),
+            Some(why) => warn!(gpu = number, "cuda:{number} ({}) cannot run a device: {why}", gpu.name),
         }
         gpu.health.iter().flat_map(Health::notes).for_each(|note| warn!("cuda:{number} ({}): {note}", gpu.name));
     }
-    if let Some(why) = &probed.no_gpus {
-        info!("no GPU: {why}");
+    match &probed.no_gpus {
+        Some(why) if probed.driver_fails => warn!(gpu = ALL_GPUS, "cannot use any GPU: {why}"),
+        Some(why) => info!("no GPU: {why}"),
+        None => {}
     }
     probed
 }
@@ -282,8 +301,7 @@ fn gpus_in(system: &Path) -> u32 {
     gpus.count() as u32
 }
 
-fn ask(measured: Vec<String>) -> Result<String, String> {
-    let limit = PROBE_TIMEOUT + (PROBE_LIMIT_OF_GPU + FREE_MEMORY_TIMEOUT) * gpus_in(Path::new(topology::SYSTEM));
+fn ask(measured: Vec<String>, limit: Duration) -> Result<String, String> {
     let failed = |e: std::io::Error| format!("cannot run the GPU probe process: {e}");
     let mut child = Command::new(own_program().map_err(failed)?)
         .arg(PROBE)
@@ -299,14 +317,19 @@ fn ask(measured: Vec<String>) -> Result<String, String> {
         if began.elapsed() > limit {
             // This fails only if the process is gone already.
             let _ = child.kill();
-            let _ = child.wait();
-            return Err(format!("the driver did not answer within {} s", limit.as_secs()));
+            // A process that is stuck in the driver does not exit even then.
+            std::thread::spawn(move || child.wait());
+            return Err(format!(
+                "the driver did not answer within {} s; {CHECK_THE_DRIVER}. If it is only slow, run `nvidia-persistenced`, or give a \
+                 device `kind = \"cuda\"`, which waits longer",
+                limit.as_secs()
+            ));
         }
         std::thread::sleep(Duration::from_millis(2));
     }
     let status = child.wait().map_err(failed)?;
     if !status.success() {
-        return Err(format!("the GPU probe process ended with {status}: the driver may be broken"));
+        return Err(format!("the GPU probe process ended with {status}: the driver may be broken; {CHECK_THE_DRIVER}"));
     }
     read.join().expect("reading does not panic").map_err(failed)
 }
@@ -320,6 +343,14 @@ pub struct Failed {
 impl Failed {
     pub fn new(ending: ExitReason, message: impl ToString) -> Failed {
         Failed { ending, message: message.to_string() }
+    }
+
+    /// Ends this device host. Its node reads the message from standard output, and logs it together with the consequences.
+    pub(super) fn exit(self) -> ! {
+        // Without the message, the node still has the exit code.
+        let _ = writeln!(std::io::stdout(), "{}", self.message);
+        logs::finish();
+        std::process::exit(self.ending.code().into())
     }
 }
 
@@ -377,8 +408,7 @@ pub fn serve(
     node_gone: &AtomicBool,
 ) -> Result<(), Failed> {
     let driver = Driver::open()?;
-    let compiler = Compiler::find().map_err(|e| Failed::new(ExitReason::NoKernel, e))?;
-    let gpu = gpu(&driver, &compiler, place.gpu)?;
+    let (gpu, compiler) = gpu(&driver, place.gpu)?;
     // A process that died while its kernel ran may have left the GPU in a bad state. Check that the GPU still responds
     // before relying on it: first with a context and a query, and after compilation with small launches that precede
     // the kernel's.
@@ -390,7 +420,8 @@ pub fn serve(
         let why = needs::Unmet::FreeMemory { has_bytes: free_bytes };
         return Err(Failed::new(ExitReason::OutOfMemory, format!("cuda:{} ({}): {why}", gpu.number, gpu.name)));
     }
-    let parts = sharing::budget_parts(place.sharers, gpu.kernel_timeout);
+    let returns = sharing::is_wanted(gpu.kernel_timeout);
+    let parts = sharing::budget_parts(place.sharers, returns);
     let bytes = place.memory_bytes.unwrap_or_else(|| capacity.late_share_bytes(parts));
     info!(
         "cuda:{} has {} MiB of free memory; the device's budget is {} MiB",
@@ -399,10 +430,8 @@ pub fn serve(
         bytes >> 20
     );
     let threads = ring_kernel::threads(registry, THREADS_MIN);
-    let returns = sharing::is_wanted(gpu.kernel_timeout);
     if returns {
-        let why =
-            if gpu.kernel_timeout { "it drives a display".into() } else { format!("{} is set", sharing::VARIABLE) };
+        let why = if gpu.kernel_timeout { "it drives a display" } else { "it is asked to" };
         info!("the device shares cuda:{}, because {why}", gpu.number);
     }
     let plan = Plan { returns, ..Plan::divide(bytes, threads, registry, segment.shape()) };
@@ -472,7 +501,7 @@ fn untrusted(xid: Xid) -> Failed {
 fn answering<T>(gpu: &Gpu, question: &'static str, call: impl FnOnce() -> T) -> T {
     let name = format!("cuda:{} ({}, PCI {})", gpu.number, gpu.name, gpu.pci_bus_id);
     within(ANSWER_TIMEOUT, call, move || {
-        error!(
+        let message = format!(
             "{name} was asked {question} and has not answered for {} s: look at it with `nvidia-smi`; if it does not answer \
              there either, reset it (`nvidia-smi --gpu-reset`), or restart the machine",
             ANSWER_TIMEOUT.as_secs()
@@ -482,8 +511,7 @@ fn answering<T>(gpu: &Gpu, question: &'static str, call: impl FnOnce() -> T) -> 
             std::thread::sleep(LEAVE_TIMEOUT);
             std::process::abort()
         });
-        logs::finish();
-        std::process::exit(ExitReason::NoAnswer.code().into())
+        Failed::new(ExitReason::NoAnswer, message).exit()
     })
 }
 
@@ -504,8 +532,8 @@ fn no_answer(number: u32, error: driver::Error) -> Failed {
     Failed::new(ExitReason::Driver(Class::of(error.code)), format!("cuda:{number} does not answer: {error}"))
 }
 
-/// Returns the GPU, if it can run a device.
-fn gpu(driver: &Driver, compiler: &Compiler, number: u32) -> Result<Gpu, Failed> {
+/// Returns the GPU and its compiler, if they can run a device.
+fn gpu(driver: &Driver, number: u32) -> Result<(Gpu, Compiler), Failed> {
     let mut gpus = driver.gpus()?;
     if number as usize >= gpus.len() {
         let message = format!("there is no cuda:{number}: the driver sees {} GPUs, numbered from 0", gpus.len());
@@ -513,10 +541,11 @@ fn gpu(driver: &Driver, compiler: &Compiler, number: u32) -> Result<Gpu, Failed>
     }
     let gpu = gpus.swap_remove(number as usize);
     let gpu = gpu.map_err(|e| no_answer(number, e))?;
+    let compiler = Compiler::for_gpu(&gpu).map_err(|e| Failed::new(ExitReason::NoKernel, e))?;
     let needs = Needs { memory_bytes: MEMORY_BYTES_MIN, compiler: Some(compiler.toolchain().clone()) };
     let unmet: Vec<_> = needs::check(&gpu, &needs).iter().map(|unmet| unmet.to_string()).collect();
     if unmet.is_empty() {
-        return Ok(gpu);
+        return Ok((gpu, compiler));
     }
     Err(Failed::new(ExitReason::LaunchRefused, format!("cuda:{number} ({}): {}", gpu.name, unmet.join("; "))))
 }

@@ -1,4 +1,5 @@
-//! Encodes the reason why a device host exits in its exit code, which is the only thing that its node reliably learns.
+//! Encodes the reason why a device host exits in its exit code, which is the only thing that its node reliably learns. A host that
+//! can still write adds the cause as text.
 
 use std::fmt;
 
@@ -112,6 +113,15 @@ impl ExitReason {
         code as u8
     }
 
+    /// Describes a host's exit with the cause that it has written, which may be empty.
+    pub fn with_cause(self, cause: &str) -> Over {
+        let how = match (self.summary(), cause) {
+            ((_, None), _) | (_, "") => return self.into(),
+            ((summary, Some(_)), _) => format!("{summary}: {cause}"),
+        };
+        Over { how, ..self.into() }
+    }
+
     /// Returns the class of the error, if a GPU is involved.
     pub fn class(self) -> Option<Class> {
         match self {
@@ -199,32 +209,39 @@ fn meaning(code: i32) -> &'static str {
     }
 }
 
+impl ExitReason {
+    /// Returns a description and, if that is incomplete, what the host's log adds.
+    fn summary(self) -> (String, Option<&'static str>) {
+        let partly = |text: &str, in_log| (text.to_string(), Some(in_log));
+        let (text, in_log) = match self {
+            ExitReason::InOrder => ("ended in order".into(), None),
+            ExitReason::Failed => partly("failed", "says why"),
+            ExitReason::Usage => ("was not started by a node".into(), None),
+            ExitReason::Driver(_) => partly("the GPU's driver failed", "says in which call"),
+            ExitReason::LaunchRefused => partly("the GPU cannot run the kernel", "says what it lacks"),
+            ExitReason::OutOfMemory => partly("the GPU has too little memory", "has the requested size"),
+            ExitReason::NoKernel => partly("there is no kernel for the GPU", "has the compiler's output"),
+            ExitReason::NoKernelEver => {
+                partly("the compiler refuses the device's program for the GPU", "has the compiler's output")
+            }
+            ExitReason::StackTooLarge => partly("a handler needs too much stack for the GPU", "names the actor"),
+            ExitReason::NoAnswer => partly("the GPU does not answer", "has the unanswered call"),
+            ExitReason::Sticky(0) => partly(&format!("the kernel ended in {}", meaning(0)), "has the code"),
+            ExitReason::Sticky(code) => (format!("the kernel ended in {} (CUDA error {code})", meaning(code)), None),
+            ExitReason::Xid(0) => partly("the GPU cannot be trusted", "says what the GPU reported"),
+            ExitReason::Xid(xid) => (format!("the GPU reported {}", Xid(xid)), None),
+            ExitReason::Panicked => partly("panicked", "says where"),
+            ExitReason::Other(code) => (format!("exited with code {code}"), None),
+        };
+        (self.class().map_or(text.clone(), |class| format!("{class}: {text}")), in_log)
+    }
+}
+
 impl fmt::Display for ExitReason {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        if let Some(class) = self.class() {
-            write!(f, "{class}: ")?;
-        }
-        match self {
-            ExitReason::InOrder => write!(f, "ended in order"),
-            ExitReason::Failed => write!(f, "failed; its log says why"),
-            ExitReason::Usage => write!(f, "was not started by a node"),
-            ExitReason::Driver(_) => write!(f, "the GPU's driver failed; its log says in which call"),
-            ExitReason::LaunchRefused => write!(f, "the GPU cannot run the kernel; its log says what it lacks"),
-            ExitReason::OutOfMemory => write!(f, "the GPU has too little memory; its log has the requested size"),
-            ExitReason::NoKernel => write!(f, "there is no kernel for the GPU; its log has the compiler's output"),
-            ExitReason::NoKernelEver => {
-                write!(f, "the compiler refuses the device's program for the GPU; its log has the compiler's output")
-            }
-            ExitReason::StackTooLarge => {
-                write!(f, "a handler needs too much stack for the GPU; its log names the actor")
-            }
-            ExitReason::NoAnswer => write!(f, "the GPU does not answer; its log has the unanswered call"),
-            ExitReason::Sticky(0) => write!(f, "the kernel ended in {}; its log has the code", meaning(0)),
-            ExitReason::Sticky(code) => write!(f, "the kernel ended in {} (CUDA error {code})", meaning(*code)),
-            ExitReason::Xid(0) => write!(f, "the GPU cannot be trusted; its log says what the GPU reported"),
-            ExitReason::Xid(xid) => write!(f, "the GPU reported {}", Xid(*xid)),
-            ExitReason::Panicked => write!(f, "panicked; its log says where"),
-            ExitReason::Other(code) => write!(f, "exited with code {code}"),
+        match self.summary() {
+            (summary, Some(in_log)) => write!(f, "{summary}; its log {in_log}"),
+            (summary, None) => f.write_str(&summary),
         }
     }
 }

@@ -4,7 +4,8 @@
 //! The node sees a device only through its segment. This module starts and stops the hosts that serve the segment, and
 //! provides the bells with which node and host wake each other.
 
-use std::io;
+use std::fs::File;
+use std::io::{self, Read, Seek};
 use std::os::fd::{AsRawFd, OwnedFd, RawFd};
 use std::os::unix::process::{CommandExt, ExitStatusExt};
 use std::path::{Path, PathBuf};
@@ -22,6 +23,7 @@ use ringhold_kernels::registry::Registry;
 use ringhold_kernels::ring_kernel::{self, Plan};
 use ringhold_kernels::segment::Segment;
 use ringhold_wire::network::BoxFuture;
+use rustix::fs::{MemfdFlags, memfd_create};
 use rustix::process::Signal;
 use rustix::thread::{CpuSet, sched_setaffinity};
 use tokio::io::unix::AsyncFd;
@@ -31,7 +33,7 @@ use tokio::task::{JoinHandle, block_in_place};
 
 use super::cuda::{self, Failed, Place};
 use super::exit_reason::ExitReason;
-use super::sharing;
+use super::sharing::{self, Sharing};
 use super::supervisor::Over;
 use crate::config::{self, DeviceKind};
 use crate::runtime::logs;
@@ -80,6 +82,9 @@ pub trait DeviceHost: Send {
 
     /// Lets the hosts make a new memory budget once one has run out of memory. The GPU's free memory may have changed.
     fn allow_new_budget(&mut self) {}
+
+    /// Asks the hosts to share their GPU with other programs.
+    fn share_gpu(&mut self) {}
 }
 
 /// A device's configuration, with every automatic choice resolved.
@@ -109,6 +114,11 @@ pub trait Devices: Send + Sync {
             place: placement::Place::default(),
         };
         Ok(devices.0.iter().map(decided).collect())
+    }
+
+    /// Works like [`Devices::plan`], and leaves more memory on the GPUs that are shared.
+    fn plan_with(&self, devices: &config::Devices, _: &Sharing) -> Result<Vec<Planned>, super::Error> {
+        self.plan(devices)
     }
 
     /// Returns how much memory the node may use, with its device hosts, if its machine sets a limit.
@@ -145,10 +155,15 @@ impl Devices for RealDevices {
     }
 
     fn plan(&self, devices: &config::Devices) -> Result<Vec<Planned>, super::Error> {
+        self.plan_with(devices, &Sharing::default())
+    }
+
+    fn plan_with(&self, devices: &config::Devices, sharing: &Sharing) -> Result<Vec<Planned>, super::Error> {
         // This waits until the driver has started. The node's other tasks continue meanwhile, if the runtime has
         // several threads.
         let many_threads = Handle::try_current().is_ok_and(|now| now.runtime_flavor() == RuntimeFlavor::MultiThread);
-        Ok(if many_threads { block_in_place(|| cuda::plan(devices)) } else { cuda::plan(devices) })
+        let plan = || cuda::plan(devices, sharing);
+        Ok(if many_threads { block_in_place(plan) } else { plan() })
     }
 
     fn host(
@@ -225,6 +240,7 @@ struct ProcessHost {
     place: Place,
     /// See [`DeviceHost::allow_new_budget`].
     allows_new_budget: bool,
+    shares_gpu: bool,
     /// The cores that the host runs on. `None` means all cores that the node may use.
     cores: Option<CpuSet>,
     kernels: PathBuf,
@@ -234,6 +250,8 @@ struct ProcessHost {
     child: Option<tokio::process::Child>,
     /// The host exits when this end of the pipe is closed, which happens however the node exits.
     pipe: Option<tokio::process::ChildStdin>,
+    /// The host's standard output, in which it leaves the cause of its failure. Unlike a pipe, a file never blocks the writer.
+    output: Option<File>,
 }
 
 /// The name of the hidden role that runs a device host. Its arguments are the kind of the device, its GPU, the number
@@ -260,6 +278,7 @@ impl ProcessHost {
             kind,
             place,
             allows_new_budget: false,
+            shares_gpu: false,
             cores,
             kernels,
             registry,
@@ -267,6 +286,7 @@ impl ProcessHost {
             node: Arc::new(FdBell::new()?),
             child: None,
             pipe: None,
+            output: None,
         })
     }
 }
@@ -283,6 +303,7 @@ impl DeviceHost for ProcessHost {
             .chain(self.own.iter().map(|bell| bell.fd().as_raw_fd()))
             .collect();
         let compiled = self.registry.compiled_source().map(|fd| fd.as_raw_fd());
+        let output = self.output.insert(memfd_create("ringhold-host-output", MemfdFlags::CLOEXEC)?.into());
         let mut command = std::process::Command::new(own_program()?);
         command
             .arg(ROLE)
@@ -293,8 +314,9 @@ impl DeviceHost for ProcessHost {
             .arg(&self.kernels)
             .args(fds.iter().map(RawFd::to_string))
             .envs(logs::of_this_format())
+            .env(sharing::VARIABLE, if self.shares_gpu { "1" } else { "0" })
             .stdin(Stdio::piped())
-            .stdout(Stdio::null())
+            .stdout(output.try_clone()?)
             // Use a separate process group, so that a Ctrl-C in the terminal reaches only the node, which drains first.
             .process_group(0);
         let cores = self.cores;
@@ -322,7 +344,7 @@ impl DeviceHost for ProcessHost {
                     if self.allows_new_budget && status.code().map(ExitReason::from) == Some(ExitReason::OutOfMemory) {
                         self.place.memory_bytes = None;
                     }
-                    describe(status)
+                    describe(status, &self.output.take().and_then(|output| cause(output).ok()).unwrap_or_default())
                 }
                 Err(e) => format!("ended, and its exit status cannot be read: {e}").into(),
             };
@@ -340,6 +362,10 @@ impl DeviceHost for ProcessHost {
 
     fn allow_new_budget(&mut self) {
         self.allows_new_budget = true;
+    }
+
+    fn share_gpu(&mut self) {
+        self.shares_gpu = true;
     }
 
     fn switches(&self) -> bool {
@@ -365,7 +391,18 @@ fn keep_over_exec(fd: RawFd) -> io::Result<()> {
     Ok(rustix::io::fcntl_setfd(fd, rustix::io::FdFlags::empty())?)
 }
 
-fn describe(status: ExitStatus) -> Over {
+/// The most bytes that are read from a host's output.
+const CAUSE_BYTES_MAX: u64 = 4_096;
+
+/// Reads what [`Failed::exit`] has written, as one line.
+fn cause(mut output: File) -> io::Result<String> {
+    let mut bytes = Vec::new();
+    output.rewind()?;
+    output.take(CAUSE_BYTES_MAX).read_to_end(&mut bytes)?;
+    Ok(String::from_utf8_lossy(&bytes).split_whitespace().collect::<Vec<_>>().join(" "))
+}
+
+fn describe(status: ExitStatus, cause: &str) -> Over {
     match (status.signal(), status.code()) {
         (Some(signal), _) => {
             // A program causes these signals itself. All others are sent from outside.
@@ -373,7 +410,7 @@ fn describe(status: ExitStatus) -> Over {
             let blames = own.iter().any(|own| own.as_raw() == signal);
             Over { blames, ..format!("killed by signal {signal}").into() }
         }
-        (None, Some(code)) => ExitReason::from(code).into(),
+        (None, Some(code)) => ExitReason::from(code).with_cause(cause),
         (None, None) => "ended for an unknown reason".into(),
     }
 }
@@ -408,7 +445,11 @@ pub fn serve(
                 wait_for_end_of_node();
                 told.store(true, Release);
             });
-            return cuda::serve(place, &segment, &registry, kernels, node, &own[0], &gone);
+            return match cuda::serve(place, &segment, &registry, kernels, node, &own[0], &gone) {
+                // A node that has asked for the end does not report how it came.
+                Err(failed) if segment.node().stop.load(Relaxed) == 0 && !gone.load(Relaxed) => failed.exit(),
+                served => served,
+            };
         }
         DeviceKind::Auto | DeviceKind::Cpu | DeviceKind::Emulated => std::thread::spawn(|| {
             wait_for_end_of_node();

@@ -67,6 +67,7 @@ fn backend(kind: config::DeviceKind, host: impl DeviceHost + 'static) -> Backend
         host: Box::new(host),
         limits,
         unusable: None,
+        is_tentative: false,
     }
 }
 

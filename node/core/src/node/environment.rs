@@ -1,6 +1,6 @@
 //! A node's environment: its network, its devices and its storage.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -21,6 +21,11 @@ use super::Error;
 
 /// How many dead letters are kept in memory.
 const LETTERS_IN_MEMORY: u64 = 1_000;
+
+/// Returns the directory that `RINGHOLD_KERNEL_CACHE` names. It replaces the data directory's, so that nodes can share compiled kernels.
+pub(super) fn kernel_cache() -> Option<PathBuf> {
+    std::env::var_os("RINGHOLD_KERNEL_CACHE").filter(|path| !path.is_empty()).map(PathBuf::from)
+}
 
 /// A node's environment: the real machine, or the simulator.
 pub struct Environment {
@@ -76,7 +81,8 @@ impl Environment {
     pub fn real(config: &Config) -> Result<Environment, Error> {
         let network: Arc<dyn Network> = Arc::new(RealNetwork);
         let storage = Storage::open(config, &*network)?;
-        let kernels = storage.folder.as_ref().map(DataFolder::kernels_path).unwrap_or_default();
+        let kernels =
+            kernel_cache().or_else(|| storage.folder.as_ref().map(DataFolder::kernels_path)).unwrap_or_default();
         Ok(Environment { network, devices: Arc::new(RealDevices { kernels }), storage })
     }
 

@@ -19,6 +19,7 @@ use crate::device::checkpointer;
 use crate::device::cuda::sharers;
 use crate::device::gateway::Retention;
 use crate::device::host::{Devices, Planned, workers};
+use crate::device::sharing::Sharing;
 use crate::device::supervise::Backend;
 use crate::device::supervisor::Limits;
 use crate::device::{self, Device, LEAVE_TIMEOUT, Outlet, breaker};
@@ -32,6 +33,7 @@ pub struct DeviceFactory {
     pub config: Config,
     /// The devices as the user configured them. `config` contains the planned devices.
     pub configured: Vec<DeviceConfig>,
+    pub sharing: Sharing,
     pub makers: Arc<dyn Devices>,
     pub registry: Arc<Registry>,
     pub network: Arc<dyn Network>,
@@ -98,14 +100,25 @@ impl DeviceFactory {
         if let Some(why) = planned.unusable.clone().filter(|_| !falls_back) {
             return Err(device::Error::Gpu { name, gpu: device.gpu, why }.into());
         }
-        if keeps.is_none() && !planned.fallbacks.is_empty() {
+        let names_its_gpu = |table: &DeviceConfig| table.kind == DeviceKind::Cuda && table.gpu == device.gpu;
+        let is_tentative = device.kind == DeviceKind::Cuda
+            && !planned.fallbacks.is_empty()
+            && !self.configured.iter().any(names_its_gpu);
+        // Leaving a GPU that has handled no message needs no checkpoint.
+        let has_fallbacks = keeps.is_some() || is_tentative;
+        if !has_fallbacks && !planned.fallbacks.is_empty() {
             tracing::warn!(device = name, "without checkpoints (checkpoints.enabled) the device has no fallback");
         }
-        let fallbacks = planned.fallbacks.iter().filter(|_| keeps.is_some());
+        let fallbacks = planned.fallbacks.iter().filter(|_| has_fallbacks);
         let mut backends = Vec::new();
         for backend in std::iter::once(device).chain(fallbacks) {
-            backends.push(self.backend(backend, &name)?);
+            let mut backend = self.backend(backend, &name)?;
+            if self.sharing.is_asked_of(device) {
+                backend.host.share_gpu();
+            }
+            backends.push(backend);
         }
+        backends[0].is_tentative = is_tentative;
         backends[0].unusable = planned.unusable.clone();
         let copies = keeps.as_ref().and_then(|(options, _)| options.copies.clone());
         let queues = &self.config.queues;
@@ -183,6 +196,7 @@ impl DeviceFactory {
                 backoff_max: supervision.restart_backoff_max,
             },
             unusable: None,
+            is_tentative: false,
             shared_types: self.by_type.shared.clone(),
         })
     }

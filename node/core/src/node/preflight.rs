@@ -12,11 +12,13 @@ use ringhold_storage::folder::{self, DataFolder};
 use ringhold_wire::network::RealNetwork;
 use ringhold_wire::tls::{Files, Identity, Role};
 
+use super::environment::kernel_cache;
 use crate::config::rule::{Names, Rule, quoted};
 use crate::config::{
     Checks, Config, CoreList, Cores, Device, DeviceKind, Error, Invalid, NodeSettings, Overrides, Problem, Source,
 };
-use crate::device::{cuda, sharing, topology};
+use crate::device::sharing::{self, Sharing};
+use crate::device::{cuda, topology};
 
 /// Loads a configuration like [`Config::load`], and checks whether a node with these actor types can start with it.
 /// GPUs are left to [`check_gpus`], because their driver may be slow to answer.
@@ -207,7 +209,7 @@ fn cores(config: &Config, allowed: &str) -> Vec<Problem> {
 /// Finds an emulated device whose program still has to be compiled, although no compiler is available.
 fn compiler(config: &Config) -> Option<Problem> {
     let index = config.devices.0.iter().position(|device| device.kind == DeviceKind::Emulated)?;
-    if config.node.data_dir.join("kernels").exists() {
+    if kernel_cache().unwrap_or_else(|| config.node.data_dir.join("kernels")).exists() {
         return None;
     }
     let error = emulated::find_compiler().err()?;
@@ -233,7 +235,7 @@ fn gpus(config: &Config) -> Vec<Problem> {
     if !is_first || !devices.0.iter().any(|device| device.kind == DeviceKind::Cuda) {
         return Vec::new();
     }
-    let planned = cuda::plan(devices);
+    let planned = cuda::plan(devices, &Sharing::default());
     let unusable = |(index, device): (usize, &Device)| {
         let is_it = |planned: &&crate::device::host::Planned| {
             planned.device.kind == DeviceKind::Cuda && planned.device.gpu == device.gpu

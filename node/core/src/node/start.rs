@@ -22,6 +22,7 @@ use crate::admin::audit::{Audit, By, Change};
 use crate::config::{self, Config, NodeSettings};
 use crate::device::host::{Devices, Planned, workers};
 use crate::device::scrub::Scrubber;
+use crate::device::sharing::Sharing;
 use crate::device::{Outlet, emptied};
 use crate::membership::shards::Shards;
 use crate::membership::{self, Cluster, Inlet, LeftOut, ReplicaStore, Requests};
@@ -80,7 +81,8 @@ impl Node {
             check_actor_types(config, &registry)?;
             let Environment { network, devices: makers, storage } = environment;
             let configured = config.devices.0.clone();
-            let (config, planned) = plan_devices(config, &*makers, &storage)?;
+            let sharing = Sharing::of(settings);
+            let (config, planned) = plan_devices(config, &sharing, &*makers, &storage)?;
             let config = &config;
             let by_type = by_type(config, &registry)?;
             if storage.checkpoints.is_none() && !by_type.committed.is_empty() {
@@ -104,6 +106,7 @@ impl Node {
             let maker = Arc::new(DeviceFactory {
                 config: config.clone(),
                 configured,
+                sharing,
                 makers,
                 registry,
                 network: network.clone(),
@@ -275,12 +278,17 @@ fn check_actor_types(config: &Config, registry: &Registry) -> Result<(), Error> 
 }
 
 /// Decides which devices the node runs. Returns the configuration with exactly these devices, and their plans.
-fn plan_devices(config: &Config, makers: &dyn Devices, storage: &Storage) -> Result<(Config, Vec<Planned>), Error> {
-    let mut planned = makers.plan(&config.devices)?;
+fn plan_devices(
+    config: &Config,
+    sharing: &Sharing,
+    makers: &dyn Devices,
+    storage: &Storage,
+) -> Result<(Config, Vec<Planned>), Error> {
+    let mut planned = makers.plan_with(&config.devices, sharing)?;
     if let Some(devices) =
         storage.checkpoints.as_ref().and_then(|s| as_they_were(&config.devices, &planned, &s.devices()))
     {
-        planned = makers.plan(&devices)?;
+        planned = makers.plan_with(&devices, sharing)?;
     }
     let decided = config::Devices(planned.iter().map(|planned| planned.device.clone()).collect());
     Ok((Config { devices: decided, ..config.clone() }, planned))

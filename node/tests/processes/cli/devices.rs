@@ -193,6 +193,7 @@ fn a_compiler_that_pip_installed_is_found() {
         ("PATH", "venv/bin", "venv/lib/python3.12/site-packages/nvidia/cuda_nvrtc/lib/libnvrtc.so.12"),
         ("PATH", "usr/local/bin", "usr/local/lib/python3.11/dist-packages/nvidia/cu13/lib/libnvrtc.so.13"),
         ("HOME", "home", "home/.local/lib/python3.13/site-packages/nvidia/cuda_nvrtc/lib/libnvrtc.so.12"),
+        ("PATH", "pyenv/shims", "pyenv/versions/3.12.1/lib/python3.12/site-packages/nvidia/cu13/lib/libnvrtc.so.13"),
         ("PYTHONPATH", "target", "target/nvidia/cuda_nvrtc/lib/libnvrtc.so.12"),
     ];
     for (variable, directory, library) in places {
@@ -200,6 +201,7 @@ fn a_compiler_that_pip_installed_is_found() {
         let machine = Machine::new().compiler(&["MINOR=3"]);
         let (root, library) = (machine.0.path(), machine.0.path().join(library));
         fs::create_dir_all(library.parent().unwrap()).unwrap();
+        fs::create_dir_all(root.join(directory)).unwrap();
         compile_library(&fake("nvrtc.c"), &library, &[]);
         let found = |value: &Path| {
             let mut command = Command::new(env!("CARGO_BIN_EXE_ringhold"));
@@ -209,6 +211,25 @@ fn a_compiler_that_pip_installed_is_found() {
         assert_eq!(found(&root.join(directory)), json!(library));
         assert_eq!(found(Path::new(directory)), "libnvrtc.so.12", "a relative directory is ignored");
     }
+}
+
+#[test]
+fn the_first_compiler_that_suits_the_gpu_and_works_is_chosen() {
+    let unfit: [(&[&str], &[&str]); 4] = [
+        (&[], &["HOPPER=89"]),
+        (&["VERSION=12040"], &["MAJOR=13", "MINOR=0"]),
+        (&[], &["CODE=7"]),
+        (&[], &["MAJOR=13", "MINOR=2"]),
+    ];
+    for (driver, first) in unfit {
+        let machine = Machine::new().driver(driver).compiler(first).with("libnvrtc.so.13", Some("nvrtc.c"), &[]);
+        let found = machine.json();
+        assert!(found["compiler"]["file"].as_str().unwrap().ends_with(".13"), "{first:?}: {found}");
+        assert_eq!(found["gpus"][0]["usable"], true);
+    }
+    let only = |defines| Machine::new().driver(&[]).compiler(defines).json()["gpus"][0].clone();
+    assert_eq!(only(&["MAJOR=13", "MINOR=2"])["usable"], true);
+    assert_eq!(only(&["CODE=7"])["unmet"][0]["kind"], "compiler_fails");
 }
 
 #[test]

@@ -18,7 +18,7 @@ fn cpus() -> placement::Place {
 
 fn decided(devices: Vec<config::Device>, gpus: Vec<ProbedGpu>) -> Vec<Planned> {
     let no_gpus = gpus.is_empty().then(|| "there is no driver".to_string());
-    decide(&config::Devices(devices), &Probed { gpus, no_gpus }, &cpus())
+    decide(&config::Devices(devices), &Sharing::default(), &Probed { gpus, no_gpus, driver_fails: false }, &cpus())
 }
 
 fn planned(devices: Vec<config::Device>, gpus: Vec<ProbedGpu>) -> Vec<(String, u32, Option<u32>)> {
@@ -90,7 +90,7 @@ fn devices_that_share_a_gpu_take_turns_without_a_service_that_runs_them_side_by_
     let said = |mps, gpus: &[u32]| {
         let devices = gpus.iter().map(|gpu| config::Device { gpu: *gpu, ..device(DeviceKind::Cuda) }).collect();
         let gpus = || vec![ProbedGpu { mps, ..usable(132) }, ProbedGpu { mps, ..usable(132) }];
-        take_turns(&decided(devices, gpus()), &Probed { gpus: gpus(), no_gpus: None })
+        take_turns(&decided(devices, gpus()), &Probed { gpus: gpus(), ..Probed::default() })
     };
     assert!(said(Some(false), &[0, 1]).is_empty() && said(Some(true), &[1, 1]).is_empty());
     for mps in [Some(false), None] {
@@ -112,6 +112,13 @@ fn the_systems_gpus_are_counted_whether_their_driver_runs_or_not() {
         std::fs::write(device.join("class"), format!("{class}\n")).unwrap();
     }
     assert_eq!(gpus_in(system.path()), 2);
+}
+
+#[test]
+fn a_node_that_asks_for_no_gpu_waits_less_than_ten_seconds_for_one() {
+    let timeout = |kind, gpus| probe_timeout(&config::Devices(vec![device(kind)]), gpus).as_secs();
+    assert_eq!([0, 1, 8].map(|gpus| timeout(DeviceKind::Auto, gpus)), [9, 9, 37]);
+    assert_eq!(timeout(DeviceKind::Cuda, 1), 34);
 }
 
 #[test]

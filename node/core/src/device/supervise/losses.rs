@@ -33,6 +33,10 @@ impl Supervision {
         // Release a trial's checkpoint, or the next host could not start. Do this only after `lose` has dropped the
         // output that was held for the checkpoint, because that output will be produced again.
         self.call_off_cut();
+        // Without checkpoints, the messages that the host had been given are lost.
+        if self.has_rejected && (device.checkpointing.is_on() || loss.in_hand + loss.asks == 0) {
+            return device.checkpointing.wake_collector();
+        }
         if !device.checkpointing.is_on() {
             return tracing::error!(
                 device = device.name,

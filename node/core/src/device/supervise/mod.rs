@@ -11,6 +11,7 @@
 //! A host that must first compile its kernel is replaced by one on the CPU, and becomes such a trial.
 
 mod losses;
+mod tentative;
 mod trial;
 
 use std::sync::Arc;
@@ -37,7 +38,7 @@ use super::{Device, Error, LEAVE_TIMEOUT, Outlet};
 use crate::config::DeviceKind;
 use crate::runtime::critical::NodeFailure;
 use losses::Recovering;
-use trial::Trial;
+use trial::{COMPILING, STARTING, Trial};
 
 /// A backend that can run a device.
 pub struct Backend {
@@ -49,6 +50,8 @@ pub struct Backend {
     pub limits: Limits,
     /// The reason why the backend is unavailable when the node starts, if it is.
     pub unusable: Option<String>,
+    /// Whether it is a GPU that the node has chosen automatically, and that has handled no message yet.
+    pub is_tentative: bool,
     /// The types whose actors are shared by all tenants.
     pub shared_types: Arc<[TypeId]>,
 }
@@ -77,6 +80,8 @@ enum HostEvent {
     Quiesce,
     /// The starting host's compiler has made progress.
     Compiling,
+    /// The starting host of a tentative GPU is slow.
+    Slow,
 }
 
 struct Supervision {
@@ -93,8 +98,13 @@ struct Supervision {
     next: Option<usize>,
     recovering: Option<Recovering>,
     /// Whether the device has been up, or has earlier state. A device that has never run does not fall back after a
-    /// failure.
+    /// failure, unless its GPU is tentative.
     has_run: bool,
+    /// Whether the host of a tentative GPU has been slow to start, and whether such a GPU's failure has been logged.
+    was_slow: bool,
+    has_warned: bool,
+    /// Whether the device has left a tentative GPU because of its last failure.
+    has_rejected: bool,
     origin: Instant,
     restored: u64,
     /// The last progress of the starting host's compiler.
@@ -126,6 +136,9 @@ impl Device {
         let has_run = self.gateway.lock().journal.epoch() > 0;
         let mut supervision = Supervision {
             has_run,
+            was_slow: false,
+            has_warned: false,
+            has_rejected: false,
             device: self,
             outlet,
             failure,
@@ -216,11 +229,16 @@ impl Supervision {
                         self.quiesce().await;
                         Event::Tick
                     }
-                    HostEvent::Compiling if self.use_cpu_while_compiling().await => {
+                    HostEvent::Compiling if self.use_cpu_while(COMPILING).await => {
                         (effects, resumes) = (vec![Effect::Launch], false);
                         continue;
                     }
                     HostEvent::Compiling => Event::Restoring,
+                    HostEvent::Slow if self.use_cpu_while(STARTING).await => {
+                        (effects, resumes) = (vec![Effect::Launch], false);
+                        continue;
+                    }
+                    HostEvent::Slow => Event::Tick,
                 },
             };
             if let (Event::Up, State::Starting { since }) = (&event, self.supervisor.state()) {
@@ -232,8 +250,10 @@ impl Supervision {
                 };
                 tracing::info!(device = self.device.name, pid, took_ms = took.as_millis(), "device is up");
                 self.has_run = true;
+                self.supervisor.set_limits(self.backends[self.breakers.current()].limits.clone());
                 self.recovered();
             }
+            self.accept_if_proven();
             let event = self.report_failure(event);
             resumes = matches!(event, Event::Resume);
             effects = self.supervisor.step(self.observed.look(self.now()), event);
@@ -254,6 +274,9 @@ impl Supervision {
             if std::mem::replace(&mut self.compiled, compiled) < compiled {
                 return HostEvent::Compiling;
             }
+        }
+        if self.has_become_slow() {
+            return HostEvent::Slow;
         }
         let pause = match (self.supervisor.state(), self.trial.as_ref().filter(|trial| !trial.is_compiling())) {
             (State::Running { .. } | State::Stuck { .. } | State::Quiescence | State::GivenUp { .. }, None) => {
@@ -349,16 +372,25 @@ impl Supervision {
             Event::Over(over) | Event::LaunchFailed(over) => over.clone(),
             _ => return event,
         };
+        let is_tentative = self.is_tentative();
         // The host may have been up for less than a poll interval.
         self.has_run |= self.device.gateway.lock().link().is_running();
-        if matches!(self.supervisor.state(), State::Stopping { .. } | State::Stopped) || !self.has_run {
+        if matches!(self.supervisor.state(), State::Stopping { .. } | State::Stopped) || !(self.has_run || is_tentative)
+        {
             return event;
         }
         let why = self.supervisor.condemned().unwrap_or(&over.how).to_owned();
-        let verdict = self.breakers.failed(self.now(), over.remedy, &why, self.jitter());
+        let verdict = if is_tentative {
+            self.reject(&over, &why)
+        } else {
+            self.breakers.failed(self.now(), over.remedy, &why, self.jitter())
+        };
+        self.has_rejected = is_tentative;
         let Verdict::Move(to) = verdict else { return event };
-        let (from, name) = (&self.device.serving.lock().name, &self.backends[to].name);
-        tracing::error!(device = self.device.name, "{from} has failed ({why}): the device moves to {name}");
+        if !is_tentative {
+            let (from, name) = (&self.device.serving.lock().name, &self.backends[to].name);
+            tracing::error!(device = self.device.name, "{from} has failed ({why}): the device moves to {name}");
+        }
         self.next = Some(to);
         let over = Over { remedy: Remedy::Move, ..over };
         match event {
@@ -372,14 +404,14 @@ impl Supervision {
         match effect {
             Effect::Launch => Some(self.launch()),
             Effect::AskToLeave(why) => {
-                tracing::error!(device = device.name, "asking the device host to exit at once: {why}");
+                self.log_termination("asking the device host to exit at once", &why);
                 self.next_start = "stalled";
                 self.recovering_since(&why);
                 device.leave();
                 None
             }
             Effect::Kill(why) => {
-                tracing::error!(device = device.name, "killing the device host: {why}");
+                self.log_termination("killing the device host", &why);
                 self.next_start = "stalled";
                 self.recovering_since(&why);
                 self.backends[self.breakers.current()].host.kill();

@@ -17,8 +17,9 @@ use super::{Recovering, Supervision, end, restore};
 use crate::config::DeviceKind;
 use crate::runtime::memory;
 
-/// The reason why a GPU is not in use yet.
-const COMPILING: &str = "its ring kernel is being compiled";
+/// The reasons why a GPU is not in use yet.
+pub(super) const COMPILING: &str = "its ring kernel is being compiled";
+pub(super) const STARTING: &str = "its ring kernel is being started";
 /// A device waits for its kernel if its checkpoint exceeds this part of the RAM. A machine may have eight such devices, and a node
 /// that ran out of memory would never finish compiling.
 const RAM_PARTS: u64 = 16;
@@ -48,17 +49,17 @@ impl Trial {
 }
 
 impl Supervision {
-    /// Ends the starting host, which has begun to compile, if the device can run on the CPU meanwhile. Returns whether it did. The
+    /// Ends the starting host, which is not up soon for the reason `why`, if the device can run on the CPU meanwhile. Returns whether it did. The
     /// caller then launches the next host.
-    pub(super) async fn use_cpu_while_compiling(&mut self) -> bool {
+    pub(super) async fn use_cpu_while(&mut self, why: &str) -> bool {
         let (device, from, cpu) = (self.device.clone(), self.breakers.current(), self.backends.len() - 1);
         // A quiesced device's migration holds the lock that another launch needs.
         let may_move = self.backends[cpu].kind == DeviceKind::Cpu && !device.is_quiesced() && self.fits_ram();
-        if !may_move || self.breakers.defer(cpu, self.now(), COMPILING) == Verdict::Stay {
+        if !may_move || self.breakers.defer(cpu, self.now(), why) == Verdict::Stay {
             return false;
         }
         let name = &self.backends[from].name;
-        tracing::info!(device = device.name, "running on the CPU until the ring kernel for {name} is compiled");
+        tracing::info!(device = device.name, "running on the CPU until {name} is ready: {why}");
         self.backends[from].host.kill();
         self.backends[from].host.over().await;
         let mut out = Outcome::default();
@@ -106,12 +107,7 @@ impl Supervision {
         let is_outdated = trial.term <= self.device.gateway.lock().link().term()
             || *trial.link.owners() != self.device.deal(trial.link.segment().shape().workers);
         if is_outdated && !trial.is_compiling() {
-            let Trial { backend, compiled, .. } = *trial;
             self.abandon_trial().await;
-            if compiled.is_some() {
-                // The next host finds the kernel in the cache.
-                self.breakers.make_due(backend, now);
-            }
         } else if let Some(cut) = trial.cut.take_if(|cut| cut.is_finished()) {
             match cut.await.map_err(|e| e.to_string()).and_then(|made| made.map_err(|e| e.to_string())) {
                 Ok(cut) => self.move_to_trial(cut).await,
@@ -154,8 +150,16 @@ impl Supervision {
     }
 
     pub(super) fn retry_failed(&mut self, backend: usize, over: Over) {
-        let name = &self.backends[backend].name;
-        tracing::warn!(device = self.device.name, "the trial of {name} failed: {}", over.how);
+        if self.backends[backend].is_tentative {
+            self.warn_once(backend, &over.how);
+        } else {
+            tracing::warn!(
+                device = self.device.name,
+                "the trial of {} failed: {}",
+                self.backends[backend].name,
+                over.how
+            );
+        }
         self.breakers.trial_failed(backend, self.now(), over.remedy, &over.how, self.jitter());
     }
 
@@ -175,9 +179,13 @@ impl Supervision {
 
     /// Stops the trial host without counting a failure against its backend.
     pub(super) async fn abandon_trial(&mut self) {
-        let Some(backend) = self.trial.as_ref().map(|trial| trial.backend) else { return };
+        let Some(Trial { backend, compiled, .. }) = self.trial else { return };
         self.end_trial().await;
         self.breakers.trial_abandoned(backend, self.now());
+        if compiled.is_some() {
+            // The next host finds the kernel in the cache.
+            self.breakers.make_due(backend, self.now());
+        }
     }
 
     /// Moves the device to the trial host, which starts from the checkpoint that was just made.
@@ -202,7 +210,9 @@ impl Supervision {
         restore(&device, term);
         drop(cut);
         self.breakers.trial_succeeded(backend, self.now());
-        self.supervisor.taken_over(self.observed.now(), self.backends[backend].limits.clone());
+        // Its kernel runs, so waiting on the CPU would not help.
+        self.was_slow = true;
+        self.supervisor.taken_over(self.observed.now(), self.takeover_limits());
         device.report.lock().host_started(pid, "backend_changed");
         let (to, from_name) = (&self.backends[backend].name, &self.backends[from].name);
         tracing::info!(device = device.name, pid, "moving from {from_name} to {to}");
