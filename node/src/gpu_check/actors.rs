@@ -16,11 +16,12 @@ pub fn register(registry: &mut Registry) -> Result<(), Error> {
     Ok(())
 }
 
-/// Does the arithmetic in which a GPU is most likely to differ from a CPU.
+/// Does the arithmetic, mathematics and text in which a GPU is most likely to differ from a CPU.
 #[ringhold::actor]
 pub mod calculator {
     pub struct State {
         pub operations: u64,
+        pub line: Text<24>,
     }
 
     pub enum Message {
@@ -39,12 +40,22 @@ pub mod calculator {
             b: f64,
             c: f64,
         },
+        Functions {
+            x: f64,
+            y: f64,
+        },
+        /// Appends a word to the line, or begins another line with it.
+        Write {
+            word: Text<8>,
+        },
     }
 
     pub enum Reply {
         Integers { results: [i64; 4], float: f32 },
         Singles { results: [f32; 5], integer: u32 },
         Doubles { results: [f64; 5], integer: i64 },
+        Functions { results: [f64; 5] },
+        Line { line: Text<24>, bytes: u32, is_known: bool },
     }
 
     pub fn handle(state: &mut State, message: Message, ctx: &mut Context) {
@@ -58,6 +69,16 @@ pub mod calculator {
             }
             Message::Doubles { a, b, c } => {
                 Reply::Doubles { results: [a * b + c, a.mul_add(b, c), a / b, a.sqrt(), a.min(b)], integer: c as i64 }
+            }
+            Message::Functions { x, y } => {
+                Reply::Functions { results: [x.exp(), x.ln(), x.sin(), x.powf(y), x.atan2(y)] }
+            }
+            Message::Write { word } => {
+                if !state.line.push_str(word) {
+                    state.line = "";
+                    let _ = state.line.push_str(word);
+                }
+                Reply::Line { line: state.line, bytes: state.line.len(), is_known: word == "Grüße" }
             }
         };
         ctx.reply(reply);

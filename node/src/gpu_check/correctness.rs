@@ -4,6 +4,7 @@ use std::ops::RangeInclusive;
 
 use ringhold_kernels::id::ActorId;
 use ringhold_kernels::plain::Plain;
+use ringhold_kernels::schema::Type;
 
 use super::actors::{calculator, echo, spray};
 use super::device::{Answer, Device};
@@ -11,17 +12,30 @@ use super::kernel::Kernel;
 use super::model::Model;
 use super::random::Random;
 use super::{Failed, expect, values};
+use crate::Text;
 use crate::rt::Actor;
 use crate::shipped::rod;
 
 /// A check's observations as text, or the reason for its failure.
 pub type Checked = Result<String, Failed>;
 
+/// Compares arithmetic, mathematical functions and text.
 pub fn arithmetic(kernel: &Kernel) -> Checked {
-    let message = calculator::Actor::schema().message;
-    compare(kernel, Model::default().with::<calculator::Actor>(), 12..=10_000, |random| {
-        (calculator::id(random.below(4) as u64), values::value(&message, &[], random))
-    })
+    const WORDS: [&str; 6] = ["", "a", "Grüße", "Grüß", "ringhold", "日本"];
+    let Type::Enum(message) = calculator::Actor::schema().message else { unreachable!("it is an enum") };
+    let mut tags = (0..message.variants.len()).cycle();
+    let compared = compare(kernel, Model::default().with::<calculator::Actor>(), 20..=10_000, |random| {
+        let tag = tags.next().expect("it is a cycle");
+        // Random bytes would seldom be valid text.
+        let message = if message.variants[tag].name == "Write" {
+            calculator::Message::Write { word: Text::new(random.pick::<&str>(&WORDS)).expect("the words fit") }
+                .to_bytes()
+        } else {
+            values::variant(&message, tag, random)
+        };
+        (calculator::id(random.below(4) as u64), message)
+    });
+    compared.map(|counts| format!("{counts}, with mathematics and text"))
 }
 
 pub fn wide_actor(kernel: &Kernel) -> Checked {

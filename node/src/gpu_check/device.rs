@@ -386,5 +386,6 @@ fn serve(
         device.wait(bell, pause);
         launches.longest_ms.fetch_max(began.elapsed().as_millis() as u64, Relaxed);
     }
+    launches.clocks.lock().expect("nothing panics under this lock").extend(segment.clock().read());
     result
 }

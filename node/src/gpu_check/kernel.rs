@@ -2,9 +2,10 @@
 
 use std::path::Path;
 use std::sync::atomic::AtomicU64;
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, Mutex, OnceLock};
 use std::time::{Duration, Instant};
 
+use ringhold_kernels::clock_host::ClockReading;
 use ringhold_kernels::emulated;
 use ringhold_kernels::gpu::budget;
 use ringhold_kernels::gpu::compile::{Compiler, options};
@@ -36,7 +37,7 @@ impl Card {
         let mut gpus = Driver::open().and_then(|driver| driver.gpus()).map_err(failed)?;
         expect((number as usize) < gpus.len(), || format!("the driver sees {} GPUs, numbered from 0", gpus.len()))?;
         let gpu = gpus.swap_remove(number as usize).map_err(failed)?;
-        let compiler = Compiler::find().map_err(failed)?;
+        let compiler = Compiler::for_gpu(&gpu).map_err(failed)?;
         let needs = Needs { memory_bytes: MEMORY_BYTES_MIN, compiler: Some(compiler.toolchain().clone()) };
         let unmet: Vec<_> = needs::check(&gpu, &needs).into_iter().map(failed).collect();
         expect(unmet.is_empty(), || unmet.join("; "))?;
@@ -133,6 +134,8 @@ pub struct Text {
 pub struct Launches {
     pub count: AtomicU64,
     pub longest_ms: AtomicU64,
+    /// The final state of each device's clock.
+    pub clocks: Mutex<Vec<ClockReading>>,
     /// Why no further launch can succeed.
     pub fatal: OnceLock<&'static str>,
 }

@@ -4,10 +4,9 @@ use std::time::Instant;
 
 use ringhold_kernels::message::Kind;
 use ringhold_kernels::plain::Plain;
-use ringhold_kernels::registry::Registry;
 use ringhold_kernels::ring_kernel::relaunch;
 
-use super::actors::{echo, hop, spray};
+use super::actors::{echo, hop};
 use super::device::Device;
 use super::figure::{Figure, Measured};
 use super::kernel::Kernel;
@@ -16,14 +15,6 @@ use super::{expect, speed};
 /// Names of the figures. The number of actors follows the second.
 pub const WAKE: &str = "shared: ask with no kernel running";
 pub const ALL: &str = "shared: messages between";
-
-/// Returns only the types that these steps need, because each takes the compiler some seconds.
-pub fn registry() -> Registry {
-    let mut registry = Registry::new();
-    let registered = registry.register::<hop::Actor>().and_then(Registry::register::<spray::Actor>);
-    registered.and_then(Registry::register::<echo::Actor>).expect("the types have distinct names");
-    registry
-}
 
 /// Times asks that each have to launch the kernel.
 pub fn wake(kernel: &Kernel) -> Measured {
@@ -56,4 +47,9 @@ pub fn between_all(kernel: &Kernel) -> Measured {
     // The median of short windows would leave out the relaunches.
     figures.truncate(1);
     Ok(figures)
+}
+
+pub fn checkpoint(kernel: &Kernel) -> Measured {
+    let figures = speed::checkpoint(kernel)?.into_iter();
+    Ok(figures.map(|figure| Figure { name: format!("shared: {}", figure.name), ..figure }).collect())
 }

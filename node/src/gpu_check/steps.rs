@@ -3,6 +3,7 @@
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
+use ringhold_kernels::clock_host::ClockReading;
 use ringhold_kernels::gpu::budget::{Capacity, FREE_BYTES_MIN};
 use ringhold_kernels::gpu::context::Context;
 use ringhold_kernels::gpu::driver::{Driver, Gpu};
@@ -40,16 +41,23 @@ const MEASUREMENTS: [Step<Measured>; 6] = [
 ];
 
 /// The steps of the kernel that returns.
-const SHARED_CHECKS: [Step<Checked>; 1] = [("shared: messages keep their order", correctness::ordering)];
-const SHARED_MEASUREMENTS: [Step<Measured>; 2] =
-    [(shared::WAKE, shared::wake), ("shared: messages between all actors", shared::between_all)];
+const SHARED_CHECKS: [Step<Checked>; 3] = [
+    ("shared: arithmetic equals the CPU's", correctness::arithmetic),
+    ("shared: a wide actor equals the CPU's", correctness::wide_actor),
+    ("shared: messages keep their order", correctness::ordering),
+];
+const SHARED_MEASUREMENTS: [Step<Measured>; 3] = [
+    (shared::WAKE, shared::wake),
+    ("shared: messages between all actors", shared::between_all),
+    ("shared: checkpoint", shared::checkpoint),
+];
 
 /// A part of the report, or a change in the check's activity.
 pub enum Event {
     /// The name and the description of a part of the setup.
     Fact(&'static str, String),
     /// The compiler runs until the next event. It may take any time.
-    Compiling(&'static str),
+    Compiling(String),
     /// The GPU is about to be used.
     Launching,
     /// The result of a check, or the failure of a measurement.
@@ -74,36 +82,60 @@ pub fn run(number: u32, launch_timeout: Duration, report: impl Fn(Event)) -> Res
     let _context = Context::new(driver, number).map_err(failed)?;
 
     // These kernels end by themselves. They show that the GPU sees the host's stores, without which a ring kernel cannot be stopped.
-    report(Event::Compiling("the kernels that measure the GPU's limits"));
+    report(Event::Compiling("the kernels that measure the GPU's limits".into()));
     let code = card.compile(&ceilings::program(), None)?;
     report(Event::Launching);
     ceilings::measure(&card, &code, sizes.memory, launch_timeout, |figure| report(Event::Measured(vec![figure])))?;
 
-    report(Event::Compiling("the ring kernel, which takes about a minute"));
-    let mut kernel = Kernel::for_card(&card, registry(), sizes, None)?;
-    kernel.launch_timeout = Some(launch_timeout);
-    let (workers, memory, seconds) = (sizes.workers, bytes(sizes.memory), kernel.compile_time.as_secs());
-    report(Event::Fact("kernel", format!("{workers} workers, a budget of {memory}, compiled in {seconds} s")));
-
-    let (count, longest_ms) = run_steps(&kernel, &CHECKS, &MEASUREMENTS, &report)?;
-
-    report(Event::Compiling("the ring kernel for a shared GPU"));
-    let mut kernel = Kernel::for_card(&card, shared::registry(), Sizes { returns: true, ..sizes }, None)?;
-    kernel.launch_timeout = Some(launch_timeout);
-    report(Event::Launching);
-    let (shared_count, shared_ms) = run_steps(&kernel, &SHARED_CHECKS, &SHARED_MEASUREMENTS, &report)?;
-    let shared = format!("shared: {shared_count}, the longest {shared_ms} ms");
-    report(Event::Fact("launches", format!("{count} of the ring kernel, the longest {longest_ms} ms; {shared}")));
+    let check = |returns, is_first| {
+        let which = if returns { "the ring kernel for a shared GPU" } else { "the ring kernel" };
+        report(Event::Compiling(format!("{which}, which takes about a minute")));
+        let mut kernel = Kernel::for_card(&card, registry(), Sizes { returns, ..sizes }, None)?;
+        kernel.launch_timeout = Some(launch_timeout);
+        if is_first {
+            let (workers, memory, seconds) = (sizes.workers, bytes(sizes.memory), kernel.compile_time.as_secs());
+            report(Event::Fact("kernel", format!("{workers} workers, a budget of {memory}, compiled in {seconds} s")));
+        }
+        report(Event::Launching);
+        if returns {
+            run_steps(&kernel, &SHARED_CHECKS, &SHARED_MEASUREMENTS, &report)?;
+        } else {
+            run_steps(&kernel, &CHECKS, &MEASUREMENTS, &report)?;
+        }
+        Ok::<_, Failed>(kernel.launches)
+    };
+    // A fatal error ends the check, so the kernel that a node would run here comes first.
+    let (endless, shared) = if card.gpu.kernel_timeout {
+        let shared = check(true, true)?;
+        (check(false, false)?, shared)
+    } else {
+        (check(false, true)?, check(true, false)?)
+    };
+    let (count, longest_ms) = (endless.count.load(Relaxed), endless.longest_ms.load(Relaxed));
+    let of_shared =
+        format!("shared: {}, the longest {} ms", shared.count.load(Relaxed), shared.longest_ms.load(Relaxed));
+    report(Event::Fact("launches", format!("{count} of the ring kernel, the longest {longest_ms} ms; {of_shared}")));
+    let clocks =
+        [endless, shared].map(|launches| launches.clocks.lock().expect("nothing panics under this lock").clone());
+    report(Event::Fact("clock", describe_clocks(&clocks.concat())));
     Ok(())
 }
 
-/// Returns how often the steps have launched the kernel, and the milliseconds of the longest launch.
+/// Describes the drift that was measured for longest. Each start learns the drift again, and may pause once or twice if it is large.
+fn describe_clocks(clocks: &[ClockReading]) -> String {
+    let Some(longest) = clocks.iter().max_by_key(|clock| clock.samples) else { return "not measured".into() };
+    let drift_ppm = longest.mapping.drift_ppb / 1_000;
+    let pauses: u64 = clocks.iter().map(|clock| clock.pauses).sum();
+    let paused_ms = clocks.iter().map(|clock| clock.paused_ns).sum::<u64>() / 1_000_000;
+    format!("the host's drifts by {drift_ppm:+} ppm; pauses in {} starts: {pauses}, for {paused_ms} ms", clocks.len())
+}
+
 fn run_steps(
     kernel: &Kernel,
     checks: &[Step<Checked>],
     measurements: &[Step<Measured>],
     report: impl Fn(Event),
-) -> Result<(u64, u64), Failed> {
+) -> Result<(), Failed> {
     let launches = &kernel.launches;
     let checks = checks.iter().map(|(name, check)| Event::Checked(name, check(kernel)));
     let measurements = measurements
@@ -115,7 +147,7 @@ fn run_steps(
             return Err(why.to_string());
         }
     }
-    Ok((launches.count.load(Relaxed), launches.longest_ms.load(Relaxed)))
+    Ok(())
 }
 
 pub fn registry() -> Registry {

@@ -1,7 +1,7 @@
 //! Random values of any type, as bytes. Most are edge cases, where bugs are likely.
 
 use ringhold_kernels::id::TypeId;
-use ringhold_kernels::schema::{Field, Schema, Type};
+use ringhold_kernels::schema::{Enum, Field, Schema, Type};
 
 use super::random::Random;
 
@@ -9,6 +9,14 @@ use super::random::Random;
 pub fn value(ty: &Type, types: &[TypeId], random: &mut Random) -> Vec<u8> {
     let mut bytes = vec![0; ty.size()];
     fill(ty, types, random, &mut bytes);
+    bytes
+}
+
+/// Returns a random value of an enum's variant that contains no ids.
+pub fn variant(of: &Enum, tag: usize, random: &mut Random) -> Vec<u8> {
+    let mut bytes = vec![0; of.size as usize];
+    put(&mut bytes, tag as u64, 4);
+    fill_fields(&of.variants[tag].fields, &[], random, &mut bytes);
     bytes
 }
 

@@ -45,7 +45,10 @@ fn a_card_with_a_watchdog_and_little_free_memory_is_measured() {
     assert!(line("driver").contains("with a watchdog") && line("kernel").contains("2 workers, a budget of 256.0 MiB"));
     assert!(line("hop within a worker").ends_with(" 340 ns") && line("messages between").ends_with(" 1.20 G/s"));
     assert!(line("launches").contains("9 of the ring kernel") && line("checkpoint pause").ends_with('s'));
-    assert_eq!(stdout.lines().filter(|line| line.starts_with("ok ")).count(), 4);
+    assert_eq!(stdout.lines().filter(|line| line.starts_with("ok ")).count(), 6);
+    let position = |text| stdout.find(text).expect(text);
+    assert!(position("shared: checkpoint pause") < position("hop within a worker"), "the shared kernel comes first");
+    assert!(line("clock").contains(" ppm; pauses in 15 starts") && stdout.contains("with mathematics and text"));
     assert!(line("shared: ask with no kernel").ends_with('s') && line("shared: messages between").ends_with("/s"));
     assert!(line("launches").contains("; shared: "));
 }
@@ -57,7 +60,7 @@ fn a_wrong_result_is_reported_and_the_other_steps_still_run() {
         return;
     };
     let report: Value = serde_json::from_str(&stdout).unwrap();
-    assert_eq!((code, report["failures"].as_u64()), (1, Some(1)));
+    assert_eq!((code, report["failures"].as_u64()), (1, Some(2)), "one of each kernel");
     let arithmetic = &report["checks"][0];
     assert!(arithmetic["passed"] == false && arithmetic["detail"].as_str().unwrap().contains("but on the CPU"));
     let measurements = report["measurements"].as_array().unwrap();
