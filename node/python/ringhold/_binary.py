@@ -43,3 +43,8 @@ def _is_native(path: Path) -> bool:
             return file.read(4) == b"\x7fELF" and os.access(path, os.X_OK)
     except OSError:
         return False
+
+
+def cache() -> Path:
+    """Returns the user's directory for built programs and compiled kernels. Raises `RuntimeError` without a home."""
+    return Path(os.environ.get("XDG_CACHE_HOME") or Path.home() / ".cache").absolute() / "ringhold"

@@ -78,7 +78,7 @@ def build(
     cargo = shutil.which("cargo") or shutil.which(Path.home() / ".cargo" / "bin" / "cargo")
     if cargo is None:
         raise Error(f"`{file}` cannot be built: there is no `cargo` on PATH. Install Rust: https://rustup.rs")
-    cache = Path(os.environ.get("XDG_CACHE_HOME") or Path.home() / ".cache").absolute() / "ringhold"
+    cache = _binary.cache()
     clone = _clone(source or os.environ.get("RINGHOLD_SOURCE"), cache)
 
     # All projects share one target directory, so each binary needs a unique name.

@@ -4,8 +4,9 @@ import contextlib
 from collections.abc import Mapping
 from typing import Any
 
-from . import _connect, _native
+from . import _backends, _connect, _native
 from ._actors import A, Actor, ClassActors
+from ._backends import GPU_TIMEOUT, Backend
 from ._cluster import Cluster
 from ._connect import Folder
 from ._deploy import Deployer
@@ -26,7 +27,8 @@ def start(
 ) -> "LocalCluster":
     """Runs nodes as child processes on free ports of 127.0.0.1, and connects once they are ready.
 
-    The nodes stop when the cluster is closed, or when Python exits.
+    The nodes stop when the cluster is closed, or when Python exits. A single node shares the machine's GPUs with other
+    programs, and uses the CPU until they are ready: see `LocalCluster.wait_for_gpu`.
 
     Args:
         nodes: How many. Three or more can lose one.
@@ -52,6 +54,19 @@ class LocalCluster(Cluster, Local):
         Cluster.__init__(self, connection)
         Local.__init__(self, processes)
         self._timeout, self._deployer = timeout, Deployer(processes)
+
+    def backends(self) -> list[Backend]:
+        """Returns where each device of the running nodes runs now, and why that is not its GPU."""
+        return _backends.backends(self._processes)
+
+    def wait_for_gpu(self, timeout: float = GPU_TIMEOUT) -> None:
+        """Waits until the actors run on the GPU, whose kernel may have to be compiled first.
+
+        Raises an `Error` with the cause if there is no GPU that works, and `Deadline` after `timeout` seconds.
+        """
+        wait = _backends.GpuWait(self._processes, timeout)
+        while not wait.poll():
+            pass
 
     def deploy(self, cls: type[A], /, *more: type[Actor]) -> ClassActors[A]:
         """Restarts the nodes with new or edited classes, keeps all actors, and returns those of the first class.

@@ -16,7 +16,7 @@ from collections.abc import Iterable, Mapping
 from pathlib import Path
 from typing import Any
 
-from . import _binary, _connect, _exit, _native, _source_file
+from . import _backends, _binary, _connect, _exit, _native, _source_file
 from ._deployed import Deployed
 from ._schema.classes import is_actor_class
 from ._translate import Translation
@@ -276,6 +276,7 @@ class Processes:
         self._wait_for_addresses([node for node in self.nodes if not node.address])
         while missing := self._missing():
             self._pause(missing)
+        _backends.warn_of_gpus(self)
 
     def _spawn(self, name: str, data_dir: Path, *arguments: str) -> Node:
         log = self._folder / f"{name}.log"
@@ -288,6 +289,10 @@ class Processes:
         environment = {key: value for key, value in os.environ.items() if key != "NOTIFY_SOCKET"}
         # A node looks for NVRTC among this interpreter's packages.
         environment["PYTHONPATH"] = os.pathsep.join(map(str, sys.path))
+        # Unlike keys of the configuration, these do not make an older binary refuse to start.
+        environment.setdefault("RINGHOLD_SHARE_GPU", "1")
+        with contextlib.suppress(RuntimeError):
+            environment.setdefault("RINGHOLD_KERNEL_CACHE", str(_binary.cache() / "kernels"))
         try:
             with log.open("ab") as stderr:
                 return subprocess.Popen(
@@ -385,7 +390,8 @@ class Local:
 
     def __repr__(self) -> str:
         running = sum(node.running for node in self.nodes)
-        return f"<LocalCluster at {self.address}, {running} of {len(self.nodes)} nodes running>"
+        where = _backends.summary(self._processes)
+        return f"<LocalCluster at {self.address}, {running} of {len(self.nodes)} nodes running{where}>"
 
 
 def _free_address() -> str:

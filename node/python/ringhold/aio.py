@@ -13,8 +13,9 @@ import weakref
 from collections.abc import Callable, Iterable, Mapping
 from typing import TYPE_CHECKING, Any, Concatenate, Generic, Self, TypeVar, cast, overload
 
-from . import _batch, _changes, _connect, _native, _tables
+from . import _backends, _batch, _changes, _connect, _native, _tables
 from ._actors import A, BaseActor, BaseActors, Key, Message, Method, P, R, batched, encoded, explaining, forwarder
+from ._backends import GPU_TIMEOUT, Backend
 from ._changes import AsyncChanges as Changes
 from ._codec import Codec
 from ._deploy import Deployer
@@ -303,6 +304,16 @@ class LocalCluster(Cluster, Local):
         Cluster.__init__(self, connection)
         Local.__init__(self, processes)
         self._timeout, self._deployer = timeout, Deployer(processes)
+
+    async def backends(self) -> list[Backend]:
+        """Returns where each device runs now, as `ringhold.LocalCluster.backends` does."""
+        return await asyncio.to_thread(_backends.backends, self._processes)
+
+    async def wait_for_gpu(self, timeout: float = GPU_TIMEOUT) -> None:
+        """Waits until the actors run on the GPU, as `ringhold.LocalCluster.wait_for_gpu` does."""
+        wait = _backends.GpuWait(self._processes, timeout)
+        while not await asyncio.to_thread(wait.poll):
+            pass
 
     async def deploy(self, cls: type[A], /, *more: type) -> ClassActors[A]:
         """Applies new or edited classes as `ringhold.LocalCluster.deploy` does."""
