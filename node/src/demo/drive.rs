@@ -18,8 +18,9 @@ use super::feed;
 use super::flights::Flight;
 use super::report::thousands;
 use super::states::States;
-use crate::client::{self, Client, Snapshot, TableError};
+use crate::client::{self, AskError, Client, Snapshot, TableError};
 use crate::progress::{Progress, Unit};
+use crate::shipped::counter;
 use crate::shipped::flights::{aircraft, airport, carrier};
 
 /// The result of a run over one node or several.
@@ -99,6 +100,8 @@ pub enum Error {
     Failover(#[from] failover::Error),
     #[error("the nodes still had {queued} messages queued after {} s; `ringhold status` shows where", waited.as_secs())]
     Unsettled { queued: u64, waited: Duration },
+    #[error("the nodes did not confirm the flights: {0}")]
+    Unconfirmed(Box<AskError>),
     #[error("unexpected response from a node to {asked}")]
     Strange { asked: &'static str },
     #[error("cannot read the states back: {0}")]
@@ -112,6 +115,11 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
 /// The number of flights between two progress updates.
 const PROGRESS_STEP: u64 = 512;
+/// The most flights that are sent to a cluster before it has confirmed the earlier ones. Nodes admit tells much faster than they commit
+/// their consequences. Every checkpoint would contain that backlog, and a failover waits for several checkpoints in a row.
+const WINDOW: u64 = 8_192;
+/// The number of actors that confirm a window: enough to have some on every device.
+const WITNESSES: usize = 32;
 
 /// Streams all flights, at most `rate` a second, while injecting the faults of `harm`. Returns the states of the
 /// actors after the last message was handled.
@@ -145,6 +153,7 @@ async fn stream(client: &Client, flights: &[Flight], rate: Option<u32>, mut harm
     let mut progress = Progress::new(flights.len() as u64, unit, Duration::ZERO);
     let recoveries = matches!(harm, Harm::Chaos(_)).then(Vec::new);
     let mut met = Met { recoveries, failover: None };
+    let is_cluster = matches!(harm, Harm::Kill(_));
     let mut under_way = JoinSet::new();
     let started = Instant::now();
     // Paced flights are sent in batches of 10 ms.
@@ -155,6 +164,9 @@ async fn stream(client: &Client, flights: &[Flight], rate: Option<u32>, mut harm
             // One fault at a time. Flights stream while a device recovers, but not past the next fault.
             survived(under_way.join_next().await, &progress, &mut met)?;
             under_way.spawn(blow);
+        }
+        if is_cluster && number % WINDOW == 0 {
+            confirm(client).await?;
         }
         if number % step == 0 {
             progress.at(number);
@@ -167,6 +179,15 @@ async fn stream(client: &Client, flights: &[Flight], rate: Option<u32>, mut harm
     }
     survived(under_way.join_next().await, &progress, &mut met)?;
     Ok(met)
+}
+
+/// Waits until every device has committed the flights that were sent to it. The `counter`s that reply leave no state behind.
+async fn confirm(client: &Client) -> Result<(), Error> {
+    let mut asks = client.asks((0..WITNESSES as u64).map(|key| (Key(key), counter::Message::Stop)), WITNESSES);
+    while let Some((_, answer)) = asks.next().await {
+        answer.map_err(|why| Error::Unconfirmed(Box::new(why)))?;
+    }
+    Ok(())
 }
 
 /// A fault that was survived.

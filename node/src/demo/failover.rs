@@ -21,7 +21,7 @@ use crate::client::{self, AskError, Client};
 use crate::shipped::counter;
 
 /// How long the shards may take to answer.
-const LIMIT: Duration = Duration::from_secs(60);
+pub const LIMIT: Duration = Duration::from_secs(60);
 
 /// Why the failover could not be measured.
 #[derive(Debug, thiserror::Error)]

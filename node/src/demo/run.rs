@@ -376,5 +376,6 @@ fn invite(options: &Options, address: &str, data_dir: &Path) {
 async fn connect(addresses: impl IntoIterator<Item = String>, identity: Identity) -> Result<Client, Error> {
     let mut options = client::Options::new("", identity).with::<aircraft::Actor>().with::<counter::Actor>();
     options.addresses = addresses.into_iter().collect();
+    options.ask_deadline = failover::LIMIT;
     Client::connect(options).await.map_err(Error::Connect)
 }
