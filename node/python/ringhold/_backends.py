@@ -27,6 +27,7 @@ class Backend(TypedDict):
     node: str
     device: str
     backend: str
+    actors: int
     shares_gpu: bool
     reason: str | None
 
@@ -38,6 +39,7 @@ def backends(processes: Processes) -> list[Backend]:
             node=node.name,
             device=device["name"],
             backend=device["backend"],
+            actors=device["actors"],
             shares_gpu=device.get("shares_gpu", False),
             reason=None if _own(device)["breaker"] == "closed" else _own(device)["why"],
         )
@@ -58,7 +60,7 @@ class GpuWait:
     """Waits until every device that has a GPU runs on it, in steps between which a task can be cancelled."""
 
     def __init__(self, processes: Processes, timeout: float) -> None:
-        if not timeout >= 0:
+        if not isinstance(timeout, int | float) or not timeout >= 0:
             raise ValueError(f"timeout is {timeout!r}: it must be a number of seconds")
         self._processes = processes
         self._timeout = timeout
@@ -66,7 +68,7 @@ class GpuWait:
 
     def poll(self) -> bool:
         """Returns whether the wait is over, and otherwise pauses."""
-        why = _awaited(self._processes)
+        why = _awaited(self._processes) or _rebalance(self._processes)
         if why is None:
             return True
         if time.monotonic() >= self._deadline:
@@ -83,12 +85,17 @@ def gpu_warnings(processes: Processes) -> list[str]:
 
 def warn_of_gpus(processes: Processes) -> None:
     """Repeats those warnings in Python's log, because nobody watches the nodes' own."""
-    for warning in gpu_warnings(processes):
-        _log.warning("%s", warning)
+    warnings = gpu_warnings(processes)
+    # A GPU whose compiler is broken may still run a cached kernel.
+    if warnings and "cuda:" not in summary(processes):
+        for warning in warnings:
+            _log.warning("%s", warning)
 
 
 def _awaited(processes: Processes) -> str | None:
     """Returns what a GPU device still waits for. Raises if there is none, or if one has failed."""
+    if not any(node.running for node in processes.nodes):
+        raise _unavailable("cannot wait for a GPU: no node is running")
     devices = [device for _, device in _devices(processes) if _own(device)["name"].startswith("cuda:")]
     if not devices:
         hint = "`ringhold devices` lists this machine's. Several nodes use one only if `config` has `devices`"
@@ -104,6 +111,17 @@ def _awaited(processes: Processes) -> str | None:
         elif device["state"] != "running" or device["backend"] != own["name"]:
             awaited = f"{device['name']} is {device['state']}"
     return awaited
+
+
+def _rebalance(processes: Processes) -> str | None:
+    """Gives a new GPU its shards now, as the cluster would after a pause. Returns why that is not done yet."""
+    node = next(node for node in processes.nodes if node.running)
+    answer = processes.ask(node, "cluster", "status")
+    if "error" not in answer and len(answer["devices"]) > 1:
+        settings = {setting["name"]: setting["value"] for setting in answer["settings"]}
+        if settings["rebalance"] != "manual":
+            answer = processes.ask(node, "cluster", "rebalance", "--yes")
+    return str(answer["error"]["message"]) if "error" in answer else None
 
 
 def _devices(processes: Processes, *arguments: str) -> list[tuple[Node, Any]]:

@@ -47,7 +47,8 @@ def test_actors_move_to_a_shared_gpu_whose_kernel_is_compiled_once(machine, tmp_
             cluster.wait_for_gpu(0.5)
         (tmp_path / "slow-compiler").unlink()
         cluster.wait_for_gpu()
-        assert cluster.backends() == [{**before, "backend": "cuda:0", "shares_gpu": True, "reason": None}]
+        [after] = cluster.backends()
+        assert (after["backend"], after["shares_gpu"], after["reason"]) == ("cuda:0", True, None)
         assert cluster.actors(Meter)[1].add(3) == 5
 
     async def again():
@@ -58,6 +59,21 @@ def test_actors_move_to_a_shared_gpu_whose_kernel_is_compiled_once(machine, tmp_
 
     assert "compiling the ring kernel" not in asyncio.run(again())
     assert len(list(tmp_path.glob("ringhold/kernels/*.cubin"))) == 1
+
+
+def test_a_repaired_gpu_has_its_actors_after_the_wait(machine, tmp_path):
+    machine("nvrtc.c", "CODE=7")
+    with ringhold.start(actors=[Meter], data_dir=tmp_path / "data", timeout=120) as cluster:
+        for key in range(50):
+            cluster.actors(Meter)[key].add(1)
+    machine("nvrtc_run.c")
+    with ringhold.start(actors=[Meter], data_dir=tmp_path / "data", timeout=120) as cluster:
+        cluster.wait_for_gpu()
+        assert all(device["shards"] > 0 for device in cluster.admin.status()["devices"])
+        assert [backend["backend"] for backend in cluster.backends()] == ["cpu", "cuda:0"]
+        assert {cluster.actors(Meter)[key].add(1) for key in range(50)} == {2}
+    with pytest.raises(ringhold.Error, match="no node is running"):
+        cluster.wait_for_gpu()
 
 
 @pytest.mark.parametrize(

@@ -173,10 +173,15 @@ impl Supervision {
 
     /// Skips backends that are not available from the start.
     fn skip_unusable_backends(&mut self) {
-        while let Some(why) = &self.backends[self.next.unwrap_or(0)].unusable {
-            let name = &self.backends[self.next.unwrap_or(0)].name;
-            tracing::error!(device = self.device.name, "{name} is not available: {why}");
-            match self.breakers.begin_without(self.now(), &why.clone(), self.jitter()) {
+        while let Some(why) = self.backends[self.breakers.current()].unusable.clone() {
+            let skipped = self.breakers.current();
+            let verdict = self.breakers.begin_without(self.now(), &why, self.jitter());
+            if self.backends[skipped].is_tentative {
+                self.warn_once(skipped, &why);
+            } else {
+                tracing::error!(device = self.device.name, "{} is not available: {why}", self.backends[skipped].name);
+            }
+            match verdict {
                 Verdict::Move(to) => self.next = Some(to),
                 Verdict::Stay => return,
             }

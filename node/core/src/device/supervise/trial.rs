@@ -49,8 +49,8 @@ impl Trial {
 }
 
 impl Supervision {
-    /// Ends the starting host, which is not up soon for the reason `why`, if the device can run on the CPU meanwhile. Returns whether it did. The
-    /// caller then launches the next host.
+    /// Ends the starting host, which is not up soon for the reason `why`, if the device can run on the CPU meanwhile. Returns
+    /// whether it did. The caller then launches the next host.
     pub(super) async fn use_cpu_while(&mut self, why: &str) -> bool {
         let (device, from, cpu) = (self.device.clone(), self.breakers.current(), self.backends.len() - 1);
         // A quiesced device's migration holds the lock that another launch needs.
