@@ -19,7 +19,7 @@
 //! the time ([`Effect::Pause`]) until there is a new mapping ([`Effect::Resume`]).
 //!
 //! **A large, steady drift** would contradict every new fit. A virtual machine's clock can be off by several percent, and so can one
-//! that is being corrected. So a [`Trend`] outlasts the discarded samples, and corrects the assumed drift for the next fit.
+//! that is being corrected. So a *trend* outlasts the discarded samples, and corrects the assumed drift for the next fit.
 //!
 //! **An idle device** may have no kernel that could be sampled. Afterwards an old mapping is replaced before it is used again
 //! ([`ClockMap::resume`]), because the clocks have drifted, or the machine has slept.
