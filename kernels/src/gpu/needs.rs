@@ -288,9 +288,15 @@ mod tests {
     fn a_compiler_must_know_the_gpu() {
         let with = |major, minor| Gpu { capability: Capability { major, minor }, ..h100() };
         let v100 = check(&with(7, 0), &newest());
-        assert!(v100.len() == 1 && v100[0].to_string().contains("needs an older one: install"), "{v100:?}");
+        assert!(
+            v100.len() == 1 && v100[0].to_string().ends_with(&format!("needs an older one: {HOW_TO_GET_IT}")),
+            "{v100:?}"
+        );
         let next = check(&with(13, 0), &newest());
-        assert!(next.len() == 1 && next[0].to_string().contains("needs a newer one: install"), "{next:?}");
+        assert!(
+            next.len() == 1 && next[0].to_string().ends_with(&format!("needs a newer one: {HOW_TO_GET_IT}")),
+            "{next:?}"
+        );
     }
 
     #[test]

@@ -84,7 +84,7 @@ def gpu_warnings(processes: Processes) -> list[str]:
 
 
 def warn_of_gpus(processes: Processes) -> None:
-    """Repeats those warnings in Python's log, because nobody watches the nodes' own."""
+    """Repeats those warnings in Python's log, because the nodes log to temporary files."""
     warnings = gpu_warnings(processes)
     # A GPU whose compiler is broken may still run a cached kernel.
     if warnings and "cuda:" not in summary(processes):

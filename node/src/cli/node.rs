@@ -426,7 +426,7 @@ fn inherited(fd: RawFd) -> Option<OwnedFd> {
 
 /// Reports this machine's GPUs to the node that started this process.
 pub fn gpu_probe(measured: Vec<String>) -> u8 {
-    let machine = Machine::inspect(|number| {
+    let machine = Machine::inspect_to(|number| {
         if measured.iter().any(|gpu| gpu == ALL_GPUS) {
             Depth::Try
         } else if measured.contains(&number.to_string()) {

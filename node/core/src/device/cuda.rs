@@ -111,7 +111,12 @@ impl ProbedGpu {
 
 /// Plans a node's devices by resolving everything that the configuration leaves open: kinds, GPUs, the workers on each
 /// GPU, and each device's fallbacks.
-pub fn plan(devices: &config::Devices, sharing: &Sharing) -> Vec<Planned> {
+pub fn plan(devices: &config::Devices) -> Vec<Planned> {
+    plan_with(devices, &Sharing::default())
+}
+
+/// Works like [`plan`], and leaves more memory on the GPUs that are shared.
+pub fn plan_with(devices: &config::Devices, sharing: &Sharing) -> Vec<Planned> {
     let on_a_gpu = |device: &config::Device| match device.kind {
         DeviceKind::Auto => device.host == Host::Process,
         kind => kind == DeviceKind::Cuda,

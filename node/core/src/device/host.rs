@@ -162,7 +162,7 @@ impl Devices for RealDevices {
         // This waits until the driver has started. The node's other tasks continue meanwhile, if the runtime has
         // several threads.
         let many_threads = Handle::try_current().is_ok_and(|now| now.runtime_flavor() == RuntimeFlavor::MultiThread);
-        let plan = || cuda::plan(devices, sharing);
+        let plan = || cuda::plan_with(devices, sharing);
         Ok(if many_threads { block_in_place(plan) } else { plan() })
     }
 

@@ -17,8 +17,7 @@ use crate::config::rule::{Names, Rule, quoted};
 use crate::config::{
     Checks, Config, CoreList, Cores, Device, DeviceKind, Error, Invalid, NodeSettings, Overrides, Problem, Source,
 };
-use crate::device::sharing::{self, Sharing};
-use crate::device::{cuda, topology};
+use crate::device::{cuda, sharing, topology};
 
 /// Loads a configuration like [`Config::load`], and checks whether a node with these actor types can start with it.
 /// GPUs are left to [`check_gpus`], because their driver may be slow to answer.
@@ -235,7 +234,7 @@ fn gpus(config: &Config) -> Vec<Problem> {
     if !is_first || !devices.0.iter().any(|device| device.kind == DeviceKind::Cuda) {
         return Vec::new();
     }
-    let planned = cuda::plan(devices, &Sharing::default());
+    let planned = cuda::plan(devices);
     let unusable = |(index, device): (usize, &Device)| {
         let is_it = |planned: &&crate::device::host::Planned| {
             planned.device.kind == DeviceKind::Cuda && planned.device.gpu == device.gpu
