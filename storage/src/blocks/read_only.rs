@@ -1,4 +1,4 @@
-//! Reads a stopped node's store without changing a byte of it.
+//! Reads a closed store without changing a byte of it.
 //!
 //! sled has no read-only mode. It writes whenever it opens, and erases the records that follow damage. So it gets a temporary
 //! copy of its files. The commit logs are read in place.
@@ -28,7 +28,12 @@ pub struct ReadOnly {
 impl ReadOnly {
     /// Opens the store. A store that does not exist is empty.
     pub fn open(path: &Path) -> Result<ReadOnly, Error> {
-        let scratch = Scratch::new(tree_bytes(&path.join("sled")), path.parent());
+        ReadOnly::open_with_fallback(path, path.parent())
+    }
+
+    /// Like [`ReadOnly::open`]. The copy goes below `fallback` if the directories for temporary files have no room.
+    pub(super) fn open_with_fallback(path: &Path, fallback: Option<&Path>) -> Result<ReadOnly, Error> {
+        let scratch = Scratch::new(tree_bytes(&path.join("sled")), fallback);
         let scratch = scratch.map_err(io_at("make a temporary copy of", path))?;
         for name in ["sled", "SYNCED"] {
             copy_tree(&path.join(name), &scratch.path().join(name))?;

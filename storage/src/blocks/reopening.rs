@@ -6,13 +6,16 @@ use std::collections::BTreeSet;
 use std::fs::{self, File};
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError, RwLock};
 
 use super::on_sled::{Sled, damaged, io_at, tree_bytes};
-use super::{Blocks, Checked, Error, hold};
+use super::{Blocks, Checked, Error, ReadOnly, hold};
 use crate::commit_log::{Directory, LogFiles};
 use crate::opening::wait_until_closed;
+
+/// The largest store that is copied to memory if no disk has room.
+const COPY_IN_MEMORY_BYTES_MAX: u64 = 256 << 20;
 
 /// A [`Sled`] that is reopened after a disk failure, by the first call that can do so. After a full disk, it recovers
 /// automatically once space is available.
@@ -21,6 +24,10 @@ pub struct Reopening {
     /// `None` after a failure. Write-locked during the reopening, when no thread may hold a handle.
     sled: RwLock<Option<Sled>>,
     reopened: AtomicU64,
+    /// Serves reads while the store cannot be reopened. Nothing is written meanwhile, so the copy stays current.
+    copy: RwLock<Option<ReadOnly>>,
+    /// Whether a read may make that copy.
+    may_copy: AtomicBool,
     /// During a rewrite, the keys that have changed and are yet to be copied.
     changed: Mutex<Option<BTreeSet<Vec<u8>>>>,
 }
@@ -39,12 +46,63 @@ impl Reopening {
     pub fn open(path: &Path) -> Result<Reopening, Error> {
         let sled = RwLock::new(Some(Sled::open(path)?));
         rewrite::remove_leftovers(path)?;
-        Ok(Reopening { path: path.into(), sled, reopened: AtomicU64::new(0), changed: Mutex::default() })
+        Ok(Reopening {
+            path: path.into(),
+            sled,
+            reopened: AtomicU64::new(0),
+            copy: RwLock::default(),
+            may_copy: AtomicBool::new(false),
+            changed: Mutex::default(),
+        })
     }
 
     /// See [`Files::check`](crate::scrub::Files::check).
     pub(crate) fn check(&self, part: u64) -> Result<Option<Checked>, Error> {
         self.with(|sled| sled.check(part))
+    }
+
+    /// Lets reads use a temporary copy of the store if the disk is full, until a sync succeeds. sled cannot open without writing.
+    pub(crate) fn keep_readable(&self) -> Result<(), Error> {
+        self.may_copy.store(true, Ordering::SeqCst);
+        self.read(|_| Ok(()))
+    }
+
+    fn read<T>(&self, read: impl Fn(&dyn Blocks) -> Result<T, Error>) -> Result<T, Error> {
+        // A read may fail because of a concurrent write, then because the store cannot be reopened, and then use the copy.
+        let mut retries = 0..3;
+        loop {
+            if let Some(copy) = &*self.copy.read().unwrap_or_else(PoisonError::into_inner) {
+                return read(copy);
+            }
+            match self.with(|sled| read(sled)) {
+                Err(Error::DiskFull(_)) if self.may_copy.load(Ordering::SeqCst) && retries.next().is_some() => {
+                    self.make_copy().inspect_err(|_| self.may_copy.store(false, Ordering::SeqCst))?;
+                }
+                done => return done,
+            }
+        }
+    }
+
+    /// Copies the store, unless another thread has copied or reopened it.
+    fn make_copy(&self) -> Result<(), Error> {
+        let sled = self.sled.write().unwrap_or_else(PoisonError::into_inner);
+        let mut copy = self.copy.write().unwrap_or_else(PoisonError::into_inner);
+        if sled.is_some() || copy.is_some() {
+            return Ok(());
+        }
+        drop_page_cache(&self.path).map_err(io_at("read", &self.path))?;
+        let is_small = tree_bytes(&self.path.join("sled")) <= COPY_IN_MEMORY_BYTES_MAX;
+        let opened = ReadOnly::open_with_fallback(&self.path, is_small.then_some(Path::new("/dev/shm")))?;
+        self.check_complete(&opened)?;
+        *copy = Some(opened);
+        Ok(())
+    }
+
+    fn check_complete(&self, opened: &dyn Blocks) -> Result<(), Error> {
+        match opened.lost_syncs() {
+            0 => Ok(()),
+            lost => Err(damaged(&self.path, format!("{lost} syncs are lost"))),
+        }
     }
 
     fn write(&self, key: &[u8], write: impl FnOnce(&Sled) -> Result<(), Error>) -> Result<(), Error> {
@@ -82,9 +140,8 @@ impl Reopening {
         }
         drop_page_cache(&self.path).map_err(io_at("read", &self.path))?;
         let opened = Sled::open(&self.path)?;
-        if opened.lost_syncs() > 0 {
-            return Err(damaged(&self.path, format!("{} syncs are lost", opened.lost_syncs())));
-        }
+        self.check_complete(&opened)?;
+        *self.copy.write().unwrap_or_else(PoisonError::into_inner) = None;
         // Count the reopening before any thread can write to the reopened store.
         self.reopened.fetch_add(1, Ordering::SeqCst);
         *sled = Some(opened);
@@ -94,7 +151,7 @@ impl Reopening {
 
 impl Blocks for Reopening {
     fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, Error> {
-        self.with(|sled| sled.get(key))
+        self.read(|store| store.get(key))
     }
 
     fn put(&self, key: &[u8], value: &[u8]) -> Result<(), Error> {
@@ -106,11 +163,11 @@ impl Blocks for Reopening {
     }
 
     fn first_from(&self, key: &[u8]) -> Result<Option<Vec<u8>>, Error> {
-        self.with(|sled| sled.first_from(key))
+        self.read(|store| store.first_from(key))
     }
 
     fn sync(&self) -> Result<(), Error> {
-        self.with(Sled::sync)
+        self.with(Sled::sync).inspect(|()| self.may_copy.store(false, Ordering::SeqCst))
     }
 
     fn log_files(&self) -> Option<Arc<dyn LogFiles>> {

@@ -62,6 +62,14 @@ impl Item {
 }
 
 impl Checkpoints {
+    /// Makes the store readable even if its disk is full, which may take as long as copying it.
+    ///
+    /// # Errors
+    /// If the disk fails, or is full and no other has room for a temporary copy.
+    pub fn keep_readable(&self) -> Result<(), Error> {
+        Ok(self.0.blocks.on_disk().map_or(Ok(()), |store| store.keep_readable())?)
+    }
+
     /// Pins a device's newest checkpoint.
     ///
     /// # Errors

@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use ringhold_cluster::state::{DeviceNumber, NodeNumber, State};
+use ringhold_storage::checkpoints::Checkpoints;
 use ringhold_wire::wire::admin::{BackupBegun, BackupDevice};
 use ringhold_wire::wire::{Code, Failed};
 use tokio::time::{Instant, sleep, timeout_at};
@@ -158,7 +159,12 @@ impl Snapshots {
             return Err(Failed::new(Code::NotFound, format!("device {device} no longer runs there")));
         };
         // The read completes even if this request is cancelled.
-        self.router.devices()[place].checkpointing.on_store(move |_, _| chain.item(number)).await
+        let read = move |store: &Checkpoints, _: &str| {
+            // The disk may have filled up since the backup began.
+            store.keep_readable().map_err(|why| Failed::new(Code::Storage, why.to_string()))?;
+            chain.item(number)
+        };
+        self.router.devices()[place].checkpointing.on_store(read).await
     }
 }
 

@@ -198,7 +198,7 @@ impl Participant {
         })
     }
 
-    /// Commits everything that the devices have answered.
+    /// Commits everything that the devices have answered, and makes sure that their checkpoints can be read.
     async fn flush(&self) -> Result<(), Failed> {
         let flush = |(device, _): HeldDevice| async move {
             device.flush(PIN_TIMEOUT).await.map_err(|why| {
@@ -206,7 +206,12 @@ impl Participant {
                     "device `{}` has answered messages that are in no checkpoint, and {why}",
                     device.name
                 ))
-            })
+            })?;
+            if device.checkpointing.refused_for().is_some() {
+                let readable = device.checkpointing.on_store(|store, _| store.keep_readable()).await;
+                readable.map_err(|why| Failed::new(Code::Storage, why.to_string()))?;
+            }
+            Ok(())
         };
         self.devices().into_iter().map(flush).collect::<JoinSet<_>>().join_all().await.into_iter().collect()
     }
