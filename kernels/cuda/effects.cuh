@@ -18,11 +18,11 @@ static constexpr u32 to_its_actor = ~0u;
 // Adds or removes a tenant's mark in a type id, unless all tenants share the type.
 RH_OUTLINE u32 with_mark(u32 type_id, u32 mark) { return Worker().is_shared(type_id) ? type_id : type_id ^ mark; }
 
-// Begins the dead letter of a message whose receiver has another type. The caller writes the payload.
-RH_OUTLINE Message* send_to_wrong_type(ActorId to, u32 mark, ActorId from, u32 len) {
+// Begins the dead letter of a message that cannot be sent. The caller writes the payload.
+RH_OUTLINE Message* refuse_send(Reason reason, ActorId to, u32 mark, ActorId from, u32 len) {
     Worker worker;
     add_shared(&worker.shared.dead, (u64)1);
-    return worker.send(to_away, dead_letter, wrong_type, make_id(with_mark(to.type, mark), to.key), from, len, 0);
+    return worker.send(to_away, dead_letter, reason, make_id(with_mark(to.type, mark), to.key), from, len, 0);
 }
 
 // See `context.cuh`. `A` is the actor type.
@@ -153,7 +153,7 @@ struct RunContext {
         serve(who);
         close_queue();
         if (to.type != M::actor_type) {
-            worker.answer_asker(who, self(), error, wrong_type, 0);
+            refuse_forward(wrong_type, who, to, value);
         } else if constexpr (M::size + behind_bytes <= payload_bytes_max) {
             pass_on_askers(value);
             Message* message = worker.send(worker.destination_of(to), tell, (Reason)0, receiver<M>(to.key), self(), M::size + behind_bytes, 0);
@@ -161,8 +161,14 @@ struct RunContext {
             store(message->payload(), value);
             write_behind(message->payload() + M::size, who.key, who.type);
         } else {
-            worker.answer_asker(who, self(), error, too_large, 0);
+            refuse_forward(too_large, who, to, value);
         }
+    }
+
+    template <class M>
+    RH_MEMBER void refuse_forward(Reason reason, ActorId who, ActorId to, const M& value) {
+        if (Message* letter = refuse_send(reason, to, mark(), self(), M::size)) store(letter->payload(), value);
+        worker.answer_asker(who, self(), error, reason, 0);
     }
 
     template <class M>
@@ -181,7 +187,7 @@ struct RunContext {
             if (enqueue(to_its_actor, tell, target, value)) return;
         }
         Message* message = fits ? worker.send(worker.destination_of(to), tell, (Reason)0, target, self(), M::size, delay_us)
-                                : send_to_wrong_type(to, mark(), self(), M::size);
+                                : refuse_send(wrong_type, to, mark(), self(), M::size);
         if (message == nullptr) return;
         store(message->payload(), value);
         if (span != 0 && fits && traced++ < segment::traced_per_ms) {

@@ -80,18 +80,18 @@ RH_OUTLINE Unusual prepare(Slot& slot, u32 place, u32 size, bool valid, bool use
 }
 
 // Answers the ask at a place with an error. `asker` is given if another actor has forwarded it.
-RH_OUTLINE void fail_ask(u32 place, Reason reason, u32 line, ActorId asker) {
+RH_OUTLINE void fail_ask(u32 place, Reason reason, ActorId asker) {
     Message message;
     Worker::read(place, message);
-    Worker::answer_error(message.header, reason, line, asker);
+    Worker::answer_error(message.header, reason, 0, asker);
 }
 
 // Discards the messages that a handler has sent since its thread's lists ended at `out` and `later`, and reports its fault. The
 // handler has restored the state. Only the clock keeps its ticks.
-RH_OUTLINE void take_back(Slot& slot, u32 place, Fault fault, u32 out, u32 later, ActorId forwarded) {
+RH_OUTLINE void take_back(Slot& slot, u32 place, Fault fault, u32 out, u32 later) {
     Worker worker;
     WorkerShared& shared = worker.shared;
-    const u32 thread = thread_index(), cause = fault & 0xffu;
+    const u32 thread = thread_index(), cause = kind_of_fault(fault);
     worker.entries().cut(shared.sent[thread].out, out, shared.sent[thread].spare);
     worker.entries().cut(shared.sent[thread].later, later, shared.sent[thread].spare);
     slot.faults++;
@@ -101,8 +101,7 @@ RH_OUTLINE void take_back(Slot& slot, u32 place, Fault fault, u32 out, u32 later
                           : cause == index_out_of_bounds ? fault_index_out_of_bounds
                           : cause == other_key           ? key_collision
                                                          : fault_clamp_bounds;
-    if (is_waiting(forwarded)) fail_ask(place, reason, fault >> 8, forwarded);
-    else worker.reject(place, reason, fault >> 8);
+    worker.reject(place, reason, fault);
 }
 
 // Returns whether a message has a right to answer that no actor has given it.
@@ -179,10 +178,10 @@ RH_OUTLINE Turned handle(Turn turn) {
         if (unchanged) worker.change(slot);
         if (unusual.span != 0) worker.note_traced(turn.place, unusual.span, unusual.begun_ns, fault != 0);
         if (fault != 0) {
-            take_back(slot, turn.place, fault, out, later, forwarded);
+            take_back(slot, turn.place, fault, out, later);
             return Turned{Outcome::handled, turn.places.next, 0};
         }
-        if (unanswered) fail_ask(turn.place, no_reply, 0, forwarded);
+        if (unanswered) fail_ask(turn.place, no_reply, forwarded);
     }
     const typename A::State& state = *reinterpret_cast<typename A::State*>(slot.state());
     if constexpr (A::uses_askers) settle_askers(context.taken, state, context);

@@ -78,11 +78,15 @@ RH_FN void each_asker(const Array<T, N>& items, const F& see) {
     for (u32 i = 0; i < N; i++) each_asker(items.v[i], see);
 }
 
-// Why a handler could not continue: the line of the Rust source above the kind in the low byte, or 0 if there was no fault.
+// Why a handler could not continue: 0 if there was no fault. From the lowest bit on, it has 3 bits of the kind, 5 of the number of
+// the check, and 24 of the line: see `Site` in `kernels/actor/src/handler/cause.rs`.
 typedef u32 Fault;
 enum FaultKind : u32 { division_by_zero = 1, index_out_of_bounds = 2, clamp_bounds = 3, other_key = 4 };
 
-RH_FN Fault fault(FaultKind kind, u32 line) { return line << 8 | (u32)kind; }
+RH_FN Fault fault(FaultKind kind, u32 line, u32 check = 0) { return line << 8 | check << 3 | (u32)kind; }
+RH_FN u32 kind_of_fault(Fault fault) { return fault & 7u; }
+RH_FN u32 check_of_fault(Fault fault) { return fault >> 3 & 31u; }
+RH_FN u32 line_of_fault(Fault fault) { return fault >> 8; }
 
 template <class A, class B>
 struct Same {

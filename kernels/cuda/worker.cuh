@@ -341,28 +341,34 @@ struct Worker {
     RH_MEMBER Message* answer_asker(ActorId asker, ActorId from, Kind kind, Reason reason, u32 len) {
         Message* message = send(to_away, tell, (Reason)0, make_id(answers_type, key_of_shard(asker.type - 1u)), from,
                                 len + behind_bytes, 0);
-        if (message != nullptr) write_behind(message->payload() + len, asker.key, (u32)kind | (u32)reason << 8);
+        // As `answer` in `kernels/actor/src/handler/asker.rs`.
+        const bool lacks_room = reason == overloaded || reason == over_quota || reason == device_out_of_memory;
+        const u32 reasons = lacks_room ? (u32)no_reply | (u32)reason << 8 : (u32)reason;
+        if (message != nullptr) write_behind(message->payload() + len, asker.key, (u32)kind | reasons << 8);
         return message;
     }
 
     // Answers with an error. `asker` is given if another actor has forwarded the message.
-    RH_OUTLINE_MEMBER void answer_error(const Header& asked, Reason reason, u32 line, ActorId asker = ActorId{0, 0, 0}) {
+    RH_OUTLINE_MEMBER void answer_error(const Header& asked, Reason reason, Fault fault, ActorId asker = ActorId{0, 0, 0}) {
         Worker worker;
-        // "line N of the actor's source", as a CPU device says it.
-        char text[48];
+        // `Site::to_error` of `kernels/actor/src/handler/cause.rs`.
+        char text[16] = "line";
         u32 length = 0;
-        if (line != 0) {
-            const char before[] = "line ", after[] = " of the actor's source";
-            for (u32 i = 0; i < sizeof(before) - 1; i++) text[length++] = before[i];
+        const auto append = [&](char separator, u32 number) {
+            text[length++] = separator;
             u32 digits = 1;
-            for (u32 rest = line; rest >= 10; rest /= 10) digits++;
-            for (u32 i = digits, rest = line; i > 0; i--, rest /= 10) text[length + i - 1] = (char)('0' + rest % 10);
+            for (u32 rest = number; rest >= 10; rest /= 10) digits++;
+            for (u32 i = digits, rest = number; i > 0; i--, rest /= 10) text[length + i - 1] = (char)('0' + rest % 10);
             length += digits;
-            for (u32 i = 0; i < sizeof(after) - 1; i++) text[length++] = after[i];
+        };
+        if (line_of_fault(fault) != 0) {
+            length = 4;
+            append(' ', line_of_fault(fault));
+            append(':', check_of_fault(fault));
         }
         const bool handed_on = is_waiting(asker);
         const u32 room = payload_bytes_max - (handed_on ? behind_bytes : 0);
-        if (length > room) length = room;
+        if (length > room) length = 0;
         worker.shared.replies.add(1);
         const ActorId self = make_id(asked.to_type, asked.to_key);
         Message* message = handed_on ? worker.answer_asker(asker, self, error, reason, length)
@@ -371,32 +377,47 @@ struct Worker {
         for (u32 i = 0; i < length; i++) message->payload()[i] = (u8)text[i];
     }
 
-    // Disposes of a message that no handler will answer: its asker gets an error, or it goes to the dead-letter queue. A poison
-    // message always goes there, so that an operator can inspect it.
-    RH_OUTLINE_MEMBER void not_handled(const Message& message, Reason reason, u32 line = 0) {
+    // Returns the asker of a message that another actor has forwarded, or an empty one.
+    RH_FN_MEMBER ActorId forwarded_asker(const Message& message) {
+        const Header& header = message.header;
+        bool is_forwarded = false;
+        with_type(type_index_of(header.to_type), [&](auto tag) {
+            typedef typename decltype(tag)::Actor A;
+            is_forwarded = A::uses_askers && header.kind == tell && header.from_type != 0 && header.len == A::Message::size + behind_bytes;
+        });
+        return is_forwarded ? read_behind(message.payload() + header.len - behind_bytes) : make_id(0u, 0ull);
+    }
+
+    // Disposes of a message that no handler will answer: its asker gets an error, or it goes to the dead-letter queue. Both happen
+    // for a poison message, so that an operator can inspect it, and for a forwarded ask, whose sender's changes remain.
+    RH_OUTLINE_MEMBER void not_handled(const Message& message, Reason reason, Fault fault = 0) {
+        const bool is_direct = message.header.kind == ask || message.header.kind == inspect;
+        if (!is_direct || reason == poison) make_dead_letter(message, reason, fault);
+        const ActorId asker = forwarded_asker(message);
+        if (is_direct || is_waiting(asker)) answer_error(message.header, reason, fault, asker);
+    }
+
+    RH_FN_MEMBER void make_dead_letter(const Message& message, Reason reason, Fault fault) {
         Worker worker;
         const Header& header = message.header;
-        if (header.kind == ask || header.kind == inspect) {
-            answer_error(header, reason, line);
-            if (reason != poison) return;
-        }
+        const ActorId receiver = make_id(header.to_type, header.to_key);
         add_shared(&worker.shared.dead, (u64)1);
-        Message* letter = worker.send(to_away, dead_letter, reason, make_id(header.to_type, header.to_key),
-                               make_id(header.from_type, header.from_key), header.len, 0);
+        if (line_of_fault(fault) != 0) {
+            // `Header::fault_report` of `kernels/actor/src/message/mod.rs`.
+            Message* report = worker.send(to_away, error, reason, make_id(0, 0), receiver, 5, 0);
+            if (report != nullptr) put<u64>(report->payload(), (u64)check_of_fault(fault) << 32 | line_of_fault(fault));
+        }
+        Message* letter = worker.send(to_away, dead_letter, reason, receiver, make_id(header.from_type, header.from_key), header.len, 0);
         if (letter == nullptr) return;
         letter->header.hlc = header.hlc;
         for (u32 i = 10; i < 10 + (header.len + 7u) / 8u * 2u; i++) letter->word[i] = message.word[i];
-        if (line == 0) return;
-        // `Header::fault_report` of `kernels/actor/src/message/mod.rs`.
-        Message* report = worker.send(to_away, error, reason, make_id(0, 0), make_id(header.to_type, header.to_key), 4, 0);
-        if (report != nullptr) put<u32>(report->payload(), line);
     }
 
     // Does the same with the message at a place.
-    RH_OUTLINE_MEMBER void reject(u32 place, Reason reason, u32 line = 0) {
+    RH_OUTLINE_MEMBER void reject(u32 place, Reason reason, Fault fault = 0) {
         Message message;
         read(place, message);
-        not_handled(message, reason, line);
+        not_handled(message, reason, fault);
     }
 
     // Answers an inspect. Only the first thread may call it, because the state's bytes go through the worker's scratch memory.

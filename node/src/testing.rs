@@ -42,7 +42,8 @@
 
 use std::time::Duration;
 
-use ringhold_kernels::actor::{Actor, Fault, MessageOf};
+use ringhold_kernels::actor::{Actor, Fault, FaultKind, MessageOf};
+use ringhold_kernels::cause::{Causes, Site};
 use ringhold_kernels::hlc::Hlc;
 use ringhold_kernels::id::{ActorId, AsKey, FullKey};
 use ringhold_kernels::message::Kind;
@@ -75,6 +76,7 @@ struct Environment {
     /// Messages to itself, and when they are due.
     later: Vec<(u64, Sent)>,
     logged: Vec<String>,
+    cause: Option<String>,
     answers: Vec<Vec<u8>>,
 }
 
@@ -101,6 +103,7 @@ pub fn actor<A: Actor>(key: impl AsKey) -> Tested<A> {
             sent,
             later,
             logged,
+            cause: None,
             answers,
         });
         tested.assume_init()
@@ -114,7 +117,7 @@ impl<A: Actor> TestedActor<A> {
     /// If the handler faults.
     #[track_caller]
     pub fn tell(&mut self, message: A::Message) {
-        self.run(Kind::Tell, &message).unwrap_or_else(|fault| panic!("the handler faulted: {fault}"));
+        self.run(Kind::Tell, &message).unwrap_or_else(|fault| self.fail(fault));
     }
 
     /// Runs a message, and returns the reply. There is none if the handler gives none, or leaves it to another.
@@ -123,7 +126,7 @@ impl<A: Actor> TestedActor<A> {
     /// If the handler faults.
     #[track_caller]
     pub fn ask(&mut self, message: A::Message) -> Option<A::Reply> {
-        self.try_ask(message).unwrap_or_else(|fault| panic!("the handler faulted: {fault}"))
+        self.try_ask(message).unwrap_or_else(|fault| self.fail(fault))
     }
 
     /// Like [`TestedActor::ask`], for tests that expect a fault. A handler that faults changes and sends nothing.
@@ -178,6 +181,18 @@ impl<A: Actor> TestedActor<A> {
         self.around.now_us = until;
     }
 
+    /// Returns the cause of the last message's fault, such as `overflow` or the text of an assertion.
+    pub fn fault_cause(&self) -> Option<&str> {
+        self.around.cause.as_deref()
+    }
+
+    fn fail(&self, fault: Fault) -> ! {
+        match self.fault_cause().filter(|_| fault.kind == FaultKind::ClampBounds) {
+            Some(cause) => panic!("the handler faulted: {fault}: {cause}"),
+            None => panic!("the handler faulted: {fault}"),
+        }
+    }
+
     fn run(&mut self, kind: Kind, message: &A::Message) -> Result<Option<Vec<u8>>, Fault> {
         let now = Hlc::at_us(self.around.now_us);
         self.around.handled += 1;
@@ -185,9 +200,12 @@ impl<A: Actor> TestedActor<A> {
             Delivery { kind, id: self.around.id, sender: ActorId::default(), now, number: self.around.handled };
         let payload = [&message.to_bytes()[..], &self.around.key].concat();
         let ran = trial::deliver_to::<A>(&mut self.state, &mut self.around.key, &payload, delivery);
-        let Outcome { fault, sends, reply, stopped, logged, answers, .. } = ran;
+        let Outcome { fault, check, sends, reply, stopped, logged, answers, .. } = ran;
         self.around.answers.extend(answers);
         self.around.logged.extend(logged.iter().map(|line| line.text(A::LOG_LINES)));
+        self.around.cause = fault.and_then(|Fault { kind, line }| {
+            Causes::of(A::CHECKS).get(kind.into(), Site { line, check }).map(String::from)
+        });
         if let Some(fault) = fault {
             return Err(fault);
         }

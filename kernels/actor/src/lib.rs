@@ -19,7 +19,7 @@ pub mod schema;
 mod util;
 mod value;
 
-pub use handler::{actor, asker, log_line, timer, trial};
+pub use handler::{actor, asker, cause, log_line, timer, trial};
 pub use id::tenant;
 pub use message::hlc;
 pub use ringhold_macros::{actor, shared};
@@ -40,6 +40,7 @@ pub mod rt {
 
     pub use crate::actor::{Actor, Context, Fault, FaultKind, Handled, MessageOf};
     pub use crate::asker::Asker;
+    pub use crate::cause::{Abort, Check, Site};
     pub use crate::collections::{Map, Ring};
     pub use crate::former::Former;
     pub use crate::handler::journal::Journal;

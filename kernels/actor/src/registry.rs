@@ -2,13 +2,15 @@
 
 use std::collections::HashMap;
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
+use std::panic::{RefUnwindSafe, UnwindSafe};
 use std::ptr::NonNull;
 
 use crate::actor::{Actor, Context, Fault, FaultKind, MessageOf};
 use crate::asker::{self, waiting_in};
+use crate::cause::Causes;
 use crate::former::Version;
 use crate::handler::random::Dice;
-use crate::id::{TypeId, claim_key, fnv1a, reserved};
+use crate::id::{ActorId, TypeId, claim_key, fnv1a, reserved};
 use crate::message::{Header, payload_bytes_max, slot_bytes_for};
 use crate::outbox::{Outbox, RunFlags};
 use crate::plain::{Plain, write_zeros};
@@ -48,6 +50,10 @@ pub struct ActorType {
     /// See [`Actor::LOG_LINES`].
     pub log_lines: &'static [&'static str],
     #[doc(hidden)]
+    pub causes: Causes,
+    #[doc(hidden)]
+    pub askers_in: AskersIn,
+    #[doc(hidden)]
     pub run: Run,
     #[doc(hidden)]
     pub store: Store,
@@ -57,6 +63,10 @@ pub struct ActorType {
     #[doc(hidden)]
     pub begin: Option<Begin>,
 }
+
+/// Returns the waiting askers in the fields of an encoded message.
+#[doc(hidden)]
+pub type AskersIn = Box<dyn Fn(&[u8]) -> Vec<ActorId> + Send + Sync + UnwindSafe + RefUnwindSafe>;
 
 /// Runs one message over the state at the pointer; on a fault the state is as before. `number` counts the actor's messages from 1.
 ///
@@ -92,7 +102,8 @@ pub type Load = unsafe extern "C-unwind" fn(bytes: *const u8, state: *mut u8) ->
 #[doc(hidden)]
 pub type Begin = unsafe fn(state: *mut u8);
 
-/// The result of running a message. It is one word, so that it is returned in a register.
+/// The result of running a message. It is one word, so that it is returned in a register. A fault has the layout of `Fault`
+/// in `kernels/cuda/types.cuh`.
 #[derive(Clone, Copy, PartialEq, Eq)]
 #[doc(hidden)]
 #[repr(transparent)]
@@ -109,11 +120,22 @@ impl RunResult {
         RunResult((fault.line as u64) << 8 | fault.kind as u64)
     }
 
+    /// Adds the [number](crate::cause::Site::check) of the check that has failed.
+    #[must_use]
+    pub fn with_check(self, check: u8) -> RunResult {
+        RunResult(self.0 | u64::from(check << 3))
+    }
+
+    /// Returns the number of the check that has failed.
+    pub fn check(self) -> u8 {
+        self.0 as u8 >> 3
+    }
+
     /// Returns the fault, if the run ended in one.
     pub fn as_fault(self) -> Option<Fault> {
         let kinds =
             [FaultKind::DivisionByZero, FaultKind::IndexOutOfBounds, FaultKind::ClampBounds, FaultKind::KeyCollision];
-        let kind = kinds.into_iter().find(|kind| *kind as u64 == self.0 & 0xff)?;
+        let kind = kinds.into_iter().find(|kind| *kind as u64 == self.0 & 7)?;
         Some(Fault { kind, line: (self.0 >> 8) as u32 })
     }
 }
@@ -137,6 +159,8 @@ impl ActorType {
             cuda_types: A::CUDA_TYPES,
             cuda_functions: A::CUDA_FUNCTIONS,
             log_lines: A::LOG_LINES,
+            causes: Causes::of(A::CHECKS),
+            askers_in: Box::new(askers_in::<A>),
             run: run::<A>,
             store: store::<A>,
             load: load::<A>,
@@ -165,6 +189,13 @@ impl ActorType {
     }
 }
 
+fn askers_in<A: Actor>(payload: &[u8]) -> Vec<ActorId> {
+    if !A::Message::HAS_ASKERS {
+        return Vec::new();
+    }
+    A::Message::from_bytes(payload).map_or(Vec::new(), |message| waiting_in(&message))
+}
+
 /// # Safety
 /// As [`Run`] says.
 unsafe extern "C-unwind" fn run<A: Actor>(
@@ -191,8 +222,9 @@ unsafe extern "C-unwind" fn run<A: Actor>(
         return RunResult::fault(collision);
     }
     let had = if A::State::HAS_ASKERS { Some(waiting_in(state)) } else { None };
-    if let Err(fault) = A::handle(state, message, &mut Context::new(header, key, outbox, dice)) {
-        return RunResult::fault(fault);
+    let mut context = Context::new(header, key, outbox, dice);
+    if let Err(fault) = A::handle(state, message, &mut context) {
+        return RunResult::fault(fault).with_check(context.failed_check);
     }
     if has_askers || outbox.done.any(RunFlags::TAKEN) {
         let had = had.into_iter().flatten().chain(waiting_in(&message)).collect();

@@ -44,10 +44,14 @@ pub struct Module {
     pub foreign: Vec<Foreign>,
     /// The texts of the lines that are logged.
     pub log_lines: Vec<String>,
+    /// The explicit checks, which [`Builtin::Check`] refers to.
+    pub checks: Vec<crate::faults::Check>,
     /// Shared modules whose items are among these, by their paths in the module.
     pub shared: Vec<syn::Path>,
     /// In a translated source file: lines in ascending order, each with the line of the original that it begins.
     pub origins: Vec<(u32, u32)>,
+    /// In a translated source file: causes of faults, each with its name in the original language.
+    pub renamed_causes: Vec<(String, String)>,
 }
 
 impl Module {
@@ -624,6 +628,8 @@ pub enum Builtin {
     Max,
     /// (self, low, high): low > high (or a NaN bound) is a fault.
     Clamp,
+    /// (bool) -> (): false is a fault. The number is an index into [`Module::checks`].
+    Check(usize),
     // Floats.
     FloatAbs,
     Sqrt,

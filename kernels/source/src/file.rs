@@ -93,6 +93,12 @@ pub fn origins(text: &str) -> Vec<(u32, u32)> {
     found.filter(|(_, original)| *original <= FAULT_LINE_MAX).collect()
 }
 
+/// Finds the comments `//@ cause overflow = OverflowError`, with which a translator gives a cause its name in the original language.
+pub fn renamed_causes(text: &str) -> Vec<(String, String)> {
+    let found = text.lines().filter_map(|line| line.strip_prefix("//@ cause ")?.split_once(" = "));
+    found.map(|(from, to)| (from.into(), ringhold_compiler::faults::as_cause(to))).collect()
+}
+
 fn compile_actor(module: &Marked, all: &[Marked], shared: &[Module], problems: &mut Problems) -> Option<Module> {
     let mut used = Vec::new();
     for path in front::wanted(&module.tokens) {

@@ -108,7 +108,12 @@ fn checked(text: &str) -> Result<(file::File, Vec<Declared>, Problems), Refusal>
     let mut problems = Problems::new(&tokens);
     let mut file = file::compile(tokens, &mut problems);
     let origins = file::origins(text);
-    file.actors.iter_mut().for_each(|actor| actor.origins.clone_from(&origins));
+    let renamed_causes = file::renamed_causes(text);
+    for actor in &mut file.actors {
+        actor.origins.clone_from(&origins);
+        actor.renamed_causes.clone_from(&renamed_causes);
+        ringhold_compiler::faults::number_checks(actor);
+    }
     for module in file.shared.iter().chain(&file.actors) {
         names::check_module(module, &mut problems);
         if typed::check(module, &mut problems) {

@@ -8,6 +8,7 @@ use std::io::{self, Write};
 use std::mem::transmute;
 use std::os::unix::fs::FileExt;
 
+use ringhold_actor::cause::Causes;
 use ringhold_actor::registry::{self, ActorType, Load, Registry, Run, Store};
 use ringhold_actor::schema::Schema;
 use ringhold_actor::untyped::Layout;
@@ -38,6 +39,7 @@ pub(crate) struct CompiledType {
     pub cuda_types: String,
     pub cuda_functions: String,
     pub log_lines: Vec<String>,
+    pub causes: Causes,
     /// The offsets of `run`, `store` and `load` in the image.
     pub entries: [usize; 3],
 }
@@ -73,9 +75,11 @@ impl Program {
     /// The program must have been compiled by this binary, on this machine.
     pub unsafe fn register(self, registry: &mut Registry) -> Result<(), RegisterError> {
         let file = self.sealed_file()?;
-        let code = self.image.map(self.layouts.leak())?;
+        let layouts: &[Layout] = self.layouts.leak();
+        let code = self.image.map(layouts)?;
         // SAFETY: the caller's.
-        let types = self.types.into_iter().map(|compiled| unsafe { compiled.into_type(code) });
+        let types =
+            self.types.into_iter().zip(layouts).map(|(compiled, layout)| unsafe { compiled.into_type(code, layout) });
         Ok(registry.add_source(types.collect(), file.into())?)
     }
 
@@ -90,7 +94,7 @@ impl Program {
 impl CompiledType {
     /// # Safety
     /// The image of this type's program is mapped at `code`.
-    unsafe fn into_type(self, code: *const u8) -> ActorType {
+    unsafe fn into_type(self, code: *const u8, layout: &'static Layout) -> ActorType {
         let [run, store, load] = self.entries.map(|offset| code.wrapping_add(offset));
         let log_lines: Vec<&str> = self.log_lines.into_iter().map(|line| &*line.leak()).collect();
         let schema = self.schema;
@@ -109,6 +113,8 @@ impl CompiledType {
             cuda_types: self.cuda_types.leak(),
             cuda_functions: self.cuda_functions.leak(),
             log_lines: log_lines.leak(),
+            causes: self.causes,
+            askers_in: Box::new(|payload| layout.message_askers.waiting_in(payload)),
             // SAFETY: `machine::entries` generates these three with these signatures.
             run: unsafe { transmute::<*const u8, Run>(run) },
             store: unsafe { transmute::<*const u8, Store>(store) },

@@ -147,6 +147,7 @@ impl Typing<'_> {
                 [&left.ty, &right.ty, ty].iter().all(|ty| **ty == Ty::Bool)
             }
             Kind::Cast(value) => is_number(ty) && (is_number(&value.ty) || matches!(value.ty, Ty::Bool | Ty::Enum(_))),
+            Kind::Builtin(ringhold_compiler::ir::Builtin::Check(_), arguments) => fits(&arguments[0].ty, &Ty::Bool),
             Kind::Builtin(_, arguments) => arguments.iter().all(|argument| is_number(&argument.ty)),
             Kind::Call { function, arguments } => {
                 let callee = &module.functions[*function];

@@ -203,6 +203,11 @@ fn an_asker_whom_nobody_will_answer_is_told_so() {
         assert_eq!(told(&mut bench), [(4, no_reply)], "{engine:?}");
         // The actor that holds the ask at that point faults.
         bench.push(Kind::Ask, clerk, 5, clerk::Message::Divide { by: 0, passes: true });
+        bench.run_until_quiet();
+        while bench.collect() > 0 {}
+        let kept = bench.answers.extract_if(.., |(header, _)| header.is(Kind::DeadLetter) || header.is_fault_report());
+        let kept: Vec<_> = kept.map(|(header, _)| (header.from(), header.to())).collect();
+        assert_eq!(kept, [(clerk::id(2u64), ActorId::default()), (clerk, clerk::id(2u64))], "{engine:?}");
         assert_eq!(told(&mut bench), [(5, Err(Reason::FaultDivisionByZero))], "{engine:?}");
         // Only an actor can provide an asker.
         let asker = ringhold::rt::Asker::from_bytes(&[[9, 0, 0, 0, 0, 0, 0, 0], [1, 0, 0, 0, 0, 0, 0, 0]].concat());

@@ -578,7 +578,7 @@ fn what_is_not_handled_is_answered_or_becomes_a_dead_letter() {
             include_str!("main.rs").lines().position(|line| line.trim() == "state.value /= by;").unwrap() as u32 + 1;
         let [(header, payload)] = &reports[..] else { panic!("{engine:?}: {reports:?}") };
         assert_eq!((header.from(), header.reason()), (id, Some(Reason::FaultDivisionByZero)), "{engine:?}");
-        assert_eq!(payload[..], line.to_le_bytes(), "{engine:?}");
+        assert_eq!(payload[..], ringhold::cause::Site { line, check: 0 }.to_report(), "{engine:?}");
     }
 }
 

@@ -3,7 +3,7 @@
 use hyper::StatusCode;
 use hyper::header::{ALLOW, HeaderValue, RETRY_AFTER, WWW_AUTHENTICATE};
 use ringhold_client::client::dynamic::{BadMessage, lacking_json};
-use ringhold_client::client::text::{explain, explain_ask};
+use ringhold_client::client::text::{detail_fields, explain, explain_ask};
 use ringhold_client::client::{self, AskError, Code, Retry, TableError};
 use ringhold_wire::secret::redacted;
 use serde_json::{Value, json};
@@ -136,7 +136,9 @@ impl From<client::Error> for Error {
 
 impl From<AskError> for Error {
     fn from(error: AskError) -> Error {
-        Error::coded(error.code(), explain_ask(&error))
+        let mut coded = Error::coded(error.code(), explain_ask(&error));
+        coded.details.extend(detail_fields(&error.detail()));
+        coded
     }
 }
 

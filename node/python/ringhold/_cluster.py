@@ -11,7 +11,7 @@ from ._changes import Changes
 from ._producers import Producer
 from ._schema.classes import type_name
 from ._tables import Snapshot
-from ._tells import FailedTells
+from ._tells import Check, FailedTells
 from .admin import Admin
 
 
@@ -77,10 +77,15 @@ class Cluster:
         """Waits until the nodes have admitted all earlier tells."""
         self._connection.flush().wait()
 
-    def settle(self, timeout: float | None = None, *, check: bool = False) -> None:
+    def make_durable(self) -> None:
+        """Waits until all earlier messages are durable, so that a node's failure loses none after `close`."""
+        self._connection.make_durable().wait()
+
+    def settle(self, timeout: float | None = None, *, check: Check = False) -> None:
         """Waits until no actor has anything left to do, timers aside. Raises `Deadline` after `timeout` seconds.
 
         If tells of this connection have become dead letters, it logs a warning, or raises an `Error` with `check`.
+        `check="all"` also raises for messages between actors that have failed since this connection was made.
         """
         self._connection.settle(timeout).wait()
         with self._failed_tells.searching(check):

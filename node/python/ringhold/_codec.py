@@ -6,7 +6,6 @@ import collections
 import contextlib
 import enum
 import json
-import re
 import uuid
 from collections.abc import Callable, Iterator
 from functools import cached_property
@@ -18,9 +17,6 @@ from ._schema import types as t
 from ._schema.classes import TEXT_KEYS, ActorClass, Message, describe
 from ._translate import translate
 from .errors import Error, Fault, MessageError, SourceError
-
-# A node sends this as the detail of a fault.
-_LINE = re.compile(r"line (\d+) of the actor's source")
 
 
 def find_message(actor: ActorClass, message: Any) -> Message:
@@ -116,28 +112,27 @@ class Codec:
             raise
 
     def explain(self, error: Exception) -> None:
-        """Adds the file, the source and the possible causes to the line that a fault names."""
-        if isinstance(error, Fault) and (found := _LINE.search(text := str(error))) and "\n" not in text:
-            causes = collections.defaultdict(list)
-            for site in self._sites:
-                if (site.location.line, site.code) == (int(found[1]), error.code):
-                    causes[site.location, site.function].append(site.cause)
-            if causes and error.code == "fault_clamp_bounds":
-                # The node's reason lists the checks of Rust.
-                text = re.sub(r"the handler [^:]*$", "the handler faulted", text)
-            for (at, function), possible in causes.items():
-                text += f'\n  File "{at.file}", line {at.line}, in {function}\n    {at.text}\n' + ", or\n".join(
-                    possible
-                )
-            error.args = (text,)
+        """Adds the file, the source and the cause to the line that a fault names."""
+        if not isinstance(error, Fault) or error.source_line is None or "\n" in (text := str(error)):
+            return
+        name = error.failed_actor.partition(" ")[0] if error.failed_actor else self.actor.name
+        causes = collections.defaultdict(list)
+        for site in self._sites.get(name, ()):
+            if (site.location.line, site.code) == (error.source_line, error.code):
+                causes[site.location, site.function].append(site.cause)
+        for (at, function), possible in causes.items():
+            # An earlier release's node or translation does not know the exception.
+            shown = error.cause if error.cause in possible else ", or\n".join(possible)
+            text += f'\n  File "{at.file}", line {at.line}, in {function}\n    {at.text}\n{shown}'
+        error.args = (text,)
 
     @cached_property
-    def _sites(self) -> list[Any]:
+    def _sites(self) -> dict[str, list[Any]]:
         try:
-            return translate([self.cls]).sites[self.cls]
+            return {describe(cls).name: sites for cls, sites in translate([self.cls]).sites.items()}
         except SourceError:
             # A client may have the class without its source.
-            return []
+            return {}
 
 
 def _column(of: t.Type, value: Any) -> Any:

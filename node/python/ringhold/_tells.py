@@ -1,8 +1,9 @@
-"""Reports the tells of a connection that have become dead letters."""
+"""Reports the tells of a connection, and optionally messages between actors, that have become dead letters."""
 
 import contextlib
 import logging
 from collections.abc import Iterator
+from typing import Any, Literal
 
 from . import _native
 from .admin import DeadLetters
@@ -10,6 +11,8 @@ from .errors import Denied, Error, Fault, Unreachable
 
 # The seconds that `settle` spends on a report that the caller has not asked for.
 _UNCHECKED_TIMEOUT = 1.0
+
+Check = bool | Literal["all"]
 
 _log = logging.getLogger("ringhold")
 
@@ -20,18 +23,20 @@ class FailedTells:
     def __init__(self, connection: _native.Connection) -> None:
         self._connection = connection
         self._is_denied = False
-        # The number of the newest reported letter of each node.
-        self._reported: dict[int, int] = {}
+        # The number of the newest reported letter, by its node and by whether an actor has sent it.
+        self._reported: dict[tuple[int, bool], int] = {}
 
-    def find(self, check: bool) -> "_native.Call[DeadLetters] | None":
+    def find(self, check: Check) -> "_native.Call[DeadLetters] | None":
         """Returns the call that lists the letters, unless it is optional and has been denied before."""
+        if isinstance(check, str) and check != "all":
+            raise ValueError(f'check is True, False or "all", not {check!r}')
         admin = _native.Admin(self._connection)
         if check:
-            return admin.failed_tells()
-        return None if self._is_denied else admin.within(_UNCHECKED_TIMEOUT).failed_tells()
+            return admin.failed_tells(check == "all")
+        return None if self._is_denied else admin.within(_UNCHECKED_TIMEOUT).failed_tells(False)
 
     @contextlib.contextmanager
-    def searching(self, check: bool) -> Iterator[None]:
+    def searching(self, check: Check) -> Iterator[None]:
         """Ignores a failure of the search unless `check` is set."""
         try:
             yield
@@ -40,19 +45,33 @@ class FailedTells:
             if check:
                 raise
 
-    def report(self, found: DeadLetters, check: bool) -> None:
-        new = [letter for letter in found["letters"] if letter["number"] > self._reported.get(letter["node"], -1)]
+    def report(self, found: DeadLetters, check: Check) -> None:
+        new = [letter for letter in found["letters"] if letter["number"] > self._reported.get(_series(letter), -1)]
         for letter in new:
-            self._reported[letter["node"]] = max(letter["number"], self._reported.get(letter["node"], -1))
+            self._reported[_series(letter)] = max(letter["number"], self._reported.get(_series(letter), -1))
         if new:
-            receiver, reason = new[0]["to"], new[0]["reason"]
+            # An actor may have sent to an id that names no actor.
+            receiver = new[0]["to"] or {"type": "client", "key": "?"}
+            reason = new[0]["reason"]
+            cause = new[0].get("cause")
+            which = "the messages" if check == "all" else "this connection's tells"
+            because = f", because of `{cause}`" if cause else ""
             text = (
-                f"{len(new)} of this connection's tells failed, most recently to `{receiver['type']}` "
-                f"{receiver['key']} ({reason}): cluster.admin.dead_letters() lists them"
+                f"{len(new)} of {which} failed, most recently to `{receiver['type']}` "
+                f"{receiver['key']} ({reason}){because}: cluster.admin.dead_letters() lists them"
             )
             if check:
-                raise Fault(text) if reason.startswith("fault_") else Error(text)
+                error = Fault(text) if reason.startswith("fault_") else Error(text)
+                error.cause = cause
+                error.source_line = new[0].get("source_line")
+                error.failed_actor = f"{receiver['type']} {receiver['key']}"
+                error.failed_code = reason
+                raise error
             _log.warning("%s", text)
         elif check and found["silent"]:
             silent = found["silent"][0]
             raise Unreachable(f"cannot check the dead letters of node {silent['node']}: {silent['why']}")
+
+
+def _series(letter: dict[str, Any]) -> tuple[int, bool]:
+    return letter["node"], letter["from"] is not None

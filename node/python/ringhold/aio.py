@@ -25,7 +25,7 @@ from ._replies import Replies
 from ._schema.classes import type_name
 from ._tables import AsyncSnapshot as Snapshot
 from ._tables import AsyncTable as Table
-from ._tells import FailedTells
+from ._tells import Check, FailedTells
 from .admin import AsyncAdmin as Admin
 from .errors import Deadline, Error
 
@@ -232,10 +232,15 @@ class Cluster:
         """Waits until the nodes have admitted all earlier tells."""
         await _run(self._connection.flush())
 
-    async def settle(self, timeout: float | None = None, *, check: bool = False) -> None:
+    async def make_durable(self) -> None:
+        """Waits until all earlier messages are durable, so that a node's failure loses none after `close`."""
+        await _run(self._connection.make_durable())
+
+    async def settle(self, timeout: float | None = None, *, check: Check = False) -> None:
         """Waits until no actor has anything left to do, timers aside. Raises `Deadline` after `timeout` seconds.
 
         If tells of this connection have become dead letters, it logs a warning, or raises an `Error` with `check`.
+        `check="all"` also raises for messages between actors that have failed since this connection was made.
         """
         await _run(self._connection.settle(timeout))
         with self._failed_tells.searching(check):

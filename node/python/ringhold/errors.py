@@ -23,6 +23,18 @@ class Error(Exception):
     retry_safe: bool = False
     """Whether a retry cannot apply the operation twice, and may succeed after a pause."""
 
+    cause: str | None = None
+    """The cause of a fault on a node, such as `"ValueError: too late"` or the text of a Rust assertion."""
+
+    source_line: int | None = None
+    """The line of that fault in the actor's source."""
+
+    failed_actor: str | None = None
+    """The actor at which a forwarded ask or a checked tell has failed, such as `"account 2"`."""
+
+    failed_code: str | None = None
+    """The code of the failure at that actor."""
+
     sent: int = 0
     """If a batch has ended early, the number of its rows that were sent."""
 
@@ -37,7 +49,7 @@ class UnknownType(Error, LookupError):
 
 
 class MessageError(Error, ValueError):
-    """A key, a message, a field or a value does not fit the schema. Nothing was sent.
+    """A key, a message, a field or a value does not fit the schema. Nothing was sent, unless `failed_actor` is set.
 
     `path` says where (`Deposit.cents`), `row` in which row of a batch, and `expected` what would fit.
     """

@@ -12,9 +12,7 @@ use ringhold_client::client::admin::{
 };
 use ringhold_client::client::dynamic::{DecodedLetter, letter_filter, parse_reason};
 use ringhold_client::client::{Client, Code, Error};
-use ringhold_wire::frame::session_and_number;
 use ringhold_wire::network::BoxFuture;
-use ringhold_wire::wire::{LETTERS_MAX, LetterFilter};
 use serde_json::{Value, json};
 
 use crate::call::Call;
@@ -150,26 +148,20 @@ impl Admin {
     fn dead_letters(&self, which: Letters, limit: u32) -> PyResult<Call> {
         self.call(|admin| async move {
             let (list, types) = find_letters(&admin, which, limit).await?;
-            let letters =
-                list.letters.iter().map(|each| DecodedLetter::new(each.node, each.number, &each.letter, &types).json);
+            let letters = list.letters.iter().map(|each| DecodedLetter::listed(&list, each, &types).json);
             Ok(json!({"matching": list.matching, "letters": letters.collect::<Value>(), "silent": list.silent}))
         })
     }
 
-    /// Lists those of the newest dead letters that this connection has sent. Their numbers are valid through any node.
-    fn failed_tells(&self) -> PyResult<Call> {
+    /// Lists those of the newest dead letters that this connection, or also any actor, has sent. Their numbers are valid through any node.
+    fn failed_tells(&self, with_actors: bool) -> PyResult<Call> {
         let senders: Vec<_> = self.session.get()?.clients()?.iter().map(Client::welcome).collect();
         self.call(|admin| async move {
-            let mut list = admin.dead_letters(&LetterFilter::default(), LETTERS_MAX).await?;
-            list.letters.retain(|each| {
-                let (from, at_us) = (each.letter.from(), each.letter.at_us);
-                // An earlier client may have had the same session number.
-                from.is_client()
-                    && senders.iter().any(|own| own.session == session_and_number(from).0 && own.born <= at_us)
-            });
+            let list = admin.failed_messages(&senders, with_actors).await?;
             let types = if list.letters.is_empty() { Vec::new() } else { admin.actor_types().await? };
             let letters = list.letters.iter().map(|each| {
-                DecodedLetter::new(each.node, letter_number(each.node, each.letter.number), &each.letter, &types).json
+                let number = letter_number(each.node, each.letter.number);
+                DecodedLetter::with_detail(each.node, number, &each.letter, &list.detail(each), &types).json
             });
             Ok(json!({"matching": list.letters.len(), "letters": letters.collect::<Value>(), "silent": list.silent}))
         })

@@ -122,6 +122,17 @@ impl Connection {
         Ok(Call::new(work, none).brief())
     }
 
+    fn make_durable(&self) -> PyResult<Call> {
+        let clients = self.session.get()?.clients()?;
+        let work = async move {
+            for client in clients {
+                client.make_durable().await?;
+            }
+            Ok(())
+        };
+        Ok(Call::new(work, none))
+    }
+
     fn settle(&self, timeout: Option<f64>) -> PyResult<Call> {
         let session = self.session.get()?;
         let (clients, limit) = (session.clients()?, timeout.map_or(Ok(session.options.ask_deadline), seconds)?);

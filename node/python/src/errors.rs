@@ -1,7 +1,8 @@
 //! Converts the client's errors into the exceptions of `ringhold/errors.py`. The table of [`Code`]s chooses the class.
 
 use pyo3::prelude::*;
-use ringhold_client::client::{self, AskError, Code, TableError};
+use ringhold_client::client::text::detail_fields;
+use ringhold_client::client::{self, AskError, Code, Detail, TableError};
 use ringhold_wire::wire::Refused;
 
 mod class {
@@ -69,8 +70,19 @@ pub fn of_client(py: Python<'_>, error: &client::Error) -> PyErr {
 pub fn of_ask(py: Python<'_>, error: &AskError) -> PyErr {
     match error {
         AskError::NotSent(error) => of_client(py, error),
-        _ => coded(py, error.code(), error.to_string()),
+        _ => with_detail(py, coded(py, error.code(), error.to_string()), &error.detail())
+            .unwrap_or_else(|failure| failure),
     }
+}
+
+fn with_detail(py: Python<'_>, exception: PyErr, detail: &Detail) -> PyResult<PyErr> {
+    for (name, value) in detail_fields(detail) {
+        match value.as_u64() {
+            Some(number) => exception.value(py).setattr(name, number)?,
+            None => exception.value(py).setattr(name, value.as_str())?,
+        }
+    }
+    Ok(exception)
 }
 
 pub fn of_table(py: Python<'_>, error: &TableError) -> PyErr {

@@ -141,12 +141,16 @@ def test_a_fault_names_its_line_and_undoes_the_message(cluster):
     with pytest.raises(ringhold.Fault, match="in share\n.*\nZeroDivisionError") as raised:
         account.share(0)
     assert raised.value.code == "fault_division_by_zero" and account.balance == 2**62
-    with pytest.raises(
-        ringhold.Fault, match=r"classes\.py.*in radius\n.*\nTypeError: the value is `Empty`, or\n.*`None`"
-    ):
+    assert raised.value.cause == "ZeroDivisionError: division by zero"
+    with pytest.raises(ringhold.Fault, match=r"classes\.py.*in radius\n.*\nTypeError: the value is `None`$"):
         cluster.actors(Shapes)[4].radius()
     account.tell(Account.deposit, 2**62)
     until(lambda: f"in line {line} of" in cluster.nodes[0].log.read_text())
+    with pytest.raises(ringhold.Fault) as raised:
+        cluster.actors("account")[4].ask("Deposit", cents=2**62)
+    assert raised.value.cause.startswith("OverflowError") and raised.value.source_line == line
+    cluster.settle()
+    assert cluster.admin.dead_letters()["letters"][0]["cause"] == raised.value.cause
 
 
 def test_timers_and_messages_reach_typed_keys(cluster):

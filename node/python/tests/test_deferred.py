@@ -5,7 +5,6 @@ from datetime import timedelta
 
 import pytest
 from classes import Empty, Stock, Supplier
-from waiting import until
 
 import ringhold
 
@@ -92,10 +91,19 @@ def test_a_fault_of_the_receiver_fails_a_forwarded_ask(cluster):
         cluster.actors(Stock)[4].buy_from(5, -(2**63))
 
 
-def test_a_fault_in_another_class_is_a_dead_letter(nodes):
-    with pytest.raises(ringhold.Deadline):
-        nodes.actors(Supplier).within(0.5)[4].deliver(4, -1)
-    until(lambda: any(letter["reason"] == "fault_clamp_bounds" for letter in nodes.admin.dead_letters()["letters"]))
+def test_a_fault_in_another_class_fails_the_ask_and_is_a_dead_letter(nodes):
+    with ringhold.connect(nodes.address, data_dir=nodes.data_dir, timeout=120) as client:
+        # The letters are on several nodes.
+        for key in range(100, 120):
+            with pytest.raises(ringhold.Fault, match="in add\n") as raised:
+                client.actors(Supplier)[4].deliver(key, -1)
+            assert (raised.value.failed_actor, raised.value.retry_safe) == (f"stock {key}", False)
+        client.settle(check=True)
+        with pytest.raises(ringhold.Fault, match="20 of the messages failed") as settled:
+            client.settle(check="all")
+        client.settle(check="all")
+        causes = {letter["cause"] for letter in client.admin.dead_letters(limit=20)["letters"]}
+        assert causes == {raised.value.cause} == {settled.value.cause}
 
 
 def test_a_test_cluster_cannot_wait():

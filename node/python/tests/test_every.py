@@ -48,3 +48,14 @@ def test_tasks_step_at_the_same_time(cluster):
             return await counters[1].ask("Read")
 
     assert asyncio.run(main()).count == 106
+
+
+def test_make_durable_outlasts_both_the_client_and_the_node():
+    with ringhold.start(timeout=120, config={"checkpoints": {"interval": "10m"}}) as cluster:
+        with ringhold.connect(cluster.address, data_dir=cluster.data_dir, timeout=120) as client:
+            client.actors("account")[1].tell("Deposit", cents=1)
+            client.actors("account").tell_every("Deposit", cents=2)
+            client.make_durable()
+        cluster.nodes[0].kill()
+        cluster.nodes[0].start()
+        assert cluster.actors("account")[1].ask("Read").cents == 3

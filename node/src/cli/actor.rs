@@ -16,6 +16,7 @@ use tokio::time::timeout;
 use super::connect;
 use super::exit::{self, Failure};
 use super::output::{Output, Table, counted, number};
+use super::stop::Stop;
 use super::{ActorArgs, Globals, MessageArgs, StopArgs, TenantArgs};
 use crate::client::admin::Admin;
 use crate::client::dynamic::{
@@ -44,10 +45,14 @@ pub fn types(globals: &Globals, name: Option<&str>, registry: &Registry, output:
 }
 
 pub fn tell(globals: &Globals, args: &MessageArgs, tenant: Option<&str>, output: Output) -> Result<u8, Failure> {
-    send(globals, args, tenant, async |admin, types, (to, key), payload| {
+    send(globals, args, tenant, output, async |admin, types, (to, key), payload| {
+        let is_committed = admin.may_be_committed(to.type_id).await?;
         match idempotent(admin, args) {
             Some(sender) => sender.tell_raw(to, payload).await.map_err(|error| as_reported(error, admin, args))?,
             None => admitted(admin, admin.client().tell_raw(to, payload)).await?,
+        }
+        if is_committed {
+            durable(admin).await?;
         }
         let sent = json!({"sent": {"type": args.actor.type_name, "key": key.to_json(&type_names(types))}});
         output.result(sent, || format!("sent to {}\n", args.actor));
@@ -68,8 +73,20 @@ pub(super) async fn admitted(admin: &Admin, tell: impl Future<Output = Result<()
     })??)
 }
 
+/// Waits until the sent messages are durable. The client is about to exit, and cannot resend them after a node's failure.
+pub(super) async fn durable(admin: &Admin) -> Result<(), Failure> {
+    Ok(timeout(admin.timeout(), admin.client().make_durable()).await.map_err(|_| {
+        let waited = admin.timeout().as_millis();
+        let message = format!(
+            "the message was accepted, but was not durable within {waited} ms. It is lost if its node fails before the next \
+             commit: see `ringhold health`"
+        );
+        Failure::coded(Code::DeadlineExceeded, message)
+    })??)
+}
+
 pub fn ask(globals: &Globals, args: &MessageArgs, output: Output) -> Result<u8, Failure> {
-    send(globals, args, None, async |admin, types, (to, _), payload| {
+    send(globals, args, None, output, async |admin, types, (to, _), payload| {
         let reply = match idempotent(admin, args) {
             Some(sender) => sender.ask_raw(to, payload).await,
             None => admin.client().ask_raw(to, payload, admin.time_left()).await,
@@ -100,18 +117,21 @@ fn send(
     globals: &Globals,
     args: &MessageArgs,
     tenant: Option<&str>,
+    output: Output,
     deliver: impl AsyncFnOnce(&Admin, &[ActorType], (ActorId, FullKey), &[u8]) -> Result<u8, Failure>,
 ) -> Result<u8, Failure> {
     // Invalid JSON is reported even if no node answers. Only the node knows the type of the key.
     let message = message(&args.message)?;
-    let work = async |admin: &Admin| {
+    let work = async |admin: &Admin, stop: &mut Stop| {
         let types = admin.actor_types().await?;
         let found = find_type(&types, &args.actor.type_name)?;
         let key = parse_key(found, &args.actor.key)?;
         let payload = encode(found, &key, &message, &type_names(&types), admin.client().welcome().payload_bytes_max)?;
-        deliver(admin, &types, (ActorId::new(found.type_id, key.key), key), &payload).await
+        stop.or_unknown(deliver(admin, &types, (ActorId::new(found.type_id, key.key), key), &payload)).await
     };
-    connect::run_with(globals, |options| connect::as_sender(options, tenant), work)
+    Stop::around(output, |stop| {
+        connect::run_with(globals, |options| connect::as_sender(options, tenant), async |admin| work(admin, stop).await)
+    })
 }
 
 pub fn inspect(

@@ -5,9 +5,8 @@ use serde_json::{Value, json};
 use super::exit::{self, Failure};
 use super::output::{Output, Table, counted, number};
 use super::{DeadLetterCommand, Globals, LetterArgs, WhichLetters, connect};
-use crate::client::admin::{ActorType, Admin, DeadLetterList, LetterFilter, ListedLetter};
+use crate::client::admin::{Admin, DeadLetterList, LetterFilter, ListedLetter};
 use crate::client::dynamic::{DecodedLetter, letter_filter, parse_reason};
-use crate::client::text::reason_text;
 use crate::runtime::time::utc;
 
 pub fn run(command: &DeadLetterCommand, globals: &Globals, output: Output) -> Result<u8, Failure> {
@@ -24,7 +23,8 @@ fn list(globals: &Globals, which: &WhichLetters, limit: u32, output: Output) -> 
     connect::run(globals, async |admin| {
         let types = admin.actor_types().await?;
         let found = admin.dead_letters(&letter_filter(which.to_type.as_deref(), reason, &types)?, limit).await?;
-        let decoded: Vec<DecodedLetter> = found.letters.iter().map(|listed| decode(listed, &types)).collect();
+        let decoded: Vec<DecodedLetter> =
+            found.letters.iter().map(|listed| DecodedLetter::listed(&found, listed, &types)).collect();
         let letters: Vec<&Value> = decoded.iter().map(|letter| &letter.json).collect();
         let value = json!({"matching": found.matching, "letters": letters, "silent": found.silent});
         output.result(value, || list_text(&found, &decoded, has_several_nodes(admin)));
@@ -41,7 +41,7 @@ fn show(globals: &Globals, number: u64, output: Output) -> Result<u8, Failure> {
             let unknown = format!("no dead letter {number} is kept: see `ringhold deadletter list`");
             return Err(Failure::new(exit::FAILED, found.silent.first().map_or(unknown, ToString::to_string)));
         };
-        let decoded = decode(listed, &types);
+        let decoded = DecodedLetter::listed(&found, listed, &types);
         output.result(&decoded.json, || letter_text(listed, &decoded, has_several_nodes(admin)));
         Ok(exit::OK)
     })
@@ -74,10 +74,6 @@ fn retry_or_drop(globals: &Globals, args: &LetterArgs, retry: bool, output: Outp
     })
 }
 
-fn decode(listed: &ListedLetter, types: &[ActorType]) -> DecodedLetter {
-    DecodedLetter::new(listed.node, listed.number, &listed.letter, types)
-}
-
 fn has_several_nodes(admin: &Admin) -> bool {
     let welcome = admin.client().welcome();
     welcome.owners.nodes.iter().any(|(node, _)| *node != welcome.number)
@@ -96,7 +92,7 @@ fn letter_text(
     }
     fact("to", decoded.to.clone());
     fact("from", decoded.from.clone());
-    fact("why", reason_text(letter.reason));
+    fact("why", decoded.why.clone());
     let by = if letter.device.is_empty() { String::new() } else { format!(", by {}", letter.device) };
     fact("abandoned", format!("{} UTC{by}", utc(letter.at_us)));
     fact("admitted", format!("{} UTC", utc(letter.hlc.us())));
@@ -127,7 +123,7 @@ fn list_text(found: &DeadLetterList, decoded: &[DecodedLetter], with_node: bool)
             decoded.from.clone(),
             decoded.to.clone(),
             decoded.message.clone(),
-            reason_text(listed.letter.reason),
+            decoded.why.clone(),
         ]);
     }
     table.drop_if_empty("NODE");

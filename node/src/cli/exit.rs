@@ -1,7 +1,7 @@
 //! The exit codes of commands.
 
 use crate::client::dynamic::BadMessage;
-use crate::client::text::{explain, explain_ask};
+use crate::client::text::{detail_fields, explain, explain_ask};
 use crate::client::{self, AskError, Code};
 
 pub const OK: u8 = 0;
@@ -79,7 +79,10 @@ impl From<client::Error> for Failure {
 
 impl From<AskError> for Failure {
     fn from(error: AskError) -> Failure {
-        Failure::coded(error.code(), explain_ask(&error))
+        Failure {
+            details: Some(detail_fields(&error.detail()).into()),
+            ..Failure::coded(error.code(), explain_ask(&error))
+        }
     }
 }
 

@@ -32,6 +32,7 @@ mod producer;
 mod recover;
 mod signals;
 mod status;
+mod stop;
 mod storage;
 mod tables;
 mod top;

@@ -11,6 +11,7 @@ mod idempotency;
 mod many;
 mod migration;
 mod node_lanes;
+mod outcomes;
 mod producers;
 mod recent;
 mod recovery;

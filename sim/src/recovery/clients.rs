@@ -240,6 +240,7 @@ mod tests {
     #[test]
     fn a_dead_letter_of_another_type_excuses_no_lost_word() {
         let letter = |type_id, payload: Vec<u8>| DeadLetter {
+            detail: String::new(),
             header: Header::new(Kind::Tell, ActorId::new(type_id, Key(1)), ActorId::default(), payload.len(), Hlc(1)),
             payload,
             reason: Reason::Overloaded,

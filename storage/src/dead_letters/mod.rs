@@ -18,7 +18,7 @@ use crate::shortage::Shortage;
 
 pub use store::Store;
 
-/// The maximum stored size of a letter, which consists of its payload, the device's name, its history and 60 bytes.
+/// The maximum stored size of a letter, which consists of its payload, the device's name, its detail, its history and 60 bytes.
 pub const LETTER_BYTES_MAX: usize = 64 * 1024;
 
 /// A message that was not handled.
@@ -35,6 +35,8 @@ pub struct DeadLetter {
     pub history: Vec<Strike>,
     /// The layout hash of the actor's type at that time, if known.
     pub layout: Option<u64>,
+    /// The line and the cause of a fault; otherwise empty.
+    pub detail: String,
 }
 
 /// A device host that died while it was handling a message.
@@ -271,6 +273,8 @@ const FIXED_BYTES: usize = 8 + HEADER_BYTES + 1 + 4;
 const HAS_HISTORY: u8 = 0x80;
 /// Another such flag: a layout follows, before the history.
 const HAS_LAYOUT: u8 = 0x40;
+/// Separates the device's name from a detail. They share a field, so that an earlier release can read the letter after a rollback.
+const BEFORE_DETAIL: char = '\n';
 /// The fixed fields of a strike: `at_us`, `term`, and the length of `how`.
 const STRIKE_BYTES: usize = 8 + 8 + 4;
 
@@ -280,7 +284,8 @@ impl DeadLetter {
         let strikes: usize = self.history.iter().map(|strike| STRIKE_BYTES + strike.how.len()).sum();
         let history = if self.history.is_empty() { 0 } else { 1 + strikes };
         let layout = if self.layout.is_some() { 8 } else { 0 };
-        FIXED_BYTES + self.device.len() + layout + history + self.payload.len()
+        let detail = if self.detail.is_empty() { 0 } else { 1 + self.detail.len() };
+        FIXED_BYTES + self.device.len() + detail + layout + history + self.payload.len()
     }
 
     fn to_bytes(&self) -> Vec<u8> {
@@ -289,8 +294,13 @@ impl DeadLetter {
         bytes.extend(self.header.as_bytes());
         let history = if self.history.is_empty() { 0 } else { HAS_HISTORY };
         bytes.push(self.reason as u8 | history | if self.layout.is_some() { HAS_LAYOUT } else { 0 });
-        bytes.extend((self.device.len() as u32).to_le_bytes());
-        bytes.extend(self.device.as_bytes());
+        let mut place = self.device.clone();
+        if !self.detail.is_empty() {
+            place.push(BEFORE_DETAIL);
+            place.push_str(&self.detail);
+        }
+        bytes.extend((place.len() as u32).to_le_bytes());
+        bytes.extend(place.as_bytes());
         bytes.extend(self.layout.into_iter().flat_map(u64::to_le_bytes));
         if !self.history.is_empty() {
             debug_assert!(self.history.len() <= usize::from(u8::MAX));
@@ -310,7 +320,8 @@ impl DeadLetter {
         let (at_us, bytes) = bytes.split_first_chunk()?;
         let (header, bytes) = bytes.split_first_chunk()?;
         let (reason, bytes) = bytes.split_first()?;
-        let (device, mut bytes) = split_text(bytes)?;
+        let (place, mut bytes) = split_text(bytes)?;
+        let (device, detail) = place.split_once(BEFORE_DETAIL).unwrap_or((&place, ""));
         let mut layout = None;
         if reason & HAS_LAYOUT != 0 {
             let (hash, rest) = bytes.split_first_chunk()?;
@@ -333,7 +344,8 @@ impl DeadLetter {
             payload: bytes.to_vec(),
             reason: Reason::from_u8(*reason & !(HAS_HISTORY | HAS_LAYOUT))?,
             at_us: u64::from_le_bytes(*at_us),
-            device,
+            device: device.into(),
+            detail: detail.into(),
             history,
             layout,
         })

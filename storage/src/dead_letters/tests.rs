@@ -12,7 +12,8 @@ fn letter(n: u64, reason: Reason) -> DeadLetter {
     let history = (0..n % 3).map(strike).collect();
     let header = Header::new(Kind::Tell, to, ActorId::default(), payload.len(), Hlc(n));
     let layout = n.is_multiple_of(2).then_some(n << 40);
-    DeadLetter { header, payload, reason, at_us: 1_000 + n, device: format!("cpu{}", n % 3), history, layout }
+    let detail = if n % 4 == 1 { format!("line {n}: a cause") } else { String::new() };
+    DeadLetter { header, payload, detail, reason, at_us: 1_000 + n, device: format!("cpu{}", n % 3), history, layout }
 }
 
 fn letters(numbers: std::ops::Range<u64>) -> Vec<DeadLetter> {

@@ -152,7 +152,7 @@ pub(super) fn differences(
             found.push(format!("{what}: native {native}, C++ {cpp}"));
         }
     };
-    let fault = |of: &Outcome| of.fault.map_or("none".to_owned(), |fault| fault.to_string());
+    let fault = |of: &Outcome| of.fault.map_or("none".to_owned(), |fault| format!("{fault}, check {}", of.check));
     note("fault", fault(native), fault(cpp));
     note("stop", native.stopped.to_string(), cpp.stopped.to_string());
     note("log", format!("{:?}", native.logged), format!("{:?}", cpp.logged));

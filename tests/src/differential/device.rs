@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use ringhold_kernels::bell::Bell;
+use ringhold_kernels::cause::Site;
 use ringhold_kernels::emulated::{self, Program};
 use ringhold_kernels::hlc::Hlc;
 use ringhold_kernels::id::{ActorId, Key, TypeId};
@@ -379,11 +380,8 @@ impl Answer {
             (Some(Kind::Error), Some(Reason::FaultClampBounds)) => FaultKind::ClampBounds,
             _ => return Err(self.describe()),
         };
-        let text = String::from_utf8_lossy(&self.payload);
-        let line =
-            text.strip_prefix("line ").and_then(|rest| rest.strip_suffix(" of the actor's source")?.parse().ok());
-        let line = line.ok_or_else(|| self.describe())?;
-        Ok(Outcome { fault: Some(Fault { kind, line }), ..Outcome::default() })
+        let Site { line, check } = Site::from_error(&self.payload).ok_or_else(|| self.describe())?;
+        Ok(Outcome { fault: Some(Fault { kind, line }), check, ..Outcome::default() })
     }
 
     fn describe(&self) -> String {

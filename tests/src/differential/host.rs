@@ -4,7 +4,6 @@ use std::ffi::OsString;
 use std::path::Path;
 use std::process::Command;
 
-use ringhold_kernels::actor::{Fault, FaultKind};
 use ringhold_kernels::cuda;
 use ringhold_kernels::id::{ActorId, TypeId};
 use ringhold_kernels::log_line::{LINES_PER_RUN, LogLine};
@@ -116,16 +115,11 @@ impl Library {
         assert_ne!(fault, MALFORMED, "{module}: the C++ refused a state or a message that Rust accepts");
         assert_ne!(fault, OVERRUN, "{module}: the C++ has written behind its journal");
         if fault != 0 {
-            let kind = [
-                FaultKind::DivisionByZero,
-                FaultKind::IndexOutOfBounds,
-                FaultKind::ClampBounds,
-                FaultKind::KeyCollision,
-            ];
-            let kind = kind.into_iter().find(|kind| *kind as u32 == fault & 0xff).expect("a known kind of fault");
+            let ran = ringhold_kernels::registry::RunResult(fault.into());
+            let fault = ran.as_fault().expect("a known kind of fault");
             let length = recorder.length.min(recorder.capacity) as usize;
             let Outcome { logged, .. } = read_effects(&self.effects[..length], 0, false);
-            return Outcome { fault: Some(Fault { kind, line: fault >> 8 }), logged, ..Outcome::default() };
+            return Outcome { fault: Some(fault), check: ran.check(), logged, ..Outcome::default() };
         }
         assert!(recorder.length <= recorder.capacity, "{module}: more than {EFFECTS_BYTES_MAX} bytes of effects");
         read_effects(&self.effects[..recorder.length as usize], recorder.replies, recorder.stopped != 0)

@@ -58,7 +58,7 @@ pub fn compare(subject: &Subject, loaded: &Registry, plan: Plan) -> Result<Tally
 fn description(of: &ActorType) -> impl PartialEq + std::fmt::Debug {
     let formers: Vec<_> = of.formers.iter().map(|former| (former.version, former.layout_hash)).collect();
     let sizes = [of.state_bytes, of.message_bytes, of.reply_bytes, of.cuda_spare_bytes];
-    let texts = (of.module, of.log_lines, of.cuda_types, of.cuda_functions);
+    let texts = (of.module, of.log_lines, &of.causes, of.cuda_types, of.cuda_functions);
     (&of.schema, of.layout_hash, of.version, formers, sizes, of.can_fault, texts)
 }
 

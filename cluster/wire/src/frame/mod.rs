@@ -73,6 +73,10 @@ pub const FLAG_PACKED: u8 = 16;
 /// In frames to the client: a batch may widen its window. The node delays asks that find no room instead of refusing them, and can
 /// retain the largest replies to all of the client's asks.
 pub const FLAG_WIDE: u8 = 32;
+/// In frames to the client: `release` includes messages that are not durable and never will be, because their device has stopped.
+pub const FLAG_NOT_DURABLE: u8 = 64;
+/// The first protocol version with [`FLAG_NOT_DURABLE`].
+pub const NOT_DURABLE_SINCE: u16 = 10;
 /// The first protocol version with [`FLAG_WIDE`].
 pub const WIDE_SINCE: u16 = 9;
 /// The protocol version from which on nodes know [`FLAG_PACKED`], [`FLAG_TRACES`] and [`Kind::Trace`].
@@ -113,7 +117,9 @@ impl FrameHeader {
         }
         if bytes[6..8] != [0; 2]
             || bytes[12..16] != [0; 4]
-            || header.flags & !(FLAG_STOPPING | FLAG_HURRY | FLAG_MOVED | FLAG_TRACES | FLAG_PACKED | FLAG_WIDE) != 0
+            || header.flags
+                & !(FLAG_STOPPING | FLAG_HURRY | FLAG_MOVED | FLAG_TRACES | FLAG_PACKED | FLAG_WIDE | FLAG_NOT_DURABLE)
+                != 0
         {
             return Err(FrameError::Reserved);
         }

@@ -243,7 +243,7 @@ fn a_frame_header_refuses_what_this_version_does_not_know() {
         FrameHeader::from_bytes(&bytes)
     };
     assert_eq!(with(4, 9), Err(FrameError::Version(9)));
-    assert_eq!(with(5, FLAG_WIDE << 1), Err(FrameError::Reserved));
+    assert_eq!(with(5, FLAG_NOT_DURABLE << 1), Err(FrameError::Reserved));
     assert_eq!(with(7, 1), Err(FrameError::Reserved));
     assert_eq!(with(3, 1), Err(FrameError::TooLarge(48 + (1 << 24))));
     assert_eq!(with(0, 47), Err(FrameError::Count));

@@ -77,7 +77,7 @@ codes! {
     5 FaultIndexOutOfBounds "fault_index_out_of_bounds" => Fault, 422 fault, 5, Useless;
     /// A check in the handler failed: an assertion, an overflow, or the bounds of `clamp`.
     6 FaultClampBounds "fault_clamp_bounds" => Fault, 422 fault, 5, Useless;
-    /// The handler ran, and returned without a reply.
+    /// A handler ran and gave no reply, or passed the ask on to an actor that could not take it.
     7 NoReply "no_reply" => Fault, 422 fault, 5, Unsafe;
     /// The device is full, and rejected the message.
     8 Rejected "rejected" => Overloaded, 429 overloaded, 5, Safe;

@@ -28,6 +28,7 @@
 //! | the handshake with clients | `hello.rs` |
 //! | requests and responses | `request.rs`, `status.rs`, `letters.rs` |
 //! | error codes, and how they travel; errors of the previous release | `code.rs`, `failed.rs`; `compat.rs` |
+//! | the cause of a fault, and the actor at which an ask failed | `detail.rs` |
 //! | operators' requests about the cluster; plans for moving shards | `admin.rs`, `plan.rs` |
 //! | the request to which new queries are added | `query.rs` |
 //! | tables of actors, and their changes | `table.rs` |
@@ -57,6 +58,7 @@ mod close;
 mod code;
 pub mod compat;
 mod control;
+mod detail;
 mod edit;
 mod failed;
 mod hello;
@@ -75,6 +77,7 @@ pub use authorize::*;
 pub use close::*;
 pub use code::*;
 pub use control::*;
+pub use detail::*;
 pub use edit::*;
 pub use failed::*;
 pub use hello::*;

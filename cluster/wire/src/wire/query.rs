@@ -24,6 +24,10 @@ pub enum Request {
     Unknown,
     /// The version numbers of the node's actor types.
     TypeVersions,
+    /// Whether an actor type has the grade `committed`.
+    IsCommitted(TypeId),
+    /// The [details](super::Detail) of a node's dead letters.
+    LetterDetails { node: u32, numbers: Vec<u64> },
 }
 
 /// The answer to the [`Request`] with the same name.
@@ -31,6 +35,9 @@ pub enum Request {
 #[non_exhaustive]
 pub enum Response {
     TypeVersions(TypeVersions),
+    IsCommitted(bool),
+    /// The encoded details, by the numbers of their letters.
+    LetterDetails(BTreeMap<u64, String>),
 }
 
 impl From<Request> for super::Request {

@@ -223,6 +223,8 @@ rules! {
         // Every client may learn that the node is too old for its query.
         admin::Request::Query(query::Request::Unknown) => Request::Health.rule(),
         admin::Request::Query(query::Request::TypeVersions) => Request::ActorTypes.rule(),
+        admin::Request::Query(query::Request::IsCommitted(_)) => Request::ActorTypes.rule(),
+        admin::Request::Query(query::Request::LetterDetails { .. }) => Request::DeadLetters { filter: Default::default(), limit: 0 }.rule(),
     }
 }
 

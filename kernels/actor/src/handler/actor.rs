@@ -1,6 +1,7 @@
 //! The trait that `#[ringhold::actor]` implements, and the context through which a handler acts.
 
 use crate::asker::Asker;
+use crate::cause::{Abort, Check};
 use crate::former::Former;
 use crate::handler::random::Dice;
 use crate::id::{ActorId, KeyType, Receiver, TypeId};
@@ -40,6 +41,9 @@ pub trait Actor: Send + Sync + 'static {
     const VERSION: u32 = 1;
     /// The texts of the lines that its handler logs.
     const LOG_LINES: &'static [&'static str] = &[];
+    /// Its handler's explicit checks.
+    #[doc(hidden)]
+    const CHECKS: &'static [Check] = &[];
     /// The types of this module as CUDA C++.
     const CUDA_TYPES: &'static str;
     /// The functions of this module as CUDA C++. The types of all registered modules precede them.
@@ -104,6 +108,8 @@ pub struct Context<'a> {
     /// The stored text of this actor's key. It is empty unless the keys are text.
     key: &'a [u8],
     pub(crate) outbox: &'a mut Outbox,
+    /// The [number](crate::cause::Site::check) of the check that has failed. [`Fault`] has no field for it.
+    pub(crate) failed_check: u8,
     /// How many timers the handler has made.
     pub(crate) timers: u64,
     dice: Dice<'a>,
@@ -115,7 +121,17 @@ impl<'a> Context<'a> {
     /// Creates a context for the code that runs handlers: a worker, or [`crate::trial`].
     #[inline(always)]
     pub(crate) fn new(header: &'a Header, key: &'a [u8], outbox: &'a mut Outbox, dice: Dice<'a>) -> Context<'a> {
-        Context { header, key, outbox, timers: 0, dice, streak: Streak::default() }
+        Context { header, key, outbox, failed_check: 0, timers: 0, dice, streak: Streak::default() }
+    }
+
+    /// Records which of the type's checks has failed, and returns the fault.
+    #[doc(hidden)]
+    #[inline(always)]
+    pub fn abort(&mut self, abort: Abort, checks: &[Check]) -> Fault {
+        if !checks.is_empty() {
+            self.failed_check = abort.check_among(checks);
+        }
+        abort.fault()
     }
 
     /// Returns this actor's id.

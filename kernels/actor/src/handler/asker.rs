@@ -138,7 +138,8 @@ pub fn decode_trailer(behind: &[u8; TRAILER_BYTES]) -> ActorId {
 }
 
 /// Builds the message that carries an answer to its gateway.
-pub(crate) fn answer(
+#[doc(hidden)]
+pub fn answer(
     from: ActorId,
     asker: ActorId,
     (kind, reason): (Kind, Option<Reason>),
@@ -147,7 +148,11 @@ pub(crate) fn answer(
 ) -> (Header, Vec<u8>) {
     let mut payload = reply.to_vec();
     payload.extend(asker.key.0.to_le_bytes());
-    payload.extend([kind as u8, reason.map_or(0, |reason| reason as u8), 0, 0]);
+    payload.extend(match reason {
+        // A gateway of an earlier release passes the second byte on to its client, so that must not invite a retry.
+        Some(reason) if reason.is_lack_of_room() => [kind as u8, Reason::NoReply as u8, reason as u8, 0],
+        _ => [kind as u8, reason.map_or(0, |reason| reason as u8), 0, 0],
+    });
     let to = ActorId::new(ANSWERS, Key::of_shard(asker.type_id.0 - 1));
     (Header::new(Kind::Tell, to, from, payload.len(), stamp), payload)
 }
@@ -176,12 +181,12 @@ pub fn fail_answer(payload: &[u8], why: Reason) -> Vec<u8> {
 /// first.
 pub fn read_answer<'a>(header: &Header, payload: &'a [u8]) -> Option<(Header, &'a [u8])> {
     let (reply, behind) = payload.split_last_chunk::<TRAILER_BYTES>()?;
-    let [.., kind, reason, _, _] = *behind;
+    let [.., kind, reason, actual_reason, _] = *behind;
     let kind = Kind::from_u8(kind).filter(|kind| matches!(kind, Kind::Reply | Kind::Error))?;
     let to = ActorId::new(TypeId::CLIENT, decode_trailer(behind).key);
     let from = ActorId::new(header.from().type_id, header.to().key);
     let answer = Header::new(kind, to, from, reply.len(), Hlc(header.hlc));
-    let answer = match Reason::from_u8(reason) {
+    let answer = match Reason::from_u8(actual_reason).or(Reason::from_u8(reason)) {
         Some(reason) => answer.with_reason(reason),
         None => version_of(reason).map_or(answer, |version| answer.of_version(version)),
     };
@@ -208,6 +213,14 @@ impl Header {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn an_earlier_release_reads_a_refusal_as_no_reply() {
+        let actor = ActorId::new(TypeId(1), Key(1));
+        let (header, payload) = answer(actor, actor, (Kind::Error, Some(Reason::OverQuota)), &[], Hlc(1));
+        assert_eq!(payload[8..10], [Kind::Error as u8, Reason::NoReply as u8]);
+        assert_eq!(read_answer(&header, &payload).unwrap().0.reason(), Some(Reason::OverQuota));
+    }
 
     #[test]
     fn an_answer_finds_the_gateway_of_the_actor_that_was_asked_and_then_its_client() {

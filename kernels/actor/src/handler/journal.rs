@@ -9,7 +9,8 @@
 use std::mem::MaybeUninit;
 use std::ops::Range;
 
-use crate::actor::{Context, Handled};
+use crate::actor::Context;
+use crate::cause::Abort;
 use crate::plain::Plain;
 
 /// Padding is saved with the rest.
@@ -183,8 +184,8 @@ impl Context<'_> {
     pub unsafe fn journaled<S: Plain>(
         &mut self,
         state: &mut S,
-        handler: impl FnOnce(&mut S, &mut Self, &mut Journal) -> Handled,
-    ) -> Handled {
+        handler: impl FnOnce(&mut S, &mut Self, &mut Journal) -> Result<(), Abort>,
+    ) -> Result<(), Abort> {
         let mut journal = self.outbox.journal.take().unwrap_or_default();
         journal.begin(std::ptr::from_mut(state).addr(), size_of::<S>());
         let handled = handler(state, self, &mut journal);

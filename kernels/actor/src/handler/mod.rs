@@ -6,6 +6,7 @@ pub mod actor;
 #[doc(hidden)]
 pub mod arith;
 pub mod asker;
+pub mod cause;
 pub(crate) mod journal;
 pub mod log_line;
 #[doc(hidden)]

@@ -42,8 +42,10 @@ impl Delivery {
 /// The effects of one run of a handler.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Outcome {
-    /// The fault, if any. After a fault, all other fields except `logged` are empty, and the state is unchanged.
+    /// The fault, if any. After a fault, all other fields except `check` and `logged` are empty, and the state is unchanged.
     pub fault: Option<Fault>,
+    /// The [number](crate::cause::Site::check) of the check that has failed.
+    pub check: u8,
     /// The sent messages, in order.
     pub sends: Vec<Sent>,
     /// The bytes of the first reply.
@@ -125,9 +127,12 @@ fn handle<A: Actor>(state: &mut A::State, key: &mut [u8], payload: &[u8], delive
     let asked = if kind == Kind::Ask { RunFlags::ASKED } else { RunFlags::default() };
     outbox.begin(asked | RunFlags::UNDOABLE);
     let claimed = claim_key(key, &payload[A::Message::SIZE..][..A::KEY.bytes()]);
-    match claimed.and_then(|()| A::handle(state, message, &mut Context::new(&header, key, &mut outbox, dice))) {
+    let mut context = Context::new(&header, key, &mut outbox, dice);
+    match claimed.and_then(|()| A::handle(state, message, &mut context)) {
         Ok(()) => record(outbox),
-        Err(fault) => Outcome { fault: Some(fault), logged: outbox.logged, ..Outcome::default() },
+        Err(fault) => {
+            Outcome { fault: Some(fault), check: context.failed_check, logged: outbox.logged, ..Outcome::default() }
+        }
     }
 }
 
@@ -198,6 +203,7 @@ fn record(mut outbox: Outbox) -> Outcome {
     });
     Outcome {
         fault: None,
+        check: 0,
         sends: sends.into_iter().map(|(_, sent)| sent).collect(),
         reply,
         answers,

@@ -19,6 +19,7 @@ use crate::id::{ActorId, Key, TypeId, claim_key};
 use crate::log_line::LogLine;
 use crate::message::{Header, Kind};
 use crate::outbox::{Outbox, RunFlags};
+use crate::plain::Plain;
 use crate::queue::Streak;
 use crate::registry::{Run, RunResult};
 use crate::timer;
@@ -89,6 +90,22 @@ impl Askers {
                     (0..*length).for_each(|index| item.each(value.add((index * item_bytes) as usize), see));
                 }
                 Askers::Variants(variants) => variants[value.cast::<u32>().read() as usize].each(value, see),
+            }
+        }
+    }
+
+    /// Returns the waiting askers in bytes that need not be aligned or valid.
+    pub fn waiting_in(&self, bytes: &[u8]) -> Vec<ActorId> {
+        let from = |offset: u32| bytes.get(offset as usize..).unwrap_or_default();
+        match self {
+            Askers::Whole => ActorId::from_bytes(bytes).into_iter().filter(|asker| is_waiting(*asker)).collect(),
+            Askers::Fields(fields) => fields.iter().flat_map(|(at, of)| of.waiting_in(from(*at))).collect(),
+            Askers::Items { item, item_bytes, length } => {
+                (0..*length).flat_map(|index| item.waiting_in(from(index * item_bytes))).collect()
+            }
+            Askers::Variants(variants) => {
+                let variant = u32::from_bytes(bytes).and_then(|tag| variants.get(tag as usize));
+                variant.map_or(Vec::new(), |of| of.waiting_in(bytes))
             }
         }
     }

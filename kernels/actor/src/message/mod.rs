@@ -240,6 +240,12 @@ impl Reason {
         matches!(self, Reason::FaultDivisionByZero | Reason::FaultIndexOutOfBounds | Reason::FaultClampBounds)
     }
 
+    /// Returns whether a worker gives this reason for a message that it has no room for. Clients call these safe to retry.
+    #[doc(hidden)]
+    pub fn is_lack_of_room(self) -> bool {
+        matches!(self, Reason::Overloaded | Reason::OverQuota | Reason::OutOfMemory)
+    }
+
     /// Returns the reason with this number.
     pub fn from_u8(value: u8) -> Option<Reason> {
         Reason::ALL.get((value as usize).wrapping_sub(1)).copied()
@@ -415,10 +421,10 @@ impl Header {
         Header { reason: 0, ..self }
     }
 
-    /// Builds the report that tells the node that a tell ended in a fault. It accompanies the dead letter, and is an error that
-    /// no ask waits for. Its payload is the line in the actor's source, a u32.
+    /// Builds the report that tells the node that a tell ended in a fault. It precedes the dead letter, and is an error that
+    /// no ask waits for. Its payload is the fault's [site](crate::cause::Site::to_report).
     pub fn fault_report(actor: ActorId, reason: Reason, hlc: Hlc) -> Header {
-        Header::new(Kind::Error, ActorId::default(), actor, size_of::<u32>(), hlc).with_reason(reason)
+        Header::new(Kind::Error, ActorId::default(), actor, crate::cause::REPORT_BYTES, hlc).with_reason(reason)
     }
 
     /// Returns whether this is a [fault report](Header::fault_report).

@@ -1,7 +1,7 @@
 //! Explicit faults: `assert!`, `panic!`, `unreachable!` and the `strict_` methods of integers.
 //!
-//! They expand to a `clamp`, whose own fault is a failed assertion about its bounds. A kind of fault is stored in dead letters and
-//! is known to released clients, so these checks share that kind instead of adding one.
+//! A kind of fault is stored in dead letters and is known to released clients, so these checks share the kind of `clamp` instead of
+//! adding one. Their causes tell them apart.
 
 use proc_macro2::{Span, TokenStream};
 use quote::quote_spanned;
@@ -13,14 +13,16 @@ use super::errors::At;
 use super::infer::Type;
 use super::inline::Expansion;
 use super::tree::Node;
+use crate::faults::{Check, as_cause};
+use crate::ir::{Builtin, ExprKind};
 
 pub fn is_check(call: &Macro) -> bool {
     ["assert", "panic", "unreachable"].iter().any(|name| call.path.is_ident(name))
 }
 
 /// Returns a statement that faults unless the condition is true.
-pub fn fault_unless(condition: TokenStream, span: Span) -> TokenStream {
-    quote_spanned!(span=> 0u8.clamp(1, (#condition) as u8);)
+pub fn fault_unless(condition: TokenStream, cause: &str, span: Span) -> TokenStream {
+    quote_spanned!(span=> __require(#condition, #cause);)
 }
 
 impl Checker<'_, '_> {
@@ -30,21 +32,42 @@ impl Checker<'_, '_> {
         let parsed = call.parse_body_with(Punctuated::<Expr, Token![,]>::parse_terminated);
         let arguments: Option<Vec<&Expr>> = parsed.as_ref().ok().map(|list| list.iter().collect());
         let conditions = usize::from(name == "assert");
-        let Some((condition, [] | [Expr::Lit(ExprLit { lit: Lit::Str(_), .. })])) =
+        let Some((condition, text @ ([] | [Expr::Lit(ExprLit { lit: Lit::Str(_), .. })]))) =
             arguments.as_ref().and_then(|arguments| arguments.split_at_checked(conditions))
         else {
             let first = if conditions == 1 { "condition, " } else { "" };
             self.error(name, format!("write `{name}!({first}\"text\")`, and report values with `ctx.log(..)`"));
             return Node::error(at);
         };
+        let cause = match text {
+            [Expr::Lit(ExprLit { lit: Lit::Str(text), .. })] if !text.value().is_empty() => {
+                text.value().replace("{{", "{").replace("}}", "}")
+            }
+            _ if name == "assert" => "assertion failed".into(),
+            _ if name == "panic" => "explicit panic".into(),
+            _ => "unreachable code".into(),
+        };
         let (span, mut expansion) = (name.span(), Expansion::new(name, at));
         let Some(condition) = condition.first() else {
-            let fault = fault_unless(quote_spanned!(span=> false), span);
+            let fault = fault_unless(quote_spanned!(span=> false), &cause, span);
             return self.expand(expansion, quote_spanned!(span=> { #fault loop {} }));
         };
         let condition = self.expect(condition, &Type::Bool);
         self.name(&mut expansion, "__holds", condition);
-        let fault = fault_unless(quote_spanned!(span=> __holds), span);
+        let fault = fault_unless(quote_spanned!(span=> __holds), &cause, span);
         self.expand(expansion, quote_spanned!(span=> { #fault }))
+    }
+
+    /// Checks the statement that [`fault_unless`] returns.
+    pub fn explicit_check(&mut self, condition: &Expr, cause: &str, span: Span) -> Node {
+        let condition = self.expect(condition, &Type::Bool);
+        let cause = as_cause(cause);
+        Node::new(Type::Unit, At::from(span), move |f| {
+            let condition = condition.finish(f);
+            f.can_fault = true;
+            let mut checks = f.world.checks.borrow_mut();
+            checks.push(Check { line: span.start().line as u32, number: 0, cause });
+            ExprKind::Builtin(Builtin::Check(checks.len() - 1), vec![condition])
+        })
     }
 }

@@ -15,6 +15,7 @@
 //! | `__zero()` | the value that zero bytes encode |
 //! | `__neutral(0)`, `__neutral(1)` | the initial value of a sum or a product |
 //! | `__checked(x)` | `x`, with its indexes checked |
+//! | `__require(x, "cause")` | a fault with this cause, unless `x` is true |
 //!
 //! Every other index in generated code is in bounds, and is not checked. Generated code can also access the fields of `Ring`, `Map`
 //! and `Text`.
@@ -234,6 +235,9 @@ impl Checker<'_, '_> {
                     Ty::Float(_) => ExprKind::Float(if value == 0 { -0.0 } else { 1.0 }),
                     _ => ExprKind::Int(value.into()),
                 })
+            }
+            ("__require", [condition, Expr::Lit(syn::ExprLit { lit: Lit::Str(cause), .. })]) => {
+                self.explicit_check(condition, &cause.value(), inline.method.span())
             }
             ("__checked", [value]) => {
                 let checking = Inline { checks_indexes: true, ..Inline::clone(&inline) };

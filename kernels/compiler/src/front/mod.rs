@@ -239,15 +239,20 @@ fn bare(module: &ItemMod) -> Module {
         handle: 0,
         foreign: Vec::new(),
         log_lines: Vec::new(),
+        checks: Vec::new(),
         shared: Vec::new(),
         origins: Vec::new(),
+        renamed_causes: Vec::new(),
     }
 }
 
 fn with_types(module: Module, world: World) -> Module {
     let log_lines = world.log_lines.take();
+    let checks = world.checks.take();
     let (structs, enums, foreign) = world.into_types();
-    Module { structs, enums, foreign, log_lines, ..module }
+    let mut module = Module { structs, enums, foreign, log_lines, checks, ..module };
+    crate::faults::number_checks(&mut module);
+    module
 }
 
 /// Returns the types and signatures of a module that has errors, or `None` if even they are invalid. A shared module has no

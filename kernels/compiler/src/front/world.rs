@@ -60,6 +60,7 @@ pub struct World<'a> {
     pub number: RefCell<Option<(String, Int)>>,
     /// The texts of the lines that are logged.
     pub log_lines: RefCell<Vec<String>>,
+    pub checks: RefCell<Vec<crate::faults::Check>>,
     pub functions: Vec<Signature<'a>>,
     pub foreign: Vec<Foreign>,
     /// Variants that a `use` in the module brings in.
@@ -145,6 +146,7 @@ impl<'a> World<'a> {
             made: BuiltinTypes::default(),
             is_shared,
             log_lines: RefCell::default(),
+            checks: RefCell::default(),
             number: RefCell::default(),
             functions: Vec::new(),
             foreign,

@@ -86,7 +86,7 @@ impl Emitter<'_> {
         };
         let (result, body) = if function.can_fault {
             let (of, body) = (given.clone(), self.block(body));
-            let result = quote!(::core::result::Result<#of, ::ringhold::rt::Fault>);
+            let result = quote!(::core::result::Result<#of, ::ringhold::rt::Abort>);
             (Some(quote!(-> #result)), quote!({ ::core::result::Result::Ok(#body) }))
         } else {
             let of = given.clone();

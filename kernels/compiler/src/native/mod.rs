@@ -179,6 +179,11 @@ fn actor(module: &Module, plan: &Plan) -> TokenStream {
         let lines = &module.log_lines;
         quote!(const LOG_LINES: &'static [&'static str] = &[#(#lines),*];)
     });
+    let checks = module.checks.iter().map(|check| {
+        let crate::faults::Check { line, number, cause } = check;
+        let tag = check.tag();
+        quote!(::ringhold::rt::Check { site: ::ringhold::rt::Site { line: #line, check: #number }, tag: #tag, cause: #cause })
+    });
     let version = (module.version > 1).then(|| {
         let version = module.version;
         quote!(const VERSION: u32 = #version;)
@@ -209,6 +214,7 @@ fn actor(module: &Module, plan: &Plan) -> TokenStream {
             const STACK_BYTES: usize = #stack_bytes;
             const CUDA_SPARE_BYTES: usize = #slot_spare_bytes;
             #log_lines
+            const CHECKS: &'static [::ringhold::rt::Check] = &[#(#checks),*];
             #version
             const CUDA_TYPES: &'static str = #cuda_types;
             const CUDA_FUNCTIONS: &'static str = #cuda_functions;
@@ -307,10 +313,11 @@ fn call_of_handle(module: &Module, handle: &Function, plan: &Plan) -> TokenStrea
     quote! {
         #(let #names = #places;)*
         let __handled = #call;
-        if __handled.is_err() {
+        if let ::core::result::Result::Err(__abort) = __handled {
             #(#places = #names;)*
+            return ::core::result::Result::Err(ctx.abort(__abort, <Self as ::ringhold::rt::Actor>::CHECKS));
         }
-        __handled
+        ::core::result::Result::Ok(())
     }
 }
 

@@ -204,9 +204,13 @@ impl<'a, 'm> Builder<'a, 'm> {
     }
 
     pub fn fault_unless(&mut self, condition: Value, kind: FaultKind, line: u32) {
+        self.fault_at_check_unless(condition, kind, line, 0);
+    }
+
+    pub fn fault_at_check_unless(&mut self, condition: Value, kind: FaultKind, line: u32, check: u8) {
         let line = self.actor.module.reported_line(line);
         self.unless(condition, |this| {
-            let result = this.int(I64, RunResult::fault(Fault { kind, line }).0.into());
+            let result = this.int(I64, RunResult::fault(Fault { kind, line }).with_check(check).0.into());
             this.fail(result);
         });
     }

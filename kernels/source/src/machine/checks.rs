@@ -1,20 +1,11 @@
-//! Recognises the front end's expansions of `assert!` and of overflow checks, which Cranelift does not simplify.
+//! Explicit checks, and the front end's tests for overflow, which Cranelift does not simplify.
 
-use cranelift_codegen::ir::types::I8;
 use cranelift_codegen::ir::{InstBuilder, Value};
 use ringhold_actor::actor::FaultKind;
-use ringhold_compiler::ir::{Builtin, Expr, ExprKind, Local, Ty};
+use ringhold_compiler::ir::{Builtin, Expr, ExprKind, Local};
 
 use super::builder::Builder;
-
-/// Returns the condition of `0.clamp(1, condition as u8)`.
-pub fn asserted(arguments: &[Expr]) -> Option<&Expr> {
-    let [value, low, high] = arguments else { return None };
-    match (&value.kind, &low.kind, &high.kind) {
-        (ExprKind::Int(0), ExprKind::Int(1), ExprKind::Cast(condition)) if condition.ty == Ty::Bool => Some(condition),
-        _ => None,
-    }
-}
+use super::values::Val;
 
 /// Recognises the operands of `a.saturating_add(b) == a.wrapping_add(b)`, and the same with `sub`.
 pub fn tested_for_overflow<'m>(left: &'m Expr, right: &Expr) -> Option<(Builtin, &'m [Expr])> {
@@ -38,12 +29,12 @@ fn variable(expr: &Expr) -> Option<Local> {
 }
 
 impl<'m> Builder<'_, 'm> {
-    /// Faults unless the condition is true. Returns the result of the `clamp`.
-    pub fn assertion(&mut self, condition: &'m Expr, clamp: &Expr, line: u32) -> Option<Value> {
+    /// Faults unless the condition of the module's check with this index is true.
+    pub fn explicit_check(&mut self, condition: &'m Expr, index: usize) -> Option<Val> {
         let holds = self.number(condition)?;
-        self.fault_unless(holds, FaultKind::ClampBounds, line);
-        let one = self.int(I8, 1);
-        Some(self.register(&clamp.ty, |this, of| this.cast(one, &Ty::Bool, of, &clamp.ty)))
+        let check = &self.actor.module.checks[index];
+        self.fault_at_check_unless(holds, FaultKind::ClampBounds, check.line, check.number);
+        Some(Val::Zero)
     }
 
     /// Returns whether the result of a saturating operation is exact.

@@ -84,9 +84,7 @@ impl<'m> Builder<'_, 'm> {
             K::Cast(value) => {
                 self.number(value).map(|from| self.register(ty, |this, to| this.cast(from, &value.ty, to, ty)))?
             }
-            K::Builtin(Builtin::Clamp, arguments) if let Some(condition) = checks::asserted(arguments) => {
-                self.assertion(condition, expr, line(expr.span))?
-            }
+            K::Builtin(Builtin::Check(index), arguments) => return self.explicit_check(&arguments[0], *index),
             K::Builtin(builtin, arguments) => {
                 let values: Vec<Value> =
                     arguments.iter().map(|argument| self.number(argument)).collect::<Option<_>>()?;

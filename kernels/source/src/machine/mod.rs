@@ -26,6 +26,7 @@ mod tests;
 mod unit;
 mod values;
 
+use ringhold_actor::cause::{Causes, Site};
 use ringhold_actor::untyped::{Askers, Layout};
 use ringhold_compiler::ir::{Field, Module, Ty};
 use ringhold_compiler::native::plain_name;
@@ -99,11 +100,20 @@ pub fn compile(
             cuda_types: source.types,
             cuda_functions: source.functions,
             log_lines: module.log_lines.clone(),
+            causes: causes_of(module),
             entries: entries.map(|routine| unit.offset(routine)),
         });
     }
     let image = unit.link();
     Some(Program { types, layouts: actors.into_iter().map(|actor| actor.layout).collect(), image })
+}
+
+fn causes_of(module: &Module) -> Causes {
+    let checks = module
+        .checks
+        .iter()
+        .map(|check| (Site { line: module.reported_line(check.line), check: check.number }, check.cause.clone()));
+    Causes::new(checks.collect(), module.renamed_causes.clone())
 }
 
 fn layout_of(module: &Module, declared: &Declared) -> Layout {

@@ -43,8 +43,27 @@ fn try_run(program: Program, state: &mut [u64]) -> RunResult {
 fn a_fault_in_a_translation_reports_the_original_line() {
     let body = "\n//@ line 70 of a.py\nstate.n += 1;\n  //@ line 12 of a.py\n\nassert!(state.n == 0);\n//@ line 13\n";
     let program = compile("pub n: u64", "", body, Processor::This);
-    assert!(program.types[0].cuda_functions.contains("rh::fault(rh::clamp_bounds, 12u)"));
+    assert!(program.types[0].cuda_functions.contains("rh::fault(rh::clamp_bounds, 12u, 1u)"));
     assert_eq!(try_run(program, &mut [0]).as_fault().map(|fault| fault.line), Some(12));
+}
+
+#[test]
+fn the_checks_of_one_original_line_have_their_own_causes() {
+    let body = "\n//@ cause overflow = OverflowError\n//@ line 12\nassert!(state.n != 1, \"one\\n{{line}}\");\n\
+                assert!(state.n != 2);\nstate.n = (state.n.strict_add(1) / state.n).clamp(5, state.n);\n";
+    for (state, expected) in [
+        (0, "division by zero"),
+        (1, "one {line}"),
+        (2, "assertion failed"),
+        (3, "clamp with reversed bounds"),
+        (u64::MAX, "OverflowError"),
+    ] {
+        let program = compile("pub n: u64", "", body, Processor::This);
+        let causes = program.types[0].causes.clone();
+        let ran = try_run(program, &mut [state]);
+        let site = ringhold_actor::cause::Site { line: 12, check: ran.check() };
+        assert_eq!(causes.get(ran.as_fault().unwrap().kind.into(), site), Some(expected));
+    }
 }
 
 #[test]

@@ -4,6 +4,7 @@ use std::ptr::NonNull;
 
 use ringhold_actor::actor::FaultKind;
 use ringhold_actor::asker::{self, TRAILER_BYTES};
+use ringhold_actor::cause::Site;
 use ringhold_actor::hlc::Hlc;
 use ringhold_actor::id::ActorId;
 use ringhold_actor::message::{Header, Kind, Reason};
@@ -34,29 +35,28 @@ impl Worker {
             self.pass_on_log(at);
         }
         self.outbox.undo();
-        self.not_handled(at, fault.kind.into(), Some(fault.line));
+        self.not_handled(at, fault.kind.into(), Some(Site { line: fault.line, check: ran.check() }));
     }
 
-    /// Disposes of a message that no handler will answer: its asker gets an error, or it goes to the dead-letter queue. A poison
-    /// message always goes there, so that an operator can inspect it.
+    /// Disposes of a message that no handler will answer: its asker gets an error, or it goes to the dead-letter queue. Both happen
+    /// for a poison message, so that an operator can inspect it, and for a forwarded ask, whose sender's changes remain.
     #[cold]
-    pub(super) fn not_handled(&mut self, at: NonNull<Header>, reason: Reason, line: Option<u32>) {
+    pub(super) fn not_handled(&mut self, at: NonNull<Header>, reason: Reason, site: Option<Site>) {
         // SAFETY: as for `run` in `dispatch.rs`.
         let (header, payload) = unsafe { parts(at) };
-        if matches!(header.kind(), Some(Kind::Ask | Kind::Inspect)) || self.forwarded_asker(at).is_some() {
-            self.counts.replies += 1;
-            let text = line.map_or(String::new(), |line| format!("line {line} of the actor's source"));
-            let text = &text.as_bytes()[..text.len().min(self.segment.shape().payload_bytes_max())];
-            self.answer_error(at, reason, text);
-            if reason != Reason::Poison {
-                return;
+        let is_direct = matches!(header.kind(), Some(Kind::Ask | Kind::Inspect));
+        if !is_direct || reason == Reason::Poison {
+            if let Some(site) = site {
+                self.outbox.hlc = Hlc(self.outbox.hlc.0 + 1);
+                let report = Header::fault_report(header.to(), reason, self.outbox.hlc);
+                self.outbox.away.push(&report, &site.to_report());
             }
+            self.dead_letter(header, payload, reason);
         }
-        self.dead_letter(header, payload, reason);
-        if let Some(line) = line {
-            self.outbox.hlc = Hlc(self.outbox.hlc.0 + 1);
-            let report = Header::fault_report(header.to(), reason, self.outbox.hlc);
-            self.outbox.away.push(&report, &line.to_le_bytes());
+        if is_direct || self.forwarded_asker(at).is_some() {
+            self.counts.replies += 1;
+            let room = self.segment.shape().payload_bytes_max() - if is_direct { 0 } else { TRAILER_BYTES };
+            self.answer_error(at, reason, &site.map_or(Vec::new(), |site| site.to_error(room)));
         }
     }
 

@@ -84,3 +84,8 @@ pub(super) fn not_handled(header: &Header, payload: &[u8], actor: String) -> Ask
         },
     }
 }
+
+/// Whether the caller is told that the ask with this error is safe to retry.
+pub(super) fn invites_retry(error: &Header) -> bool {
+    not_handled(error, &[], String::new()).code().is_retry_safe()
+}

@@ -82,7 +82,10 @@ impl Client {
     /// # Errors
     /// The same as for [`Client::tell`].
     pub async fn tell_many(&self, messages: &impl Messages) -> Result<(), BatchError> {
-        self.tell_rows(messages, 0, None, |_| {}).await
+        self.tell_rows(messages, 0, None, |_| {}).await.map_err(|ended| match ended.sent {
+            0 => ended,
+            sent => BatchError { sent, error: ended.error.after_sending() },
+        })
     }
 
     /// Tells the rows from `sent` on, as a producer if they have `offsets`. `progress` receives the first row that is not sent yet.

@@ -92,7 +92,9 @@ impl Delivery {
     /// Waits until all tells are durable, and either handled or reported as refused.
     pub async fn finish(&mut self) -> Result<(), Error> {
         if self.sent > 0 {
-            self.client.shared().make_durable().await?;
+            let hurry = self.client.shared().hurry_for_now();
+            self.client.shared().until_durable().await?;
+            drop(hurry);
             self.until_reported().await?;
         }
         self.is_finished = true;

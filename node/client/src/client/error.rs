@@ -7,7 +7,9 @@ use std::time::Duration;
 use ringhold_actor::message::Reason;
 use ringhold_wire::tls;
 use ringhold_wire::transport::{self, Lost};
-use ringhold_wire::wire::{Code, Failed, Refused};
+use ringhold_wire::wire::{Code, Detail, Failed, Refused};
+
+use super::text::failure_text;
 
 /// Why a client operation failed. The message is for people: programs use [`Error::code`].
 #[derive(Clone, Debug, thiserror::Error)]
@@ -247,6 +249,14 @@ impl Error {
         self.code() == Code::ReplacedCluster
     }
 
+    /// Returns the error for a call that has already sent some messages. Repeating the call would repeat those.
+    pub(super) fn after_sending(self) -> Error {
+        if !self.code().is_retry_safe() {
+            return self;
+        }
+        Error::Failed(Failed::new(Code::Interrupted, format!("some messages were sent, but {self}")))
+    }
+
     pub(super) fn replaced_cluster(address: &str, cluster: &str, by: &str) -> Error {
         let refused = Refused::ReplacedCluster { cluster: cluster.into(), by: by.into() };
         Error::Refused { address: address.into(), refused }
@@ -287,13 +297,13 @@ impl From<ringhold_wire::tls::Error> for Error {
 #[derive(Clone, Debug, thiserror::Error)]
 pub enum AskError {
     /// The node or the actor's device gives the reason.
-    #[error("{actor} did not reply: {reason}{}", detail(.text))]
+    #[error("{actor} did not reply: {}", failure_text(*.reason, .text))]
     NotHandled {
         /// The actor's name.
         actor: String,
         /// Why it did not reply.
         reason: Reason,
-        /// Further details; may be empty.
+        /// Further details; may be empty. Programs use [`AskError::detail`].
         text: String,
     },
     /// No reply arrived in time.
@@ -328,10 +338,6 @@ pub enum AskError {
     NotSent(#[from] Error),
 }
 
-fn detail(text: &str) -> String {
-    if text.is_empty() { String::new() } else { format!(" ({text})") }
-}
-
 impl AskError {
     /// Returns the cause, for programs.
     pub fn code(&self) -> Code {
@@ -344,6 +350,14 @@ impl AskError {
             AskError::ConnectionLost { .. } => Code::ConnectionLost,
             AskError::Reply { .. } => Code::Protocol,
             AskError::NotSent(error) => error.code(),
+        }
+    }
+
+    /// Returns the line and the cause of a fault, and the actor at which a forwarded ask has failed.
+    pub fn detail(&self) -> Detail {
+        match self {
+            AskError::NotHandled { text, .. } => Detail::parse(text),
+            _ => Detail::default(),
         }
     }
 

@@ -14,15 +14,15 @@ use ringhold_actor::id::{ActorId, Key, SHARDS, TypeId};
 use ringhold_actor::message::{Kind, Reason};
 use ringhold_actor::schema::Schema;
 use ringhold_wire::network::BoxFuture;
-use ringhold_wire::wire::{BroadcastFailures, Key64, Request, Response, table};
+use ringhold_wire::wire::{BroadcastFailures, Key64, LETTERS_MAX, LetterFilter, Request, Response, table};
 use tokio::time::{Instant, timeout_at};
 
 use super::dynamic::look_up_key;
 use super::many::LIMIT_MAX;
 use super::outbox::Outbox;
-use super::text::counted;
+use super::text::{counted, letter_text};
 use super::traces::CallerTrace;
-use super::{Client, Code, Error, OUTBOX_BYTES_MAX, Shared, link, refusal, retry};
+use super::{Client, Code, Detail, Error, OUTBOX_BYTES_MAX, Shared, link, refusal, retry};
 
 /// How long a node may take to report a tick's failures.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(5);
@@ -98,7 +98,8 @@ impl Client {
     }
 
     /// Runs `ticks` steps of a simulation. Each [tells every actor](Client::tell_every) the message and then
-    /// [settles](Client::settle), so no message of one tick arrives in the next. `limit` applies to each tick.
+    /// [settles](Client::settle), so no message of one tick arrives in the next. `limit` applies to each tick. It does not
+    /// [wait for durability](Client::make_durable).
     ///
     /// # Errors
     /// If an actor faults, the others still handle the message, but no further tick begins. A fault in a message between actors
@@ -181,10 +182,7 @@ impl Client {
         let sent = timeout_at(deadline, self.broadcast(of, payload)).await.map_err(|_| not_sent())??;
         match timeout_at(deadline, self.settle(deadline.saturating_duration_since(Instant::now()))).await {
             Ok(Ok(waited)) if waited.settled => Ok(self.failures(sent).await),
-            Ok(Err(error)) if error.code().is_retry_safe() => {
-                Err(refusal(Code::Interrupted, format!("the message was sent, but {error}")))
-            }
-            Ok(Err(error)) => Err(error),
+            Ok(Err(error)) => Err(error.after_sending()),
             Ok(Ok(_)) | Err(_) => Err(late(
                 "the message was sent, but the cluster has not settled",
                 "`ringhold actor busy` lists the busy actors, and `ringhold cluster status` the nodes that are down",
@@ -229,10 +227,20 @@ impl Client {
             0 => String::new(),
             others => format!("; at least {} failed too", counted(others, "other")),
         };
-        let text = format!(
-            "{who} did not handle the message: {reason}{others}. `ringhold deadletter list` shows the failures"
-        );
+        let why = letter_text(failures.reason, &self.newest_fault(of.type_id(), key, reason).await.unwrap_or_default());
+        let text =
+            format!("{who} did not handle the message: {why}{others}. `ringhold deadletter list` shows the failures");
         (key, refusal(reason.into(), text))
+    }
+
+    /// Looks up an actor's last fault among the newest dead letters, if this client may read them.
+    async fn newest_fault(&self, of: TypeId, key: Option<Key>, reason: Reason) -> Option<Detail> {
+        let actor = ActorId::new(of, key.filter(|_| reason.is_fault())?);
+        let filter = LetterFilter { to_type: Some(of), reason: Some(reason as u8), ..LetterFilter::default() };
+        let list = self.admin().within(REPORT_TIMEOUT).dead_letters(&filter, LETTERS_MAX).await.ok()?;
+        let own = self.welcome();
+        let found = list.letters.iter().find(|each| each.letter.to() == actor && each.is_from(&own))?;
+        Some(list.detail(found))
     }
 }
 

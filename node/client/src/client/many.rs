@@ -28,7 +28,7 @@ pub enum ManyError {
     Failed {
         /// The first actor whose ask failed.
         key: Key,
-        /// Why it failed.
+        /// Why it failed. Its code describes only this ask: repeating the whole call repeats the others.
         error: AskError,
         /// How many later asks failed too.
         others: u64,
@@ -112,10 +112,10 @@ impl Client {
         keys: impl IntoIterator<Item = K>,
         mut message: impl FnMut(K) -> M,
     ) -> Result<(), Error> {
-        for key in keys {
-            self.tell(key, message(key)).await?;
+        for (sent, key) in keys.into_iter().enumerate() {
+            self.tell(key, message(key)).await.map_err(|error| if sent > 0 { error.after_sending() } else { error })?;
         }
-        self.flush().await
+        self.flush().await.map_err(Error::after_sending)
     }
 
     /// Asks all of these actors, and passes their replies to `each`, in the order of the keys. Returns once all have replied.
@@ -152,11 +152,11 @@ impl Client {
     ) -> Result<(), ManyError> {
         let deadline = Deadline::after(limit);
         let is_handled = |_: &FullKey, reply: Result<Reply<M>, AskError>| match reply {
-            Err(error) if error.reason() != Some(Reason::NoReply) => Err(error),
+            Err(error) if error.reason() != Some(Reason::NoReply) || error.detail().failed_at.is_some() => Err(error),
             _ => Ok(()),
         };
         self.ask_each(keys, message, deadline, is_handled).await?;
-        match self.settle(deadline.left()).await? {
+        match self.settle(deadline.left()).await.map_err(Error::after_sending)? {
             settled if settled.settled => Ok(()),
             busy => Err(ManyError::Unsettled { queued: busy.queued, limit: deadline.limit }),
         }
@@ -219,6 +219,7 @@ impl Client {
         let messages = std::iter::zip(keys, std::iter::repeat(message));
         let mut asks = Asks::new(self.clone(), messages, WINDOW).within(deadline.limit);
         let mut failed = None;
+        let mut has_sent = false;
         let late = loop {
             let (key, reply) = match timeout_at(deadline.at, asks.next_with_key()).await {
                 Ok(Some(answer)) => answer,
@@ -227,11 +228,13 @@ impl Client {
             };
             match (judge(&key, reply), &mut failed) {
                 (Ok(()), _) => {}
+                (Err(AskError::NotSent(error)), _) if has_sent => return Err(error.after_sending().into()),
                 (Err(AskError::NotSent(error)), _) => return Err(error.into()),
                 (Err(AskError::Deadline { .. }), _) => break Some(key),
                 (Err(error), None) => failed = Some((key.key, error, 0)),
                 (Err(_), Some((_, _, others))) => *others += 1,
             }
+            has_sent = true;
         };
         match (late, failed) {
             (None, None) => Ok(()),

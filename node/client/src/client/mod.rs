@@ -36,6 +36,7 @@ mod batch;
 mod connect;
 #[doc(hidden)]
 pub mod delivery;
+mod durable;
 #[doc(hidden)]
 pub mod dynamic;
 mod edit;
@@ -90,7 +91,7 @@ use retry::retry;
 pub use ringhold_actor::message::Reason;
 pub use ringhold_table::{ArrowArray, ArrowSchema, Column, Columns, DataType, Primitive, Row, Rows, Selection};
 pub use ringhold_wire::producer::ProducerInfo;
-pub use ringhold_wire::wire::{Code, Failed, Retry, Settled};
+pub use ringhold_wire::wire::{Code, Detail, Failed, Retry, Settled};
 use shared::{Pushed, Shared};
 pub use streams::{Asks, Tells};
 pub use table::{
@@ -446,7 +447,8 @@ impl Client {
     }
 
     /// Waits until the nodes have admitted all earlier tells. If a node dies, this waits until its shards are available
-    /// again. Retained messages survive the failure of a node for as long as this client lives.
+    /// again. Retained messages survive the failure of a node for as long as this client lives. Before it exits, call
+    /// [`Client::make_durable`].
     ///
     /// # Errors
     /// [`Error::ConnectionLost`] if the delivery of some tells since the last flush can no longer be determined.
@@ -524,7 +526,8 @@ impl Client {
         Error::Protocol { address: self.address(), detail: format!("unexpected response `{kind}`") }
     }
 
-    /// Writes all tells, waits until the node has them and every ask is answered, and closes.
+    /// Writes all tells, waits until the node has them and every ask is answered, and closes. It does not
+    /// [wait for durability](Client::make_durable).
     ///
     /// # Errors
     /// The same as for [`Client::flush`].

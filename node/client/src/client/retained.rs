@@ -4,7 +4,8 @@
 use std::collections::{BTreeSet, VecDeque};
 
 use bytes::Bytes;
-use ringhold_wire::frame::client_messages;
+use ringhold_actor::message::Kind;
+use ringhold_wire::frame::{ClientMessage, FrameBuffer, Spare, client_messages};
 
 /// See the module's documentation.
 #[derive(Default)]
@@ -17,6 +18,8 @@ pub(super) struct Retained {
     confirmed: u64,
     /// Incremented when messages are added that are not its last: a session of an earlier generation no longer counts.
     generation: u64,
+    /// The retained asks whose callers were told that a retry is safe.
+    refused: BTreeSet<u64>,
 }
 
 /// Frames, as they were written.
@@ -87,7 +90,40 @@ impl Retained {
         while let Some(covered) = self.buffers.pop_front_if(|front| front.end <= number) {
             self.bytes -= covered.frames.len();
         }
+        if !self.refused.is_empty() {
+            self.refused = self.refused.split_off(&self.first());
+        }
         self.bytes < before
+    }
+
+    /// Records that an ask was refused, and that its caller may retry it.
+    pub fn refuse(&mut self, number: u64) {
+        self.refused.insert(number);
+    }
+
+    /// Turns the refused asks into inspects, which keep their numbers and run no handler. A node that has lost the refusal in a
+    /// crash would otherwise run a resent ask, in addition to the caller's retry.
+    pub fn withdraw_refused(&mut self) {
+        let refused = std::mem::take(&mut self.refused);
+        for written in &mut self.buffers {
+            if refused.range(written.before + 1..=written.end).next().is_none() {
+                continue;
+            }
+            let mut frames = FrameBuffer::default();
+            for (message, payload) in client_messages(&written.frames) {
+                if refused.contains(&message.number) && matches!(message.kind, Kind::Ask | Kind::Keyed) {
+                    frames.push_packed(&ClientMessage { kind: Kind::Inspect, len: 4, ..message }, |offset| {
+                        offset.fill(0)
+                    });
+                } else {
+                    frames.push_packed(&message, |to| to.copy_from_slice(payload));
+                }
+            }
+            frames.seal(0, 0);
+            self.bytes -= written.frames.len();
+            written.frames = frames.into_bytes(&Spare::default());
+            self.bytes += written.frames.len();
+        }
     }
 
     /// Returns everything that has to be written again, in order.

@@ -213,6 +213,7 @@ pub(super) fn strays_of(retained: &Retained, link: usize, routes: &Routes) -> Ve
 pub(super) fn deal_out(links: &mut [LinkMessages<'_>], routes: &Routes, restarted: BTreeSet<usize>) -> BTreeSet<usize> {
     let mut moving: Vec<Vec<Taken>> = links.iter().map(|_| Vec::new()).collect();
     for (link, kept) in links.iter_mut().enumerate() {
+        kept.retained.withdraw_refused();
         let mut away = Vec::new();
         kept.retained.buffers().for_each(|written| away.extend(strays(&written.frames, link, routes)));
         away.extend(strays(kept.unsent.sealed(), link, routes));

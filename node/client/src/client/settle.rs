@@ -11,8 +11,10 @@ use ringhold_wire::network::BoxFuture;
 use ringhold_wire::wire::{Request, Response, Settled};
 use tokio::time::{Instant, sleep, timeout};
 
+use super::dynamic::DecodedLetter;
 use super::link::{self, Link};
-use super::{Client, Error};
+use super::text::counted;
+use super::{Client, Code, Error, refusal};
 
 /// How much longer than its timeout a node may take to answer.
 const GRACE: Duration = Duration::from_secs(5);
@@ -54,6 +56,39 @@ impl Client {
                     _ => sleep(PAUSE).await,
                 }
             }
+        })
+    }
+
+    /// Like [`Client::settle`], but fails if a tell of this client, or any message between actors, has become a dead letter.
+    ///
+    /// It searches the newest 1,000 letters for those since this client connected, and reports each only once. The certificate must
+    /// be allowed to read dead letters.
+    ///
+    /// # Errors
+    /// The error describes the newest letter and has its code, or [`Code::OutcomeUnknown`] if that code would invite a retry.
+    /// [`Code::Unavailable`] if a node's letters cannot be read.
+    pub fn settle_checked(&self, limit: Duration) -> BoxFuture<'_, Result<Settled, Error>> {
+        Box::pin(async move {
+            let settled = self.settle(limit).await?;
+            let admin = self.admin();
+            let mut list = admin.failed_messages(&[self.welcome()], true).await?;
+            let reported = self.shared().known.lock().reported_letters.clone();
+            list.letters.retain(|each| Some(&each.letter.number) > reported.get(&each.node));
+            let Some(newest) = list.letters.first() else {
+                return list.silent.first().map_or(Ok(settled), |silent| Err(refusal(Code::Unavailable, silent)));
+            };
+            let DecodedLetter { from, to, why, .. } = DecodedLetter::listed(&list, newest, &admin.actor_types().await?);
+            let mut known = self.shared().known.lock();
+            for each in &list.letters {
+                let reported = known.reported_letters.entry(each.node).or_default();
+                *reported = each.letter.number.max(*reported);
+            }
+            let code = Code::from_number(newest.letter.reason).filter(|code| !code.is_retry_safe());
+            let failed = counted(list.letters.len() as u64, "message");
+            let text = format!(
+                "{failed} failed, most recently from {from} to {to}: {why}. `ringhold deadletter list` shows them"
+            );
+            Err(refusal(code.unwrap_or(Code::OutcomeUnknown), text))
         })
     }
 

@@ -1,5 +1,6 @@
 //! The state that a client's handles and links share, and how messages get into the outbox.
 
+use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed, Ordering::SeqCst};
 
 use parking_lot::Mutex;
@@ -11,11 +12,12 @@ use ringhold_wire::transport::Lost;
 use ringhold_wire::wire::Before;
 use tokio::sync::Notify;
 
+use super::Options;
 use super::asks::{Asks as AskTable, Ticket};
+use super::durable::Durability;
 use super::error::Error;
 use super::outbox::Outbox;
 use super::traces::{CallerTrace, said};
-use super::{Code, Options, link, refusal};
 
 /// The state that a client's handles and tasks share. Locks are taken in the order of the fields.
 pub(super) struct Shared {
@@ -42,8 +44,7 @@ pub(super) struct Shared {
     pub abandoned_tells: AtomicU64,
     /// How often a node has closed a session and asked for a new one, as it does when the certificate's rights change.
     pub dismissals: AtomicU64,
-    /// A caller waits until the retained messages are durable, so the nodes are asked for checkpoints.
-    pub hurries: AtomicBool,
+    pub durability: Durability,
     /// The latest timestamp of any answer. Every message carries it, so that this client's effects are stamped later
     /// than the answers that it has seen.
     pub heard: AtomicU64,
@@ -66,6 +67,8 @@ pub(super) struct ClientState {
     /// A loss that no flush has reported yet, with the node's address, and the number of tells that were in flight.
     pub unreported: Option<(Lost, String)>,
     pub unreported_tells: u64,
+    /// For each node, the newest dead letter that [`Client::settle_checked`](super::Client::settle_checked) has reported.
+    pub reported_letters: BTreeMap<u32, u64>,
     /// No link is driven any more.
     pub ended: bool,
 }
@@ -175,57 +178,15 @@ impl Shared {
         }
     }
 
-    /// Asks the nodes for checkpoints, until `hurries` is cleared.
-    pub(super) fn hurry(&self) {
-        self.hurries.store(true, SeqCst);
-        self.outbox.lock().links.iter().for_each(|out| out.link.writer.notify_one());
-    }
-
-    /// Fails once the client has abandoned messages that may not be durable.
-    pub(super) fn check_retained(&self) -> Result<(), Error> {
-        if self.first_abandoned.load(SeqCst) == u64::MAX {
-            return Ok(());
+    pub(super) fn wake_writers(&self) {
+        for out in &self.outbox.lock().links {
+            out.link.writer.notify_one();
         }
-        let forgotten = || refusal(Code::ConnectionLost, "a node no longer knows which messages it has received");
-        Err(self.outbox.lock().failed.clone().unwrap_or_else(forgotten))
-    }
-
-    /// Waits until all messages pushed so far are durable.
-    pub(super) async fn until_durable(&self) -> Result<(), Error> {
-        let last = self.outbox.lock().pushed;
-        let waited_for = |outbox: &Outbox| -> Vec<usize> {
-            outbox.uncovered().filter(|(_, first)| *first <= last).map(|(link, _)| link).collect()
-        };
-        let durable = async {
-            link::when(self, || waited_for(&self.outbox.lock()).is_empty()).await;
-            // Abandoned messages are no longer retained either.
-            self.check_retained()
-        };
-        self.unless_stuck(waited_for, durable).await
-    }
-
-    /// Like [`Shared::until_durable`], and asks the nodes for checkpoints meanwhile.
-    pub(super) async fn make_durable(&self) -> Result<(), Error> {
-        let _hurry = self.hurry_for_now();
-        self.until_durable().await
-    }
-
-    /// Asks the nodes for checkpoints until the guard is dropped.
-    pub(super) fn hurry_for_now(&self) -> impl Drop {
-        struct Hurry<'a>(&'a AtomicBool, bool);
-        impl Drop for Hurry<'_> {
-            fn drop(&mut self) {
-                self.0.store(self.1, SeqCst);
-            }
-        }
-        let hurry = Hurry(&self.hurries, self.hurries.load(SeqCst));
-        self.hurry();
-        hurry
     }
 
     pub(super) fn begin_close(&self) {
         self.closing.store(true, SeqCst);
-        self.outbox.lock().links.iter().for_each(|out| out.link.writer.notify_one());
+        self.wake_writers();
         self.changed.notify_waiters();
     }
 

@@ -4,8 +4,9 @@ use std::time::Duration;
 
 use ringhold_wire::time::span_ms;
 use ringhold_wire::wire::admin::{Migrated, Quota};
+use serde_json::{Map, Value};
 
-use super::{AskError, Error, Reason, each};
+use super::{AskError, Detail, Error, Reason, each};
 
 /// Formats 336776 as 336,776.
 pub fn number(n: u64) -> String {
@@ -72,6 +73,40 @@ pub fn reason_word(reason: u8) -> String {
 /// Returns a reason as a phrase for people.
 pub fn reason_text(reason: u8) -> String {
     Reason::from_u8(reason).map_or_else(|| format!("reason {reason}"), |reason| reason.to_string())
+}
+
+/// Describes a failure by its reason and the text that came with it, which may be a [`Detail`].
+pub fn failure_text(reason: Reason, text: &str) -> String {
+    let mut detail = Detail::parse(text);
+    if let Some((actor, code)) = detail.failed_at.take() {
+        let there = failure_text(Reason::from_u8(code as u8).unwrap_or(reason), &detail.to_string());
+        return format!("its handler has run, so do not repeat the ask. It then failed at {actor}: {there}");
+    }
+    match (detail.line, detail.cause) {
+        (Some(line), Some(cause)) if reason == Reason::FaultClampBounds => {
+            format!("the handler faulted: {cause} (line {line} of the actor's source)")
+        }
+        (Some(line), _) => format!("{reason} (line {line} of the actor's source)"),
+        _ if text.is_empty() => reason.to_string(),
+        _ => format!("{reason} ({text})"),
+    }
+}
+
+/// Describes why a message became a dead letter.
+pub fn letter_text(reason: u8, detail: &Detail) -> String {
+    Reason::from_u8(reason).map_or_else(|| reason_text(reason), |reason| failure_text(reason, &detail.to_string()))
+}
+
+/// Returns the known parts of a detail, under their names in JSON and in Python's exceptions.
+pub fn detail_fields(detail: &Detail) -> Map<String, Value> {
+    let mut fields = Map::new();
+    fields.extend(detail.cause.as_deref().map(|cause| ("cause".into(), cause.into())));
+    fields.extend(detail.line.map(|line| ("source_line".into(), line.into())));
+    if let Some((actor, code)) = &detail.failed_at {
+        fields.insert("failed_actor".into(), actor.as_str().into());
+        fields.insert("failed_code".into(), code.name().into());
+    }
+    fields
 }
 
 /// Describes a completed move of shards.

@@ -8,6 +8,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use ringhold_cluster::jobs::Jobs;
 use ringhold_cluster::peers::lane::Envelope;
+use ringhold_kernels::asker::TRAILER_BYTES;
 use ringhold_kernels::hlc::Hlc;
 use ringhold_kernels::id::ActorId;
 use ringhold_kernels::message::{Header, Kind, Reason};
@@ -49,6 +50,13 @@ impl Letters {
             newest: listed.numbers.first().copied(),
             letters: listed.letters.into_iter().map(|letter| self.to_wire(letter)).collect(),
         })
+    }
+
+    /// Returns the encoded details of the letters with these numbers.
+    pub(super) async fn details(&self, numbers: Vec<u64>) -> Result<BTreeMap<u64, String>, Failed> {
+        let filter = Filter { numbers: Some(numbers.into_iter().collect()), ..Filter::default() };
+        let listed = self.read(filter, wire::LETTERS_MAX as usize).await?;
+        Ok(listed.letters.into_iter().map(|(number, letter)| (number, letter.detail)).collect())
     }
 
     pub(super) async fn remove(&self, filter: LetterFilter) -> Result<LettersDone, Failed> {
@@ -133,7 +141,8 @@ impl Letters {
         }
     }
 
-    /// Returns the message, converted to the current version of its actor type.
+    /// Returns the message, converted to the current version of its actor type. A forwarded ask loses its asker, which has
+    /// had an error, so that a retry is a plain tell.
     fn payload<'a>(&self, letter: &'a DeadLetter) -> Cow<'a, [u8]> {
         let now = self.router.registry.get(letter.header.to().type_id);
         let former = now.and_then(|now| match letter.layout {
@@ -141,8 +150,19 @@ impl Letters {
             // The letter was stored by an earlier release, which did not record layouts.
             None => now.formers.iter().rfind(|former| former.schema.message.size() == letter.payload.len()),
         });
-        let converted = former.and_then(|former| former.message(&letter.payload).ok());
-        converted.map_or(Cow::Borrowed(&letter.payload), Cow::Owned)
+        let size = match former {
+            Some(former) => Some(former.schema.message.size()),
+            None => {
+                now.filter(|now| letter.layout.is_none_or(|then| then == now.layout_hash)).map(|now| now.message_bytes)
+            }
+        };
+        let may_have_asker = !letter.header.from().is_client() && letter.reason != Reason::WrongType;
+        let payload = match size {
+            Some(size) if may_have_asker && letter.payload.len() == size + TRAILER_BYTES => &letter.payload[..size],
+            _ => &letter.payload,
+        };
+        let converted = former.and_then(|former| former.message(payload).ok());
+        converted.map_or(Cow::Borrowed(payload), Cow::Owned)
     }
 
     /// Sends a letter to the node that owns its actor.

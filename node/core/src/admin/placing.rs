@@ -54,7 +54,7 @@ impl Admin {
                 self.snapshots.close_everywhere(id, Purpose::Backup);
                 Ok(admin::Response::Done)
             }
-            admin::Request::Query(query) => self.query(&query).map(admin::Response::Query),
+            admin::Request::Query(query) => self.query(query).await.map(admin::Response::Query),
             admin::Request::Remove { node } => self.remove(cluster, node).await,
             request => ClusterAdmin(cluster).answer(request).await,
         }

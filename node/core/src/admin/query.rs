@@ -1,18 +1,45 @@
 //! Answers the queries of [`ringhold_wire::wire::query`].
 
-use ringhold_wire::wire::query::{Request, Response, TypeVersions};
-use ringhold_wire::wire::{Code, Failed};
+use std::time::Duration;
 
-use super::Admin;
+use ringhold_wire::wire::query::{Request, Response, TypeVersions};
+use ringhold_wire::wire::{self, Code, Failed, admin};
+
+use super::{Admin, peers};
+
+/// How long another node may take to answer.
+const PEER_TIMEOUT: Duration = Duration::from_secs(5);
 
 impl Admin {
-    pub(super) fn query(&self, query: &Request) -> Result<Response, Failed> {
+    pub(super) async fn query(&self, query: Request) -> Result<Response, Failed> {
         match query {
             Request::TypeVersions => Ok(Response::TypeVersions(self.type_versions())),
+            Request::IsCommitted(of) => {
+                let mut devices = self.router.devices().iter();
+                Ok(Response::IsCommitted(devices.all(|device| device.gateway.lock().journal.commits(of))))
+            }
+            Request::LetterDetails { node, .. } if node != self.router.cluster.number() => {
+                self.query_at(node, query).await
+            }
+            Request::LetterDetails { numbers, .. } => self.letters.details(numbers).await.map(Response::LetterDetails),
             _ => Err(Failed::new(
                 Code::UpgradeRequired,
                 "cannot answer the query: the node runs an earlier release than the client. Upgrade the node first",
             )),
+        }
+    }
+
+    async fn query_at(&self, node: u32, query: Request) -> Result<Response, Failed> {
+        let cluster = &self.router.cluster;
+        let state = cluster.state();
+        let release = |node| state.nodes.get(&node).map(|member| &member.release);
+        // A release without queries cannot decode the request.
+        if release(node) != release(cluster.number()) {
+            return Err(Failed::new(Code::UpgradeRequired, format!("cannot ask node {node}: it runs another release")));
+        }
+        match peers::query(cluster, node, query.into(), PEER_TIMEOUT).await? {
+            wire::Response::Cluster(admin::Response::Query(answer)) => Ok(answer),
+            _ => Err(peers::unexpected()),
         }
     }
 

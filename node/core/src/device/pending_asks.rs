@@ -2,6 +2,7 @@
 
 mod ask_set;
 mod deferred;
+mod failures;
 
 use std::collections::BTreeMap;
 
@@ -12,12 +13,12 @@ use ringhold_kernels::message::{Header, Kind, Reason, append};
 use ringhold_kernels::outbox::shard_of;
 use ringhold_wire::frame::client_id;
 
-use super::faults::FaultReport;
 use super::gateway::{Outcome, Undelivered};
 use super::idempotency::IdempotencyKeys;
 use super::lanes::{ClientLanes, key_of};
 pub(super) use ask_set::AskSet;
 use deferred::DeferredAsks;
+pub(super) use failures::{Failures, is_refusal};
 
 /// The unanswered asks and the client records of one gateway.
 #[derive(Default)]
@@ -27,6 +28,7 @@ pub(super) struct PendingAsks {
     pub later: DeferredAsks,
     pub keys: IdempotencyKeys,
     pub clients: ClientLanes,
+    pub failures: Failures,
     pub unhandled: BTreeMap<Reason, u64>,
     /// The number of answers to asks that were no longer pending.
     pub stray: u64,
@@ -68,31 +70,30 @@ impl PendingAsks {
 
     /// Dispatches one output message of the device by its destination.
     pub fn hand_on(&mut self, header: &Header, payload: &[u8], out: &mut Outcome) {
-        self.dispatch(header, payload, false, out);
-    }
-
-    fn dispatch(&mut self, header: &Header, payload: &[u8], is_deferred: bool, out: &mut Outcome) {
         if header.is(Kind::Tell) {
             return append(&mut out.away, header, payload);
         }
         match header.kind() {
-            _ if header.is_fault_report() => out.faults.extend(FaultReport::read(header, payload)),
+            _ if header.is_fault_report() => self.failures.take_report(header, payload, out),
             _ if header.is_handed_on() => {
                 let key = header.to().key.0;
                 if self.asks.remove(&key) {
                     self.later.insert(key, shard_of(header.from().key) as u16);
                 }
             }
+            // A new host has refused the replay of an ask that its predecessor had run and passed on.
+            Some(Kind::Error) if is_refusal(header) && self.later.contains_key(&header.to().key.0) => {
+                self.hand_on(&header.with_reason(Reason::NoReply), payload, out);
+            }
             Some(Kind::Reply | Kind::Error | Kind::Inspected) => {
-                let key = header.to().key.0;
-                if self.asks.remove(&key) || self.later.remove(key) {
+                if self.stop_waiting(header.to().key.0) {
                     // A quarantined ask is also a dead letter, and is counted there.
                     if let (Some(Kind::Error), Some(reason)) = (header.kind(), header.reason())
                         && reason != Reason::Poison
                     {
                         self.count(reason);
                     }
-                    self.complete(header, payload, is_deferred, out);
+                    self.complete(header, payload, out);
                 } else {
                     self.stray += 1;
                 }
@@ -100,7 +101,7 @@ impl PendingAsks {
             Some(Kind::DeadLetter | Kind::Every) => {
                 let reason = header.reason().unwrap_or(Reason::Malformed);
                 self.count(reason);
-                out.letters.push(Undelivered::new(header, payload, reason));
+                self.failures.take_letter(header, payload, reason, out);
             }
             Some(Kind::Tell | Kind::Ask | Kind::Inspect | Kind::Trace | Kind::Keyed)
             | Some(Kind::Produced | Kind::ProducerRequest)
@@ -110,16 +111,31 @@ impl PendingAsks {
 
     /// Accepts an answer that came from another device, or over the path between devices.
     pub fn take_answer(&mut self, header: &Header, payload: &[u8], out: &mut Outcome) {
-        match read_answer(header, payload) {
-            Some((answer, reply)) => self.dispatch(&answer, reply, true, out),
-            None => self.stray += 1,
+        let Some((answer, reply)) = read_answer(header, payload) else {
+            self.stray += 1;
+            return;
+        };
+        match answer.reason().filter(|reason| answer.is(Kind::Error) && *reason != Reason::NoReply) {
+            None => self.hand_on(&answer, reply, out),
+            // The failure is counted with its dead letter.
+            Some(reason) if self.stop_waiting(answer.to().key.0) => {
+                let (error, text) = self.failures.explain_deferred(&answer, reply, header.from(), reason);
+                self.complete(&error, &text, out);
+            }
+            Some(_) => self.stray += 1,
         }
     }
 
+    /// Removes an ask by the key of its asker. Returns whether it was pending.
+    #[inline]
+    fn stop_waiting(&mut self, key: u64) -> bool {
+        self.asks.remove(&key) || self.later.remove(key)
+    }
+
     /// Answers an ask, and the repeats that have waited for it.
-    fn complete(&mut self, header: &Header, payload: &[u8], is_deferred: bool, out: &mut Outcome) {
+    fn complete(&mut self, header: &Header, payload: &[u8], out: &mut Outcome) {
         self.answer(header, payload, out);
-        for repeat in self.keys.complete(header, payload, is_deferred) {
+        for repeat in self.keys.complete(header, payload) {
             self.answer(&header.with_to(asker(repeat)), payload, out);
         }
     }
@@ -134,7 +150,7 @@ impl PendingAsks {
     pub fn fail(&mut self, key: u64, reason: Reason, clock: Hlc, out: &mut Outcome) {
         self.count(reason);
         let header = Header::new(Kind::Error, asker(key), Default::default(), 0, clock).with_reason(reason);
-        self.complete(&header, &[], false, out);
+        self.complete(&header, &[], out);
     }
 
     /// Returns the state of a client's ask.

@@ -48,6 +48,7 @@ impl DeadLetterSink {
                 at_us,
                 device: device.into(),
                 history: l.history,
+                detail: l.detail,
                 layout: self.registry.get(l.header.to().type_id).map(|of| of.layout_hash),
             })
             .collect();

@@ -78,6 +78,9 @@ impl GatewayLedger {
             let gateway = device.gateway.lock();
             for (covered, session) in &mut waiting {
                 let uncovered = gateway.uncovered(session.number(), || session.is_producer.load(SeqCst));
+                if let Some(last) = gateway.stranded(session.number()) {
+                    session.strand(last);
+                }
                 *covered = uncovered.map_or(*covered, |first| (first - 1).min(*covered));
             }
         }
@@ -150,7 +153,15 @@ impl ClientLedger for GatewayLedger {
     fn covered(&self, client: u32, taken: u64) -> u64 {
         let is_producer = || self.sessions.get(client).is_some_and(|session| session.is_producer.load(SeqCst));
         let devices = self.routes.devices().iter();
-        let uncovered = devices.filter_map(|device| device.gateway.lock().uncovered(client, is_producer));
+        let uncovered = devices.filter_map(|device| {
+            let gateway = device.gateway.lock();
+            if let Some(last) = gateway.stranded(client)
+                && let Some(session) = self.sessions.get(client)
+            {
+                session.strand(last);
+            }
+            gateway.uncovered(client, is_producer)
+        });
         uncovered.min().map_or(taken, |first| taken.min(first - 1))
     }
 

@@ -190,7 +190,8 @@ impl Router {
     /// client, and a tell becomes a dead letter.
     pub(crate) fn settle_undelivered(&self, device: &str, mut letters: Vec<Undelivered>) {
         let mut answers = Vec::new();
-        for answer in letters.extract_if(.., |l| l.header.to().is_client()) {
+        // An actor may have sent a message to the id of a client, or to an empty id.
+        for answer in letters.extract_if(.., |l| l.header.to().is_client() && !l.header.is(Kind::DeadLetter)) {
             append(&mut answers, &answer.header, &answer.payload);
         }
         // Drop answers whose gateway cannot be found. The asker then waits until its deadline.

@@ -66,6 +66,8 @@ pub struct Session {
     pub(crate) moved: AtomicBool,
     /// Whether the client has sent a producer's tell or a request about producers. Its messages then wait instead of being refused.
     pub(crate) is_producer: AtomicBool,
+    /// The last message that counts as covered only because its device has stopped, or zero.
+    pub(crate) stranded: AtomicU64,
     address: SocketAddr,
     client: String,
     /// The holder of the certificate that the connection presents.
@@ -139,6 +141,7 @@ impl Session {
             clock: ClientClock::default(),
             moved: AtomicBool::new(false),
             is_producer: AtomicBool::new(false),
+            stranded: AtomicU64::new(0),
             address,
             client: hello.client.clone(),
             principal,
@@ -267,6 +270,13 @@ impl Session {
     pub fn cover(&self, number: u64) {
         if self.covered.fetch_max(number, SeqCst) < number {
             self.writer.notify_one();
+        }
+    }
+
+    /// Records that a message is about to be covered although it is not durable. A producer's messages are not covered then.
+    pub(crate) fn strand(&self, number: u64) {
+        if !self.is_producer.load(SeqCst) {
+            self.stranded.fetch_max(number, SeqCst);
         }
     }
 

@@ -9,8 +9,8 @@ use ringhold_cluster::fault::{Fault, Served};
 use ringhold_kernels::message::{self, Header, Kind, Reason};
 use ringhold_wire::counters::bump;
 use ringhold_wire::frame::{
-    self, FLAG_HURRY, FLAG_MOVED, FLAG_PACKED, FLAG_STOPPING, FLAG_TRACES, FLAG_WIDE, FRAME_HEADER_BYTES, FrameBuffer,
-    FrameError, FrameReader, LaneError, WIDE_SINCE,
+    self, FLAG_HURRY, FLAG_MOVED, FLAG_NOT_DURABLE, FLAG_PACKED, FLAG_STOPPING, FLAG_TRACES, FLAG_WIDE,
+    FRAME_HEADER_BYTES, FrameBuffer, FrameError, FrameReader, LaneError, NOT_DURABLE_SINCE, WIDE_SINCE,
 };
 use ringhold_wire::wire::{self, Close};
 use tokio::time::{Instant, timeout, timeout_at};
@@ -297,6 +297,8 @@ async fn write(
         // Checked after the answers were taken from the buffer. Answers produced under the lease may be sent at any later time;
         // answers produced after it expired must wait, however long this task was delayed.
         wait_for_lease(shared).await;
+        let is_stranded = session.version >= NOT_DURABLE_SINCE && sent.1 < now.1.min(session.stranded.load(SeqCst));
+        let flags = if is_stranded { flags | FLAG_NOT_DURABLE } else { flags };
         buffer.seal_answers(now.0, now.1, if is_wide { flags | FLAG_WIDE } else { flags });
         send.write_all(buffer.bytes()).await?;
         sent = now;

@@ -6,10 +6,10 @@ use std::sync::Arc;
 
 use ringhold_actor::registry::ACTOR_OVERHEAD_BYTES;
 use ringhold_client::client;
+use ringhold_client::client::Detail;
 use ringhold_client::client::admin::nodes::Nodes;
 use ringhold_client::client::admin::{ActorType, Busy, DeadLetter, NodeNumber};
 use ringhold_client::client::dynamic::{DecodedLetter, letter_filter, parse_reason};
-use ringhold_client::client::text::reason_text;
 use ringhold_wire::wire::BusyActor;
 use serde_json::{Value, json};
 use tokio::sync::Mutex;
@@ -92,28 +92,39 @@ pub async fn letters(nodes: &Arc<Nodes>, query: &Query) -> Answer {
     let filter = letter_filter(given("type"), reason, &types)?;
     let list = nodes.each(move |admin| {
         let filter = filter.clone();
-        async move { admin.node_dead_letters(filter, limit).await }
+        async move {
+            let found = admin.node_dead_letters(filter, limit).await?;
+            let details = admin.letter_details(admin.client().welcome().number, &found.letters).await;
+            Ok((found, details))
+        }
     });
     let found = list.await.at_least_one()?;
-    let mut all: Vec<_> =
-        found.answered.iter().flat_map(|(node, found)| found.letters.iter().map(|letter| (*node, letter))).collect();
+    let mut all: Vec<_> = found
+        .answered
+        .iter()
+        .flat_map(|(node, (found, _))| found.letters.iter().map(|letter| (*node, letter)))
+        .collect();
     all.sort_by_key(|(node, letter)| Reverse((letter.at_us, *node, letter.number)));
-    let letters = all.into_iter().take(limit as usize).map(|(node, letter)| letter_json(node, letter, &types));
+    let letters = all.into_iter().take(limit as usize).map(|(node, letter)| {
+        let (_, details) = &found.answered[&node];
+        letter_json(node, letter, &details.get(&letter.number).cloned().unwrap_or_default(), &types)
+    });
     Ok(json!({
-        "matching": found.answered.values().map(|found| found.matching).sum::<u64>(),
+        "matching": found.answered.values().map(|(found, _)| found.matching).sum::<u64>(),
         "letters": letters.collect::<Value>(),
         "silent": silent_json(&found),
     }))
 }
 
-fn letter_json(node: NodeNumber, letter: &DeadLetter, types: &[ActorType]) -> Value {
-    let DecodedLetter { json, from, key, .. } = DecodedLetter::new(node, letter.number, letter, types);
+fn letter_json(node: NodeNumber, letter: &DeadLetter, detail: &Detail, types: &[ActorType]) -> Value {
+    let DecodedLetter { json, from, key, why, .. } =
+        DecodedLetter::with_detail(node, letter.number, letter, detail, types);
     let value = json!({
         "node": node,
         "number": letter.number,
         "at_us": letter.at_us,
         "reason": json["reason"],
-        "explanation": reason_text(letter.reason),
+        "explanation": why,
         "type": json["to"]["type"],
         "from": from,
         "message": json["message"],

@@ -22,6 +22,16 @@ _CODE_MAX = 120
 _TAKEN = t.KEYWORDS | t.UNUSABLE | {"state", "ctx", "id", "handle", "message", "item", "slot"}
 
 
+def quoted(text: str) -> str:
+    """Returns a Rust literal. It escapes brackets, so that they never count as code."""
+    return '"' + re.sub(r'[^ -~]|["\\()\[\]]', lambda found: f"\\u{{{ord(found[0]):x}}}", text) + '"'
+
+
+def _message(cause: str) -> str:
+    """Returns the literal from which a node takes the cause of a fault."""
+    return quoted(cause.encode(errors="replace").decode().replace("{", "{{").replace("}", "}}"))
+
+
 class Mismatch(Unsupported):
     """A value has the wrong type. If that holds for only some members of a union, those fault at run time."""
 
@@ -169,12 +179,12 @@ class Code:
 
     def check(self, condition: str, cause: str) -> None:
         self.may_fault(cause)
-        self.emit(f"assert!({condition});")
+        self.emit(f"assert!({condition}, {_message(cause)});")
 
     def fail(self, cause: str) -> None:
         self.may_fault(cause)
-        self.emit("panic!();")
+        self.emit(f"panic!({_message(cause)});")
 
     def unwrap(self, option: str, of: t.Type, cause: str) -> Value:
         self.may_fault(cause)
-        return self.let(f"match {option} {{ Some(inner) => inner, None => panic!() }}", of)
+        return self.let(f"match {option} {{ Some(inner) => inner, None => panic!({_message(cause)}) }}", of)

@@ -13,9 +13,9 @@ from .._schema.classes import TEXT_KEYS, Message, describe, is_actor_class, own_
 from .._schema.source import Unsupported, tree_of
 from . import times
 from .arguments import arguments, bind
-from .code import NOTHING, Code, Value, Write
+from .code import NOTHING, Code, Value, Write, quoted
 from .scope import Scope
-from .values import by_case, convert, integer, literal, number, quoted, variant
+from .values import by_case, convert, integer, literal, number, variant
 
 if TYPE_CHECKING:
     from .program import Module

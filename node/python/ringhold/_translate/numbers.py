@@ -14,6 +14,7 @@ from .values import OVERFLOW, constant, convert, number, real
 
 # Floats hold all integers up to this one.
 EXACT_MAX = 2**53
+BY_ZERO = "ZeroDivisionError: division by zero"
 DOMAIN = "ValueError: math domain error"
 RANGE = "OverflowError: math range error"
 
@@ -149,7 +150,7 @@ def float_power(c: Code, base: Value, exponent: Value) -> Value:
 def _divides(c: Code, divisor: Value) -> bool:
     """Records and returns whether a division can fault."""
     if may_be_zero := divisor.constant is UNKNOWN or divisor.constant == 0:
-        c.may_fault("ZeroDivisionError: division by zero", "fault_division_by_zero")
+        c.may_fault(BY_ZERO, "fault_division_by_zero")
     return may_be_zero
 
 

@@ -14,10 +14,10 @@ from .._schema import types as t
 from .._schema.classes import Message, describe, read_signature
 from .._schema.source import Location, Unsupported, blamed, blamed_on, location_of
 from ..errors import SourceError
-from . import declarations, effects, numbers, statements, versions
+from . import declarations, effects, numbers, sequences, statements, versions
 from .code import NOTHING, Code, Names, Site, Value, plain
 from .statements import Function
-from .values import literal
+from .values import OVERFLOW, literal
 from .versions import History, Layout
 
 _T = TypeVar("_T", bound=t.Type)
@@ -27,6 +27,13 @@ _TAKEN_MODULES = t.KEYWORDS | t.UNUSABLE | {_SHARED, "ringhold", "std", "core", 
 HEADER = "// Translated from Python by `ringhold translate`. Edit the Python, and translate it again."
 _LINTS = "#[allow(warnings, clippy::all)]"
 _QUOTED_MAX = 100
+_SOURCE_BYTES_MAX = 256 << 10
+# The exceptions for the faults that have no text in the source.
+_CAUSES = [
+    f"//@ cause overflow = {OVERFLOW}",
+    f"//@ cause division by zero = {numbers.BY_ZERO}",
+    f"//@ cause index out of bounds = {sequences.OUTSIDE}",
+]
 
 Origin = Location | type | None
 """The source of a line of Rust: a line of Python, or a whole class."""
@@ -130,9 +137,12 @@ class _Program:
             if f"{name}(" in code:
                 code += helper
                 shared += [line.strip() for line in helper.strip().splitlines()]
-        head = [HEADER, "", "#[ringhold::shared]", _LINTS, f"pub mod {_SHARED} {{", *shared, "}"]
+        head = [HEADER, *_CAUSES, "", "#[ringhold::shared]", _LINTS, f"pub mod {_SHARED} {{", *shared, "}"]
         lines = [*((text, None) for text in head), *actors]
         text = "\n".join(_indented(text for text, _ in lines)) + "\n"
+        if len(text.encode()) > _SOURCE_BYTES_MAX:
+            # Without indentation and quoted Python, the file may still be within a node's limit.
+            text = "".join(re.sub(r"^(//@ line \d+).*", r"\1", line) + "\n" for line, _ in lines)
         sites = {each.cls: list(each.sites) for each in modules}
         defers = any(function and function.defers for each in modules for function in each.functions.values())
         return Translation(text, [origin for _, origin in lines], sites, layouts, defers)

@@ -9,7 +9,7 @@ from .._schema.source import Unsupported
 from .code import NOTHING, UNKNOWN, Code, Mismatch, Value, Write
 from .values import constant, convert, integer, items_of, make_list, present, storable
 
-_OUTSIDE = "IndexError: index out of range"
+OUTSIDE = "IndexError: index out of range"
 _OF_LISTS = "`copy`, `count`, `index`, `reverse` and `sort`"
 _OF_DEQUES = "`append`, `appendleft`, `clear`, `copy`, `count`, `index`, `pop` and `popleft`"
 
@@ -50,9 +50,9 @@ def position(c: Code, container: Value, index: Value) -> str:
         return str(index.constant % size.constant)
     at = c.let(f"if {index.atom} < 0 {{ {index.atom} + {size.atom} }} else {{ {index.code} }}", t.INT).code
     if isinstance(container.type, t.Deque) or container.type.item.is_container:
-        c.check(f"{at} >= 0 && {at} < {size.atom}", _OUTSIDE)
+        c.check(f"{at} >= 0 && {at} < {size.atom}", OUTSIDE)
     else:
-        c.may_fault(_OUTSIDE, "fault_index_out_of_bounds")
+        c.may_fault(OUTSIDE, "fault_index_out_of_bounds")
     return at
 
 

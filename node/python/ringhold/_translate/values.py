@@ -9,7 +9,6 @@ from __future__ import annotations
 import dataclasses
 import datetime as dt
 import enum
-import re
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import replace
 from typing import Any
@@ -18,7 +17,7 @@ from .._declare import LATER
 from .._schema import hints
 from .._schema import types as t
 from .._schema.source import Unsupported
-from .code import NOTHING, UNKNOWN, Code, Line, Mismatch, Value
+from .code import NOTHING, UNKNOWN, Code, Line, Mismatch, Value, quoted
 
 OVERFLOW = "OverflowError: the number does not fit into 64 bits"
 MICROSECOND = dt.timedelta(microseconds=1)
@@ -89,11 +88,6 @@ def _text(value: str) -> Value:
     if "\0" in value or any(0xD800 <= ord(each) < 0xE000 for each in value):
         raise Unsupported("text cannot contain NUL or surrogates: remove them")
     return Value(quoted(value), t.Text(max(1, len(value.encode()))))
-
-
-def quoted(text: str) -> str:
-    """Returns a Rust literal. It escapes brackets, so that they never count as code."""
-    return '"' + re.sub(r'[^ -~]|["\\()\[\]]', lambda found: f"\\u{{{ord(found[0]):x}}}", text) + '"'
 
 
 def literal(head: str, fields: t.Fields, codes: Iterable[str]) -> str:

@@ -15,7 +15,6 @@ mod number;
 mod objects;
 mod report;
 mod resume;
-mod stop;
 mod survey;
 mod table;
 #[cfg(test)]
@@ -36,6 +35,7 @@ use tokio::time::timeout;
 
 use super::exit::{self, Failure};
 use super::output::{self, Output, counted};
+use super::stop::Stop;
 use super::tables::args::ImportArgs;
 use super::tables::import::{check_rights, options, outcome, source};
 use super::tables::scope::Scope;
@@ -51,7 +51,6 @@ use columns::Target;
 use input::Input;
 use loader::{Checked, Encoded, Loader};
 use report::Refused;
-use stop::Stop;
 
 /// The most rows and bytes that the encoding thread hands over at a time.
 const BATCH_ROWS_MAX: usize = 8_192;

@@ -134,7 +134,16 @@ async fn an_operator_learns_from_one_node_of_all() {
     let (to, from) = (ActorId::default(), ActorId::default());
     let header = Header::new(Kind::Tell, to, from, 0, Hlc(0));
     let (payload, device, history) = (Vec::new(), String::new(), Vec::new());
-    let letter = DeadLetter { header, payload, reason: Reason::Rejected, at_us: 1, device, history, layout: None };
+    let letter = DeadLetter {
+        header,
+        payload,
+        detail: String::new(),
+        reason: Reason::Rejected,
+        at_us: 1,
+        device,
+        history,
+        layout: None,
+    };
     places[2].letters.append(&[letter]).unwrap();
     let list = LetterRequest::List { filter: LetterFilter::default(), limit: 10 };
     for (node, matching) in [(1, 0), (2, 0), (3, 1)] {

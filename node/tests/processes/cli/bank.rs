@@ -1,4 +1,7 @@
 // Translated from Python by `ringhold translate`. Edit the Python, and translate it again.
+//@ cause overflow = OverflowError: the number does not fit into 64 bits
+//@ cause division by zero = ZeroDivisionError: division by zero
+//@ cause index out of bounds = IndexError: index out of range
 
 #[ringhold::shared]
 #[allow(warnings, clippy::all)]
@@ -61,7 +64,7 @@ pub mod account {
     //@ line 30 of bank.py: def deposit(self, cents: int) -> int:
     fn run_deposit(state: &mut State, ctx: &mut Context, mut cents: i64) -> i64 {
         //@ line 31 of bank.py: assert cents > 0, "a deposit is positive"
-        assert!(cents > 0i64);
+        assert!(cents > 0i64, "AssertionError: a deposit is positive");
         //@ line 32 of bank.py: return self._book(cents)
         let t1: i64 = run_book(state, ctx, cents);
         return t1;
@@ -84,7 +87,7 @@ pub mod account {
         //@ line 35 of bank.py: if cents <= 0:
         if (cents <= 0i64) {
             //@ line 36 of bank.py: raise ValueError("a payment is positive")
-            panic!();
+            panic!("ValueError: a payment is positive");
         }
         //@ line 37 of bank.py: if cents > self.balance:
         if (cents > state.balance) {
@@ -94,7 +97,7 @@ pub mod account {
             return IntOrRefused::Refused { short_by: t2.short_by };
         }
         //@ line 39 of bank.py: self.tell(Account, to, after=delay).deposit(cents)
-        assert!(!to.is_empty());
+        assert!(!to.is_empty(), "ValueError: a key cannot be empty");
         match delay {
             Some(t3) => {
                 ctx.send_after(t3.as_micros().max(0) as u64, id(to), Message::Deposit { cents: cents });

@@ -4,6 +4,7 @@ mod check;
 mod devices;
 mod load;
 mod node;
+mod outcomes;
 mod released;
 mod released_features;
 mod source;

@@ -40,7 +40,7 @@ fn configure(folder: &Path, source: &str, more: &str) -> String {
     format!("[actors]\nsource = {:?}\n{more}", folder.join("meters.rs"))
 }
 
-fn ringhold(node: &Node, args: &[&str]) -> Ran {
+pub(super) fn ringhold(node: &Node, args: &[&str]) -> Ran {
     let place = ["--address", &node.address, "--data-dir", node.folder.to_str().unwrap(), "--deadline", "120s"];
     run(node.folder.parent().unwrap(), &[args, &place].concat())
 }

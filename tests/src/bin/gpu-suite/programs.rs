@@ -18,6 +18,7 @@ use ringhold::gpu_check::device::Device;
 use ringhold::gpu_check::kernel::{Kernel, Sizes};
 use ringhold::gpu_check::{Failed, expect, failed};
 use ringhold::rt::Actor;
+use ringhold_kernels::cause::Site;
 use ringhold_kernels::hlc::Hlc;
 use ringhold_kernels::id::{ActorId, Key, TypeId};
 use ringhold_kernels::message::{Header, Kind, Reason};
@@ -361,8 +362,8 @@ fn is_outcome(native: &Outcome, header: &Header, payload: &[u8]) -> bool {
     match (&native.fault, &native.reply) {
         (Some(fault), _) => {
             let reason = Reason::from(fault.kind);
-            let text = format!("line {} of the actor's source", fault.line);
-            header.reason() == Some(reason) && payload == text.as_bytes()
+            let site = Site { line: fault.line, check: native.check };
+            header.reason() == Some(reason) && Site::from_error(payload) == Some(site)
         }
         (None, Some(reply)) => header.is(Kind::Reply) && payload == reply,
         (None, None) => header.reason() == Some(Reason::NoReply),

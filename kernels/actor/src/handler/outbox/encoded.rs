@@ -117,7 +117,9 @@ impl Outbox {
             () if message.payload.len() + TRAILER_BYTES > self.payload_bytes_max => Some(Reason::TooLarge),
             () => None,
         };
-        if refused.is_some() {
+        if let Some(reason) = refused {
+            let stamp = self.next_stamp();
+            self.refuse(asked.to(), to, &message.payload, reason, stamp);
             return self.serve(asked.to(), asker, (Kind::Error, refused), &[]);
         }
         self.served.extend(message.askers);
@@ -139,11 +141,16 @@ impl Outbox {
             self.served.extend(&message.askers);
             return Some(Header::new(Kind::Tell, self.with_mark(to), from, bytes, stamp));
         }
-        self.dead += 1;
-        let payload = &message.payload[..bytes.min(self.payload_bytes_max)];
-        let header = Header::new(Kind::DeadLetter, self.with_mark(to), from, payload.len(), stamp);
-        self.away.push(&header.with_reason(if fits { Reason::WrongType } else { Reason::TooLarge }), payload);
+        self.refuse(from, to, &message.payload, if fits { Reason::WrongType } else { Reason::TooLarge }, stamp);
         None
+    }
+
+    /// Turns a message that cannot be sent into a dead letter.
+    fn refuse(&mut self, from: ActorId, to: ActorId, payload: &[u8], reason: Reason, stamp: Hlc) {
+        self.dead += 1;
+        let payload = &payload[..payload.len().min(self.payload_bytes_max)];
+        let header = Header::new(Kind::DeadLetter, self.with_mark(to), from, payload.len(), stamp);
+        self.away.push(&header.with_reason(reason), payload);
     }
 
     /// Marks an undelayed message as traced, if the running one is.

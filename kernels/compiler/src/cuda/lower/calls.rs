@@ -170,6 +170,12 @@ impl Lower<'_> {
                 self.fault_if(format!("rh::bounds_crossed({}, {})", low.text, high.text), "clamp_bounds", line);
                 return Some(apply("clamp", &[values[0].clone(), low, high]));
             }
+            Check(index) => {
+                let check = &self.module.checks[index];
+                let site = format!("{}u, {}u", self.module.reported_line(check.line), check.number);
+                self.put(format!("if (!({})) return rh::fault(rh::clamp_bounds, {site});", values[0].text));
+                return Some(Value::unit());
+            }
             Sqrt => "sqrt",
             Floor => "floor",
             Ceil => "ceil",

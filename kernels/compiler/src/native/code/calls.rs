@@ -157,6 +157,12 @@ impl Emitter<'_> {
                 let line = line(span);
                 quote_spanned!(span=> ::ringhold::rt::arith::clamp(#(#values,)* #line)?)
             }
+            Check(index) => {
+                let check = &self.module.checks[index];
+                let line = check.line;
+                let tag = check.tag();
+                quote_spanned!(span=> ::ringhold::rt::Abort::unless(#(#values,)* #line, #tag)?)
+            }
             FloatAbs => inherent("abs"),
             Sqrt => inherent("sqrt"),
             Floor => inherent("floor"),

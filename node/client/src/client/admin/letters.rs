@@ -7,14 +7,15 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
-use ringhold_wire::wire::{DeadLetters, LetterRequest, Request, Response};
+use ringhold_wire::frame::session_and_number;
+use ringhold_wire::wire::{DeadLetters, LETTERS_MAX, LetterRequest, Request, Response, Welcome, admin, query};
 use serde::Serialize;
 use serde_json::{Value, json};
 use tokio::task::JoinSet;
 
 use super::{Admin, DeadLetter, LetterFilter, NodeNumber};
-use crate::client::Error;
 use crate::client::text::{counted, explain, number, reason_text, reason_word};
+use crate::client::{Detail, Error, Reason};
 
 /// More letters than a node ever stores.
 const STEP: u64 = 1_000_000_000_000;
@@ -32,6 +33,19 @@ pub struct DeadLetterList {
     matches: BTreeMap<NodeNumber, LetterFilter>,
     /// How many of the numbers in the filter matched no letter.
     not_kept: u64,
+    /// The details of faults, by node and by the letter's number there.
+    details: BTreeMap<NodeNumber, BTreeMap<u64, Detail>>,
+}
+
+impl DeadLetterList {
+    /// Returns the line and the cause of the fault that made one of these letters, as far as they are known.
+    pub fn detail(&self, listed: &ListedLetter) -> Detail {
+        self.details
+            .get(&listed.node)
+            .and_then(|details| details.get(&listed.letter.number))
+            .cloned()
+            .unwrap_or_default()
+    }
 }
 
 /// A dead letter in a [`DeadLetterList`].
@@ -43,6 +57,14 @@ pub struct ListedLetter {
     pub number: u64,
     /// The message, and why it was not handled.
     pub letter: DeadLetter,
+}
+
+impl ListedLetter {
+    /// Whether the client with this welcome has sent the message. An earlier client may have had the same session number.
+    pub(in crate::client) fn is_from(&self, client: &Welcome) -> bool {
+        let from = self.letter.from();
+        from.is_client() && session_and_number(from).0 == client.session && client.born <= self.letter.at_us
+    }
 }
 
 /// A node that did not answer a request about its dead letters.
@@ -63,7 +85,7 @@ pub struct LetterOutcome {
     pub matching: u64,
     /// How many of the numbers in the filter matched no letter.
     pub not_kept: u64,
-    /// How many letters could not be sent and are still stored, by the number of their [`Reason`](crate::client::Reason).
+    /// How many letters could not be sent and are still stored, by the number of their [`Reason`].
     pub left: Vec<(u8, u64)>,
     /// The nodes that did not answer.
     pub silent: Vec<SilentNode>,
@@ -85,16 +107,18 @@ impl Admin {
             asked.spawn(async move {
                 let request = at_node(own, node, LetterRequest::List { filter: filter.clone(), limit });
                 let found = async { call!(admin, request, Response::DeadLetters(found) => found) }.await;
-                (node, (filter, found))
+                let details = admin.letter_details(node, found.as_ref().map_or(&[], |found| &found.letters)).await;
+                (node, (filter, found, details))
             });
         }
         let mut list = DeadLetterList::default();
-        for (node, (filter, found)) in BTreeMap::from_iter(asked.join_all().await) {
+        for (node, (filter, found, details)) in BTreeMap::from_iter(asked.join_all().await) {
             let Some(DeadLetters { matching, newest, letters }) = unless_silent(own, node, found, &mut list.silent)?
             else {
                 continue;
             };
             list.matching += matching;
+            list.details.insert(node, details);
             if newest.is_some() {
                 list.matches.insert(node, LetterFilter { newest, ..filter });
             }
@@ -107,6 +131,34 @@ impl Admin {
         list.letters.truncate(limit as usize);
         let named: BTreeSet<&u64> = filter.numbers.iter().flatten().collect();
         list.not_kept = (named.len() as u64).saturating_sub(list.matching);
+        Ok(list)
+    }
+
+    /// Returns the details of the faults among a node's letters, by number. A node that does not answer has none.
+    #[doc(hidden)]
+    pub async fn letter_details(&self, node: NodeNumber, letters: &[DeadLetter]) -> BTreeMap<u64, Detail> {
+        let faults = letters.iter().filter(|letter| Reason::from_u8(letter.reason).is_some_and(Reason::is_fault));
+        let numbers: Vec<u64> = faults.map(|letter| letter.number).collect();
+        if numbers.is_empty() {
+            return BTreeMap::new();
+        }
+        match self.call(query::Request::LetterDetails { node, numbers }.into()).await {
+            Ok(Response::Cluster(admin::Response::Query(query::Response::LetterDetails(details)))) => {
+                details.into_iter().map(|(number, text)| (number, Detail::parse(&text))).collect()
+            }
+            _ => BTreeMap::new(),
+        }
+    }
+
+    /// Lists those of the newest dead letters that these clients have sent. `with_actors` adds the letters from actors since the
+    /// first of the clients connected.
+    #[doc(hidden)]
+    pub async fn failed_messages(&self, clients: &[Welcome], with_actors: bool) -> Result<DeadLetterList, Error> {
+        let mut list = self.dead_letters(&LetterFilter::default(), LETTERS_MAX).await?;
+        list.letters.retain(|each| {
+            let is_of_actor = with_actors && !each.letter.from().is_client();
+            clients.iter().any(|client| each.is_from(client) || is_of_actor && client.born <= each.letter.at_us)
+        });
         Ok(list)
     }
 

@@ -181,6 +181,19 @@ impl Admin {
         )
     }
 
+    /// Returns whether an actor type may have the grade `committed`. A node of an earlier release does not say.
+    #[doc(hidden)]
+    pub async fn may_be_committed(&self, of: ringhold_actor::id::TypeId) -> Result<bool, Error> {
+        match self.call(query::Request::IsCommitted(of).into()).await {
+            Ok(Response::Cluster(admin::Response::Query(query::Response::IsCommitted(is_committed)))) => {
+                Ok(is_committed)
+            }
+            Ok(other) => Err(self.client.unexpected(&other)),
+            Err(error) if error.code() == super::Code::UpgradeRequired => Ok(true),
+            Err(error) => Err(error),
+        }
+    }
+
     /// Returns the client's tenant, and the other tenants that it may name.
     pub async fn tenancy(&self) -> Result<Tenancy, Error> {
         call!(self, Request::Tenancy, Response::Tenancy(tenancy) => tenancy)

@@ -7,8 +7,9 @@ use ringhold_wire::wire::{ActorType, DeadLetter, LetterFilter};
 use serde_json::{Value, json};
 
 use super::{find_type, type_names};
-use crate::client::text::{counted, reason_word};
-use crate::client::{Error, Reason, invalid};
+use crate::client::admin::{DeadLetterList, ListedLetter};
+use crate::client::text::{counted, detail_fields, letter_text, reason_text, reason_word};
+use crate::client::{Detail, Error, Reason, invalid};
 
 /// Parses a reason such as `no_actor` into its number.
 pub fn parse_reason(word: &str) -> Result<u8, Error> {
@@ -40,6 +41,8 @@ pub struct DecodedLetter {
     pub key: FullKey,
     /// The message, or its size if it cannot be decoded.
     pub message: String,
+    /// Why the message was not handled, for people.
+    pub why: String,
 }
 
 impl DecodedLetter {
@@ -86,6 +89,25 @@ impl DecodedLetter {
             message: message
                 .map_or_else(|| counted(letter.payload.len() as u64, "byte"), |message| message.to_string()),
             key: to,
+            why: reason_text(letter.reason),
         }
+    }
+
+    /// Like [`DecodedLetter::new`], with the line and the cause of a fault.
+    pub fn with_detail(
+        node: u32,
+        number: u64,
+        letter: &DeadLetter,
+        detail: &Detail,
+        types: &[ActorType],
+    ) -> DecodedLetter {
+        let mut decoded = DecodedLetter::new(node, number, letter, types);
+        decoded.json.as_object_mut().expect("made as one").extend(detail_fields(detail));
+        DecodedLetter { why: letter_text(letter.reason, detail), ..decoded }
+    }
+
+    /// Decodes a letter of a list.
+    pub fn listed(list: &DeadLetterList, listed: &ListedLetter, types: &[ActorType]) -> DecodedLetter {
+        DecodedLetter::with_detail(listed.node, listed.number, &listed.letter, &list.detail(listed), types)
     }
 }

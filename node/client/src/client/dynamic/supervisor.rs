@@ -230,7 +230,7 @@ impl Supervisor {
     fn record(&self, probed: Result<Arc<Session>, Error>) {
         let mut state = self.state.lock();
         state.collect();
-        state.clients().for_each(|client| client.shared().hurries.store(false, SeqCst));
+        state.clients().for_each(|client| client.shared().durability.hurries.store(false, SeqCst));
         match probed {
             _ if state.is_aborted => {}
             Ok(session) => {

@@ -35,7 +35,7 @@ pub(super) fn give_up_written(
         report(shared, link, tells, lost);
         let mut messages = retained.buffers().flat_map(|written| client_messages(&written.frames));
         if let Some((first, _)) = messages.find(|(message, _)| routes.of(message.to.key) == link.index) {
-            shared.first_abandoned.fetch_min(first.number, SeqCst);
+            shared.abandon_from(first.number);
         }
         drop(messages);
         let tells_before = retained.tells();
@@ -55,7 +55,7 @@ pub(super) fn give_up_unsent(shared: &Shared, outbox: &mut Outbox, index: usize,
     let out = &mut outbox.links[index];
     let tells = std::mem::take(&mut out.unsent.tells);
     if !out.unsent.frames.is_empty() {
-        shared.first_abandoned.fetch_min(out.unsent.first, SeqCst);
+        shared.abandon_from(out.unsent.first);
     }
     out.unsent.frames.clear();
     shared.abandoned_tells.fetch_add(tells, Relaxed);

@@ -166,7 +166,13 @@ pub(super) async fn connect_first(options: Options) -> Result<(Arc<Shared>, Sess
     let link = Arc::new(Link::new(0));
     link.joined(&connected);
     let denied = denied(&options);
-    let known = ClientState { who: Some(who(welcome)), unreported: None, unreported_tells: 0, ended: false };
+    let known = ClientState {
+        who: Some(who(welcome)),
+        unreported: None,
+        unreported_tells: 0,
+        reported_letters: Default::default(),
+        ended: false,
+    };
     let shared = Arc::new(Shared {
         type_ids: options.types.iter().map(|t| TypeId::of(&t.name)).collect(),
         options,
@@ -184,7 +190,7 @@ pub(super) async fn connect_first(options: Options) -> Result<(Arc<Shared>, Sess
         first_abandoned: AtomicU64::new(u64::MAX),
         abandoned_tells: Default::default(),
         dismissals: Default::default(),
-        hurries: AtomicBool::new(false),
+        durability: Default::default(),
         heard: Default::default(),
         closing: AtomicBool::new(false),
         over: AtomicBool::new(false),

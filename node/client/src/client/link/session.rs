@@ -8,8 +8,8 @@ use std::time::Duration;
 use quinn::{Connection, RecvStream, SendStream};
 use ringhold_actor::message::{self, Header, Kind, Reason};
 use ringhold_wire::frame::{
-    FLAG_HURRY, FLAG_MOVED, FLAG_STOPPING, FLAG_TRACES, FLAG_WIDE, FRAME_HEADER_BYTES, FrameBuffer, FrameError,
-    FrameHeader, FrameReader, LaneError, Spare, client_messages, readable_by, whole_number,
+    FLAG_HURRY, FLAG_MOVED, FLAG_NOT_DURABLE, FLAG_STOPPING, FLAG_TRACES, FLAG_WIDE, FRAME_HEADER_BYTES, FrameBuffer,
+    FrameError, FrameHeader, FrameReader, LaneError, Spare, client_messages, readable_by, whole_number,
 };
 use ringhold_wire::transport::Lost;
 use ringhold_wire::wire::{Close, Code};
@@ -17,7 +17,8 @@ use tokio::time::{Instant, MissedTickBehavior, interval_at, sleep, timeout, time
 
 use super::owners::{ask_owners, ask_while_silent, learn};
 use super::{Link, Session, closing, when};
-use crate::client::asks::{Asks, Ticket};
+use crate::client::asked::invites_retry;
+use crate::client::asks::Ticket;
 use crate::client::connect::Connected;
 use crate::client::retained::Written;
 use crate::client::{CLOSE_DEADLINE, OUTBOX_BYTES_MAX, Shared};
@@ -158,7 +159,7 @@ impl Reached {
     fn release(&mut self, shared: &Shared, link: &Link) -> Option<[u8; FRAME_HEADER_BYTES]> {
         let settled = shared.asks.lock().settled();
         let is_new = settled > std::mem::replace(&mut self.released, settled);
-        let hurries = shared.hurries.load(SeqCst) && self.last > 0 && !link.retained.lock().is_empty();
+        let hurries = shared.durability.is_awaited() && self.last > 0 && !link.retained.lock().is_empty();
         let flags = if hurries { FLAG_HURRY } else { 0 };
         let header = FrameHeader { flags, mark: self.last, release: settled, ..FrameHeader::default() };
         (hurries || (is_new && self.last_ask > 0)).then(|| header.to_bytes())
@@ -175,7 +176,12 @@ async fn write(
     // The buffers go to the connection without a copy, and come back once the node has acknowledged them.
     let spare = Spare::default();
     let mut buffer = FrameBuffer::default();
-    let again = link.retained.lock().again();
+    let again = {
+        let mut retained = link.retained.lock();
+        retained.withdraw_refused();
+        retained.again()
+    };
+    let mut durability_calls = 0;
     let mut reached = Reached::default();
     if let Some((message, _)) = again.last().and_then(|frames| client_messages(frames).last()) {
         (reached.last, reached.last_ask) = (message.number, message.number);
@@ -191,6 +197,10 @@ async fn write(
     }
     while !stopping.load(SeqCst) {
         gather(shared, link).await;
+        let calls = shared.durability.calls.load(SeqCst);
+        if std::mem::replace(&mut durability_calls, calls) != calls {
+            release_due.reset_immediately();
+        }
         match next(shared, link, generation, &mut buffer, &spare, &mut reached) {
             Next::Write(frames) => {
                 shared.wake_for_room();
@@ -199,7 +209,7 @@ async fn write(
             Next::Wait => tokio::select! {
                 biased;
                 () = link.writer.notified() => {}
-                _ = release_due.tick(), if reached.released < reached.last_ask || shared.hurries.load(SeqCst) => {
+                _ = release_due.tick(), if reached.released < reached.last_ask || shared.durability.is_awaited() => {
                     if let Some(frame) = reached.release(shared, link) {
                         send.write_all(&frame).await?;
                     }
@@ -268,7 +278,7 @@ fn next(
     let (first, end, tells) = (unsent.first, unsent.last(), std::mem::take(&mut unsent.tells));
     *reached = Reached { last: end, last_ask: unsent.last_ask, released: settled };
     let decides = std::mem::take(&mut unsent.decides);
-    let hurry = kept + buffer.len() >= bytes_max / 2 || shared.hurries.load(Relaxed);
+    let hurry = kept + buffer.len() >= bytes_max / 2 || shared.durability.is_awaited();
     let flags = if hurry { FLAG_HURRY } else { 0 } | if decides { FLAG_TRACES } else { 0 };
     buffer.seal(settled, flags);
     let frames = std::mem::replace(buffer, FrameBuffer::reuse(spare)).into_bytes(spare);
@@ -295,7 +305,7 @@ async fn read(
     frames: &AtomicU64,
 ) -> Result<Read, LaneError> {
     let mut reader = FrameReader::default();
-    let (mut wakers, mut lost, mut refused) = (Vec::new(), Vec::new(), Vec::new());
+    let (mut wakers, mut not_run, mut refused) = (Vec::new(), Vec::new(), Vec::new());
     while let Some((header, body)) = reader.next(recv).await? {
         frames.fetch_add(1, Relaxed);
         link.is_wide.store(header.flags & FLAG_WIDE != 0, Relaxed);
@@ -316,8 +326,8 @@ async fn read(
                     kind => return Err(FrameError::Kind(kind.map_or(0, |k| k as u8)).into()),
                 }
                 heard = heard.max(header.hlc);
-                if header.reason() == Some(Reason::ConnectionLost) {
-                    lost.push(header);
+                if header.reason() == Some(Reason::ConnectionLost) || header.is(Kind::Error) && invites_retry(&header) {
+                    not_run.push((header, payload.to_vec()));
                     continue;
                 }
                 wakers.extend(asks.complete(ticket_of(&header), &header, payload));
@@ -332,7 +342,7 @@ async fn read(
             outbox.refused(number, reason);
             outbox.broadcasts.refused(number, report.from().key, reason);
         }
-        wakers.extend(complete_lost(shared, link, lost.drain(..)));
+        wakers.extend(complete_not_run(shared, link, std::mem::take(&mut not_run)));
         if !rest.is_empty() {
             return Err(FrameError::Count.into());
         }
@@ -341,6 +351,9 @@ async fn read(
             let mut retained = link.retained.lock();
             if retained.generation() != generation {
                 return Ok(Read::Restart);
+            }
+            if header.flags & FLAG_NOT_DURABLE != 0 && retained.first() <= header.release {
+                shared.abandon_from(retained.first());
             }
             (retained.confirm(header.mark), retained.cover(header.release))
         };
@@ -367,19 +380,24 @@ fn ticket_of(answer: &Header) -> Ticket {
     answer.to().key.0 as Ticket
 }
 
-/// Records that the node does not know these asks. If a shard has moved since the ask, its new owner reports the
-/// outcome instead.
-fn complete_lost(shared: &Shared, link: &Link, answers: impl ExactSizeIterator<Item = Header>) -> Vec<Waker> {
-    if answers.len() == 0 {
-        return Vec::new();
+/// Records that the node has refused these asks, or does not know them. If a shard has moved since the ask, its new owner
+/// reports the outcome instead.
+fn complete_not_run(shared: &Shared, link: &Link, errors: Vec<(Header, Vec<u8>)>) -> Vec<Waker> {
+    let mut wakers = Vec::new();
+    if errors.is_empty() {
+        return wakers;
     }
     let outbox = shared.outbox.lock();
     let mut asks = shared.asks.lock();
-    let ours =
-        |asks: &Asks, ticket| asks.shard(ticket).is_some_and(|shard| outbox.routes.of_shard(shard) == link.index);
-    answers
-        .filter_map(|answer| {
-            ours(&asks, ticket_of(&answer)).then(|| asks.complete(ticket_of(&answer), &answer, &[]))?
-        })
-        .collect()
+    let mut retained = link.retained.lock();
+    for (error, text) in errors {
+        let ticket = ticket_of(&error);
+        if asks.shard(ticket).is_some_and(|shard| outbox.routes.of_shard(shard) == link.index) {
+            if invites_retry(&error) {
+                retained.refuse(whole_number(outbox.pushed, ticket));
+            }
+            wakers.extend(asks.complete(ticket, &error, &text));
+        }
+    }
+    wakers
 }

@@ -143,6 +143,7 @@ impl DeviceGateway {
         self.lanes.note();
         self.pending.keys.note();
         self.producers.note();
+        self.dropped.note_cut(self.clock);
         {
             let mut write = message_writer(&mut waiting);
             self.queues.for_each(|header, payload| write(node_record::ADMITTED, header, payload));
@@ -188,6 +189,7 @@ impl DeviceGateway {
         self.pending.clients.commit(self.journal.epoch());
         self.pending.keys.commit();
         self.producers.commit();
+        out.letters.extend(self.dropped.commit());
         self.lanes.commit(numbered.iter());
         out.numbered.extend(numbered);
         self.annotate_poison(out, first);

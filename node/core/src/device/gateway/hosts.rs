@@ -78,6 +78,7 @@ impl DeviceGateway {
             // The node's next start resumes from the checkpoint, but the current askers should not wait for that.
             let mut asks: Vec<u64> = std::mem::take(&mut self.pending.asks).iter().collect();
             asks.extend(self.pending.later.take_all());
+            asks.extend(self.dropped.take_all());
             asks.sort_unstable();
             asks.into_iter().for_each(|key| self.pending.fail(key, reason, self.clock, out));
             return;

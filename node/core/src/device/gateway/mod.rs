@@ -10,6 +10,7 @@ mod backlog;
 mod broadcasts;
 mod costs;
 mod cuts;
+mod dropped;
 pub mod flow_control;
 mod hosts;
 mod journal;
@@ -37,7 +38,7 @@ use ringhold_kernels::registry::Registry;
 use super::idempotency::IdempotencyKeys;
 use super::lanes::{ClientLanes, DeviceLanes, Seen};
 pub use super::pending_asks::AskState;
-use super::pending_asks::{PendingAsks, is_ask};
+use super::pending_asks::{Failures, PendingAsks, is_ask, is_refusal};
 use super::poison::Poison;
 use super::producers::Producers;
 use crate::config::Overflow;
@@ -45,6 +46,7 @@ use crate::membership::shards::Shards;
 pub use adoptions::Adoptions;
 use broadcasts::Pacer;
 pub use cuts::Noted;
+use dropped::DroppedAsks;
 use flow_control::{Entry, Policy};
 pub use journal::{Journal, Retention};
 pub use moves::Left;
@@ -83,6 +85,7 @@ pub struct DeviceGateway {
     moving: Option<ShardMove>,
     broadcasts: Pacer,
     pending: PendingAsks,
+    dropped: DroppedAsks,
     producers: Producers,
     /// The limit on asks in the device: as many as the part of an egress ring that is reserved for answers.
     asks_max: usize,
@@ -132,7 +135,8 @@ impl DeviceGateway {
             refuses_actors: false,
             moving: None,
             broadcasts: Pacer::new(registry),
-            pending: PendingAsks { keys, ..PendingAsks::default() },
+            pending: PendingAsks { keys, failures: Failures::new(registry.clone()), ..PendingAsks::default() },
+            dropped: DroppedAsks::default(),
             producers: Producers::default(),
             lanes: DeviceLanes::default(),
             asks_max: (shape.egress_slots / 2) as usize,
@@ -313,7 +317,7 @@ impl DeviceGateway {
     /// an error.
     fn wait(&mut self, header: &Header, payload: &[u8], letters: &mut Vec<Undelivered>) {
         self.queues.queue_dropping_oldest(header, payload, |header, payload| {
-            letters.push(self.pending.abandon(header, payload, Reason::DroppedOldest));
+            letters.extend(self.dropped.hold(self.pending.abandon(header, payload, Reason::DroppedOldest)));
         });
         self.let_in();
     }
@@ -415,7 +419,9 @@ impl DeviceGateway {
     pub fn collect(&mut self, out: &mut Outcome) -> usize {
         let first = out.letters.len();
         let collected = self.link.drain_ring_pairs(COLLECT_MAX, |ring, number, header, payload| {
-            let must_wait = must_wait(self.moving.as_ref(), &self.pending, header);
+            let explained = if header.is(Kind::Error) { self.pending.failures.explain(header, payload) } else { None };
+            let (header, payload) = explained.as_ref().map_or((header, payload), |(error, text)| (error, text));
+            let must_wait = must_wait(self.moving.as_ref(), header);
             if !self.journal.hold(ring, number, header, payload, must_wait) {
                 self.pending.hand_on(header, payload, out);
             }
@@ -490,6 +496,14 @@ impl DeviceGateway {
             .flatten()
     }
 
+    /// Returns the number of the client's last message, if that is in no checkpoint and the gateway will make none.
+    pub fn stranded(&self, client: u32) -> Option<u64> {
+        if self.closed.is_none() || !self.journal.is_on() {
+            return None;
+        }
+        self.pending.clients.uncovered(client).and(self.pending.clients.newest(client))
+    }
+
     /// Returns a counter that increases with each adoption, and with each message accepted from a client or another
     /// device. A message whose actor has moved to another local device changes nothing else here, but its sender still
     /// waits for a checkpoint.
@@ -509,7 +523,7 @@ impl DeviceGateway {
 
     /// Whether a checkpoint should start now, because output is held for it or half of the retention limit is used.
     pub fn wants_checkpoint(&self) -> bool {
-        self.journal.holds_output() || self.journal.is_half_full(self.lanes.bytes())
+        self.journal.holds_output() || !self.dropped.is_empty() || self.journal.is_half_full(self.lanes.bytes())
     }
 
     /// Whether the host of this term is not known to have exited.
@@ -536,10 +550,11 @@ impl DeviceGateway {
     }
 }
 
-/// Whether an output message waits for a checkpoint whatever its type: it moves with its sender, or it frees an idempotency key.
+/// Whether an output message waits for a checkpoint whatever its type: it moves with its sender, or it invites a retry. Without
+/// the checkpoint, a new host could replay the refused ask with success, in addition to that retry.
 #[inline]
-fn must_wait(moving: Option<&ShardMove>, pending: &PendingAsks, header: &Header) -> bool {
-    moving.is_some_and(|moving| moving.leaves_with(header)) || pending.keys.is_freed_by(header)
+fn must_wait(moving: Option<&ShardMove>, header: &Header) -> bool {
+    moving.is_some_and(|moving| moving.leaves_with(header)) || is_refusal(header)
 }
 
 fn is_answer(header: &Header) -> bool {

@@ -96,11 +96,13 @@ pub struct Undelivered {
     pub reason: Reason,
     /// For a quarantined message, the host crashes that it caused.
     pub history: Vec<Strike>,
+    /// For a fault, its encoded [`Detail`](ringhold_wire::wire::Detail).
+    pub detail: String,
 }
 
 impl Undelivered {
     pub fn new(header: &Header, payload: &[u8], reason: Reason) -> Undelivered {
-        Undelivered { header: *header, payload: payload.to_vec(), reason, history: Vec::new() }
+        Undelivered { header: *header, payload: payload.to_vec(), reason, history: Vec::new(), detail: String::new() }
     }
 }
 

@@ -11,6 +11,7 @@ use ringhold_kernels::segment::{Segment, Shape};
 use ringhold_kernels::tenant::Tenant;
 use ringhold_wire::frame::client_id;
 use ringhold_wire::producer::{Claim, Request};
+use ringhold_wire::wire::{Code, Detail};
 
 use tokio::time::Instant;
 
@@ -327,7 +328,7 @@ fn a_workers_refusal_frees_a_key_only_once_no_host_can_replay_its_ask() {
     gateway.clients().detach(Client { number: 3, id: [3; 16], born: 1, seen_us: 0 }, 1);
     assert_eq!([1, 2].map(|number| admit_keyed(&mut gateway, Kind::Ask, number)), [Admitted::Taken, Admitted::Taken]);
     let refusal = error_to(&message(Kind::Ask, 1), Reason::OverQuota, Hlc(2));
-    assert!(gateway.journal.hold(0, 0, &refusal, &[], must_wait(None, &gateway.pending, &refusal)));
+    assert!(gateway.journal.hold(0, 0, &refusal, &[], must_wait(None, &refusal)));
     let mut out = Outcome::default();
     gateway.release_held(&mut out);
     assert_eq!((out.answers.len(), gateway.known(3, 2), gateway.link().pushed(0)), (0, AskState::Waits, 1));
@@ -397,4 +398,47 @@ fn a_duplicate_waits_for_a_checkpoint_even_if_none_comes_and_a_fenced_tell_is_no
     gateway.give_up(Reason::NoDevice, &mut Outcome::default());
     assert_eq!((gateway.uncovered(3, || true), gateway.uncovered(3, || false)), (Some(1), None));
     assert_eq!(produce(&mut gateway, 2, Produced { offset: 1, ..first }), Admitted::Full);
+}
+
+fn gateway_with_checkpoints(overflow: Overflow) -> DeviceGateway {
+    let retention = Retention { retained_bytes_max: 1 << 20, committed: HashSet::new(), epoch: 0 };
+    gateway_with(overflow, Some(retention), Arc::new(Shards::of_devices(1))).1
+}
+
+#[test]
+fn no_error_of_a_forwarded_ask_is_safe_to_retry() {
+    for reason in Reason::ALL {
+        let (_segment, mut gateway) = gateway(Overflow::Block);
+        admit(&mut gateway, message(Kind::Ask, 5));
+        let failed = ActorId::new(TypeId(1), Key(2));
+        let asker = ActorId::new(TypeId(1), client_id(3, 5).key);
+        let (answer, payload) =
+            ringhold_kernels::asker::answer(failed, asker, (Kind::Error, Some(reason)), &[], Hlc(2));
+        let mut errors = Vec::new();
+        gateway.pass_on(&answer, &payload, &mut errors);
+        let [error] = &errors[..] else { panic!("{reason:?} has {} answers", errors.len()) };
+        assert!(!Code::from(error.header.reason().unwrap()).is_retry_safe(), "{reason:?}");
+        let expected = (reason != Reason::NoReply).then(|| (format!("{failed:?}"), reason.into()));
+        assert_eq!(Detail::parse(str::from_utf8(&error.payload).unwrap()).failed_at, expected);
+    }
+}
+
+#[test]
+fn a_dropped_ask_fails_only_once_no_restart_would_run_it() {
+    let mut gateway = gateway_with_checkpoints(Overflow::DropOldest);
+    let mut out = Outcome::default();
+    for _ in 0..SLOTS {
+        admit(&mut gateway, message(Kind::Tell, 0));
+    }
+    admit(&mut gateway, message(Kind::Ask, 5));
+    gateway.close_cut(&[Cut { epoch: 1, ..Cut::default() }], None, &mut Vec::new(), &mut out);
+    for _ in 0..SLOTS {
+        assert!(admit(&mut gateway, message(Kind::Tell, 0)).is_empty());
+    }
+    gateway.commit(&mut out);
+    assert!(out.letters.is_empty() && gateway.wants_checkpoint(), "that checkpoint contains the ask");
+    gateway.close_cut(&[Cut { epoch: 2, ..Cut::default() }], None, &mut Vec::new(), &mut out);
+    gateway.commit(&mut out);
+    let [Undelivered { header, reason: Reason::DroppedOldest, .. }] = &out.letters[..] else { panic!("no error") };
+    assert!(header.is(Kind::Ask) && !gateway.wants_checkpoint());
 }

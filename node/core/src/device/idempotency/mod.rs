@@ -23,6 +23,7 @@ use ringhold_wire::settings::idempotency::BYTES_DEFAULT;
 use ringhold_wire::wire::Code;
 
 use super::lanes::Payload;
+use super::pending_asks::is_refusal;
 use crate::membership::shards::ShardSet;
 use records::Changes;
 
@@ -169,6 +170,8 @@ impl IdempotencyKeys {
         }
         match &entry.outcome {
             Outcome::Told => Verdict::Answer(receipt(header, now), Vec::new()),
+            // An earlier release has stored the refusal of a forwarded ask, whose first handler has run.
+            Outcome::Failed { reason, .. } if reason.is_lack_of_room() => refusal(Code::NoReply),
             Outcome::Failed { reason, text } => {
                 Verdict::Answer(answer(Kind::Error, text).with_reason(*reason), text.to_vec())
             }
@@ -214,22 +217,16 @@ impl IdempotencyKeys {
     }
 
     /// Whether a worker has refused the ask of a running key without running a handler, which frees the key.
-    ///
-    /// The gateway holds such an answer for a checkpoint. Otherwise a new host could replay the ask with success, in addition to the
-    /// client's retry.
     #[inline]
     pub(super) fn is_freed_by(&self, answer: &Header) -> bool {
-        answer.is(Kind::Error)
-            && matches!(answer.reason(), Some(Reason::Overloaded | Reason::OverQuota | Reason::OutOfMemory))
-            && self.running.contains_key(&answer.to().key.0)
+        is_refusal(answer) && self.running.contains_key(&answer.to().key.0)
     }
 
-    /// Records the answer to an ask if it has a key, and returns the askers of the repeats that have waited for it. An answer that
-    /// `was_deferred` never frees its key, because the first actor has run.
+    /// Records the answer to an ask if it has a key, and returns the askers of the repeats that have waited for it.
     #[inline]
-    pub(super) fn complete(&mut self, answer: &Header, payload: &[u8], was_deferred: bool) -> Vec<u64> {
+    pub(super) fn complete(&mut self, answer: &Header, payload: &[u8]) -> Vec<u64> {
         let Some(&Running { digest, .. }) = self.running.get(&answer.to().key.0) else { return Vec::new() };
-        let is_freed = !was_deferred && self.is_freed_by(answer);
+        let is_freed = self.is_freed_by(answer);
         let (entry, repeats) = self.remove(&digest);
         if !is_freed {
             self.put(digest, self.completed(&entry, answer, payload), Vec::new());

@@ -81,9 +81,9 @@ fn repeats_wait_for_the_first_answer_and_later_ones_get_it_at_once() {
         [1, 2, 3, 2].map(|number| ask(keys, number, "a")),
         [Verdict::New, Verdict::Waits, Verdict::Waits, Verdict::Waits]
     );
-    assert_eq!(keys.complete(&reply(1, 2), b"ok", false), [asker(2), asker(3)]);
+    assert_eq!(keys.complete(&reply(1, 2), b"ok"), [asker(2), asker(3)]);
     assert_eq!(ask(keys, 4, "a"), Verdict::Answer(reply(4, 2), b"ok".into()));
-    assert_eq!(keys.complete(&reply(1, 5), b"again", false), [0; 0], "a replay changes nothing");
+    assert_eq!(keys.complete(&reply(1, 5), b"again"), [0; 0], "a replay changes nothing");
     assert_eq!(ask(keys, 5, "a"), Verdict::Answer(reply(5, 2), b"ok".into()));
     for (kind, payload) in [(Kind::Ask, &b"another"[..]), (Kind::Tell, b"message")] {
         assert_eq!(offer(keys, kind, 6, "a", payload), Verdict::Answer(error(6, Code::IdempotencyKeyReused), vec![]));
@@ -93,20 +93,29 @@ fn repeats_wait_for_the_first_answer_and_later_ones_get_it_at_once() {
 
 #[test]
 fn only_a_refusal_before_any_handler_frees_its_key() {
-    for (code, was_deferred, is_freed) in [
-        (Code::OverQuota, false, true),
-        (Code::Overloaded, false, true),
-        (Code::OutOfMemory, false, true),
-        (Code::OverQuota, true, false),
-        (Code::FaultDivisionByZero, false, false),
-        (Code::NoReply, false, false),
+    for (code, is_freed) in [
+        (Code::OverQuota, true),
+        (Code::Overloaded, true),
+        (Code::OutOfMemory, true),
+        (Code::FaultDivisionByZero, false),
+        (Code::NoReply, false),
     ] {
         let keys = &mut keys();
         assert_eq!([1, 2].map(|number| ask(keys, number, "a")), [Verdict::New, Verdict::Waits]);
-        assert_eq!(keys.complete(&error(1, code), &[], was_deferred), [asker(2)]);
+        assert_eq!(keys.complete(&error(1, code), &[]), [asker(2)]);
         let expected = if is_freed { Verdict::New } else { Verdict::Answer(error(3, code), vec![]) };
         assert_eq!(ask(keys, 3, "a"), expected, "{code}");
     }
+}
+
+#[test]
+fn a_forwarded_ask_that_an_earlier_release_stored_as_refused_is_not_safe_to_retry() {
+    let keys = &mut keys();
+    ask(keys, 1, "a");
+    keys.complete(&error(1, Code::NoReply), &[]);
+    keys.entries.values_mut().next().unwrap().outcome =
+        Outcome::Failed { reason: Reason::OverQuota, text: Payload::new() };
+    assert_eq!(ask(keys, 2, "a"), Verdict::Answer(error(2, Code::NoReply), vec![]));
 }
 
 #[test]
@@ -137,11 +146,11 @@ fn a_checkpoint_has_the_noted_keys_with_their_latest_outcomes() {
     }
     keys.note();
     ask(keys, 6, "late");
-    keys.complete(&reply(2, 40), &[9; 40], false);
-    keys.complete(&error(3, Code::FaultClampBounds), &[], false);
+    keys.complete(&reply(2, 40), &[9; 40]);
+    keys.complete(&error(3, Code::FaultClampBounds), &[]);
     assert_eq!(disk.commit(keys, true), 4);
     assert_eq!(ask(&mut disk.restore(), 6, "late"), Verdict::New, "its message is not in the checkpoint");
-    keys.complete(&reply(6, 0), &[], false);
+    keys.complete(&reply(6, 0), &[]);
     assert_eq!(disk.commit(keys, false), 0);
 
     keys.note();
@@ -153,7 +162,7 @@ fn a_checkpoint_has_the_noted_keys_with_their_latest_outcomes() {
     keys.maintain(u64::MAX, NOW_US + 10);
     assert_eq!((disk.commit(keys, false), disk.restore().usage().0), (4, 1), "expired keys do not return");
     disk.0.compact("cpu0", &mut |_| ()).unwrap();
-    assert_eq!(disk.restore().complete(&reply(4, 0), &[], false), [asker(5)]);
+    assert_eq!(disk.restore().complete(&reply(4, 0), &[]), [asker(5)]);
 }
 
 #[test]
@@ -175,7 +184,7 @@ fn keys_move_with_the_answers_that_are_held_for_them() {
         checkpoint::records(&records).for_each(|record| keys.restore(&record.unwrap(), true).unwrap());
     };
     adopt(target);
-    assert_eq!(target.complete(&reply(3, 0), &[], true), [asker(4)]);
+    assert_eq!(target.complete(&reply(3, 0), &[]), [asker(4)]);
     adopt(target);
     assert_eq!(checkpoint::records(&target.write(false)).count(), 2);
     assert_eq!(ask(target, 5, "replied"), Verdict::Answer(reply(5, 2), b"ok".into()));

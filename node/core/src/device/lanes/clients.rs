@@ -363,6 +363,11 @@ impl ClientLanes {
         lane.awaited.remove(&number) || number <= lane.heard
     }
 
+    /// Returns the number of the client's newest message.
+    pub fn newest(&self, client: u32) -> Option<u64> {
+        self.lanes.get(client).map(|lane| lane.newest)
+    }
+
     /// Returns the reply to an ask, if the reply is still retained.
     pub fn answered(&self, client: u32, number: u64) -> Option<(Header, &[u8])> {
         let (header, payload) = self.lanes.get(client)?.answers.get(number)?;

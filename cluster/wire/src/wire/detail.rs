@@ -1,0 +1,85 @@
+//! Where and why a message has failed, beyond its [`Code`].
+//!
+//! The error of an ask has one field for details, which clients of every release show as text. So a [`Detail`] is encoded as a phrase
+//! with a fixed grammar, and **that wording is part of the protocol**. Idempotency keys and dead letters store it too.
+//!
+//! ```text
+//! line 12 of the actor's source: insufficient funds
+//! a handler has run, and the ask then failed at account 2 [code: over_quota]
+//! a handler has run, and the ask then failed at account 2 [code: fault_clamp_bounds], line 12 of the actor's source: frozen
+//! ```
+
+use std::fmt;
+
+use super::Code;
+
+const PASSED_ON: &str = "a handler has run, and the ask then failed at ";
+const CODE: &str = " [code: ";
+const LINE: &str = "line ";
+const SOURCE: &str = " of the actor's source";
+
+/// Where and why a message has failed. A field is `None` if it does not apply, or if the node runs an earlier release.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Detail {
+    /// For an ask that was forwarded or deferred: the actor at which it failed, and the code of that failure.
+    pub failed_at: Option<(String, Code)>,
+    /// The line of a fault in the actor's source.
+    pub line: Option<u32>,
+    /// The cause of a fault, such as `overflow` or the text of an assertion.
+    pub cause: Option<String>,
+}
+
+impl Detail {
+    /// Decodes a detail. Any other text gives an empty one.
+    #[doc(hidden)]
+    pub fn parse(text: &str) -> Detail {
+        let mut detail = Detail::default();
+        let mut text = text;
+        if let Some((actor, rest)) = text.strip_prefix(PASSED_ON).and_then(|rest| rest.split_once(CODE))
+            && let Some((code, rest)) = rest.split_once(']')
+        {
+            detail.failed_at = Some((actor.into(), Code::from_name(code).unwrap_or(Code::Unknown)));
+            text = rest.strip_prefix(", ").unwrap_or(rest);
+        }
+        if let Some((line, rest)) = text.strip_prefix(LINE).and_then(|rest| rest.split_once(SOURCE)) {
+            detail.line = line.parse().ok();
+            detail.cause = rest.strip_prefix(": ").map(String::from);
+        }
+        detail
+    }
+}
+
+impl fmt::Display for Detail {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let mut separator = "";
+        if let Some((actor, code)) = &self.failed_at {
+            write!(f, "{PASSED_ON}{actor}{CODE}{code}]")?;
+            separator = ", ";
+        }
+        let Some(line) = self.line else { return Ok(()) };
+        write!(f, "{separator}{LINE}{line}{SOURCE}")?;
+        self.cause.as_ref().map_or(Ok(()), |cause| write!(f, ": {cause}"))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_detail_keeps_its_wording_and_a_cause_stays_text() {
+        let text =
+            "a handler has run, and the ask then failed at a 2 [code: over_quota], line 3 of the actor's source: no";
+        let whole =
+            Detail { failed_at: Some(("a 2".into(), Code::OverQuota)), line: Some(3), cause: Some("no".into()) };
+        assert_eq!(whole.to_string(), text);
+        for failed_at in [None, whole.failed_at] {
+            for (line, cause) in [(None, None), (Some(7), None), (Some(7), Some(text.to_owned()))] {
+                let detail = Detail { failed_at: failed_at.clone(), line, cause };
+                assert_eq!(Detail::parse(&detail.to_string()), detail);
+            }
+        }
+        assert_eq!(Detail::parse("again in 3 s"), Detail::default());
+    }
+}
