@@ -295,18 +295,22 @@ async fn warm_rods(client: &Client, rods: u64) -> Vec<u64> {
             match client.ask(Key(key), rod::Message::Read).await {
                 Ok(rod::Reply::Rod { total, .. }) => {
                     assert_eq!(total, key as i64, "it has what it was told, once");
-                    Some(key)
+                    Ok(key)
                 }
-                Err(AskError::NotHandled { reason: Reason::OutOfMemory, .. }) => None,
+                // The reason changes once the node has noticed that the device is short of memory.
+                Err(AskError::NotHandled { reason: reason @ (Reason::OutOfMemory | Reason::Overloaded), .. }) => {
+                    Err(reason)
+                }
                 Err(other) => panic!("{other}"),
             }
         })
     });
-    let mut there = Vec::new();
+    let mut outcomes = Vec::new();
     for rod in warmed.collect::<Vec<_>>() {
-        there.extend(rod.await.unwrap());
+        outcomes.push(rod.await.unwrap());
     }
-    there
+    assert!(outcomes.contains(&Err(Reason::OutOfMemory)), "the device itself has refused some");
+    outcomes.into_iter().flatten().collect()
 }
 
 /// The emulated device stands in for a GPU. A rod takes 8 KiB, and less than half of the 32 MiB is for actors.

@@ -421,7 +421,7 @@ impl DeviceGateway {
         let collected = self.link.drain_ring_pairs(COLLECT_MAX, |ring, number, header, payload| {
             let explained = if header.is(Kind::Error) { self.pending.failures.explain(header, payload) } else { None };
             let (header, payload) = explained.as_ref().map_or((header, payload), |(error, text)| (error, text));
-            let must_wait = must_wait(self.moving.as_ref(), header);
+            let must_wait = must_wait(self.moving.as_ref(), &self.pending, header);
             if !self.journal.hold(ring, number, header, payload, must_wait) {
                 self.pending.hand_on(header, payload, out);
             }
@@ -553,8 +553,10 @@ impl DeviceGateway {
 /// Whether an output message waits for a checkpoint whatever its type: it moves with its sender, or it invites a retry. Without
 /// the checkpoint, a new host could replay the refused ask with success, in addition to that retry.
 #[inline]
-fn must_wait(moving: Option<&ShardMove>, header: &Header) -> bool {
-    moving.is_some_and(|moving| moving.leaves_with(header)) || is_refusal(header)
+fn must_wait(moving: Option<&ShardMove>, pending: &PendingAsks, header: &Header) -> bool {
+    // Load is shed when checkpoints fail, so that refusal cannot wait for one. Its ask stays marked, and a replay creates no actor.
+    let is_shed = || header.reason() == Some(Reason::Overloaded) && !pending.keys.is_freed_by(header);
+    moving.is_some_and(|moving| moving.leaves_with(header)) || is_refusal(header) && !is_shed()
 }
 
 fn is_answer(header: &Header) -> bool {

@@ -298,7 +298,7 @@ impl DeviceGateway {
     /// Releases the held output that no longer needs to be held.
     fn hand_on_held(&mut self, out: &mut Outcome) {
         let first = out.letters.len();
-        for held in self.journal.release(|header| must_wait(self.moving.as_ref(), header)) {
+        for held in self.journal.release(|header| must_wait(self.moving.as_ref(), &self.pending, header)) {
             self.pending.hand_on(&held.header, &held.payload, out);
         }
         self.annotate_poison(out, first);

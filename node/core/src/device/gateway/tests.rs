@@ -328,7 +328,7 @@ fn a_workers_refusal_frees_a_key_only_once_no_host_can_replay_its_ask() {
     gateway.clients().detach(Client { number: 3, id: [3; 16], born: 1, seen_us: 0 }, 1);
     assert_eq!([1, 2].map(|number| admit_keyed(&mut gateway, Kind::Ask, number)), [Admitted::Taken, Admitted::Taken]);
     let refusal = error_to(&message(Kind::Ask, 1), Reason::OverQuota, Hlc(2));
-    assert!(gateway.journal.hold(0, 0, &refusal, &[], must_wait(None, &refusal)));
+    assert!(gateway.journal.hold(0, 0, &refusal, &[], must_wait(None, &gateway.pending, &refusal)));
     let mut out = Outcome::default();
     gateway.release_held(&mut out);
     assert_eq!((out.answers.len(), gateway.known(3, 2), gateway.link().pushed(0)), (0, AskState::Waits, 1));
