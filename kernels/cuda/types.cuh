@@ -84,6 +84,8 @@ typedef u32 Fault;
 enum FaultKind : u32 { division_by_zero = 1, index_out_of_bounds = 2, clamp_bounds = 3, other_key = 4 };
 
 RH_FN Fault fault(FaultKind kind, u32 line, u32 check = 0) { return line << 8 | check << 3 | (u32)kind; }
+// A function, so that the compiler does not warn of unreachable code after `panic!`.
+RH_FN bool is_false(bool condition) { return !condition; }
 RH_FN u32 kind_of_fault(Fault fault) { return fault & 7u; }
 RH_FN u32 check_of_fault(Fault fault) { return fault >> 3 & 31u; }
 RH_FN u32 line_of_fault(Fault fault) { return fault >> 8; }

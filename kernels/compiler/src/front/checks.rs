@@ -8,7 +8,7 @@ use quote::quote_spanned;
 use syn::punctuated::Punctuated;
 use syn::{Expr, ExprLit, Lit, Macro, Token};
 
-use super::body::Checker;
+use super::body::{Checker, Hint};
 use super::errors::At;
 use super::infer::Type;
 use super::inline::Expansion;
@@ -60,7 +60,8 @@ impl Checker<'_, '_> {
 
     /// Checks the statement that [`fault_unless`] returns.
     pub fn explicit_check(&mut self, condition: &Expr, cause: &str, span: Span) -> Node {
-        let condition = self.expect(condition, &Type::Bool);
+        // A wrong type has been reported at the user's own expression.
+        let condition = self.expr(condition, Hint::None);
         let cause = as_cause(cause);
         Node::new(Type::Unit, At::from(span), move |f| {
             let condition = condition.finish(f);

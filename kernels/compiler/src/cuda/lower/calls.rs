@@ -173,7 +173,7 @@ impl Lower<'_> {
             Check(index) => {
                 let check = &self.module.checks[index];
                 let site = format!("{}u, {}u", self.module.reported_line(check.line), check.number);
-                self.put(format!("if (!({})) return rh::fault(rh::clamp_bounds, {site});", values[0].text));
+                self.put(format!("if (rh::is_false({})) return rh::fault(rh::clamp_bounds, {site});", values[0].text));
                 return Some(Value::unit());
             }
             Sqrt => "sqrt",
