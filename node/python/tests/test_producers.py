@@ -1,20 +1,14 @@
 """Named producers."""
 
 import asyncio
-import json
-import subprocess
-import sys
 import time
-from pathlib import Path
 
-import confluent_kafka
 import numpy as np
 import pandas as pd
 import pytest
 
 import ringhold
 
-EXAMPLES = Path(__file__).parents[1] / "examples"
 FIRST = 69_000_000
 
 
@@ -93,34 +87,3 @@ def test_a_second_instance_fences_the_first(cluster):
     assert (raised.value.code, counts(cluster, [FIRST + 200])) == ("producer_fenced", [2])
     with cluster.producer("fenced") as third:
         assert third.position == 8
-
-
-def test_the_kafka_example_is_killed_and_started_again(cluster):
-    kafka = confluent_kafka.Producer({"test.mock.num.brokers": 1})
-    [broker] = kafka.list_topics(timeout=60).brokers.values()
-    script = (
-        "import sys, kafka, ringhold; "
-        "kafka.follow(ringhold.connect(sys.argv[1], data_dir=sys.argv[2], timeout=60), sys.argv[3], 'payments', 0)"
-    )
-    command = [sys.executable, "-c", script, cluster.address, cluster.data_dir, f"{broker.host}:{broker.port}"]
-    keys = list(range(FIRST + 300, FIRST + 350))
-
-    def balances():
-        return cluster.actors("account").ask_many(keys, "Read").array("Balance")["cents"].tolist()
-
-    def position():
-        return next(each["position"] for each in cluster.admin.producers() if each["name"] == "payments/0")
-
-    for run in range(1, 5):
-        for key in keys * 10:
-            kafka.produce("payments", json.dumps({"cents": 5}), str(key), partition=0)
-        assert kafka.flush(60) == 0
-        with subprocess.Popen(command, cwd=EXAMPLES) as reader:
-            try:
-                until(lambda run=run: min(balances()) >= 50 * run or reader.poll() is not None)
-                assert reader.poll() is None
-                if run % 2 == 0:
-                    until(lambda run=run: position() == 500 * run)
-            finally:
-                reader.kill()
-        assert balances() == [50 * run] * len(keys)

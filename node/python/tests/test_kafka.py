@@ -1,0 +1,310 @@
+"""The Kafka example, on librdkafka's mock broker."""
+
+import contextlib
+import ctypes
+import importlib.metadata
+import importlib.util
+import itertools
+import json
+import subprocess
+import sys
+import time
+from pathlib import Path
+from types import SimpleNamespace
+
+import confluent_kafka
+import pytest
+from waiting import until
+
+import ringhold
+
+EXAMPLES = Path(__file__).parents[1] / "examples"
+KEYS = itertools.count(69_500_000)
+PAYMENT = json.dumps({"cents": 1})
+
+spec = importlib.util.spec_from_file_location("kafka_example", EXAMPLES / "kafka.py")
+example = importlib.util.module_from_spec(spec)
+spec.loader.exec_module(example)
+
+# Python's API cannot expire records, elect a leader or delete a topic on the mock broker, but `rdkafka_mock.h` can.
+[library] = [file for file in importlib.metadata.files("confluent-kafka") if file.match("librdkafka*.so*")]
+rdkafka = ctypes.CDLL(str(library.locate()))
+rdkafka.rd_kafka_new.restype = rdkafka.rd_kafka_mock_cluster_new.restype = ctypes.c_void_p
+rdkafka.rd_kafka_mock_cluster_bootstraps.restype = ctypes.c_char_p
+
+
+class Broker:
+    """A mock cluster with one broker, and a topic with one partition. All payments are one cent for `key`."""
+
+    def __init__(self, topic, key):
+        self.topic = topic
+        self.key = key
+        self.client = ctypes.c_void_p(rdkafka.rd_kafka_new(0, None, ctypes.create_string_buffer(512), 512))
+        self.mock = ctypes.c_void_p(rdkafka.rd_kafka_mock_cluster_new(self.client, 1))
+        self.servers = rdkafka.rd_kafka_mock_cluster_bootstraps(self.mock).decode()
+        self.control("topic_create", 1, 1)
+
+    def close(self):
+        rdkafka.rd_kafka_mock_cluster_destroy(self.mock)
+        rdkafka.rd_kafka_destroy(self.client)
+
+    def control(self, function, *arguments):
+        assert getattr(rdkafka, f"rd_kafka_mock_{function}")(self.mock, self.topic.encode(), *arguments) == 0
+
+    def put(self, records, transaction=False):
+        """Returns the Kafka producer, on which the caller commits the transaction."""
+        settings = {"transactional.id": "test"} if transaction else {}
+        producer = confluent_kafka.Producer({"bootstrap.servers": self.servers, **settings})
+        if transaction:
+            producer.init_transactions(60)
+            producer.begin_transaction()
+        # Without this, a producer can take a second to find the topic.
+        producer.list_topics(self.topic, timeout=60)
+        for key, value in records:
+            producer.produce(self.topic, value, None if key is None else str(key), partition=0)
+        assert producer.flush(60) == 0
+        return producer
+
+    def pay(self, count, transaction=False):
+        return self.put([(self.key, PAYMENT)] * count, transaction)
+
+    def elect(self):
+        """Starts a new leader epoch."""
+        self.control("partition_set_leader", 0, 1)
+
+    def expire(self, before):
+        self.control("partition_delete_records", 0, ctypes.c_int64(before))
+
+    def recreate(self):
+        self.control("topic_delete")
+        self.control("topic_create", 1, 1)
+
+
+class Stopped(Exception):
+    pass
+
+
+@pytest.fixture
+def new_broker():
+    """Starts brokers that all have this test's topic and account."""
+    key = next(KEYS)
+    with contextlib.ExitStack() as stack:
+        yield lambda: stack.enter_context(contextlib.closing(Broker(f"payments-{key}", key)))
+
+
+@pytest.fixture
+def broker(new_broker):
+    return new_broker()
+
+
+@pytest.fixture
+def same_topic(monkeypatch):
+    """The mock broker cannot truncate a log, so a second broker plays the first one after a truncation."""
+    monkeypatch.setattr(example, "identify", lambda *_: "the same topic")
+
+
+def follow(cluster, broker, end, *, cluster_id=None, on_consume=None):
+    """Runs the example until it has passed all offsets before `end`, and saves its position.
+
+    `cluster_id` replaces the broker's. `on_consume` gets the producer before each poll, and may return the records.
+    """
+    producers = []
+    deadline = time.monotonic() + 120
+
+    def open_producer(name):
+        producers.append(cluster.producer(name))
+        return producers[0]
+
+    class Consumer(confluent_kafka.Consumer):
+        def list_topics(self, *arguments, **options):
+            metadata = super().list_topics(*arguments, **options)
+            metadata.cluster_id = cluster_id or metadata.cluster_id
+            return metadata
+
+        def consume(self, *arguments, **options):
+            assert time.monotonic() < deadline
+            if producers[0].next_offset >= end:
+                producers[0].flush()
+                raise Stopped
+            return (on_consume and on_consume(producers[0])) or super().consume(*arguments, **options)
+
+    with pytest.MonkeyPatch.context() as patch, contextlib.suppress(Stopped):
+        patch.setattr(example, "Consumer", Consumer)
+        example.follow(SimpleNamespace(producer=open_producer), broker.servers, broker.topic, 0)
+
+
+def balance(cluster, broker):
+    return cluster.actors("account")[broker.key].ask("Read").cents
+
+
+def position(cluster, broker):
+    return {each["name"]: each["position"] for each in cluster.admin.producers()}.get(f"{broker.topic}/0")
+
+
+def send_without_fingerprint(cluster, broker, offsets):
+    with cluster.producer(f"{broker.topic}/0") as producer:
+        producer.actors("account").at(list(offsets)).tell_many([broker.key] * len(offsets), "Deposit", cents=1)
+
+
+def test_the_example_is_killed_and_started_again(cluster, broker):
+    script = (
+        "import sys, kafka, ringhold; "
+        "kafka.follow(ringhold.connect(sys.argv[1], data_dir=sys.argv[2], timeout=60), sys.argv[3], sys.argv[4], 0)"
+    )
+    command = [sys.executable, "-c", script, cluster.address, cluster.data_dir, broker.servers, broker.topic]
+    keys = list(itertools.islice(KEYS, 50))
+
+    def balances():
+        return cluster.actors("account").ask_many(keys, "Read").array("Balance")["cents"].tolist()
+
+    for run in range(1, 5):
+        broker.put([(key, PAYMENT) for key in keys * 10])
+        with subprocess.Popen(command, cwd=EXAMPLES) as reader:
+            try:
+                until(lambda run=run: min(balances()) >= 10 * run or reader.poll() is not None)
+                assert reader.poll() is None
+                if run % 2 == 0:
+                    until(lambda run=run: position(cluster, broker) == 500 * run)
+            finally:
+                reader.kill()
+        assert balances() == [10 * run] * len(keys)
+
+
+def test_tombstones_and_null_keys_are_logged_and_passed(cluster, broker, caplog):
+    broker.put([(broker.key, PAYMENT), (None, PAYMENT), (broker.key, PAYMENT), (broker.key, None)])
+    follow(cluster, broker, 4)
+    assert (balance(cluster, broker), position(cluster, broker)) == (2, 4)
+    assert [message.split(":")[0] for message in caplog.messages] == [
+        f"skipping offset {offset} of {broker.topic}/0" for offset in (1, 3)
+    ]
+
+
+@pytest.mark.parametrize(
+    ("key", "value"),
+    [("seven", PAYMENT), (2**64, PAYMENT), (7, ""), (7, "[]"), (7, "{}"), (7, '{"cents": 0.5}')],
+)
+def test_an_unreadable_record_is_named_after_the_earlier_ones_are_deposited(cluster, broker, key, value):
+    broker.put([(broker.key, PAYMENT), (broker.key, None), (key, value), (broker.key, PAYMENT)])
+    with pytest.raises(ValueError, match=f"cannot read offset 2 of {broker.topic}/0"):
+        follow(cluster, broker, 4)
+    assert (balance(cluster, broker), position(cluster, broker)) == (1, 2)
+
+
+def test_a_transaction_marker_may_expire(cluster, broker):
+    broker.pay(2, transaction=True).commit_transaction(60)
+    follow(cluster, broker, 3)
+    assert position(cluster, broker) == 3
+    broker.pay(1)
+    broker.expire(3)
+    follow(cluster, broker, 4)
+    assert balance(cluster, broker) == 3
+
+
+def test_records_may_expire_only_before_the_first_start(cluster, broker):
+    for _ in range(2):
+        broker.pay(2)
+    broker.expire(2)
+    follow(cluster, broker, 4)
+    for _ in range(2):
+        broker.pay(2)
+    broker.expire(6)
+    with pytest.raises(example.LogChanged, match="offsets 4 to 5 expired"):
+        follow(cluster, broker, 8)
+    assert (balance(cluster, broker), position(cluster, broker)) == (2, 4)
+
+
+def test_another_cluster_is_refused(cluster, broker, new_broker):
+    broker.pay(2)
+    follow(cluster, broker, 2)
+    other = new_broker()
+    other.pay(5)
+    with pytest.raises(example.LogChanged, match="was recreated.*already deposited"):
+        follow(cluster, other, 5)
+    broker.pay(1)
+    follow(cluster, broker, 3)
+    assert balance(cluster, broker) == 3
+
+
+def test_a_recreated_topic_is_refused_while_running_and_after_a_restart(cluster, broker):
+    # With a controller and another cluster id, the example asks the mock broker for topic ids.
+    rdkafka.rd_kafka_mock_set_controller_id(broker.mock, 1)
+    broker.pay(2)
+
+    def recreate(producer):
+        if producer.next_offset == 2:
+            producer.flush()
+            broker.recreate()
+            broker.pay(5)
+            # The consumer itself may fetch too early, and find the log too short.
+            return [SimpleNamespace(error=lambda: None)]
+
+    with pytest.raises(example.LogChanged, match="the topic was recreated"):
+        follow(cluster, broker, 5, cluster_id="real", on_consume=recreate)
+    with pytest.raises(example.LogChanged, match="the topic was recreated: it was"):
+        follow(cluster, broker, 5, cluster_id="real")
+    assert (balance(cluster, broker), position(cluster, broker)) == (2, 2)
+
+
+def test_a_log_that_ends_before_the_sent_records_is_refused(cluster, broker, monkeypatch):
+    broker.pay(3)
+    send_without_fingerprint(cluster, broker, range(2))
+    monkeypatch.setattr(ringhold.Producer, "reached", lambda _: 4)
+    with pytest.raises(example.LogChanged, match="ends at offset 3, but was already read up to offset 4"):
+        follow(cluster, broker, 3)
+
+
+def test_new_leaders_are_not_a_truncation(cluster, broker):
+    broker.pay(2)
+    broker.elect()
+    transaction = broker.pay(2, transaction=True)
+    # The marker at offset 4 belongs to a later epoch than the last record.
+    broker.elect()
+    transaction.commit_transaction(60)
+    follow(cluster, broker, 5)
+    broker.elect()
+    broker.pay(2)
+    follow(cluster, broker, 7)
+    assert balance(cluster, broker) == 6
+
+
+def test_a_truncation_before_the_position_is_refused(cluster, broker, new_broker, same_topic):
+    broker.pay(4)
+    follow(cluster, broker, 4)
+    truncated = new_broker()
+    truncated.pay(3)
+    truncated.elect()
+    truncated.pay(3)
+    with pytest.raises(example.LogChanged, match="truncation detected at offset 4"):
+        follow(cluster, truncated, 6)
+    assert (balance(cluster, broker), position(cluster, broker)) == (4, 4)
+
+
+def test_a_truncation_of_records_sent_after_the_position_is_refused(cluster, broker, monkeypatch):
+    broker.pay(2)
+    follow(cluster, broker, 2)
+    broker.elect()
+    broker.pay(3)
+    # The position advances automatically, so a test cannot keep it behind the sent records.
+    monkeypatch.setattr(ringhold.Producer, "reached", lambda _: 3)
+    with pytest.raises(example.LogChanged, match="offset 2 has leader epoch"):
+        follow(cluster, broker, 5)
+    assert (balance(cluster, broker), position(cluster, broker)) == (2, 2)
+
+
+def test_a_return_to_an_older_leaders_log_is_refused(cluster, broker):
+    broker.elect()
+    broker.pay(2)
+    older = SimpleNamespace(error=lambda: None, offset=lambda: 2, leader_epoch=lambda: 0)
+    with pytest.raises(example.LogChanged, match="offset 2 has leader epoch 0"):
+        follow(cluster, broker, 3, on_consume=lambda producer: producer.next_offset == 2 and [older])
+
+
+def test_a_producer_without_a_fingerprint_continues_without_repeats(cluster, broker, monkeypatch):
+    for _ in range(3):
+        broker.pay(2)
+        broker.elect()
+    send_without_fingerprint(cluster, broker, range(1))
+    # The records that were sent after the position span two epochs.
+    monkeypatch.setattr(ringhold.Producer, "reached", lambda _: 4)
+    follow(cluster, broker, 6)
+    assert (balance(cluster, broker), position(cluster, broker)) == (6, 6)
