@@ -8,6 +8,8 @@ use super::{Outcome, Refused, Settings, State};
 
 /// The first version whose nodes accept idempotency keys, and read them from checkpoints.
 pub const IDEMPOTENCY_SINCE: u16 = 5;
+/// The first version whose nodes compare requests by their meaning, and accept the claim of a batch.
+pub const WHOLE_REQUESTS_SINCE: u16 = 6;
 
 const RETENTION_KEY: [u8; 2] = [FACT, 3];
 const BYTES_KEY: [u8; 2] = [FACT, 4];

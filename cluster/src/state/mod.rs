@@ -45,7 +45,7 @@ pub use backups::{BACKUP_CLAIM_US, SCHEDULES_BACKUPS_SINCE};
 pub use command::{Admission, Command, Outcome};
 pub use copies::{AMENDS_PENDING_SINCE, COPIES_SINCE};
 pub use devices::{AboutDevice, Device, REPLICAS_MAX};
-pub use idempotency::IDEMPOTENCY_SINCE;
+pub use idempotency::{IDEMPOTENCY_SINCE, WHOLE_REQUESTS_SINCE};
 pub use losses::AcceptedLoss;
 pub use members::{Member, former_type, from_source, handler_code};
 pub use rebalance::{REBALANCES_SINCE, Rebalance};
@@ -75,7 +75,10 @@ pub use tokens::{REVOKED_MAX, REVOKES_SINCE, TOKENS_MAX};
 ///
 /// Version 5 adds [`Command::RecordTokens`] and the settings for idempotency keys, and lets checkpoints contain those
 /// keys, named producers and the messages of broadcasts.
-pub const VERSION: u16 = 5;
+///
+/// Version 6 lets an idempotency key identify a batch, and lets checkpoints store the hash of a message's meaning with
+/// its key.
+pub const VERSION: u16 = 6;
 /// The oldest version that this build still reads. Logs and snapshots contain entries in old versions long after all
 /// nodes read a newer one, so a build reads every version before its own.
 pub const VERSION_MIN: u16 = 1;

@@ -2,10 +2,14 @@
 //!
 //! The message has the kind [`Kind::Keyed`], and a trailer behind its payload: the key, the key's length (u8), and the message's own
 //! kind (u8). So a key is routed, retained and resent with its message, and needs no room in a device's slots.
+//!
+//! A batch first *claims* its key with a message of the kind [`CLAIM`], whose payload is a hash of all rows. A claim reaches no actor.
+//! The gateway stores and answers it like a tell, so it refuses another batch before any row is sent.
 
 use ring::digest::{Context, SHA256};
 use ringhold_actor::id::ActorId;
 use ringhold_actor::message::{Header, Kind};
+use ringhold_actor::schema::Schema;
 use ringhold_actor::tenant::Tenant;
 
 use crate::name::problem_with_name;
@@ -13,14 +17,21 @@ use crate::name::problem_with_name;
 /// The maximum length of a key.
 pub const KEY_BYTES_MAX: usize = 255;
 
+/// The kind in the trailer of a batch's claim. Nodes accept it from state version 6 on.
+pub const CLAIM: Kind = Kind::Inspect;
+
 /// Identifies a key of one tenant for one actor. Its 128 bits are from SHA-256.
 pub type Digest = [u8; 16];
+
+/// The payload of a claim, which fits the smallest slots: four bytes of the hash of the batch's kind and receivers, and four of that of
+/// its messages. Only the first half is independent of the type's layout.
+pub type BatchHash = [u8; 8];
 
 /// The trailer of a keyed message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Trailer<'a> {
     pub key: &'a [u8],
-    /// [`Kind::Tell`] or [`Kind::Ask`].
+    /// [`Kind::Tell`], [`Kind::Ask`] or [`CLAIM`].
     pub kind: Kind,
 }
 
@@ -38,7 +49,7 @@ impl Trailer<'_> {
     /// Splits the payload of a keyed message. Returns `None` if its trailer is invalid.
     pub fn split(payload: &[u8]) -> Option<(&[u8], Trailer<'_>)> {
         let (rest, [len @ 1..=u8::MAX, kind]) = payload.split_last_chunk()? else { return None };
-        let kind = Kind::from_u8(*kind).filter(|kind| matches!(kind, Kind::Tell | Kind::Ask))?;
+        let kind = Kind::from_u8(*kind).filter(|kind| matches!(*kind, Kind::Tell | Kind::Ask | CLAIM))?;
         let (message, key) = rest.split_at(rest.len().checked_sub((*len).into())?);
         Some((message, Trailer { key, kind }))
     }
@@ -73,6 +84,24 @@ pub fn message_hash(payload: &[u8]) -> u64 {
     u64::from_le_bytes(sha256(&[payload]))
 }
 
+/// Returns the payload of a batch's claim. `rows` has each receiver and its message.
+pub fn batch_hash(kind: Kind, schema: &Schema, rows: impl Iterator<Item = (ActorId, Vec<u8>)>) -> BatchHash {
+    let mut receivers = Context::new(&SHA256);
+    let mut messages = Context::new(&SHA256);
+    let mut meaning = Vec::new();
+    receivers.update(&[kind as u8]);
+    for (to, message) in rows {
+        receivers.update(&to.key.0.to_le_bytes());
+        meaning.clear();
+        schema.write_meaning(&message, &mut meaning);
+        messages.update(&meaning);
+    }
+    let mut hash = BatchHash::default();
+    hash[..4].copy_from_slice(&receivers.finish().as_ref()[..4]);
+    hash[4..].copy_from_slice(&messages.finish().as_ref()[..4]);
+    hash
+}
+
 fn sha256<const N: usize>(parts: &[&[u8]]) -> [u8; N] {
     let mut context = Context::new(&SHA256);
     parts.iter().for_each(|part| context.update(part));
@@ -92,7 +121,7 @@ mod tests {
             trailer.append(&mut payload);
             assert_eq!(Trailer::split(&payload), Some((message, trailer)));
         }
-        for invalid in [&[][..], &[2], &[9, 0, 2], &[9, 2, 2], &[9, 1, Kind::Inspect as u8], &[9, 1, 0]] {
+        for invalid in [&[][..], &[2], &[9, 0, 2], &[9, 2, 2], &[9, 1, Kind::Every as u8], &[9, 1, 0]] {
             assert_eq!(Trailer::split(invalid), None, "{invalid:?}");
         }
     }

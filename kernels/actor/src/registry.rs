@@ -54,6 +54,8 @@ pub struct ActorType {
     #[doc(hidden)]
     pub askers_in: AskersIn,
     #[doc(hidden)]
+    pub askers_in_state: AskersIn,
+    #[doc(hidden)]
     pub run: Run,
     #[doc(hidden)]
     pub store: Store,
@@ -64,7 +66,7 @@ pub struct ActorType {
     pub begin: Option<Begin>,
 }
 
-/// Returns the waiting askers in the fields of an encoded message.
+/// Returns the waiting askers in the fields of an encoded message or state.
 #[doc(hidden)]
 pub type AskersIn = Box<dyn Fn(&[u8]) -> Vec<ActorId> + Send + Sync + UnwindSafe + RefUnwindSafe>;
 
@@ -160,7 +162,8 @@ impl ActorType {
             cuda_functions: A::CUDA_FUNCTIONS,
             log_lines: A::LOG_LINES,
             causes: Causes::of(A::CHECKS),
-            askers_in: Box::new(askers_in::<A>),
+            askers_in: Box::new(askers_in::<A::Message>),
+            askers_in_state: Box::new(askers_in::<A::State>),
             run: run::<A>,
             store: store::<A>,
             load: load::<A>,
@@ -189,11 +192,13 @@ impl ActorType {
     }
 }
 
-fn askers_in<A: Actor>(payload: &[u8]) -> Vec<ActorId> {
-    if !A::Message::HAS_ASKERS {
+fn askers_in<T: Plain>(bytes: &[u8]) -> Vec<ActorId> {
+    if !T::HAS_ASKERS {
         return Vec::new();
     }
-    A::Message::from_bytes(payload).map_or(Vec::new(), |message| waiting_in(&message))
+    crate::stack::with(crate::stack::COPIES * T::SIZE, || {
+        T::boxed(bytes).map_or(Vec::new(), |value| waiting_in(&*value))
+    })
 }
 
 /// # Safety

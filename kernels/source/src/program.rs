@@ -115,6 +115,7 @@ impl CompiledType {
             log_lines: log_lines.leak(),
             causes: self.causes,
             askers_in: Box::new(|payload| layout.message_askers.waiting_in(payload)),
+            askers_in_state: Box::new(|state| layout.state_askers.waiting_in(state)),
             // SAFETY: `machine::entries` generates these three with these signatures.
             run: unsafe { transmute::<*const u8, Run>(run) },
             store: unsafe { transmute::<*const u8, Store>(store) },

@@ -27,11 +27,15 @@ pub async fn tell(caller: &Caller, mut request: Request, type_name: &str) -> Res
     let batch = Batch::parse(&session, found, &text).await?;
     let sent = actors::sent(json!({"type": type_name, "count": batch.rows()}));
     if let Some(sender) = idempotency::sender(&request, &session.client, limit)? {
-        let mut admitted = 0;
-        let told = sender.many(MessageKind::Tell, &batch, |outcome| outcome.map(|_| admitted += 1)).await;
-        return told.map(|()| sent).map_err(|error| match batch.keys.get(admitted) {
-            Some((key, _)) => actors::named(error, found, key).with("index", admitted),
-            None => error.into(),
+        let mut outcomes = 0_usize;
+        let count = |outcome: Result<_, _>| {
+            outcomes += 1;
+            outcome.map(drop)
+        };
+        let told = sender.many(MessageKind::Tell, &found.schema, &batch, count).await;
+        return told.map(|()| sent).map_err(|error| match outcomes.checked_sub(1) {
+            Some(row) => actors::named(error, found, &batch.keys[row].0).with("index", row),
+            None => Error::from(error).with("index", 0),
         });
     }
     let told = async {
@@ -57,7 +61,7 @@ pub async fn ask(caller: &Caller, mut request: Request, type_name: &str) -> Resu
             answers.push(answer);
             Ok(())
         };
-        sender.many(MessageKind::Ask, &batch, keep).await?;
+        sender.many(MessageKind::Ask, &found.schema, &batch, keep).await?;
     } else {
         match session.client.ask_many(&batch, limit, |_, answer| answers.push(answer.map(<[u8]>::to_vec))).await {
             Ok(()) => {}

@@ -45,7 +45,7 @@ kinds! {
     UrlTooLong "url_too_long" URI_TOO_LONG "The URL is too long. Nothing was sent.",
     Encoding "encoding" UNSUPPORTED_MEDIA_TYPE "The body is compressed. Nothing was sent.",
     Fault "fault" UNPROCESSABLE_ENTITY "The actor faulted or gave no reply, or its device failed.",
-    KeyReused "key_reused" UNPROCESSABLE_ENTITY "The idempotency key was used for another message. This one was not handled.",
+    KeyReused "key_reused" UNPROCESSABLE_ENTITY "The idempotency key was used for another message or batch. This one was not handled.",
     Overloaded "overloaded" TOO_MANY_REQUESTS "A node is overloaded, or a quota is used up. The message was not handled.",
     HeadersTooLarge "headers_too_large" REQUEST_HEADER_FIELDS_TOO_LARGE "The headers are too large. Nothing was sent.",
     Failed "failed" BAD_GATEWAY "A node refuses `ringhold http`, or its answer cannot be read.",

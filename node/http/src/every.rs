@@ -9,10 +9,8 @@ use super::actors::{admitted, read, sent};
 use super::body::{self, Request, Response};
 use super::caller::Caller;
 use super::error::Error;
-use super::idempotency;
 
 pub async fn tell(caller: &Caller, mut request: Request, type_name: &str) -> Result<Response, Error> {
-    idempotency::refuse(&request)?;
     let (text, limit, _) = read(caller, &mut request, &["tenant", "timeout"]).await?;
     let session = caller.cluster.session()?;
     let found = session.find(type_name)?;
@@ -24,7 +22,6 @@ pub async fn tell(caller: &Caller, mut request: Request, type_name: &str) -> Res
 }
 
 pub async fn step(caller: &Caller, mut request: Request, type_name: &str) -> Result<Response, Error> {
-    idempotency::refuse(&request)?;
     let (text, limit, query) = read(caller, &mut request, &["tenant", "timeout", "ticks"]).await?;
     let (ticks, session) = (query.number("ticks")?.unwrap_or(1), caller.cluster.session()?);
     let found = session.find(type_name)?;

@@ -10,6 +10,7 @@ use super::body::Request;
 use super::error::Error;
 
 const IDEMPOTENCY_KEY: HeaderName = HeaderName::from_static("idempotency-key");
+const SEVERAL: &str = "the request has several idempotency keys: send one";
 
 /// Returns the sender for a request that has a key.
 pub fn sender(request: &Request, client: &Client, limit: Duration) -> Result<Option<Idempotent>, Error> {
@@ -19,7 +20,10 @@ pub fn sender(request: &Request, client: &Client, limit: Duration) -> Result<Opt
 /// Refuses a key in a request whose repeats would not be recognised.
 pub fn refuse(request: &Request) -> Result<(), Error> {
     if request.headers().contains_key(IDEMPOTENCY_KEY) {
-        return Err(invalid("a message to every actor cannot have an idempotency key: remove the header".into()));
+        return Err(invalid(
+            "this request cannot have an idempotency key, because a repeat would take effect again: remove the header"
+                .into(),
+        ));
     }
     Ok(())
 }
@@ -33,13 +37,34 @@ fn key(headers: &HeaderMap) -> Result<Option<String>, String> {
     let mut values = headers.get_all(IDEMPOTENCY_KEY).iter();
     let Some(value) = values.next() else { return Ok(None) };
     if values.next().is_some() {
-        return Err("the request has several idempotency keys: send one".into());
+        return Err(SEVERAL.into());
     }
     let text = str::from_utf8(value.as_bytes()).map_err(|_| "invalid idempotency key: it is not UTF-8")?;
-    // The escapes of RFC 8941 are a subset of JSON's.
-    let quoted = Some(text).filter(|text| text.starts_with('"')).and_then(|text| serde_json::from_str(text).ok());
-    let key = quoted.unwrap_or_else(|| text.to_owned());
+    let key = match split_quoted(text) {
+        Some((key, rest)) if rest.is_empty() || is_parameters(rest) => key,
+        // A proxy may have joined several headers.
+        Some((_, rest)) if rest.starts_with(';') || rest.trim_start().starts_with(',') => return Err(SEVERAL.into()),
+        _ => text.to_owned(),
+    };
     check_key(&key).map(|()| Some(key))
+}
+
+/// Returns the quoted string with which the text begins, and the rest.
+fn split_quoted(text: &str) -> Option<(String, &str)> {
+    // The escapes of RFC 8941 are a subset of JSON's.
+    let mut strings = serde_json::Deserializer::from_str(text).into_iter();
+    let string = strings.next().filter(|_| text.starts_with('"'))?.ok()?;
+    Some((string, &text[strings.byte_offset()..]))
+}
+
+/// Whether this is the parameters of one item. They are not part of the key.
+fn is_parameters(text: &str) -> bool {
+    let mut rest = text;
+    while let Some(at) = rest.find(['"', ',']) {
+        let Some((_, after)) = split_quoted(&rest[at..]) else { return false };
+        rest = after;
+    }
+    text.starts_with(';')
 }
 
 #[cfg(test)]
@@ -57,6 +82,12 @@ mod tests {
         assert_eq!(key_of(&[]), Ok(None));
         for (value, key) in [("a b", "a b"), (r#""a b""#, "a b"), (r#""a\"\\""#, r#"a"\"#), (r#""é"#, r#""é"#)] {
             assert_eq!(key_of(&[value.as_bytes()]), Ok(Some(key.into())));
+        }
+        for value in [r#""abc";v=1"#, r#""abc";note="a, b";new"#] {
+            assert_eq!(key_of(&[value.as_bytes()]), Ok(Some("abc".into())));
+        }
+        for list in [r#""abc", "abc""#, r#""abc";v=1, "abc""#] {
+            assert_eq!(key_of(&[list.as_bytes()]), Err(SEVERAL.into()));
         }
         let wrong: [&[&[u8]]; 5] = [&[b""], &[b"\"\""], &[b"\xff"], &[&[b'k'; 256]], &[b"a", b"a"]];
         assert!(wrong.iter().all(|values| key_of(values).is_err()));

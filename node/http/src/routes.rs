@@ -13,7 +13,7 @@ use super::caller::Caller;
 use super::error::{Error, Kind};
 use super::query::{self, Query};
 use super::server::Server;
-use super::{actors, batches, bearer, changes, console, every, metrics, openapi, tables};
+use super::{actors, batches, bearer, changes, console, every, idempotency, metrics, openapi, tables};
 
 /// The first segments of all paths.
 pub const ROUTES: [&str; 7] = ["actors", "tables", "changes", "console", "openapi.json", "ready", "metrics"];
@@ -88,6 +88,12 @@ async fn route(
     method: &Method,
     path: &[&str],
 ) -> Result<Response, Error> {
+    match (method, path) {
+        (&Method::POST, ["actors", _, _, "ask" | "tell"] | ["actors", _, "ask" | "tell"]) => {}
+        (&Method::POST | &Method::DELETE, _) => idempotency::refuse(&request)?,
+        // Reading has no effect to repeat.
+        _ => {}
+    }
     match (method, path) {
         (&Method::POST, ["actors", of, key, "ask"]) => actors::ask(caller, request, of, key).await,
         (&Method::POST, ["actors", of, key, "tell"]) => actors::tell(caller, request, of, key).await,

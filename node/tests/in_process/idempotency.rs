@@ -3,16 +3,20 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use ringhold::client::{AskError, Client, Code};
+use ringhold::client::{AskError, Client, Code, Existing, ImportOptions};
 use ringhold::config::DeviceKind;
 use ringhold::node::Node;
 use ringhold::{Key, Registry, backup};
 use ringhold_cluster::state::{Command, Quota};
+use ringhold_kernels::actor::Actor;
+use ringhold_kernels::collections::Map;
 use ringhold_kernels::outbox::shard_of;
+use ringhold_table::Row;
 use ringhold_wire::network::RealNetwork;
 use ringhold_wire::tls::{Authority, Permission, Role};
 
 use crate::backup::{config, start_on};
+use crate::node_lanes::Machine;
 use crate::ring::RingDevices;
 use crate::setup::{self, Setup, types};
 use crate::testkit::{PATIENCE, eventually};
@@ -241,5 +245,145 @@ async fn keys_outlast_a_change_of_their_actor_type() {
     let client = Client::connect(options(&node).with::<second::Actor>()).await.unwrap();
     let read = async |key: &str| client.idempotent(key).ask(1u64, second::Message::Read).await.map_err(|e| e.code());
     assert_eq!(read("d").await, Ok(second::Reply::Is { cents: 1_000, payments: 1 }));
-    assert_eq!(read("b").await, Err(Code::Malformed), "no reply is converted to a newer version");
+    assert_eq!(read("b").await, Err(Code::NoReply), "no function converts a reply to a newer version");
+}
+
+#[ringhold::actor(name = "basket")]
+pub mod small_basket {
+    pub struct State {
+        pub orders: u32,
+    }
+
+    pub enum Message {
+        Order { items: Map<u8, u8, 2> },
+    }
+
+    pub enum Reply {
+        Placed { orders: u32 },
+    }
+
+    pub fn handle(state: &mut State, _message: Message, ctx: &mut Context) {
+        state.orders += 1;
+        ctx.reply(Reply::Placed { orders: state.orders });
+    }
+}
+
+#[ringhold::actor(name = "basket", version = 2)]
+pub mod large_basket {
+    pub struct State {
+        pub orders: u32,
+    }
+
+    pub enum Message {
+        Clear,
+        Order { is_gift: bool, items: Map<u16, u16, 3> },
+    }
+
+    pub enum Reply {
+        Placed { orders: u32 },
+    }
+
+    pub fn handle(state: &mut State, _message: Message, ctx: &mut Context) {
+        state.orders += 1;
+        ctx.reply(Reply::Placed { orders: state.orders });
+    }
+
+    pub mod v1 {
+        pub enum Message {
+            Order { items: Map<u8, u8, 2> },
+        }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_repeat_is_compared_by_its_meaning_also_under_another_layout() {
+    let authority = setup::authority();
+    let mut setup = Setup::new(1, &authority, types![small_basket::Actor]);
+    let options = |node: &Node| setup::options(node, &authority, Role::Operator);
+    let as_old_client = async |node: &Node| {
+        let client = Client::connect(options(node).with::<small_basket::Actor>()).await.unwrap();
+        for (keys, expected) in [([1, 2], Ok(1)), ([2, 1], Ok(1)), ([1, 3], Err(Code::IdempotencyKeyReused))] {
+            let mut items = Map::new();
+            assert!(keys.into_iter().all(|key| items.insert(key, key)));
+            let answer = client.idempotent("a").ask(1u64, small_basket::Message::Order { items }).await;
+            let orders = answer.map(|small_basket::Reply::Placed { orders }| orders);
+            assert_eq!(orders.map_err(|error| error.code()), expected, "{keys:?}");
+        }
+    };
+    let node = setup.start().await;
+    as_old_client(&node).await;
+    assert!(node.drain().await.complete);
+
+    setup.types = types![large_basket::Actor];
+    let node = setup.start().await;
+    as_old_client(&node).await;
+    let client = Client::connect(options(&node).with::<large_basket::Actor>()).await.unwrap();
+    let mut items = Map::new();
+    assert!(items.insert(2, 2) && items.insert(1, 1));
+    for (is_gift, expected) in [(false, Ok(1)), (true, Err(Code::IdempotencyKeyReused))] {
+        let answer = client.idempotent("a").ask(1u64, large_basket::Message::Order { is_gift, items }).await;
+        let orders = answer.map(|large_basket::Reply::Placed { orders }| orders);
+        assert_eq!(orders.map_err(|error| error.code()), expected);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_deferred_ask_gets_an_outcome_when_its_actor_is_deleted_or_replaced() {
+    edit_while_deferred(DeviceKind::Cpu).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
+async fn a_ring_kernel_fails_the_asks_of_deleted_and_replaced_actors() {
+    edit_while_deferred(DeviceKind::Emulated).await;
+}
+
+async fn edit_while_deferred(kind: DeviceKind) {
+    let authority = setup::authority();
+    let mut setup = Setup::new(1, &authority, registry);
+    setup.config.devices = setup::in_process(&[kind], 1);
+    setup.devices = Arc::new(RingDevices::default());
+    let node = setup.start_member(None).await;
+    let client = connect(&node, &authority).await;
+    let schema = purse::Actor::schema();
+    let later = Message::AddLater { cents: 10 };
+    for key in 1..=3u64 {
+        let impatient = client.idempotent("a").within(Duration::from_millis(1));
+        assert_eq!(cents(impatient.ask(key, later).await), Err(Code::DeadlineExceeded));
+        assert_eq!(balance(&client, key).await, 10);
+    }
+    assert_eq!(client.delete_where(&schema, Some("_key = 1"), None, PATIENCE).await.unwrap().deleted, 1);
+    for (key, existing) in [(2, Existing::Replace), (3, Existing::Keep)] {
+        let mut import =
+            client.import(&schema, ImportOptions { existing, limit: PATIENCE, ..ImportOptions::default() });
+        import.push(Row { key: Key(key), handled: 0, faults: 0, state: &vec![0; schema.state.size()] }).await.unwrap();
+        import.finish().await.unwrap();
+    }
+    for (key, expected) in [(1u64, Err(Code::NoReply)), (2, Err(Code::NoReply)), (3, Ok(11))] {
+        client.ask(key, Message::Add { cents: 1 }).await.unwrap();
+        assert_eq!(cents(client.idempotent("a").within(PATIENCE).ask(key, later).await), expected, "{key}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_node_that_starts_with_its_clock_days_ahead_keeps_its_keys() {
+    const AHEAD_US: u64 = 2 * 86_400 * 1_000_000;
+    let authority = setup::authority();
+    let mut setup = Setup::new(1, &authority, registry);
+    let node = setup.start().await;
+    assert_eq!(add(&connect(&node, &authority).await, "a", 1, 500).await, Ok(500));
+    change(&node, Command::Set { name: "idempotency_bytes".into(), value: "0".into() }).await;
+    assert!(node.drain().await.complete);
+
+    setup.network = Arc::new(Machine { ahead_us: AHEAD_US.into(), steady_ahead_us: AHEAD_US });
+    let node = setup.start().await;
+    let client = connect(&node, &authority).await;
+    // The quota is applied in the same step in which old keys expire.
+    let mut number = 0;
+    let add_new = async || {
+        number += 1;
+        add(&client, &number.to_string(), 2, 1).await
+    };
+    until("the quota applies", add_new, Err(Code::TooManyIdempotencyKeys)).await;
+    assert_eq!(add(&client, "a", 1, 500).await, Ok(500));
 }

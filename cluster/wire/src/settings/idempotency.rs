@@ -5,7 +5,7 @@ use crate::time::span_ms;
 
 pub const RETENTION: Setting = Setting {
     name: "idempotency_retention",
-    about: "How long an idempotency key is remembered after its first use. A change also applies to the keys that are stored.",
+    about: "How long an idempotency key is remembered after its outcome. A change also applies to the keys that are stored.",
     rule: "a time from 1s to 365d",
 };
 

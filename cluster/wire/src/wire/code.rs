@@ -146,7 +146,7 @@ codes! {
     78 SnapshotUnavailable "snapshot_unavailable" => Unreachable, 503 unreachable, 1, Safe;
     /// The tenant has too many open snapshots.
     79 TooManySnapshots "too_many_snapshots" => Overloaded, 429 overloaded, 1, Safe;
-    /// The idempotency key was already used for another message to this actor.
+    /// The idempotency key was already used for another message to this actor, or for another batch.
     80 IdempotencyKeyReused "idempotency_key_reused" => Error, 422 key_reused, 5, Useless;
     /// The tenant's idempotency keys fill their quota on the actor's device.
     81 TooManyIdempotencyKeys "too_many_idempotency_keys" => Overloaded, 429 overloaded, 5, Safe;

@@ -28,6 +28,8 @@ pub enum Request {
     IsCommitted(TypeId),
     /// The [details](super::Detail) of a node's dead letters.
     LetterDetails { node: u32, numbers: Vec<u64> },
+    /// Whether all nodes accept the [claim](crate::idempotency::CLAIM) of a batch.
+    MayClaimBatches,
 }
 
 /// The answer to the [`Request`] with the same name.
@@ -38,6 +40,7 @@ pub enum Response {
     IsCommitted(bool),
     /// The encoded details, by the numbers of their letters.
     LetterDetails(BTreeMap<u64, String>),
+    MayClaimBatches(bool),
 }
 
 impl From<Request> for super::Request {

@@ -224,6 +224,7 @@ rules! {
         admin::Request::Query(query::Request::Unknown) => Request::Health.rule(),
         admin::Request::Query(query::Request::TypeVersions) => Request::ActorTypes.rule(),
         admin::Request::Query(query::Request::IsCommitted(_)) => Request::ActorTypes.rule(),
+        admin::Request::Query(query::Request::MayClaimBatches) => Request::ActorTypes.rule(),
         admin::Request::Query(query::Request::LetterDetails { .. }) => Request::DeadLetters { filter: Default::default(), limit: 0 }.rule(),
     }
 }

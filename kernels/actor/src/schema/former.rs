@@ -371,6 +371,24 @@ impl Version {
         run(&self.reply[then.reply.len()..], reply)
     }
 
+    /// Converts a reply of this version to the layout of a later one, by the names of its fields.
+    ///
+    /// # Errors
+    /// As [`Version::message_for_then`]. Also if a conversion function may have changed the meaning of a field.
+    #[doc(hidden)]
+    pub fn reply_for_later(&self, reply: &[u8], later: &Type) -> Result<Vec<u8>, NotConverted> {
+        if self.schema.reply != *later && self.reply.iter().any(|step| step.convert.is_some()) {
+            return Err(NotConverted::NoCounterpart(later.name()));
+        }
+        Step { from: self.schema.reply.clone(), to: later.clone(), convert: None, function: None }.run(reply)
+    }
+
+    /// Returns whether a function takes part in converting this version's messages, so that their fields may change their meaning.
+    #[doc(hidden)]
+    pub fn has_message_function(&self) -> bool {
+        self.message.iter().any(|step| step.convert.is_some())
+    }
+
     /// Converts a message back to this version, by the names of its fields.
     ///
     /// # Errors

@@ -5,6 +5,7 @@ pub mod former;
 mod hash;
 pub mod json;
 mod key;
+mod meaning;
 mod scalar;
 mod shape;
 

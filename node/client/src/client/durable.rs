@@ -2,6 +2,7 @@
 
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering::SeqCst};
 
+use ringhold_actor::id::Key;
 use ringhold_wire::network::BoxFuture;
 
 use super::outbox::Outbox;
@@ -17,7 +18,7 @@ pub(super) struct Durability {
     pub hurries: AtomicBool,
     /// The number of calls that are waiting.
     waiters: AtomicU32,
-    /// The number of calls of [`Client::make_durable`] so far. Each makes the links ask for a checkpoint at once.
+    /// The number of urgent waits so far, such as [`Client::make_durable`]. Each makes the links ask for a checkpoint at once.
     pub calls: AtomicU64,
     /// How often messages were dropped that may not be durable, and how many of those times were reported.
     losses: AtomicU64,
@@ -81,6 +82,20 @@ impl Shared {
     pub(super) async fn until_durable(&self) -> Result<(), Error> {
         self.until_released().await?;
         self.check_retained()
+    }
+
+    /// Waits until the messages pushed so far to the node of this key's shard are durable or abandoned. Other nodes do not delay it.
+    pub(super) async fn until_shard_durable(&self, key: Key) {
+        let last = self.outbox.lock().pushed;
+        let _hurry = self.hurry_for_now();
+        self.durability.calls.fetch_add(1, SeqCst);
+        self.wake_writers();
+        let is_released = || {
+            let outbox = self.outbox.lock();
+            let carrier = outbox.routes.of(key);
+            !outbox.uncovered().any(|(link, first)| link == carrier && first <= last)
+        };
+        link::when(self, is_released).await;
     }
 
     /// Waits until no message pushed so far is retained, because it is durable or was abandoned.

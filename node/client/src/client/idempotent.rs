@@ -5,21 +5,28 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use ringhold_actor::actor::MessageOf;
-use ringhold_actor::id::{ActorId, AsKey, FullKey};
+use ringhold_actor::id::{ActorId, AsKey, FullKey, Key};
 use ringhold_actor::message::Kind;
+use ringhold_actor::schema::Schema;
 use ringhold_actor::tenant::Tenant;
-use ringhold_wire::idempotency::{Trailer, check_key, digest};
+use ringhold_wire::idempotency::{BatchHash, CLAIM, Trailer, batch_hash, check_key, digest};
 use ringhold_wire::network::BoxFuture;
-use ringhold_wire::wire::{Request, table};
+use ringhold_wire::wire::{Request, Response, admin, query, table};
 use tokio::time::{Instant, timeout_at};
 
 use super::asked::Asked;
 use super::many::LIMIT_MAX;
 use super::shared::Extra;
-use super::{AskError, Client, Error, Messages, Reply, full_key, invalid, retry, typed_name, write_message};
+use super::{
+    AskError, Client, Code, Error, Messages, Reply, full_key, invalid, refusal, retry, typed_name, write_message,
+};
 
 /// Few, because the batches of all HTTP requests share one client's slots for asks.
 const ROWS_IN_FLIGHT: usize = 256;
+/// A batch that takes longer claims its key again, so that the claim is retained for as long as the keys of its rows.
+const CLAIM_RENEWAL_AFTER: Duration = Duration::from_millis(500);
+const OTHER_BATCH: &str = "the batch was refused: its idempotency key was already used for another message or batch. A repeat must \
+                           have the same rows in the same order. Use a new key for each operation";
 
 /// Sends messages with one idempotency key, from [`Client::idempotent`].
 #[derive(Clone)]
@@ -33,8 +40,10 @@ pub struct Idempotent {
 impl Client {
     /// Returns a sender whose messages are safe to repeat, even from another client.
     ///
-    /// An actor handles only the first message with this key. For 24 hours by default, a repeat gets the first one's outcome, and
-    /// waits for it if necessary. A key is 1 to 255 bytes of text, and belongs to this client's tenant and the receiving actor.
+    /// An actor handles only the first message with this key. A repeat gets the first one's outcome, and waits for it if
+    /// necessary. The outcome is kept for 24 hours by default.
+    ///
+    /// A key is 1 to 255 bytes of text, and belongs to this client's tenant and the receiving actor.
     pub fn idempotent(&self, key: impl Into<String>) -> Idempotent {
         Idempotent { client: self.clone(), key: key.into(), deadline: self.shared().options.ask_deadline }
     }
@@ -84,27 +93,81 @@ impl Idempotent {
         Ok((key, to, payload))
     }
 
-    /// Sends a batch of asks or tells, each row with a key that is derived from this one and the row's number. Calls `each` with the
-    /// outcomes in order, and sends no further rows once it fails.
+    /// Sends a batch of asks or tells to actors of one type. Calls `each` with the outcomes in order, and sends no further rows once it
+    /// fails. Nothing is sent if the key was used for another batch of that type.
     #[doc(hidden)]
     pub async fn many(
         &self,
         kind: Kind,
+        schema: &Schema,
         messages: &(dyn Messages + Sync),
-        mut each: impl FnMut(Result<Vec<u8>, AskError>) -> Result<(), AskError>,
+        each: impl FnMut(Result<Vec<u8>, AskError>) -> Result<(), AskError>,
     ) -> Result<(), AskError> {
         let began = Instant::now();
         self.check().await?;
         // No user's key begins with a control character.
         let prefix = [&[0][..], &digest(Tenant::DEFAULT, ActorId::default(), self.key.as_bytes())].concat();
+        if !self.may_claim().await? {
+            return self.send_rows(kind, &prefix, messages, began, each).await;
+        }
+        let rows = (0..messages.rows()).map(|row| encode_row(messages, row));
+        let hash = batch_hash(kind, schema, rows);
+        let holder = Key(u64::from_le_bytes(*prefix.last_chunk().expect("a digest has 16 bytes")));
+        let holder = ActorId::new(schema.type_id(), holder);
+        self.claim(holder, &prefix, hash, began).await?;
+        // The rows are on other devices, so a crash could otherwise keep them and lose the claim.
+        let durable = timeout_at(began + self.deadline, self.client.shared().until_shard_durable(holder.key)).await;
+        durable.map_err(|_| AskError::Deadline { actor: batch_name(), waited: self.deadline })?;
+        let outcome = self.send_rows(kind, &prefix, messages, began, each).await;
+        if began.elapsed() > CLAIM_RENEWAL_AFTER {
+            // The client resends the claim if necessary, and its answer changes nothing.
+            let _ = self.push(Trailer { key: &prefix, kind: CLAIM }, holder, hash.into(), began, &batch_name).await;
+        }
+        outcome
+    }
+
+    /// Returns whether the cluster accepts claims. During an upgrade, only the rows of a batch have keys.
+    async fn may_claim(&self) -> Result<bool, Error> {
+        let is_allowed = &self.client.shared().may_claim_batches;
+        if !is_allowed.load(Relaxed) {
+            let request = |left| self.client.request(query::Request::MayClaimBatches.into(), left);
+            match retry(self.deadline, |_| false, request).await {
+                Ok(Response::Cluster(admin::Response::Query(query::Response::MayClaimBatches(may)))) => {
+                    is_allowed.fetch_or(may, Relaxed);
+                }
+                Ok(other) => return Err(self.client.unexpected(&other)),
+                Err(error) if error.code() == Code::UpgradeRequired => {}
+                Err(error) => return Err(error),
+            }
+        }
+        Ok(is_allowed.load(Relaxed))
+    }
+
+    /// Stores the hash of a batch under its key, in the shard of `holder`.
+    async fn claim(&self, holder: ActorId, key: &[u8], hash: BatchHash, began: Instant) -> Result<(), AskError> {
+        let mut asked = self.push(Trailer { key, kind: CLAIM }, holder, hash.into(), began, &batch_name).await?;
+        match asked.reply(&batch_name, |_| Ok(())).await {
+            Err(error) if error.code() == Code::IdempotencyKeyReused => Err(refusal(error.code(), OTHER_BATCH).into()),
+            outcome => outcome,
+        }
+    }
+
+    /// Sends each row with a key that consists of `prefix` and the row's number.
+    async fn send_rows(
+        &self,
+        kind: Kind,
+        prefix: &[u8],
+        messages: &(dyn Messages + Sync),
+        began: Instant,
+        mut each: impl FnMut(Result<Vec<u8>, AskError>) -> Result<(), AskError>,
+    ) -> Result<(), AskError> {
         let (mut rows, mut in_flight) = (0..messages.rows(), VecDeque::new());
         loop {
             while in_flight.len() < ROWS_IN_FLIGHT
                 && let Some(row) = rows.next()
             {
-                let ((to, size), key) = (messages.to(row), [&prefix[..], &(row as u64).to_le_bytes()].concat());
-                let mut payload = vec![0; size];
-                messages.write(row, &mut payload);
+                let (to, payload) = encode_row(messages, row);
+                let key = [prefix, &(row as u64).to_le_bytes()].concat();
                 let since = if row == 0 { began } else { Instant::now() };
                 in_flight
                     .push_back((to, self.push(Trailer { key: &key, kind }, to, payload, since, &raw_name(to)).await));
@@ -163,6 +226,17 @@ impl Idempotent {
         let ticket = timeout_at(began + limit, shared.when_room(push)).await.map_err(late)??;
         Ok(Asked { client: self.client.clone(), ticket: Some(ticket), deadline: began + limit, limit })
     }
+}
+
+fn encode_row(messages: &(dyn Messages + Sync), row: usize) -> (ActorId, Vec<u8>) {
+    let (to, size) = messages.to(row);
+    let mut payload = vec![0; size];
+    messages.write(row, &mut payload);
+    (to, payload)
+}
+
+fn batch_name() -> String {
+    "the device that stores the batch's idempotency key".into()
 }
 
 fn raw_name(to: ActorId) -> impl Fn() -> String {

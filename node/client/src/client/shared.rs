@@ -52,6 +52,8 @@ pub(super) struct Shared {
     pub gather_us: AtomicU64,
     /// Whether a node has confirmed that the whole cluster knows idempotency keys.
     pub may_use_idempotency_keys: AtomicBool,
+    /// Likewise for the claims of batches.
+    pub may_claim_batches: AtomicBool,
     /// Whether this client is the instance of a [producer](super::Producer).
     pub is_producer: AtomicBool,
     pub closing: AtomicBool,

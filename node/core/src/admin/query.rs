@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use ringhold_cluster::state::WHOLE_REQUESTS_SINCE;
 use ringhold_wire::wire::query::{Request, Response, TypeVersions};
 use ringhold_wire::wire::{self, Code, Failed, admin};
 
@@ -22,6 +23,9 @@ impl Admin {
                 self.query_at(node, query).await
             }
             Request::LetterDetails { numbers, .. } => self.letters.details(numbers).await.map(Response::LetterDetails),
+            Request::MayClaimBatches => {
+                Ok(Response::MayClaimBatches(self.router.cluster.state().version() >= Some(WHOLE_REQUESTS_SINCE)))
+            }
             _ => Err(Failed::new(
                 Code::UpgradeRequired,
                 "cannot answer the query: the node runs an earlier release than the client. Upgrade the node first",

@@ -217,8 +217,8 @@ impl Device {
             DeviceGateway::new(backend.link(&name, registry, &owners)?, flow, retention, shards.clone(), registry);
         let restored = match &options {
             Some(options) if epoch > 0 => {
-                let (own, now_us) = (shards.owned_by(index), stamps::present_us(&*network));
-                restore::restore_gateway(options, &kept_as, epoch, registry, &own, &mut gateway, now_us)
+                let own = shards.owned_by(index);
+                restore::restore_gateway(options, &kept_as, epoch, registry, &own, &mut gateway, &*network)
             }
             _ => Ok(Default::default()),
         };

@@ -11,6 +11,7 @@ use ringhold_kernels::hlc::Hlc;
 use ringhold_kernels::message::Kind as MessageKind;
 use ringhold_kernels::registry::Registry;
 use ringhold_storage::checkpoints::{self, Checkpoints, States};
+use ringhold_wire::network::Network;
 use tokio::sync::mpsc;
 use tokio::time::sleep;
 
@@ -177,8 +178,9 @@ pub(super) fn restore_gateway(
     registry: &Arc<Registry>,
     own: &ShardSet,
     gateway: &mut DeviceGateway,
-    now_us: u64,
+    network: &dyn Network,
 ) -> Result<(Outcome, bool), Error> {
+    let now_us = present_us(network);
     let (mut out, mut latest, mut stale) = (Outcome::default(), Hlc::default(), false);
     let store = &options.store;
     store.check_types(device, epoch, registry)?;
@@ -222,6 +224,7 @@ pub(super) fn restore_gateway(
         })?;
         tracing::info!(device, number, shards = shards.len(), "restoring shards that moved here after the checkpoint");
     }
+    gateway.idempotency_keys().resume(store.manifest(device, epoch)?.at_us, network.steady_us());
     Ok((out, stale))
 }
 

@@ -107,7 +107,7 @@ impl FormerTypes {
                 mark_answer(&mut payload, None).then_some(payload)
             }
             Some(_) => None,
-            None => Some(version.reply(payload).unwrap_or_else(|_| fail_answer(payload, Reason::Malformed))),
+            None => Some(version.reply(payload).unwrap_or_else(|_| fail_answer(payload, Reason::NoReply))),
         }
     }
 
@@ -125,10 +125,15 @@ impl FormerTypes {
             // The reply was produced before the type changed.
             (Some(then), Some(client)) if client.version == then => Ok(payload.to_vec()),
             (Some(then), client) => {
-                let then = self.registry.get(of).and_then(|now| now.formers.iter().find(|of| of.version == then));
-                match (client, then) {
-                    (Some(client), Some(then)) if client.version < then.version => client.reply_from(then, payload),
-                    _ => Err(NotConverted::NoCounterpart("Reply".into())),
+                let now = self.registry.get(of);
+                let then = now.and_then(|now| now.formers.iter().find(|of| of.version == then));
+                match (client, now.zip(then)) {
+                    (Some(client), Some((_, then))) if client.version < then.version => {
+                        client.reply_from(then, payload)
+                    }
+                    (Some(client), Some((_, then))) => then.reply_for_later(payload, &client.schema.reply),
+                    (None, Some((now, then))) => then.reply_for_later(payload, &now.schema.reply),
+                    (_, None) => Err(NotConverted::NoCounterpart("Reply".into())),
                 }
             }
         };
@@ -136,7 +141,8 @@ impl FormerTypes {
             Ok(payload) => (header.without_reason(), payload),
             Err(why) => {
                 tracing::warn!("cannot convert a reply to a layout that the client can read: {why}");
-                (header.with_kind(Kind::Error).with_reason(Reason::Malformed), Vec::new())
+                // `malformed` would tell the client that no handler has run.
+                (header.with_kind(Kind::Error).with_reason(Reason::NoReply), Vec::new())
             }
         };
         header.len = payload.len() as u16;

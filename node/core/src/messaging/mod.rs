@@ -40,6 +40,7 @@ use tokio::time::Instant;
 
 use crate::device::faults::FaultReport;
 use crate::device::gateway::{Outcome, Undelivered};
+use crate::device::idempotency::{Clocks, Limits};
 use crate::device::scrub::ScrubReport;
 use crate::device::table::DeviceTable;
 use crate::device::{Device, Outlet};
@@ -170,11 +171,15 @@ impl Router {
 
     /// Applies the cluster's settings to the idempotency keys of all devices, and lets old keys expire.
     pub(crate) fn maintain_idempotency_keys(&self, state: &State) {
-        // A key is dated by the later of the two clocks, so setting the wall clock cannot shorten its life.
-        let now_us = self.network.wall_us().min(self.network.steady_us());
-        let expired_us = now_us.saturating_sub(state.idempotency_retention_ms().saturating_mul(1_000));
+        let retention_us = state.idempotency_retention_ms().saturating_mul(1_000);
+        let limits = Limits { bytes_max: state.idempotency_bytes(), retention_us };
+        let clocks = Clocks { wall_us: self.network.wall_us(), steady_us: self.network.steady_us() };
+        let mut out = Outcome::default();
         for device in self.routes.present() {
-            device.gateway.lock().idempotency_keys().maintain(state.idempotency_bytes(), expired_us);
+            device.gateway.lock().maintain_keys(limits, clocks, &mut out);
+        }
+        if !out.answers.is_empty() {
+            self.deliver(&out.answers);
         }
     }
 

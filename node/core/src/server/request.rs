@@ -78,7 +78,9 @@ pub(super) async fn request(
         | Request::Health
         | Request::ActorTypes
         | Request::Cluster(admin::Request::Query(
-            wire::query::Request::TypeVersions | wire::query::Request::IsCommitted(_),
+            wire::query::Request::TypeVersions
+            | wire::query::Request::IsCommitted(_)
+            | wire::query::Request::MayClaimBatches,
         )) => shared.services().requests.request(request).await,
         Request::Tenancy => Response::Tenancy(shared.services().catalog.tenancy(session.tenant())),
         Request::Audit { issued_only, limit } => audit_lines(shared, issued_only, limit).await,

@@ -109,6 +109,28 @@ pub fn idempotency(http: &Http, node: &Node) {
         "idempotency_key_reused"
     );
     assert_eq!(post("tell", "c", &batch).fails(422, "key_reused", "another message")["index"], 0);
+    let rows = |keys: &[&str]| {
+        let row = |key| json!({"key": key, "message": {"Add": {"amount": 1}}});
+        keys.iter().map(row).collect::<Value>().to_string()
+    };
+    for (path, status) in [("tell", 202), ("ask", 200)] {
+        let first = post(path, path, &rows(&["once1", "once2"])).json(status);
+        let respelt =
+            r#"{"message":{"Add":{"amount":"1"}},"key":"name:once1"} {"key":"once2","message":{"Add":{"amount":1}}}"#;
+        assert_eq!(post(path, path, respelt).status, status);
+        for other in [&["once2", "once1"][..], &["once2"], &["once1", "once2", "once1"], &[]] {
+            post(path, path, &rows(other)).fails(422, "key_reused", "same rows in the same order");
+        }
+        assert_eq!(post(path, path, &rows(&["once1", "once2"])).json(status), first);
+    }
+    http.send("DELETE", "/actors/counter/once1", "Idempotency-Key: e\r\n", "").fails(
+        400,
+        "invalid",
+        "remove the header",
+    );
+    for key in ["once1", "once2"] {
+        assert_eq!(http.post(&format!("/actors/counter/{key}/ask"), "Read").json(200), count(2));
+    }
     post("once/tell", &"k".repeat(256), add).fails(400, "invalid", "256 bytes");
     post("tell-every", "d", add).fails(400, "invalid", "remove the header");
     assert_eq!(cli(&["tell", "counter", "once", add, "--idempotency-key", "a"]).0, 5);

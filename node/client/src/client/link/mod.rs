@@ -184,6 +184,7 @@ pub(super) async fn connect_first(options: Options) -> Result<(Arc<Shared>, Sess
         wants_room: AtomicBool::new(false),
         gather_us: AtomicU64::new(0),
         may_use_idempotency_keys: AtomicBool::new(false),
+        may_claim_batches: AtomicBool::new(false),
         is_producer: AtomicBool::new(false),
         changed: Notify::new(),
         unconfirmed_lost: Default::default(),

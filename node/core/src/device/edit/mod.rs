@@ -19,6 +19,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::SeqCst;
 use std::time::Duration;
 
+use ringhold_storage::checkpoints::Checkpoints;
 use tokio::time::Instant;
 
 use super::quiesce::{Holding, QuiesceCause};
@@ -102,7 +103,12 @@ impl Device {
             (gateway.journal.epoch(), gateway.link().segment().clone())
         };
         let (edit, room) = (edit.clone(), Room::new(self.registry.clone(), &segment, edit.type_id, allowance));
-        self.checkpointing.on_store(move |store, name| edit.plan(store, name, epoch, room).map(Arc::new)).await
+        let registry = self.registry.clone();
+        let plan = move |store: &Checkpoints, name: &str| {
+            let of = registry.get(edit.type_id).expect("an edit is for a registered type");
+            edit.plan(store, name, epoch, of, room).map(Arc::new)
+        };
+        self.checkpointing.on_store(plan).await
     }
 
     /// Runs steps 2 to 4. The caller has suspended all other checkpoints.

@@ -2,9 +2,12 @@
 
 use std::collections::{HashMap, HashSet};
 
+use ringhold_kernels::asker;
 use ringhold_kernels::checkpoint::{self, Cut, Record};
+use ringhold_kernels::hlc::Hlc;
 use ringhold_kernels::id::{ActorId, Key, TypeId};
-use ringhold_kernels::message::Header;
+use ringhold_kernels::message::{Header, Kind, Reason};
+use ringhold_kernels::registry::ActorType;
 use ringhold_kernels::schema::Schema;
 use ringhold_storage::checkpoints::{self, Checkpoints, Part};
 use ringhold_table::{Filter, Row};
@@ -118,6 +121,19 @@ impl EditPlan {
     pub fn some_keys(&self) -> impl Iterator<Item = Key> {
         self.changed.iter().copied().take(EDITED_KEYS_MAX)
     }
+
+    /// Makes each actor send `no_reply` to an asker, as if it had stopped.
+    fn fail_asks(&mut self, dropped: &[(ActorId, ActorId)]) {
+        let stamp = Hlc(self.cuts.iter().map(|(_, cut)| cut.hlc).max().unwrap_or(0));
+        let mut records = Vec::new();
+        for (actor, waiting) in dropped {
+            let (header, payload) = asker::answer(*actor, *waiting, (Kind::Error, Some(Reason::NoReply)), &[], stamp);
+            checkpoint::push_message(&mut records, checkpoint::Kind::Out, 0, &header, &payload);
+        }
+        if !records.is_empty() {
+            self.rest.push((Part::RingPair(0), records));
+        }
+    }
 }
 
 impl Edit {
@@ -130,12 +146,16 @@ impl Edit {
         store: &Checkpoints,
         device: &str,
         base: u64,
+        of: &ActorType,
         mut room: Room,
     ) -> Result<EditPlan, EditError> {
         let (edited, changed, rest, cuts) = Default::default();
         let mut plan = EditPlan { edited, base, changed, rest, cuts };
         // The checkpoint's actors that the edit applies to.
         let mut found = HashSet::new();
+        // The asks that those actors can no longer answer: each actor with an asker.
+        let mut dropped = Vec::new();
+        let mut messages = 0;
         let ends_found = !matches!(&self.action, EditAction::Import(actors) if actors.existing == Existing::Keep);
         store.visit::<EditError>(device, base, |part, record, bytes| {
             // Actors are visited before all other records.
@@ -143,6 +163,9 @@ impl Edit {
                 let to = header.to();
                 ends_found && header.from() == to && to.type_id == self.type_id && found.contains(&to.key)
             };
+            if matches!(record, Record::Queued { .. } | Record::Timer { .. } | Record::Out { .. }) {
+                messages += 1;
+            }
             match record {
                 Record::Actor { id, handled, faults, state } => {
                     room.count(id);
@@ -151,11 +174,18 @@ impl Edit {
                             actors.check_same_key(id.key, state).map_err(EditError::KeyCollision)?;
                         }
                         found.insert(id.key);
+                        if ends_found {
+                            dropped.extend((of.askers_in_state)(state).into_iter().map(|asker| (id, asker)));
+                        }
                     }
                 }
                 // Drop the actor's messages to itself: they would revive a deleted actor, or act on a state that they
                 // were not meant for.
-                Record::Queued { header, .. } | Record::Timer { header, .. } if is_ended(&header) => {}
+                Record::Queued { header, payload, .. } | Record::Timer { header, payload, .. } if is_ended(&header) => {
+                    let forwarded = payload.get(of.message_bytes..).and_then(|behind| behind.try_into().ok());
+                    let askers = (of.askers_in)(payload).into_iter().chain(forwarded.map(asker::decode_trailer));
+                    dropped.extend(askers.map(|asker| (header.to(), asker)));
+                }
                 Record::Cut(cut) => plan.cuts.push((part, cut)),
                 _ => match plan.rest.last_mut() {
                     Some((last, records)) if *last == part => records.extend_from_slice(bytes),
@@ -164,6 +194,9 @@ impl Edit {
             }
             Ok(())
         })?;
+        // The other asks end at their deadlines.
+        dropped.truncate(room.spare_messages(messages));
+        plan.fail_asks(&dropped);
         match &self.action {
             EditAction::Delete(_) => {
                 plan.edited.deleted = found.len() as u64;

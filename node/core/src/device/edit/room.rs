@@ -63,6 +63,12 @@ impl Room {
         }
     }
 
+    /// Returns how many messages an edit may add to a checkpoint that has this many. A ring kernel has a fixed pool for them, and all
+    /// may be for one worker.
+    pub fn spare_messages(&self, stored: usize) -> usize {
+        self.kernel.as_ref().map_or(usize::MAX, |plan| (plan.entries as usize / 2).saturating_sub(stored))
+    }
+
     /// Counts an actor, unless its shard has left the device.
     pub fn count(&mut self, ActorId { key, type_id }: ActorId) {
         if self.last.is_none_or(|(last, ..)| last != type_id) {

@@ -1,15 +1,32 @@
 //! Admits messages with an [idempotency key](crate::device::idempotency).
 
 use ringhold_kernels::hlc::Hlc;
-use ringhold_kernels::message::{Header, Kind};
+use ringhold_kernels::message::{Header, Kind, Reason};
+use ringhold_wire::idempotency::CLAIM;
 
-use super::{Admitted, DeviceGateway, Sender};
+use super::{Admitted, DeviceGateway, Outcome, Sender};
 use crate::config::Overflow;
-use crate::device::idempotency::{IdempotencyKeys, Keyed, Verdict, receipt};
+use crate::device::idempotency::{Clocks, IdempotencyKeys, Keyed, Limits, Verdict, receipt};
 
 impl DeviceGateway {
     pub fn idempotency_keys(&mut self) -> &mut IdempotencyKeys {
         &mut self.pending.keys
+    }
+
+    /// Applies the settings for keys, and lets old keys expire. A deferred ask whose key has run for too long fails with `no_reply`.
+    pub fn maintain_keys(&mut self, limits: Limits, clocks: Clocks, out: &mut Outcome) {
+        let overdue = self.pending.keys.maintain(limits, clocks);
+        // The keys may already have been written for another device.
+        if self.moving.is_some() {
+            return;
+        }
+        for asker in overdue {
+            // An ask that is still in the device will be answered.
+            if !self.pending.asks.contains(&asker) {
+                self.pending.later.remove(asker);
+                self.pending.fail(asker, Reason::NoReply, self.clock, out);
+            }
+        }
     }
 
     /// Like [`DeviceGateway::admit`], unless the key is known. The client waits for an answer even to a tell, so a refusal is an
@@ -31,11 +48,20 @@ impl DeviceGateway {
                 return Admitted::Full;
             }
             match gateway.pending.keys.check(keyed, header, sender.again, gateway.clock.tick(now)) {
+                Verdict::New if header.is(CLAIM) => gateway.accept_claim(header, keyed),
                 Verdict::New => gateway.admit_first(header, payload, keyed, &sender, now),
                 Verdict::Waits => Admitted::Taken,
                 Verdict::Answer(answer, payload) => Admitted::Answered(Box::new((answer, payload))),
             }
         })
+    }
+
+    fn accept_claim(&mut self, header: &Header, keyed: &Keyed) -> Admitted {
+        if self.link.ring_pair_of(header.to().key).is_none() {
+            return Admitted::Full;
+        }
+        self.pending.keys.insert(keyed, header);
+        Admitted::Answered(Box::new((receipt(header, self.clock), Vec::new())))
     }
 
     fn admit_first(&mut self, header: &Header, payload: &[u8], keyed: &Keyed, sender: &Sender, now: Hlc) -> Admitted {

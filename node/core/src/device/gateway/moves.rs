@@ -165,6 +165,7 @@ impl DeviceGateway {
         to.pending.clients.take_over(&self.pending.clients, &shards);
         self.pending.clients.let_go_of(&shards);
         self.pending.keys.let_go_of(&shards);
+        to.pending.keys.inherit_restart(&self.pending.keys);
         self.producers.let_go_of(&shards);
         for record in checkpoint::records(arriving) {
             match record {

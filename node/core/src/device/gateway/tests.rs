@@ -18,7 +18,7 @@ use tokio::time::Instant;
 use super::*;
 use crate::config::Queues;
 use crate::device::host::NotifyBell;
-use crate::device::idempotency::Keyed;
+use crate::device::idempotency::{Clocks, Keyed, Limits};
 use crate::device::lanes::Client;
 use crate::device::producers::Instance;
 use crate::membership::shards::ShardSet;
@@ -339,6 +339,28 @@ fn a_workers_refusal_frees_a_key_only_once_no_host_can_replay_its_ask() {
     gateway.commit(&mut out);
     assert_eq!(gateway.known(3, 2), AskState::Answered(refusal.with_to(client_id(3, 2)), Vec::new()));
     assert_eq!(gateway.idempotency_keys().usage().0, 0);
+}
+
+#[test]
+fn a_key_whose_deferred_answer_never_comes_gets_an_outcome_after_a_day() {
+    const HOUR_US: u64 = 3_600_000_000;
+    let (_segment, mut gateway) = gateway(Overflow::Block);
+    gateway.clients().detach(Client { number: 3, id: [3; 16], born: 1, seen_us: 0 }, 1);
+    assert_eq!([1, 2].map(|number| admit_keyed(&mut gateway, Kind::Ask, number)), [Admitted::Taken, Admitted::Taken]);
+    let maintain = |gateway: &mut DeviceGateway, hours: u64| {
+        let clocks = Clocks { wall_us: hours * HOUR_US, steady_us: hours * HOUR_US };
+        gateway.maintain_keys(Limits { bytes_max: u64::MAX, retention_us: HOUR_US }, clocks, &mut Outcome::default());
+        gateway.known(3, 2)
+    };
+    assert_eq!(maintain(&mut gateway, 25), AskState::Waits, "the ask is still in the device");
+    let handed_on = error_to(&message(Kind::Ask, 1), Reason::NoReply, Hlc(2)).with_kind(Kind::Reply);
+    gateway.pending.hand_on(&handed_on, &[], &mut Outcome::default());
+    assert_eq!(maintain(&mut gateway, 23), AskState::Waits);
+    let AskState::Answered(answer, _) = maintain(&mut gateway, 25) else { panic!("the repeat still waits") };
+    assert_eq!((answer.reason(), gateway.pending.later.len()), (Some(Reason::NoReply), 0));
+    maintain(&mut gateway, 26);
+    let Admitted::Answered(answer) = admit_keyed(&mut gateway, Kind::Ask, 3) else { panic!("the key is forgotten") };
+    assert_eq!(answer.0.reason(), Some(Reason::NoReply));
 }
 
 #[test]

@@ -3,29 +3,36 @@
 //! A key is *running* from the admission of its ask until the answer leaves the gateway. Repeats wait meanwhile. Every checkpoint
 //! contains a key together with its message or that message's effects (`records.rs`), so a crash loses both or neither.
 //!
+//! A key is dated by its first use while it runs, and by its outcome afterwards. Its retention counts from that date (`ages.rs`).
+//!
 //! This module uses no clock, socket or disk.
 
+mod ages;
 mod records;
+mod requests;
 #[cfg(test)]
 mod tests;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use ringhold_cluster::state::WHOLE_REQUESTS_SINCE;
 use ringhold_kernels::hlc::Hlc;
 use ringhold_kernels::id::{SHARDS, TypeId, shard_of};
 use ringhold_kernels::message::{Header, Kind, Reason};
 use ringhold_kernels::registry::Registry;
-use ringhold_kernels::schema::{Schema, Type};
 use ringhold_kernels::tenant::Tenant;
-use ringhold_wire::idempotency::{Digest, digest, message_hash};
+use ringhold_wire::idempotency::{CLAIM, Digest, digest};
 use ringhold_wire::settings::idempotency::BYTES_DEFAULT;
 use ringhold_wire::wire::Code;
 
 use super::lanes::Payload;
 use super::pending_asks::is_refusal;
 use crate::membership::shards::ShardSet;
+pub use ages::Clocks;
+use ages::Restart;
 use records::Changes;
+use requests::{Layout, Request, former, layout_of};
 
 /// The memory of a key in both B-trees, at their usual fill. It includes a reply that needs no allocation.
 const KEY_BYTES: u64 = 192;
@@ -34,21 +41,39 @@ const REPEAT_BYTES: u64 = 32;
 const REPEATS_RESERVE_BYTES: u64 = 1 << 20;
 /// The most keys that expire in one call, which holds up the gateway.
 const EXPIRED_MAX: usize = 16_384;
+/// Keys are kept for this much longer than their retention. So a quick outcome needs no new date, which would replace its record.
+const GRACE_US: u64 = 1_000_000;
+/// How long a key may run, unless the retention is longer. Its answer may have been lost, and no node can know that.
+const RUNNING_US_MAX: u64 = 24 * 3_600 * 1_000_000;
 const SHARD_BITS: u32 = SHARDS.trailing_zeros();
 
 /// The idempotency key of a message that has just arrived.
 #[derive(Clone, Copy, Debug)]
-pub struct Keyed {
+pub struct Keyed<'a> {
     digest: Digest,
-    message: u64,
+    payload: &'a [u8],
     tenant: Tenant,
     now_us: u64,
+    may_use_meaning: bool,
 }
 
-impl Keyed {
-    pub fn new(key: &[u8], tenant: Tenant, header: &Header, payload: &[u8], now_us: u64) -> Keyed {
-        Keyed { digest: digest(tenant, header.to(), key), message: message_hash(payload), tenant, now_us }
+impl<'a> Keyed<'a> {
+    pub fn new(key: &[u8], tenant: Tenant, header: &Header, payload: &'a [u8], now_us: u64) -> Keyed<'a> {
+        Keyed { digest: digest(tenant, header.to(), key), payload, tenant, now_us, may_use_meaning: true }
     }
+
+    /// Adapts to the cluster's state version. Nodes of earlier versions compare the bytes of messages.
+    pub fn in_version(self, version: Option<u16>) -> Keyed<'a> {
+        Keyed { may_use_meaning: version >= Some(WHOLE_REQUESTS_SINCE), ..self }
+    }
+}
+
+/// The cluster's settings for keys.
+#[derive(Clone, Copy, Debug)]
+pub struct Limits {
+    /// The quota of each tenant.
+    pub bytes_max: u64,
+    pub retention_us: u64,
 }
 
 /// The decision about a keyed message.
@@ -74,13 +99,15 @@ pub struct IdempotencyKeys {
     waiting: BTreeSet<u64>,
     bytes: BTreeMap<Tenant, u64>,
     bytes_max: u64,
-    /// The time in the newest serial.
+    /// The latest time that the caller has passed, and the time in the newest serial.
+    now_us: u64,
     last_us: u64,
+    restart: Option<Restart>,
     /// `None` if the device makes no checkpoints.
     changes: Option<Changes>,
 }
 
-/// Identifies a key's record, and orders keys by age: the time of its first use in µs since the Unix epoch, above its shard.
+/// Identifies a key's record, and orders keys by age: its date in µs since the Unix epoch, above its shard.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct Serial(u64);
 
@@ -89,19 +116,19 @@ impl Serial {
         Serial(at_us << SHARD_BITS | shard as u64)
     }
 
+    fn at_us(self) -> u64 {
+        self.0 >> SHARD_BITS
+    }
+
     fn shard(self) -> usize {
         self.0 as usize % SHARDS
     }
 }
 
-/// The low half of an actor type's layout hash. A key can outlive the layouts of its message and its reply.
-type Layout = u32;
-
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Entry {
     serial: Serial,
-    message: u64,
-    message_layout: Layout,
+    request: Request,
     tenant: Tenant,
     outcome: Outcome,
 }
@@ -143,18 +170,47 @@ impl IdempotencyKeys {
         (self.entries.len(), bytes as f64 / self.bytes_max.max(1) as f64)
     }
 
-    /// Sets each tenant's quota, and forgets keys that were first used before `expired_us` and are not running.
-    pub fn maintain(&mut self, bytes_max: u64, expired_us: u64) {
-        self.bytes_max = bytes_max;
-        let old = self.by_age.range(..Serial::new(expired_us, 0)).map(|(_, digest)| *digest);
-        let is_done = |digest: &Digest| !matches!(self.entries[digest].outcome, Outcome::Running { .. });
-        let expired: Vec<Digest> = old.filter(is_done).take(EXPIRED_MAX).collect();
-        expired.iter().for_each(|digest| _ = self.remove(digest));
+    /// Records that the keys were restored from a checkpoint that was made at `checkpoint_us`.
+    pub(super) fn resume(&mut self, checkpoint_us: u64, steady_us: u64) {
+        if !self.entries.is_empty() {
+            self.restart = Some(Restart::new(checkpoint_us, steady_us));
+        }
     }
 
-    /// Decides about a tell or an ask. No limit refuses one that `is_resent`: its client may already have an answer, and would not
+    /// Prepares for keys from another device of this node.
+    pub(super) fn inherit_restart(&mut self, from: &IdempotencyKeys) {
+        self.restart = self.restart.into_iter().chain(from.restart).reduce(Restart::merge);
+    }
+
+    /// Applies the settings, and forgets the keys whose retention has passed. Returns the first askers of the keys that have run for
+    /// too long, which the caller must answer.
+    pub(super) fn maintain(&mut self, limits: Limits, clocks: Clocks) -> Vec<u64> {
+        self.bytes_max = limits.bytes_max;
+        self.now_us = clocks.latest_us();
+        let expired_us = clocks.older_than(limits.retention_us + GRACE_US, self.restart);
+        let overdue_us = clocks.older_than(limits.retention_us.max(RUNNING_US_MAX) + GRACE_US, self.restart);
+        let mut expired = Vec::new();
+        let mut overdue = Vec::new();
+        for (serial, digest) in self.by_age.range(..Serial::new(expired_us, 0)) {
+            match self.entries[digest].outcome {
+                Outcome::Running { asker, .. } if serial.at_us() < overdue_us => overdue.push(asker),
+                Outcome::Running { .. } => {}
+                Outcome::Told | Outcome::Replied { .. } | Outcome::Failed { .. } => expired.push(*digest),
+            }
+            if expired.len() + overdue.len() == EXPIRED_MAX {
+                break;
+            }
+        }
+        for digest in &expired {
+            self.remove(digest);
+        }
+        overdue
+    }
+
+    /// Decides about a tell, an ask or a claim. No limit refuses one that `is_resent`: its client may already have an answer, and would not
     /// see the refusal.
     pub(super) fn check(&mut self, keyed: &Keyed, header: &Header, is_resent: bool, now: Hlc) -> Verdict {
+        self.now_us = keyed.now_us;
         let answer = |kind, payload: &[u8]| Header::new(kind, header.from(), header.to(), payload.len(), now);
         let refusal = |code: Code| Verdict::Answer(answer(Kind::Error, &[]).with_code(code as u8), Vec::new());
         let used = if is_resent { None } else { Some(self.bytes.get(&keyed.tenant).copied().unwrap_or(0)) };
@@ -162,27 +218,35 @@ impl IdempotencyKeys {
             let is_full = used.is_some_and(|used| used + KEY_BYTES > self.bytes_max);
             return if is_full { refusal(Code::TooManyIdempotencyKeys) } else { Verdict::New };
         };
-        let of = header.to().type_id;
-        let is_comparable = self.has_same(of, entry.message_layout, |schema| &schema.message);
-        if (entry.outcome == Outcome::Told) != header.is(Kind::Tell) || is_comparable && entry.message != keyed.message
-        {
+        let is_other_kind = (entry.outcome == Outcome::Told) == header.is(Kind::Ask);
+        if is_other_kind || entry.request.differs_from(&self.registry, header, keyed.payload) {
             return refusal(Code::IdempotencyKeyReused);
         }
         match &entry.outcome {
-            Outcome::Told => Verdict::Answer(receipt(header, now), Vec::new()),
+            Outcome::Told => {
+                // The keys of a batch's rows are younger than its claim.
+                if header.is(CLAIM) {
+                    self.replace(keyed.digest, Outcome::Told);
+                }
+                Verdict::Answer(receipt(header, now), Vec::new())
+            }
             // An earlier release has stored the refusal of a forwarded ask, whose first handler has run.
             Outcome::Failed { reason, .. } if reason.is_lack_of_room() => refusal(Code::NoReply),
             Outcome::Failed { reason, text } => {
                 Verdict::Answer(answer(Kind::Error, text).with_reason(*reason), text.to_vec())
             }
-            Outcome::Replied { layout, reply } if self.has_same(of, *layout, |schema| &schema.reply) => {
-                Verdict::Answer(answer(Kind::Reply, reply), reply.to_vec())
+            Outcome::Replied { layout, reply } => {
+                let header = match self.registry.get(header.to().type_id) {
+                    Some(now) if now.layout_hash as Layout != *layout => match former(now, *layout) {
+                        Some(then) if then.schema.reply == now.schema.reply => answer(Kind::Reply, reply),
+                        // The session converts the reply for its client.
+                        Some(then) => answer(Kind::Reply, reply).of_version(then.version),
+                        None => return refusal(Code::NoReply),
+                    },
+                    _ => answer(Kind::Reply, reply),
+                };
+                Verdict::Answer(header, reply.to_vec())
             }
-            // The session converts the reply for a client of that version or an older one.
-            Outcome::Replied { layout, reply } => match self.former(of, *layout) {
-                Some((version, _)) => Verdict::Answer(answer(Kind::Reply, reply).of_version(version), reply.to_vec()),
-                None => refusal(Code::Malformed),
-            },
             Outcome::Running { .. } if used > Some(self.bytes_max.saturating_add(REPEATS_RESERVE_BYTES)) => {
                 refusal(Code::TooManyIdempotencyKeys)
             }
@@ -201,19 +265,14 @@ impl IdempotencyKeys {
 
     /// Remembers the key of a message that has just been admitted.
     pub(super) fn insert(&mut self, keyed: &Keyed, header: &Header) {
-        let (to, asker) = (header.to(), header.from().key.0);
-        // A clock that was set back by more than a second must not leave all later keys in the future.
-        let is_behind = (keyed.now_us..keyed.now_us + 1_000_000).contains(&self.last_us);
-        self.last_us = if is_behind { self.last_us + 1 } else { keyed.now_us };
-        while self.by_age.contains_key(&Serial::new(self.last_us, shard_of(to.key))) {
-            self.last_us += 1;
-        }
-        let serial = Serial::new(self.last_us, shard_of(to.key));
-        let outcome = if header.is(Kind::Tell) { Outcome::Told } else { Outcome::Running { asker, of: to.type_id } };
-        let message_layout = self.layout(to.type_id, None);
-        let entry = Entry { serial, message: keyed.message, message_layout, tenant: keyed.tenant, outcome };
+        debug_assert!(!self.entries.contains_key(&keyed.digest), "the key was checked");
+        let to = header.to();
+        let serial = self.next_serial(shard_of(to.key));
+        let asker = header.from().key.0;
+        let outcome = if header.is(Kind::Ask) { Outcome::Running { asker, of: to.type_id } } else { Outcome::Told };
+        let request = Request::new(&self.registry, header, keyed.payload, keyed.may_use_meaning);
         self.changes.iter_mut().for_each(|changes| changes.add(serial));
-        self.put(keyed.digest, entry, Vec::new());
+        self.put(keyed.digest, Entry { serial, request, tenant: keyed.tenant, outcome }, Vec::new());
     }
 
     /// Whether a worker has refused the ask of a running key without running a handler, which frees the key.
@@ -226,12 +285,11 @@ impl IdempotencyKeys {
     #[inline]
     pub(super) fn complete(&mut self, answer: &Header, payload: &[u8]) -> Vec<u64> {
         let Some(&Running { digest, .. }) = self.running.get(&answer.to().key.0) else { return Vec::new() };
-        let is_freed = self.is_freed_by(answer);
-        let (entry, repeats) = self.remove(&digest);
-        if !is_freed {
-            self.put(digest, self.completed(&entry, answer, payload), Vec::new());
+        if self.is_freed_by(answer) {
+            return self.remove(&digest).1;
         }
-        repeats
+        let outcome = self.outcome_of(&self.entries[&digest], answer, payload);
+        self.replace(digest, outcome)
     }
 
     /// Returns the askers of the first asks of all running keys.
@@ -251,15 +309,42 @@ impl IdempotencyKeys {
         leaving.iter().for_each(|digest| _ = self.remove(digest));
     }
 
-    /// Returns the entry that a running key has after this answer.
-    fn completed(&self, entry: &Entry, answer: &Header, payload: &[u8]) -> Entry {
+    /// Returns the outcome that a running key has after this answer.
+    fn outcome_of(&self, entry: &Entry, answer: &Header, payload: &[u8]) -> Outcome {
         let Outcome::Running { of, .. } = entry.outcome else { unreachable!("only a running key is answered") };
         let bytes = Payload::from_slice(payload);
-        let outcome = match answer.kind() {
-            Some(Kind::Reply) => Outcome::Replied { layout: self.layout(of, answer.version()), reply: bytes },
+        match answer.kind() {
+            Some(Kind::Reply) => {
+                Outcome::Replied { layout: layout_of(&self.registry, of, answer.version()), reply: bytes }
+            }
             _ => Outcome::Failed { reason: answer.reason().unwrap_or(Reason::NoReply), text: bytes },
-        };
-        Entry { outcome, ..*entry }
+        }
+    }
+
+    /// Gives a key its outcome, from which its retention counts. Returns the repeats that have waited.
+    fn replace(&mut self, digest: Digest, outcome: Outcome) -> Vec<u64> {
+        let serial = self.renewed(self.entries[&digest].serial);
+        let (entry, repeats) = self.remove(&digest);
+        self.changes.iter_mut().for_each(|changes| changes.rename(entry.serial, serial));
+        self.put(digest, Entry { serial, outcome, ..entry }, Vec::new());
+        repeats
+    }
+
+    /// Returns the serial for a key whose outcome has just become known.
+    fn renewed(&mut self, serial: Serial) -> Serial {
+        // The other half of the grace covers the time since `now_us` was set.
+        if self.now_us < serial.at_us() + GRACE_US / 2 { serial } else { self.next_serial(serial.shard()) }
+    }
+
+    /// Returns an unused serial with the current time.
+    fn next_serial(&mut self, shard: usize) -> Serial {
+        // A clock that was set back by more than a second must not leave all later keys in the future.
+        let is_behind = (self.now_us..self.now_us + 1_000_000).contains(&self.last_us);
+        self.last_us = if is_behind { self.last_us + 1 } else { self.now_us };
+        while self.by_age.contains_key(&Serial::new(self.last_us, shard)) {
+            self.last_us += 1;
+        }
+        Serial::new(self.last_us, shard)
     }
 
     fn put(&mut self, digest: Digest, entry: Entry, repeats: Vec<u64>) {
@@ -289,29 +374,9 @@ impl IdempotencyKeys {
     fn note_change(&mut self, serial: Serial) {
         self.changes.iter_mut().for_each(|changes| changes.change(serial));
     }
-
-    /// Returns the layout of a former version of a type, or of the current one.
-    fn layout(&self, of: TypeId, version: Option<u32>) -> Layout {
-        let hash = self.registry.get(of).and_then(|now| match version {
-            Some(version) => Some(now.formers.iter().find(|former| former.version == version)?.layout_hash),
-            None => Some(now.layout_hash),
-        });
-        hash.unwrap_or(0) as Layout
-    }
-
-    fn former(&self, of: TypeId, layout: Layout) -> Option<(u32, &Schema)> {
-        let former = self.registry.get(of)?.formers.iter().find(|former| former.layout_hash as Layout == layout)?;
-        Some((former.version, &former.schema))
-    }
-
-    /// Whether a part of a type is known to be the same in this layout as in the current one.
-    fn has_same(&self, of: TypeId, layout: Layout, part: impl Fn(&Schema) -> &Type) -> bool {
-        let both = || self.former(of, layout).zip(self.registry.get(of));
-        layout == self.layout(of, None) || both().is_some_and(|((_, then), now)| part(then) == part(&now.schema))
-    }
 }
 
-/// Returns the answer to a keyed tell. It is no [`Kind::Reply`], because those are converted between versions of their type.
+/// Returns the answer to a keyed tell or a claim. It is no [`Kind::Reply`], because those are converted between versions of their type.
 pub(super) fn receipt(tell: &Header, now: Hlc) -> Header {
     Header::new(Kind::Inspected, tell.from(), tell.to(), 0, now)
 }

@@ -1,7 +1,7 @@
 //! Writes idempotency keys into checkpoints and transfers of shards, and restores them.
 //!
 //! A key is an `Actor` record of the type [`IDEMPOTENCY_KEYS`]. The record's key is in the actor's shard: [`Key::mix`] returns the
-//! shard (12 bits) above the time of the first use (52 bits, µs since the Unix epoch). `handled` is the hash of the message, and
+//! shard (12 bits) above the key's date (52 bits, µs since the Unix epoch). `handled` is the hash of the message, and
 //! `faults` the low half of the layout hash under which it was taken. The state is, in little-endian numbers:
 //!
 //! | offset | bytes | field |
@@ -9,7 +9,8 @@
 //! | 0 | 16 | the key's [digest](Digest) |
 //! | 16 | 1 | the tenant |
 //! | 17 | 1 | the outcome: 0 told, 1 running, 2 replied, 3 failed |
-//! | 18 | 2 | zero |
+//! | 18 | 1 | 1 if the hash is that of the message's meaning (from state version 6 on), 0 if of its bytes |
+//! | 19 | 1 | zero |
 //! | 20 | 4 | running: the actor's type id. Replied: the low half of the reply's layout hash. Failed: the reason |
 //! | 24 | | running: the keys of the askers, u64 each, from the first on. Otherwise the payload of the answer |
 
@@ -20,7 +21,7 @@ use ringhold_kernels::id::{ActorId, Key, TypeId};
 use ringhold_kernels::message::{Header, Reason};
 use ringhold_kernels::tenant::Tenant;
 
-use super::{Digest, Entry, IdempotencyKeys, Outcome, Payload, SHARD_BITS, Serial};
+use super::{Digest, Entry, IdempotencyKeys, Outcome, Payload, Request, SHARD_BITS, Serial};
 use crate::membership::shards::ShardSet;
 
 const FIXED_BYTES: usize = 24;
@@ -38,6 +39,15 @@ pub(super) struct Changes {
 impl Changes {
     pub(super) fn add(&mut self, serial: Serial) {
         self.unnoted.insert(serial);
+    }
+
+    /// Records a key's new serial. Its record enters the same checkpoint as the removal of the old one.
+    pub(super) fn rename(&mut self, old: Serial, new: Serial) {
+        if self.unnoted.remove(&old) {
+            self.unnoted.insert(new);
+        } else {
+            self.changed.insert(new);
+        }
     }
 
     pub(super) fn change(&mut self, serial: Serial) {
@@ -90,18 +100,25 @@ impl IdempotencyKeys {
 
     /// Writes the keys of leaving shards as they will be after the `held` answers, which are listed by asker.
     pub(in crate::device) fn write_leaving(
-        &self,
+        &mut self,
         shards: &ShardSet,
         held: &BTreeMap<u64, (&Header, &[u8])>,
         out: &mut Vec<u8>,
     ) {
+        let mut answered = Vec::new();
         for (digest, entry) in self.entries.iter().filter(|(_, entry)| shards.contains(entry.serial.shard())) {
             let answer = if let Outcome::Running { asker, .. } = &entry.outcome { held.get(asker) } else { None };
             match answer {
                 Some((answer, _)) if self.is_freed_by(answer) => {}
-                Some((answer, payload)) => self.push(out, digest, &self.completed(entry, answer, payload)),
+                Some((answer, payload)) => {
+                    answered.push((*digest, Entry { outcome: self.outcome_of(entry, answer, payload), ..*entry }));
+                }
                 None => self.push(out, digest, entry),
             }
+        }
+        for (digest, entry) in answered {
+            let serial = self.renewed(entry.serial);
+            self.push(out, &digest, &Entry { serial, ..entry });
         }
     }
 
@@ -135,12 +152,12 @@ impl IdempotencyKeys {
         let state = checkpoint::push_actor(
             out,
             entry.serial.id(),
-            entry.message,
-            entry.message_layout,
+            entry.request.hash,
+            entry.request.layout,
             FIXED_BYTES + rest.len(),
         );
         state[..16].copy_from_slice(digest);
-        state[16..18].copy_from_slice(&[entry.tenant.0, outcome]);
+        state[16..19].copy_from_slice(&[entry.tenant.0, outcome, entry.request.is_by_meaning.into()]);
         state[20..FIXED_BYTES].copy_from_slice(&word.to_le_bytes());
         state[FIXED_BYTES..].copy_from_slice(rest);
     }
@@ -148,9 +165,9 @@ impl IdempotencyKeys {
 
 /// Decodes a key, and the askers of its waiting repeats.
 fn read(record: &Record<'_>) -> Option<(Digest, Entry, Vec<u64>)> {
-    let Record::Actor { id, handled: message, faults: message_layout, state } = *record else { return None };
+    let Record::Actor { id, handled: hash, faults: layout, state } = *record else { return None };
     let (digest, rest) = state.split_first_chunk()?;
-    let (&[tenant, outcome, 0, 0], rest) = rest.split_first_chunk()? else { return None };
+    let (&[tenant, outcome, by_meaning @ (0 | 1), 0], rest) = rest.split_first_chunk()? else { return None };
     let (word, rest) = rest.split_first_chunk()?;
     let (word, mut repeats) = (u32::from_le_bytes(*word), Vec::new());
     let outcome = match (outcome, rest.as_chunks()) {
@@ -165,5 +182,6 @@ fn read(record: &Record<'_>) -> Option<(Digest, Entry, Vec<u64>)> {
         _ => return None,
     };
     let serial = Serial(id.key.mix().rotate_left(SHARD_BITS));
-    Some((*digest, Entry { serial, message, message_layout, tenant: Tenant(tenant), outcome }, repeats))
+    let request = Request { hash, layout, is_by_meaning: by_meaning == 1 };
+    Some((*digest, Entry { serial, request, tenant: Tenant(tenant), outcome }, repeats))
 }

@@ -3,20 +3,35 @@ use ringhold_kernels::id::{ActorId, Key};
 use ringhold_storage::blocks::InMemory;
 use ringhold_storage::checkpoints::{self, About, Checkpoints, Part, States};
 use ringhold_wire::frame::client_id;
+use ringhold_wire::idempotency::message_hash;
 
 use super::*;
 
 const NOW_US: u64 = 1_800_000_000_000_000;
+const HOUR_US: u64 = 3_600_000_000;
+/// The age at which a key has expired.
+const EXPIRED_US: u64 = HOUR_US + GRACE_US + 10;
 const ACTOR: ActorId = ActorId::new(TypeId(1), Key(7));
 
 fn keys() -> IdempotencyKeys {
-    IdempotencyKeys::new(Arc::default(), true)
+    IdempotencyKeys { now_us: NOW_US, ..IdempotencyKeys::new(Arc::default(), true) }
+}
+
+/// Maintains the keys with a retention of an hour, when both clocks show this time. Returns the overdue askers.
+fn maintain(keys: &mut IdempotencyKeys, bytes_max: u64, now_us: u64) -> Vec<u64> {
+    keys.maintain(Limits { bytes_max, retention_us: HOUR_US }, Clocks { wall_us: now_us, steady_us: now_us })
+}
+
+/// Returns how many keys are left at this time.
+fn left_at(keys: &mut IdempotencyKeys, now_us: u64) -> usize {
+    maintain(keys, u64::MAX, now_us);
+    keys.usage().0
 }
 
 /// Offers a message of client 3 with this number, and admits it if its key is new.
 fn offer(keys: &mut IdempotencyKeys, kind: Kind, number: u32, key: &str, payload: &[u8]) -> Verdict {
     let header = Header::new(kind, ACTOR, client_id(3, number), payload.len(), Hlc(0));
-    let keyed = Keyed::new(key.as_bytes(), Tenant::DEFAULT, &header, payload, NOW_US);
+    let keyed = Keyed::new(key.as_bytes(), Tenant::DEFAULT, &header, payload, keys.now_us);
     let verdict = keys.check(&keyed, &header, false, Hlc(1));
     if verdict == Verdict::New {
         keys.insert(&keyed, &header);
@@ -121,7 +136,7 @@ fn a_forwarded_ask_that_an_earlier_release_stored_as_refused_is_not_safe_to_retr
 #[test]
 fn a_full_quota_refuses_only_new_keys_of_its_tenant_until_old_ones_expire() {
     let keys = &mut keys();
-    keys.maintain(2 * KEY_BYTES, 0);
+    maintain(keys, 2 * KEY_BYTES, NOW_US);
     assert_eq!([offer(keys, Kind::Tell, 1, "a", &[]), ask(keys, 2, "b")], [Verdict::New, Verdict::New]);
     let full = || Verdict::Answer(error(3, Code::TooManyIdempotencyKeys), vec![]);
     assert_eq!((keys.usage(), ask(keys, 3, "c"), ask(keys, 4, "b")), ((2, 1.0), full(), Verdict::Waits));
@@ -130,9 +145,9 @@ fn a_full_quota_refuses_only_new_keys_of_its_tenant_until_old_ones_expire() {
         let keyed = Keyed::new(key, tenant, &header, &[], NOW_US);
         assert_eq!(keys.check(&keyed, &header, is_resent, Hlc(1)), Verdict::New);
     }
-    keys.maintain(2 * KEY_BYTES, NOW_US);
+    maintain(keys, 2 * KEY_BYTES, NOW_US + HOUR_US);
     assert_eq!(keys.usage().0, 2, "none is older than that");
-    keys.maintain(3 * KEY_BYTES, NOW_US + 10);
+    maintain(keys, 3 * KEY_BYTES, NOW_US + EXPIRED_US);
     assert_eq!((keys.usage().0, ask(keys, 6, "b")), (1, Verdict::Waits), "a running key stays");
     assert_eq!(ask(keys, 7, "a"), Verdict::New);
 }
@@ -159,10 +174,127 @@ fn a_checkpoint_has_the_noted_keys_with_their_latest_outcomes() {
     let restored = disk.restore();
     assert_eq!((&restored.entries, &restored.waiting, &restored.bytes), (&keys.entries, &keys.waiting, &keys.bytes));
 
-    keys.maintain(u64::MAX, NOW_US + 10);
+    maintain(keys, u64::MAX, NOW_US + EXPIRED_US);
     assert_eq!((disk.commit(keys, false), disk.restore().usage().0), (4, 1), "expired keys do not return");
     disk.0.compact("cpu0", &mut |_| ()).unwrap();
     assert_eq!(disk.restore().complete(&reply(4, 0), &[]), [asker(5)]);
+}
+
+#[test]
+fn the_retention_counts_from_a_late_outcome_also_after_a_restart_or_a_move() {
+    let answered_us = NOW_US + 5 * HOUR_US;
+    for is_noted in [true, false] {
+        let keys = &mut keys();
+        let mut disk = Disk::new();
+        ask(keys, 1, "a");
+        if is_noted {
+            keys.note();
+        }
+        disk.commit(keys, true);
+        assert_eq!(left_at(keys, answered_us), 1);
+
+        let answer = reply(1, 0);
+        let mut moved = Vec::new();
+        let held = BTreeMap::from([(asker(1), (&answer, &[][..]))]);
+        keys.write_leaving(&[shard_of(ACTOR.key)].into_iter().collect(), &held, &mut moved);
+        let target = &mut self::keys();
+        target.restore(&checkpoint::records(&moved).next().unwrap().unwrap(), true).unwrap();
+
+        keys.complete(&answer, &[]);
+        disk.commit(keys, false);
+        assert_eq!(disk.restore().usage().0, usize::from(is_noted), "a key is saved only with its message");
+        keys.note();
+        disk.commit(keys, false);
+        for keys in [&mut disk.restore(), keys, target] {
+            assert_eq!(left_at(keys, answered_us + HOUR_US), 1);
+            assert_eq!(ask(keys, 2, "a"), Verdict::Answer(reply(2, 0), vec![]));
+            assert_eq!(left_at(keys, answered_us + EXPIRED_US), 0);
+        }
+    }
+}
+
+#[test]
+fn a_claim_refuses_another_batch_and_is_renewed_by_its_own() {
+    let keys = &mut keys();
+    assert_eq!(offer(keys, CLAIM, 1, "a", b"keysrows"), Verdict::New);
+    left_at(keys, NOW_US + HOUR_US / 2);
+    assert_eq!(
+        offer(keys, CLAIM, 2, "a", b"keysrows"),
+        Verdict::Answer(reply(2, 0).with_kind(Kind::Inspected), vec![])
+    );
+    assert_eq!(left_at(keys, NOW_US + EXPIRED_US), 1);
+    assert_eq!(offer(keys, CLAIM, 3, "a", b"keysROWS"), Verdict::Answer(error(3, Code::IdempotencyKeyReused), vec![]));
+    assert_eq!(left_at(keys, NOW_US + HOUR_US / 2 + EXPIRED_US), 0);
+}
+
+#[test]
+fn a_claim_from_another_layout_compares_only_the_receivers() {
+    let keys = &mut keys();
+    offer(keys, CLAIM, 1, "a", b"keysrows");
+    keys.entries.values_mut().next().unwrap().request.layout += 1;
+    let receipt = reply(2, 0).with_kind(Kind::Inspected);
+    for (hash, answer) in [(b"keysROWS", receipt), (b"KEYSrows", error(2, Code::IdempotencyKeyReused))] {
+        assert_eq!(offer(keys, CLAIM, 2, "a", hash), Verdict::Answer(answer, vec![]));
+    }
+}
+
+#[test]
+fn one_start_with_a_wrong_clock_forgets_no_key() {
+    const WRONG_US: u64 = 48 * HOUR_US;
+    /// Returns the keys after a restart at `now_us`, from a checkpoint at `checkpoint_us`.
+    fn restart(keys: &mut IdempotencyKeys, checkpoint_us: u64, now_us: u64) -> IdempotencyKeys {
+        let mut disk = Disk::new();
+        keys.note();
+        disk.commit(keys, true);
+        let mut restored = disk.restore();
+        restored.resume(checkpoint_us, now_us);
+        restored
+    }
+    for wrong_us in [NOW_US + WRONG_US, NOW_US - WRONG_US] {
+        let first = &mut keys();
+        offer(first, Kind::Tell, 1, "before", &[]);
+        let second = &mut restart(first, NOW_US, wrong_us);
+        assert_eq!(left_at(second, wrong_us + HOUR_US / 4), 1);
+        offer(second, Kind::Tell, 2, "meanwhile", &[]);
+        let sibling = &mut keys();
+        sibling.inherit_restart(second);
+        offer(sibling, Kind::Tell, 3, "moved", &[]);
+        assert_eq!(left_at(sibling, wrong_us + HOUR_US / 4), 1);
+
+        let third = &mut restart(second, wrong_us + HOUR_US / 4, NOW_US + HOUR_US / 4);
+        assert_eq!(left_at(third, NOW_US + HOUR_US), 2);
+        assert_eq!(left_at(third, NOW_US + WRONG_US + 2 * HOUR_US), 0);
+    }
+
+    // After a real downtime, a key has the rest of its retention.
+    let first = &mut keys();
+    offer(first, Kind::Tell, 1, "a", &[]);
+    let second = &mut restart(first, NOW_US + HOUR_US / 2, NOW_US + WRONG_US);
+    assert_eq!(left_at(second, NOW_US + WRONG_US + HOUR_US / 2), 1);
+    assert_eq!(left_at(second, NOW_US + WRONG_US - HOUR_US / 2 + EXPIRED_US), 0);
+}
+
+#[test]
+fn a_record_has_the_released_format_until_all_nodes_compare_meanings() {
+    let mut registry = Registry::new();
+    crate::shipped::register(&mut registry).unwrap();
+    let of = registry.by_name("counter").unwrap();
+    let payload = vec![0; of.message_bytes];
+    let header = Header::new(Kind::Tell, ActorId::new(of.type_id, Key(1)), client_id(3, 1), payload.len(), Hlc(0));
+    let registry = Arc::new(registry);
+    for (version, is_released) in [(5, true), (6, false)] {
+        let keys = &mut IdempotencyKeys::new(registry.clone(), true);
+        let keyed = Keyed::new(b"a", Tenant::DEFAULT, &header, &payload, NOW_US);
+        keys.insert(&keyed.in_version(Some(version)), &header);
+        keys.note();
+        let bytes = keys.write(true);
+        let record = checkpoint::records(&bytes).next().unwrap().unwrap();
+        let Record::Actor { handled, state, .. } = record else { panic!("a key is stored as an actor") };
+        assert_eq!([handled == message_hash(&payload), state[18] == 0], [is_released; 2]);
+        let restored = &mut IdempotencyKeys::new(registry.clone(), true);
+        restored.restore(&record, false).unwrap();
+        assert_eq!(restored.check(&keyed, &header, false, Hlc(1)), Verdict::Answer(receipt(&header, Hlc(1)), vec![]));
+    }
 }
 
 #[test]
@@ -201,7 +333,7 @@ fn a_damaged_record_is_an_error_and_never_a_panic() {
     let Some(Ok(Record::Actor { id, state, .. })) = checkpoint::records(&bytes).next() else { panic!("there is one") };
     let restores = |state: &[u8]| keys().restore(&Record::Actor { id, handled: 0, faults: 0, state }, false).is_ok();
     assert!((0..=state.len()).filter(|len| restores(&state[..*len])).eq([32, 40]));
-    for (at, byte) in [(17, 0), (17, 4), (18, 1)] {
+    for (at, byte) in [(17, 0), (17, 4), (18, 2), (19, 1)] {
         let mut state = state.to_vec();
         state[at] = byte;
         assert!(!restores(&state), "{at}");

@@ -1,0 +1,78 @@
+//! Compares a repeat with the first message of its key, which may have had another layout.
+
+use ringhold_kernels::former::Version;
+use ringhold_kernels::id::TypeId;
+use ringhold_kernels::message::Header;
+use ringhold_kernels::registry::{ActorType, Registry};
+use ringhold_wire::idempotency::{CLAIM, message_hash};
+
+/// The low half of an actor type's layout hash. A key can outlive the layouts of its message and its reply.
+pub(super) type Layout = u32;
+
+/// Identifies the first message of a key.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Request {
+    pub hash: u64,
+    pub layout: Layout,
+    /// Whether the hash is that of the message's meaning. Otherwise it is that of its bytes.
+    pub is_by_meaning: bool,
+}
+
+impl Request {
+    pub(super) fn new(registry: &Registry, header: &Header, payload: &[u8], may_use_meaning: bool) -> Request {
+        let of = registry.get(header.to().type_id);
+        let layout = of.map_or(0, |of| of.layout_hash as Layout);
+        if header.is(CLAIM) {
+            return Request { hash: claimed_hash(payload), layout, is_by_meaning: true };
+        }
+        let Some(of) = of.filter(|_| may_use_meaning) else {
+            return Request { hash: message_hash(payload), layout, is_by_meaning: false };
+        };
+        let mut meaning = Vec::new();
+        of.schema.write_meaning(payload, &mut meaning);
+        Request { hash: message_hash(&meaning), layout, is_by_meaning: true }
+    }
+
+    /// Whether this message is known to differ from the first. If they cannot be compared, it counts as a repeat, which has no effect.
+    pub(super) fn differs_from(&self, registry: &Registry, header: &Header, payload: &[u8]) -> bool {
+        if header.is(CLAIM) {
+            // Under another layout only the receivers are compared, and the keys of the rows compare the messages.
+            let is_same_layout = self.layout == layout_of(registry, header.to().type_id, None);
+            let compared = if is_same_layout { u64::MAX } else { u32::MAX.into() };
+            return (self.hash ^ claimed_hash(payload)) & compared != 0;
+        }
+        let Some(now) = registry.get(header.to().type_id) else { return self.hash != message_hash(payload) };
+        let then = if self.layout == now.layout_hash as Layout {
+            &now.schema
+        } else {
+            match former(now, self.layout) {
+                Some(former) if !former.has_message_function() => &former.schema,
+                _ => return false,
+            }
+        };
+        if !self.is_by_meaning {
+            return then.message == now.schema.message && self.hash != message_hash(payload);
+        }
+        let mut meaning = Vec::new();
+        now.schema.write_meaning_as_in(then, payload, &mut meaning);
+        self.hash != message_hash(&meaning)
+    }
+}
+
+/// Reads the [hash](ringhold_wire::idempotency::BatchHash) in a claim.
+fn claimed_hash(payload: &[u8]) -> u64 {
+    payload.first_chunk().copied().map_or(0, u64::from_le_bytes)
+}
+
+pub(super) fn former(of: &ActorType, layout: Layout) -> Option<&Version> {
+    of.formers.iter().find(|former| former.layout_hash as Layout == layout)
+}
+
+/// Returns the layout of a former version of a type, or of the current one.
+pub(super) fn layout_of(registry: &Registry, of: TypeId, version: Option<u32>) -> Layout {
+    let hash = registry.get(of).and_then(|now| match version {
+        Some(version) => Some(now.formers.iter().find(|former| former.version == version)?.layout_hash),
+        None => Some(now.layout_hash),
+    });
+    hash.unwrap_or(0) as Layout
+}
