@@ -12,6 +12,7 @@
 //! | open | `Open`; `Read`; `Announce` to every shard; `Read` |
 //! | save | the tells below the position; `Save` |
 //! | delete | `Delete`; `Read`; `Forget` to every shard |
+//! | read the progress | `Find`; `ReadMark` to every shard. Neither needs to be durable |
 
 use ringhold_actor::message::{Header, Kind};
 use serde::{Deserialize, Serialize};
@@ -57,6 +58,11 @@ pub enum Request {
     Announce(Claim),
     /// Removes the receiving shard's mark, if it is from an earlier epoch.
     Forget(Claim),
+    /// Returns the entry with this name, or `Done` if a producer could be created under it. It changes nothing. A node of release
+    /// b5156826 answers this and the next request with [`Code::InvalidRequest`].
+    Find { name: String },
+    /// Returns the receiving shard's mark, and changes nothing.
+    ReadMark(Claim),
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -29,6 +29,11 @@ class BaseProducer:
         """The offset of the next message, unless `at` gives another. A message that is not sent takes no offset."""
         return self._native.next_offset
 
+    @property
+    def fingerprint(self) -> bytes:
+        """The description of the source that `flush` has stored last, in any instance. It is empty at first."""
+        return self._native.fingerprint
+
     def __repr__(self) -> str:
         return f"<ringhold producer at {self.position}>"
 
@@ -108,9 +113,20 @@ class Producer(BaseProducer):
         """Returns the actors of a type, by its name or its class. All types share the producer's offsets."""
         return ProducerActors(self, named)
 
-    def flush(self) -> None:
-        """Waits until all messages are durable, and saves the position after them."""
-        self._native.flush().wait()
+    def flush(self, *, fingerprint: bytes | None = None) -> None:
+        """Waits until all messages are durable, and saves the position after them.
+
+        It also stores the `fingerprint`, of up to 4,096 bytes, with which the next instance can recognise the source.
+        """
+        self._native.flush(fingerprint).wait()
+
+    def skip_to(self, offset: int, /) -> None:
+        """Declares that the source has no further messages before this offset, so the position can advance to it."""
+        self._native.skip_to(_batch.offset(offset)).wait()
+
+    def reached(self) -> int:
+        """Returns the offset below which the cluster may drop messages as duplicates. It is at least the position."""
+        return self._native.reached().wait()
 
     def close(self) -> None:
         """Flushes, and closes the producer's connections."""
@@ -161,8 +177,15 @@ class AsyncProducer(BaseProducer):
         actors._run = self._run
         return actors
 
-    async def flush(self) -> None:
-        await self._run(self._native.flush())
+    async def flush(self, *, fingerprint: bytes | None = None) -> None:
+        await self._run(self._native.flush(fingerprint))
+
+    async def skip_to(self, offset: int, /) -> None:
+        await self._run(self._native.skip_to(_batch.offset(offset)))
+
+    async def reached(self) -> int:
+        reached: int = await self._run(self._native.reached())
+        return reached
 
     async def close(self) -> None:
         await self.__aexit__(None)

@@ -1,5 +1,6 @@
 //! The native side of Python's `Producer`.
 
+use std::borrow::Cow;
 use std::sync::Arc;
 
 use pyo3::IntoPyObjectExt;
@@ -25,6 +26,8 @@ pub struct Producer {
     /// How many of the session's clients existed when it was opened. Nodes do not check the layouts of later types.
     clients: usize,
     offsets: Box<dyn Fn() -> (u64, u64) + Send + Sync>,
+    /// A copy that can be read while a batch is sent.
+    fingerprint: Arc<parking_lot::Mutex<Vec<u8>>>,
 }
 
 #[pymethods]
@@ -37,9 +40,11 @@ impl Producer {
         let opening = async move { same.client_of_all_types(clients).await?.producer(&name).await };
         Ok(Call::new(async move { Spawned::new(process, opening).await }, move |py, opened| {
             let producer = opened.map_err(|error| errors::of_client(py, &error))?;
+            let fingerprint = Arc::new(parking_lot::Mutex::new(producer.fingerprint().to_vec()));
             let (offsets, open) = (Box::new(producer.watch()), Arc::new(Mutex::new(Some(producer))));
             session.add_producer(&open);
-            Producer { open: Local::new(open), session: Local::new(session), clients: count, offsets }.into_py_any(py)
+            Producer { open: Local::new(open), session: Local::new(session), clients: count, offsets, fingerprint }
+                .into_py_any(py)
         }))
     }
 
@@ -72,9 +77,36 @@ impl Producer {
         self.while_open(telling)
     }
 
-    fn flush(&self) -> PyResult<Call> {
+    #[getter]
+    fn fingerprint(&self) -> Cow<'static, [u8]> {
+        self.fingerprint.lock().clone().into()
+    }
+
+    fn flush(&self, fingerprint: Option<&[u8]>) -> PyResult<Call> {
         let open = self.open.get()?.clone();
-        self.while_open(async move { open.lock().await.as_mut().ok_or_else(closed)?.flush().await })
+        let fingerprint = fingerprint.map(<[u8]>::to_vec);
+        let stored = self.fingerprint.clone();
+        self.while_open(async move {
+            let mut open = open.lock().await;
+            let producer = open.as_mut().ok_or_else(closed)?;
+            producer.flush_with(fingerprint).await?;
+            *stored.lock() = producer.fingerprint().to_vec();
+            Ok(())
+        })
+    }
+
+    fn skip_to(&self, offset: u64) -> PyResult<Call> {
+        let open = self.open.get()?.clone();
+        self.while_open(async move { open.lock().await.as_mut().ok_or_else(closed)?.skip_to(offset) })
+    }
+
+    fn reached(&self) -> PyResult<Call> {
+        let open = self.open.get()?.clone();
+        let session = self.session.get()?.clone();
+        let reading = async move { open.lock().await.as_mut().ok_or_else(closed)?.reached().await };
+        Ok(Call::new(async move { session.while_open(reading).await.unwrap_or(Err(Error::Closed)) }, |py, reached| {
+            reached.map_err(|error| errors::of_client(py, &error))?.into_py_any(py)
+        }))
     }
 
     /// Returns `None` in a forked child, which has nothing to close.

@@ -87,3 +87,26 @@ def test_a_second_instance_fences_the_first(cluster):
     assert (raised.value.code, counts(cluster, [FIRST + 200])) == ("producer_fenced", [2])
     with cluster.producer("fenced") as third:
         assert third.position == 8
+
+
+def test_a_fingerprint_and_skipped_offsets_outlast_their_instance(cluster):
+    with cluster.producer("described") as producer:
+        assert (producer.fingerprint, producer.reached()) == (b"", 0)
+        producer.flush(fingerprint=b"topic 7")
+        with pytest.raises(ringhold.MessageError, match="the limit is 4096"):
+            producer.flush(fingerprint=bytes(4097))
+        assert producer.fingerprint == b"topic 7"
+        producer.actors("counter")[FIRST + 400].at(3).tell("Add", amount=1)
+        for offset in 10, 5:
+            producer.skip_to(offset)
+        assert producer.next_offset == 10
+
+    async def main():
+        async with await ringhold.aio.connect(cluster.address, data_dir=cluster.data_dir, timeout=60) as other:
+            producer = await other.producer("described")
+            assert (producer.fingerprint, producer.position, await producer.reached()) == (b"topic 7", 10, 10)
+            await producer.skip_to(12)
+            await producer.flush(fingerprint=b"")
+            assert (producer.fingerprint, producer.position) == (b"", 12)
+
+    asyncio.run(main())

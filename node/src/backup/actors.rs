@@ -15,6 +15,7 @@ use ringhold_wire::tls::DEFAULT_TENANT;
 
 use super::restore::{bytes_of, open};
 use super::{Error, OfDevice, Verified, file_of, io_at};
+use crate::device::producers::Producers;
 use crate::device::switch::Carried;
 use crate::membership::chain::adopted;
 use crate::membership::shards::ShardSet;
@@ -60,14 +61,15 @@ impl Verified {
     }
 
     /// Visits every actor of a type once, of all tenants. One device at a time is unpacked below `scratch`. Calls `progress` with
-    /// the total number of bytes and how many of them are done.
+    /// the total number of bytes and how many of them are done. Returns the backup's producers.
     pub(crate) fn visit<E: From<Error>>(
         &self,
         name: &str,
         scratch: &Path,
         progress: &mut dyn FnMut(u64, u64),
         each: &mut dyn FnMut(BackedUp<'_>) -> Result<(), E>,
-    ) -> Result<(), E> {
+    ) -> Result<Producers, E> {
+        let mut producers = Producers::default();
         let (total, mut before) = (bytes_of(&self.contents), 0);
         for device in &self.contents.devices {
             let path = self.folder.join(file_of(device.number));
@@ -79,14 +81,14 @@ impl Verified {
             let term = self.state.devices[&device.number].term;
             backup::restore(&store, device.number, term, &mut open(&path)?, &mut |done| progress(total, before + done))
                 .map_err(failed)?;
-            self.visit_device(&store, device, name, each).map_err(|stop| match stop {
+            self.visit_device(&store, device, name, &mut producers, each).map_err(|stop| match stop {
                 Stop::Store(error) => failed(error.into()).into(),
                 Stop::Damaged(what) => failed(backup::Error::Damaged(what)).into(),
                 Stop::Visitor(error) => error,
             })?;
             before += device.bytes;
         }
-        Ok(())
+        Ok(producers)
     }
 
     fn visit_device<E>(
@@ -94,6 +96,7 @@ impl Verified {
         store: &Checkpoints,
         device: &OfDevice,
         name: &str,
+        producers: &mut Producers,
         each: &mut dyn FnMut(BackedUp<'_>) -> Result<(), E>,
     ) -> Result<(), Stop<E>> {
         let stored_as = replica_name(device.number);
@@ -109,6 +112,9 @@ impl Verified {
         let (tenants, type_id) = (self.tenants(), TypeId::of(name));
         let mut take = |record: &Record<'_>, shards: &ShardSet| {
             let Record::Actor { id, handled, faults, state } = *record else { return Ok(()) };
+            if record.is_of_producer() && shards.has(id.key) {
+                return producers.restore(record).map_err(|why| Stop::Damaged(why.into()));
+            }
             if !type_id.is_type_of(id.type_id) || !shards.has(id.key) {
                 return Ok(());
             }

@@ -86,7 +86,7 @@ pub use every::StepError;
 pub use idempotent::Idempotent;
 pub use many::{ManyError, WINDOW};
 use outbox::Outbox;
-pub use producer::Producer;
+pub use producer::{Producer, ProducerProgress};
 use retry::retry;
 pub use ringhold_actor::message::Reason;
 pub use ringhold_table::{ArrowArray, ArrowSchema, Column, Columns, DataType, Primitive, Row, Rows, Selection};

@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use clap::{Args, ValueEnum};
 use jiff::tz::TimeZone;
 
+use super::input::Input;
 use super::number::Mark;
 use super::time;
 use crate::cli::values::{idempotency_key, path, producer_name};
@@ -40,6 +41,14 @@ pub struct TellArgs {
     /// For a file: remember the progress under this name, so that running the command again continues the load
     #[arg(long, value_name = "NAME", value_parser = producer_name)]
     pub producer: Option<String>,
+
+    /// With --producer: the file is no longer being written, so load its last line even if no line break ends it
+    #[arg(long, requires = "producer")]
+    pub complete: bool,
+
+    /// With --producer: continue although `cluster restore --type` has undone some of the loaded rows
+    #[arg(long, requires = "producer")]
+    pub after_restore: bool,
 
     #[command(flatten)]
     pub read: FileArgs,
@@ -105,6 +114,12 @@ pub struct FileArgs {
     pub dry_run: bool,
 }
 
+impl FileArgs {
+    pub(super) fn is_json(&self, input: &Input) -> bool {
+        self.format.map_or(input.is_json, |format| format == Format::Json)
+    }
+}
+
 #[derive(Clone, Copy, PartialEq, ValueEnum)]
 pub enum KeyFormat {
     /// Whole numbers in any format
@@ -113,6 +128,8 @@ pub enum KeyFormat {
     Text,
     /// The hash of the text, if the type declares no key
     Hash,
+    /// Digits are numbers and other cells are names, if the type declares no key
+    Mixed,
 }
 
 #[derive(Clone, Copy, PartialEq, ValueEnum)]

@@ -82,8 +82,10 @@ impl Target {
         if self.key_type.is_stored() && args.key_column.as_deref() == Some("_key") {
             return Err("--key: the column `_key` has only the hashes of this type's keys: use `_name`".into());
         }
-        if args.key_format == Some(KeyFormat::Hash) && self.key_type != KeyType::Untyped {
-            return Err(format!("--key-format hash: this type declares its keys as `{}`", self.key_type));
+        for (format, word) in [(KeyFormat::Hash, "hash"), (KeyFormat::Mixed, "mixed")] {
+            if args.key_format == Some(format) && self.key_type != KeyType::Untyped {
+                return Err(format!("--key-format {word}: this type declares its keys as `{}`", self.key_type));
+            }
         }
         Ok(())
     }

@@ -4,6 +4,8 @@ use std::borrow::Cow;
 use std::io::Read;
 use std::path::Path;
 
+use serde::de::IgnoredAny;
+
 use crate::cli::exit::Failure;
 use crate::cli::output::number;
 
@@ -28,6 +30,8 @@ pub struct Input {
     pub name: String,
     pub text: String,
     pub is_json: bool,
+    /// The last line, if it was [held back](Input::hold_back_unfinished_line).
+    pub unfinished: Option<String>,
 }
 
 /// The position of a record.
@@ -123,7 +127,23 @@ impl Input {
             Some("json" | "jsonl" | "ndjson") => true,
             _ => text.trim_start().starts_with(['{', '[']),
         };
-        Ok(Input { name: name.into(), text, is_json })
+        Ok(Input { name: name.into(), text, is_json, unfinished: None })
+    }
+
+    /// Takes the last line out of the text if its writer may not have finished it. A row of a table ends only with a line break.
+    pub fn hold_back_unfinished_line(&mut self, is_json: bool) {
+        let start = self.text.rfind(['\n', '\r']).map_or(0, |end| end + 1);
+        let line = &self.text[start..];
+        let is_cut_short = || serde_json::from_str::<IgnoredAny>(line).is_err_and(|error| error.is_eof());
+        if !line.trim().is_empty() && (!is_json || line.starts_with('{') && is_cut_short()) {
+            self.unfinished = Some(self.text.split_off(start));
+        }
+    }
+
+    /// Returns the whole file again.
+    pub fn with_unfinished_line(mut self) -> Input {
+        self.text += &self.unfinished.take().unwrap_or_default();
+        self
     }
 
     /// Returns the offset after this many lines. Returns `None` if no text follows.

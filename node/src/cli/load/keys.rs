@@ -12,6 +12,8 @@ use super::value::{Style, null_word};
 
 /// An untyped key with one of these prefixes has only one reading.
 const PREFIXES: [&str; 4] = ["number:", "name:", "hash:", "group:"];
+/// The warning for options that read a whole column in another way.
+const OTHER_ACTORS: &str = "but also sends the other rows to other actors";
 /// From here on, a float cannot store every integer.
 const EXACT_FLOAT_LIMIT: i128 = 1 << 53;
 
@@ -49,15 +51,11 @@ impl KeyCells {
             }
             return self.numbers.add(place, text);
         }
-        let readings =
-            [Mark::Point, Mark::Comma].map(|mark| Number::parse(text, Some(mark)).map(|number| number.integer()));
-        let is_whole = readings.iter().any(|reading| matches!(reading, Ok(Ok(0..) | Err(number::Error::Rounded))));
-        // Codes look like `1E3` and `12_345`, and telephone numbers like `+4915`. Programs write no number so.
-        let is_code = text.starts_with('+') || text.chars().all(|c| c.is_ascii_alphanumeric() || c == '_');
-        if is_whole && !is_code {
+        let is_number = |mark| Number::parse(text, Some(mark)).is_ok();
+        if is_formatted(text) {
             self.numbers.add(place, text);
             self.formatted.add(place, text);
-        } else if readings.iter().any(Result::is_ok) || null_word(text, None).is_some() {
+        } else if [Mark::Point, Mark::Comma].into_iter().any(is_number) || null_word(text, None).is_some() {
             self.strays.add(place, text);
         } else {
             self.names.add(place, text);
@@ -67,34 +65,36 @@ impl KeyCells {
     /// Returns the format of all keys, or `None` if each is read as on the command line.
     pub fn decide(&self, key_type: KeyType, input: &Input) -> Result<Option<KeyFormat>, Problem> {
         let KeyCells { numbers, formatted, ambiguous, padded, strays, names, has_strings } = self;
-        let either = "add --key-format number or --key-format text";
+        // An option that changes the actors of the other rows is never advised without saying so.
+        let formatted_or = |option: &str| {
+            let why = format!("may be a formatted number: add --key-format {option} to keep it as text");
+            Err(formatted.problem(format!("{why}, or --key-format number to address the actor with that number")))
+        };
         let contradiction = |number: &Tally, other: &Tally| {
-            let remedy = "add --key-format text, or correct the cell; the prefixes number: and name: allow both kinds";
+            let remedy =
+                "add --key-format mixed to read digits as numbers and other cells as names, or correct the cell";
             Err(other.problem(format!("is not a numeric key like {}: {remedy}", number.cited(input))))
         };
         match key_type {
             KeyType::Text(_) if formatted.any() && !(names.any() || strays.any() || padded.any() || *has_strings) => {
                 // A rounded id gets a better error from its cell.
-                if is_rounded(&formatted.text) {
-                    Ok(None)
-                } else {
-                    Err(formatted.problem(format!("may be a formatted number: {either}")))
-                }
+                if is_rounded(&formatted.text) { Ok(None) } else { formatted_or("text") }
             }
             KeyType::Text(_) | KeyType::Uuid => Ok(None),
             KeyType::U64 if padded.any() => {
                 Err(padded.problem("begins with a zero: add --key-format number to drop it".into()))
             }
             KeyType::U64 => Ok(Some(KeyFormat::Number)),
-            KeyType::Untyped if padded.any() => Err(padded.problem(format!("begins with a zero: {either}"))),
+            KeyType::Untyped if padded.any() => Err(padded.problem(format!(
+                "begins with a zero: write it with the prefix name:, or add --key-format number to drop the zero. \
+                 --key-format text keeps it, {OTHER_ACTORS}"
+            ))),
             KeyType::Untyped if !numbers.any() => Ok(None),
             KeyType::Untyped if names.any() && formatted.any() => contradiction(formatted, names),
             KeyType::Untyped if names.any() && ambiguous.any() => contradiction(ambiguous, names),
             KeyType::Untyped if names.any() => Ok(None),
             KeyType::Untyped if strays.any() => contradiction(numbers, strays),
-            KeyType::Untyped if formatted.any() && *has_strings => {
-                Err(formatted.problem(format!("may be a formatted number: {either}")))
-            }
+            KeyType::Untyped if formatted.any() && *has_strings => formatted_or("mixed"),
             KeyType::Untyped => Ok(Some(KeyFormat::Number)),
         }
     }
@@ -124,7 +124,7 @@ pub fn read(cell: &Cell<'_>, column: &str, key_type: KeyType, style: &Style) -> 
         }
         Cell::Json(raw) => {
             let value = json::parse(raw).map_err(|error| error.to_string())?;
-            if format.is_none() {
+            if matches!(format, None | Some(KeyFormat::Mixed)) {
                 return key_type
                     .of_json(&value)
                     .map_err(|why| if value.is_u64() { why + ", or add --key-format number" } else { why });
@@ -137,16 +137,22 @@ pub fn read(cell: &Cell<'_>, column: &str, key_type: KeyType, style: &Style) -> 
         Some(KeyFormat::Number) if is_untyped && has_prefix(text) => key_type.parse(text),
         Some(KeyFormat::Number) if key_type.is_stored() => key_type.parse(&whole_number(text, style)?.to_string()),
         Some(KeyFormat::Number) => key_type.number(whole_number(text, style)?),
-        Some(KeyFormat::Text) if is_untyped => {
-            key_type.parse(&format!("name:{text}")).map_err(|why| why + "; --key-format hash takes any length")
-        }
+        Some(KeyFormat::Text) if is_untyped => key_type
+            .parse(&format!("name:{text}"))
+            .map_err(|why| format!("{why}. --key-format hash takes any length, {OTHER_ACTORS}")),
         Some(KeyFormat::Hash) => key_type.parse(&format!("hash:{text}")),
         Some(KeyFormat::Text) => key_type.parse(text),
-        None if matches!(cell, Cell::Csv { .. }) && column != "_name" && is_rounded(text) => {
+        Some(KeyFormat::Mixed) if number::is_digits(text) && (text == "0" || !text.starts_with('0')) => {
+            key_type.number(whole_number(text, style)?)
+        }
+        Some(KeyFormat::Mixed) if matches!(cell, Cell::Csv { .. }) && is_formatted(text) && !is_rounded(text) => {
+            Err(format!("`{0}` may be a formatted number: write only its digits, or `name:{0}`", excerpt(text)))
+        }
+        None | Some(KeyFormat::Mixed) if matches!(cell, Cell::Csv { .. }) && column != "_name" && is_rounded(text) => {
             Err(style.not_a_number(text, number::Error::Rounded))
         }
-        None => key_type.parse(text).map_err(|why| {
-            if is_untyped { why + ". For the whole column, add --key-format text or --key-format hash" } else { why }
+        None | Some(KeyFormat::Mixed) => key_type.parse(text).map_err(|why| {
+            if is_untyped { format!("{why}. --key-format hash takes any text, {OTHER_ACTORS}") } else { why }
         }),
     }
 }
@@ -157,6 +163,15 @@ fn whole_number(text: &str, style: &Style) -> Result<u64, String> {
         return Err(format!("`{}` may have lost digits as a float: export the column as integers", excerpt(text)));
     }
     u64::try_from(value).map_err(|_| format!("`{}` is not a key from 0 to {}", excerpt(text), u64::MAX))
+}
+
+/// Whether a cell that has more than digits is a whole number, such as `12.0`, `1e+05` or `1,234`.
+fn is_formatted(text: &str) -> bool {
+    let integer = |mark| Number::parse(text, Some(mark)).map(|number| number.integer());
+    let is_whole = |mark| matches!(integer(mark), Ok(Ok(0..) | Err(number::Error::Rounded)));
+    // Codes look like `1E3` and `12_345`, and telephone numbers like `+4915`. Programs write no number so.
+    let is_code = text.starts_with('+') || text.chars().all(|c| c.is_ascii_alphanumeric() || c == '_');
+    !is_code && [Mark::Point, Mark::Comma].into_iter().any(is_whole)
 }
 
 fn is_rounded(text: &str) -> bool {

@@ -9,7 +9,7 @@ use ringhold_kernels::schema::Type;
 use ringhold_kernels::suggest::excerpt;
 use serde_json::{Value, json};
 
-use super::args::{FileArgs, Format};
+use super::args::FileArgs;
 use super::columns::{Binding, LISTED_MAX, Target, folded};
 use super::input::{CELL_BYTES_MAX, Cell, Input, LINE_BYTES_MAX, Place, Problem, Record, TEXT_BYTES_PER_BYTE};
 use super::survey::{Formats, Slot, Survey};
@@ -59,7 +59,7 @@ impl Loader {
     /// Finds the header, and the format of each column. `progress` receives the number of bytes that are done.
     pub fn new(input: Input, target: Target, args: FileArgs, progress: &mut dyn FnMut(u64)) -> Result<Loader, Failure> {
         target.check(&args).map_err(Failure::usage)?;
-        let is_json = args.format.map_or(input.is_json, |format| format == Format::Json);
+        let is_json = args.is_json(&input);
         if is_json && !args.header.is_empty() {
             return Err(Failure::usage("--header is not for JSON: rename fields with --column, or add --format csv"));
         }

@@ -7,6 +7,7 @@
 pub mod args;
 mod columns;
 mod decimal;
+pub mod fingerprint;
 mod header;
 mod input;
 mod keys;
@@ -51,6 +52,7 @@ use columns::Target;
 use input::Input;
 use loader::{Checked, Encoded, Loader};
 use report::Refused;
+use resume::Resume;
 
 /// The most rows and bytes that the encoding thread hands over at a time.
 const BATCH_ROWS_MAX: usize = 8_192;
@@ -60,7 +62,18 @@ const RETAINED_BYTES_MAX: usize = 4 << 20;
 
 /// Sends one message, or one for each row of a file.
 pub fn tell(globals: &Globals, args: TellArgs, output: Output) -> Result<u8, Failure> {
-    let TellArgs { type_name, key_or_message, message, file, tenant, idempotency_key, producer, read } = args;
+    let TellArgs {
+        type_name,
+        key_or_message,
+        message,
+        file,
+        tenant,
+        idempotency_key,
+        producer,
+        complete,
+        after_restore,
+        read,
+    } = args;
     let Some(path) = file else {
         if read != FileArgs::default() || producer.is_some() {
             return Err(Failure::usage("--key, --producer and the other options for a file need --file"));
@@ -77,21 +90,41 @@ pub fn tell(globals: &Globals, args: TellArgs, output: Output) -> Result<u8, Fai
     let work = async |admin: &Admin| {
         let types = admin.actor_types().await?;
         let found = find_type(&types, &type_name)?;
-        let target = Target::message(&found.schema, &message, type_names(&types)).map_err(Failure::usage)?;
-        let (loader, rows) = check(input, target, read.clone()).await?;
-        if read.dry_run {
-            return Ok(report_check(&loader, rows, output));
-        }
-        let (opened, is_resumed) = match &producer {
+        let target = || Target::message(&found.schema, &message, type_names(&types)).map_err(Failure::usage);
+        target()?;
+        let (loader, rows, resumed) = match &producer {
             Some(name) => {
-                let (opened, is_resumed) = resume::open(admin.client(), name, &loader, found.type_id, rows).await?;
+                let resume = Resume::read(admin.client(), name, after_restore).await?;
+                let (loader, rows) = check_finished(input, &target, &read, complete, resume.before.reached).await?;
+                let compared = resume.compare(loader.clone(), found.schema.clone(), rows).await?;
+                (loader, rows, Some((resume, compared)))
+            }
+            None => {
+                let (loader, rows) = check(input, target()?, read.clone()).await?;
+                (loader, rows, None)
+            }
+        };
+        if read.dry_run {
+            let skipped = resumed.map(|(resume, _)| resume.before.position);
+            let unfinished = report::unfinished(&loader.input, rows, "would be loaded");
+            return unfinished.map_or_else(|| Ok(report_check(&loader, rows, skipped, output)), Err);
+        }
+        let (opened, is_resumed) = match resumed {
+            Some((resume, compared)) => {
+                let (opened, is_resumed) = resume.open(compared).await?;
                 (Some(opened), is_resumed)
             }
             None => (None, false),
         };
         let skipped = opened.as_ref().map_or(0, Producer::position);
-        let warning = send(admin, (opened, is_resumed), &loader, found.type_id, rows, &mut stop).await?.warning();
+        let unfinished = report::unfinished(&loader.input, rows, "reached the cluster");
+        let refused = send(admin, (opened, is_resumed), &loader, found.type_id, rows, &mut stop).await;
+        let also = if unfinished.is_some() { "The last line was left out, because no line break ends it" } else { "" };
+        let warning = refused.map_err(|failure| failure.and(also))?.warning();
         warning.iter().for_each(|line| note(line));
+        if let Some(failure) = unfinished {
+            return Err(report::with_details(failure, json!({"sent": rows, "unconfirmed": 0})));
+        }
         let mut sent = json!({"type": type_name, "message": message, "sent": rows, "refused": 0, "refused_exact": warning.is_none()});
         if producer.is_some() {
             sent["skipped"] = skipped.into();
@@ -202,7 +235,7 @@ pub fn import(globals: &Globals, args: &ImportArgs, path: &Path, output: Output)
         check_rights(&scope, [schema]).await?;
         let (loader, rows) = check(input, Target::state(schema, scope.names()), args.read.clone()).await?;
         if args.read.dry_run {
-            return Ok(report_check(&loader, rows, output));
+            return Ok(report_check(&loader, rows, None, output));
         }
         if !args.yes && rows > 0 {
             let what = question(&scope, schema, rows, args.replace);
@@ -270,9 +303,40 @@ async fn check(input: Input, target: Target, args: FileArgs) -> Result<(Arc<Load
     Ok((Arc::new(loader), rows))
 }
 
-fn report_check(loader: &Loader, rows: u64, output: Output) -> u8 {
-    let text = || format!("{} of {} checked; nothing was changed\n", counted(rows, "row"), loader.input.name);
-    output.result(json!({"checked": rows}), text);
+/// Like [`check`], but holds back a last line that may be unfinished, because a producer could never take it back. Earlier runs have
+/// loaded up to `reached` rows.
+async fn check_finished(
+    mut input: Input,
+    target: &impl Fn() -> Result<Target, Failure>,
+    args: &FileArgs,
+    is_complete: bool,
+    reached: u64,
+) -> Result<(Arc<Loader>, u64), Failure> {
+    if !is_complete {
+        input.hold_back_unfinished_line(args.is_json(&input));
+    }
+    if !input.text.trim().is_empty() {
+        let (loader, rows) = check(input, target()?, args.clone()).await?;
+        if rows >= reached || loader.input.unfinished.is_none() {
+            return Ok((loader, rows));
+        }
+        input = Arc::into_inner(loader).expect("the check has ended").input;
+    } else if reached == 0 {
+        return Err(report::unfinished(&input, 0, "were found").expect("a file is not empty"));
+    }
+    // An earlier run has loaded that line.
+    check(input.with_unfinished_line(), target()?, args.clone()).await
+}
+
+/// Reports a dry run. `skipped` is the position of its producer.
+fn report_check(loader: &Loader, rows: u64, skipped: Option<u64>, output: Output) -> u8 {
+    let mut value = json!({"checked": rows});
+    let mut text = format!("{} of {} checked; nothing was changed\n", counted(rows, "row"), loader.input.name);
+    if let Some(skipped) = skipped {
+        value["skipped"] = skipped.into();
+        text += &format!("earlier runs have loaded {}\n", counted(skipped, "row"));
+    }
+    output.result(value, || text);
     exit::OK
 }
 

@@ -4,8 +4,9 @@ use std::collections::BTreeMap;
 
 use serde_json::{Value, json};
 
+use super::input::{Input, Place};
 use super::loader::{Loader, PROBLEMS_SHOWN_MAX};
-use crate::cli::exit::Failure;
+use crate::cli::exit::{self, Failure};
 use crate::cli::output::{counted, number};
 use crate::client::delivery::Delivery;
 use crate::client::{Code, Reason};
@@ -33,6 +34,20 @@ pub fn progress(failure: Failure, loader: &Loader, [durable, sent, total]: [u64;
         failure.and(&lines.join("\n")),
         json!({"sent": durable, "unconfirmed": sent - durable, "next_line": next_line}),
     )
+}
+
+/// Returns the failure for a last line that was held back, if there is one. `outcome` describes the `rows` before it.
+pub fn unfinished(input: &Input, rows: u64, outcome: &str) -> Option<Failure> {
+    input.unfinished.as_ref()?;
+    let line = input.line(Place::at(input.text.len()));
+    let text = format!(
+        "cannot load line {line} of {}: no line break ends it, so it may be incomplete. {} before it {outcome}. Run the command again \
+         when the line is complete, or add --complete if it is",
+        input.name,
+        counted(rows, "row"),
+    );
+    let failure = Failure { code: exit::FAILED, ..Failure::coded(Code::InvalidArgument, text) };
+    Some(with_details(failure, json!({"unfinished_line": line, "retry_safe": true})))
 }
 
 /// The rows whose messages became dead letters.

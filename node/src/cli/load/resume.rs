@@ -1,77 +1,108 @@
-//! Continues a load through a named producer, unless the loaded part of the file has changed.
+//! Continues a load through a named producer, unless the loaded part of the file has changed or a restore has undone rows.
 //!
-//! The cluster drops rows by their numbers, so it cannot notice a change. Before any row is sent, the producer therefore stores a
-//! fingerprint: the number of rows, and the hashes of the messages up to each of 256 evenly spaced rows, 8 little-endian bytes each.
+//! The file is compared before the producer is opened, because opening fences a load that is running.
 
-use std::collections::BTreeMap;
-use std::ops::ControlFlow;
 use std::sync::Arc;
 
-use ring::digest::{Context, SHA256};
-use ringhold_kernels::id::TypeId;
+use ringhold_kernels::schema::Schema;
+use serde_json::json;
 
+use super::fingerprint::{Fingerprint, Hashes};
 use super::loader::Loader;
+use super::report::with_details;
 use crate::cli::exit::Failure;
 use crate::cli::output::{counted, printable};
-use crate::cli::tables::waiting::on_thread;
-use crate::client::{Client, Code, Producer};
+use crate::cli::tables::waiting::{note, on_thread};
+use crate::client::{Client, Code, Producer, ProducerProgress};
 
-const PARTS_MAX: u64 = 256;
-
-/// Opens the producer for a checked file of `total` rows. Also returns whether earlier runs have sent any rows.
-pub async fn open(
-    client: &Client,
-    name: &str,
-    loader: &Arc<Loader>,
-    type_id: TypeId,
-    total: u64,
-) -> Result<(Producer, bool), Failure> {
-    let mut producer = client.producer(name).await?;
-    let reached = producer.reached().await?;
-    let (shared, before) = (loader.clone(), producer.fingerprint().to_vec());
-    let fingerprint = on_thread(move || fingerprint(&shared, type_id, total, &before, reached)).await?;
-    let Some(fingerprint) = fingerprint else {
-        let (file, name, rows) = (&loader.input.name, printable(name), counted(reached, "row"));
-        let text = format!(
-            "cannot continue to load {file}, and nothing was sent: the producer `{name}` has loaded up to {rows}, and the file \
-             no longer begins with the same messages. Use the original file and options, or another name for a new load"
-        );
-        return Err(Failure::coded(Code::InvalidArgument, text));
-    };
-    producer.flush_with(Some(fingerprint)).await?;
-    Ok((producer, reached > 0))
+/// A load with `--producer`.
+pub struct Resume<'a> {
+    client: &'a Client,
+    name: &'a str,
+    /// The user has accepted that a restore has undone rows.
+    is_after_restore: bool,
+    /// The state of the producer before this load.
+    pub before: ProducerProgress,
 }
 
-/// Returns the file's fingerprint, or `None` if its first `reached` rows may differ from those that `before` describes.
-pub(super) fn fingerprint(
-    loader: &Loader,
-    type_id: TypeId,
-    total: u64,
-    before: &[u8],
-    reached: u64,
-) -> Result<Option<Vec<u8>>, Failure> {
-    let mut words = before.as_chunks().0.iter().map(|word| u64::from_le_bytes(*word));
-    let expected = ends(words.next().unwrap_or(0)).zip(words).find(|(end, _)| *end >= reached);
-    let mut hashes: BTreeMap<u64, Option<u64>> =
-        ends(total).chain(expected.map(|(end, _)| end)).map(|end| (end, None)).collect();
-    let (mut context, mut rows) = (Context::new(&SHA256), 0);
-    context.update(&type_id.0.to_le_bytes());
-    loader.encode(&mut |row| {
-        context.update(&row.key.0.to_le_bytes());
-        context.update(&row.bytes);
-        rows += 1;
-        if let Some(hash) = hashes.get_mut(&rows) {
-            *hash = context.clone().finish().as_ref().first_chunk().copied().map(u64::from_le_bytes);
+/// A file that continues its producer's earlier loads.
+pub struct Compared {
+    loader: Arc<Loader>,
+    schema: Schema,
+    rows: u64,
+    hashes: Hashes,
+}
+
+impl<'a> Resume<'a> {
+    /// Reads the producer's state, and changes nothing.
+    pub async fn read(client: &'a Client, name: &'a str, is_after_restore: bool) -> Result<Resume<'a>, Failure> {
+        let before = client.producer_progress(name).await?.unwrap_or_else(|| {
+            note("a node runs an earlier release, so only a real run compares the file with the producer's earlier loads");
+            ProducerProgress::default()
+        });
+        Ok(Resume { client, name, is_after_restore, before })
+    }
+
+    /// Checks that a file of `rows` rows may continue the earlier loads.
+    pub async fn compare(&self, loader: Arc<Loader>, schema: Schema, rows: u64) -> Result<Compared, Failure> {
+        let before = self.fingerprint();
+        let compared = on_thread(move || {
+            let hashes = Hashes::of(&loader, &schema, rows, &before)?;
+            Ok(Compared { loader, schema, rows, hashes })
+        });
+        let compared = compared.await?;
+        self.check(&compared)?;
+        Ok(compared)
+    }
+
+    /// Opens the producer, and stores the file's fingerprint. Also returns whether earlier runs have sent any rows.
+    pub async fn open(mut self, mut compared: Compared) -> Result<(Producer, bool), Failure> {
+        let mut producer = self.client.producer(self.name).await?;
+        // Another instance may have run until now.
+        self.before.reached = producer.reached().await?;
+        if self.before.fingerprint == producer.fingerprint() {
+            self.check(&compared)?;
+        } else {
+            self.before.fingerprint = producer.fingerprint().to_vec();
+            compared = self.compare(compared.loader, compared.schema, compared.rows).await?;
         }
-        ControlFlow::Continue(())
-    })?;
-    let is_same = reached == 0 || expected.is_some_and(|(end, hash)| hashes[&end] == Some(hash));
-    let words = std::iter::once(total).chain(ends(total).filter_map(|end| hashes[&end]));
-    Ok(is_same.then(|| words.flat_map(u64::to_le_bytes).collect()))
-}
+        producer.flush_with(Some(compared.hashes.fingerprint().encode())).await?;
+        Ok((producer, self.before.reached > 0))
+    }
 
-/// Returns the number of rows at the end of each part.
-fn ends(total: u64) -> impl Iterator<Item = u64> {
-    let part = total.div_ceil(PARTS_MAX).max(1);
-    (1..=total.div_ceil(part)).map(move |index| index.saturating_mul(part).min(total))
+    fn fingerprint(&self) -> Fingerprint {
+        Fingerprint::decode(&self.before.fingerprint).unwrap_or_default()
+    }
+
+    fn check(&self, Compared { loader, schema, hashes, .. }: &Compared) -> Result<(), Failure> {
+        let before = self.fingerprint();
+        let name = printable(self.name);
+        let refused = format!("cannot continue to load {}, and nothing was sent", loader.input.name);
+        if !hashes.continues(&before, self.before.reached) {
+            let text = format!(
+                "{refused}: the producer `{name}` has loaded up to {}, and the file no longer begins with the same messages. Use \
+                 the original file and options. Another producer would send every row, so name one only for a file that has none \
+                 of the loaded rows",
+                counted(self.before.reached, "row")
+            );
+            let unfinished = "No line break ends the last line, so it was not compared: add --complete if it is whole";
+            let hint = if loader.input.unfinished.is_some() { unfinished } else { "" };
+            return Err(Failure::coded(Code::InvalidArgument, text).and(hint));
+        }
+        if before.undone.is_empty() || self.is_after_restore {
+            return Ok(());
+        }
+        let (first, last) = (before.undone.start, before.undone.end - 1);
+        let places = loader.places(&[first, last]);
+        let at = |row| places.get(&row).map(|place| loader.input.describe(*place)).unwrap_or_default();
+        let text = format!(
+            "{refused}: actors of `{}` were restored from a backup that may lack {}, from {} to {}. The producer `{name}` has \
+             loaded them, and does not send them again. Check their actors, and then add --after-restore to continue",
+            schema.name,
+            counted(last - first + 1, "row"),
+            at(first),
+            at(last),
+        );
+        Err(with_details(Failure::coded(Code::Conflict, text), json!({"undone_rows": [first + 1, last + 1]})))
+    }
 }

@@ -3,6 +3,7 @@
 //!
 //! These commands may run for long, so `--deadline` limits each wait for the nodes and not the whole command.
 
+mod ahead;
 pub mod args;
 mod cells;
 mod changes;

@@ -10,8 +10,10 @@ use ringhold_kernels::suggest;
 use ringhold_storage::scratch::Scratch;
 use ringhold_table::Filter;
 use ringhold_wire::tls::DEFAULT_TENANT;
-use serde_json::json;
+use serde_json::{Value, json};
+use tokio::time::timeout;
 
+use super::ahead::{self, Ahead};
 use super::args::RestoreArgs;
 use super::import::{check_rights, send, source, sum};
 use super::parse_filter;
@@ -23,8 +25,9 @@ use crate::cli::connect;
 use crate::cli::exit::{self, Failure};
 use crate::cli::output::{Output, counted, number, printable};
 use crate::cli::{Globals, location};
-use crate::client::{Edited, Existing};
+use crate::client::{Client, Edited, Existing};
 use crate::config::Location;
+use crate::device::producers::Producers;
 use crate::export::rows::{RowFile, RowWriter};
 use crate::runtime::time::utc;
 
@@ -60,14 +63,27 @@ fn restore_copy(
         let schema = scope.schema(name)?;
         scope.check_changes(schema)?;
         let tenant = if scope.is_shared(schema) { DEFAULT_TENANT } else { &scope.tenant };
-        let (files, others) = extract(verified, schema, tenant, args.filter.clone(), registry).await?;
+        let sender = verified.tenants().get(&scope.tenant).copied();
+        let (files, others, producers) = extract(verified, schema, tenant, args.filter.clone(), registry).await?;
         check_rights(&scope, files.iter().map(|file| &file.schema)).await?;
+        // Producers belong to the tenant for which a client acts.
+        let mut options = connect::options(globals)?;
+        connect::as_sender(&mut options, scope.other_tenant());
+        let of_tenant = Client::connect(options).await?;
+        let backed_up = sender.map_or(Vec::new(), |tenant| producers.stored(tenant));
+        let find_ahead = async || {
+            if files.is_empty() { Ok(Vec::new()) } else { ahead::find(&of_tenant, &backed_up, schema.type_id()).await }
+        };
+        let stop_loads = async || {
+            let ahead = find_ahead().await?;
+            ahead::stop_loads(&of_tenant, &ahead).await.map(|()| ahead)
+        };
 
         let actors = scope.counted(files.iter().map(|file| file.actors).sum(), schema);
         let from =
             format!("the backup of cluster `{}` at {} UTC", printable(&contents.cluster.name), utc(contents.at_us));
-        let notes = notes(name, args, &others);
         if !args.yes && !files.is_empty() {
+            let notes = notes(name, args, &others, &interruptible(find_ahead()).await?);
             let place = scope.exact_place();
             let what = format!(
                 "{actors} in {place} would lose their present state, and get their state from \
@@ -75,8 +91,15 @@ fn restore_copy(
             );
             confirm(output, what.trim_end().into(), "Restore them?").await?;
         }
+        interruptible(stop_loads()).await.map_err(|failure| failure.and("no actor was changed"))?;
         let Edited { created, replaced, .. } =
             sum(&send(&scope, &files, Existing::Replace, source("backup", location)).await?);
+        // Further loads may have begun in the meantime.
+        let unchecked = "the actors are restored, but the producers could not be checked: run the command again";
+        let ahead = interruptible(stop_loads()).await.map_err(|failure| failure.and(unchecked))?;
+        // Closing spares the nodes a timeout.
+        let _ = timeout(connect::CLOSE_TIMEOUT, of_tenant.close()).await;
+        let notes = notes(name, args, &others, &ahead);
         let value = json!({
             "type": name,
             "tenant": scope.tenant,
@@ -84,6 +107,7 @@ fn restore_copy(
             "created": created,
             "replaced": replaced,
             "other_tenants": others,
+            "producers_ahead": ahead.iter().map(Ahead::to_json).collect::<Value>(),
         });
         output.result(value, || {
             let (place, created, replaced) = (scope.place(), number(created), number(replaced));
@@ -93,8 +117,8 @@ fn restore_copy(
     })
 }
 
-/// Describes the actors of the type that are not restored.
-fn notes(name: &str, args: &RestoreArgs, others: &OtherTenants) -> String {
+/// Describes the actors of the type that are not restored, and the producers whose messages are undone.
+fn notes(name: &str, args: &RestoreArgs, others: &OtherTenants, ahead: &[Ahead]) -> String {
     let mut text = match &args.filter {
         Some(_) => "all other actors stay as they are\n".into(),
         None => {
@@ -111,20 +135,22 @@ fn notes(name: &str, args: &RestoreArgs, others: &OtherTenants) -> String {
             counted(*actors, "actor")
         ));
     }
+    text.extend(ahead.iter().map(Ahead::note));
     text
 }
 
 /// How many actors of the type each other tenant has in the backup.
 type OtherTenants = BTreeMap<String, u64>;
 
-/// Copies a tenant's actors that match to temporary files, one for each layout that they have.
+/// Copies a tenant's actors that match to temporary files, one for each layout that they have. Also reads the backup's
+/// producers.
 async fn extract(
     backup: Verified,
     now: &Schema,
     tenant: &str,
     filter: Option<String>,
     registry: &Registry,
-) -> Result<(Vec<RowFile>, OtherTenants), Failure> {
+) -> Result<(Vec<RowFile>, OtherTenants, Producers), Failure> {
     let tenants = backup.tenants();
     if !tenants.contains_key(tenant) {
         let hint = suggest::hint(tenant, tenants.keys().map(String::as_str));
@@ -147,14 +173,15 @@ async fn extract(
     let tenant = tenant.to_owned();
     interruptible(on_thread(move || {
         let (name, folder, mut others) = (spools.name.clone(), spools.folder.clone(), OtherTenants::new());
-        backup.visit(&name, &folder, &mut progress("unpacked"), &mut |actor| match actor.tenant == tenant {
-            true => spools.push(&actor),
-            false => {
-                *others.entry(actor.tenant.into()).or_default() += 1;
-                Ok(())
-            }
-        })?;
-        Ok((spools.end()?, others))
+        let producers =
+            backup.visit(&name, &folder, &mut progress("unpacked"), &mut |actor| match actor.tenant == tenant {
+                true => spools.push(&actor),
+                false => {
+                    *others.entry(actor.tenant.into()).or_default() += 1;
+                    Ok(())
+                }
+            })?;
+        Ok((spools.end()?, others, producers))
     }))
     .await
     .map_err(|failure| failure.and("nothing was changed"))

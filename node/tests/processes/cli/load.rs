@@ -190,3 +190,89 @@ fn a_killed_load_with_a_producer_is_run_again() {
     operator.run("producer delete payments --tenant shop --yes").ends(1).says("no producer `payments`");
     operator.run("actor tell account 7 Read --producer payments").ends(2).says("--file");
 }
+
+#[test]
+#[ignore = "slow"]
+fn a_growing_file_is_loaded_only_in_whole_lines() {
+    let folder = scratch();
+    let node = start(folder.path(), "a", CONFIG, None);
+    let operator = User::operator(folder.path(), &node);
+    let write = |text: &str| fs::write(operator.folder.join("payments.csv"), text).unwrap();
+    let balances = || ["1", "2", "3"].map(|key| operator.deposit(key, 0));
+    let load = format!("{TELL} --producer payments");
+
+    write("id,cents\n1,10\n2,12");
+    for (options, positions) in [("--dry-run", 0), ("", 1)] {
+        let error = &operator.run(&format!("{load} {options}")).ends(1).says("--complete").json()["error"];
+        assert_eq!((&error["unfinished_line"], &error["retry_safe"]), (&json!(3), &json!(true)));
+        assert_eq!(operator.json("producer list")["producers"].as_array().unwrap().len(), positions);
+    }
+    assert_eq!(balances(), [10, 0, 0]);
+    write("id,cents\n1,10\n2,1250\n3,30");
+    assert_eq!(operator.run(&format!("{load} --complete")).ends(0).json()["skipped"], 1);
+    for options in ["--dry-run", ""] {
+        assert_eq!(
+            operator.run(&format!("{load} {options}")).ends(0).json()["skipped"],
+            3,
+            "the line is loaded already"
+        );
+    }
+    assert_eq!(balances(), [10, 1_250, 30]);
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_refused_load_and_a_dry_run_leave_a_running_load_alone() {
+    const ROWS: u64 = 50_000;
+    let folder = scratch();
+    let node = start(folder.path(), "a", RARE_CHECKPOINTS, None);
+    let operator = User::operator(folder.path(), &node);
+    write_payments(&operator, 0..ROWS);
+    let load = stalled_load(&operator, "--producer payments --deadline 120s");
+    kill_process(Pid::from_child(&load), Signal::STOP).unwrap();
+    operator.run("cluster tenant shop --messages none --yes").ends(0);
+    let again = format!("{TELL} --tenant shop --producer payments");
+    assert_eq!(operator.run(&format!("{again} --dry-run")).ends(0).json()["checked"], ROWS);
+    write_payments(&operator, 1..=ROWS);
+    for options in ["--dry-run", ""] {
+        operator.run(&format!("{again} {options}")).ends(2).says("no longer begins with the same messages");
+    }
+    kill_process(Pid::from_child(&load), Signal::CONT).unwrap();
+    assert_eq!(outcome(load, 0)["sent"], ROWS);
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_load_reports_the_rows_that_a_restore_of_its_type_has_undone() {
+    let folder = scratch();
+    let node = start(folder.path(), "a", CONFIG, None);
+    let operator = User::operator(folder.path(), &node);
+    add_shop(&operator, "--actors 100");
+    let load = |name: &str| format!("{TELL} --tenant shop --producer {name}");
+    let counters =
+        "actor tell counter Add --file payments.csv --key id --column amount=cents --tenant shop --producer counters";
+    write_payments(&operator, [1].into_iter());
+    for line in [load("finished"), load("payments")] {
+        operator.run(&line).ends(0);
+    }
+    operator.run("cluster backup backup").ends(0);
+    write_payments(&operator, [1, 1, 1].into_iter());
+    for line in [counters, &load("payments")] {
+        operator.run(line).ends(0);
+    }
+
+    let restore = "cluster restore backup --type account --tenant shop";
+    operator.run(restore).ends(2).says("the producer `payments` is ahead");
+    operator.run(&load("payments")).ends(0);
+    let restored = operator.json(&format!("{restore} --yes"));
+    assert_eq!(restored["producers_ahead"], json!([{"name": "payments", "first_offset": 1, "last_offset": 2}]));
+    write_payments(&operator, [1, 1, 1, 1].into_iter());
+    for options in ["--dry-run", ""] {
+        let refused = operator.run(&format!("{} {options}", load("payments"))).ends(1).says("from line 3 to line 4");
+        assert_eq!(refused.json()["error"]["undone_rows"], json!([2, 3]));
+    }
+    for line in [format!("{} --after-restore", load("payments")), load("payments"), counters.into()] {
+        operator.run(&line).ends(0);
+    }
+    assert_eq!(operator.count("account --tenant shop --where 'balance = 3'"), 1);
+}

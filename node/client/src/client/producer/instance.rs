@@ -61,7 +61,7 @@ impl Instance {
     }
 
     /// Returns the response of each shard, in any order. A request is repeated if its answer is lost.
-    async fn ask_shards(&self, request: &Request, shards: Range<usize>) -> Result<Vec<Response>, Error> {
+    pub async fn ask_shards(&self, request: &Request, shards: Range<usize>) -> Result<Vec<Response>, Error> {
         let (shared, payload) = (self.client.shared(), encode(request));
         let (mut open, mut responses): (Vec<usize>, _) = (shards.collect(), Vec::new());
         // A node may allow fewer asks than there are shards.

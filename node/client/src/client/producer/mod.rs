@@ -9,9 +9,11 @@ use std::sync::atomic::{AtomicU64, Ordering::SeqCst};
 use std::time::Duration;
 
 use ringhold_actor::actor::MessageOf;
-use ringhold_actor::id::{ActorId, AsKey};
+use ringhold_actor::id::{ActorId, AsKey, SHARDS};
 use ringhold_wire::network::BoxFuture;
-use ringhold_wire::producer::{Claim, LISTED_MAX, OFFSET_MAX, ProducerInfo, Request, Response, check_name};
+use ringhold_wire::producer::{
+    Claim, FINGERPRINT_BYTES_MAX, LISTED_MAX, OFFSET_MAX, ProducerInfo, Request, Response, check_name,
+};
 use ringhold_wire::transport::Lost;
 use tokio::task::AbortHandle;
 use tokio::time::sleep;
@@ -38,6 +40,19 @@ pub struct Producer {
     has_begun: bool,
     fingerprint: Vec<u8>,
     saver: AbortHandle,
+}
+
+/// The state of a producer that has not been opened.
+#[doc(hidden)]
+#[derive(Clone, Debug, Default)]
+#[non_exhaustive]
+pub struct ProducerProgress {
+    /// Tells producers of the same name apart. `None` if there is no such producer.
+    pub created: Option<u64>,
+    pub position: u64,
+    /// See [`Producer::reached`].
+    pub reached: u64,
+    pub fingerprint: Vec<u8>,
 }
 
 /// The state that a producer shares with the task that saves its position.
@@ -88,6 +103,31 @@ impl Client {
                     return instance.client.close().await.map(|()| all);
                 }
             }
+        })
+    }
+
+    /// Reads the state of a producer without fencing its instance. Returns `None` if a node's release cannot report it.
+    #[doc(hidden)]
+    pub fn producer_progress<'a>(&'a self, name: &'a str) -> BoxFuture<'a, Result<Option<ProducerProgress>, Error>> {
+        Box::pin(async move {
+            check_name(name).map_err(invalid)?;
+            let instance = Instance::connect(self).await?;
+            let read = async {
+                match instance.ask(&Request::Find { name: name.into() }).await? {
+                    Response::Done => Ok(ProducerProgress::default()),
+                    Response::Entry { claim, position, fingerprint } => {
+                        let marks = instance.ask_shards(&Request::ReadMark(claim), 0..SHARDS).await?;
+                        let reached = highest_mark(marks).max(position);
+                        Ok(ProducerProgress { created: Some(claim.created), position, reached, fingerprint })
+                    }
+                    _ => Err(instance.unexpected()),
+                }
+            };
+            let progress = match read.await {
+                Err(error) if error.code() == Code::InvalidRequest => None,
+                progress => Some(progress?),
+            };
+            instance.client.close().await.map(|()| progress)
         })
     }
 
@@ -165,6 +205,19 @@ impl Producer {
         self.send_rows(messages, Offsets::Each(offsets)).await
     }
 
+    /// Declares that the source has no messages from the [next offset](Producer::next_offset) up to this one, so that the position can
+    /// advance to it. A lower offset changes nothing.
+    ///
+    /// # Errors
+    /// If no message could have the previous offset.
+    pub fn skip_to(&mut self, offset: u64) -> Result<(), Error> {
+        if offset > self.next_offset() {
+            check_offset(0, offset - 1)?;
+            self.advance(offset - 1);
+        }
+        Ok(())
+    }
+
     /// Waits until all messages are durable, and saves the position after them.
     ///
     /// # Errors
@@ -195,31 +248,43 @@ impl Producer {
         move || (position.load(SeqCst), next.load(SeqCst))
     }
 
-    /// Returns the description of the source that was stored when the producer was opened.
-    #[doc(hidden)]
+    /// Returns the description of the source that [`Producer::flush_with`] has stored last, in any instance. It is empty at first.
     pub fn fingerprint(&self) -> &[u8] {
         &self.fingerprint
     }
 
-    /// Flushes, and also stores a description of the source if there is one.
-    #[doc(hidden)]
+    /// [Flushes](Producer::flush), and also stores a description of the source if there is one. With it, the next instance can check
+    /// that the source is still the same. Store it before sending the messages that it describes.
+    ///
+    /// # Errors
+    /// The same as for [`Producer::flush`], or [`Code::InvalidArgument`] if it has more than 4,096 bytes.
     pub fn flush_with(&mut self, fingerprint: Option<Vec<u8>>) -> BoxFuture<'_, Result<(), Error>> {
         Box::pin(async move {
-            let shared = self.client().shared();
+            if let Some(bytes) = fingerprint.as_ref().map(Vec::len).filter(|bytes| *bytes > FINGERPRINT_BYTES_MAX) {
+                return Err(invalid(format!(
+                    "invalid fingerprint: it has {bytes} bytes, and the limit is {FINGERPRINT_BYTES_MAX}"
+                )));
+            }
+            let shared = self.progress.instance.client.shared();
             let _hurry = shared.hurry_for_now();
-            self.progress.save(fingerprint).await?;
+            self.progress.save(fingerprint.clone()).await?;
+            if let Some(fingerprint) = fingerprint {
+                self.fingerprint = fingerprint;
+            }
             shared.until_durable().await
         })
     }
 
-    /// Returns one more than the highest offset that has arrived, or the position if that is higher.
-    #[doc(hidden)]
+    /// Returns one more than the highest offset that has arrived, or the position if that is higher. The cluster may drop any message
+    /// below it as a duplicate, so the source must be unchanged up to there.
+    ///
+    /// # Errors
+    /// The same as for [`Producer::flush`].
     pub fn reached(&mut self) -> BoxFuture<'_, Result<u64, Error>> {
         Box::pin(async move {
             // The answers to the first announcements may be from before a crash, when the previous instance could still send.
             let marks = self.progress.instance.ask_all_shards(&Request::Announce(self.claim)).await?;
-            let mark = |response| if let Response::Mark(mark) = response { mark } else { 0 };
-            Ok(marks.into_iter().map(mark).fold(self.position(), u64::max))
+            Ok(highest_mark(marks).max(self.position()))
         })
     }
 
@@ -296,6 +361,11 @@ impl Progress {
             }
         }
     }
+}
+
+fn highest_mark(responses: Vec<Response>) -> u64 {
+    let mark = |response| if let Response::Mark(mark) = response { mark } else { 0 };
+    responses.into_iter().map(mark).max().unwrap_or(0)
 }
 
 /// Checks the offset of a message, which must be at least `next`.

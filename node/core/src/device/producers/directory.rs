@@ -1,5 +1,6 @@
 //! The directory of named producers: the name, the current instance and the saved position of each.
 
+use ringhold_kernels::id::SHARDS;
 use ringhold_kernels::tenant::Tenant;
 use ringhold_wire::producer::{
     Claim, FINGERPRINT_BYTES_MAX, LISTED_MAX, PRODUCERS_MAX, ProducerInfo, Response, check_name, fenced,
@@ -22,18 +23,47 @@ pub(super) struct Entry {
     pub fingerprint: Vec<u8>,
 }
 
+impl Entry {
+    fn response(&self) -> Response {
+        Response::Entry { claim: self.claim, position: self.position, fingerprint: self.fingerprint.clone() }
+    }
+}
+
+/// The progress of a producer in a backup.
+pub struct Stored {
+    pub name: String,
+    /// See [`Claim::created`].
+    pub created: u64,
+    pub position: u64,
+    /// One more than the highest offset that had arrived, and at least the position.
+    pub reached: u64,
+}
+
 impl Producers {
+    /// Lists a tenant's producers. The records of all shards must have been restored.
+    pub fn stored(&self, tenant: Tenant) -> Vec<Stored> {
+        let entries = self.directory.range(ids_of(tenant)).map(|(_, entry)| entry);
+        let stored = |Entry { name, claim, position, .. }: &Entry| Stored {
+            name: name.clone(),
+            created: claim.created,
+            position: *position,
+            reached: (0..SHARDS).map(|shard| self.mark(tenant, *claim, shard)).fold(*position, u64::max),
+        };
+        entries.filter(|entry| !entry.name.is_empty()).map(stored).collect()
+    }
+
+    pub(super) fn entry_named(&self, name: &str, tenant: Tenant) -> Result<Response, Failed> {
+        check_name(name).map_err(|why| Failed::new(Code::InvalidRequest, why))?;
+        let entry = self.directory.get(&self.slot_for(name, tenant)?).filter(|entry| entry.name == name);
+        Ok(entry.map_or(Response::Done, Entry::response))
+    }
+
     pub(super) fn open(&mut self, name: String, by: Instance, now_us: u64) -> Result<Response, Failed> {
         check_name(&name).map_err(|why| Failed::new(Code::InvalidRequest, why))?;
         if self.assigned_to(by).is_some() {
             return Ok(Response::Done);
         }
-        let is_free = |id: &Id| self.directory.get(id).is_none_or(|entry| entry.name.is_empty());
-        let free = || (0..PRODUCERS_MAX).map(|slot| (by.tenant, slot)).find(is_free);
-        let Some(id) = self.find(by.tenant, |entry| entry.name == name).or_else(free) else {
-            let why = format!("the tenant already has {PRODUCERS_MAX}. Delete some with `ringhold producer delete`");
-            return Err(Failed::new(Code::TooManyProducers, format!("cannot create the producer `{name}`: {why}")));
-        };
+        let id = self.slot_for(&name, by.tenant)?;
         let entry = self.assign(id, by, now_us);
         if entry.name.is_empty() {
             (entry.name, entry.claim.created) = (name, entry.claim.epoch);
@@ -52,9 +82,7 @@ impl Producers {
     }
 
     pub(super) fn read(&self, by: Instance) -> Result<Response, Failed> {
-        let Entry { claim, position, fingerprint, .. } =
-            self.directory[&self.assigned_to(by).ok_or_else(fenced)?].clone();
-        Ok(Response::Entry { claim, position, fingerprint })
+        Ok(self.directory[&self.assigned_to(by).ok_or_else(fenced)?].response())
     }
 
     pub(super) fn save(
@@ -85,6 +113,16 @@ impl Producers {
         later.sort_unstable_by_key(|entry| &entry.name);
         let info = |entry: &Entry| ProducerInfo::new(entry.name.clone(), entry.position, entry.active_us);
         Response::Listed(later.into_iter().take(LISTED_MAX).map(info).collect())
+    }
+
+    /// Returns the slot of the producer with this name, or else a free one.
+    fn slot_for(&self, name: &str, tenant: Tenant) -> Result<Id, Failed> {
+        let is_free = |id: &Id| self.directory.get(id).is_none_or(|entry| entry.name.is_empty());
+        let free = || (0..PRODUCERS_MAX).map(|slot| (tenant, slot)).find(is_free);
+        self.find(tenant, |entry| entry.name == name).or_else(free).ok_or_else(|| {
+            let why = format!("the tenant already has {PRODUCERS_MAX}. Delete some with `ringhold producer delete`");
+            Failed::new(Code::TooManyProducers, format!("cannot create the producer `{name}`: {why}"))
+        })
     }
 
     /// Gives a slot to an instance, with a new epoch. The epoch follows the clock, so it also exceeds those that shards remember after

@@ -22,6 +22,7 @@ use ringhold_wire::wire::{Code, Failed};
 use crate::membership::shards::ShardSet;
 use crate::runtime::failpoint::Failpoint;
 use directory::Entry;
+pub use directory::Stored;
 use records::Checkpoint;
 
 /// The mark of a shard that does not know the producer. No offset reaches it.
@@ -114,7 +115,9 @@ impl Producers {
             Request::Announce(claim) | Request::Forget(claim) if claim.slot >= PRODUCERS_MAX => invalid(),
             Request::Announce(claim) => self.announce(claim, from, shard),
             Request::Forget(claim) => Ok(self.forget(claim, from.tenant, shard)),
+            Request::ReadMark(claim) => Ok(Response::Mark(self.mark(from.tenant, claim, shard))),
             _ if shard != DIRECTORY_SHARD => invalid(),
+            Request::Find { name } => self.entry_named(&name, from.tenant),
             Request::Open { name } => self.open(name, from, now_us),
             Request::Delete { name } => self.delete(&name, from, now_us),
             Request::Read => self.read(from),
@@ -122,6 +125,12 @@ impl Producers {
             Request::List { after } => Ok(self.list(&after, from.tenant)),
         };
         answer.unwrap_or_else(Response::Failed)
+    }
+
+    /// Returns a shard's mark for the producer that has this claim, or 0.
+    fn mark(&self, tenant: Tenant, claim: Claim, shard: usize) -> u64 {
+        let marks = self.marks.get(&(tenant, claim.slot)).filter(|marks| marks.claim.created == claim.created);
+        marks.map(|marks| marks.by_shard[shard]).filter(|mark| *mark != ABSENT).unwrap_or(0)
     }
 
     fn announce(&mut self, claim: Claim, from: Instance, shard: usize) -> Result<Response, Failed> {

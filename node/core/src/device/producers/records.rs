@@ -101,7 +101,7 @@ impl Producers {
     ///
     /// # Errors
     /// If the record is not valid.
-    pub(in crate::device) fn restore(&mut self, record: &Record<'_>) -> Result<(), &'static str> {
+    pub fn restore(&mut self, record: &Record<'_>) -> Result<(), &'static str> {
         self.try_restore(record).ok_or("a record of a producer is invalid")
     }
 

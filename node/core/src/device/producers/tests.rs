@@ -172,3 +172,22 @@ fn each_tenant_has_its_own_limited_directory() {
     assert_eq!(ask(producers, 1, Request::Announce(beyond)), Err(Code::InvalidRequest));
     assert_eq!(ask(producers, 6_000, Request::Open { name: String::new() }), Err(Code::InvalidRequest));
 }
+
+#[test]
+fn the_progress_is_read_without_fencing_or_creating_a_producer() {
+    let producers = &mut Producers::default();
+    let find = || Request::Find { name: "a".into() };
+    assert_eq!(ask(producers, 2, find()), Ok(Response::Done));
+    assert!(producers.directory.is_empty());
+    let (claim, _) = open(producers, 1, "a");
+    tell(producers, 1, 8);
+    save(producers, 1, 5).unwrap();
+    assert_eq!(ask(producers, 2, find()), Ok(Response::Entry { claim, position: 5, fingerprint: vec![1, 2, 3] }));
+    for (claim, mark) in [(claim, 9), (Claim { created: claim.created + 1, ..claim }, 0)] {
+        assert_eq!(producers.answer(Request::ReadMark(claim), instance(2), SHARD, 1), Response::Mark(mark));
+    }
+    let [Stored { position: 5, reached: 9, .. }] = producers.stored(Tenant::DEFAULT)[..] else {
+        panic!("there is one")
+    };
+    assert_eq!(tell(producers, 1, 9), Verdict::New);
+}

@@ -70,6 +70,26 @@ fn a_column_of_numbers_has_numeric_keys() {
 }
 
 #[test]
+fn the_advised_key_format_keeps_the_actors_of_numbers() {
+    let name = |text| Key::name(text).unwrap().0;
+    for other in ["7E12", "1.5", "-3", "alice"] {
+        let cells = format!("1001\n65\n0\n{other}");
+        refused(keys(&cells, ""), "add --key-format mixed");
+        assert_eq!(keys(&cells, "--key-format mixed"), Ok(vec![1_001, 65, 0, name(other)]));
+    }
+    for (cells, words) in [
+        ("12.0", "`name:12.0`"),
+        ("1e+05", "`name:1e+05`"),
+        ("007", "begins with a zero"),
+        ("4.91512E+12", "has lost digits"),
+    ] {
+        refused(keys(cells, "--key-format mixed"), words);
+    }
+    refused(keys("1001\n007", ""), "sends the other rows to other actors");
+    refused(members("id,cents\n1,1", with("--key-format mixed")), "declares its keys");
+}
+
+#[test]
 fn null_is_never_stored_as_text() {
     assert_eq!(column("note", "id,note\na,\\N\nb,\"\\N\"", ""), Ok(json!([null, "\\N"])));
     assert_eq!(members("_name,note\n\\N,\\N", FileArgs::default()).unwrap()[0].1["note"], "\\N");

@@ -9,10 +9,12 @@ use ringhold_kernels::actor::Actor;
 use ringhold_kernels::id::Key;
 use ringhold_kernels::json::{self, TypeNames};
 use ringhold_kernels::schema::Schema;
+use ringhold_wire::producer::FINGERPRINT_BYTES_MAX;
 use serde_json::{Value, json};
 
 use super::args::FileArgs;
 use super::columns::Target;
+use super::fingerprint::{Fingerprint, Hashes};
 use super::input::{CELL_BYTES_MAX, Input, LINE_BYTES_MAX};
 use super::loader::Loader;
 use super::number::Mark;
@@ -330,30 +332,81 @@ fn untyped_keys_are_read_as_tables_print_them() {
     refused(accounts("id\nann@example.com\n", by_id()), "hash:");
 }
 
+/// Hashes a file of payments, for a comparison with `before`.
+fn hashes(schema: &Schema, file: &str, before: &Fingerprint) -> Hashes {
+    let input = Input::new("stdin", file.into()).unwrap();
+    let target = Target::message(schema, "Pay", TypeNames::default()).unwrap();
+    let loader = Loader::new(input, target, by_id(), &mut |_| ()).unwrap();
+    Hashes::of(&loader, schema, file.lines().count() as u64 - 1, before).unwrap()
+}
+
 #[test]
 fn a_file_may_change_only_after_its_loaded_part() {
-    let fingerprint = |rows: u64, changed: u64, before: &[u8], reached: u64| {
+    let hashes = |rows: u64, changed: u64, before: &Fingerprint| {
         let lines = (0..rows).map(|row| format!("ann,{},0\n", if row == changed { 0 } else { row + 1 }));
-        let input = Input::new("stdin", format!("id,cents,rate\n{}", lines.collect::<String>()).into()).unwrap();
-        let target = Target::message(&member::Actor::schema(), "Pay", TypeNames::default()).unwrap();
-        let loader = Loader::new(input, target, by_id(), &mut |_| ()).unwrap();
-        super::resume::fingerprint(&loader, member::Actor::TYPE, rows, before, reached).unwrap()
+        hashes(&member::Actor::schema(), &format!("id,cents,rate\n{}", lines.collect::<String>()), before)
     };
-    // Each part has four rows.
-    let before = fingerprint(1_001, u64::MAX, &[], 0).unwrap();
-    for (rows, changed, reached, is_same) in [
-        (1_001, u64::MAX, 1_001, true),
-        (3_000, u64::MAX, 1_001, true),
-        (3_000, 1_000, 1_001, false),
-        (3_000, u64::MAX, 1_002, false),
-        (1_001, 0, 0, true),
-        (1_001, 0, 1, false),
-        (1_001, 499, 500, false),
-        (1_001, 500, 500, true),
-        (500, u64::MAX, 500, true),
-        (499, u64::MAX, 500, false),
-    ] {
-        assert_eq!(fingerprint(rows, changed, &before, reached).is_some(), is_same, "{rows} {changed} {reached}");
+    let none = Fingerprint::default();
+    assert!(!hashes(1_001, u64::MAX, &none).continues(&none, 1), "the producer was not used for a file");
+    // Each of the 251 parts has four rows.
+    let stored = hashes(1_001, u64::MAX, &none).fingerprint().encode();
+    let of_earlier_release = &stored[..8 + 251 * 8];
+    for before in [&stored, of_earlier_release].map(|bytes| Fingerprint::decode(bytes).unwrap()) {
+        for (rows, changed, reached, is_same) in [
+            (1_001, u64::MAX, 1_001, true),
+            (3_000, u64::MAX, 1_001, true),
+            (3_000, 1_000, 1_001, false),
+            (3_000, u64::MAX, 1_002, false),
+            (1_001, 0, 0, true),
+            (1_001, 0, 1, false),
+            (1_001, 499, 500, false),
+            (1_001, 500, 500, true),
+            (500, u64::MAX, 500, true),
+            (499, u64::MAX, 500, false),
+        ] {
+            let continues = hashes(rows, changed, &before).continues(&before, reached);
+            assert_eq!(continues, is_same, "{rows} {changed} {reached}");
+        }
     }
-    assert_eq!(fingerprint(1_001, u64::MAX, &[], 1), None, "the producer was not used for a file");
+    let readable = (0..stored.len()).filter(|len| Fingerprint::decode(&stored[..*len]).is_some());
+    assert!(readable.eq([of_earlier_release.len()]));
+    assert!(hashes(256, 0, &none).fingerprint().encode().len() <= FINGERPRINT_BYTES_MAX);
+}
+
+#[ringhold::actor(name = "member", key = Text<64>)]
+pub mod wider_member {
+    pub struct State {}
+
+    pub enum Message {
+        Pay { note: Option<Text<8>>, rate: f64, cents: u32 },
+    }
+
+    pub fn handle(_state: &mut State, _message: Message, _ctx: &mut Context) {}
+}
+
+#[test]
+fn a_load_continues_after_the_layout_of_its_message_has_changed() {
+    let before = hashes(&member::Actor::schema(), "id,cents,rate\nann,5,0.1\n", &Fingerprint::default()).fingerprint();
+    for (rows, is_same) in [("ann,5,0.1,\nbob,1,1,new\n", true), ("ann,6,0.1,\n", false), ("ann,5,0.1,new\n", false)] {
+        let now = hashes(&wider_member::Actor::schema(), &format!("id,cents,rate,note\n{rows}"), &before);
+        assert_eq!(now.continues(&before, 1), is_same, "{rows}");
+    }
+}
+
+#[test]
+fn a_last_line_that_may_be_unfinished_is_held_back() {
+    for (text, is_json, unfinished) in [
+        ("id,cents\n1,10\n2,12", false, Some("2,12")),
+        ("id,cents\r1,10\r2", false, Some("2")),
+        ("id,cents\r\n1,10\r", false, None),
+        ("id,cents\n1,10\n ", false, None),
+        ("{\"id\": 1}\n{\"id\": 2", true, Some("{\"id\": 2")),
+        ("{\"id\": 1}\n{\"id\": 2}", true, None),
+        ("[\n{\"id\": 1}\n]", true, None),
+    ] {
+        let mut input = Input::new("stdin", text.into()).unwrap();
+        input.hold_back_unfinished_line(is_json);
+        assert_eq!(input.unfinished.as_deref(), unfinished, "{text}");
+        assert_eq!(input.with_unfinished_line().text, text);
+    }
 }
