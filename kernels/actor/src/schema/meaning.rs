@@ -205,6 +205,11 @@ mod tests {
         json!({"Pay": {"cents": cents, "rate": rate, "note": note}})
     }
 
+    fn without_tip(mut payment: Value) -> Value {
+        payment["Pay"]["tip"] = Value::Null;
+        payment
+    }
+
     fn order(items: &str, recent: [u8; 2]) -> Value {
         parse(&format!(r#"{{"Order": {{"items": {items}, "recent": {recent:?}, "sizes": [1, 0]}}}}"#)).unwrap()
     }
@@ -224,7 +229,7 @@ mod tests {
         assert_ne!(first, second);
         assert_eq!(meaning_of(&schema, &schema, &first), meaning_of(&schema, &schema, &second));
         assert_eq!(meaning::<narrow::Actor>(pay(5, 0.0, "a")), meaning::<narrow::Actor>(pay(5, -0.0, "a")));
-        assert_eq!(meaning::<narrow::Actor>(pay(5, 0.1, "a")), meaning::<wide::Actor>(pay(5, 0.1, "a")));
+        assert_eq!(meaning::<narrow::Actor>(pay(5, 0.1, "a")), meaning::<wide::Actor>(without_tip(pay(5, 0.1, "a"))));
     }
 
     #[test]
@@ -260,7 +265,10 @@ mod tests {
             assert_eq!(meaning_of(&now, &then, &carried), meaning::<narrow::Actor>(message));
         }
         let third = pay(5, 1.0 / 3.0, "a");
-        assert_eq!(meaning_of(&now, &then, &encode(&now, &third)), meaning::<narrow::Actor>(third));
+        assert_eq!(
+            meaning_of(&now, &then, &encode(&now, &without_tip(third.clone()))),
+            meaning::<narrow::Actor>(third)
+        );
         for (speed, sizes, is_same) in
             [("Slow", [1, 0, 0], true), ("Fast", [1, 0, 0], false), ("Slow", [1, 0, 1], false)]
         {

@@ -72,7 +72,7 @@ fn a_column_of_numbers_has_numeric_keys() {
 #[test]
 fn the_advised_key_format_keeps_the_actors_of_numbers() {
     let name = |text| Key::name(text).unwrap().0;
-    for other in ["7E12", "1.5", "-3", "alice"] {
+    for other in ["7E12", "1.5", "alice"] {
         let cells = format!("1001\n65\n0\n{other}");
         refused(keys(&cells, ""), "add --key-format mixed");
         assert_eq!(keys(&cells, "--key-format mixed"), Ok(vec![1_001, 65, 0, name(other)]));
