@@ -1,4 +1,6 @@
 //! Impatient clients that repeat each other's payments under idempotency keys. Each actor counts the payments that it gets twice.
+//!
+//! One of them also sends batches under keys, which must refuse any other batch afterwards.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -7,7 +9,11 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use ringhold::Registry;
-use ringhold::client::{Client, Retry};
+use ringhold::client::{AskError, Client, Code, Messages, Retry};
+use ringhold_kernels::actor::Actor;
+use ringhold_kernels::id::ActorId;
+use ringhold_kernels::message::Kind;
+use ringhold_kernels::plain::Plain;
 use tokio::task::{JoinHandle, JoinSet};
 use tokio::time::{Instant, sleep};
 
@@ -73,6 +79,23 @@ pub fn register(registry: &mut Registry) {
     registry.register::<till::Actor>().expect("it has a name of its own");
 }
 
+/// Reads these tills.
+struct Reads<'a>(&'a [u64]);
+
+impl Messages for Reads<'_> {
+    fn rows(&self) -> usize {
+        self.0.len()
+    }
+
+    fn to(&self, row: usize) -> (ActorId, usize) {
+        (till::id(self.0[row]), till::Message::SIZE)
+    }
+
+    fn write(&self, _: usize, payload: &mut [u8]) {
+        payload.copy_from_slice(&till::Message::Read.to_bytes());
+    }
+}
+
 struct Payments {
     world: Arc<World>,
     /// A failover may lose the forwarded asks of a `fast` type, and change its replies.
@@ -100,9 +123,11 @@ pub async fn start(world: Arc<World>) -> JoinHandle<()> {
         tasks.spawn(payments.clone().keep_paying(clients[(task % CLIENTS) as usize].clone(), random));
     }
     tokio::spawn(async move {
+        let batches = payments.keep_sending_batches(&clients[0]).await;
         tasks.join_all().await;
         clients.push(payments.connect().await);
         payments.check(&clients[clients.len() - 1]).await;
+        payments.check_batches(&clients[clients.len() - 1], batches).await;
         for client in clients {
             let _ = client.close().await;
         }
@@ -149,6 +174,43 @@ impl Payments {
         let first = *self.receipts.lock().entry(number).or_insert(receipt);
         if self.is_committed && first != receipt {
             self.world.violation(format!("payment {number} was answered with {first:?}, and then with {receipt:?}"));
+        }
+    }
+
+    /// Sends batches until the faults have stopped. Returns their number.
+    async fn keep_sending_batches(&self, client: &Client) -> u32 {
+        let mut batches = 0;
+        while !self.world.is_calm() {
+            if let Err(error) = self.send_batch(client, batches, &[1, 2]).await {
+                self.world.violation(format!("batch {batches} has failed: {error}"));
+            }
+            batches += 1;
+            sleep(Duration::from_millis(200)).await;
+        }
+        batches
+    }
+
+    /// Repeats a batch until it has an outcome.
+    async fn send_batch(&self, client: &Client, number: u32, tills: &[u64]) -> Result<(), AskError> {
+        let began = Instant::now();
+        let sender = client.idempotent(format!("batch {number}")).within(Duration::from_secs(1));
+        loop {
+            match sender.many(Kind::Ask, &till::Actor::schema(), &Reads(tills), |answer| answer.map(drop)).await {
+                Err(error) if error.code().retry() != Retry::Useless && began.elapsed() < SETTLE_BUDGET => {}
+                outcome => return outcome,
+            }
+            sleep(Duration::from_millis(5)).await;
+        }
+    }
+
+    async fn check_batches(&self, client: &Client, batches: u32) {
+        for number in 0..batches {
+            let outcome = self.send_batch(client, number, &[2, 1]).await.map_err(|error| error.code());
+            if outcome != Err(Code::IdempotencyKeyReused) {
+                return self
+                    .world
+                    .violation(format!("the key of batch {number} has accepted another batch: {outcome:?}"));
+            }
         }
     }
 

@@ -72,11 +72,27 @@ fn a_cluster_of_the_last_release_is_upgraded_node_by_node_while_it_works() {
             assert_eq!(said["Count"]["count"], added, "{binary:?}");
         }
     };
+    // They also continue each other's load of a growing file.
+    let file = tempfile::NamedTempFile::new().unwrap();
+    let mut rows = 0;
+    let mut loaded_by_both = |node: &Node| {
+        for binary in [&old, &new].into_iter().filter(|_| has_state_5) {
+            rows += 1;
+            std::fs::write(&file, format!("id,amount\n{}", "1001,1\n".repeat(rows))).unwrap();
+            let mut load = Command::new(binary);
+            load.args(["actor", "tell", "counter", "Add", "--key", "id", "--producer", "rows", "--deadline", "60s"]);
+            load.args(["--address", &node.address, "--data-dir"]).arg(&node.folder).arg("--file").arg(file.path());
+            let (code, _, stderr) = testkit::run(&mut load);
+            assert_eq!(code, 0, "{binary:?}: {stderr}");
+            assert_eq!(node.json(&["actor", "ask", "counter", "1001", "Read"])["Count"]["count"], rows, "{binary:?}");
+        }
+    };
     let mut nodes = [("a", a), ("b", b), ("c", c)];
     // The first node is rolled back once, after it has stored commits.
     for (at, binary) in [(0, &new), (0, &old), (0, &new), (1, &new), (2, &new)] {
         asked_by_both([&nodes[0].1, &nodes[1].1, &nodes[2].1]);
         check_newer_messages(&nodes[0].1, has_state_5);
+        loaded_by_both(&nodes[0].1);
         // The node's address must be free before it restarts.
         let (name, node) = &mut nodes[at];
         node.signal(Signal::TERM);
@@ -99,6 +115,7 @@ fn a_cluster_of_the_last_release_is_upgraded_node_by_node_while_it_works() {
         );
     }
     asked_by_both([&nodes[0].1, &nodes[1].1, &nodes[2].1]);
+    loaded_by_both(&nodes[0].1);
     let has_log = |(_, node): &(&str, Node)| node.folder.join("checkpoints/log").exists();
     testkit::until("commits go to the log", || nodes.iter().any(has_log).then_some(()));
 
@@ -121,11 +138,8 @@ fn a_cluster_of_the_last_release_is_upgraded_node_by_node_while_it_works() {
         let folder = a.folder.clone();
         a.stop();
         let (code, _, stderr) = testkit::run(Command::new(&old).args(["storage", "verify", "--data-dir"]).arg(folder));
-        if has_state_5 {
-            assert_eq!(code, 0, "no format has changed: {stderr}");
-        } else {
-            assert!(code != 0 && stderr.contains("have format 3"), "{stderr}");
-        }
+        let cause = if has_state_5 { "version 6 of the cluster's state" } else { "have format 3" };
+        assert!(code != 0 && stderr.contains(cause), "{stderr}");
         testkit::until("its revocation by name", || {
             b.run(&["http", "token", "revoke", "early"]);
             runtime.block_on(admin.revoked()).ok()?.pop()
