@@ -347,6 +347,8 @@ async fn edit_while_deferred(kind: DeviceKind) {
     let client = connect(&node, &authority).await;
     let schema = purse::Actor::schema();
     let later = Message::AddLater { cents: 10 };
+    // A client's first key needs a request to the node, which could use up a short deadline.
+    assert_eq!(add(&client, "a", 4, 1).await, Ok(1));
     for key in 1..=3u64 {
         let impatient = client.idempotent("a").within(Duration::from_millis(1));
         assert_eq!(cents(impatient.ask(key, later).await), Err(Code::DeadlineExceeded));
