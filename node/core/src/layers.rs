@@ -32,13 +32,37 @@ fn sources(directory: &Path, into: &mut Vec<PathBuf>) {
     }
 }
 
-/// Returns the modules that a file uses outside its comments and tests. Exported macros belong to no layer.
-fn used(text: &str) -> BTreeSet<&str> {
-    let text = text.split("\n#[cfg(test)]\nmod tests {").next().unwrap_or(text);
-    let code = text.lines().map(|line| line.split("//").next().unwrap_or(line));
-    let paths = code.flat_map(|line| line.split("crate::").skip(1));
+/// Returns the first name of a path, or of each path in a group such as `{a::b, c}`. Exported macros belong to no layer.
+fn first_names(path: &str) -> Vec<&str> {
+    let mut starts = vec![0];
+    let mut depth = 0;
+    for (at, c) in path.char_indices() {
+        match c {
+            '{' => depth += 1,
+            '}' => depth -= 1,
+            _ => {}
+        }
+        if depth <= 0 {
+            break;
+        }
+        if depth == 1 && matches!(c, '{' | ',') {
+            starts.push(at + 1);
+        }
+    }
+    let paths = starts.into_iter().map(|start| path[start..].trim_start());
     let names = paths.map(|path| path.split_at(path.find(|c: char| !is_in_name(c)).unwrap_or(path.len())));
-    names.filter(|(_, rest)| !rest.starts_with('!')).map(|(name, _)| name).collect()
+    names.filter(|(name, rest)| !matches!(*name, "" | "self") && !rest.starts_with('!')).map(|(name, _)| name).collect()
+}
+
+/// Returns the members of the module `parent` that a file uses outside its comments and tests. The file is `depth` modules below
+/// `parent`, whose path starts with `crate::`.
+fn used(text: &str, parent: &str, depth: usize) -> BTreeSet<String> {
+    let text = text.split("\n#[cfg(test)]\nmod tests {").next().unwrap_or(text);
+    let code: Vec<&str> = text.lines().map(|line| line.split("//").next().unwrap_or(line)).collect();
+    let code = code.join("\n");
+    let upwards = "super::".repeat(depth);
+    let relative = code.split(&upwards).skip(1).filter(|path| !path.starts_with("super::"));
+    code.split(parent).skip(1).chain(relative).flat_map(first_names).map(String::from).collect()
 }
 
 /// Returns the names that a crate's root imports from other crates of the workspace.
@@ -47,10 +71,12 @@ fn imported(root: &str) -> BTreeSet<&str> {
     imports.flat_map(|import| import.split(|c: char| !is_in_name(c))).filter(|name| !name.is_empty()).collect()
 }
 
-/// Returns a message for each use in this directory that violates the layers.
+/// Returns a message for each use in this directory that violates the layers. The directory is a crate's `src/` or a module in it.
 fn violations(directory: &str, layers: &[Vec<&str>]) -> Vec<String> {
     let source = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..").join(directory);
-    let root = fs::read_to_string(source.join("lib.rs")).unwrap();
+    let (_, nested) = directory.split_once("src/").expect("layers are in a crate's sources");
+    let parent = format!("crate::{}", nested.replace('/', "::"));
+    let root = fs::read_to_string(source.join(if nested.is_empty() { "lib.rs" } else { "mod.rs" })).unwrap();
     let imported = imported(&root);
     let height = |name: &str| layers.iter().position(|layer| layer.contains(&name));
     let mut files = Vec::new();
@@ -66,14 +92,15 @@ fn violations(directory: &str, layers: &[Vec<&str>]) -> Vec<String> {
         }
         let own = own
             .unwrap_or_else(|| panic!("docs/internals/architecture.md does not list the layer of {directory}{shown}"));
-        for name in used(&fs::read_to_string(&file).unwrap()) {
-            match height(name) {
+        let depth = parts.iter().filter(|part| **part != "mod").count();
+        for name in used(&fs::read_to_string(&file).unwrap(), &parent, depth) {
+            match height(&name) {
                 Some(other) if other > own => {
                     wrong.push(format!("{directory}{shown} uses `{name}`, a layer above its own"))
                 }
                 Some(_) => {}
-                None if imported.contains(name) => {}
-                None => wrong.push(format!("{directory}{shown} uses `crate::{name}`: name the layer that it is on")),
+                None if imported.contains(&*name) => {}
+                None => wrong.push(format!("{directory}{shown} uses `{parent}{name}`: name the layer that it is on")),
             }
         }
     }
@@ -87,4 +114,10 @@ fn no_layer_uses_one_above_it() {
     let wrong: Vec<String> =
         tables.iter().flat_map(|(directory, table)| violations(directory, &layers(table))).collect();
     assert!(wrong.is_empty(), "{}", wrong.join("\n"));
+}
+
+#[test]
+fn relative_and_grouped_paths_are_uses() {
+    let text = "use super::sibling; use super::super::up::Type; use crate::device::{self, one::{A, B},\n two}; // crate::device::no";
+    assert_eq!(used(text, "crate::device::", 2), ["one", "two", "up"].map(String::from).into());
 }

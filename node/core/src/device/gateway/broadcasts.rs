@@ -172,7 +172,7 @@ mod tests {
     use ringhold_kernels::segment::{Framing, Segment, Shape};
 
     use super::*;
-    use crate::device::host::NotifyBell;
+    use crate::device::hosts::host::NotifyBell;
 
     #[test]
     fn a_ring_kernel_gets_the_next_slice_once_it_has_swept_the_last() {

@@ -9,7 +9,7 @@ use ringhold_kernels::message::{HEADER_BYTES, Header, Kind, Reason, split_first}
 
 use super::journal::{CutContext, Position, Released};
 use super::{DeviceGateway, ELSEWHERE, Outcome, Undelivered, is_answer, is_ask, node_record};
-use crate::device::lanes;
+use crate::device::state::lanes;
 use crate::runtime::failpoint::Failpoint;
 
 /// The messages that had been admitted at one moment, shortly after a cut. The checkpoint adds them to the cut.

@@ -18,11 +18,11 @@ use tokio::time::Instant;
 
 use super::moves::ShardMove;
 use super::pace::Pace;
+use super::pending_asks::AskSet;
 use super::unnumbered::{Message, Unnumbered};
 use super::{is_answer, node_record};
-use crate::device::lanes::{Away, DeviceLanes, Payload};
-use crate::device::pending_asks::AskSet;
-use crate::device::retained::Retained;
+use crate::device::state::lanes::{Away, DeviceLanes, Payload};
+use crate::device::state::retained::Retained;
 use crate::membership::shards::Shards;
 use crate::runtime::failpoint::Failpoint;
 

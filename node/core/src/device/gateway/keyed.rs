@@ -1,4 +1,4 @@
-//! Admits messages with an [idempotency key](crate::device::idempotency).
+//! Admits messages with an [idempotency key](crate::device::state::idempotency).
 
 use ringhold_kernels::hlc::Hlc;
 use ringhold_kernels::message::{Header, Kind, Reason};
@@ -6,7 +6,7 @@ use ringhold_wire::idempotency::CLAIM;
 
 use super::{Admitted, DeviceGateway, Outcome, Sender};
 use crate::config::Overflow;
-use crate::device::idempotency::{Clocks, IdempotencyKeys, Keyed, Limits, Verdict, receipt};
+use crate::device::state::idempotency::{Clocks, IdempotencyKeys, Keyed, Limits, Verdict, receipt};
 
 impl DeviceGateway {
     pub fn idempotency_keys(&mut self) -> &mut IdempotencyKeys {

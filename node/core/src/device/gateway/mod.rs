@@ -19,6 +19,7 @@ mod moves;
 mod outcome;
 mod pace;
 mod past;
+mod pending_asks;
 mod produced;
 mod queues;
 mod runs;
@@ -35,13 +36,11 @@ use ringhold_kernels::link::{Link, Reading, Refused};
 use ringhold_kernels::message::{Header, Kind, Reason, split_first};
 use ringhold_kernels::registry::Registry;
 
-use super::idempotency::IdempotencyKeys;
-use super::lanes::{ClientLanes, DeviceLanes, Seen};
-pub use super::pending_asks::AskState;
-use super::pending_asks::{Failures, PendingAsks, is_ask, is_refusal};
-use super::poison::Poison;
-use super::producers::Producers;
 use crate::config::Overflow;
+use crate::device::state::idempotency::{IdempotencyKeys, is_refusal};
+use crate::device::state::lanes::{ClientLanes, DeviceLanes, Seen};
+use crate::device::state::poison::Poison;
+use crate::device::state::producers::Producers;
 use crate::membership::shards::Shards;
 pub use adoptions::Adoptions;
 use broadcasts::Pacer;
@@ -51,8 +50,10 @@ use flow_control::{Entry, Policy};
 pub use journal::{Journal, Retention};
 pub use moves::Left;
 use moves::ShardMove;
-pub use outcome::{Admitted, Loss, Outcome, Sender, Totals, Undelivered};
+pub use outcome::{Admitted, FaultReport, Loss, Outcome, Sender, Totals, Undelivered};
 use past::Past;
+pub use pending_asks::AskState;
+use pending_asks::{Failures, PendingAsks, is_ask};
 pub use produced::Produced;
 pub use queues::{AdmissionPoint, AdmissionQueues};
 pub use runs::NewMessages;
@@ -103,7 +104,7 @@ const ELSEWHERE: &str = "it holds actors that belong to another device now: star
                          order";
 
 /// The kinds of records that the gateway adds to a checkpoint, in addition to the records of its
-/// [lanes](crate::device::lanes::record).
+/// [lanes](crate::device::state::lanes::record).
 pub(super) mod node_record {
     /// A message that was admitted but not yet consumed by a worker. These records are in ring order.
     pub const ADMITTED: u8 = 7;

@@ -15,9 +15,9 @@ use ringhold_kernels::message::{Header, Kind};
 use ringhold_kernels::outbox::{Owners, shard_of};
 use ringhold_storage::checkpoints::pending::{decode_asks, encode_ask};
 
+use super::pending_asks::asker;
 use super::{AdmissionPoint, DeviceGateway, Outcome, is_answer, is_ask, must_wait};
-use crate::device::lanes;
-use crate::device::pending_asks::asker;
+use crate::device::state::lanes;
 use crate::membership::shards::ShardSet;
 use crate::runtime::failpoint::Failpoint;
 

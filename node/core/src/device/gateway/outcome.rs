@@ -1,14 +1,16 @@
 //! The types that describe a gateway's input, output and admission results.
 
+use ringhold_kernels::cause::Site;
 use ringhold_kernels::id::ActorId;
 use ringhold_kernels::link::Reading;
 use ringhold_kernels::message::{Header, Reason};
+use ringhold_kernels::registry::Registry;
 use ringhold_kernels::suspects::Suspect;
 use ringhold_storage::dead_letters::Strike;
+use ringhold_wire::wire::Detail;
 use tokio::time::Instant;
 
-use super::super::faults::FaultReport;
-use super::super::lanes::Away;
+use crate::device::state::lanes::Away;
 
 /// Counts summed over hosts.
 #[derive(Clone, Copy, Debug, Default)]
@@ -96,13 +98,32 @@ pub struct Undelivered {
     pub reason: Reason,
     /// For a quarantined message, the host crashes that it caused.
     pub history: Vec<Strike>,
-    /// For a fault, its encoded [`Detail`](ringhold_wire::wire::Detail).
+    /// For a fault, its encoded [`Detail`].
     pub detail: String,
 }
 
 impl Undelivered {
     pub fn new(header: &Header, payload: &[u8], reason: Reason) -> Undelivered {
         Undelivered { header: *header, payload: payload.to_vec(), reason, history: Vec::new(), detail: String::new() }
+    }
+}
+
+/// A tell whose handler ended in a fault.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct FaultReport {
+    pub actor: ActorId,
+    pub reason: Reason,
+    pub site: Site,
+}
+
+impl FaultReport {
+    /// Looks up the cause of the fault.
+    pub fn detail(&self, registry: &Registry) -> Detail {
+        let mut detail = Detail::default();
+        detail.line = Some(self.site.line);
+        detail.cause =
+            registry.get(self.actor.type_id).and_then(|of| of.causes.get(self.reason, self.site)).map(String::from);
+        detail
     }
 }
 

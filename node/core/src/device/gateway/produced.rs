@@ -1,4 +1,4 @@
-//! Admits the tells and requests of [named producers](crate::device::producers).
+//! Admits the tells and requests of [named producers](crate::device::state::producers).
 
 use ringhold_kernels::hlc::Hlc;
 use ringhold_kernels::id::shard_of;
@@ -8,7 +8,7 @@ use ringhold_wire::wire::{Code, Failed, decode};
 
 use super::{Admitted, DeviceGateway, Sender};
 use crate::config::Overflow;
-use crate::device::producers::{Instance, Producers, Verdict};
+use crate::device::state::producers::{Instance, Producers, Verdict};
 
 /// A tell's place in its producer's sequence.
 #[derive(Clone, Copy, Debug)]

@@ -8,7 +8,7 @@ use ringhold_wire::producer::offset_of;
 use tokio::time::Instant;
 
 use super::DeviceGateway;
-use crate::device::producers::{Instance, Verdict};
+use crate::device::state::producers::{Instance, Verdict};
 
 /// Identifies a client's messages that no earlier connection has carried.
 #[derive(Clone, Copy, Debug)]

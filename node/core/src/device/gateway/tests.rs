@@ -17,10 +17,10 @@ use tokio::time::Instant;
 
 use super::*;
 use crate::config::Queues;
-use crate::device::host::NotifyBell;
-use crate::device::idempotency::{Clocks, Keyed, Limits};
-use crate::device::lanes::Client;
-use crate::device::producers::Instance;
+use crate::device::hosts::host::NotifyBell;
+use crate::device::state::idempotency::{Clocks, Keyed, Limits};
+use crate::device::state::lanes::Client;
+use crate::device::state::producers::Instance;
 use crate::membership::shards::ShardSet;
 
 const SLOTS: u32 = 4;

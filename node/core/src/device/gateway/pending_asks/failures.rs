@@ -1,0 +1,101 @@
+//! Turns a device's terse reports of failed messages into the errors and dead letters that users see.
+
+use std::sync::Arc;
+
+use ringhold_kernels::asker;
+use ringhold_kernels::cause::{REPORT_BYTES, Site};
+use ringhold_kernels::hlc::Hlc;
+use ringhold_kernels::id::ActorId;
+use ringhold_kernels::message::{Header, Kind, Reason, append};
+use ringhold_kernels::registry::Registry;
+use ringhold_wire::wire::{Code, Detail};
+use rustc_hash::FxHashMap;
+
+use crate::device::gateway::{FaultReport, Outcome, Undelivered};
+
+/// The room for the text of an error that travels between devices, in the smallest slots that can carry an asker.
+const ANSWER_TEXT_BYTES: usize = 48;
+
+/// Describes the failures of one device.
+#[derive(Default)]
+pub(in crate::device::gateway) struct Failures {
+    registry: Arc<Registry>,
+    /// The reported faults whose dead letters are about to follow.
+    reported: FxHashMap<ActorId, Site>,
+}
+
+impl Failures {
+    pub fn new(registry: Arc<Registry>) -> Failures {
+        Failures { registry, reported: FxHashMap::default() }
+    }
+
+    /// Adds the cause to the error of a client's ask that has faulted. Returns `None` for any other error.
+    #[cold]
+    pub fn explain(&self, error: &Header, payload: &[u8]) -> Option<(Header, Vec<u8>)> {
+        let site = Site::from_error(payload)?;
+        Some(with_detail(*error, &self.detail(error.from(), error.reason()?, Some(site))))
+    }
+
+    /// Returns the client's error for an ask that was forwarded or deferred, and has then failed at `actor`.
+    pub fn explain_deferred(
+        &self,
+        error: &Header,
+        payload: &[u8],
+        actor: ActorId,
+        reason: Reason,
+    ) -> (Header, Vec<u8>) {
+        let name = match self.registry.get(actor.type_id) {
+            Some(of) => format!("{} {}", of.schema.name, of.schema.key_type().without_text(actor.key)),
+            None => format!("{actor:?}"),
+        };
+        let mut detail = self.detail(actor, reason, Site::from_error(payload));
+        detail.failed_at = Some((name, reason.into()));
+        with_detail(error.with_reason(after_a_handler(reason)), &detail)
+    }
+
+    /// Accepts the report that precedes the dead letter of a fault.
+    pub fn take_report(&mut self, report: &Header, payload: &[u8], out: &mut Outcome) {
+        let (Some(site), Some(reason)) = (Site::from_report(payload), report.reason()) else { return };
+        let actor = report.from();
+        // In a checkpoint of an earlier release, the report is shorter and follows its letter.
+        if payload.len() == REPORT_BYTES {
+            self.reported.insert(actor, site);
+        }
+        out.faults.push(FaultReport { actor, reason, site });
+    }
+
+    /// Accepts a worker's dead letter. It also fails the asks whose askers are fields of the message.
+    pub fn take_letter(&mut self, header: &Header, payload: &[u8], reason: Reason, out: &mut Outcome) {
+        let site = if reason.is_fault() { self.reported.remove(&header.to()) } else { None };
+        let detail = self.detail(header.to(), reason, site).to_string();
+        out.letters.push(Undelivered { detail, ..Undelivered::new(header, payload, reason) });
+
+        let is_invalid = matches!(reason, Reason::Malformed | Reason::TooLarge | Reason::WrongType);
+        // Only an actor can provide an asker.
+        if is_invalid || header.from().is_client() {
+            return;
+        }
+        let Some(of) = self.registry.get(header.to().type_id) else { return };
+        for waiting in (of.askers_in)(payload) {
+            let text = site.map_or(Vec::new(), |site| site.to_error(ANSWER_TEXT_BYTES));
+            let (answer, body) =
+                asker::answer(header.to(), waiting, (Kind::Error, Some(reason)), &text, Hlc(header.hlc));
+            append(&mut out.away, &answer, &body);
+        }
+    }
+
+    fn detail(&self, actor: ActorId, reason: Reason, site: Option<Site>) -> Detail {
+        site.map_or(Detail::default(), |site| FaultReport { actor, reason, site }.detail(&self.registry))
+    }
+}
+
+/// Returns the reason to report once a handler has run for the ask. It is one that no client of any release calls safe to retry.
+fn after_a_handler(reason: Reason) -> Reason {
+    if Code::from(reason).is_retry_safe() { Reason::NoReply } else { reason }
+}
+
+fn with_detail(mut error: Header, detail: &Detail) -> (Header, Vec<u8>) {
+    let text = detail.to_string().into_bytes();
+    error.len = text.len() as u16;
+    (error, text)
+}

@@ -1,0 +1,465 @@
+//! One attempt at a checkpoint: cuts the device, collects and stores the cut, and releases the output held for it.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+use std::sync::atomic::Ordering::SeqCst;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use ringhold_kernels::checkpoint::{self, Cut, Record, Splitter};
+use ringhold_storage::checkpoints::pending::push_timers_replaced;
+use ringhold_storage::checkpoints::{self, About, Draft, Manifest, Part, Type};
+use ringhold_wire::network::BoxFuture;
+use tokio::time::{Instant, sleep};
+
+use super::{Checkpointer, Error};
+use crate::device::gateway::{Noted, Outcome};
+use crate::device::running::{Device, Outlet};
+use crate::device::transfer::switch::{Carried, Leaving, LeavingPart, Switch};
+use crate::membership::shards::ShardSet;
+
+/// The number of bytes of a cut that are collected at a time from each ring pair.
+const COLLECT_BYTES: usize = 1 << 20;
+/// The interval at which a cut is polled even without a notification, because a doorbell may be missed.
+const POLL_INTERVAL: Duration = Duration::from_millis(5);
+
+impl Checkpointer {
+    /// Takes a checkpoint, at which the device may `switch` to other shards. The caller must hold
+    /// [`Checkpointer::one`].
+    pub(in crate::device) async fn checkpoint(
+        &self,
+        device: &Device,
+        outlet: &dyn Outlet,
+        switch: Option<&mut Switch>,
+    ) -> Result<(), Error> {
+        self.checkpoint_with(device, outlet, switch, None).await
+    }
+
+    /// Like `checkpoint`, but also awaits `at_cut` as soon as the device is cut.
+    pub(in crate::device) async fn checkpoint_with(
+        &self,
+        device: &Device,
+        outlet: &dyn Outlet,
+        switch: Option<&mut Switch>,
+        at_cut: Option<BoxFuture<'_, ()>>,
+    ) -> Result<(), Error> {
+        let made = match self.throw_away_open_cut(device).await {
+            Ok(()) => self.make(device, outlet, switch, at_cut).await,
+            ended => ended,
+        };
+        if let Err(Error::Store(_)) = made {
+            self.refused.lock().get_or_insert_with(Instant::now);
+        }
+        if let Err(Error::HostEnded) = made {
+            // The next host has made no cut.
+            *self.open.lock() = None;
+            *self.whole_next.lock() = false;
+        }
+        made
+    }
+
+    /// Discards the rest of a cut whose checkpoint failed in the store, so that it does not become part of the next
+    /// cut.
+    async fn throw_away_open_cut(&self, device: &Device) -> Result<(), Error> {
+        let Some((term, epoch)) = *self.open.lock() else { return Ok(()) };
+        let mut thrown = Vec::new();
+        loop {
+            {
+                let mut gateway = device.gateway.lock();
+                if !gateway.has_host() {
+                    return Err(Error::HostEnded);
+                }
+                let link = gateway.link();
+                if link.term() != term {
+                    // The cut was lost with its host.
+                    *self.open.lock() = None;
+                    return Ok(());
+                }
+                let ring_pairs = 0..link.ring_pairs();
+                // Drain every ring pair, whether or not the others are complete.
+                let whole = ring_pairs
+                    .filter(|ring_pair| link.collect_cut(*ring_pair, epoch, &mut thrown, COLLECT_BYTES))
+                    .count();
+                if whole == link.ring_pairs() {
+                    *self.open.lock() = None;
+                    return Ok(());
+                }
+            }
+            thrown.clear();
+            sleep(Duration::from_millis(1)).await;
+        }
+    }
+
+    async fn make(
+        &self,
+        device: &Device,
+        outlet: &dyn Outlet,
+        mut switch: Option<&mut Switch>,
+        at_cut: Option<BoxFuture<'_, ()>>,
+    ) -> Result<(), Error> {
+        let mut attempt = self.request_cut(device, switch.as_deref_mut())?;
+        let draft = self.collect_cut(device, &mut attempt, switch.is_some(), at_cut).await?;
+        let mut opened = false;
+        if let Some(switch) = &mut switch {
+            switch.done = true;
+            switch.left = attempt.parts.iter_mut().map(|part| std::mem::take(&mut part.left)).collect();
+            // Do this before anything that may wait for the disk.
+            opened = switch.opens;
+            switch.opened = opened.then(Instant::now);
+            if switch.returns {
+                // The next checkpoint is a full one.
+                return Ok(());
+            }
+        }
+        if draft.is_err() && opened {
+            device.gateway.lock().open_shards();
+            outlet.room();
+        }
+        let draft = draft?;
+        let mut out = Outcome::default();
+        let records = attempt.close_cut(device, outlet, switch.as_deref(), opened, &mut out)?;
+        let about = About {
+            at_us: device.network.steady_us(),
+            types: device.registry.types().iter().map(Type::from).collect(),
+            ring_pairs: attempt.parts.len() as u32,
+            node: attempt.adopted.to_le_bytes().into(),
+        };
+        let committed = self.commit_draft(draft, records, about).await;
+        let written = attempt.began.elapsed();
+        let (committed, manifest) = match committed {
+            Ok(manifest) => (self.copied().await, Some(manifest)),
+            Err(why) => (Err(why.into()), None),
+        };
+        {
+            // Update the metric before releasing the replies that have waited for this checkpoint.
+            let (mut figures, took) = (self.figures.lock(), attempt.began.elapsed());
+            figures.longest = figures.longest.max((took, took - written));
+        }
+        let adopted_before = {
+            let mut gateway = device.gateway.lock();
+            let before = gateway.adoptions.durable();
+            self.releasing.store(committed.is_ok(), SeqCst);
+            match &committed {
+                Ok(()) => gateway.commit(&mut out),
+                Err(_) => gateway.give_back(),
+            }
+            gateway.let_in();
+            before
+        };
+        if committed.is_err() {
+            self.sweep(manifest).await;
+            return committed;
+        }
+        outlet.carry(device, &mut out);
+        self.releasing.store(false, SeqCst);
+        outlet.committed(device);
+        outlet.room();
+        self.record_success(device, &attempt, adopted_before).await;
+        self.sweep(manifest).await;
+        Ok(())
+    }
+
+    /// Asks the device's workers for a cut, and for the `switch` if they can make it.
+    fn request_cut(&self, device: &Device, mut switch: Option<&mut Switch>) -> Result<Attempt, Error> {
+        let began = Instant::now();
+        // If the workers cannot switch shards, the leaving shards are extracted from a full cut.
+        let switches = device.serving.lock().switches;
+        let leaving = switch.as_mut().and_then(|switch| switch.leaving.take());
+        let whole =
+            *self.whole_next.lock() || self.stale.load(SeqCst) || self.needs_full() || (leaving.is_some() && !switches);
+        let may_amend = self.options.copies.as_ref().is_none_or(|copies| copies.all_read_amendments());
+        let may_amend_pending = self.options.copies.as_ref().is_none_or(|copies| copies.all_read_pending_changes());
+        let cut_us = device.network.steady_us();
+        let (epoch, base, ring_pairs, down) = {
+            let mut gateway = device.gateway.lock();
+            if !gateway.has_host() || !gateway.link().is_running() {
+                return Err(Error::HostEnded);
+            }
+            let base = gateway.journal.epoch();
+            let epoch = self.next_epoch.fetch_add(1, SeqCst);
+            let whole = whole || base == 0;
+            let down = match &switch {
+                Some(switch) if switches => {
+                    gateway.link().ask_switch(epoch, whole, &switch.owners);
+                    switch.down(gateway.link(), epoch)
+                }
+                None if may_amend_pending && !whole => {
+                    gateway.ask_changes(epoch);
+                    VecDeque::new()
+                }
+                _ => {
+                    gateway.link().ask_cut(epoch, whole);
+                    VecDeque::new()
+                }
+            };
+            // The cut consumes the device's lists of changes, so the next checkpoint must be a full one unless this one
+            // commits.
+            *self.open.lock() = Some((gateway.link().term(), epoch));
+            *self.whole_next.lock() = true;
+            gateway.journal.expect_checkpoint(epoch, began, self.figures.lock().took);
+            gateway.clients().begin_checkpoint((may_amend && !whole).then_some(base));
+            gateway.producers().begin_checkpoint(whole);
+            (epoch, (!whole).then_some(base), gateway.link().ring_pairs(), down)
+        };
+        let parts = (0..ring_pairs).map(|_| Collecting::default()).collect();
+        Ok(Attempt {
+            began,
+            cut_us,
+            epoch,
+            base,
+            leaving,
+            down,
+            parts,
+            bytes: 0,
+            noted: None,
+            adopted: 0,
+            pause: Duration::ZERO,
+        })
+    }
+
+    /// Collects the cut into a draft. If the store fails while the device `is_switching` shards, the rest of the cut is
+    /// still collected, and the store's error is returned as the inner result.
+    async fn collect_cut(
+        &self,
+        device: &Device,
+        attempt: &mut Attempt,
+        is_switching: bool,
+        mut at_cut: Option<BoxFuture<'_, ()>>,
+    ) -> Result<Result<Draft, checkpoints::Error>, Error> {
+        let (epoch, base) = (attempt.epoch, attempt.base);
+        let Attempt { leaving, down, parts, bytes, noted, .. } = attempt;
+        let mut draft = self.options.store.begin(&self.stored_as, epoch, base);
+        let awaiting = Awaiting(&self.awaited);
+        while parts.iter().any(|part| !part.whole) {
+            {
+                let mut gateway = device.gateway.lock();
+                if !gateway.has_host() {
+                    return Err(Error::HostEnded);
+                }
+                // The workers wait for the data of arriving shards, and do not cut until they have received all of it.
+                for (ring_pair, down) in down.iter_mut().enumerate().filter(|(_, down)| !down.is_empty()) {
+                    let sent = gateway.link().send_down(ring_pair, down);
+                    down.drain(..sent);
+                }
+                for (ring_pair, part) in parts.iter_mut().enumerate().filter(|(_, part)| !part.whole) {
+                    part.whole = gateway.link().collect_cut(ring_pair, epoch, &mut part.bytes, COLLECT_BYTES);
+                }
+                // Do not note the cut early when shards move: messages that arrive for them meanwhile must move too.
+                if noted.is_none() && !is_switching && parts.iter().any(|part| !part.bytes.is_empty()) {
+                    *noted = Some(gateway.note_cut());
+                }
+            }
+            let collected: usize = parts.iter().map(|part| part.bytes.len()).sum();
+            if collected == 0 {
+                awaiting.more_than(*bytes);
+                let interval = if down.iter().all(Vec::is_empty) { POLL_INTERVAL } else { Duration::from_millis(1) };
+                tokio::select! {
+                    biased;
+                    () = self.staged.notified() => {}
+                    () = sleep(interval) => {}
+                }
+                continue;
+            }
+            awaiting.nothing();
+            if let Some(at_cut) = at_cut.take() {
+                at_cut.await;
+            }
+            *bytes += collected as u64;
+            for part in parts.iter_mut() {
+                part.scan(leaving.as_ref().map(|leaving| &leaving.shards))?;
+            }
+            let mut taken: Vec<Vec<u8>> = parts.iter_mut().map(|part| std::mem::take(&mut part.bytes)).collect();
+            draft = match draft {
+                Ok(mut draft) => {
+                    let is_quick = draft.is_quick(collected);
+                    let append = move || {
+                        for (ring_pair, bytes) in taken.drain(..).enumerate().filter(|(_, bytes)| !bytes.is_empty()) {
+                            draft.append(Part::RingPair(ring_pair as u32), &bytes)?;
+                        }
+                        Ok::<Draft, checkpoints::Error>(draft)
+                    };
+                    if is_quick { append() } else { self.run(append).await }
+                }
+                // The state of the leaving shards exists nowhere else, so collect the whole cut even though its
+                // checkpoint has failed.
+                Err(e) if is_switching => Err(e),
+                Err(e) => return Err(e.into()),
+            };
+        }
+        // The end of a cut may be reported after its last bytes, which leaves `awaited` set.
+        drop(awaiting);
+        *self.open.lock() = None;
+        Ok(draft)
+    }
+
+    /// Appends the gateway's records to the draft, and makes the checkpoint durable on this node.
+    async fn commit_draft(
+        &self,
+        mut draft: Draft,
+        GatewayRecords { part, among_actors }: GatewayRecords,
+        about: About,
+    ) -> Result<Arc<Manifest>, checkpoints::Error> {
+        let is_quick = draft.is_quick(part.len() + among_actors.len());
+        let finish = move || {
+            among_actors.chunks(COLLECT_BYTES).try_for_each(|chunk| draft.append(Part::RingPair(0), chunk))?;
+            draft.append(Part::Node, &part)?;
+            draft.finish(about)
+        };
+        let finished = if is_quick { finish() } else { self.run(finish).await };
+        match finished {
+            Ok(written) => {
+                // After a failure another one is likely, so do not send replicas a checkpoint that may never become
+                // durable here.
+                if let Some(copies) = &self.options.copies
+                    && self.refused.lock().is_none()
+                {
+                    copies.begin();
+                }
+                self.run(move || written.commit()).await
+            }
+            Err(why) => Err(why),
+        }
+    }
+
+    /// Deletes the adoptions that a committed checkpoint contains, and updates the checkpointer's state and metrics.
+    async fn record_success(&self, device: &Device, attempt: &Attempt, adopted_before: u64) {
+        let Attempt { began, epoch, base, bytes, adopted, pause, .. } = *attempt;
+        let took = began.elapsed();
+        *self.whole_next.lock() = false;
+        if base.is_none() {
+            self.stale.store(false, SeqCst);
+        }
+        if adopted > adopted_before {
+            let (store, name) = (self.options.store.clone(), self.stored_as.clone());
+            if let Err(e) = self.run(move || store.forget_adoptions(&name, adopted)).await {
+                tracing::warn!(device = device.name, "cannot delete adoptions that a checkpoint already contains: {e}");
+            }
+        }
+        *self.refused.lock() = None;
+        let mut figures = self.figures.lock();
+        figures.count += 1;
+        (figures.epoch, figures.bytes, figures.pause) = (epoch, bytes, pause);
+        (figures.at, figures.took, figures.failed) = (Some(Instant::now()), took, None);
+    }
+}
+
+/// The records that the gateway adds to a cut.
+struct GatewayRecords {
+    /// The node's part of the checkpoint.
+    part: Vec<u8>,
+    /// The idempotency keys and the records of producers.
+    among_actors: Vec<u8>,
+}
+
+/// The state of one attempt at a checkpoint.
+struct Attempt {
+    began: Instant,
+    /// The time at which the cut was requested.
+    cut_us: u64,
+    epoch: u64,
+    /// The checkpoint that this one is an increment of. `None` for a full checkpoint.
+    base: Option<u64>,
+    leaving: Option<Leaving>,
+    /// For each ring pair, the data of arriving shards that the workers have not received yet.
+    down: VecDeque<Vec<u8>>,
+    parts: Vec<Collecting>,
+    /// The size of the checkpoint so far.
+    bytes: u64,
+    noted: Option<Noted>,
+    /// The number of the last adoption that the checkpoint contains. Set when the cut is closed.
+    adopted: u64,
+    /// How long the cut paused the device. Set when the cut is closed.
+    pause: Duration,
+}
+
+impl Attempt {
+    /// Closes the cut in the gateway, and delivers the output from before the cut.
+    fn close_cut(
+        &mut self,
+        device: &Device,
+        outlet: &dyn Outlet,
+        switch: Option<&Switch>,
+        opened: bool,
+        out: &mut Outcome,
+    ) -> Result<GatewayRecords, Error> {
+        let cuts: Vec<Cut> = self.parts.iter().map(|part| part.cut.expect("a whole part ends with its cut")).collect();
+        let mut part = Vec::new();
+        let mut among_actors;
+        {
+            // Hold the pump, so that output from before the cut is delivered after the output that the pump has already
+            // collected.
+            let _carry = device.pump.hold();
+            let mut gateway = device.gateway.lock();
+            if !gateway.has_host() {
+                return Err(Error::HostEnded);
+            }
+            gateway.close_cut(&cuts, self.noted.take(), &mut part, out);
+            among_actors = gateway.idempotency_keys().write(self.base.is_none());
+            among_actors.extend(gateway.producers().write());
+            push_timers_replaced(&mut part, gateway.link().timers_replaced_us());
+            if let (Some(Leaving { shards, adoption, carried }), Some(switch)) = (self.leaving.take(), switch) {
+                // If the receiver is gone, the migration was cancelled.
+                let _ =
+                    carried.send(Carried::new(adoption, self.cut_us, &shards, &switch.left, &gateway.write_leaving()));
+            }
+            self.adopted = gateway.journal.closing_adopted();
+            if opened {
+                gateway.open_shards();
+            }
+            self.pause = Duration::from_nanos(gateway.link().pause_ns());
+            drop(gateway);
+            outlet.carry(device, out);
+        }
+        if opened {
+            outlet.room();
+        }
+        self.bytes += (part.len() + among_actors.len()) as u64;
+        Ok(GatewayRecords { part, among_actors })
+    }
+}
+
+/// Tells the supervisor how much of a cut has arrived while more is expected. Dropping the guard clears that state,
+/// however the attempt ends, so that a silent device from which nothing is expected does not count as stalled.
+struct Awaiting<'a>(&'a Mutex<Option<u64>>);
+
+impl Awaiting<'_> {
+    fn more_than(&self, bytes: u64) {
+        *self.0.lock() = Some(bytes);
+    }
+
+    fn nothing(&self) {
+        *self.0.lock() = None;
+    }
+}
+
+impl Drop for Awaiting<'_> {
+    fn drop(&mut self) {
+        self.nothing();
+    }
+}
+
+/// The data received so far of one ring pair's part of a cut.
+#[derive(Default)]
+struct Collecting {
+    bytes: Vec<u8>,
+    splitter: Splitter,
+    cut: Option<Cut>,
+    whole: bool,
+    /// The records that belong to leaving shards.
+    left: LeavingPart,
+}
+
+impl Collecting {
+    fn scan(&mut self, leaving: Option<&ShardSet>) -> Result<(), checkpoint::Error> {
+        let Collecting { cut, left, .. } = self;
+        self.splitter.feed(&self.bytes, |record, bytes| {
+            if let Record::Cut(found) = record {
+                *cut = Some(found);
+            }
+            if let Some(leaving) = leaving {
+                left.extract(leaving, &record, bytes);
+            }
+            Ok(())
+        })
+    }
+}

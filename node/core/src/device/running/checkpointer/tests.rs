@@ -1,0 +1,45 @@
+use ringhold_storage::blocks::InMemory;
+
+use ringhold_wire::network::BoxFuture;
+
+use super::*;
+
+/// A disk that takes a minute for each job.
+struct Slow;
+
+impl Jobs for Slow {
+    fn rest(&self, _: Duration) {}
+
+    fn run(&self, job: Box<dyn FnOnce() + Send>) -> BoxFuture<'static, ()> {
+        Box::pin(async move {
+            sleep(Duration::from_secs(60)).await;
+            job();
+        })
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_disk_that_does_not_answer_is_told_of_and_waited_for() {
+    let store = Checkpoints::open(Arc::new(InMemory::default()), Default::default()).unwrap();
+    let options = Options { store, jobs: Arc::new(Slow), interval: Duration::from_secs(1), newest: 0, copies: None };
+    let checkpointer = Arc::new(Checkpointer::new(options, "x".into(), false));
+    let running = tokio::spawn({
+        let checkpointer = checkpointer.clone();
+        async move { checkpointer.run(|| 7).await }
+    });
+    sleep(Duration::from_secs(29)).await;
+    assert_eq!(checkpointer.figures.lock().failed, None);
+    sleep(Duration::from_secs(2)).await;
+    assert_eq!(checkpointer.figures.lock().failed.as_deref(), Some("the disk has not answered for 30 s"));
+    assert_eq!(running.await.unwrap(), 7);
+}
+
+#[test]
+fn a_device_is_left_alone_for_half_of_the_time_at_least() {
+    let ms = Duration::from_millis;
+    assert_eq!(rest(ms(1_000), ms(0)), ms(1_000));
+    assert_eq!(rest(ms(1_000), ms(300)), ms(700), "one begins each second");
+    assert_eq!(rest(ms(1_000), ms(700)), ms(700));
+    assert_eq!(rest(ms(10), ms(80)), ms(80));
+    assert_eq!(rest(ms(10), ms(60_000)), REST_MAX);
+}

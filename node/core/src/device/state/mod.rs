@@ -1,0 +1,8 @@
+//! The data that a gateway keeps about its shards and its senders. This layer uses no clock, socket or disk.
+
+pub mod emptied;
+pub mod idempotency;
+pub mod lanes;
+pub(super) mod poison;
+pub mod producers;
+pub(super) mod retained;
