@@ -124,7 +124,7 @@ pub(crate) async fn run(router: Arc<Router>, memory_max: Option<Limit>, looked: 
         // Removed tenants keep a quota of zero actors, which stops their messages that are still in flight.
         router.sessions.tenants().share_quotas([state.tenants(), state.removed_tenants()].concat(), &router.routes);
         router.maintain_idempotency_keys(&state);
-        router.maintain_producers(&state);
+        router.forget_removed_tenants(&state);
         let devices = router.routes.present().map(|device| device.signals()).collect();
         let (level, pressure) = shed.step(origin.elapsed(), &Signals { memory, devices });
         if level != before {

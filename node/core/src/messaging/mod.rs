@@ -183,11 +183,11 @@ impl Router {
         }
     }
 
-    /// Deletes the producers of removed tenants from all devices.
-    pub(crate) fn maintain_producers(&self, state: &State) {
+    /// Deletes the shard records of removed tenants from all devices.
+    pub(crate) fn forget_removed_tenants(&self, state: &State) {
         let removed: Vec<_> = state.removed_tenants().iter().map(|tenant| Tenant(tenant.number)).collect();
         for device in self.routes.present().filter(|_| !removed.is_empty()) {
-            device.gateway.lock().producers().remove_tenants(&removed);
+            device.gateway.lock().remove_tenants(&removed);
         }
     }
 

@@ -1,7 +1,6 @@
 //! The gateway's role in its device's checkpoints: adding records to a cut, releasing output once the checkpoint is
 //! durable, and restoring the records at startup.
 
-use ringhold_cluster::failpoint;
 use ringhold_kernels::checkpoint::{self, Cut, Record};
 use ringhold_kernels::hlc::Hlc;
 use ringhold_kernels::id::Key;
@@ -10,7 +9,7 @@ use ringhold_kernels::message::{HEADER_BYTES, Header, Kind, Reason, split_first}
 use super::journal::{CutContext, Position, Released};
 use super::{DeviceGateway, ELSEWHERE, Outcome, Undelivered, is_answer, is_ask, node_record};
 use crate::device::state::lanes;
-use crate::runtime::failpoint::Failpoint;
+use crate::device::state::shard_records::Origin;
 
 /// The messages that had been admitted at one moment, shortly after a cut. The checkpoint adds them to the cut.
 /// Messages that are admitted later, while the cut is still being collected, are not part of the checkpoint.
@@ -46,13 +45,9 @@ impl DeviceGateway {
             // Unless the shard has moved, report an error rather than silently dropping the record.
             return if self.shards.has_moved(key) { Ok(()) } else { Err(ELSEWHERE) };
         }
-        let DeviceGateway { link, journal, shards, pending, producers, lanes, .. } = self;
+        let DeviceGateway { link, journal, shards, pending, lanes, .. } = self;
         match record {
-            _ if record.is_of_producer() => return producers.restore(record),
-            _ if record.is_idempotency_key() => {
-                failpoint!(Failpoint::ForgetsKeys => return Ok(()));
-                return pending.keys.restore(record, false);
-            }
+            _ if record.is_gateway_state() => return pending.records.restore(record, Origin::Checkpoint),
             Record::Queued { header, .. } if is_ask(header) => {
                 pending.asks.insert(header.from().key.0);
             }
@@ -135,14 +130,19 @@ impl DeviceGateway {
         self.pending.later.allow_amendment(epoch, self.journal.epoch());
     }
 
+    /// Begins a checkpoint. It is an increment if it has a `base`, and may then amend the records of clients if it `may_amend`.
+    pub(crate) fn begin_checkpoint(&mut self, base: Option<u64>, may_amend: bool) {
+        self.pending.clients.begin_checkpoint(base.filter(|_| may_amend));
+        self.pending.records.begin_checkpoint(base.is_none());
+    }
+
     /// Records which messages have been admitted. Call this once the device has made its cut: the earlier the call, the
     /// fewer messages from after the cut the checkpoint has to contain.
     pub fn note_cut(&mut self) -> Noted {
         let (mut clients, mut waiting) = (Vec::new(), Vec::new());
         self.pending.clients.note(|kind, body| checkpoint::push_node(&mut clients, kind, body));
         self.lanes.note();
-        self.pending.keys.note();
-        self.producers.note();
+        self.pending.records.note();
         self.dropped.note_cut(self.clock);
         {
             let mut write = message_writer(&mut waiting);
@@ -173,6 +173,11 @@ impl DeviceGateway {
         lanes.close(journal.closing_numbered(), |kind, body| checkpoint::push_node(part, kind, body));
     }
 
+    /// Returns the shard records for the checkpoint of the cut that has just been closed.
+    pub(crate) fn write_shard_records(&mut self) -> Vec<u8> {
+        self.pending.records.write()
+    }
+
     /// Called when the checkpoint of the closed cut is durable. Releases the output that was held for the checkpoint,
     /// and drops the retained messages that it covers. The host may have exited since the cut.
     pub fn commit(&mut self, out: &mut Outcome) {
@@ -187,8 +192,7 @@ impl DeviceGateway {
             self.pending.hand_on(&held.header, &held.payload, out);
         }
         self.pending.clients.commit(self.journal.epoch());
-        self.pending.keys.commit();
-        self.producers.commit();
+        self.pending.records.commit();
         out.letters.extend(self.dropped.commit());
         self.lanes.commit(numbered.iter());
         out.numbered.extend(numbered);

@@ -83,7 +83,7 @@ impl DeviceGateway {
             asks.into_iter().for_each(|key| self.pending.fail(key, reason, self.clock, out));
             return;
         }
-        for repeat in self.pending.keys.waiting().clone() {
+        for repeat in self.pending.records.keys.waiting().clone() {
             self.pending.fail(repeat, reason, self.clock, out);
         }
         let mut give_up =

@@ -10,12 +10,12 @@ use crate::device::state::idempotency::{Clocks, IdempotencyKeys, Keyed, Limits, 
 
 impl DeviceGateway {
     pub fn idempotency_keys(&mut self) -> &mut IdempotencyKeys {
-        &mut self.pending.keys
+        &mut self.pending.records.keys
     }
 
     /// Applies the settings for keys, and lets old keys expire. A deferred ask whose key has run for too long fails with `no_reply`.
     pub fn maintain_keys(&mut self, limits: Limits, clocks: Clocks, out: &mut Outcome) {
-        let overdue = self.pending.keys.maintain(limits, clocks);
+        let overdue = self.pending.records.keys.maintain(limits, clocks);
         // The keys may already have been written for another device.
         if self.moving.is_some() {
             return;
@@ -47,7 +47,7 @@ impl DeviceGateway {
             if gateway.is_shard_closed(header) {
                 return Admitted::Full;
             }
-            match gateway.pending.keys.check(keyed, header, sender.again, gateway.clock.tick(now)) {
+            match gateway.pending.records.keys.check(keyed, header, sender.again, gateway.clock.tick(now)) {
                 Verdict::New if header.is(CLAIM) => gateway.accept_claim(header, keyed),
                 Verdict::New => gateway.admit_first(header, payload, keyed, &sender, now),
                 Verdict::Waits => Admitted::Taken,
@@ -60,7 +60,7 @@ impl DeviceGateway {
         if self.link.ring_pair_of(header.to().key).is_none() {
             return Admitted::Full;
         }
-        self.pending.keys.insert(keyed, header);
+        self.pending.records.keys.insert(keyed, header);
         Admitted::Answered(Box::new((receipt(header, self.clock), Vec::new())))
     }
 
@@ -74,7 +74,7 @@ impl DeviceGateway {
         if admitted != Admitted::Taken {
             return admitted;
         }
-        self.pending.keys.insert(keyed, header);
+        self.pending.records.keys.insert(keyed, header);
         if header.is(Kind::Tell) {
             Admitted::Answered(Box::new((receipt(header, self.clock), Vec::new())))
         } else {

@@ -35,12 +35,13 @@ use ringhold_kernels::hlc::Hlc;
 use ringhold_kernels::link::{Link, Reading, Refused};
 use ringhold_kernels::message::{Header, Kind, Reason, split_first};
 use ringhold_kernels::registry::Registry;
+use ringhold_kernels::tenant::Tenant;
 
 use crate::config::Overflow;
-use crate::device::state::idempotency::{IdempotencyKeys, is_refusal};
+use crate::device::state::idempotency::is_refusal;
 use crate::device::state::lanes::{ClientLanes, DeviceLanes, Seen};
 use crate::device::state::poison::Poison;
-use crate::device::state::producers::Producers;
+use crate::device::state::shard_records::ShardRecords;
 use crate::membership::shards::Shards;
 pub use adoptions::Adoptions;
 use broadcasts::Pacer;
@@ -87,7 +88,6 @@ pub struct DeviceGateway {
     broadcasts: Pacer,
     pending: PendingAsks,
     dropped: DroppedAsks,
-    producers: Producers,
     /// The limit on asks in the device: as many as the part of an egress ring that is reserved for answers.
     asks_max: usize,
     /// The gateway's clock, which stamps every message that is admitted.
@@ -124,7 +124,7 @@ impl DeviceGateway {
         registry: &Arc<Registry>,
     ) -> DeviceGateway {
         let shape = *link.segment().shape();
-        let keys = IdempotencyKeys::new(registry.clone(), retention.is_some());
+        let records = ShardRecords::new(registry, retention.is_some());
         DeviceGateway {
             queues: AdmissionQueues::new(&link, policy, registry.types().iter().map(|of| of.type_id)),
             journal: Journal::new(retention, link.ring_pairs()),
@@ -136,9 +136,8 @@ impl DeviceGateway {
             refuses_actors: false,
             moving: None,
             broadcasts: Pacer::new(registry),
-            pending: PendingAsks { keys, failures: Failures::new(registry.clone()), ..PendingAsks::default() },
+            pending: PendingAsks { records, failures: Failures::new(registry.clone()), ..PendingAsks::default() },
             dropped: DroppedAsks::default(),
-            producers: Producers::default(),
             lanes: DeviceLanes::default(),
             asks_max: (shape.egress_slots / 2) as usize,
             clock: Hlc::default(),
@@ -470,6 +469,11 @@ impl DeviceGateway {
         &mut self.pending.clients
     }
 
+    /// Deletes the shard records of tenants that were removed.
+    pub(crate) fn remove_tenants(&mut self, removed: &[Tenant]) {
+        self.pending.records.remove_tenants(removed);
+    }
+
     /// Returns the state of a client's ask.
     pub fn known(&self, client: u32, number: u64) -> AskState {
         self.pending.known(client, number)
@@ -478,13 +482,13 @@ impl DeviceGateway {
     /// Returns how many asks of a client are kept by actors or wait as repeats, and will be in the next checkpoint.
     pub fn kept_asks(&self, client: u32) -> usize {
         let of_client = u64::from(client) << 32..=u64::from(client) << 32 | u64::from(u32::MAX);
-        let repeats = self.pending.keys.waiting().range(of_client.clone()).count();
+        let repeats = self.pending.records.keys.waiting().range(of_client.clone()).count();
         if self.covers() { self.pending.later.range(of_client).count() + repeats } else { 0 }
     }
 
     /// Returns the session numbers of clients with asks that have no answer yet.
     pub fn awaited(&self) -> impl Iterator<Item = u32> {
-        let deferred = self.pending.later.keys().chain(self.pending.keys.waiting());
+        let deferred = self.pending.later.keys().chain(self.pending.records.keys.waiting());
         self.pending.asks.iter().chain(deferred.copied()).map(|key| (key >> 32) as u32)
     }
 
@@ -556,7 +560,7 @@ impl DeviceGateway {
 #[inline]
 fn must_wait(moving: Option<&ShardMove>, pending: &PendingAsks, header: &Header) -> bool {
     // Load is shed when checkpoints fail, so that refusal cannot wait for one. Its ask stays marked, and a replay creates no actor.
-    let is_shed = || header.reason() == Some(Reason::Overloaded) && !pending.keys.is_freed_by(header);
+    let is_shed = || header.reason() == Some(Reason::Overloaded) && !pending.records.keys.is_freed_by(header);
     moving.is_some_and(|moving| moving.leaves_with(header)) || is_refusal(header) && !is_shed()
 }
 

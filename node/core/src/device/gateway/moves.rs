@@ -18,6 +18,7 @@ use ringhold_storage::checkpoints::pending::{decode_asks, encode_ask};
 use super::pending_asks::asker;
 use super::{AdmissionPoint, DeviceGateway, Outcome, is_answer, is_ask, must_wait};
 use crate::device::state::lanes;
+use crate::device::state::shard_records::Origin;
 use crate::membership::shards::ShardSet;
 use crate::runtime::failpoint::Failpoint;
 
@@ -53,7 +54,7 @@ pub struct Left {
     pub outs: Vec<u8>,
     /// The blocked messages for the shards.
     pub blocked: Vec<u8>,
-    /// The per-client state of the shards, their idempotency keys, and their records of producers.
+    /// The per-client state of the shards, and their shard records.
     pub clients: Vec<u8>,
 }
 
@@ -93,7 +94,7 @@ impl DeviceGateway {
     /// Returns the asks that must be handled before shards leave, by the keys of their askers: all of them if the shards
     /// leave for another `node`. Otherwise only those with an idempotency key, which must move together with its answer.
     pub fn asks(&self, node: bool) -> Vec<u64> {
-        if node { self.pending.asks.iter().collect() } else { self.pending.keys.running().collect() }
+        if node { self.pending.asks.iter().collect() } else { self.pending.records.keys.running().collect() }
     }
 
     /// Removes the asks that have been handled: their answers are out, or wait for a checkpoint.
@@ -106,7 +107,7 @@ impl DeviceGateway {
     /// Returns the gateway's records for the leaving shards. Call this once their cut is
     /// [closed](DeviceGateway::close_cut).
     pub fn write_leaving(&mut self) -> Left {
-        let DeviceGateway { moving, queues, pending, journal, producers, .. } = self;
+        let DeviceGateway { moving, queues, pending, journal, .. } = self;
         let moving = moving.as_mut().expect("they were prepared");
         let mut left = Left::default();
         let held = journal.closing_leaving();
@@ -134,13 +135,12 @@ impl DeviceGateway {
                 record(lanes::record::LATER, &encode_ask(key, shard as u64));
                 continue;
             }
-            for key in [&key].into_iter().chain(pending.keys.repeats_of(key)) {
+            for key in [&key].into_iter().chain(pending.records.keys.repeats_of(key)) {
                 pending.clients.write_leaving_answer(&header.with_to(asker(*key)), payload, &mut record);
             }
             answers.insert(key, (header, payload));
         }
-        pending.keys.write_leaving(&moving.shards, &answers, &mut left.clients);
-        producers.write_shards(&moving.shards, &mut left.clients);
+        pending.records.write_shards(&moving.shards, &answers, &mut left.clients);
         left
     }
 
@@ -164,9 +164,8 @@ impl DeviceGateway {
         });
         to.pending.clients.take_over(&self.pending.clients, &shards);
         self.pending.clients.let_go_of(&shards);
-        self.pending.keys.let_go_of(&shards);
-        to.pending.keys.inherit_restart(&self.pending.keys);
-        self.producers.let_go_of(&shards);
+        self.pending.records.let_go_of(&shards);
+        to.pending.records.keys.inherit_restart(&self.pending.records.keys);
         for record in checkpoint::records(arriving) {
             match record {
                 Ok(Record::Queued { header, .. })
@@ -174,11 +173,8 @@ impl DeviceGateway {
                 {
                     to.pending.asks.insert(header.from().key.0);
                 }
-                Ok(record) if record.is_idempotency_key() => {
-                    to.pending.keys.restore(&record, true).expect("this node has written it");
-                }
-                Ok(record) if record.is_of_producer() => {
-                    to.producers.restore(&record).expect("this node has written it")
+                Ok(record) if record.is_gateway_state() => {
+                    to.pending.records.restore(&record, Origin::Transfer).expect("this node has written it");
                 }
                 // The answer may later move on from there to another node.
                 Ok(Record::Node { kind: kind @ lanes::record::ANSWER, body }) => {
@@ -207,8 +203,7 @@ impl DeviceGateway {
         let mut rest = Vec::new();
         self.queues.drain_blocked(carried.unwrap_or(0), |header, payload| rest.push((*header, payload.to_vec())));
         self.pending.clients.let_go_of(&shards);
-        self.pending.keys.let_go_of(&shards);
-        self.producers.let_go_of(&shards);
+        self.pending.records.let_go_of(&shards);
         self.pending.later.retain_shards(|shard| !shards.contains(shard));
         self.link.set_owners(left);
         self.shards.give_elsewhere(&shards, index, number);
@@ -269,11 +264,8 @@ impl DeviceGateway {
             Record::Queued { header, .. } if is_ask(header) && self.link.ring_pair_of(header.to().key).is_some() => {
                 self.pending.asks.insert(header.from().key.0);
             }
-            _ if record.is_idempotency_key() && self.foreign_key(record).is_none() => {
-                return self.pending.keys.restore(record, true);
-            }
-            _ if record.is_of_producer() && self.foreign_key(record).is_none() => {
-                return self.producers.restore(record);
+            _ if record.is_gateway_state() && self.foreign_key(record).is_none() => {
+                return self.pending.records.restore(record, Origin::Transfer);
             }
             Record::Node { kind: kind @ lanes::record::APART, body } => {
                 let taken = self.pending.clients.take_up(*kind, body);

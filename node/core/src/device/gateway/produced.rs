@@ -21,7 +21,7 @@ pub struct Produced {
 
 impl DeviceGateway {
     pub fn producers(&mut self) -> &mut Producers {
-        &mut self.producers
+        &mut self.pending.records.producers
     }
 
     /// Like [`DeviceGateway::admit`], but drops an offset that the shard has accepted before. Instead of being refused, the tell waits:
@@ -41,7 +41,7 @@ impl DeviceGateway {
                 return Admitted::Full;
             }
             let shard = shard_of(header.to().key);
-            match gateway.producers.of(by).map_or(Verdict::Fenced, |marks| marks.check(shard, offset)) {
+            match gateway.pending.records.producers.of(by).map_or(Verdict::Fenced, |marks| marks.check(shard, offset)) {
                 Verdict::Fenced => return Admitted::Fenced,
                 Verdict::Duplicate => return Admitted::Taken,
                 Verdict::New if (is_shed || gateway.refuses_actors) && !sender.again => return Admitted::Full,
@@ -51,7 +51,7 @@ impl DeviceGateway {
             let sender = Sender { again: true, ..sender };
             let admitted = gateway.admit_new(header, payload, Some(&sender), Overflow::Block, now, &mut Vec::new());
             if admitted != Admitted::Full {
-                gateway.producers.of(by).expect("the instance is not fenced").accept(shard, offset);
+                gateway.pending.records.producers.of(by).expect("the instance is not fenced").accept(shard, offset);
             }
             admitted
         })
@@ -75,7 +75,9 @@ impl DeviceGateway {
                     Code::NoCheckpoints,
                     "cannot use producers: checkpoints are disabled. Turn `checkpoints.enabled` on",
                 )),
-                Ok(request) => gateway.producers.answer(request, by, shard_of(header.to().key), now.us()),
+                Ok(request) => {
+                    gateway.pending.records.producers.answer(request, by, shard_of(header.to().key), now.us())
+                }
                 Err(error) => Response::Failed(Failed::new(Code::InvalidRequest, error.to_string())),
             };
             let payload = encode(&response);

@@ -41,9 +41,9 @@ impl DeviceGateway {
         }
         self.queues.follow_throttle(&self.link);
         let asks_max = self.pending_asks_max();
-        let DeviceGateway { link, journal, pending, producers, clock, queues, .. } = self;
+        let DeviceGateway { link, journal, pending, clock, queues, .. } = self;
         let Some(mut lane) = pending.clients.in_order(new.client, new.connection) else { return batch };
-        let mut marks = new.producer.and_then(|instance| producers.of(instance));
+        let mut marks = new.producer.and_then(|instance| pending.records.producers.of(instance));
         let mut rest = batch;
         while let Some((mut header, payload, after)) = split_first(rest)
             && (header.is(Kind::Tell) || header.is(Kind::Ask) && pending.asks.len() < asks_max)

@@ -47,6 +47,15 @@ fn message(kind: Kind, ticket: u32) -> Header {
     Header::new(kind, ActorId::new(TypeId(1), Key(1)), client_id(3, ticket), 0, Hlc(0))
 }
 
+/// Closes a cut at which the device has consumed and sent nothing. Returns the node's part of the checkpoint.
+fn close(gateway: &mut DeviceGateway, epoch: u64, out: &mut Outcome) -> Vec<u8> {
+    let mut part = Vec::new();
+    gateway.begin_checkpoint(None, false);
+    gateway.close_cut(&[Cut { epoch, ..Cut::default() }], None, &mut part, out);
+    gateway.write_shard_records();
+    part
+}
+
 fn admit(gateway: &mut DeviceGateway, header: Header) -> Vec<Undelivered> {
     let mut letters = Vec::new();
     assert_eq!(gateway.admit(&header, &[], None, Hlc(1), &mut letters), Admitted::Taken);
@@ -233,8 +242,8 @@ fn what_is_sent_to_shards_that_move_gets_its_number_once_their_owner_is_known() 
     gateway.restore(&held, &mut Outcome::default()).unwrap();
 
     let checkpoint = |gateway: &mut DeviceGateway, epoch| {
-        let (mut part, mut out) = (Vec::new(), Outcome::default());
-        gateway.close_cut(&[Cut { epoch, ..Cut::default() }], None, &mut part, &mut out);
+        let mut out = Outcome::default();
+        let part = close(gateway, epoch, &mut out);
         gateway.commit(&mut out);
         let has_it = checkpoint::records(&part).any(|record| record.unwrap() == held);
         (has_it, out.numbered.iter().map(|away| (away.device, away.number)).collect::<Vec<_>>())
@@ -453,13 +462,13 @@ fn a_dropped_ask_fails_only_once_no_restart_would_run_it() {
         admit(&mut gateway, message(Kind::Tell, 0));
     }
     admit(&mut gateway, message(Kind::Ask, 5));
-    gateway.close_cut(&[Cut { epoch: 1, ..Cut::default() }], None, &mut Vec::new(), &mut out);
+    close(&mut gateway, 1, &mut out);
     for _ in 0..SLOTS {
         assert!(admit(&mut gateway, message(Kind::Tell, 0)).is_empty());
     }
     gateway.commit(&mut out);
     assert!(out.letters.is_empty() && gateway.wants_checkpoint(), "that checkpoint contains the ask");
-    gateway.close_cut(&[Cut { epoch: 2, ..Cut::default() }], None, &mut Vec::new(), &mut out);
+    close(&mut gateway, 2, &mut out);
     gateway.commit(&mut out);
     let [Undelivered { header, reason: Reason::DroppedOldest, .. }] = &out.letters[..] else { panic!("no error") };
     assert!(header.is(Kind::Ask) && !gateway.wants_checkpoint());

@@ -6,3 +6,4 @@ pub mod lanes;
 pub(super) mod poison;
 pub mod producers;
 pub(super) mod retained;
+pub(super) mod shard_records;

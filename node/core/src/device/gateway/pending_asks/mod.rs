@@ -14,8 +14,9 @@ use ringhold_kernels::outbox::shard_of;
 use ringhold_wire::frame::client_id;
 
 use super::{Outcome, Undelivered};
-use crate::device::state::idempotency::{IdempotencyKeys, is_refusal};
+use crate::device::state::idempotency::is_refusal;
 use crate::device::state::lanes::{ClientLanes, key_of};
+use crate::device::state::shard_records::ShardRecords;
 pub(super) use ask_set::AskSet;
 use deferred::DeferredAsks;
 pub(super) use failures::Failures;
@@ -26,7 +27,7 @@ pub(super) struct PendingAsks {
     /// The admitted, unanswered asks and inspects, by the keys of their askers.
     pub asks: AskSet,
     pub later: DeferredAsks,
-    pub keys: IdempotencyKeys,
+    pub records: ShardRecords,
     pub clients: ClientLanes,
     pub failures: Failures,
     pub unhandled: BTreeMap<Reason, u64>,
@@ -135,7 +136,7 @@ impl PendingAsks {
     /// Answers an ask, and the repeats that have waited for it.
     fn complete(&mut self, header: &Header, payload: &[u8], out: &mut Outcome) {
         self.answer(header, payload, out);
-        for repeat in self.keys.complete(header, payload) {
+        for repeat in self.records.keys.complete(header, payload) {
             self.answer(&header.with_to(asker(repeat)), payload, out);
         }
     }
@@ -156,7 +157,7 @@ impl PendingAsks {
     /// Returns the state of a client's ask.
     pub fn known(&self, client: u32, number: u64) -> AskState {
         let key = key_of(client, number).0;
-        if self.asks.contains(&key) || self.later.contains_key(&key) || self.keys.waiting().contains(&key) {
+        if self.asks.contains(&key) || self.later.contains_key(&key) || self.records.keys.waiting().contains(&key) {
             return AskState::Waits;
         }
         match self.clients.answered(client, number) {

@@ -197,9 +197,9 @@ impl Checkpointer {
             *self.open.lock() = Some((gateway.link().term(), epoch));
             *self.whole_next.lock() = true;
             gateway.journal.expect_checkpoint(epoch, began, self.figures.lock().took);
-            gateway.clients().begin_checkpoint((may_amend && !whole).then_some(base));
-            gateway.producers().begin_checkpoint(whole);
-            (epoch, (!whole).then_some(base), gateway.link().ring_pairs(), down)
+            let base = (!whole).then_some(base);
+            gateway.begin_checkpoint(base, may_amend);
+            (epoch, base, gateway.link().ring_pairs(), down)
         };
         let parts = (0..ring_pairs).map(|_| Collecting::default()).collect();
         Ok(Attempt {
@@ -347,7 +347,7 @@ impl Checkpointer {
 struct GatewayRecords {
     /// The node's part of the checkpoint.
     part: Vec<u8>,
-    /// The idempotency keys and the records of producers.
+    /// The shard records.
     among_actors: Vec<u8>,
 }
 
@@ -384,7 +384,7 @@ impl Attempt {
     ) -> Result<GatewayRecords, Error> {
         let cuts: Vec<Cut> = self.parts.iter().map(|part| part.cut.expect("a whole part ends with its cut")).collect();
         let mut part = Vec::new();
-        let mut among_actors;
+        let among_actors;
         {
             // Hold the pump, so that output from before the cut is delivered after the output that the pump has already
             // collected.
@@ -394,8 +394,7 @@ impl Attempt {
                 return Err(Error::HostEnded);
             }
             gateway.close_cut(&cuts, self.noted.take(), &mut part, out);
-            among_actors = gateway.idempotency_keys().write(self.base.is_none());
-            among_actors.extend(gateway.producers().write());
+            among_actors = gateway.write_shard_records();
             push_timers_replaced(&mut part, gateway.link().timers_replaced_us());
             if let (Some(Leaving { shards, adoption, carried }), Some(switch)) = (self.leaving.take(), switch) {
                 // If the receiver is gone, the migration was cancelled.

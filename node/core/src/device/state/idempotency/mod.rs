@@ -18,7 +18,7 @@ use std::sync::Arc;
 
 use ringhold_cluster::state::WHOLE_REQUESTS_SINCE;
 use ringhold_kernels::hlc::Hlc;
-use ringhold_kernels::id::{SHARDS, TypeId, shard_of};
+use ringhold_kernels::id::{TypeId, shard_of};
 use ringhold_kernels::message::{Header, Kind, Reason};
 use ringhold_kernels::registry::Registry;
 use ringhold_kernels::tenant::Tenant;
@@ -27,10 +27,9 @@ use ringhold_wire::settings::idempotency::BYTES_DEFAULT;
 use ringhold_wire::wire::Code;
 
 use super::lanes::Payload;
-use crate::membership::shards::ShardSet;
+use super::shard_records::{Changes, Serial, Serials, TenantBytes};
 pub use ages::Clocks;
 use ages::Restart;
-use records::Changes;
 use requests::{Layout, Request, former, layout_of};
 
 /// The memory of a key in both B-trees, at their usual fill. It includes a reply that needs no allocation.
@@ -44,7 +43,6 @@ const EXPIRED_MAX: usize = 16_384;
 const GRACE_US: u64 = 1_000_000;
 /// How long a key may run, unless the retention is longer. Its answer may have been lost, and no node can know that.
 const RUNNING_US_MAX: u64 = 24 * 3_600 * 1_000_000;
-const SHARD_BITS: u32 = SHARDS.trailing_zeros();
 
 /// The idempotency key of a message that has just arrived.
 #[derive(Clone, Copy, Debug)]
@@ -96,32 +94,13 @@ pub struct IdempotencyKeys {
     running: BTreeMap<u64, Running>,
     /// The keys of the askers of all waiting repeats.
     waiting: BTreeSet<u64>,
-    bytes: BTreeMap<Tenant, u64>,
+    bytes: TenantBytes,
     bytes_max: u64,
-    /// The latest time that the caller has passed, and the time in the newest serial.
+    /// The latest time that the caller has passed.
     now_us: u64,
-    last_us: u64,
+    serials: Serials,
     restart: Option<Restart>,
-    /// `None` if the device makes no checkpoints.
-    changes: Option<Changes>,
-}
-
-/// Identifies a key's record, and orders keys by age: its date in µs since the Unix epoch, above its shard.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-struct Serial(u64);
-
-impl Serial {
-    fn new(at_us: u64, shard: usize) -> Serial {
-        Serial(at_us << SHARD_BITS | shard as u64)
-    }
-
-    fn at_us(self) -> u64 {
-        self.0 >> SHARD_BITS
-    }
-
-    fn shard(self) -> usize {
-        self.0 as usize % SHARDS
-    }
+    changes: Changes<Serial>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -158,15 +137,14 @@ impl Entry {
 }
 
 impl IdempotencyKeys {
-    pub(in crate::device) fn new(registry: Arc<Registry>, makes_checkpoints: bool) -> IdempotencyKeys {
-        let changes = makes_checkpoints.then(Changes::default);
+    pub(super) fn new(registry: Arc<Registry>, makes_checkpoints: bool) -> IdempotencyKeys {
+        let changes = Changes::new(makes_checkpoints);
         IdempotencyKeys { registry, bytes_max: BYTES_DEFAULT, changes, ..IdempotencyKeys::default() }
     }
 
     /// Returns the number of keys, and the largest share of the quota that a tenant uses.
     pub fn usage(&self) -> (usize, f64) {
-        let bytes = self.bytes.values().max().copied().unwrap_or(0);
-        (self.entries.len(), bytes as f64 / self.bytes_max.max(1) as f64)
+        (self.entries.len(), self.bytes.largest() as f64 / self.bytes_max.max(1) as f64)
     }
 
     /// Records that the keys were restored from a checkpoint that was made at `checkpoint_us`.
@@ -212,7 +190,7 @@ impl IdempotencyKeys {
         self.now_us = keyed.now_us;
         let answer = |kind, payload: &[u8]| Header::new(kind, header.from(), header.to(), payload.len(), now);
         let refusal = |code: Code| Verdict::Answer(answer(Kind::Error, &[]).with_code(code as u8), Vec::new());
-        let used = if is_resent { None } else { Some(self.bytes.get(&keyed.tenant).copied().unwrap_or(0)) };
+        let used = if is_resent { None } else { Some(self.bytes.of(keyed.tenant)) };
         let Some(entry) = self.entries.get(&keyed.digest) else {
             let is_full = used.is_some_and(|used| used + KEY_BYTES > self.bytes_max);
             return if is_full { refusal(Code::TooManyIdempotencyKeys) } else { Verdict::New };
@@ -254,8 +232,8 @@ impl IdempotencyKeys {
                 // A checkpoint may contain a repeat that its client's mark does not cover yet.
                 if repeat != asker && self.waiting.insert(repeat) {
                     self.running.get_mut(&asker).expect("the key is running").repeats.push(repeat);
-                    *self.bytes.entry(tenant).or_default() += REPEAT_BYTES;
-                    self.note_change(serial);
+                    self.bytes.add(tenant, REPEAT_BYTES);
+                    self.changes.change(serial);
                 }
                 Verdict::Waits
             }
@@ -264,13 +242,12 @@ impl IdempotencyKeys {
 
     /// Remembers the key of a message that has just been admitted.
     pub(in crate::device) fn insert(&mut self, keyed: &Keyed, header: &Header) {
-        debug_assert!(!self.entries.contains_key(&keyed.digest), "the key was checked");
         let to = header.to();
         let serial = self.next_serial(shard_of(to.key));
         let asker = header.from().key.0;
         let outcome = if header.is(Kind::Ask) { Outcome::Running { asker, of: to.type_id } } else { Outcome::Told };
         let request = Request::new(&self.registry, header, keyed.payload, keyed.may_use_meaning);
-        self.changes.iter_mut().for_each(|changes| changes.add(serial));
+        self.changes.admit(serial);
         self.put(keyed.digest, Entry { serial, request, tenant: keyed.tenant, outcome }, Vec::new());
     }
 
@@ -296,16 +273,14 @@ impl IdempotencyKeys {
         self.running.keys().copied()
     }
 
+    /// Returns the askers of the repeats that wait for this asker's answer.
+    pub(in crate::device) fn repeats_of(&self, asker: u64) -> &[u64] {
+        self.running.get(&asker).map_or(&[], |running| &running.repeats)
+    }
+
     /// Returns the askers of the waiting repeats.
     pub(in crate::device) fn waiting(&self) -> &BTreeSet<u64> {
         &self.waiting
-    }
-
-    /// Forgets the keys of these shards, which belong to another device now.
-    pub(in crate::device) fn let_go_of(&mut self, shards: &ShardSet) {
-        let leaving = self.by_age.iter().filter(|(serial, _)| shards.contains(serial.shard()));
-        let leaving: Vec<Digest> = leaving.map(|(_, digest)| *digest).collect();
-        leaving.iter().for_each(|digest| _ = self.remove(digest));
     }
 
     /// Returns the outcome that a running key has after this answer.
@@ -324,7 +299,7 @@ impl IdempotencyKeys {
     fn replace(&mut self, digest: Digest, outcome: Outcome) -> Vec<u64> {
         let serial = self.renewed(self.entries[&digest].serial);
         let (entry, repeats) = self.remove(&digest);
-        self.changes.iter_mut().for_each(|changes| changes.rename(entry.serial, serial));
+        self.changes.rename(entry.serial, serial);
         self.put(digest, Entry { serial, outcome, ..entry }, Vec::new());
         repeats
     }
@@ -337,41 +312,41 @@ impl IdempotencyKeys {
 
     /// Returns an unused serial with the current time.
     fn next_serial(&mut self, shard: usize) -> Serial {
-        // A clock that was set back by more than a second must not leave all later keys in the future.
-        let is_behind = (self.now_us..self.now_us + 1_000_000).contains(&self.last_us);
-        self.last_us = if is_behind { self.last_us + 1 } else { self.now_us };
-        while self.by_age.contains_key(&Serial::new(self.last_us, shard)) {
-            self.last_us += 1;
-        }
-        Serial::new(self.last_us, shard)
+        self.serials.next(self.now_us, shard, |serial| self.by_age.contains_key(&serial))
     }
 
     fn put(&mut self, digest: Digest, entry: Entry, repeats: Vec<u64>) {
-        *self.bytes.entry(entry.tenant).or_default() += entry.bytes() + REPEAT_BYTES * repeats.len() as u64;
+        self.bytes.add(entry.tenant, entry.bytes() + REPEAT_BYTES * repeats.len() as u64);
         if let Outcome::Running { asker, .. } = entry.outcome {
             self.waiting.extend(&repeats);
             self.running.insert(asker, Running { digest, repeats });
         }
-        self.by_age.insert(entry.serial, digest);
-        self.entries.insert(digest, entry);
+        assert!(self.by_age.insert(entry.serial, digest).is_none(), "a serial belongs to one key");
+        assert!(self.entries.insert(digest, entry).is_none(), "a key is checked before it is added");
     }
 
     /// Removes a key that exists. Returns it with its waiting repeats.
     fn remove(&mut self, digest: &Digest) -> (Entry, Vec<u64>) {
         let entry = self.entries.remove(digest).expect("the key exists");
         self.by_age.remove(&entry.serial);
-        self.note_change(entry.serial);
+        self.changes.change(entry.serial);
         let repeats = match entry.outcome {
             Outcome::Running { asker, .. } => self.running.remove(&asker).map_or(Vec::new(), |running| running.repeats),
             _ => Vec::new(),
         };
-        repeats.iter().for_each(|repeat| _ = self.waiting.remove(repeat));
-        *self.bytes.entry(entry.tenant).or_default() -= entry.bytes() + REPEAT_BYTES * repeats.len() as u64;
+        for repeat in &repeats {
+            self.waiting.remove(repeat);
+        }
+        self.bytes.remove(entry.tenant, entry.bytes() + REPEAT_BYTES * repeats.len() as u64);
         (entry, repeats)
     }
 
-    fn note_change(&mut self, serial: Serial) {
-        self.changes.iter_mut().for_each(|changes| changes.change(serial));
+    fn remove_where(&mut self, matches: impl Fn(&Entry) -> bool) {
+        let matching: Vec<Digest> =
+            self.entries.iter().filter(|(_, entry)| matches(entry)).map(|(digest, _)| *digest).collect();
+        for digest in &matching {
+            self.remove(digest);
+        }
     }
 }
 

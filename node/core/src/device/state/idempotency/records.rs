@@ -1,8 +1,7 @@
 //! Writes idempotency keys into checkpoints and transfers of shards, and restores them.
 //!
-//! A key is an `Actor` record of the type [`IDEMPOTENCY_KEYS`]. The record's key is in the actor's shard: [`Key::mix`] returns the
-//! shard (12 bits) above the key's date (52 bits, µs since the Unix epoch). `handled` is the hash of the message, and
-//! `faults` the low half of the layout hash under which it was taken. The state is, in little-endian numbers:
+//! A key is an `Actor` record of the type [`IDEMPOTENCY_KEYS`]. Its [`Serial`] has the actor's shard and the key's date.
+//! `handled` is the hash of the message, and `faults` the low half of the layout hash under which it was taken. The state is, in little-endian numbers:
 //!
 //! | offset | bytes | field |
 //! |---|---|---|
@@ -14,97 +13,50 @@
 //! | 20 | 4 | running: the actor's type id. Replied: the low half of the reply's layout hash. Failed: the reason |
 //! | 24 | | running: the keys of the askers, u64 each, from the first on. Otherwise the payload of the answer |
 
-use std::collections::{BTreeMap, BTreeSet};
-
+use ringhold_cluster::failpoint;
 use ringhold_kernels::checkpoint::{self, IDEMPOTENCY_KEYS, Record};
-use ringhold_kernels::id::{ActorId, Key, TypeId};
-use ringhold_kernels::message::{Header, Reason};
+use ringhold_kernels::id::TypeId;
+use ringhold_kernels::message::Reason;
 use ringhold_kernels::tenant::Tenant;
 
-use super::{Digest, Entry, IdempotencyKeys, Outcome, Payload, Request, SHARD_BITS, Serial};
+use super::{Digest, Entry, IdempotencyKeys, Outcome, Payload, Request};
+use crate::device::state::shard_records::{HeldAnswers, Origin, Records, Serial};
 use crate::membership::shards::ShardSet;
+use crate::runtime::failpoint::Failpoint;
 
 const FIXED_BYTES: usize = 24;
 
-/// The keys that differ from the last durable checkpoint.
-#[derive(Default)]
-pub(super) struct Changes {
-    /// Keys whose messages were admitted after the last note of a cut. That cut's checkpoint must not contain them.
-    unnoted: BTreeSet<Serial>,
-    changed: BTreeSet<Serial>,
-    /// The changes in a checkpoint that has not committed.
-    written: BTreeSet<Serial>,
-}
-
-impl Changes {
-    pub(super) fn add(&mut self, serial: Serial) {
-        self.unnoted.insert(serial);
+impl Records for IdempotencyKeys {
+    fn type_id(&self) -> TypeId {
+        IDEMPOTENCY_KEYS
     }
 
-    /// Records a key's new serial. Its record enters the same checkpoint as the removal of the old one.
-    pub(super) fn rename(&mut self, old: Serial, new: Serial) {
-        if self.unnoted.remove(&old) {
-            self.unnoted.insert(new);
-        } else {
-            self.changed.insert(new);
-        }
+    fn note(&mut self, _: bool) {
+        self.changes.note();
     }
 
-    pub(super) fn change(&mut self, serial: Serial) {
-        if !self.unnoted.contains(&serial) {
-            self.changed.insert(serial);
-        }
-    }
-}
-
-impl Serial {
-    fn id(self) -> ActorId {
-        ActorId::new(IDEMPOTENCY_KEYS, Key::unmix(self.0.rotate_right(SHARD_BITS)))
-    }
-}
-
-impl IdempotencyKeys {
-    /// Records that the next checkpoint contains all messages admitted so far.
-    pub(in crate::device) fn note(&mut self) {
-        self.changes.iter_mut().for_each(|changes| changes.changed.append(&mut changes.unnoted));
-    }
-
-    /// Returns the records for a checkpoint whose cut has just been closed: the noted keys, with their current outcomes.
-    pub(in crate::device) fn write(&mut self, is_full: bool) -> Vec<u8> {
-        let mut out = Vec::new();
-        self.changes.iter_mut().for_each(|changes| changes.written.append(&mut changes.changed));
-        let Some(Changes { unnoted, written, .. }) = &self.changes else { return out };
+    /// Writes the noted keys with their current outcomes, because answers may have left since the note.
+    fn write(&mut self, is_full: bool, out: &mut Vec<u8>) {
+        self.changes.write();
         if is_full {
-            let noted = self.entries.iter().filter(|(_, entry)| !unnoted.contains(&entry.serial));
-            noted.for_each(|(digest, entry)| self.push(&mut out, digest, entry));
-            return out;
+            for (digest, entry) in self.entries.iter().filter(|(_, entry)| self.changes.is_noted(entry.serial)) {
+                self.push(out, digest, entry);
+            }
+            return;
         }
-        for serial in written {
-            match self.by_age.get(serial).filter(|_| !unnoted.contains(serial)) {
-                Some(digest) => self.push(&mut out, digest, &self.entries[digest]),
-                None => checkpoint::push_removed(&mut out, serial.id()),
+        for serial in self.changes.written() {
+            match self.by_age.get(&serial).filter(|_| self.changes.is_noted(serial)) {
+                Some(digest) => self.push(out, digest, &self.entries[digest]),
+                None => checkpoint::push_removed(out, serial.id(IDEMPOTENCY_KEYS)),
             }
         }
-        out
     }
 
-    /// Records that the checkpoint that was written last is durable.
-    pub(in crate::device) fn commit(&mut self) {
-        self.changes.iter_mut().for_each(|changes| changes.written.clear());
+    fn commit(&mut self) {
+        self.changes.commit();
     }
 
-    /// Returns the askers of the repeats that wait for this asker's answer.
-    pub(in crate::device) fn repeats_of(&self, asker: u64) -> &[u64] {
-        self.running.get(&asker).map_or(&[], |running| &running.repeats)
-    }
-
-    /// Writes the keys of leaving shards as they will be after the `held` answers, which are listed by asker.
-    pub(in crate::device) fn write_leaving(
-        &mut self,
-        shards: &ShardSet,
-        held: &BTreeMap<u64, (&Header, &[u8])>,
-        out: &mut Vec<u8>,
-    ) {
+    fn write_shards(&mut self, shards: &ShardSet, held: &HeldAnswers<'_>, out: &mut Vec<u8>) {
         let mut answered = Vec::new();
         for (digest, entry) in self.entries.iter().filter(|(_, entry)| shards.contains(entry.serial.shard())) {
             let answer = if let Outcome::Running { asker, .. } = &entry.outcome { held.get(asker) } else { None };
@@ -122,22 +74,34 @@ impl IdempotencyKeys {
         }
     }
 
-    /// Restores a key from a checkpoint, or from a transfer if it `is_adopted`. A key that is already here stays, because it may
-    /// have been answered since the transfer.
-    ///
-    /// # Errors
-    /// If the record is not valid.
-    pub(in crate::device) fn restore(&mut self, record: &Record<'_>, is_adopted: bool) -> Result<(), &'static str> {
+    /// A key that is already here stays, because it may have been answered since the transfer.
+    fn restore(&mut self, record: &Record<'_>, origin: Origin) -> Result<(), &'static str> {
+        failpoint!(Failpoint::ForgetsKeys => if origin == Origin::Checkpoint { return Ok(()) });
         let (digest, entry, repeats) = read(record).ok_or("a record of an idempotency key is invalid")?;
         if !self.entries.contains_key(&digest) && !self.by_age.contains_key(&entry.serial) {
-            if is_adopted {
-                self.note_change(entry.serial);
+            if origin == Origin::Transfer {
+                self.changes.change(entry.serial);
             }
             self.put(digest, entry, repeats);
         }
         Ok(())
     }
 
+    fn let_go_of(&mut self, shards: &ShardSet) {
+        self.remove_where(|entry| shards.contains(entry.serial.shard()));
+    }
+
+    /// A running key stays until it has answered its repeats.
+    fn remove_tenants(&mut self, removed: &[Tenant]) {
+        if self.bytes.has_any(removed) {
+            self.remove_where(|entry| {
+                removed.contains(&entry.tenant) && !matches!(entry.outcome, Outcome::Running { .. })
+            });
+        }
+    }
+}
+
+impl IdempotencyKeys {
     fn push(&self, out: &mut Vec<u8>, digest: &Digest, entry: &Entry) {
         let askers: Vec<u8>;
         let (outcome, word, rest) = match &entry.outcome {
@@ -151,7 +115,7 @@ impl IdempotencyKeys {
         };
         let state = checkpoint::push_actor(
             out,
-            entry.serial.id(),
+            entry.serial.id(IDEMPOTENCY_KEYS),
             entry.request.hash,
             entry.request.layout,
             FIXED_BYTES + rest.len(),
@@ -181,7 +145,7 @@ fn read(record: &Record<'_>) -> Option<(Digest, Entry, Vec<u64>)> {
         (3, _) => Outcome::Failed { reason: Reason::from_u8(word.try_into().ok()?)?, text: Payload::from_slice(rest) },
         _ => return None,
     };
-    let serial = Serial(id.key.mix().rotate_left(SHARD_BITS));
+    let serial = Serial::of(id);
     let request = Request { hash, layout, is_by_meaning: by_meaning == 1 };
     Some((*digest, Entry { serial, request, tenant: Tenant(tenant), outcome }, repeats))
 }

@@ -6,6 +6,7 @@ use ringhold_wire::frame::client_id;
 use ringhold_wire::idempotency::message_hash;
 
 use super::*;
+use crate::device::state::shard_records::{Origin, Records};
 
 const NOW_US: u64 = 1_800_000_000_000_000;
 const HOUR_US: u64 = 3_600_000_000;
@@ -55,6 +56,12 @@ fn asker(number: u32) -> u64 {
     client_id(3, number).key.0
 }
 
+fn written(keys: &mut IdempotencyKeys, is_full: bool) -> Vec<u8> {
+    let mut out = Vec::new();
+    keys.write(is_full, &mut out);
+    out
+}
+
 /// A store to which keys are committed.
 struct Disk(Checkpoints, u64);
 
@@ -65,7 +72,7 @@ impl Disk {
 
     /// Commits the noted keys, and returns the number of records.
     fn commit(&mut self, keys: &mut IdempotencyKeys, is_full: bool) -> usize {
-        let (base, mut cut, records) = (self.1, Vec::new(), keys.write(is_full));
+        let (base, mut cut, records) = (self.1, Vec::new(), written(keys, is_full));
         self.1 += 1;
         let mut draft = self.0.begin("cpu0", self.1, (!is_full).then_some(base)).unwrap();
         checkpoint::push_cut(&mut cut, &Cut { epoch: self.1, ..Cut::default() });
@@ -80,7 +87,7 @@ impl Disk {
         let restore = |_, record: Record<'_>, _: &[u8]| {
             if let Record::Actor { id, .. } = record {
                 assert_eq!(shard_of(id.key), shard_of(ACTOR.key));
-                keys.restore(&record, false).unwrap();
+                keys.restore(&record, Origin::Checkpoint).unwrap();
             }
             Ok::<_, checkpoints::Error>(())
         };
@@ -103,7 +110,7 @@ fn repeats_wait_for_the_first_answer_and_later_ones_get_it_at_once() {
     for (kind, payload) in [(Kind::Ask, &b"another"[..]), (Kind::Tell, b"message")] {
         assert_eq!(offer(keys, kind, 6, "a", payload), Verdict::Answer(error(6, Code::IdempotencyKeyReused), vec![]));
     }
-    assert_eq!((keys.bytes[&Tenant::DEFAULT], keys.waiting.len(), keys.running.len()), (KEY_BYTES, 0, 0));
+    assert_eq!((keys.bytes.of(Tenant::DEFAULT), keys.waiting.len(), keys.running.len()), (KEY_BYTES, 0, 0));
 }
 
 #[test]
@@ -159,7 +166,7 @@ fn a_checkpoint_has_the_noted_keys_with_their_latest_outcomes() {
     for (number, key) in [(2, "replied"), (3, "failed"), (4, "running"), (5, "running")] {
         ask(keys, number, key);
     }
-    keys.note();
+    keys.note(false);
     ask(keys, 6, "late");
     keys.complete(&reply(2, 40), &[9; 40]);
     keys.complete(&error(3, Code::FaultClampBounds), &[]);
@@ -168,8 +175,8 @@ fn a_checkpoint_has_the_noted_keys_with_their_latest_outcomes() {
     keys.complete(&reply(6, 0), &[]);
     assert_eq!(disk.commit(keys, false), 0);
 
-    keys.note();
-    assert!(!keys.write(false).is_empty(), "this checkpoint fails");
+    keys.note(false);
+    assert!(!written(keys, false).is_empty(), "this checkpoint fails");
     assert_eq!([disk.commit(keys, false), disk.commit(keys, false)], [1, 0]);
     let restored = disk.restore();
     assert_eq!((&restored.entries, &restored.waiting, &restored.bytes), (&keys.entries, &keys.waiting, &keys.bytes));
@@ -188,7 +195,7 @@ fn the_retention_counts_from_a_late_outcome_also_after_a_restart_or_a_move() {
         let mut disk = Disk::new();
         ask(keys, 1, "a");
         if is_noted {
-            keys.note();
+            keys.note(false);
         }
         disk.commit(keys, true);
         assert_eq!(left_at(keys, answered_us), 1);
@@ -196,14 +203,14 @@ fn the_retention_counts_from_a_late_outcome_also_after_a_restart_or_a_move() {
         let answer = reply(1, 0);
         let mut moved = Vec::new();
         let held = BTreeMap::from([(asker(1), (&answer, &[][..]))]);
-        keys.write_leaving(&[shard_of(ACTOR.key)].into_iter().collect(), &held, &mut moved);
+        keys.write_shards(&[shard_of(ACTOR.key)].into_iter().collect(), &held, &mut moved);
         let target = &mut self::keys();
-        target.restore(&checkpoint::records(&moved).next().unwrap().unwrap(), true).unwrap();
+        target.restore(&checkpoint::records(&moved).next().unwrap().unwrap(), Origin::Transfer).unwrap();
 
         keys.complete(&answer, &[]);
         disk.commit(keys, false);
         assert_eq!(disk.restore().usage().0, usize::from(is_noted), "a key is saved only with its message");
-        keys.note();
+        keys.note(false);
         disk.commit(keys, false);
         for keys in [&mut disk.restore(), keys, target] {
             assert_eq!(left_at(keys, answered_us + HOUR_US), 1);
@@ -244,7 +251,7 @@ fn one_start_with_a_wrong_clock_forgets_no_key() {
     /// Returns the keys after a restart at `now_us`, from a checkpoint at `checkpoint_us`.
     fn restart(keys: &mut IdempotencyKeys, checkpoint_us: u64, now_us: u64) -> IdempotencyKeys {
         let mut disk = Disk::new();
-        keys.note();
+        keys.note(false);
         disk.commit(keys, true);
         let mut restored = disk.restore();
         restored.resume(checkpoint_us, now_us);
@@ -286,13 +293,13 @@ fn a_record_has_the_released_format_until_all_nodes_compare_meanings() {
         let keys = &mut IdempotencyKeys::new(registry.clone(), true);
         let keyed = Keyed::new(b"a", Tenant::DEFAULT, &header, &payload, NOW_US);
         keys.insert(&keyed.in_version(Some(version)), &header);
-        keys.note();
-        let bytes = keys.write(true);
+        keys.note(false);
+        let bytes = written(keys, true);
         let record = checkpoint::records(&bytes).next().unwrap().unwrap();
         let Record::Actor { handled, state, .. } = record else { panic!("a key is stored as an actor") };
         assert_eq!([handled == message_hash(&payload), state[18] == 0], [is_released; 2]);
         let restored = &mut IdempotencyKeys::new(registry.clone(), true);
-        restored.restore(&record, false).unwrap();
+        restored.restore(&record, Origin::Checkpoint).unwrap();
         assert_eq!(restored.check(&keyed, &header, false, Hlc(1)), Verdict::Answer(receipt(&header, Hlc(1)), vec![]));
     }
 }
@@ -306,19 +313,19 @@ fn keys_move_with_the_answers_that_are_held_for_them() {
     let (replied, refused) = (reply(1, 2), error(2, Code::OverQuota));
     let held = BTreeMap::from([(asker(1), (&replied, &b"ok"[..])), (asker(2), (&refused, &[][..]))]);
     let (shards, mut records) = ([shard_of(ACTOR.key)].into_iter().collect(), Vec::new());
-    source.write_leaving(&std::iter::empty().collect(), &held, &mut records);
+    source.write_shards(&std::iter::empty().collect(), &held, &mut records);
     assert!(records.is_empty());
-    source.write_leaving(&shards, &held, &mut records);
+    source.write_shards(&shards, &held, &mut records);
     source.let_go_of(&shards);
     assert_eq!((source.usage(), source.waiting.len()), ((0, 0.0), 0));
 
     let adopt = |keys: &mut IdempotencyKeys| {
-        checkpoint::records(&records).for_each(|record| keys.restore(&record.unwrap(), true).unwrap());
+        checkpoint::records(&records).for_each(|record| keys.restore(&record.unwrap(), Origin::Transfer).unwrap());
     };
     adopt(target);
     assert_eq!(target.complete(&reply(3, 0), &[]), [asker(4)]);
     adopt(target);
-    assert_eq!(checkpoint::records(&target.write(false)).count(), 2);
+    assert_eq!(checkpoint::records(&written(target, false)).count(), 2);
     assert_eq!(ask(target, 5, "replied"), Verdict::Answer(reply(5, 2), b"ok".into()));
     assert_eq!(ask(target, 6, "deferred"), Verdict::Answer(reply(6, 0), vec![]), "an older record replaces nothing");
     assert_eq!(ask(target, 7, "refused"), Verdict::New);
@@ -328,10 +335,11 @@ fn keys_move_with_the_answers_that_are_held_for_them() {
 fn a_damaged_record_is_an_error_and_never_a_panic() {
     let source = &mut keys();
     assert_eq!([1, 2].map(|number| ask(source, number, "a")), [Verdict::New, Verdict::Waits]);
-    source.note();
-    let bytes = source.write(true);
+    source.note(false);
+    let bytes = written(source, true);
     let Some(Ok(Record::Actor { id, state, .. })) = checkpoint::records(&bytes).next() else { panic!("there is one") };
-    let restores = |state: &[u8]| keys().restore(&Record::Actor { id, handled: 0, faults: 0, state }, false).is_ok();
+    let restores =
+        |state: &[u8]| keys().restore(&Record::Actor { id, handled: 0, faults: 0, state }, Origin::Checkpoint).is_ok();
     assert!((0..=state.len()).filter(|len| restores(&state[..*len])).eq([32, 40]));
     for (at, byte) in [(17, 0), (17, 4), (18, 2), (19, 1)] {
         let mut state = state.to_vec();

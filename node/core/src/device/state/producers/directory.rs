@@ -103,7 +103,7 @@ impl Producers {
         if position > entry.position {
             (entry.position, entry.active_us) = (position, now_us);
         }
-        self.changed.insert(id);
+        self.changes.admit(id);
         Ok(Response::Done)
     }
 
@@ -128,7 +128,7 @@ impl Producers {
     /// Gives a slot to an instance, with a new epoch. The epoch follows the clock, so it also exceeds those that shards remember after
     /// the directory's data was lost.
     fn assign(&mut self, id: Id, to: Instance, now_us: u64) -> &mut Entry {
-        self.changed.insert(id);
+        self.changes.admit(id);
         let entry = self.directory.entry(id).or_default();
         entry.claim = Claim { slot: id.1, epoch: now_us.max(entry.claim.epoch + 1), ..entry.claim };
         (entry.client, entry.active_us) = (to.client, now_us);

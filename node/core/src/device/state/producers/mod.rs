@@ -11,7 +11,7 @@ mod records;
 #[cfg(test)]
 mod tests;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use ringhold_cluster::failpoint;
 use ringhold_kernels::id::SHARDS;
@@ -19,11 +19,11 @@ use ringhold_kernels::tenant::Tenant;
 use ringhold_wire::producer::{Claim, DIRECTORY_SHARD, PRODUCERS_MAX, Request, Response, fenced};
 use ringhold_wire::wire::{Code, Failed};
 
+use super::shard_records::Changes;
 use crate::membership::shards::ShardSet;
 use crate::runtime::failpoint::Failpoint;
 use directory::Entry;
 pub use directory::Stored;
-use records::Checkpoint;
 
 /// The mark of a shard that does not know the producer. No offset reaches it.
 const ABSENT: u64 = u64::MAX;
@@ -46,9 +46,10 @@ pub struct Producers {
     /// The slot of each instance in `marks`, by tenant and client.
     slots: BTreeMap<(Tenant, u64), u16>,
     directory: BTreeMap<Id, Entry>,
-    /// The producers whose marks or entry may have changed since the last note of a cut.
-    changed: BTreeSet<Id>,
-    checkpoint: Checkpoint,
+    /// The producers whose marks or entry may have changed.
+    changes: Changes<Id>,
+    /// The records for the checkpoint, as they were at its last note.
+    noted: Vec<u8>,
 }
 
 /// The marks of one producer in all shards of a device.
@@ -59,6 +60,8 @@ pub(in crate::device) struct Marks {
     by_shard: Box<[u64; SHARDS]>,
     /// The shards whose marks have changed since the last note of a cut.
     changed: ShardSet,
+    /// The shards with noted changes that no checkpoint has committed.
+    unsaved: ShardSet,
 }
 
 /// The decision about a producer's tell.
@@ -82,6 +85,7 @@ impl Marks {
 
     #[inline]
     pub(in crate::device) fn accept(&mut self, shard: usize, offset: u64) {
+        debug_assert_eq!(self.check(shard, offset), Verdict::New, "a mark never decreases");
         self.set(shard, offset + 1);
     }
 
@@ -104,7 +108,7 @@ impl Producers {
     /// Returns the marks of an instance, unless it is fenced.
     pub(in crate::device) fn of(&mut self, instance: Instance) -> Option<&mut Marks> {
         let id = (instance.tenant, *self.slots.get(&(instance.tenant, instance.client))?);
-        self.changed.insert(id);
+        self.changes.admit(id);
         self.marks.get_mut(&id)
     }
 
@@ -151,7 +155,7 @@ impl Producers {
         let id = (tenant, claim.slot);
         if let Some(marks) = self.marks.get_mut(&id).filter(|marks| marks.claim.epoch < claim.epoch) {
             marks.remove([shard].into_iter());
-            self.changed.insert(id);
+            self.changes.admit(id);
         }
         Response::Done
     }
@@ -162,7 +166,7 @@ impl Producers {
         let marks = self.marks.entry(id).or_insert_with(|| {
             self.slots.insert((by.tenant, by.client), claim.slot);
             let by_shard = vec![ABSENT; SHARDS].try_into().expect("one for each shard");
-            Marks { claim, client: by.client, by_shard, changed: ShardSet::default() }
+            Marks { claim, client: by.client, by_shard, changed: ShardSet::default(), unsaved: ShardSet::default() }
         });
         if claim.epoch > marks.claim.epoch {
             if claim.created != marks.claim.created {
@@ -172,32 +176,24 @@ impl Producers {
             self.slots.insert((by.tenant, by.client), claim.slot);
             (marks.claim, marks.client) = (claim, by.client);
         }
-        self.changed.insert(id);
+        self.changes.admit(id);
         Some(marks).filter(|marks| marks.claim.created == claim.created)
     }
 
-    /// Forgets the marks and entries of these shards, which belong to another device now.
-    pub(in crate::device) fn let_go_of(&mut self, shards: &ShardSet) {
-        self.remove(|_| true, shards);
-    }
-
-    /// Deletes the producers of tenants that were removed.
-    pub fn remove_tenants(&mut self, removed: &[Tenant]) {
-        let has_any = |tenant: &Tenant| {
-            self.marks.range(ids_of(*tenant)).next().is_some() || self.directory.range(ids_of(*tenant)).next().is_some()
-        };
-        if removed.iter().any(has_any) {
-            self.remove(|tenant| removed.contains(&tenant), &(0..SHARDS).collect());
-        }
+    /// Whether a tenant has a producer in these shards.
+    fn has_any(&self, tenant: Tenant) -> bool {
+        self.marks.range(ids_of(tenant)).next().is_some() || self.directory.range(ids_of(tenant)).next().is_some()
     }
 
     fn remove(&mut self, is_affected: impl Fn(Tenant) -> bool, shards: &ShardSet) {
         for (id, marks) in self.marks.iter_mut().filter(|((tenant, _), _)| is_affected(*tenant)) {
             marks.remove(shards.iter());
-            self.changed.insert(*id);
+            self.changes.admit(*id);
         }
         if shards.contains(DIRECTORY_SHARD) {
-            self.changed.extend(self.directory.extract_if(.., |(tenant, _), _| is_affected(*tenant)).map(|(id, _)| id));
+            for (id, _) in self.directory.extract_if(.., |(tenant, _), _| is_affected(*tenant)) {
+                self.changes.admit(id);
+            }
         }
     }
 }

@@ -12,87 +12,97 @@
 //! | 24 | 8 | only in an entry: when it was last active |
 //! | 32 | | only in an entry: the name, and then the fingerprint |
 
-use std::collections::BTreeMap;
-
 use ringhold_kernels::checkpoint::{self, PRODUCERS, Record};
-use ringhold_kernels::id::{ActorId, Key, SHARDS, shard_of};
+use ringhold_kernels::id::{ActorId, Key, SHARDS, TypeId, shard_of};
 use ringhold_kernels::tenant::Tenant;
 use ringhold_wire::producer::{Claim, DIRECTORY_SHARD, PRODUCERS_MAX};
 
 use super::{ABSENT, Entry, Id, Instance, Marks, Producers};
+use crate::device::state::shard_records::{HeldAnswers, Origin, Records};
 use crate::membership::shards::ShardSet;
 
 const ENTRY: u64 = 1 << 24;
 
-/// The producers' part of the checkpoint in progress.
-#[derive(Default)]
-pub(super) struct Checkpoint {
-    is_full: bool,
-    /// The noted changes that no checkpoint has committed, with the shards whose marks have changed.
-    unsaved: BTreeMap<Id, ShardSet>,
-    /// The records at the last note.
-    records: Vec<u8>,
-}
-
-impl Producers {
-    /// Records that a checkpoint begins.
-    pub(in crate::device) fn begin_checkpoint(&mut self, is_full: bool) {
-        self.checkpoint.is_full = is_full;
+impl Records for Producers {
+    fn type_id(&self) -> TypeId {
+        PRODUCERS
     }
 
-    /// Records that the next checkpoint contains the messages admitted so far, and no later ones.
-    pub(in crate::device) fn note(&mut self) {
-        for id in std::mem::take(&mut self.changed) {
-            let unsaved = self.checkpoint.unsaved.entry(id).or_default();
+    /// Captures the records now, because later tells change the marks in place.
+    fn note(&mut self, is_full: bool) {
+        for id in self.changes.unnoted() {
+            if let Some(marks) = self.marks.get_mut(&id) {
+                marks.unsaved = marks.unsaved.or(&std::mem::take(&mut marks.changed));
+            }
+        }
+        self.changes.note();
+        self.changes.write();
+        let mut out = Vec::new();
+        if is_full {
+            self.write_shards(&(0..SHARDS).collect(), &HeldAnswers::new(), &mut out);
+        } else {
+            self.write_unsaved(&mut out);
+        }
+        self.noted = out;
+    }
+
+    fn write(&mut self, _: bool, out: &mut Vec<u8>) {
+        out.extend(std::mem::take(&mut self.noted));
+    }
+
+    fn commit(&mut self) {
+        for id in self.changes.commit() {
             let Some(marks) = self.marks.get_mut(&id) else { continue };
-            *unsaved = unsaved.or(&std::mem::take(&mut marks.changed));
-            if marks.by_shard.iter().all(|mark| *mark == ABSENT) {
+            marks.unsaved = ShardSet::default();
+            if self.changes.is_noted(id) && marks.by_shard.iter().all(|mark| *mark == ABSENT) {
                 self.slots.remove(&(id.0, marks.client));
                 self.marks.remove(&id);
             }
         }
-        let mut out = Vec::new();
-        if self.checkpoint.is_full {
-            self.write_shards(&(0..SHARDS).collect(), &mut out);
-        } else {
-            self.write_unsaved(&mut out);
-        }
-        self.checkpoint.records = out;
     }
 
-    /// Returns the records for a checkpoint whose cut has just been closed.
-    pub(in crate::device) fn write(&mut self) -> Vec<u8> {
-        std::mem::take(&mut self.checkpoint.records)
-    }
-
-    /// Records that the checkpoint that was written last is durable.
-    pub(in crate::device) fn commit(&mut self) {
-        self.checkpoint.unsaved.clear();
-    }
-
-    /// Writes all records of these shards.
-    pub(in crate::device) fn write_shards(&self, shards: &ShardSet, out: &mut Vec<u8>) {
+    fn write_shards(&mut self, shards: &ShardSet, _: &HeldAnswers<'_>, out: &mut Vec<u8>) {
         for (id, marks) in &self.marks {
-            let present = shards.iter().filter(|shard| marks.by_shard[*shard] != ABSENT);
-            present.for_each(|shard| push_mark(out, *id, marks, shard));
+            for shard in shards.iter().filter(|shard| marks.by_shard[*shard] != ABSENT) {
+                push_mark(out, *id, marks, shard);
+            }
         }
         if shards.contains(DIRECTORY_SHARD) {
-            self.directory.iter().for_each(|(id, entry)| push_entry(out, *id, entry));
+            for (id, entry) in &self.directory {
+                push_entry(out, *id, entry);
+            }
         }
     }
 
+    fn restore(&mut self, record: &Record<'_>, _: Origin) -> Result<(), &'static str> {
+        Producers::restore(self, record)
+    }
+
+    fn let_go_of(&mut self, shards: &ShardSet) {
+        self.remove(|_| true, shards);
+    }
+
+    fn remove_tenants(&mut self, removed: &[Tenant]) {
+        if removed.iter().any(|tenant| self.has_any(*tenant)) {
+            self.remove(|tenant| removed.contains(&tenant), &(0..SHARDS).collect());
+        }
+    }
+}
+
+impl Producers {
     fn write_unsaved(&self, out: &mut Vec<u8>) {
-        for (id, shards) in &self.checkpoint.unsaved {
-            let marks = self.marks.get(id);
-            for shard in shards.iter() {
-                match marks.filter(|marks| marks.by_shard[shard] != ABSENT) {
-                    Some(marks) => push_mark(out, *id, marks, shard),
-                    None => checkpoint::push_removed(out, record_id(*id, shard, 0)),
+        for id in self.changes.written() {
+            if let Some(marks) = self.marks.get(&id) {
+                for shard in marks.unsaved.iter() {
+                    match marks.by_shard[shard] {
+                        ABSENT => checkpoint::push_removed(out, record_id(id, shard, 0)),
+                        _ => push_mark(out, id, marks, shard),
+                    }
                 }
             }
-            match self.directory.get(id) {
-                Some(entry) => push_entry(out, *id, entry),
-                None => checkpoint::push_removed(out, record_id(*id, DIRECTORY_SHARD, ENTRY)),
+            match self.directory.get(&id) {
+                Some(entry) => push_entry(out, id, entry),
+                None => checkpoint::push_removed(out, record_id(id, DIRECTORY_SHARD, ENTRY)),
             }
         }
     }
@@ -126,13 +136,14 @@ impl Producers {
         let entry = Entry { name, claim, client, position: handled, active_us: word(3)?, fingerprint };
         if self.directory.get(&id).is_none_or(|here| (here.claim.epoch, here.position) <= (claim.epoch, handled)) {
             self.directory.insert(id, entry);
-            self.changed.insert(id);
+            self.changes.admit(id);
         }
         Some(())
     }
 }
 
 fn record_id((tenant, slot): Id, shard: usize, flags: u64) -> ActorId {
+    assert!(slot < PRODUCERS_MAX, "a slot is checked before it is used");
     let mixed = Key::of_shard(shard as u32).mix() | flags | u64::from(tenant.0) << 16 | u64::from(slot);
     ActorId::new(PRODUCERS, Key::unmix(mixed))
 }

@@ -2,6 +2,7 @@ use ringhold_kernels::checkpoint::{self, Record};
 use ringhold_wire::producer::LISTED_MAX;
 
 use super::*;
+use crate::device::state::shard_records::{HeldAnswers, Records};
 
 const SHARD: usize = 7;
 
@@ -44,13 +45,19 @@ fn save(producers: &mut Producers, client: u64, position: u64) -> Result<Respons
     ask(producers, client, Request::Save { position, fingerprint: Some(vec![1, 2, 3]) })
 }
 
+fn written(producers: &mut Producers) -> Vec<u8> {
+    let mut out = Vec::new();
+    producers.write(false, &mut out);
+    out
+}
+
 /// The newest records of a chain of checkpoints.
 #[derive(Default)]
 struct Disk(BTreeMap<u64, Vec<u8>>);
 
 impl Disk {
     fn commit(&mut self, producers: &mut Producers) {
-        for record in checkpoint::records(&producers.write()) {
+        for record in checkpoint::records(&written(producers)) {
             match record.unwrap() {
                 Record::Actor { id, handled, faults, state } => {
                     let mut bytes = Vec::new();
@@ -115,25 +122,23 @@ fn a_checkpoint_has_the_marks_of_its_noted_moment() {
         open(producers, 1, "a");
         tell(producers, 1, 4);
         save(producers, 1, 2).unwrap();
-        producers.begin_checkpoint(is_full);
         // The first attempt fails.
-        producers.note();
-        producers.write();
-        producers.note();
+        producers.note(is_full);
+        written(producers);
+        producers.note(is_full);
         tell(producers, 1, 5);
         disk.commit(producers);
         let restored = &mut disk.restore();
         assert_eq!(restored.directory, producers.directory);
         assert_eq!([4, 5].map(|offset| tell(restored, 1, offset)), [Verdict::Duplicate, Verdict::New]);
 
-        producers.begin_checkpoint(false);
-        producers.note();
+        producers.note(false);
         disk.commit(producers);
         assert_eq!(tell(&mut disk.restore(), 1, 5), Verdict::Duplicate);
-        producers.note();
-        assert!(producers.write().is_empty(), "nothing has changed");
+        producers.note(false);
+        assert!(written(producers).is_empty(), "nothing has changed");
         producers.remove_tenants(&[Tenant::DEFAULT]);
-        producers.note();
+        producers.note(false);
         disk.commit(producers);
         assert!(disk.0.is_empty() && producers.marks.is_empty() && producers.slots.is_empty());
     }
@@ -145,7 +150,7 @@ fn shards_take_their_records_along_and_an_old_transfer_changes_nothing() {
     open(from, 1, "a");
     tell(from, 1, 4);
     let (shards, mut transfer) = ([DIRECTORY_SHARD, SHARD].into_iter().collect(), Vec::new());
-    from.write_shards(&shards, &mut transfer);
+    from.write_shards(&shards, &HeldAnswers::new(), &mut transfer);
     from.let_go_of(&shards);
     restore(to, &transfer);
     assert_eq!([tell(from, 1, 5), tell(to, 1, 4), tell(to, 1, 5)], [Verdict::Fenced, Verdict::Duplicate, Verdict::New]);
