@@ -35,6 +35,8 @@ tests:
       - {series: 'ringhold_certificate_expiry_timestamp_seconds{instance="b"}', values: "1210020x30"}
       - {series: 'ringhold_trace_spans_dropped_total{instance="b"}', values: "0+10x30"}
       - {series: 'ringhold_dead_letters_total{instance="b"}', values: "0 0 5x30"}
+      - {series: 'ringhold_dead_letter_quota_ratio{instance="b", device="cpu0"}', values: "0 0 0 0.9x30"}
+      - {series: 'ringhold_dead_letters_overflowed_total{instance="b"}', values: "0 0 0 0 5x30"}
       - {series: 'ringhold_scrub_unrepaired{instance="b"}', values: "0 0 1x30"}
       - {series: 'ringhold_scrub_damage_total{instance="b"}', values: "0 0 1x30"}
       - {series: 'ringhold_scrub_age_seconds{instance="b"}', values: "172620+60x30"}
@@ -68,6 +70,8 @@ tests:
           - {labels: '{alertname="RingholdCertificateExpires"}', value: 8}
           - {labels: '{alertname="RingholdTracesDropped"}', value: 16}
           - {labels: '{alertname="RingholdDeadLetters"}', value: 2}
+          - {labels: '{alertname="RingholdDeadLetterQuota"}', value: 3}
+          - {labels: '{alertname="RingholdDeadLettersOverflow"}', value: 4}
 
   - name: everything is only just well
     interval: 1m
@@ -112,6 +116,8 @@ tests:
       # Spans are dropped for five minutes.
       - {series: 'ringhold_trace_spans_dropped_total{instance="b"}', values: "0+10x5 50x85"}
       - {series: 'ringhold_dead_letters_total{instance="b"}', values: "5x90"}
+      - {series: 'ringhold_dead_letter_quota_ratio{instance="b", device="cpu0"}', values: "0.8x90"}
+      - {series: 'ringhold_dead_letters_overflowed_total{instance="b"}', values: "5x90"}
       # Damage that was found long ago is repaired within four minutes.
       - {series: 'ringhold_scrub_unrepaired{instance="b"}', values: "1x3 0x87"}
       - {series: 'ringhold_scrub_damage_total{instance="b"}', values: "1x90"}

@@ -31,7 +31,7 @@
 use std::ops::RangeInclusive;
 
 use ringhold_actor::hlc::Hlc;
-pub use ringhold_actor::id::reserved::{IDEMPOTENCY_KEYS, PRODUCERS};
+pub use ringhold_actor::id::reserved::{DEAD_LETTERS, IDEMPOTENCY_KEYS, PRODUCERS};
 use ringhold_actor::id::{ActorId, Key, TypeId, reserved};
 use ringhold_actor::message::{HEADER_BYTES, Header, Kind as MessageKind, Reason};
 
@@ -102,6 +102,12 @@ impl<'a> Record<'a> {
     #[inline]
     pub fn is_of_producer(&self) -> bool {
         matches!(self, Record::Actor { id, .. } if id.type_id == PRODUCERS)
+    }
+
+    /// Returns whether the record stores a dead letter, and not an actor: see [`DEAD_LETTERS`].
+    #[inline]
+    pub fn is_dead_letter(&self) -> bool {
+        matches!(self, Record::Actor { id, .. } if id.type_id == DEAD_LETTERS)
     }
 
     /// Returns whether the record is stored among the actors, but belongs to their gateway.

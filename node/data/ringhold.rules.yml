@@ -282,3 +282,19 @@ groups:
           summary: "{{ $labels.instance }} has new dead letters"
           description: "`ringhold deadletter list` shows the messages, and why no actor handled them."
           runbook: docs/runbooks/actors-lost-or-quarantined.md
+
+      - alert: RingholdDeadLetterQuota
+        expr: ringhold_dead_letter_quota_ratio > 0.8
+        labels: {severity: warning}
+        annotations:
+          summary: "Dead letters nearly fill their quota on {{ $labels.instance }}"
+          description: "Once it is full, clients' tells wait. Retry or drop the letters, or raise `dead_letter_bytes`."
+          runbook: docs/dead-letters.md
+
+      - alert: RingholdDeadLettersOverflow
+        expr: increase(ringhold_dead_letters_overflowed_total[10m]) > 0
+        labels: {severity: critical}
+        annotations:
+          summary: "Dead letters of committed actors are no longer durable on {{ $labels.instance }}"
+          description: "They take twice their quota, and newer ones may be evicted. Retry or drop them, or raise `dead_letter_bytes`."
+          runbook: docs/dead-letters.md

@@ -19,6 +19,7 @@
 use std::collections::BTreeMap;
 
 use ringhold_wire::settings::idempotency::{BYTES, RETENTION};
+use ringhold_wire::settings::letters::BYTES as LETTER_BYTES;
 use ringhold_wire::settings::{MIN_COPIES, REBALANCE};
 use ringhold_wire::time::span_text;
 use serde::{Deserialize, Serialize};
@@ -30,6 +31,7 @@ mod command;
 mod copies;
 mod devices;
 mod idempotency;
+mod letters;
 mod losses;
 mod members;
 mod rebalance;
@@ -46,6 +48,7 @@ pub use command::{Admission, Command, Outcome};
 pub use copies::{AMENDS_PENDING_SINCE, COPIES_SINCE};
 pub use devices::{AboutDevice, Device, REPLICAS_MAX};
 pub use idempotency::{IDEMPOTENCY_SINCE, WHOLE_REQUESTS_SINCE};
+pub use letters::DURABLE_LETTERS_SINCE;
 pub use losses::AcceptedLoss;
 pub use members::{Member, former_type, from_source, handler_code};
 pub use rebalance::{REBALANCES_SINCE, Rebalance};
@@ -77,7 +80,7 @@ pub use tokens::{REVOKED_MAX, REVOKES_SINCE, TOKENS_MAX};
 /// keys, named producers and the messages of broadcasts.
 ///
 /// Version 6 lets an idempotency key identify a batch, and lets checkpoints store the hash of a message's meaning with
-/// its key.
+/// its key. It also adds the setting `dead_letter_bytes`, and lets checkpoints contain dead letters.
 pub const VERSION: u16 = 6;
 /// The oldest version that this build still reads. Logs and snapshots contain entries in old versions long after all
 /// nodes read a newer one, so a build reads every version before its own.
@@ -145,6 +148,7 @@ impl State {
             Command::Set { name, value } if name == RETENTION.name || name == BYTES.name => {
                 self.set_idempotency(&name, &value)
             }
+            Command::Set { name, value } if name == LETTER_BYTES.name => self.set_dead_letter_bytes(&value),
             Command::Set { name, value } => Ok(self.settings.set(&name, &value).map(|()| Outcome::Done)?),
             Command::Replicate { device, replicas } => self.replicate(device, replicas),
             Command::InSync { device, term, changes, node, in_sync } => {
@@ -179,6 +183,7 @@ impl State {
             _ if name == MIN_COPIES.name => Some(self.min_copies_setting().to_string()),
             _ if name == RETENTION.name => Some(span_text(self.idempotency_retention_ms())),
             _ if name == BYTES.name => Some(self.idempotency_bytes().to_string()),
+            _ if name == LETTER_BYTES.name => Some(self.dead_letter_bytes().to_string()),
             _ => self.settings.get(name),
         }
     }

@@ -62,6 +62,7 @@ impl Router {
             // A timer is kept by its sender's worker, so it follows its sender.
             Record::Timer { header, .. } => ring_pair(header.from().key),
             Record::Out { header, .. } if header.is(Kind::Tell) => ring_pair(header.from().key),
+            Record::Out { header, .. } if header.is_letter_of_receiver() => ring_pair(header.to().key),
             // This device still has to deliver the answer, even if its actor has moved.
             Record::Out { header, .. } => Some(ring_pair(header.from().key).unwrap_or(0)),
             Record::Removed { .. } | Record::Cut(_) | Record::Node { .. } => None,

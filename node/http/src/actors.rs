@@ -159,7 +159,10 @@ pub async fn admitted(
     timeout(limit, flushed).await.unwrap_or_else(|_| {
         Err(Error::new(
             Kind::Deadline,
-            format!("no node has confirmed the request within {} ms. {UNCERTAIN}", limit.as_millis()),
+            client.explain_delay(format!(
+                "no node has confirmed the request within {} ms. {UNCERTAIN}",
+                limit.as_millis()
+            )),
         ))
     })
 }

@@ -69,7 +69,7 @@ pub(super) async fn admitted(admin: &Admin, tell: impl Future<Output = Result<()
     Ok(timeout(admin.time_left(), told).await.map_err(|_| {
         let waited = admin.timeout().as_millis();
         let message = format!("the node did not accept the message within {waited} ms; it may still do so");
-        Failure::coded(Code::DeadlineExceeded, message)
+        Failure::coded(Code::DeadlineExceeded, admin.client().explain_delay(message))
     })??)
 }
 

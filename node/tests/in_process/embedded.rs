@@ -88,6 +88,14 @@ impl DeadLetters for Buggy {
         self.0.totals()
     }
 
+    fn take_numbers(&self, count: u64, lowest: u64) -> u64 {
+        self.0.take_numbers(count, lowest)
+    }
+
+    fn count_durable(&self, reasons: &[ringhold::client::Reason], overflowed: u64) {
+        self.0.count_durable(reasons, overflowed);
+    }
+
     fn flush(&self) -> Result<(), Error> {
         self.0.flush()
     }

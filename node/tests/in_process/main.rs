@@ -8,6 +8,7 @@ mod embedded;
 mod every;
 mod fuzz;
 mod idempotency;
+mod letters;
 mod many;
 mod migration;
 mod node_lanes;

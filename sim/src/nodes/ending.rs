@@ -69,6 +69,9 @@ impl World {
         for reason in [Reason::Overloaded, Reason::Stopping] {
             refused.extend(self.sites.iter().flat_map(|site| clients::refused(&*site.letters, reason)));
         }
+        for (_, node) in self.running() {
+            refused.extend(clients::refused_durably(&node.router));
+        }
         let told = |(operation, said): &(Operation, ClientOutcome)| {
             matches!(said, ClientOutcome::Error(Reason::Overloaded | Reason::Stopping)).then_some(operation.what)
         };

@@ -6,6 +6,7 @@ pub mod disks;
 mod ending;
 mod figures;
 mod late;
+mod letters;
 mod mishaps;
 pub mod plan;
 mod producers;
@@ -232,6 +233,7 @@ impl World {
         let broadcasting = if self.plan.broadcasts { Some(broadcasts::start(self.clone()).await) } else { None };
         let retrying = if self.plan.retries { Some(retries::start(self.clone()).await) } else { None };
         let producing = if self.plan.producers { Some(producers::start(self.clone()).await) } else { None };
+        let parcels = if self.plan.letters { Some(letters::Parcels::start(self.clone()).await) } else { None };
         let mut happening = JoinSet::new();
         for (after, mishap) in self.plan.mishaps.clone() {
             sleep(after).await;
@@ -288,6 +290,11 @@ impl World {
         }
         for client in rallying.into_iter().chain(broadcasting).chain(retrying).chain(producing) {
             client.await.expect("a panic is noted where it happens");
+        }
+        if let Some(parcels) = parcels
+            && let Err(error) = async { parcels?.finish().await }.await
+        {
+            self.violation(format!("a client of the lockers has failed: {error}"));
         }
         self.finish(&mut working).await;
         if let Some(node) = self.plan.failover {

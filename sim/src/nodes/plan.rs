@@ -70,6 +70,8 @@ pub struct Plan {
     pub retries: bool,
     /// A feeder loads a source through a named producer: see `producers.rs`.
     pub producers: bool,
+    /// Messages fail, and an operator retries their dead letters: see `letters.rs`.
+    pub letters: bool,
     /// A client reads tables and follows changes: see `tables/`.
     pub tables: Option<tables::Plan>,
 }
@@ -164,6 +166,8 @@ pub enum Bias {
     Retries,
     /// A named producer is replaced again and again, under the same faults.
     Producers,
+    /// Handlers fault, and their dead letters are retried, under the same faults.
+    Letters,
 }
 
 impl Bias {
@@ -228,9 +232,16 @@ impl Bias {
             (plan.clients[0].operations, plan.newcomer.operations) = (20, 10);
             plan.moves = Some(Moves { pause_max: ms(r.pick(&[300, 2_000])), shards_per_mille: 300 });
         }
-        if matches!(self, Bias::Retries | Bias::Producers) {
-            (plan.retries, plan.producers) = (self == Bias::Retries, self == Bias::Producers);
-            let name = if plan.retries { "till" } else { "reel" };
+        if matches!(self, Bias::Retries | Bias::Producers | Bias::Letters) {
+            plan.retries = self == Bias::Retries;
+            plan.producers = self == Bias::Producers;
+            plan.letters = self == Bias::Letters;
+            let name = match self {
+                Bias::Retries => "till",
+                Bias::Producers => "reel",
+                _ => "locker",
+            };
+            plan.config.actors.committed.extend(plan.letters.then(|| "courier".to_owned()));
             plan.config.actors.committed.extend(r.per_mille(600).then(|| name.to_owned()));
             plan.unlucky_per_mille = 300;
             plan.clients.truncate(1);
@@ -270,16 +281,18 @@ impl Bias {
                 Bias::Deaths | Bias::Moves => Mishap::Crash { node, write: None, down: span },
                 Bias::Balance if r.per_mille(500) => Mishap::Stop { node, down: span },
                 Bias::Balance => Mishap::Crash { node, write: None, down: span },
-                Bias::Broadcasts | Bias::Retries | Bias::Producers if turn == 0 => {
+                Bias::Broadcasts | Bias::Retries | Bias::Producers | Bias::Letters if turn == 0 => {
                     Mishap::Crash { node, write: None, down: span }
                 }
-                Bias::Settles | Bias::Tables | Bias::Broadcasts | Bias::Retries | Bias::Producers => match r.below(5) {
-                    0 => Mishap::Crash { node, write: None, down: ms(50) },
-                    1 => Mishap::Crash { node, write: None, down: span },
-                    2 => Mishap::Stop { node, down: span },
-                    3 => Mishap::CutOff { node, deaf: true, mute: true, clients: false, span },
-                    _ => Mishap::Slow { node, by: ms(30), span },
-                },
+                Bias::Settles | Bias::Tables | Bias::Broadcasts | Bias::Retries | Bias::Producers | Bias::Letters => {
+                    match r.below(5) {
+                        0 => Mishap::Crash { node, write: None, down: ms(50) },
+                        1 => Mishap::Crash { node, write: None, down: span },
+                        2 => Mishap::Stop { node, down: span },
+                        3 => Mishap::CutOff { node, deaf: true, mute: true, clients: false, span },
+                        _ => Mishap::Slow { node, by: ms(30), span },
+                    }
+                }
                 Bias::Singles => Mishap::Slow { node, by: ms(5), span },
                 Bias::Cuts => Mishap::CutOff { node, deaf: true, mute: true, clients: false, span },
                 Bias::Late => Mishap::MissedFailover { key: node % SHARED },
@@ -524,6 +537,7 @@ impl Plan {
             broadcasts: false,
             retries: false,
             producers: false,
+            letters: false,
             tables: None,
         }
     }

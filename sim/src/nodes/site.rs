@@ -21,7 +21,7 @@ use ringhold_wire::tls::{Identity, Role};
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep};
 
-use super::{World, broadcasts, mishaps, plan, producers, rally, retries, tables, upgrade};
+use super::{World, broadcasts, letters, mishaps, plan, producers, rally, retries, tables, upgrade};
 use crate::devices::SimDevices;
 use crate::disk::{self, Folder, Handle, SimDisk};
 use crate::network::Machine;
@@ -335,6 +335,9 @@ impl Site {
         }
         if world.plan.producers {
             producers::register(&mut registry);
+        }
+        if world.plan.letters {
+            letters::register(&mut registry);
         }
         if world.plan.rallies {
             rally::register(&mut registry);

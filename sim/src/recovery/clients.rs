@@ -13,6 +13,7 @@ use ringhold::{ActorId, Registry};
 use ringhold_kernels::actor::Actor;
 use ringhold_kernels::message::Reason;
 use ringhold_kernels::plain::Plain;
+use ringhold_node::messaging::Router;
 use ringhold_storage::dead_letters::{self, DeadLetter, DeadLetters};
 use ringhold_wire::wire::{Request, Response};
 use tokio::task::JoinSet;
@@ -42,15 +43,30 @@ pub type Log = Arc<Mutex<Vec<(Operation, ClientOutcome)>>>;
 pub fn refused(letters: &dyn DeadLetters, reason: Reason) -> BTreeSet<u32> {
     let filter = dead_letters::Filter { reason: Some(reason), ..dead_letters::Filter::default() };
     let listed = letters.list(&filter, usize::MAX).expect("letters in memory can be read");
+    words_of(listed.letters.into_iter().map(|(_, letter)| letter))
+}
+
+/// Like [`refused`], for the durable letters of the messages that a node's workers have shed.
+pub fn refused_durably(router: &Router) -> BTreeSet<u32> {
+    let filter = dead_letters::Filter { reason: Some(Reason::Overloaded), ..dead_letters::Filter::default() };
+    words_of(durable_letters(router, &filter))
+}
+
+/// Returns the published durable letters of a node that match.
+pub fn durable_letters(router: &Router, filter: &dead_letters::Filter) -> Vec<DeadLetter> {
+    let mut found = Vec::new();
+    for device in router.devices() {
+        let mut gateway = device.gateway.lock();
+        let letters = gateway.letters();
+        found.extend(letters.find(filter).into_iter().filter_map(|number| letters.get(number)));
+    }
+    found
+}
+
+fn words_of(letters: impl IntoIterator<Item = DeadLetter>) -> BTreeSet<u32> {
     let is_ours =
-        |letter: &&DeadLetter| [journal::Actor::TYPE, sketch::Actor::TYPE].contains(&letter.header.to().type_id);
-    listed
-        .letters
-        .iter()
-        .map(|(_, letter)| letter)
-        .filter(is_ours)
-        .filter_map(|letter| word_of(&letter.payload))
-        .collect()
+        |letter: &DeadLetter| [journal::Actor::TYPE, sketch::Actor::TYPE].contains(&letter.header.to().type_id);
+    letters.into_iter().filter(is_ours).filter_map(|letter| word_of(&letter.payload)).collect()
 }
 
 /// Returns the word that a message makes its actor log, if any.

@@ -417,6 +417,7 @@ impl World {
                 self.violations.push(format!("a client closed, and was told: {error}"));
             }
         }
+        let mut shed = clients::refused_durably(node.router());
         let drained = node.drain().await;
         self.trace.event(format_args!("{drained:?}"));
         if !drained.complete {
@@ -447,6 +448,7 @@ impl World {
         let answered = |(_, said): &&(Operation, ClientOutcome)| matches!(said, ClientOutcome::Reply(_));
         self.figures.answers = operations.iter().flatten().filter(answered).count() as u64;
         let mut refused = refused(&*site.letters, Reason::Overloaded);
+        refused.append(&mut shed);
         let told = |(operation, said): &(Operation, ClientOutcome)| {
             (*said == ClientOutcome::Error(Reason::Overloaded)).then_some(operation.what)
         };

@@ -502,6 +502,14 @@ impl DeadLetters for Letters {
         self.kept.totals()
     }
 
+    fn take_numbers(&self, count: u64, lowest: u64) -> u64 {
+        self.kept.take_numbers(count, lowest)
+    }
+
+    fn count_durable(&self, reasons: &[ringhold::client::Reason], overflowed: u64) {
+        self.kept.count_durable(reasons, overflowed);
+    }
+
     fn flush(&self) -> Result<(), ringhold_storage::dead_letters::Error> {
         Ok(())
     }

@@ -72,6 +72,24 @@ fn a_producer_continues_exactly_and_a_forgotten_offset_is_noticed() {
     assert_every_seed_notices(Plant::Node(Failpoint::ForgetsOffsets), Bias::Producers, &["has not had each row once"]);
 }
 
+#[test]
+#[ignore = "slow"]
+fn a_failed_message_is_applied_once_or_is_one_dead_letter_and_a_forgotten_letter_is_noticed() {
+    assert_every_seed_notices(
+        Plant::Node(Failpoint::ForgetsLetters),
+        Bias::Letters,
+        &["0 times, and has 0 dead letters"],
+    );
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_letter_that_outlives_its_retry_is_noticed() {
+    let plant = Some(Plant::Node(Failpoint::KeepsRetriedLetters));
+    let wrong = run(0, Options { plant, bias: Some(Bias::Letters), stop_early: true, ..Options::default() }).violations;
+    assert!(wrong.iter().any(|why| why.contains("has not had each parcel once")), "{wrong:#?}");
+}
+
 /// Asserts that the first seeds pass with this bias, and that each of them fails with the planted fault, for an
 /// expected reason. The bias must construct the situation in which the fault matters.
 pub fn assert_every_seed_notices(plant: Plant, bias: Bias, expected: &[&str]) {

@@ -3,6 +3,8 @@
 //! A letter leaves the queue in one of three ways: it is evicted by newer ones, resent, or dropped on request. All
 //! three are counted. [`Store`] keeps the queue in a directory. [`InMemory`] is for simulation, and for nodes without a
 //! data directory.
+//!
+//! A node keeps its *durable* letters in checkpoints instead. The queue only numbers and counts them.
 
 mod store;
 
@@ -63,14 +65,20 @@ pub struct Filter {
 }
 
 impl Filter {
-    fn takes_number(&self, number: u64) -> bool {
+    /// Returns whether a letter with this number may match.
+    pub fn takes_number(&self, number: u64) -> bool {
         self.newest.is_none_or(|newest| number <= newest)
             && self.numbers.as_ref().is_none_or(|numbers| numbers.contains(&number))
     }
 
+    /// Returns whether a letter to this type and with this reason may match.
+    pub fn takes_kind(&self, to_type: TypeId, reason: Reason) -> bool {
+        self.to_type.is_none_or(|wanted| wanted.is_type_of(to_type))
+            && self.reason.is_none_or(|wanted| wanted == reason)
+    }
+
     fn takes(&self, letter: &DeadLetter) -> bool {
-        self.to_type.is_none_or(|to_type| to_type.is_type_of(letter.header.to().type_id))
-            && self.reason.is_none_or(|reason| letter.reason == reason)
+        self.takes_kind(letter.header.to().type_id, letter.reason)
     }
 
     /// Returns whether the filter selects only by number, so that no letter has to be read.
@@ -100,7 +108,7 @@ pub enum Removal {
 /// A dead letter queue's counters since the data directory was created.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Totals {
-    /// Appended letters by reason, including letters that have since left the queue.
+    /// New letters by reason, including durable letters and letters that have since left the queue.
     pub by_reason: BTreeMap<Reason, u64>,
     /// Letters that were evicted by newer ones.
     pub evicted: u64,
@@ -108,6 +116,8 @@ pub struct Totals {
     pub dropped: u64,
     /// Letters that could not be stored. They appear in none of the other counts.
     pub lost: u64,
+    /// Letters that are in this queue only because the quota of durable letters was exceeded.
+    pub overflowed: u64,
 }
 
 impl Totals {
@@ -116,7 +126,7 @@ impl Totals {
     }
 }
 
-/// A bounded queue of dead letters. Letters are numbered consecutively, and numbers are never reused.
+/// A bounded queue of dead letters. The numbers of its letters increase, and are never reused.
 pub trait DeadLetters: Send + Sync {
     /// Appends the letters, oldest first, and evicts the oldest ones that exceed the bound. Does not wait for a disk.
     fn append(&self, letters: &[DeadLetter]) -> Result<(), Error>;
@@ -131,6 +141,12 @@ pub trait DeadLetters: Send + Sync {
     fn remove(&self, numbers: &BTreeSet<u64>, why: Removal) -> u64;
 
     fn totals(&self) -> Totals;
+
+    /// Takes `count` numbers for durable letters, and returns the first. From now on no number is below `lowest`.
+    fn take_numbers(&self, count: u64, lowest: u64) -> u64;
+
+    /// Counts new durable letters by their reasons, and letters that have [overflowed](Totals::overflowed).
+    fn count_durable(&self, reasons: &[Reason], overflowed: u64);
 
     /// Returns why the disk currently rejects writes, if it does. Letters are buffered in memory meanwhile.
     fn failed(&self) -> Option<String> {
@@ -180,6 +196,19 @@ impl Position {
         self.numbers.insert(self.next);
         self.next += 1;
         self.next - 1
+    }
+
+    fn take_numbers(&mut self, count: u64, lowest: u64) -> u64 {
+        let first = self.next.max(lowest);
+        self.next = first + count;
+        first
+    }
+
+    fn count_durable(&mut self, reasons: &[Reason], overflowed: u64) {
+        for reason in reasons {
+            *self.totals.by_reason.entry(*reason).or_default() += 1;
+        }
+        self.totals.overflowed += overflowed;
     }
 
     /// Evicts the oldest letters that exceed the bound. Returns their numbers.
@@ -261,6 +290,14 @@ impl DeadLetters for InMemory {
         hold(&self.inner).0.totals.clone()
     }
 
+    fn take_numbers(&self, count: u64, lowest: u64) -> u64 {
+        hold(&self.inner).0.take_numbers(count, lowest)
+    }
+
+    fn count_durable(&self, reasons: &[Reason], overflowed: u64) {
+        hold(&self.inner).0.count_durable(reasons, overflowed);
+    }
+
     fn flush(&self) -> Result<(), Error> {
         Ok(())
     }
@@ -288,7 +325,8 @@ impl DeadLetter {
         FIXED_BYTES + self.device.len() + detail + layout + history + self.payload.len()
     }
 
-    fn to_bytes(&self) -> Vec<u8> {
+    /// Encodes the letter. Released nodes have stored this encoding.
+    pub fn to_bytes(&self) -> Vec<u8> {
         let mut bytes = Vec::with_capacity(self.bytes());
         bytes.extend(self.at_us.to_le_bytes());
         bytes.extend(self.header.as_bytes());
@@ -316,7 +354,8 @@ impl DeadLetter {
         bytes
     }
 
-    fn from_bytes(bytes: &[u8]) -> Option<DeadLetter> {
+    /// Decodes a letter; `None` if the bytes are not valid.
+    pub fn from_bytes(bytes: &[u8]) -> Option<DeadLetter> {
         let (at_us, bytes) = bytes.split_first_chunk()?;
         let (header, bytes) = bytes.split_first_chunk()?;
         let (reason, bytes) = bytes.split_first()?;

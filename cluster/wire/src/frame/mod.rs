@@ -86,6 +86,10 @@ pub const PACKED_SINCE: u16 = 7;
 /// The protocol version from which on a node reports each tell of a client that becomes a dead letter. The report travels among the
 /// answers: it has the kind `DeadLetter`, the tell's number, the reason and no payload. It may be repeated on a later session.
 pub const REFUSALS_SINCE: u16 = 9;
+/// Takes the place of the reason in such a report if the tell has not failed, but waits because dead letters exceed their quota.
+pub const FULL_LETTERS: u8 = u8::MAX;
+/// The first protocol version with [`FULL_LETTERS`].
+pub const FULL_LETTERS_SINCE: u16 = 10;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct FrameHeader {

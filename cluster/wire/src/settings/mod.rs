@@ -1,6 +1,7 @@
 //! The settings of a cluster, and the values that each accepts. Nodes apply these rules, and clients check them first.
 
 pub mod idempotency;
+pub mod letters;
 pub mod placement;
 
 use serde::{Deserialize, Serialize};
@@ -72,6 +73,7 @@ pub const SETTINGS: &[Setting] = &[
     MIN_COPIES,
     idempotency::RETENTION,
     idempotency::BYTES,
+    letters::BYTES,
     REBALANCE,
     placement::PLACEMENT,
     placement::AFFINITY,
@@ -97,6 +99,7 @@ impl Settings {
             "rebalance" if ["auto", "manual"].contains(&value) => Ok(()),
             "min_copies" if copies(value).is_some() => Ok(()),
             _ if idempotency::parse(name, value).is_some() => Ok(()),
+            _ if name == letters::BYTES.name && value.parse::<u64>().is_ok() => Ok(()),
             _ => Settings::default().set(name, value),
         }
     }

@@ -432,6 +432,14 @@ impl Header {
         self.is(Kind::Error) && self.to() == ActorId::default() && self.reason().is_some_and(Reason::is_fault)
     }
 
+    /// Returns whether this is the dead letter of a message that had reached its receiver's worker. Such a letter belongs to the
+    /// receiver's shard, and moves with it. The other letters may arise at the sender.
+    #[doc(hidden)]
+    pub fn is_letter_of_receiver(&self) -> bool {
+        self.is(Kind::DeadLetter)
+            && !matches!(self.reason(), Some(Reason::WrongType | Reason::TooLarge | Reason::Stopping))
+    }
+
     /// Marks the message as a tell that had been put aside as poison and is now being resent.
     #[must_use]
     pub fn sent_again(self) -> Header {

@@ -1,8 +1,8 @@
 //! A cut that is also a switch: from one moment on, the workers of a device use another shard table.
 //!
 //! Shards leave for another device, or arrive from one. The cut captures everything that leaves, and this device then drops it:
-//! the actors, the messages for them, the timers that they set, and their messages to other devices that are not in an egress
-//! ring yet. Arriving shards come as the same kinds of records, which the node sends down beforehand. A worker keeps running
+//! the actors, the messages for them, the timers that they set, and their dead letters and messages to other devices that are not
+//! in an egress ring yet. Arriving shards come as the same kinds of records, which the node sends down beforehand. A worker keeps running
 //! until it has them all.
 //!
 //! A message must not overtake an earlier one from the same sender because its path is shorter after the switch. So when shards
@@ -163,7 +163,9 @@ impl Worker {
         });
         let mut away = Queue::default();
         self.outbox.away.drain(|header, payload| {
-            if !(header.is(Kind::Tell) && switch.leaves_sender(header)) {
+            let follows_sender = header.is(Kind::Tell) && switch.leaves_sender(header);
+            let follows_receiver = header.is_letter_of_receiver() && switch.leaves(header);
+            if !follows_sender && !follows_receiver {
                 away.push(header, payload);
             }
             true

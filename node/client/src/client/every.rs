@@ -173,8 +173,12 @@ impl Client {
     /// Runs one tick, and returns the actors that have not handled its message.
     async fn tick(&self, of: TypeId, payload: &[u8], limit: Duration) -> Result<Option<BroadcastFailures>, Error> {
         let deadline = Instant::now() + limit;
-        let late =
-            |what, then| refusal(Code::DeadlineExceeded, format!("{what} within {} ms. {then}", limit.as_millis()));
+        let late = |what, then| {
+            refusal(
+                Code::DeadlineExceeded,
+                self.explain_delay(format!("{what} within {} ms. {then}", limit.as_millis())),
+            )
+        };
         let not_sent = || late("cannot send the message", "No actor has received it");
         if limit.is_zero() {
             return Err(not_sent());

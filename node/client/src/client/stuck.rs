@@ -5,10 +5,36 @@ use std::collections::BTreeMap;
 use tokio::time::{Instant, timeout};
 
 use super::outbox::Outbox;
-use super::{Error, Shared};
+use super::{Client, Error, Shared, refusal};
 
 /// How many times the progress of a node is checked within the limit.
 const CHECKS: u32 = 8;
+
+pub(super) const FULL_LETTERS: &str = "Tells wait because dead letters exceed their quota: retry or drop those with `ringhold \
+                                       deadletter`, or raise `dead_letter_bytes` with `ringhold cluster settings`";
+
+impl Client {
+    /// Returns the reason why a node holds back this client's messages, if it has reported one.
+    pub(super) fn cause_of_delay(&self) -> Option<&'static str> {
+        let outbox = self.shared().outbox.lock();
+        outbox.links.iter().any(|out| out.link.is_held_by_letters()).then_some(FULL_LETTERS)
+    }
+
+    /// Adds the cause to the description of a timeout, if a node has reported one.
+    #[doc(hidden)]
+    pub fn explain_delay(&self, timeout: String) -> String {
+        self.cause_of_delay().map_or_else(|| timeout.clone(), |cause| format!("{timeout}. {cause}"))
+    }
+
+    /// Like [`Client::explain_delay`], for an error. Its code stays the same.
+    #[doc(hidden)]
+    pub fn explain_timeout(&self, timeout: Error) -> Error {
+        match self.cause_of_delay() {
+            Some(cause) => refusal(timeout.code(), format!("{timeout}. {cause}")),
+            None => timeout,
+        }
+    }
+}
 
 impl Shared {
     /// Waits for `done`, unless one of the links in `waited_for` makes no progress for [`super::Options::stuck_after`].

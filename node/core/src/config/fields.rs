@@ -410,7 +410,7 @@ impl NodeSettings {
             "kept",
             &mut config.dead_letters.kept,
             Range::new(0, 1_000_000),
-            "How many of the newest are kept; all are counted.",
+            "How many of the newest are kept; all are counted. Durable letters are all kept: see `dead_letter_bytes`.",
         );
 
         v.section("health", "Monitoring from outside: see docs/health.md and docs/metrics.md.");

@@ -16,6 +16,6 @@ pub use operations::{DeviceFigures, DeviceSignals, supervise, table};
 pub(crate) use operations::{condition, edit, scrub, snapshot};
 pub(crate) use running::quiesce;
 pub use running::{About, Batches, Checkpointing, Device, LEAVE_TIMEOUT, Outlet, START_REASONS, checkpointer, faults};
-pub use state::{emptied, idempotency, lanes, producers};
+pub use state::{emptied, idempotency, lanes, letters, producers};
 pub use transfer::switch;
 pub(crate) use transfer::{former, stamps};

@@ -176,6 +176,9 @@ impl Ingress for Router {
                         self.turn_away(&header, payload, reason, again_in.as_deref(), &mut letters);
                     }
                     Admitted::Full => {
+                        if gateway.waits_for_letters(&header) {
+                            session.report_full_letters(&header);
+                        }
                         full = true;
                         break;
                     }

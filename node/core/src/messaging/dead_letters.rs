@@ -1,25 +1,55 @@
-//! Stores the messages that could not be delivered.
+//! Stores the messages that could not be delivered, and numbers the durable dead letters that the devices store.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering::SeqCst};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::SeqCst};
 
+use ringhold_cluster::state::{DURABLE_LETTERS_SINCE, State};
+use ringhold_kernels::id::TypeId;
 use ringhold_kernels::registry::Registry;
 use ringhold_storage::dead_letters::{self, DeadLetters};
 use ringhold_wire::network::Network;
 
+use super::Router;
+use crate::device::Device;
 use crate::device::gateway::Undelivered;
 
 /// Turns undelivered tells into dead letters. Each is either stored or counted as lost.
 pub(crate) struct DeadLetterSink {
     store: Arc<dyn DeadLetters>,
+    /// Identifies the store in the records of the durable letters that it has numbered.
+    id: u64,
     lost: AtomicU64,
+    /// Whether a full quota has been logged.
+    has_warned: AtomicBool,
     registry: Arc<Registry>,
+    /// The types whose actors are shared by all tenants.
+    shared_types: Arc<[TypeId]>,
     network: Arc<dyn Network>,
 }
 
 impl DeadLetterSink {
-    pub fn new(store: Arc<dyn DeadLetters>, registry: Arc<Registry>, network: Arc<dyn Network>) -> DeadLetterSink {
-        DeadLetterSink { store, lost: AtomicU64::new(0), registry, network }
+    pub fn new(
+        store: Arc<dyn DeadLetters>,
+        id: u64,
+        registry: Arc<Registry>,
+        shared_types: Arc<[TypeId]>,
+        network: Arc<dyn Network>,
+    ) -> DeadLetterSink {
+        let lost = AtomicU64::new(0);
+        DeadLetterSink { store, id, lost, has_warned: AtomicBool::new(false), registry, shared_types, network }
+    }
+
+    /// Applies the cluster's settings to a device's durable letters, and publishes them. Call it before the device's first host starts.
+    pub fn maintain(&self, device: &Device, state: &State) {
+        if state.version() >= Some(DURABLE_LETTERS_SINCE) {
+            device.gateway.lock().allow_durable_letters(state.dead_letter_bytes(), &self.shared_types);
+        }
+        self.publish(device);
+    }
+
+    /// Numbers the device's new durable letters, so that they can be listed.
+    pub fn publish(&self, device: &Device) {
+        device.gateway.lock().letters().publish(self.id, &*self.store);
     }
 
     /// Returns the store, to read or remove dead letters.
@@ -39,19 +69,7 @@ impl DeadLetterSink {
             return;
         }
         let at_us = self.network.wall_us();
-        let letters: Vec<_> = letters
-            .into_iter()
-            .map(|l| dead_letters::DeadLetter {
-                header: l.header,
-                payload: l.payload,
-                reason: l.reason,
-                at_us,
-                device: device.into(),
-                history: l.history,
-                detail: l.detail,
-                layout: self.registry.get(l.header.to().type_id).map(|of| of.layout_hash),
-            })
-            .collect();
+        let letters: Vec<_> = letters.into_iter().map(|letter| letter.dated(device, at_us, &self.registry)).collect();
         if let Err(e) = self.store.append(&letters) {
             let lost = match &e {
                 dead_letters::Error::NoRoom { lost, .. } => *lost,
@@ -63,5 +81,36 @@ impl DeadLetterSink {
                 tracing::error!(lost = before + lost, "cannot store dead letters, so they are only counted: {e}");
             }
         }
+    }
+}
+
+impl Router {
+    /// Maintains the durable letters of all devices, and logs when their quota makes clients wait.
+    pub(crate) fn maintain_letters(&self, state: &State) {
+        for device in self.routes.present() {
+            self.letters.maintain(device, state);
+        }
+        let warning = self.letter_quota_warning();
+        if !self.letters.has_warned.swap(warning.is_some(), SeqCst)
+            && let Some(warning) = warning
+        {
+            tracing::warn!("{warning}");
+        }
+    }
+
+    /// Returns a warning if a tenant's durable letters exceed their quota on a device.
+    pub(crate) fn letter_quota_warning(&self) -> Option<String> {
+        let full = self.routes.present().find(|device| device.gateway.lock().letters().is_any_full())?;
+        Some(format!(
+            "the dead letters of device `{}` exceed their quota, so clients' tells wait: retry or drop them with `ringhold \
+             deadletter`, or raise `dead_letter_bytes` with `ringhold cluster settings`",
+            full.name
+        ))
+    }
+
+    /// Returns the number of dead letters that the node keeps now.
+    pub(crate) fn letters_kept(&self) -> u64 {
+        let durable: u64 = self.routes.present().map(|device| device.gateway.lock().letters().count()).sum();
+        durable + self.letters.store.count()
     }
 }

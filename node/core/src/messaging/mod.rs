@@ -28,6 +28,7 @@ use std::time::Duration;
 use ringhold_cluster::state::State;
 use ringhold_kernels::hlc::Hlc;
 use ringhold_kernels::id::TypeId;
+use ringhold_kernels::id::fnv1a;
 use ringhold_kernels::message::{Header, Kind, Reason, append, payload_bytes_max, split_first};
 use ringhold_kernels::registry::Registry;
 use ringhold_kernels::tenant::Tenant;
@@ -126,13 +127,19 @@ impl Router {
             let taken = to.gateway.lock().lanes.taken(from.number);
             from.gateway.lock().lanes.skip(to.number, taken);
         }
+        let id = fnv1a(name.id.as_bytes()) ^ u64::from(cluster.number());
+        let letters = DeadLetterSink::new(letters, id, registry.clone(), shared_types.clone(), network.clone());
+        // Do this before any other letter takes a number.
+        for device in &devices {
+            letters.maintain(device, &cluster.state());
+        }
         let routes = Arc::new(Routes::new(DeviceTable::new(devices), shards, cluster.clone()));
         Arc::new(Router {
             own_asks: OwnAsks::new(&*network),
             lanes: lanes::Lanes::new(&registry),
             catalog: Arc::new(Catalog::new(registry.clone(), shared_types, cluster.clone())),
             ledger: Arc::new(GatewayLedger::new(routes.clone(), sessions.clone())),
-            letters: DeadLetterSink::new(letters, registry.clone(), network.clone()),
+            letters,
             name,
             registry,
             slot_bytes,
@@ -323,16 +330,25 @@ impl Outlet for Router {
             out.numbered.clear();
         }
         let trace_of = |report: &FaultReport| {
-            let letter = out.letters.iter().find(|l| l.header.to() == report.actor && l.reason == report.reason)?;
-            self.tracer().place_of(letter.header.span())
+            let mut letters = out.letters.iter().map(|l| (l.header, l.reason)).chain(out.kept.iter().copied());
+            let (header, _) =
+                letters.find(|(header, reason)| header.to() == report.actor && *reason == report.reason)?;
+            self.tracer().place_of(header.span())
         };
         from.log_faults(&out.faults, trace_of);
         self.settle_undelivered(&from.name, std::mem::take(&mut out.letters));
+        for (header, reason) in out.kept.drain(..).filter(|(header, _)| header.from().is_client()) {
+            self.sessions.report_refusal(&header, reason);
+        }
+        if out.overflowed > 0 {
+            self.letters.store().count_durable(&[], std::mem::take(&mut out.overflowed));
+        }
         out.faults.clear();
         self.sessions.observed().dequeue.record(began.elapsed());
     }
 
     fn committed(&self, device: &Device) {
+        self.letters.publish(device);
         for other in self.devices() {
             self.release_covered(device, other);
             self.release_covered(other, device);

@@ -22,7 +22,9 @@ use ringhold_kernels::hlc::Hlc;
 use ringhold_kernels::message::{Header, Kind, Reason};
 use ringhold_kernels::tenant::Tenant;
 use ringhold_wire::counters::{Counters, bump};
-use ringhold_wire::frame::{FrameBuffer, REFUSALS_SINCE, session_and_number, whole_number};
+use ringhold_wire::frame::{
+    FULL_LETTERS, FULL_LETTERS_SINCE, FrameBuffer, REFUSALS_SINCE, session_and_number, whole_number,
+};
 use ringhold_wire::tls::Principal;
 use ringhold_wire::wire::{ANSWER_BYTES_MAX, Close, Code, Hello, SessionStatus, Welcome};
 use tokio::sync::Notify;
@@ -66,6 +68,8 @@ pub struct Session {
     pub(crate) moved: AtomicBool,
     /// Whether the client has sent a producer's tell or a request about producers. Its messages then wait instead of being refused.
     pub(crate) is_producer: AtomicBool,
+    /// The sender's key in the last message that has waited for room among the dead letters.
+    waits_for_letters: AtomicU64,
     /// The last message that counts as covered only because its device has stopped, or zero.
     pub(crate) stranded: AtomicU64,
     address: SocketAddr,
@@ -141,6 +145,7 @@ impl Session {
             clock: ClientClock::default(),
             moved: AtomicBool::new(false),
             is_producer: AtomicBool::new(false),
+            waits_for_letters: AtomicU64::new(0),
             stranded: AtomicU64::new(0),
             address,
             client: hello.client.clone(),
@@ -249,6 +254,17 @@ impl Session {
         if self.outgoing.lock().frames.is_empty() {
             let report = Header::new(Kind::DeadLetter, tell.from(), tell.to(), 0, Hlc(0));
             self.report_refusal(&report.with_code(Code::ProducerFenced as u8));
+        }
+    }
+
+    /// Tells the client that this message waits for room among the dead letters.
+    pub(crate) fn report_full_letters(&self, tell: &Header) {
+        // The message is offered again and again.
+        let sender = tell.from().key.0;
+        if self.version >= FULL_LETTERS_SINCE && self.waits_for_letters.swap(sender, SeqCst) != sender {
+            self.report_refusal(
+                &Header::new(Kind::DeadLetter, tell.from(), tell.to(), 0, Hlc(0)).with_code(FULL_LETTERS),
+            );
         }
     }
 

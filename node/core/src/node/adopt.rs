@@ -147,6 +147,7 @@ impl DeviceAdopter {
             self.cluster.cancel_last(number);
         })?;
         introduce(&router, &made.device);
+        router.letters.maintain(&made.device, &state);
         let mut letters = Vec::new();
         router.add_device(&made.device, &mut letters)?;
         router.settle_undelivered(&made.device.name, letters);

@@ -52,5 +52,9 @@ ringhold_cluster::failpoints! {
         ForgetsKeys,
         /// A shard accepts the offsets of a producer's new instance from the start.
         ForgetsOffsets,
+        /// A device starts without the dead letters in its checkpoint.
+        ForgetsLetters,
+        /// A dead letter stays after its retry.
+        KeepsRetriedLetters,
     }
 }

@@ -78,6 +78,9 @@ pub(super) fn admit_client(
     let tenant = enter_tenant(hello, principal, catalog);
     // A client that knows another cluster by this address learns of this one, whatever number the node had there.
     let is_of_this_cluster = hello.lane.before.as_ref().is_none_or(|before| before.home == home.id);
+    let is_for_other_node = hello.lane.node != 0 && hello.lane.node != home.number && is_of_this_cluster;
+    // Any node serves an administrator's requests. But a lane with messages would keep replacing the client's own lane to this node.
+    let may_administer = hello.admin && !(is_for_other_node && (hello.lane.first > 1 || hello.lane.again > 0));
     let refused = if ingress.is_revoked(&principal.serial) {
         Some(not_accepted(hello, REVOKED.into()))
     } else if let Err(why) = &tenant {
@@ -94,11 +97,11 @@ pub(super) fn admit_client(
         )))
     } else if let Some(wanted) = hello.cluster.as_ref().filter(|wanted| **wanted != about.node.cluster) {
         Some(Refused::Cluster { wanted: wanted.clone(), actual: about.node.cluster.clone() })
-    } else if hello.admin && shared.sessions.admins() < wire::ADMIN_SESSIONS_MAX {
+    } else if may_administer && shared.sessions.admins() < wire::ADMIN_SESSIONS_MAX {
         None
     } else if shared.sessions.len() >= shared.sessions_max {
         Some(Refused::TooManySessions { sessions_max: shared.sessions_max as u32 })
-    } else if hello.lane.node != 0 && hello.lane.node != home.number && is_of_this_cluster {
+    } else if is_for_other_node {
         Some(Refused::OtherNode { wanted: hello.lane.node, actual: home.number })
     } else {
         shedder.refuses_session().map(Refused::Overloaded)

@@ -30,7 +30,7 @@ pub fn status(router: &Router, uptime: Duration) -> Status {
         payload_bytes_max: payload_bytes_max(router.slot_bytes as usize) as u32,
         actor_types: router.registry.types().len() as u32,
         devices: router.routes.present().map(|d| d.status()).collect(),
-        dead_letters_kept: router.letters.store().count(),
+        dead_letters_kept: router.letters_kept(),
         dead_letters: router.letters.store().totals().appended() + lost,
         dead_letters_lost: lost,
         dead_letters_failed: router.letters.store().failed(),

@@ -254,13 +254,15 @@ fn show(store: &Store, device: &str, epoch: u64, registry: &Registry, output: Ou
     let mut types: BTreeMap<TypeId, OfType> = BTreeMap::new();
     let (mut queued, mut timers, mut out, mut done) = (0u64, 0u64, 0u64, 0);
     let mut keys = 0u64;
+    let mut letters = 0u64;
     let mut told = progress(chain.iter().map(|manifest| manifest.bytes()).sum(), "read");
     let visited = store.checkpoints.visit(device, epoch, |_, record, whole| {
         done += whole.len() as u64;
         told(done);
         match record {
             _ if record.is_idempotency_key() => keys += 1,
-            _ if record.is_of_producer() => {}
+            _ if record.is_dead_letter() => letters += 1,
+            _ if record.is_gateway_state() => {}
             Record::Actor { id, handled, faults, state } => {
                 let found = types.entry(id.type_id).or_default();
                 found.actors += 1;
@@ -293,6 +295,7 @@ fn show(store: &Store, device: &str, epoch: u64, registry: &Registry, output: Ou
     value["timers"] = timers.into();
     value["out"] = out.into();
     value["idempotency_keys"] = keys.into();
+    value["dead_letters"] = letters.into();
     output.result(&value, || {
         let mut text = format!(
             "checkpoint {epoch} of {device}, cut at {} UTC, on {}",
@@ -304,6 +307,9 @@ fn show(store: &Store, device: &str, epoch: u64, registry: &Registry, output: Ou
         }
         if keys > 0 {
             text.push_str(&format!(", with {}", counted(keys, "idempotency key")));
+        }
+        if letters > 0 {
+            text.push_str(&format!(", with {}", counted(letters, "dead letter")));
         }
         text.push_str(&format!(
             "\n{} to be handled, {} to be sent later, {} on their way out\n\n",

@@ -27,6 +27,7 @@ use super::connect::{ConnectFailure, Connected, connect_again, connect_any};
 use super::outbox::Outbox;
 use super::retained::Retained;
 use super::shared::ClientState;
+use super::stuck::FULL_LETTERS;
 use super::visited::Visited;
 use super::{BACKOFF, CLOSE_DEADLINE, Code, Error, Options, Shared, refusal};
 pub(super) use give_up::end;
@@ -57,6 +58,8 @@ pub(super) struct Link {
     wanted: AtomicBool,
     /// Whether the node's last frame allowed batches to widen their window.
     pub is_wide: AtomicBool,
+    /// The number of the last tell that has waited at the node for room among the dead letters.
+    pub waits_for_letters: AtomicU64,
     state: Mutex<State>,
 }
 
@@ -81,8 +84,15 @@ impl Link {
             restart: Notify::new(),
             wanted: AtomicBool::new(false),
             is_wide: AtomicBool::new(false),
+            waits_for_letters: AtomicU64::new(0),
             state: Mutex::default(),
         }
+    }
+
+    /// Whether the node holds back a tell because dead letters exceed their quota.
+    pub fn is_held_by_letters(&self) -> bool {
+        let confirmed = self.retained.lock().confirmed();
+        self.waits_for_letters.load(SeqCst) > confirmed && self.connection().is_some()
     }
 
     /// Makes the link connect, or start a new session if the messages to carry have changed.
@@ -131,6 +141,9 @@ impl Link {
 
     /// Explains why nothing reaches the node, as far as the client knows.
     pub fn why_not(&self) -> String {
+        if self.is_held_by_letters() {
+            return FULL_LETTERS.into();
+        }
         let state = self.state.lock();
         match (&state.connection, &state.failed) {
             (None, Some(failed)) => failed.clone(),

@@ -338,6 +338,10 @@ async fn read(
         for report in refused.drain(..) {
             let mut outbox = shared.outbox.lock();
             let number = whole_number(outbox.pushed, ticket_of(&report));
+            if report.code() == ringhold_wire::frame::FULL_LETTERS {
+                link.waits_for_letters.store(number, SeqCst);
+                continue;
+            }
             let reason = report.reason().unwrap_or(Reason::Malformed);
             outbox.refused(number, reason);
             outbox.broadcasts.refused(number, report.from().key, reason);

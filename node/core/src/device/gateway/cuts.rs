@@ -173,8 +173,10 @@ impl DeviceGateway {
         lanes.close(journal.closing_numbered(), |kind, body| checkpoint::push_node(part, kind, body));
     }
 
-    /// Returns the shard records for the checkpoint of the cut that has just been closed.
-    pub(crate) fn write_shard_records(&mut self) -> Vec<u8> {
+    /// Returns the shard records for the checkpoint of the cut that has just been closed. New dead letters get the
+    /// `device`'s name and the wall time.
+    pub(crate) fn write_shard_records(&mut self, device: &str, wall_us: u64) -> Vec<u8> {
+        self.stage_letters(device, wall_us);
         self.pending.records.write()
     }
 

@@ -20,7 +20,7 @@ use super::moves::ShardMove;
 use super::pace::Pace;
 use super::pending_asks::AskSet;
 use super::unnumbered::{Message, Unnumbered};
-use super::{is_answer, node_record};
+use super::{KEPT_LETTER, Undelivered, is_answer, node_record};
 use crate::device::state::lanes::{Away, DeviceLanes, Payload};
 use crate::device::state::retained::Retained;
 use crate::membership::shards::Shards;
@@ -85,6 +85,8 @@ struct RingLog {
     ring_base: u64,
     /// Output that waits for the checkpoint that covers it.
     held: VecDeque<Held>,
+    /// The durable dead letters among that output, each with its number in the egress ring.
+    letters: VecDeque<(u64, Undelivered)>,
 }
 
 /// An output message, and its number in the egress ring.
@@ -119,6 +121,8 @@ struct Closing {
     leaving: Vec<(usize, Held)>,
     /// Messages to undecided shards.
     undecided: Vec<(usize, Held)>,
+    /// Durable dead letters, each with its number in the egress ring.
+    letters: Vec<(usize, u64, Undelivered)>,
     adopted: u64,
 }
 
@@ -295,10 +299,20 @@ impl Journal {
         holds
     }
 
+    /// Holds a dead letter for the checkpoint that covers it, which will store it.
+    pub(super) fn hold_letter(&mut self, ring: usize, in_ring: u64, letter: Undelivered) {
+        self.logs[ring].letters.push_back((in_ring, letter));
+    }
+
+    /// Whether any durable dead letter waits for its checkpoint.
+    pub(crate) fn holds_letters(&self) -> bool {
+        self.logs.iter().any(|log| !log.letters.is_empty()) || self.closing_letters().next().is_some()
+    }
+
     /// Whether this message is released only once it is covered. That depends on the type that sent it or, for a dead
     /// letter, on the type that did not handle it.
     pub(super) fn is_committed(&self, header: &Header) -> bool {
-        let by = if header.is(Kind::DeadLetter) { header.to() } else { header.from() };
+        let by = if header.is(Kind::DeadLetter) || header.is(KEPT_LETTER) { header.to() } else { header.from() };
         let mut holds = self.commits(by.type_id);
         failpoint!(Failpoint::ReleasesEarly => holds = false);
         holds
@@ -361,7 +375,10 @@ impl Journal {
         let mut drops = true;
         failpoint!(Failpoint::KeepsHeld => drops = false);
         if drops {
-            self.logs.iter_mut().for_each(|log| log.held.clear());
+            for log in &mut self.logs {
+                log.held.clear();
+                log.letters.clear();
+            }
             self.answers = 0;
         }
         self.end_hold_all();
@@ -379,12 +396,12 @@ impl Journal {
 
     /// Whether any output waits for the next checkpoint.
     pub fn holds_output(&self) -> bool {
-        self.logs.iter().any(|log| !log.held.is_empty()) || self.unnumbered.has_decided()
+        self.logs.iter().any(|log| !log.held.is_empty() || !log.letters.is_empty()) || self.unnumbered.has_decided()
     }
 
     /// Whether no output is held or waits for a number, and no checkpoint is being made durable.
     pub(super) fn is_settled(&self) -> bool {
-        self.held().next().is_none() && self.unnumbered.is_empty() && self.closing.is_none()
+        self.held().next().is_none() && !self.holds_letters() && self.unnumbered.is_empty() && self.closing.is_none()
     }
 
     /// Records that the checkpoint of this epoch begins, and how long the previous one took.
@@ -437,6 +454,9 @@ impl Journal {
                 record(node_record::ADMITTED, header, payload);
             });
             closing.marks.push((ring, mark));
+            while let Some((in_ring, letter)) = log.letters.pop_front_if(|(in_ring, _)| *in_ring < cut.egress) {
+                closing.letters.push((ring, in_ring, letter));
+            }
             while let Some(held) = log.held.pop_front_if(|held| held.in_ring < cut.egress) {
                 let header = &held.header;
                 let answers = usize::from(is_answer(header));
@@ -475,6 +495,11 @@ impl Journal {
         self.closing.iter().flat_map(|cut| &cut.outputs).map(|(_, held)| (&held.header, &held.payload[..]))
     }
 
+    /// Returns the durable dead letters of the closed cut.
+    pub(super) fn closing_letters(&self) -> impl Iterator<Item = &Undelivered> {
+        self.closing.iter().flat_map(|cut| &cut.letters).map(|(_, _, letter)| letter)
+    }
+
     /// Returns the last adoption that the closed cut contains.
     pub fn closing_adopted(&self) -> u64 {
         self.closing.as_ref().map_or(0, |closing| closing.adopted)
@@ -484,6 +509,7 @@ impl Journal {
     pub fn closes_output(&self) -> bool {
         self.closing.as_ref().is_some_and(|cut| {
             cut.outputs.len() + cut.away.len() + cut.again.len() + cut.leaving.len() + cut.undecided.len() > 0
+                || !cut.letters.is_empty()
         })
     }
 
@@ -513,7 +539,8 @@ impl Journal {
     /// for the next checkpoint. Otherwise the next host produces it again. Returns false if no cut was closed.
     pub(super) fn roll_back(&mut self, has_host: bool) -> bool {
         self.pace.end();
-        let Some(Closing { outputs, answers, away, again, leaving, undecided, .. }) = self.closing.take() else {
+        let Some(Closing { outputs, answers, away, again, leaving, undecided, letters, .. }) = self.closing.take()
+        else {
             return false;
         };
         self.unnumbered.put_back(again.into_iter().map(|Away { header, payload, .. }| (header, payload)));
@@ -525,6 +552,9 @@ impl Journal {
             let mut held: Vec<_> = outputs.into_iter().chain(away).chain(leaving).chain(undecided).collect();
             held.sort_by_key(|(_, held)| std::cmp::Reverse(held.in_ring));
             held.into_iter().for_each(|(ring, held)| self.logs[ring].held.push_front(held));
+            for (ring, in_ring, letter) in letters.into_iter().rev() {
+                self.logs[ring].letters.push_front((in_ring, letter));
+            }
         }
         true
     }

@@ -15,6 +15,7 @@ pub mod flow_control;
 mod hosts;
 mod journal;
 mod keyed;
+mod letters;
 mod moves;
 mod outcome;
 mod pace;
@@ -49,6 +50,7 @@ pub use cuts::Noted;
 use dropped::DroppedAsks;
 use flow_control::{Entry, Policy};
 pub use journal::{Journal, Retention};
+use letters::{KEPT_LETTER, LetterSorter, Sorting};
 pub use moves::Left;
 use moves::ShardMove;
 pub use outcome::{Admitted, FaultReport, Loss, Outcome, Sender, Totals, Undelivered};
@@ -88,6 +90,7 @@ pub struct DeviceGateway {
     broadcasts: Pacer,
     pending: PendingAsks,
     dropped: DroppedAsks,
+    sorter: LetterSorter,
     /// The limit on asks in the device: as many as the part of an egress ring that is reserved for answers.
     asks_max: usize,
     /// The gateway's clock, which stamps every message that is admitted.
@@ -138,6 +141,7 @@ impl DeviceGateway {
             broadcasts: Pacer::new(registry),
             pending: PendingAsks { records, failures: Failures::new(registry.clone()), ..PendingAsks::default() },
             dropped: DroppedAsks::default(),
+            sorter: LetterSorter::new(registry.clone()),
             lanes: DeviceLanes::default(),
             asks_max: (shape.egress_slots / 2) as usize,
             clock: Hlc::default(),
@@ -243,7 +247,7 @@ impl DeviceGateway {
         if let Some(reason) = self.closed {
             return self.refuse(reason);
         }
-        if self.is_shard_closed(header) {
+        if self.is_shard_closed(header) || sender.is_some() && self.waits_for_letters(header) {
             return Admitted::Full;
         }
         if header.is(Kind::Every) {
@@ -418,13 +422,20 @@ impl DeviceGateway {
     /// Collects the device's output. Returns how many messages there were.
     pub fn collect(&mut self, out: &mut Outcome) -> usize {
         let first = out.letters.len();
-        let collected = self.link.drain_ring_pairs(COLLECT_MAX, |ring, number, header, payload| {
-            let explained = if header.is(Kind::Error) { self.pending.failures.explain(header, payload) } else { None };
-            let (header, payload) = explained.as_ref().map_or((header, payload), |(error, text)| (error, text));
-            let must_wait = must_wait(self.moving.as_ref(), &self.pending, header);
-            if !self.journal.hold(ring, number, header, payload, must_wait) {
-                self.pending.hand_on(header, payload, out);
+        let DeviceGateway { link, journal, pending, moving, sorter, poison, .. } = self;
+        let moving = moving.as_ref();
+        let collected = link.drain_ring_pairs(COLLECT_MAX, |ring, in_ring, header, payload| {
+            if header.is(Kind::Error) || header.is(Kind::DeadLetter) {
+                let explained = pending.failures.explain(header, payload).map(|error| vec![error]);
+                let sorting = Sorting { journal, pending, poison, ring, in_ring };
+                if let Some(instead) = explained.or_else(|| sorter.sort(header, payload, sorting, out)) {
+                    for (header, payload) in &instead {
+                        hold_or_release(journal, pending, moving, (ring, in_ring), header, payload, out);
+                    }
+                    return;
+                }
             }
+            hold_or_release(journal, pending, moving, (ring, in_ring), header, payload, out);
         });
         self.annotate_poison(out, first);
         collected
@@ -509,11 +520,14 @@ impl DeviceGateway {
         self.pending.clients.uncovered(client).and(self.pending.clients.newest(client))
     }
 
-    /// Returns a counter that increases with each adoption, and with each message accepted from a client or another
-    /// device. A message whose actor has moved to another local device changes nothing else here, but its sender still
+    /// Returns a counter that increases with each adoption, each change of a durable letter, and each message accepted from a client
+    /// or another device. A message whose actor has moved to another local device changes nothing else here, but its sender still
     /// waits for a checkpoint.
     pub fn moved(&self) -> u64 {
-        self.pending.clients.moved() + self.lanes.taken_from_all() + self.adoptions.taken()
+        self.pending.clients.moved()
+            + self.lanes.taken_from_all()
+            + self.adoptions.taken()
+            + self.pending.records.letters.changes()
     }
 
     /// Whether there will be checkpoints to wait for.
@@ -552,6 +566,22 @@ impl DeviceGateway {
 
     pub fn unhandled(&self) -> &BTreeMap<Reason, u64> {
         &self.pending.unhandled
+    }
+}
+
+/// Holds the output message at this position of an egress ring, or releases it if it need not wait for a checkpoint.
+#[inline(always)]
+fn hold_or_release(
+    journal: &mut Journal,
+    pending: &mut PendingAsks,
+    moving: Option<&ShardMove>,
+    (ring, in_ring): (usize, u64),
+    header: &Header,
+    payload: &[u8],
+    out: &mut Outcome,
+) {
+    if !journal.hold(ring, in_ring, header, payload, must_wait(moving, pending, header)) {
+        pending.hand_on(header, payload, out);
     }
 }
 

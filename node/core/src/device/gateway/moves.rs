@@ -41,6 +41,11 @@ impl ShardMove {
         self.carried.is_some() && self.shards.has(key)
     }
 
+    /// Whether admission is closed for this key's shard.
+    pub fn is_closed(&self, key: Key) -> bool {
+        self.closed && self.shards.has(key)
+    }
+
     /// Whether an output message moves with its sender.
     pub fn leaves_with(&self, header: &Header) -> bool {
         self.leaves && header.is(Kind::Tell) && self.shards.has(header.from().key)
@@ -61,7 +66,7 @@ pub struct Left {
 impl DeviceGateway {
     /// Whether admission is currently closed for this message's shard.
     pub(super) fn is_shard_closed(&self, header: &Header) -> bool {
-        self.moving.as_ref().is_some_and(|moving| moving.closed && moving.shards.has(header.to().key))
+        self.moving.as_ref().is_some_and(|moving| moving.is_closed(header.to().key))
     }
 
     /// Starts holding the messages that actors of these shards send to other devices. Their earlier messages move with

@@ -6,7 +6,7 @@ use ringhold_kernels::link::Reading;
 use ringhold_kernels::message::{Header, Reason};
 use ringhold_kernels::registry::Registry;
 use ringhold_kernels::suspects::Suspect;
-use ringhold_storage::dead_letters::Strike;
+use ringhold_storage::dead_letters::{DeadLetter, Strike};
 use ringhold_wire::wire::Detail;
 use tokio::time::Instant;
 
@@ -87,11 +87,16 @@ pub struct Outcome {
     /// Messages for other devices that have a sequence number.
     pub numbered: Vec<Away>,
     pub letters: Vec<Undelivered>,
-    /// Tells that ended in a fault, for the log. Each is among the letters too.
+    /// The headers and reasons of messages whose dead letters are durable, or will be.
+    pub kept: Vec<(Header, Reason)>,
+    /// How many of the letters would be durable if their quota were not exceeded.
+    pub overflowed: u64,
+    /// Tells that ended in a fault, for the log. Each is in `letters` or in `kept` too.
     pub faults: Vec<FaultReport>,
 }
 
 /// A message that was not handled.
+#[derive(Clone)]
 pub struct Undelivered {
     pub header: Header,
     pub payload: Vec<u8>,
@@ -105,6 +110,13 @@ pub struct Undelivered {
 impl Undelivered {
     pub fn new(header: &Header, payload: &[u8], reason: Reason) -> Undelivered {
         Undelivered { header: *header, payload: payload.to_vec(), reason, history: Vec::new(), detail: String::new() }
+    }
+
+    /// Returns the dead letter that a device makes of the message at this wall time.
+    pub fn dated(self, device: &str, at_us: u64, registry: &Registry) -> DeadLetter {
+        let Undelivered { header, payload, reason, history, detail } = self;
+        let layout = registry.get(header.to().type_id).map(|of| of.layout_hash);
+        DeadLetter { header, payload, reason, at_us, device: device.into(), history, layout, detail }
     }
 }
 

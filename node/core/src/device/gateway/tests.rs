@@ -52,8 +52,18 @@ fn close(gateway: &mut DeviceGateway, epoch: u64, out: &mut Outcome) -> Vec<u8> 
     let mut part = Vec::new();
     gateway.begin_checkpoint(None, false);
     gateway.close_cut(&[Cut { epoch, ..Cut::default() }], None, &mut part, out);
-    gateway.write_shard_records();
+    gateway.write_shard_records("cpu0", 1);
     part
+}
+
+/// Closes a cut whose output the test has put into the journal. Returns the shard records.
+fn close_journal(gateway: &mut DeviceGateway, cut: Cut) -> Vec<u8> {
+    gateway.begin_checkpoint(None, false);
+    let DeviceGateway { link, journal, shards, pending, lanes, .. } = gateway;
+    pending.records.note();
+    let context = journal::CutContext { link, shards, lanes, moving: None, asks: &pending.asks, adopted: 0 };
+    journal.close(&[cut], &journal.position(), context, |_, _, _| {});
+    gateway.write_shard_records("cpu0", 1)
 }
 
 fn admit(gateway: &mut DeviceGateway, header: Header) -> Vec<Undelivered> {
@@ -284,9 +294,7 @@ fn held_answers_make_room_for_a_bounded_number_of_asks() {
         gateway.pending_asks_max()
     };
     let close = |gateway: &mut DeviceGateway| {
-        let DeviceGateway { link, journal, shards, pending, lanes, .. } = gateway;
-        let context = journal::CutContext { link, shards, lanes, moving: None, asks: &pending.asks, adopted: 0 };
-        journal.close(&[Cut { egress: 6, ..Cut::default() }], &journal.position(), context, |_, _, _| {});
+        close_journal(gateway, Cut { egress: 6, ..Cut::default() });
         gateway.pending_asks_max()
     };
     assert_eq!((hold(&mut gateway, 10), close(&mut gateway)), (32 + 10, 32 + 10));
@@ -342,9 +350,7 @@ fn a_workers_refusal_frees_a_key_only_once_no_host_can_replay_its_ask() {
     gateway.release_held(&mut out);
     assert_eq!((out.answers.len(), gateway.known(3, 2), gateway.link().pushed(0)), (0, AskState::Waits, 1));
 
-    let DeviceGateway { link, journal, shards, pending, lanes, .. } = &mut gateway;
-    let context = journal::CutContext { link, shards, lanes, moving: None, asks: &pending.asks, adopted: 0 };
-    journal.close(&[Cut { ingress: 1, egress: 1, ..Cut::default() }], &journal.position(), context, |_, _, _| {});
+    close_journal(&mut gateway, Cut { ingress: 1, egress: 1, ..Cut::default() });
     gateway.commit(&mut out);
     assert_eq!(gateway.known(3, 2), AskState::Answered(refusal.with_to(client_id(3, 2)), Vec::new()));
     assert_eq!(gateway.idempotency_keys().usage().0, 0);

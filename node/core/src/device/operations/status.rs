@@ -59,6 +59,8 @@ pub struct DeviceFigures {
     pub slowed: u64,
     /// The number of idempotency keys, and the largest share of their quota that a tenant uses.
     pub idempotency_keys: (usize, f64),
+    /// The same for durable dead letters.
+    pub durable_letters: (u64, f64),
     /// The memory that actors use, and the memory available to them. The latter is 0 for a device without dedicated
     /// memory.
     pub memory: (u64, u64),
@@ -146,6 +148,7 @@ impl Device {
         let unhandled = gateway.unhandled().clone();
         let (window, slowed) = (gateway.queues.flow().window(), gateway.queues.flow().slowed());
         let idempotency_keys = gateway.idempotency_keys().usage();
+        let durable_letters = (gateway.letters().count(), gateway.letters().quota_ratio());
         drop(gateway);
         let report = self.report.lock();
         let in_hand = readings.iter().filter(|r| r.pulse == Pulse::Busy && r.hand_hlc != 0);
@@ -162,6 +165,7 @@ impl Device {
             window,
             slowed,
             idempotency_keys,
+            durable_letters,
             memory: (readings.iter().map(|r| r.table_bytes).sum(), segment.kernel().table_bytes_max.load(Relaxed)),
             free_bytes: readings.iter().map(|r| r.free_bytes).sum(),
             clock: segment.clock().read().map(|clock| (clock.samples, Duration::from_nanos(clock.paused_ns))),

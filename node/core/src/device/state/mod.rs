@@ -3,6 +3,7 @@
 pub mod emptied;
 pub mod idempotency;
 pub mod lanes;
+pub mod letters;
 pub(super) mod poison;
 pub mod producers;
 pub(super) mod retained;

@@ -67,9 +67,8 @@ impl Poison {
         self.known.iter().map(|known| known.suspect).collect()
     }
 
-    /// Records that a host has quarantined this message, and returns the crashes that it caused. Returns `None` if a
-    /// host that started from the same checkpoint has already quarantined this very message.
-    pub fn put_aside(&mut self, letter: &Header, payload: &[u8]) -> Option<Vec<Strike>> {
+    /// Returns the index of the strikes that have condemned the message of this dead letter.
+    fn condemning(&self, letter: &Header, payload: &[u8]) -> Option<usize> {
         // The dead letter no longer records whether the message was a tell or an ask.
         let is = |suspect: &Suspect| {
             [Kind::Tell, Kind::Ask].into_iter().any(|kind| {
@@ -77,9 +76,19 @@ impl Poison {
                 suspect.is(&Suspect { actor: letter.to(), hlc: letter.hlc, hash, condemned: true })
             })
         };
-        let Some(known) = self.known.iter_mut().find(|known| known.suspect.condemned && is(&known.suspect)) else {
-            return Some(Vec::new());
-        };
+        self.known.iter().position(|known| known.suspect.condemned && is(&known.suspect))
+    }
+
+    /// Returns the crashes that a quarantined message has caused.
+    pub fn history(&self, letter: &Header, payload: &[u8]) -> Vec<Strike> {
+        self.condemning(letter, payload).map_or(Vec::new(), |index| self.known[index].history.clone())
+    }
+
+    /// Records that a host has quarantined this message, and returns the crashes that it caused. Returns `None` if a
+    /// host that started from the same checkpoint has already quarantined this very message.
+    pub fn put_aside(&mut self, letter: &Header, payload: &[u8]) -> Option<Vec<Strike>> {
+        let Some(index) = self.condemning(letter, payload) else { return Some(Vec::new()) };
+        let known = &mut self.known[index];
         if known.aside.contains(&letter.hlc) {
             return None;
         }

@@ -108,7 +108,7 @@ fn bytes_of(records: &[u8]) -> usize {
 #[derive(Default)]
 pub(crate) struct LeavingPart {
     actors: Vec<u8>,
-    /// Timers, and messages that actors had sent out of the device.
+    /// Timers, dead letters, and messages that actors had sent out of the device.
     sent: Vec<u8>,
     queued: [Vec<u8>; 2],
     hlc: u64,
@@ -124,6 +124,9 @@ impl LeavingPart {
             }
             Record::Timer { header, .. } if leaving.has(header.from().key) => self.sent.extend_from_slice(bytes),
             Record::Out { header, .. } if header.is(Kind::Tell) && leaving.has(header.from().key) => {
+                self.sent.extend_from_slice(bytes);
+            }
+            Record::Out { header, .. } if header.is_letter_of_receiver() && leaving.has(header.to().key) => {
                 self.sent.extend_from_slice(bytes);
             }
             Record::Cut(cut) => self.hlc = self.hlc.max(cut.hlc),

@@ -52,7 +52,8 @@ pub struct Facts {
     pub clock_differs: Option<String>,
     /// The damage that scrubbing has found and not repaired yet.
     pub damage: Vec<String>,
-    /// Warnings that replies of `committed` types depend on a single disk, the nodes' handler code differs, or backups fail.
+    /// Warnings that replies of `committed` types depend on a single disk, the nodes' handler code differs, backups fail, or dead
+    /// letters exceed their quota.
     pub warnings: Vec<String>,
 }
 

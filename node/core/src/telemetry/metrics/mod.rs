@@ -41,6 +41,7 @@ pub struct Snapshot {
     /// The counts of unhandled messages and of device host starts, by reason. They include retired devices.
     pub unhandled: BTreeMap<Reason, u64>,
     pub starts: BTreeMap<&'static str, u64>,
+    pub letters_overflowed: u64,
     pub types: Vec<TypeSnapshot>,
     pub health: Report,
     pub cluster: ClusterFigures,
@@ -154,6 +155,7 @@ pub fn read(router: &Router, status: Status, health: Report) -> Snapshot {
         devices,
         unhandled,
         starts,
+        letters_overflowed: router.letters.store().totals().overflowed,
         types: types.collect(),
         times: router.sessions.observed().read(),
         cluster: figures,
@@ -262,6 +264,9 @@ const NODE: &[Metric<Snapshot>] = &[
     counter("dead_letters", "Dead letters since the node started", |s| count(s.status.dead_letters)),
     counter("dead_letters_lost", "Dead letters since the node started that could not be stored", |s| {
         count(s.status.dead_letters_lost)
+    }),
+    counter("dead_letters_overflowed", "Dead letters that were not made durable because their quota was full", |s| {
+        count(s.letters_overflowed)
     }),
     gauge(
         "load_shedding_level",
@@ -397,6 +402,10 @@ const FIGURES: &[Metric<DeviceFigures>] = &[
     gauge("idempotency_keys", None, "Idempotency keys that are remembered", |d| count(d.idempotency_keys.0 as u64)),
     worst("idempotency_quota_ratio", None, "The largest share of `idempotency_bytes` that a tenant uses", |d| {
         Some(d.idempotency_keys.1)
+    }),
+    gauge("dead_letters_durable", None, "Dead letters that are kept in checkpoints", |d| count(d.durable_letters.0)),
+    worst("dead_letter_quota_ratio", None, "The largest share of `dead_letter_bytes` that a tenant uses", |d| {
+        Some(d.durable_letters.1)
     }),
     worst("message_age", Some(Unit::Seconds), "Age of the oldest message that a worker is handling", |d| {
         Some(d.oldest_us as f64 / 1e6)

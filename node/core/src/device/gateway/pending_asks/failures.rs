@@ -29,10 +29,10 @@ impl Failures {
         Failures { registry, reported: FxHashMap::default() }
     }
 
-    /// Adds the cause to the error of a client's ask that has faulted. Returns `None` for any other error.
+    /// Adds the cause to the error of a client's ask that has faulted. Returns `None` for any other message.
     #[cold]
     pub fn explain(&self, error: &Header, payload: &[u8]) -> Option<(Header, Vec<u8>)> {
-        let site = Site::from_error(payload)?;
+        let site = Site::from_error(payload).filter(|_| error.is(Kind::Error))?;
         Some(with_detail(*error, &self.detail(error.from(), error.reason()?, Some(site))))
     }
 
@@ -64,23 +64,48 @@ impl Failures {
         out.faults.push(FaultReport { actor, reason, site });
     }
 
-    /// Accepts a worker's dead letter. It also fails the asks whose askers are fields of the message.
+    /// Accepts a worker's dead letter that is not durable.
     pub fn take_letter(&mut self, header: &Header, payload: &[u8], reason: Reason, out: &mut Outcome) {
-        let site = if reason.is_fault() { self.reported.remove(&header.to()) } else { None };
+        let (letter, answers) = self.letter(header, payload, reason, None);
+        self.forget_report(header, reason);
+        out.letters.push(letter);
+        for (answer, body) in &answers {
+            append(&mut out.away, answer, body);
+        }
+    }
+
+    /// Accepts the notice of a durable letter.
+    pub fn take_notice(&mut self, header: &Header, reason: Reason, out: &mut Outcome) {
+        self.forget_report(header, reason);
+        out.kept.push((*header, reason));
+    }
+
+    /// Describes a worker's dead letter. Also returns the errors for the asks whose askers are fields of the message.
+    pub fn letter(
+        &self,
+        header: &Header,
+        payload: &[u8],
+        reason: Reason,
+        site: Option<Site>,
+    ) -> (Undelivered, Vec<(Header, Vec<u8>)>) {
+        let site = site.or_else(|| self.reported.get(&header.to()).copied()).filter(|_| reason.is_fault());
         let detail = self.detail(header.to(), reason, site).to_string();
-        out.letters.push(Undelivered { detail, ..Undelivered::new(header, payload, reason) });
+        let letter = Undelivered { detail, ..Undelivered::new(header, payload, reason) };
 
         let is_invalid = matches!(reason, Reason::Malformed | Reason::TooLarge | Reason::WrongType);
         // Only an actor can provide an asker.
-        if is_invalid || header.from().is_client() {
-            return;
-        }
-        let Some(of) = self.registry.get(header.to().type_id) else { return };
-        for waiting in (of.askers_in)(payload) {
+        let of = self.registry.get(header.to().type_id).filter(|_| !is_invalid && !header.from().is_client());
+        let mut answers = Vec::new();
+        for waiting in of.into_iter().flat_map(|of| (of.askers_in)(payload)) {
             let text = site.map_or(Vec::new(), |site| site.to_error(ANSWER_TEXT_BYTES));
-            let (answer, body) =
-                asker::answer(header.to(), waiting, (Kind::Error, Some(reason)), &text, Hlc(header.hlc));
-            append(&mut out.away, &answer, &body);
+            answers.push(asker::answer(header.to(), waiting, (Kind::Error, Some(reason)), &text, Hlc(header.hlc)));
+        }
+        (letter, answers)
+    }
+
+    fn forget_report(&mut self, letter: &Header, reason: Reason) {
+        if reason.is_fault() {
+            self.reported.remove(&letter.to());
         }
     }
 

@@ -13,7 +13,7 @@ use ringhold_kernels::message::{Header, Kind, Reason, append};
 use ringhold_kernels::outbox::shard_of;
 use ringhold_wire::frame::client_id;
 
-use super::{Outcome, Undelivered};
+use super::{KEPT_LETTER, Outcome, Undelivered};
 use crate::device::state::idempotency::is_refusal;
 use crate::device::state::lanes::{ClientLanes, key_of};
 use crate::device::state::shard_records::ShardRecords;
@@ -104,7 +104,12 @@ impl PendingAsks {
                 self.count(reason);
                 self.failures.take_letter(header, payload, reason, out);
             }
-            Some(Kind::Tell | Kind::Ask | Kind::Inspect | Kind::Trace | Kind::Keyed)
+            Some(KEPT_LETTER) => {
+                let reason = header.reason().unwrap_or(Reason::Malformed);
+                self.count(reason);
+                self.failures.take_notice(header, reason, out);
+            }
+            Some(Kind::Tell | Kind::Ask | Kind::Inspect | Kind::Keyed)
             | Some(Kind::Produced | Kind::ProducerRequest)
             | None => self.stray += 1,
         }

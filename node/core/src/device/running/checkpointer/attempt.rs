@@ -394,7 +394,7 @@ impl Attempt {
                 return Err(Error::HostEnded);
             }
             gateway.close_cut(&cuts, self.noted.take(), &mut part, out);
-            among_actors = gateway.write_shard_records();
+            among_actors = gateway.write_shard_records(&device.name, device.network.wall_us());
             push_timers_replaced(&mut part, gateway.link().timers_replaced_us());
             if let (Some(Leaving { shards, adoption, carried }), Some(switch)) = (self.leaving.take(), switch) {
                 // If the receiver is gone, the migration was cancelled.

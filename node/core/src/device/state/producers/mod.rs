@@ -181,8 +181,12 @@ impl Producers {
     }
 
     /// Whether a tenant has a producer in these shards.
-    fn has_any(&self, tenant: Tenant) -> bool {
+    pub(in crate::device) fn has_any(&self, tenant: Tenant) -> bool {
         self.marks.range(ids_of(tenant)).next().is_some() || self.directory.range(ids_of(tenant)).next().is_some()
+    }
+
+    pub(in crate::device) fn is_empty(&self) -> bool {
+        self.marks.is_empty() && self.directory.is_empty()
     }
 
     fn remove(&mut self, is_affected: impl Fn(Tenant) -> bool, shards: &ShardSet) {

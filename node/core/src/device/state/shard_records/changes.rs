@@ -59,6 +59,11 @@ impl<Id: Copy + Ord> Changes<Id> {
         !self.unnoted.contains(&id)
     }
 
+    /// Whether a change of this record has yet to become durable.
+    pub fn contains(&self, id: Id) -> bool {
+        [&self.unnoted, &self.changed, &self.written].iter().any(|ids| ids.contains(&id))
+    }
+
     pub fn unnoted(&self) -> impl Iterator<Item = Id> {
         self.unnoted.iter().copied()
     }

@@ -9,6 +9,7 @@
 //! step. The next one then contains its changes too.
 
 mod changes;
+mod queue;
 mod serial;
 mod tenant_bytes;
 #[cfg(test)]
@@ -24,9 +25,11 @@ use ringhold_kernels::registry::Registry;
 use ringhold_kernels::tenant::Tenant;
 
 use super::idempotency::IdempotencyKeys;
+use super::letters::Letters;
 use super::producers::Producers;
 use crate::membership::shards::ShardSet;
 pub(super) use changes::Changes;
+pub(super) use queue::{Item, Queue};
 pub(super) use serial::{Serial, Serials};
 pub(super) use tenant_bytes::TenantBytes;
 
@@ -69,6 +72,7 @@ enum Step {
 pub struct ShardRecords {
     pub keys: IdempotencyKeys,
     pub producers: Producers,
+    pub letters: Letters,
     step: Step,
     is_full: bool,
 }
@@ -78,8 +82,8 @@ impl ShardRecords {
         ShardRecords { keys: IdempotencyKeys::new(registry.clone(), makes_checkpoints), ..ShardRecords::default() }
     }
 
-    fn kinds(&mut self) -> [&mut dyn Records; 2] {
-        [&mut self.keys, &mut self.producers]
+    fn kinds(&mut self) -> [&mut dyn Records; 3] {
+        [&mut self.keys, &mut self.producers, &mut self.letters]
     }
 
     /// Begins a checkpoint, which contains either all records or only the changed ones.

@@ -1,27 +1,29 @@
-//! Lists, resends and drops dead letters.
+//! Lists, resends and drops the dead letters of a node: the durable ones in its devices, and the others in its store.
+
+mod removal;
 
 use std::borrow::Cow;
-use std::collections::{BTreeMap, BTreeSet};
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
 use ringhold_cluster::jobs::Jobs;
-use ringhold_cluster::peers::lane::Envelope;
 use ringhold_kernels::asker::TRAILER_BYTES;
 use ringhold_kernels::hlc::Hlc;
 use ringhold_kernels::id::ActorId;
-use ringhold_kernels::message::{Header, Kind, Reason};
+use ringhold_kernels::message::Reason;
 use ringhold_storage::dead_letters::{self, DeadLetter, Filter, Listed, Removal};
-use ringhold_wire::frame::client_id;
-use ringhold_wire::wire::{self, Code, DeadLetters, Failed, LetterFilter, LetterStrike, LettersDone};
+use ringhold_wire::wire::{self, Code, DeadLetters, Failed, LetterFilter, LetterStrike};
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, sleep, timeout};
 
-use crate::device::gateway::Admitted;
-use crate::messaging::shed_policy::Level;
-use crate::messaging::{OWN_SESSION, Router, SETTLE_INTERVAL};
+use crate::device::Device;
+use crate::messaging::{Router, SETTLE_INTERVAL};
 
+/// How long a list waits for letters that are being committed.
+const COMMIT_WAIT_MAX: Duration = Duration::from_secs(1);
 /// How long the disk may take to answer.
 const DISK_TIMEOUT: Duration = Duration::from_secs(10);
 /// How many requests for dead letters may wait for the disk at a time.
@@ -38,35 +40,86 @@ pub(super) struct Letters {
     reading: Arc<Semaphore>,
 }
 
+/// Where a letter is kept.
+enum Place {
+    Store,
+    Device(Arc<Device>),
+}
+
+/// The letters that match a filter, newest first.
+#[derive(Default)]
+struct Found {
+    /// The numbers and places of all of them.
+    places: Vec<(u64, Place)>,
+    letters: Vec<(u64, DeadLetter)>,
+}
+
 impl Letters {
     pub fn new(router: Arc<Router>, jobs: Arc<dyn Jobs>) -> Letters {
         Letters { router, jobs, handling: Default::default(), reading: Arc::new(Semaphore::new(READERS_MAX)) }
     }
 
     pub(super) async fn list(&self, filter: LetterFilter, limit: u32) -> Result<DeadLetters, Failed> {
-        let listed = self.read(from_wire(filter)?, limit.min(wire::LETTERS_MAX) as usize).await?;
+        self.until_committed().await;
+        let Found { places, letters } = self.find(from_wire(filter)?, limit.min(wire::LETTERS_MAX) as usize).await?;
         Ok(DeadLetters {
-            matching: listed.numbers.len() as u64,
-            newest: listed.numbers.first().copied(),
-            letters: listed.letters.into_iter().map(|letter| self.to_wire(letter)).collect(),
+            matching: places.len() as u64,
+            newest: places.first().map(|(number, _)| *number),
+            letters: letters.into_iter().map(|letter| self.to_wire(letter)).collect(),
         })
     }
 
     /// Returns the encoded details of the letters with these numbers.
     pub(super) async fn details(&self, numbers: Vec<u64>) -> Result<BTreeMap<u64, String>, Failed> {
         let filter = Filter { numbers: Some(numbers.into_iter().collect()), ..Filter::default() };
-        let listed = self.read(filter, wire::LETTERS_MAX as usize).await?;
-        Ok(listed.letters.into_iter().map(|(number, letter)| (number, letter.detail)).collect())
+        let found = self.find(filter, wire::LETTERS_MAX as usize).await?;
+        Ok(found.letters.into_iter().map(|(number, letter)| (number, letter.detail)).collect())
     }
 
-    pub(super) async fn remove(&self, filter: LetterFilter) -> Result<LettersDone, Failed> {
-        let _one = self.handling.lock().await;
-        let numbers: BTreeSet<u64> = self.read(from_wire(filter)?, 0).await?.numbers.into_iter().collect();
-        let done = self.router.letters.store().remove(&numbers, Removal::Dropped);
-        Ok(LettersDone { matching: numbers.len() as u64, done, left: Vec::new() })
+    /// Waits briefly for the durable letters that are not committed yet. Their senders may already know of the failures.
+    async fn until_committed(&self) {
+        let deadline = Instant::now() + COMMIT_WAIT_MAX;
+        for device in self.router.routes.present() {
+            // The checkpoint in progress may precede the letters.
+            let mut commits_left = 2;
+            let mut epoch = device.gateway.lock().journal.epoch();
+            while commits_left > 0 && device.gateway.lock().journal.holds_letters() && Instant::now() < deadline {
+                sleep(SETTLE_INTERVAL).await;
+                let before = std::mem::replace(&mut epoch, device.gateway.lock().journal.epoch());
+                commits_left -= u32::from(epoch != before);
+            }
+        }
     }
 
-    /// Drops the letters to and from the actors of the tenants with these numbers. Returns how many there were.
+    /// Finds the matching letters of the store and of all devices, and reads the newest `limit` of them.
+    async fn find(&self, mut filter: Filter, limit: usize) -> Result<Found, Failed> {
+        for device in self.router.routes.present() {
+            self.router.letters.publish(device);
+        }
+        // The places are searched one after the other. Leave out later letters, so that none is missing below the newest number.
+        let Some(last) = self.router.letters.store().take_numbers(0, 0).checked_sub(1) else {
+            return Ok(Found::default());
+        };
+        filter.newest = Some(filter.newest.map_or(last, |newest| newest.min(last)));
+        let Listed { numbers, mut letters } = self.read(filter.clone(), limit).await?;
+        let mut places: Vec<(u64, Place)> = numbers.into_iter().map(|number| (number, Place::Store)).collect();
+        for device in self.router.routes.present() {
+            let numbers = device.gateway.lock().letters().find(&filter);
+            places.extend(numbers.into_iter().map(|number| (number, Place::Device(device.clone()))));
+        }
+        places.sort_by_key(|(number, _)| Reverse(*number));
+        for (number, place) in places.iter().take(limit) {
+            if let Place::Device(device) = place {
+                letters.extend(device.gateway.lock().letters().get(*number).map(|letter| (*number, letter)));
+            }
+        }
+        letters.sort_by_key(|(number, _)| Reverse(*number));
+        letters.truncate(limit);
+        Ok(Found { places, letters })
+    }
+
+    /// Drops the letters to and from the actors of the tenants with these numbers from the store. Returns how many there were.
+    /// The devices delete their own.
     pub(super) async fn remove_of_tenants(&self, tenants: &[u8]) -> Result<u64, Failed> {
         let _one = self.handling.lock().await;
         let is_theirs = |actor: ActorId| {
@@ -81,64 +134,6 @@ impl Letters {
             done += self.router.letters.store().remove(&theirs, Removal::Dropped);
         }
         Ok(done)
-    }
-
-    /// Sends letters again, the oldest first. A letter that its device does not accept stays where it is.
-    pub(super) async fn retry(&self, filter: LetterFilter, limit: Duration) -> Result<LettersDone, Failed> {
-        let _one = self.handling.lock().await;
-        let deadline = Instant::now() + limit.min(RETRY_LIMIT_MAX);
-        let mut numbers = self.read(from_wire(filter)?, 0).await?.numbers;
-        let (matching, mut done, mut left) = (numbers.len() as u64, 0, BTreeMap::<Reason, u64>::new());
-        while !numbers.is_empty() {
-            let oldest = numbers.split_off(numbers.len().saturating_sub(RETRIED_AT_ONCE));
-            let filter = Filter { numbers: Some(oldest.into_iter().collect()), ..Filter::default() };
-            let letters = self.read(filter, RETRIED_AT_ONCE).await?.letters;
-            for (number, letter) in letters.into_iter().rev() {
-                match self.send_again(&letter, deadline).await {
-                    // Remove it at once, so that only unsent letters are kept.
-                    Ok(()) => done += self.router.letters.store().remove(&[number].into(), Removal::Retried),
-                    Err(reason) => *left.entry(reason).or_default() += 1,
-                }
-            }
-        }
-        Ok(LettersDone { matching, done, left: left.into_iter().map(|(reason, n)| (reason as u8, n)).collect() })
-    }
-
-    /// Sends a letter as a tell, from the actor that sent it, or from the node if a client did. Waits for room.
-    async fn send_again(&self, letter: &DeadLetter, deadline: Instant) -> Result<(), Reason> {
-        let (to, mut from, payload) = (letter.header.to(), letter.header.from(), self.payload(letter));
-        if from.is_client() {
-            from = client_id(OWN_SESSION, 0);
-        }
-        let kind = if letter.header.is(Kind::Every) { Kind::Every } else { Kind::Tell };
-        let mut header = Header::new(kind, to, from, payload.len(), self.router.now());
-        if letter.reason == Reason::Poison {
-            // Otherwise it would be quarantined immediately, like other messages of its kind.
-            header = header.sent_again();
-        }
-        if self.router.shedder.level() >= Level::Tells {
-            return Err(Reason::Overloaded);
-        }
-        loop {
-            let mut letters = Vec::new();
-            let (device, admitted) = {
-                let Some((device, mut gateway)) = self.router.routes.gateway_of(to) else {
-                    return self.send_away(&header, &payload);
-                };
-                let admitted = gateway.admit(&header, &payload, None, self.router.now(), &mut letters);
-                gateway.link().ring();
-                (device, admitted)
-            };
-            self.router.settle_undelivered(&device.name, letters);
-            match admitted {
-                // A tell has no answer; the device has it.
-                Admitted::Taken | Admitted::Answered(..) | Admitted::Unknown => return Ok(()),
-                Admitted::Refused(reason) => return Err(reason),
-                Admitted::Full if Instant::now() >= deadline => return Err(Reason::DeadlineExceeded),
-                Admitted::Full => sleep(SETTLE_INTERVAL).await,
-                Admitted::Fenced => unreachable!("the node is no producer"),
-            }
-        }
     }
 
     /// Returns the message, converted to the current version of its actor type. A forwarded ask loses its asker, which has
@@ -165,17 +160,6 @@ impl Letters {
         converted.map_or(Cow::Borrowed(payload), Cow::Owned)
     }
 
-    /// Sends a letter to the node that owns its actor.
-    fn send_away(&self, header: &Header, payload: &[u8]) -> Result<(), Reason> {
-        // Lanes between nodes carry only tells.
-        if header.is(Kind::Every) {
-            return Err(Reason::NoDevice);
-        }
-        let mut letters = Vec::new();
-        self.router.send_elsewhere(Envelope::default(), header, payload, &mut letters);
-        letters.first().map_or(Ok(()), |letter| Err(letter.reason))
-    }
-
     fn to_wire(&self, (number, letter): (u64, DeadLetter)) -> wire::DeadLetter {
         let (to, from, payload) = (letter.header.to(), letter.header.from(), self.payload(&letter).into_owned());
         let strike = |s: dead_letters::Strike| LetterStrike { at_us: s.at_us, term: s.term, how: s.how };
@@ -194,6 +178,7 @@ impl Letters {
         }
     }
 
+    /// Searches the store.
     async fn read(&self, filter: Filter, limit: usize) -> Result<Listed, Failed> {
         let late = || {
             Failed::new(
@@ -219,9 +204,6 @@ impl Letters {
         listed.map_err(|e: dead_letters::Error| Failed::new(Code::Storage, e.to_string()))
     }
 }
-
-/// The longest that sending letters again may take.
-const RETRY_LIMIT_MAX: Duration = Duration::from_secs(3_600);
 
 fn from_wire(filter: LetterFilter) -> Result<Filter, Failed> {
     let reason = match filter.reason {

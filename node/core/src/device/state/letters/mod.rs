@@ -1,0 +1,211 @@
+//! The durable dead letters of a device's shards.
+//!
+//! A letter enters the checkpoint that first covers the failure of its message, and exists only once that is durable. A retry
+//! removes it in the checkpoint that first contains the resent message. So every checkpoint has either the message or its letter.
+//!
+//! Users select letters by numbers that increase on each node. A letter has none until the node [publishes](Letters::publish) it.
+
+mod records;
+#[cfg(test)]
+mod tests;
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use ringhold_kernels::id::{TypeId, shard_of};
+use ringhold_kernels::message::Reason;
+use ringhold_kernels::tenant::Tenant;
+use ringhold_storage::dead_letters::{DeadLetter, DeadLetters, Filter};
+
+use super::shard_records::{Queue, Serial, TenantBytes};
+
+/// The memory of a letter beside its encoding: two entries in B-trees at their usual fill, and an allocation.
+const LETTER_BYTES: u64 = 160;
+
+/// The durable dead letters of one device: see the module's documentation.
+#[derive(Default)]
+pub struct Letters {
+    queue: Queue<Letter>,
+    /// The published letters by number, with the fields that filters need.
+    published: BTreeMap<u64, (Serial, TypeId, Reason)>,
+    unpublished: BTreeSet<Serial>,
+    /// The reasons of the letters that this device has committed since the last publication.
+    new_reasons: Vec<Reason>,
+    bytes: TenantBytes,
+    /// The quota of each tenant. `None` while the cluster has nodes that cannot read these records.
+    bytes_max: Option<u64>,
+    barriers: Barriers,
+}
+
+/// The last [barrier](Letters::barrier) that has reached each step of a checkpoint.
+#[derive(Default)]
+struct Barriers {
+    set: u64,
+    noted: u64,
+    durable: u64,
+}
+
+struct Letter {
+    /// See [`DeadLetter::to_bytes`].
+    bytes: Box<[u8]>,
+    to_type: TypeId,
+    reason: Reason,
+    /// The tenant whose quota the letter uses.
+    tenant: Tenant,
+    number: Option<Number>,
+}
+
+/// A letter's number, which is valid only on one node.
+#[derive(Clone, Copy)]
+struct Number {
+    node: u64,
+    value: u64,
+}
+
+impl Letter {
+    fn new(letter: &DeadLetter, tenant: Tenant, number: Option<Number>) -> Letter {
+        let to_type = letter.header.to().type_id;
+        Letter { bytes: letter.to_bytes().into(), to_type, reason: letter.reason, tenant, number }
+    }
+
+    fn memory_bytes(&self) -> u64 {
+        LETTER_BYTES + self.bytes.len() as u64
+    }
+}
+
+impl Letters {
+    pub fn count(&self) -> u64 {
+        self.queue.len() as u64
+    }
+
+    /// Returns the largest share of the quota that a tenant uses.
+    pub fn quota_ratio(&self) -> f64 {
+        self.bytes_max.map_or(0.0, |max| self.bytes.largest() as f64 / max.max(1) as f64)
+    }
+
+    /// Returns the numbers of the published letters that match, in no particular order.
+    pub fn find(&self, filter: &Filter) -> Vec<u64> {
+        let matching = |(number, (_, to_type, reason)): (&u64, &(Serial, TypeId, Reason))| {
+            (filter.takes_number(*number) && filter.takes_kind(*to_type, *reason)).then_some(*number)
+        };
+        match &filter.numbers {
+            Some(numbers) => {
+                numbers.iter().filter_map(|n| self.published.get_key_value(n)).filter_map(matching).collect()
+            }
+            None => self.published.iter().filter_map(matching).collect(),
+        }
+    }
+
+    /// Returns a published letter.
+    pub fn get(&self, number: u64) -> Option<DeadLetter> {
+        let letter = self.queue.get(self.published.get(&number)?.0).expect("a published letter exists");
+        Some(DeadLetter::from_bytes(&letter.bytes).expect("the letter was checked"))
+    }
+
+    /// Sets the quota, which also lets the device's letters become durable.
+    pub(crate) fn allow(&mut self, bytes_max: u64) {
+        self.bytes_max = Some(bytes_max);
+    }
+
+    pub(in crate::device) fn are_allowed(&self) -> bool {
+        self.bytes_max.is_some()
+    }
+
+    /// Whether any tenant has exceeded its quota.
+    #[inline]
+    pub(crate) fn is_any_full(&self) -> bool {
+        self.bytes_max.is_some_and(|max| self.bytes.largest() > max)
+    }
+
+    /// Whether a tenant's letters take more than `quotas` times its quota.
+    pub(in crate::device) fn exceed(&self, tenant: Tenant, quotas: u64) -> bool {
+        self.bytes_max.is_some_and(|max| self.bytes.of(tenant) > max.saturating_mul(quotas))
+    }
+
+    /// Adds a letter to the checkpoint of the closed cut.
+    pub(in crate::device) fn stage(&mut self, letter: &DeadLetter, tenant: Tenant) {
+        self.queue.stage(letter.at_us, shard_of(letter.header.to().key), Letter::new(letter, tenant, None));
+    }
+
+    /// Gives the unpublished letters numbers from the store of the `node`. A letter keeps a number that it already has there.
+    pub(crate) fn publish(&mut self, node: u64, store: &dyn DeadLetters) {
+        if self.unpublished.is_empty() {
+            return;
+        }
+        let mut unnumbered = Vec::new();
+        let mut lowest = 0;
+        for serial in std::mem::take(&mut self.unpublished) {
+            let letter = self.queue.get(serial).expect("an unpublished letter exists");
+            match letter.number.filter(|number| number.node == node && !self.published.contains_key(&number.value)) {
+                Some(Number { value, .. }) => {
+                    self.published.insert(value, (serial, letter.to_type, letter.reason));
+                    // The store may have lost its last writes.
+                    lowest = lowest.max(value + 1);
+                }
+                None => unnumbered.push(serial),
+            }
+        }
+        let first = store.take_numbers(unnumbered.len() as u64, lowest);
+        for (value, serial) in (first..).zip(&unnumbered) {
+            let letter = self.queue.change(*serial);
+            letter.number = Some(Number { node, value });
+            let replaced = self.published.insert(value, (*serial, letter.to_type, letter.reason));
+            assert!(replaced.is_none(), "the store's numbers are new");
+        }
+        if !unnumbered.is_empty() {
+            self.barrier();
+        }
+        if !self.new_reasons.is_empty() {
+            store.count_durable(&std::mem::take(&mut self.new_reasons), 0);
+        }
+    }
+
+    /// Returns the shard of a published letter.
+    pub(in crate::device) fn shard_of(&self, number: u64) -> Option<usize> {
+        Some(self.published.get(&number)?.0.shard())
+    }
+
+    /// Removes a published letter.
+    pub(in crate::device) fn remove(&mut self, number: u64) {
+        self.remove_record(self.published[&number].0);
+    }
+
+    /// Marks this moment. Once the barrier [is durable](Letters::is_durable), so are all earlier removals and admitted messages.
+    pub(crate) fn barrier(&mut self) -> u64 {
+        self.barriers.set += 1;
+        self.barriers.set
+    }
+
+    pub(crate) fn is_durable(&self, barrier: u64) -> bool {
+        self.barriers.durable >= barrier
+    }
+
+    /// Returns a counter that increases whenever a checkpoint has something new to store.
+    pub(in crate::device) fn changes(&self) -> u64 {
+        self.barriers.set
+    }
+
+    /// Accounts for a letter that has joined the queue.
+    fn add(&mut self, serial: Serial) {
+        let letter = self.queue.get(serial).expect("the letter was just added");
+        self.bytes.add(letter.tenant, letter.memory_bytes());
+        self.unpublished.insert(serial);
+    }
+
+    fn remove_record(&mut self, serial: Serial) {
+        let letter = self.queue.remove(serial);
+        self.bytes.remove(letter.tenant, letter.memory_bytes());
+        if !self.unpublished.remove(&serial) {
+            let number = letter.number.expect("a published letter has a number");
+            self.published.remove(&number.value);
+        }
+        self.barrier();
+    }
+
+    fn remove_where(&mut self, matches: impl Fn(Serial, &Letter) -> bool) {
+        let matching: Vec<Serial> =
+            self.queue.iter().filter(|(serial, letter)| matches(*serial, letter)).map(|(serial, _)| serial).collect();
+        for serial in matching {
+            self.remove_record(serial);
+        }
+    }
+}
