@@ -383,6 +383,9 @@ fn settings_are_checked() {
         assert!(matches!(state.apply(set(&format!("idempotency_{name}"), wrong)), Err(Refused::BadSetting { .. })));
     }
     assert_eq!((state.setting("idempotency_retention").unwrap(), state.idempotency_bytes()), ("168h".into(), 0));
+    state.apply(set("dead_letter_bytes", "1000")).unwrap();
+    assert!(matches!(state.apply(set("dead_letter_bytes", "1kB")), Err(Refused::BadSetting { .. })));
+    assert_eq!(state.setting("dead_letter_bytes").unwrap(), "1000");
     assert_eq!(state.apply(set("voters", "3")), Err(Refused::NoSuchSetting("voters".into())));
 }
 

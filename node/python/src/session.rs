@@ -187,12 +187,7 @@ impl Drop for Session {
 async fn flush(clients: &[Client], limit: Duration) -> Result<(), Error> {
     let mut result = Ok(());
     for client in clients {
-        let late = |waited| {
-            client.explain_timeout(Error::Timeout {
-                doing: "confirmation of the last messages, which may be lost",
-                waited,
-            })
-        };
+        let late = |waited| client.timeout_of_messages("confirmation of the last messages, which may be lost", waited);
         result = result.and(match timeout(limit, client.flush()).await {
             // The message of `Stuck` would wrongly promise that the tells are still sent.
             Ok(Err(Error::Stuck { waited, .. })) => Err(late(waited)),

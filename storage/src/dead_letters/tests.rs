@@ -57,6 +57,20 @@ fn the_newest_are_kept_and_the_rest_counted() {
 }
 
 #[test]
+fn the_numbers_and_counts_of_durable_letters_survive_a_reopening() {
+    let scratch = tempfile::tempdir().unwrap();
+    let path = scratch.path().join("dead-letters");
+    let queue = Store::open(&path, 10).unwrap();
+    assert_eq!([queue.take_numbers(3, 0), queue.take_numbers(2, 7), queue.take_numbers(0, 1)], [0, 7, 9]);
+    queue.count_durable(&[Reason::OverQuota; 2], 4);
+    drop(queue);
+    let queue = Store::open(&path, 10).unwrap();
+    assert_eq!((queue.count(), queue.totals().appended(), queue.totals().overflowed), (0, 2, 4));
+    queue.append(&letters(0..1)).unwrap();
+    assert_eq!(queue.list(&Filter::default(), 0).unwrap().numbers, [9]);
+}
+
+#[test]
 fn letters_and_counts_survive_a_reopening_and_a_smaller_bound() {
     let scratch = tempfile::tempdir().unwrap();
     for (bound, appended, kept) in [(10, 4, 4), (10, 15, 10), (5, 15, 5), (20, 20, 10)] {

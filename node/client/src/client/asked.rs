@@ -51,11 +51,7 @@ impl Asked {
         });
         let Ok(answer) = timeout_at(self.deadline, answer).await else {
             self.give_up();
-            let late = AskError::Deadline { actor: name(), waited: self.limit };
-            return Err(match client.cause_of_delay() {
-                Some(cause) => refusal(late.code(), format!("{late}. {cause}")).into(),
-                None => late,
-            });
+            return Err(AskError::Deadline { actor: name(), waited: self.limit });
         };
         self.ticket = None;
         shared.wake_for_room();

@@ -47,7 +47,7 @@ impl Client {
             let left = || limit.saturating_sub(started.elapsed());
             let sent = self.shared().outbox.lock().pushed;
             loop {
-                let late = |_| self.explain_timeout(Error::Timeout { doing: "its queues to empty", waited: limit });
+                let late = |_| self.timeout_of_messages("its queues to empty", limit);
                 timeout(left().saturating_add(GRACE), self.flush()).await.map_err(late)??;
                 let waited = |settled| Settled { waited_ms: started.elapsed().as_millis() as u64, ..settled };
                 match self.try_settle(sent, &left).await {

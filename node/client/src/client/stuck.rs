@@ -1,11 +1,12 @@
 //! How long callers wait for a node that takes nothing.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use tokio::time::{Instant, timeout};
 
 use super::outbox::Outbox;
-use super::{Client, Error, Shared, refusal};
+use super::{Client, Error, Shared};
 
 /// How many times the progress of a node is checked within the limit.
 const CHECKS: u32 = 8;
@@ -15,7 +16,7 @@ pub(super) const FULL_LETTERS: &str = "Tells wait because dead letters exceed th
 
 impl Client {
     /// Returns the reason why a node holds back this client's messages, if it has reported one.
-    pub(super) fn cause_of_delay(&self) -> Option<&'static str> {
+    fn cause_of_delay(&self) -> Option<&'static str> {
         let outbox = self.shared().outbox.lock();
         outbox.links.iter().any(|out| out.link.is_held_by_letters()).then_some(FULL_LETTERS)
     }
@@ -26,13 +27,12 @@ impl Client {
         self.cause_of_delay().map_or_else(|| timeout.clone(), |cause| format!("{timeout}. {cause}"))
     }
 
-    /// Like [`Client::explain_delay`], for an error. Its code stays the same.
+    /// Returns the timeout of a wait for earlier messages. It names the cause instead of `doing`, if a node has reported one.
     #[doc(hidden)]
-    pub fn explain_timeout(&self, timeout: Error) -> Error {
-        match self.cause_of_delay() {
-            Some(cause) => refusal(timeout.code(), format!("{timeout}. {cause}")),
-            None => timeout,
-        }
+    pub fn timeout_of_messages(&self, doing: &'static str, waited: Duration) -> Error {
+        let room =
+            "room among the dead letters, which exceed their quota: retry or drop them with `ringhold deadletter`";
+        Error::Timeout { doing: if self.cause_of_delay().is_some() { room } else { doing }, waited }
     }
 }
 

@@ -39,6 +39,16 @@ impl DeadLetterSink {
         DeadLetterSink { store, id, lost, has_warned: AtomicBool::new(false), registry, shared_types, network }
     }
 
+    /// Takes over the durable letters that the devices have restored. Call it before any other letter takes a number.
+    pub fn begin(&self, devices: &[Arc<Device>], state: &State) {
+        for device in devices {
+            self.store.take_numbers(0, device.gateway.lock().letters().unused_number(self.id));
+        }
+        for device in devices {
+            self.maintain(device, state);
+        }
+    }
+
     /// Applies the cluster's settings to a device's durable letters, and publishes them. Call it before the device's first host starts.
     pub fn maintain(&self, device: &Device, state: &State) {
         if state.version() >= Some(DURABLE_LETTERS_SINCE) {

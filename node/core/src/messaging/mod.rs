@@ -129,10 +129,7 @@ impl Router {
         }
         let id = fnv1a(name.id.as_bytes()) ^ u64::from(cluster.number());
         let letters = DeadLetterSink::new(letters, id, registry.clone(), shared_types.clone(), network.clone());
-        // Do this before any other letter takes a number.
-        for device in &devices {
-            letters.maintain(device, &cluster.state());
-        }
+        letters.begin(&devices, &cluster.state());
         let routes = Arc::new(Routes::new(DeviceTable::new(devices), shards, cluster.clone()));
         Arc::new(Router {
             own_asks: OwnAsks::new(&*network),

@@ -29,10 +29,12 @@ pub struct DeadLetterList {
     pub letters: Vec<ListedLetter>,
     /// The nodes whose letters are missing.
     pub silent: Vec<SilentNode>,
-    /// For each node with matches, a filter that selects them and no later letters.
-    matches: BTreeMap<NodeNumber, LetterFilter>,
+    /// For each node with matches, a filter that selects them and no later letters, and their number.
+    matches: BTreeMap<NodeNumber, (LetterFilter, u64)>,
     /// How many of the numbers in the filter matched no letter.
     not_kept: u64,
+    /// The version of the shard table that the client knew before the list was made.
+    table: u64,
     /// The details of faults, by node and by the letter's number there.
     details: BTreeMap<NodeNumber, BTreeMap<u64, Detail>>,
 }
@@ -83,7 +85,7 @@ pub struct LetterOutcome {
     pub done: u64,
     /// How many letters still matched.
     pub matching: u64,
-    /// How many of the numbers in the filter matched no letter.
+    /// How many of the numbers in the filter matched no letter, and how many listed letters may have moved to another node since.
     pub not_kept: u64,
     /// How many letters could not be sent and are still stored, by the number of their [`Reason`].
     pub left: Vec<(u8, u64)>,
@@ -100,6 +102,7 @@ impl Admin {
 
     /// Lists the newest `limit` dead letters of all nodes that match a filter. Of the nodes, only the connected one must answer.
     pub async fn dead_letters(&self, filter: &LetterFilter, limit: u32) -> Result<DeadLetterList, Error> {
+        let table = self.client.welcome().owners.version;
         let (own, mut asked) = (self.client.welcome().number, JoinSet::new());
         for (node, filter) in self.filters_by_node(filter) {
             // A silent node must not use up the budget.
@@ -111,7 +114,7 @@ impl Admin {
                 (node, (filter, found, details))
             });
         }
-        let mut list = DeadLetterList::default();
+        let mut list = DeadLetterList { table, ..DeadLetterList::default() };
         for (node, (filter, found, details)) in BTreeMap::from_iter(asked.join_all().await) {
             let Some(DeadLetters { matching, newest, letters }) = unless_silent(own, node, found, &mut list.silent)?
             else {
@@ -120,7 +123,7 @@ impl Admin {
             list.matching += matching;
             list.details.insert(node, details);
             if newest.is_some() {
-                list.matches.insert(node, LetterFilter { newest, ..filter });
+                list.matches.insert(node, (LetterFilter { newest, ..filter }, matching));
             }
             list.letters.extend(letters.into_iter().map(|letter| {
                 let number = if node == own { letter.number } else { letter_number(node, letter.number) };
@@ -182,12 +185,14 @@ impl Admin {
     ) -> Result<LetterOutcome, Error> {
         let (own, admin) = (self.client.welcome().number, self.within(self.time_left()));
         let mut outcome = LetterOutcome { verb, not_kept: list.not_kept, ..LetterOutcome::default() };
-        for (&node, filter) in &list.matches {
+        let mut missing = 0;
+        for (&node, (filter, listed)) in &list.matches {
             let request = at_node(own, node, request(filter.clone()));
             let done = async { call!(admin, request, Response::DeadLettersDone(done) => done) }.await;
             let Some(done) = unless_silent(own, node, done, &mut outcome.silent)? else { continue };
             outcome.matching += done.matching;
             outcome.done += done.done;
+            missing += listed.saturating_sub(done.matching);
             for (reason, count) in done.left {
                 match outcome.left.iter_mut().find(|(known, _)| *known == reason) {
                     Some((_, all)) => *all += count,
@@ -195,8 +200,18 @@ impl Admin {
                 }
             }
         }
+        // Durable letters that have moved with their shards still exist, under other numbers.
+        if missing > 0 && self.may_shards_have_moved(list.table).await {
+            outcome.not_kept += missing;
+        }
         outcome.silent.extend_from_slice(&list.silent);
         Ok(outcome)
+    }
+
+    /// Whether the shard table may have changed since this version.
+    async fn may_shards_have_moved(&self, table: u64) -> bool {
+        let now = async { call!(self, Request::Owners, Response::Owners(owners) => owners) }.await;
+        !now.is_ok_and(|now| now.version == table)
     }
 
     /// Returns a filter for each node that may store matching letters.

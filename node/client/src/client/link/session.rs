@@ -339,7 +339,9 @@ async fn read(
             let mut outbox = shared.outbox.lock();
             let number = whole_number(outbox.pushed, ticket_of(&report));
             if report.code() == ringhold_wire::frame::FULL_LETTERS {
-                link.waits_for_letters.store(number, SeqCst);
+                if link.waits_for_letters.swap(number, SeqCst) == 0 {
+                    tracing::warn!("{}", super::super::stuck::FULL_LETTERS);
+                }
                 continue;
             }
             let reason = report.reason().unwrap_or(Reason::Malformed);

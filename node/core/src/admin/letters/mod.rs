@@ -83,7 +83,7 @@ impl Letters {
             // The checkpoint in progress may precede the letters.
             let mut commits_left = 2;
             let mut epoch = device.gateway.lock().journal.epoch();
-            while commits_left > 0 && device.gateway.lock().journal.holds_letters() && Instant::now() < deadline {
+            while commits_left > 0 && device.hurry_for_letters(&device.gateway.lock()) && Instant::now() < deadline {
                 sleep(SETTLE_INTERVAL).await;
                 let before = std::mem::replace(&mut epoch, device.gateway.lock().journal.epoch());
                 commits_left -= u32::from(epoch != before);

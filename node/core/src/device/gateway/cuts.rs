@@ -195,6 +195,7 @@ impl DeviceGateway {
         }
         self.pending.clients.commit(self.journal.epoch());
         self.pending.records.commit();
+        self.recount_held_letters();
         out.letters.extend(self.dropped.commit());
         self.lanes.commit(numbered.iter());
         out.numbered.extend(numbered);
@@ -207,6 +208,7 @@ impl DeviceGateway {
         if self.journal.roll_back(self.has_host) {
             self.pending.clients.give_back();
             self.lanes.give_back();
+            self.recount_held_letters();
         }
     }
 }

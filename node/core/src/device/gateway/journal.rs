@@ -306,7 +306,11 @@ impl Journal {
 
     /// Whether any durable dead letter waits for its checkpoint.
     pub(crate) fn holds_letters(&self) -> bool {
-        self.logs.iter().any(|log| !log.letters.is_empty()) || self.closing_letters().next().is_some()
+        self.held_letters().next().is_some()
+    }
+
+    pub(super) fn held_letters(&self) -> impl Iterator<Item = &Undelivered> {
+        self.logs.iter().flat_map(|log| &log.letters).map(|(_, letter)| letter).chain(self.closing_letters())
     }
 
     /// Whether this message is released only once it is covered. That depends on the type that sent it or, for a dead
@@ -394,9 +398,9 @@ impl Journal {
         self.answers + self.closing.as_ref().map_or(0, |closing| closing.answers)
     }
 
-    /// Whether any output waits for the next checkpoint.
+    /// Whether any output waits for the next checkpoint. Durable letters do not count, because no sender waits for them.
     pub fn holds_output(&self) -> bool {
-        self.logs.iter().any(|log| !log.held.is_empty() || !log.letters.is_empty()) || self.unnumbered.has_decided()
+        self.logs.iter().any(|log| !log.held.is_empty()) || self.unnumbered.has_decided()
     }
 
     /// Whether no output is held or waits for a number, and no checkpoint is being made durable.
@@ -509,7 +513,6 @@ impl Journal {
     pub fn closes_output(&self) -> bool {
         self.closing.as_ref().is_some_and(|cut| {
             cut.outputs.len() + cut.away.len() + cut.again.len() + cut.leaving.len() + cut.undecided.len() > 0
-                || !cut.letters.is_empty()
         })
     }
 

@@ -26,6 +26,8 @@ use crate::runtime::failpoint::Failpoint;
 pub(super) const KEPT_LETTER: Kind = Kind::Trace;
 /// Actors cannot be made to wait. Beyond this many quotas, their letters are no longer durable.
 const OVERFLOW_QUOTAS: u64 = 2;
+/// The letters of clients may take this much more. That covers the tells that were already admitted, but not every broadcast.
+const CLIENT_RESERVE_BYTES: u64 = 64 << 20;
 
 /// Sorts the dead letters of one device.
 pub(super) struct LetterSorter {
@@ -39,7 +41,7 @@ pub(super) struct LetterSorter {
 /// The parts of a gateway that sorting needs, and the position of the output message.
 pub(super) struct Sorting<'a> {
     pub journal: &'a mut Journal,
-    pub pending: &'a PendingAsks,
+    pub pending: &'a mut PendingAsks,
     pub poison: &'a Poison,
     pub ring: usize,
     pub in_ring: u64,
@@ -71,7 +73,9 @@ impl LetterSorter {
         if !journal.is_on() || !records.letters.are_allowed() || !self.is_durable(header, journal, &records.producers) {
             return None;
         }
-        if !header.from().is_client() && records.letters.exceed(self.tenant_of(header), OVERFLOW_QUOTAS) {
+        let tenant = self.tenant_of(header);
+        let reserve_bytes = if header.from().is_client() { CLIENT_RESERVE_BYTES } else { 0 };
+        if records.letters.exceed(tenant, OVERFLOW_QUOTAS, reserve_bytes) {
             out.overflowed += 1;
             return None;
         }
@@ -79,6 +83,7 @@ impl LetterSorter {
         if reason == Reason::Poison {
             letter.history = poison.history(header, payload);
         }
+        pending.records.letters.count_held(tenant, letter.payload.len() + letter.detail.len());
         journal.hold_letter(ring, in_ring, letter);
         let mut notice = header.with_kind(KEPT_LETTER).with_reason(reason);
         notice.len = 0;
@@ -126,8 +131,17 @@ impl DeviceGateway {
         let records = &self.pending.records;
         records.letters.is_any_full()
             && header.kind().is_some_and(Kind::is_one_way)
-            && records.letters.exceed(self.sorter.tenant_of(header), 1)
+            && records.letters.exceed(self.sorter.tenant_of(header), 1, 0)
             && self.sorter.is_durable(header, &self.journal, &records.producers)
+    }
+
+    /// Counts the held letters again, after some were committed or lost.
+    pub(super) fn recount_held_letters(&mut self) {
+        let letters = &mut self.pending.records.letters;
+        letters.forget_held();
+        for letter in self.journal.held_letters() {
+            letters.count_held(self.sorter.tenant_of(&letter.header), letter.payload.len() + letter.detail.len());
+        }
     }
 
     /// Adds the letters of the closed cut to its checkpoint.

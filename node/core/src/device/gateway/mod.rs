@@ -447,7 +447,11 @@ impl DeviceGateway {
             return true;
         }
         let waits = self.queues.len() > 0 || self.journal.unsent() > 0;
-        !self.journal.holds_output() && !waits && self.moving.is_none() && self.link.is_quiet()
+        !self.journal.holds_output()
+            && !self.journal.holds_letters()
+            && !waits
+            && self.moving.is_none()
+            && self.link.is_quiet()
     }
 
     /// Adds the crash history to the quarantined messages among the letters from index `first` on. Removes the ones

@@ -270,9 +270,19 @@ impl Device {
     /// If the device is idle and none of its output is in flight, returns the number of messages handled so far.
     pub fn quiet(&self) -> Option<u64> {
         let mut gateway = self.gateway.lock();
+        self.hurry_for_letters(&gateway);
         let releases = self.checkpointing.is_releasing();
         let has_output = self.pump.is_carrying() || releases || gateway.journal.closes_output();
         (!has_output && gateway.is_quiet()).then(|| gateway.totals().finished)
+    }
+
+    /// Requests a checkpoint if durable letters wait for one. Returns whether they do.
+    pub(crate) fn hurry_for_letters(&self, gateway: &DeviceGateway) -> bool {
+        let holds_letters = gateway.journal.holds_letters();
+        if holds_letters && !self.checkpointing.is_busy() {
+            self.checkpointing.hurry();
+        }
+        holds_letters
     }
 
     /// Points the trace reader at the device's current segment.

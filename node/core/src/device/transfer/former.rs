@@ -161,9 +161,13 @@ impl Conversion {
         if header.is(Kind::Reply) || header.is_for_gateway() {
             return Ok(self.reply(header, payload));
         }
-        let Some(of) = self.version(header.to().type_id).filter(|_| header.is_for_handlers()) else { return Ok(None) };
+        // A dead letter that has not been stored yet will be labelled with the current layout.
+        let is_message = header.is_for_handlers() || header.is_letter_of_receiver();
+        let Some(of) = self.version(header.to().type_id).filter(|_| is_message) else { return Ok(None) };
         let payload = match of.message(payload) {
             Ok(payload) => payload,
+            // A letter must neither lose its bytes nor keep its device from starting.
+            Err(_) if header.is(Kind::DeadLetter) => return Ok(None),
             // The payload was never a valid message. The device refuses it, as it would have before.
             Err(NotConverted::NoValue(_)) => Vec::new(),
             // The device makes a dead letter of it.
@@ -312,6 +316,7 @@ mod tests {
         checkpoint::push_message(&mut records, RecordKind::Queued, 1, &tell, &message);
         checkpoint::push_timer(&mut records, 9, &tell, &message);
         checkpoint::push_message(&mut records, RecordKind::Out, 0, &reply, &answer);
+        checkpoint::push_message(&mut records, RecordKind::Out, 0, &tell.with_kind(Kind::DeadLetter), &message);
         for (kind, before, (header, payload)) in [
             (node_record::ADMITTED, 0, (&tell, &message)),
             (node_record::HELD, 0, (&reply, &answer)),
@@ -363,6 +368,6 @@ mod tests {
                 })
             })
             .unwrap();
-        assert_eq!(seen, 8);
+        assert_eq!(seen, 9);
     }
 }

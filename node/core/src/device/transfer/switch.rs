@@ -254,11 +254,26 @@ impl Carried {
 
 #[cfg(test)]
 mod tests {
-    use ringhold_kernels::checkpoint::{IDEMPOTENCY_KEYS, PRODUCERS};
+    use ringhold_kernels::checkpoint::{DEAD_LETTERS, IDEMPOTENCY_KEYS, PRODUCERS};
+    use ringhold_kernels::hlc::Hlc;
     use ringhold_kernels::id::{ActorId, Key};
+    use ringhold_kernels::message::{Header, Reason};
     use ringhold_kernels::tenant::Tenant;
 
     use super::*;
+
+    #[test]
+    fn a_letter_inside_a_worker_leaves_with_its_receiver_unless_it_arose_at_the_sender() {
+        let actor = |shard| ActorId::new(TypeId(1), Key::of_shard(shard));
+        let leaves = |shard, reason| {
+            let header = Header::new(Kind::DeadLetter, actor(1), actor(2), 0, Hlc(1)).with_reason(reason);
+            let mut part = LeavingPart::default();
+            part.extract(&[shard].into_iter().collect(), &Record::Out { header, payload: &[] }, b"the record");
+            !part.sent.is_empty()
+        };
+        assert!(leaves(1, Reason::OverQuota) && !leaves(2, Reason::OverQuota));
+        assert!(!leaves(1, Reason::WrongType) && !leaves(1, Reason::TooLarge));
+    }
 
     #[test]
     fn the_records_of_gateways_and_tenants_are_no_unknown_types() {
@@ -266,7 +281,7 @@ mod tests {
         crate::shipped::register(&mut registry).unwrap();
         let accounts = Tenant::all().map(|tenant| TypeId::of("account").of_tenant(tenant));
         let mut carried = Carried(Vec::new());
-        for type_id in accounts.chain([IDEMPOTENCY_KEYS, PRODUCERS]) {
+        for type_id in accounts.chain([IDEMPOTENCY_KEYS, PRODUCERS, DEAD_LETTERS]) {
             checkpoint::push_actor(&mut carried.0, ActorId::new(type_id, Key(1)), 0, 0, 8);
         }
         assert_eq!(carried.unknown_type(&registry), None);

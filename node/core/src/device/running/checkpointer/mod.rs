@@ -225,7 +225,10 @@ impl Device {
             let (is_awaited, waits) = {
                 let gateway = self.gateway.lock();
                 let is_wanted = gateway.journal.epoch() < checkpointer.wanted_epoch.load(SeqCst);
-                (is_wanted || gateway.journal.holds_output(), gateway.waits_for_decision())
+                (
+                    is_wanted || gateway.journal.holds_output() || gateway.journal.holds_letters(),
+                    gateway.waits_for_decision(),
+                )
             };
             let is_refused = checkpointer.refused.lock().is_some();
             let is_needed = last != Some(now) || is_awaited || is_refused || checkpointer.needs_full();

@@ -20,6 +20,8 @@ use super::shard_records::{Queue, Serial, TenantBytes};
 
 /// The memory of a letter beside its encoding: two entries in B-trees at their usual fill, and an allocation.
 const LETTER_BYTES: u64 = 160;
+/// The usual size of an encoding, without the message and the detail.
+const ENCODING_BYTES: u64 = 66;
 
 /// The durable dead letters of one device: see the module's documentation.
 #[derive(Default)]
@@ -30,7 +32,9 @@ pub struct Letters {
     unpublished: BTreeSet<Serial>,
     /// The reasons of the letters that this device has committed since the last publication.
     new_reasons: Vec<Reason>,
+    /// The memory of all letters, and the part of it for those that wait for their checkpoint.
     bytes: TenantBytes,
+    held_bytes: BTreeMap<Tenant, u64>,
     /// The quota of each tenant. `None` while the cluster has nodes that cannot read these records.
     bytes_max: Option<u64>,
     barriers: Barriers,
@@ -116,14 +120,35 @@ impl Letters {
         self.bytes_max.is_some_and(|max| self.bytes.largest() > max)
     }
 
-    /// Whether a tenant's letters take more than `quotas` times its quota.
-    pub(in crate::device) fn exceed(&self, tenant: Tenant, quotas: u64) -> bool {
-        self.bytes_max.is_some_and(|max| self.bytes.of(tenant) > max.saturating_mul(quotas))
+    /// Whether a tenant's letters take more than `quotas` times its quota, plus a reserve.
+    pub(in crate::device) fn exceed(&self, tenant: Tenant, quotas: u64, reserve_bytes: u64) -> bool {
+        let bytes = self.bytes.of(tenant).saturating_sub(reserve_bytes);
+        self.bytes_max.is_some_and(|max| bytes > max.saturating_mul(quotas))
+    }
+
+    /// Counts a letter that waits for its checkpoint towards the quota. `bytes` is the size of its message and its detail.
+    pub(in crate::device) fn count_held(&mut self, tenant: Tenant, bytes: usize) {
+        let bytes = LETTER_BYTES + ENCODING_BYTES + bytes as u64;
+        self.bytes.add(tenant, bytes);
+        *self.held_bytes.entry(tenant).or_default() += bytes;
+    }
+
+    /// Reverts all calls of [`Letters::count_held`].
+    pub(in crate::device) fn forget_held(&mut self) {
+        for (tenant, bytes) in std::mem::take(&mut self.held_bytes) {
+            self.bytes.remove(tenant, bytes);
+        }
     }
 
     /// Adds a letter to the checkpoint of the closed cut.
     pub(in crate::device) fn stage(&mut self, letter: &DeadLetter, tenant: Tenant) {
         self.queue.stage(letter.at_us, shard_of(letter.header.to().key), Letter::new(letter, tenant, None));
+    }
+
+    /// Returns the lowest number that is above those that the unpublished letters already have on this `node`.
+    pub(crate) fn unused_number(&self, node: u64) -> u64 {
+        let numbers = self.unpublished.iter().filter_map(|serial| self.queue.get(*serial)?.number);
+        numbers.filter(|number| number.node == node).map(|number| number.value + 1).max().unwrap_or(0)
     }
 
     /// Gives the unpublished letters numbers from the store of the `node`. A letter keeps a number that it already has there.
@@ -132,14 +157,13 @@ impl Letters {
             return;
         }
         let mut unnumbered = Vec::new();
-        let mut lowest = 0;
+        // The store may have lost its last writes.
+        let lowest = self.unused_number(node);
         for serial in std::mem::take(&mut self.unpublished) {
             let letter = self.queue.get(serial).expect("an unpublished letter exists");
             match letter.number.filter(|number| number.node == node && !self.published.contains_key(&number.value)) {
                 Some(Number { value, .. }) => {
                     self.published.insert(value, (serial, letter.to_type, letter.reason));
-                    // The store may have lost its last writes.
-                    lowest = lowest.max(value + 1);
                 }
                 None => unnumbered.push(serial),
             }

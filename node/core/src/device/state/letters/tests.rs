@@ -157,8 +157,11 @@ fn each_tenant_has_its_own_quota_and_takes_its_letters_along_when_it_is_removed(
     device.checkpoint(&[1]);
     assert!(!device.letters.is_any_full());
     device.checkpoint(&[2]);
-    let exceeded = [(2, 1), (2, 2), (3, 1)].map(|(tenant, quotas)| device.letters.exceed(Tenant(tenant), quotas));
+    let exceeded = [(2, 1), (2, 2), (3, 1)].map(|(tenant, quotas)| device.letters.exceed(Tenant(tenant), quotas, 0));
     assert_eq!(exceeded, [true, false, false]);
+    device.letters.count_held(Tenant(3), 100);
+    assert!(device.letters.exceed(Tenant(3), 1, 0) && !device.letters.exceed(Tenant(3), 1, 100));
+    device.letters.forget_held();
     device.letters.remove_tenants(&[Tenant(3)]);
     assert_eq!(device.letters.count(), 2);
     device.letters.remove_tenants(&[Tenant(2)]);
