@@ -25,7 +25,7 @@ const LOCKERS: u64 = 128;
 const PARCELS_MAX: u64 = 64 * LOCKERS;
 /// This locker stays locked until the end, so that there are always letters to lose.
 const JAMMED: u64 = 0;
-/// A quota of about 20 letters.
+/// A quota of about 15 letters.
 const SMALL_QUOTA: &str = "5000";
 
 /// Counts the parcels that it gets twice.

@@ -87,7 +87,8 @@ fn a_failed_message_is_applied_once_or_is_one_dead_letter_and_a_forgotten_letter
 fn a_letter_that_outlives_its_retry_is_noticed() {
     let plant = Some(Plant::Node(Failpoint::KeepsRetriedLetters));
     let wrong = run(0, Options { plant, bias: Some(Bias::Letters), stop_early: true, ..Options::default() }).violations;
-    assert!(wrong.iter().any(|why| why.contains("has not had each parcel once")), "{wrong:#?}");
+    // Parcel 0 is for the locker that never opens.
+    assert!(wrong.iter().any(|why| why.starts_with("parcel 0 was applied 0 times")), "{wrong:#?}");
 }
 
 /// Asserts that the first seeds pass with this bias, and that each of them fails with the planted fault, for an

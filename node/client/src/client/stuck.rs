@@ -16,7 +16,8 @@ pub(super) const FULL_LETTERS: &str = "Tells wait because dead letters exceed th
 
 impl Client {
     /// Returns the reason why a node holds back this client's messages, if it has reported one.
-    fn cause_of_delay(&self) -> Option<&'static str> {
+    #[doc(hidden)]
+    pub fn cause_of_delay(&self) -> Option<&'static str> {
         let outbox = self.shared().outbox.lock();
         outbox.links.iter().any(|out| out.link.is_held_by_letters()).then_some(FULL_LETTERS)
     }

@@ -1,17 +1,19 @@
 //! Stores the messages that could not be delivered, and numbers the durable dead letters that the devices store.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::SeqCst};
+use std::sync::atomic::{AtomicU64, Ordering::SeqCst};
 
+use parking_lot::Mutex;
 use ringhold_cluster::state::{DURABLE_LETTERS_SINCE, State};
 use ringhold_kernels::id::TypeId;
 use ringhold_kernels::registry::Registry;
 use ringhold_storage::dead_letters::{self, DeadLetters};
 use ringhold_wire::network::Network;
+use ringhold_wire::tls::DEFAULT_TENANT;
 
 use super::Router;
 use crate::device::Device;
-use crate::device::gateway::Undelivered;
+use crate::device::gateway::{OVERFLOW_QUOTAS, Undelivered};
 
 /// Turns undelivered tells into dead letters. Each is either stored or counted as lost.
 pub(crate) struct DeadLetterSink {
@@ -19,8 +21,8 @@ pub(crate) struct DeadLetterSink {
     /// Identifies the store in the records of the durable letters that it has numbered.
     id: u64,
     lost: AtomicU64,
-    /// Whether a full quota has been logged.
-    has_warned: AtomicBool,
+    /// The current warnings about quotas, which have been logged.
+    warnings: Mutex<Vec<String>>,
     registry: Arc<Registry>,
     /// The types whose actors are shared by all tenants.
     shared_types: Arc<[TypeId]>,
@@ -36,7 +38,7 @@ impl DeadLetterSink {
         network: Arc<dyn Network>,
     ) -> DeadLetterSink {
         let lost = AtomicU64::new(0);
-        DeadLetterSink { store, id, lost, has_warned: AtomicBool::new(false), registry, shared_types, network }
+        DeadLetterSink { store, id, lost, warnings: Mutex::default(), registry, shared_types, network }
     }
 
     /// Takes over the durable letters that the devices have restored. Call it before any other letter takes a number.
@@ -100,22 +102,33 @@ impl Router {
         for device in self.routes.present() {
             self.letters.maintain(device, state);
         }
-        let warning = self.letter_quota_warning();
-        if !self.letters.has_warned.swap(warning.is_some(), SeqCst)
-            && let Some(warning) = warning
-        {
+        let warnings = self.letter_quota_warnings();
+        let logged = std::mem::replace(&mut *self.letters.warnings.lock(), warnings.clone());
+        for warning in warnings.iter().filter(|warning| !logged.contains(warning)) {
             tracing::warn!("{warning}");
         }
     }
 
-    /// Returns a warning if a tenant's durable letters exceed their quota on a device.
-    pub(crate) fn letter_quota_warning(&self) -> Option<String> {
-        let full = self.routes.present().find(|device| device.gateway.lock().letters().is_any_full())?;
-        Some(format!(
-            "the dead letters of device `{}` exceed their quota, so clients' tells wait: retry or drop them with `ringhold \
-             deadletter`, or raise `dead_letter_bytes` with `ringhold cluster settings`",
-            full.name
-        ))
+    /// Returns a warning for each device on which a tenant's durable letters exceed their quota.
+    pub(crate) fn letter_quota_warnings(&self) -> Vec<String> {
+        let mut warnings = Vec::new();
+        for device in self.routes.present() {
+            let mut gateway = device.gateway.lock();
+            let ratio = gateway.letters().quota_ratio();
+            let Some(tenant) = gateway.letters().largest_tenant().filter(|_| ratio > 1.0) else { continue };
+            drop(gateway);
+            let named = self.cluster.state().tenants().into_iter().find(|named| named.number == tenant.0);
+            let tenant = named.map_or(DEFAULT_TENANT.into(), |named| named.name);
+            let overflows =
+                if ratio > OVERFLOW_QUOTAS as f64 { ", and new letters from actors may be evicted" } else { "" };
+            warnings.push(format!(
+                "the dead letters of tenant `{tenant}` exceed their quota on device `{}` of node `{}`, so clients' tells wait\
+                 {overflows}: retry or drop them with `ringhold deadletter`, or raise `dead_letter_bytes` with `ringhold cluster \
+                 settings`",
+                device.name, self.name.name
+            ));
+        }
+        warnings
     }
 
     /// Returns the number of dead letters that the node keeps now.

@@ -23,16 +23,18 @@ mod tests;
 mod time;
 mod value;
 
+use std::convert::Infallible;
 use std::ops::ControlFlow;
 use std::path::Path;
 use std::sync::Arc;
+use std::time::Duration;
 
 use ringhold_kernels::id::{ActorId, TypeId};
 use ringhold_kernels::schema::Schema;
 use ringhold_table::Row;
 use serde_json::json;
 use tokio::sync::mpsc;
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 
 use super::exit::{self, Failure};
 use super::output::{self, Output, counted};
@@ -42,6 +44,7 @@ use super::tables::import::{check_rights, options, outcome, source};
 use super::tables::scope::Scope;
 use super::tables::waiting::{note, on_thread};
 use super::{ActorArgs, Globals, MessageArgs, actor, backup, connect};
+use crate::client::Client;
 use crate::client::admin::Admin;
 use crate::client::delivery::Delivery;
 use crate::client::dynamic::{find_type, type_names};
@@ -59,6 +62,7 @@ const BATCH_ROWS_MAX: usize = 8_192;
 const BATCH_BYTES_MAX: usize = 1 << 20;
 /// The messages for one node that may wait to become durable. This bounds the memory, and the uncertain rows after a failure.
 const RETAINED_BYTES_MAX: usize = 4 << 20;
+const DELAY_POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Sends one message, or one for each row of a file.
 pub fn tell(globals: &Globals, args: TellArgs, output: Output) -> Result<u8, Failure> {
@@ -143,6 +147,17 @@ pub fn tell(globals: &Globals, args: TellArgs, output: Output) -> Result<u8, Fai
     connect::run_with(globals, adjust, work)
 }
 
+/// Prints the reason once, if a node reports why it holds back the messages.
+async fn report_delay(client: &Client) -> Infallible {
+    loop {
+        sleep(DELAY_POLL_INTERVAL).await;
+        if let Some(cause) = client.cause_of_delay() {
+            note(cause);
+            return std::future::pending().await;
+        }
+    }
+}
+
 /// Sends the messages, and waits until they are durable and handled. A failure reports how far the load got, because without a
 /// producer, repeating the command would repeat messages.
 async fn send(
@@ -153,7 +168,8 @@ async fn send(
     total: u64,
     stop: &mut Stop,
 ) -> Result<Refused, Failure> {
-    let mut delivery = Delivery::new(producer.as_ref().map_or(admin.client(), Producer::client));
+    let client = producer.as_ref().map_or(admin.client(), Producer::client).clone();
+    let mut delivery = Delivery::new(&client);
     let skipped = producer.as_ref().map_or(0, Producer::position);
     let finish = async |delivery: &mut Delivery, producer: &mut Option<Producer>| {
         delivery.finish().await?;
@@ -179,7 +195,11 @@ async fn send(
         each_batch(loader, tell).await?;
         finish(&mut delivery, &mut producer).await
     };
-    let ended = stop.or(sending).await;
+    let ended = tokio::select! {
+        biased;
+        ended = stop.or(sending) => ended,
+        never = report_delay(&client) => match never {},
+    };
     if ended.is_err() && stop.is_requested() {
         note("waiting until the sent rows are durable; interrupt again to stop at once");
         // The report describes whatever this achieves.

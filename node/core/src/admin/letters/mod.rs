@@ -47,7 +47,6 @@ enum Place {
 }
 
 /// The letters that match a filter, newest first.
-#[derive(Default)]
 struct Found {
     /// The numbers and places of all of them.
     places: Vec<(u64, Place)>,
@@ -97,9 +96,7 @@ impl Letters {
             self.router.letters.publish(device);
         }
         // The places are searched one after the other. Leave out later letters, so that none is missing below the newest number.
-        let Some(last) = self.router.letters.store().take_numbers(0, 0).checked_sub(1) else {
-            return Ok(Found::default());
-        };
+        let last = self.router.letters.store().take_numbers(0, 0).saturating_sub(1);
         filter.newest = Some(filter.newest.map_or(last, |newest| newest.min(last)));
         let Listed { numbers, mut letters } = self.read(filter.clone(), limit).await?;
         let mut places: Vec<(u64, Place)> = numbers.into_iter().map(|number| (number, Place::Store)).collect();

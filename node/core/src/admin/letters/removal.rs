@@ -97,10 +97,17 @@ impl Letters {
     /// Sends letters again, the oldest first. A letter that its device does not accept stays where it is.
     pub(in crate::admin) async fn retry(&self, filter: LetterFilter, limit: Duration) -> Result<LettersDone, Failed> {
         let _one = self.handling.lock().await;
-        let deadline = Instant::now() + limit.min(RETRY_LIMIT_MAX);
+        let limit = limit.min(RETRY_LIMIT_MAX);
+        let deadline = Instant::now() + limit;
+        // The rest of the time is for the commit. A limit of zero only forbids waiting for room.
+        let is_late = || !limit.is_zero() && Instant::now() + limit / 5 >= deadline;
         let places = self.find(from_wire(filter)?, 0).await?.places;
         let mut progress = Progress::default();
-        for oldest in places.rchunks(RETRIED_AT_ONCE) {
+        for (index, oldest) in places.rchunks(RETRIED_AT_ONCE).enumerate() {
+            if index > 0 && is_late() {
+                *progress.left.entry(Reason::DeadlineExceeded).or_default() += oldest.len() as u64;
+                continue;
+            }
             let numbers = oldest.iter().filter(|(_, place)| matches!(place, Place::Store)).map(|(number, _)| *number);
             let filter = Filter { numbers: Some(numbers.collect()), ..Filter::default() };
             let mut stored = BTreeMap::new();

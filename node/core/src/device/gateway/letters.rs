@@ -25,7 +25,7 @@ use crate::runtime::failpoint::Failpoint;
 /// released like any other letter, and the failure is then counted, logged and reported to the client.
 pub(super) const KEPT_LETTER: Kind = Kind::Trace;
 /// Actors cannot be made to wait. Beyond this many quotas, their letters are no longer durable.
-const OVERFLOW_QUOTAS: u64 = 2;
+pub(crate) const OVERFLOW_QUOTAS: u64 = 2;
 /// The letters of clients may take this much more. That covers the tells that were already admitted, but not every broadcast.
 const CLIENT_RESERVE_BYTES: u64 = 64 << 20;
 

@@ -50,6 +50,7 @@ pub use cuts::Noted;
 use dropped::DroppedAsks;
 use flow_control::{Entry, Policy};
 pub use journal::{Journal, Retention};
+pub(crate) use letters::OVERFLOW_QUOTAS;
 use letters::{KEPT_LETTER, LetterSorter, Sorting};
 pub use moves::Left;
 use moves::ShardMove;

@@ -3,7 +3,7 @@
 //! A letter enters the checkpoint that first covers the failure of its message, and exists only once that is durable. A retry
 //! removes it in the checkpoint that first contains the resent message. So every checkpoint has either the message or its letter.
 //!
-//! Users select letters by numbers that increase on each node. A letter has none until the node [publishes](Letters::publish) it.
+//! Users select letters by numbers that increase on each node. A letter has none until the node *publishes* it.
 
 mod records;
 #[cfg(test)]
@@ -19,7 +19,7 @@ use ringhold_storage::dead_letters::{DeadLetter, DeadLetters, Filter};
 use super::shard_records::{Queue, Serial, TenantBytes};
 
 /// The memory of a letter beside its encoding: two entries in B-trees at their usual fill, and an allocation.
-const LETTER_BYTES: u64 = 160;
+const LETTER_BYTES: u64 = 240;
 /// The usual size of an encoding, without the message and the detail.
 const ENCODING_BYTES: u64 = 66;
 
@@ -114,9 +114,14 @@ impl Letters {
         self.bytes_max.is_some()
     }
 
+    /// Returns the tenant whose letters take the most memory.
+    pub(crate) fn largest_tenant(&self) -> Option<Tenant> {
+        self.bytes.largest_tenant()
+    }
+
     /// Whether any tenant has exceeded its quota.
     #[inline]
-    pub(crate) fn is_any_full(&self) -> bool {
+    pub(in crate::device) fn is_any_full(&self) -> bool {
         self.bytes_max.is_some_and(|max| self.bytes.largest() > max)
     }
 

@@ -153,7 +153,7 @@ fn letters_move_with_their_shard_including_those_of_the_last_cut() {
 #[test]
 fn each_tenant_has_its_own_quota_and_takes_its_letters_along_when_it_is_removed() {
     let mut device = Device::new();
-    device.letters.allow(300);
+    device.letters.allow(400);
     device.checkpoint(&[1]);
     assert!(!device.letters.is_any_full());
     device.checkpoint(&[2]);

@@ -19,6 +19,10 @@ impl TenantBytes {
         self.0.values().max().copied().unwrap_or(0)
     }
 
+    pub fn largest_tenant(&self) -> Option<Tenant> {
+        self.0.iter().max_by_key(|(_, bytes)| **bytes).map(|(tenant, _)| *tenant)
+    }
+
     pub fn has_any(&self, tenants: &[Tenant]) -> bool {
         tenants.iter().any(|tenant| self.0.contains_key(tenant))
     }
