@@ -255,9 +255,6 @@ impl fmt::Display for LetterOutcome {
         write!(f, "{} {}", counted(self.done, "dead letter"), self.verb)?;
         for (reason, count) in &self.left {
             write!(f, "\n{} left where they were: {}", number(*count), reason_text(*reason))?;
-            if *reason == Reason::NoDevice as u8 {
-                write!(f, ", or their shards have moved; list them again")?;
-            }
         }
         if self.not_kept > 0 {
             write!(f, "\n{} of those numbers not kept", number(self.not_kept))?;
