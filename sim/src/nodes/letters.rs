@@ -85,8 +85,8 @@ pub mod courier {
 }
 
 pub fn register(registry: &mut Registry) {
-    registry.register::<locker::Actor>().expect("it has a name of its own");
-    registry.register::<courier::Actor>().expect("it has a name of its own");
+    registry.register::<locker::Actor>().expect("the type name is unique");
+    registry.register::<courier::Actor>().expect("the type name is unique");
 }
 
 /// The running workload.
