@@ -6,6 +6,10 @@ use serde::{Deserialize, Serialize};
 
 use super::{DeviceNumber, NodeNumber, Outcome, Refused, Shard, State};
 
+/// Nodes that read this version understand [labelled](ringhold_wire::labelled) messages, and leave the conversion of a message to its
+/// receiver if that can do it.
+pub const LABELS_SINCE: u16 = 6;
+
 /// Returns the pseudo-entry in a node's type list that declares that the node can migrate actors from this former
 /// layout of a type. Its name cannot collide with a real type's.
 pub fn former_type(name: &str, layout_hash: u64) -> (String, u64) {
@@ -75,10 +79,19 @@ impl Member {
     /// or an unrelated type of the same name.
     pub fn cannot_go_on_from<'a>(&self, other: &'a Member) -> Option<&'a str> {
         let differs = |(name, theirs): &(&String, &u64)| {
-            self.types.get(*name).is_some_and(|own| own != *theirs)
-                && !self.types.contains_key(&former_type(name, **theirs).0)
+            self.types.get(*name).is_some_and(|own| own != *theirs) && !self.converts_from(name, **theirs)
         };
         other.types().find(differs).map(|(name, _)| name.as_str())
+    }
+
+    /// Returns whether this layout is a former version of one of the node's actor types.
+    pub fn converts_from(&self, name: &str, layout_hash: u64) -> bool {
+        self.types.contains_key(&former_type(name, layout_hash).0)
+    }
+
+    /// Returns whether this node lacks an actor type that `other` has.
+    pub fn lacks_a_type_of(&self, other: &Member) -> bool {
+        other.types().any(|(name, _)| !self.types.contains_key(name))
     }
 }
 
@@ -125,6 +138,15 @@ impl State {
         differing.map(|((name, ..), nodes)| (name, nodes.into_values().collect())).collect()
     }
 
+    /// Returns the actor types whose layout differs between nodes, each with the names of the nodes that run each version.
+    pub fn differing_layouts(&self) -> Vec<(&str, Vec<Vec<&str>>)> {
+        let mut versions: BTreeMap<&str, Vec<Vec<&str>>> = BTreeMap::new();
+        for ((name, _), nodes) in self.types() {
+            versions.entry(name).or_default().push(nodes.iter().map(|node| self.nodes[node].name.as_str()).collect());
+        }
+        versions.into_iter().filter(|(_, nodes)| nodes.len() > 1).collect()
+    }
+
     /// Returns the types that every node has from a source file, and that this member lacks. It was probably started without the file.
     pub(super) fn forgotten_types(&self, member: &Member) -> Vec<String> {
         let is_everywhere =
@@ -133,11 +155,11 @@ impl State {
         names.filter(is_everywhere).filter(|name| !member.types.contains_key(*name)).cloned().collect()
     }
 
-    /// Returns the types that come from a source file on some node, each with the names of the nodes that lack it, if any do.
+    /// Returns the types that some nodes lack, each with the names of those nodes.
     pub fn missing_types(&self) -> BTreeMap<&str, Vec<&str>> {
         let mut missing = BTreeMap::new();
         for member in self.nodes.values() {
-            for (name, _) in member.types().filter(|(name, _)| member.types.contains_key(&from_source(name).0)) {
+            for (name, _) in member.types() {
                 missing.entry(name.as_str()).or_insert_with(|| {
                     let without = self.nodes.values().filter(|other| !other.types.contains_key(name));
                     without.map(|other| other.name.as_str()).collect::<Vec<_>>()

@@ -50,7 +50,7 @@ pub use devices::{AboutDevice, Device, REPLICAS_MAX};
 pub use idempotency::{IDEMPOTENCY_SINCE, WHOLE_REQUESTS_SINCE};
 pub use letters::DURABLE_LETTERS_SINCE;
 pub use losses::AcceptedLoss;
-pub use members::{Member, former_type, from_source, handler_code};
+pub use members::{LABELS_SINCE, Member, former_type, from_source, handler_code};
 pub use rebalance::{REBALANCES_SINCE, Rebalance};
 pub use refused::{Layout, Refused};
 pub use restored::Unreadable;

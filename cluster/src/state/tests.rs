@@ -566,6 +566,8 @@ fn nodes_with_two_versions_of_a_type_are_members_and_only_the_newer_one_takes_ov
     assert!(matches!(state.apply(with(3, 6, &[], 2)), Err(Refused::Layout(_))), "it does not go on from the others");
     state.apply(with(3, 6, &[5], 2)).unwrap();
     assert_eq!(state.types(), BTreeMap::from([(("bank.account", 5), vec![1, 2]), (("bank.account", 6), vec![3])]));
+    let names = |nodes: &[u32]| nodes.iter().map(|node| state.nodes[node].name.as_str()).collect::<Vec<_>>();
+    assert_eq!(state.differing_layouts(), [("bank.account", vec![names(&[1, 2]), names(&[3])])]);
     assert_eq!(state.behind(&BTreeSet::from([1, 2, 3])), BTreeSet::from([1, 2]));
     assert_eq!(state.behind(&BTreeSet::from([1, 2])), BTreeSet::new());
 

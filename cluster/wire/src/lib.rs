@@ -13,6 +13,7 @@ pub mod backoff;
 pub mod counters;
 pub mod frame;
 pub mod idempotency;
+pub mod labelled;
 pub mod lineage;
 pub mod log_limit;
 mod name;

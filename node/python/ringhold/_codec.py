@@ -53,30 +53,46 @@ class Codec:
 
     def __init__(self, cls: type) -> None:
         self.cls, self.actor = cls, describe(cls)
+        # By message, the values of the fields that only the cluster's version has.
+        self._added: dict[str, dict[str, Any]] = {}
 
     def __reduce__(self) -> tuple[Any, ...]:
         return Codec, (self.cls,)
 
     def check(self, actor_type: _native.ActorType) -> None:
-        """Refuses a type that lacks a part of the class. The native module checks the values of each message."""
-        schema, actor = json.loads(actor_type.schema_text()), self.actor
-        messages = {each.variant: each.signature.parameters for each in actor.messages.values()}
-        replies = {label: t.variant_fields(of) for label, of in actor.replies.items()}
-        for part, wanted in (("message", messages), ("reply", replies)):
-            present = {each["name"]: each["fields"] for each in schema[part]["Enum"]["variants"]}
-            for name, fields in wanted.items():
-                if name not in present or [each["name"] for each in present[name]] != [field for field, _ in fields]:
-                    error = Error(
-                        f"the cluster's `{actor.name}` differs from the class `{self.cls.__name__}` in the {part} "
-                        f"`{name}`: start the nodes with this version of the class"
-                    )
-                    error.code = "client_layout"
-                    raise error
+        """Refuses a type that lacks a part of the class. The native module checks the values of each message.
+
+        The type may be a later version: its replies may have more fields, and so may its messages, which get zeros.
+        """
+        schema = json.loads(actor_type.schema_text())
+        messages, replies = (
+            {each["name"]: {field["name"] for field in each["fields"]} for each in schema[part]["Enum"]["variants"]}
+            for part in ("message", "reply")
+        )
+        for each in self.actor.messages.values():
+            fields = {name for name, _ in each.signature.parameters}
+            added = {} if messages.get(each.variant) == fields else actor_type.added_fields(each.variant, fields)
+            if added is None:
+                raise self._differs(f"message `{each.variant}`")
+            self._added[each.variant] = added
+        for label, of in self.actor.replies.items():
+            if label not in replies or not replies[label] >= {name for name, _ in t.variant_fields(of)}:
+                raise self._differs(f"reply `{label}`")
+
+    def _differs(self, part: str) -> Error:
+        error = Error(
+            f"the cluster's `{self.actor.name}` differs from the class `{self.cls.__name__}` in the {part}: "
+            "start the nodes with this version of the class"
+        )
+        error.code = "client_layout"
+        return error
 
     def message(self, message: Any, arguments: tuple[Any, ...], fields: dict[str, Any]) -> tuple[str, dict[str, Any]]:
         found = find_message(self.actor, message)
         given = bound(found, arguments, fields)
-        return found.variant, {name: _written(of, given[name]) for name, of in found.signature.parameters}
+        written = {name: _written(of, given[name]) for name, of in found.signature.parameters}
+        written.update(self._added.get(found.variant, ()))
+        return found.variant, written
 
     def batch(self, message: Any, fields: dict[str, Any], has_frame: bool) -> tuple[str, dict[str, Any]]:
         """Like `message`, where a field may be a column. A frame supplies the missing fields instead of defaults."""
@@ -87,7 +103,7 @@ class Codec:
                 fields.setdefault(name, parameter.default)
             if name in fields and any(isinstance(part, t.Named | t.Union) for part in of.walk()):
                 fields[name] = _column(of, fields[name])
-        return found.variant, fields
+        return found.variant, self._added.get(found.variant, {}) | fields
 
     def reply(self, native: Any) -> Any:
         label, fields = native.__ringhold_parts__()

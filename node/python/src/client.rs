@@ -1,5 +1,6 @@
 //! The native side of Python's `Cluster` and `Actors`.
 
+use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
@@ -19,12 +20,13 @@ use ringhold_wire::idempotency::check_key;
 use ringhold_wire::network::RealNetwork;
 use ringhold_wire::tls::{Files, Identity, Role};
 use ringhold_wire::wire::NamedActor;
+use ringhold_wire::wire::query::FormerMessage;
 
 use crate::call::{Call, Spawned};
 use crate::process::{Local, Process};
 use crate::session::{Learned, Session};
 use crate::values::keys::{self, Key};
-use crate::{errors, values};
+use crate::{batch, errors, values};
 
 /// Longer times, such as `math.inf`, are cut to this, which a clock can still add.
 const FOR_EVER: Duration = Duration::from_secs(10 * 365 * 24 * 3600);
@@ -238,6 +240,21 @@ impl ActorType {
     /// Returns the schema as JSON.
     fn schema_text(&self) -> String {
         ringhold_actor::json::schema_to_text(self.schema())
+    }
+
+    /// Returns zeros for the other fields of a message, if a former version had it with exactly these fields.
+    fn added_fields(&self, py: Python<'_>, message: &str, fields: BTreeSet<String>) -> PyResult<Option<Py<PyDict>>> {
+        let had =
+            |former: &FormerMessage| former.name == message && BTreeSet::from_iter(former.fields.clone()) == fields;
+        let variant = batch::variant(&self.schema().message, message);
+        let Some((_, variant)) = variant.filter(|_| self.learned.former_messages.iter().any(had)) else {
+            return Ok(None);
+        };
+        let added = PyDict::new(py);
+        for field in variant.fields.iter().filter(|field| !fields.contains(&field.name)) {
+            added.set_item(&field.name, values::read(py, &field.ty, &vec![0; field.ty.size()], self.names())?)?;
+        }
+        Ok(Some(added.unbind()))
     }
 
     fn key(&self, value: &Bound<'_, PyAny>) -> PyResult<Key> {

@@ -2,6 +2,7 @@
 
 import asyncio
 import itertools
+import subprocess
 from collections import deque
 from datetime import timedelta
 
@@ -178,6 +179,70 @@ def test_methods_come_and_go(load, monkeypatch):
             patch.setattr(Processes, "restart", interrupt)
             cluster.deploy(last)
         assert cluster.deploy(last)[1].add(1) == 15
+
+
+WALLET = """
+class Wallet(ringhold.Actor):
+    balance: int
+    def deposit(self, cents: int{}) -> int:
+        assert cents < self.balance + 100
+        self.balance += cents
+        return self.balance
+    def {}(self, cents: int) -> None:
+        assert self.balance >= cents
+        self.balance -= cents
+"""
+
+
+def test_dead_letters_and_old_classes_are_converted_or_refused(load):
+    first = load(WALLET.format("", "withdraw")).Wallet
+    with ringhold.start(actors=first, timeout=120) as cluster:
+
+        def messages():
+            return [letter["message"] for letter in cluster.admin.dead_letters()["letters"]]
+
+        wallet = cluster.actors(first)[1]
+        wallet.tell("withdraw", 50)
+        wallet.tell("deposit", 150)
+        wallet.tell("deposit", 1000)
+        until(lambda: len(messages()) == 3)
+
+        # `refund` takes the tag of `withdraw`.
+        wallets = cluster.deploy(load(WALLET.format(", note: int = 0", "refund")).Wallet)
+        assert wallets[1].deposit(60) == 60
+        assert cluster.admin.retry_dead_letters(all=True)["left"] == {"malformed": 1}
+        until(lambda: len(messages()) == 2)
+        assert wallets[1].balance == 210
+        assert messages() == [{"Deposit": {"cents": 1000, "note": 0}}, {"Withdraw": {"cents": 50}}]
+        old = load(WALLET.format("", "refund")).Wallet
+        with ringhold.connect(cluster.address, data_dir=cluster.data_dir, timeout=120) as client:
+            assert client.actors(old)[1].deposit(1) == 211
+            assert list(client.actors(old).ask_many([2, 3], "deposit", cents=[2, 3])) == [2, 3]
+
+        # Zero would be the wrong value for this parameter.
+        cluster.deploy(load(WALLET.format(", note: int = 0, times: int = 1", "refund")).Wallet)
+        assert cluster.admin.retry_dead_letters(all=True)["left"] == {"malformed": 2}
+        assert messages()[0] == {"Deposit": {"cents": 1000, "note": 0}}
+        with (
+            ringhold.connect(cluster.address, data_dir=cluster.data_dir, timeout=120) as client,
+            pytest.raises(ringhold.Error, match="in the message `Deposit`"),
+        ):
+            client.actors(old)
+
+
+def test_a_restored_backup_refuses_another_class_and_then_starts_with_its_own(load, tmp_path):
+    old, new = (load(COUNTER.format(1) + more).Counter for more in ("", "    more: int"))
+    with ringhold.start(actors=old, timeout=120) as cluster:
+        cluster.actors(old)[1].add(5)
+        cluster.admin.backup(tmp_path / "backup")
+    (source := tmp_path / "old.rs").write_text(translate([old]).text)
+    restore = ["cluster", "restore", tmp_path / "backup", "--data-dir", data := tmp_path / "data", "--actors", source]
+    subprocess.run([cluster.binary, *restore], check=True, capture_output=True)
+    with pytest.raises(ringhold.Error, match="`counter` has the layout"):
+        ringhold.start(actors=new, data_dir=data)
+    for count, cls in enumerate([old, new], 6):
+        with ringhold.start(actors=cls, data_dir=data, timeout=120) as cluster:
+            assert cluster.actors(cls)[1].add(1) == count
 
 
 def test_an_actor_that_never_settles_can_be_repaired(load):

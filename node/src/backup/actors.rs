@@ -102,15 +102,15 @@ impl Verified {
         let stored_as = replica_name(device.number);
         let chain = device.epoch.map(|epoch| store.chain(&stored_as, epoch)).transpose()?.unwrap_or_default();
         let abouts = chain.iter().map(|manifest| store.about(manifest)).collect::<Result<Vec<_>, _>>()?;
-        // A chain and its later adoptions use one layout of a type. Without a chain, the adoptions use their node's
-        // layout.
+        // A chain uses one layout of a type. So do its later adoptions, unless they record their own. Without a chain, such
+        // adoptions use their node's layout.
         let listed = || abouts.iter().flat_map(|about| &about.types).filter(|kept| kept.name == name);
         let kept = listed().find(|kept| kept.actors > 0).or_else(|| listed().next()).map(|kept| kept.layout_hash);
         let of_node = || self.state.nodes.get(&device.node)?.types.get(name).copied();
         let layout_hash = kept.or_else(of_node);
 
         let (tenants, type_id) = (self.tenants(), TypeId::of(name));
-        let mut take = |record: &Record<'_>, shards: &ShardSet| {
+        let mut take = |record: &Record<'_>, shards: &ShardSet, layout_hash: Option<u64>| {
             let Record::Actor { id, handled, faults, state } = *record else { return Ok(()) };
             if record.is_of_producer() && shards.has(id.key) {
                 return producers.restore(record).map_err(|why| Stop::Damaged(why.into()));
@@ -135,11 +135,12 @@ impl Verified {
             let adoption = Carried(bytes);
             let (_, shards) = adoption.head().ok_or_else(|| Stop::Damaged("an adoption has no head".into()))?;
             let shards = shards.and(&left);
-            adoption.each(|record, _| take(record, &shards))?;
+            let own = adoption.layouts().into_iter().flatten().find(|(id, _)| *id == type_id).map(|(_, hash)| hash);
+            adoption.each(|record, _| take(record, &shards, own.or(layout_hash)))?;
             left = left.without(&shards);
         }
         match device.epoch {
-            Some(epoch) => store.visit(&stored_as, epoch, |_, record, _| take(&record, &left)),
+            Some(epoch) => store.visit(&stored_as, epoch, |_, record, _| take(&record, &left, layout_hash)),
             None => Ok(()),
         }
     }

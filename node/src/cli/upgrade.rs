@@ -10,7 +10,7 @@ use serde_json::json;
 
 use super::connect;
 use super::exit::{self, Failure};
-use super::output::Output;
+use super::output::{Output, counted};
 use super::{Globals, config};
 use crate::config::rule::span_ms;
 use crate::config::{Config, DeviceKind, Error, Source};
@@ -26,15 +26,19 @@ pub fn check(globals: &Globals, registry: &Registry, output: Output) -> Result<u
     };
     connect::run(globals, async |admin| {
         let types = admin.actor_types().await?;
-        let mut converted = Vec::new();
+        let status = admin.status().await?;
+        let (mut converted, mut replaced) = (Vec::new(), Vec::new());
         for found in &types {
-            match upgrade_path(found, registry) {
-                Ok((from, to)) if from != to => converted.push((found.schema.name.clone(), from, to)),
-                Ok(_) => {}
+            let name = &found.schema.name;
+            let is_known = registry.by_name(name).is_some_and(|now| now.version_of(found.layout_hash).is_some());
+            let messages = if is_known || found.actors > 0 { 0 } else { admin.stored_messages(found.type_id).await? };
+            match upgrade_path(found, messages, is_on_other_nodes(found, &status), registry) {
+                Ok(Path::Converted(from, to)) => converted.push((name, from, to)),
+                Ok(Path::Replaced) => replaced.push(name),
+                Ok(Path::Same | Path::Removed) => {}
                 Err(problem) => problems.push(problem),
             }
         }
-        let status = admin.status().await?;
         problems.extend(unknown_layouts(&status, &types, registry));
         problems.extend(config.iter().flat_map(|config| not_admitted(config, &status)));
         let changes = converted.iter().map(|(name, from, to)| json!({"type": name, "from": from, "to": to}));
@@ -42,10 +46,16 @@ pub fn check(globals: &Globals, registry: &Registry, output: Output) -> Result<u
             "ok": problems.is_empty(),
             "problems": problems,
             "types_that_change": changes.collect::<Vec<_>>(),
+            "types_that_are_replaced": replaced,
         });
         output.result(value, || {
             let changes = converted.iter().map(|(name, from, to)| format!("`{name}`: version {from} becomes {to}\n"));
-            let changes = changes.collect::<String>();
+            let replaced = replaced.iter().map(|name| {
+                format!(
+                    "`{name}` has no actors, and gets an unrelated layout: the node will refuse its present clients\n"
+                )
+            });
+            let changes = changes.chain(replaced).collect::<String>();
             match &problems[..] {
                 [] => format!("{changes}this binary is compatible with the node and its data\n"),
                 _ => format!("{changes}this binary is not compatible with the node:\n\n{}\n", problems.join("\n\n")),
@@ -55,22 +65,51 @@ pub fn check(globals: &Globals, registry: &Registry, output: Output) -> Result<u
     })
 }
 
-/// Returns the versions of a type on the node and in this binary, or explains why this binary cannot upgrade it.
-fn upgrade_path(found: &ActorType, registry: &Registry) -> Result<(u32, u32), String> {
+/// What a start of this binary does with one of the node's actor types.
+#[derive(Debug, PartialEq, Eq)]
+enum Path {
+    Same,
+    /// The node converts the type from one version to the other.
+    Converted(u32, u32),
+    /// The type has no data, and this binary lacks it.
+    Removed,
+    /// The type has no data, and this binary has an unrelated layout of it.
+    Replaced,
+}
+
+/// Decides as the start will, or explains why this binary cannot upgrade a type. `messages` counts its stored messages and timers.
+fn upgrade_path(
+    found: &ActorType,
+    messages: u64,
+    is_on_other_nodes: bool,
+    registry: &Registry,
+) -> Result<Path, String> {
     let name = &found.schema.name;
     let Some(now) = registry.by_name(name) else {
-        return match found.actors {
-            0 => Ok((1, 1)),
-            actors => Err(format!(
-                "`{name}` has {actors} actors, and is not in this binary: register it, or give its source file with `--actors`"
-            )),
+        let data = match (found.actors, messages) {
+            (0, 0) => return Ok(Path::Removed),
+            (0, messages) => counted(messages, "pending message"),
+            (actors, _) => format!("{actors} actors"),
         };
+        return Err(format!(
+            "`{name}` has {data}, and is not in this binary: register it, or give its source file with `--actors`"
+        ));
     };
-    let version = now.version_of(found.layout_hash).ok_or_else(|| {
-        let changes = differences(&found.schema, &now.schema).join(", ");
-        format!("`{name}` has changed ({changes}): {}", advice(Some(&found.schema), now))
-    })?;
-    Ok((version, now.version))
+    match now.version_of(found.layout_hash) {
+        Some(version) if version == now.version => Ok(Path::Same),
+        Some(version) => Ok(Path::Converted(version, now.version)),
+        None if found.actors + messages == 0 && !is_on_other_nodes => Ok(Path::Replaced),
+        None => {
+            let changes = differences(&found.schema, &now.schema).join(", ");
+            Err(format!("`{name}` has changed ({changes}): {}", advice(Some(&found.schema), now)))
+        }
+    }
+}
+
+/// Returns whether another node has the same layout of a type.
+fn is_on_other_nodes(found: &ActorType, status: &Status) -> bool {
+    let same = status.types.iter().filter(|of| of.name == found.schema.name && of.layout_hash == found.layout_hash);
+    same.flat_map(|of| &of.nodes).any(|node| *node != status.asked)
 }
 
 /// Lists the actor types whose layout on other nodes is unknown to both the running node and the new binary.
@@ -138,15 +177,22 @@ mod tests {
         let mut registry = Registry::new();
         registry.register::<counter::Actor>().unwrap();
         let same = counter::Actor::schema();
-        assert_eq!(upgrade_path(&found(same.clone(), 5), &registry), Ok((1, 1)));
+        let alone = |schema: &Schema, actors, messages| {
+            upgrade_path(&found(schema.clone(), actors), messages, false, &registry)
+        };
+        assert_eq!(alone(&same, 5, 0), Ok(Path::Same));
         let mut changed = same.clone();
         let Type::Struct(state) = &mut changed.state else { panic!("a state is a struct") };
         state.fields[0].name = "sum".into();
-        let why = upgrade_path(&found(changed, 5), &registry).unwrap_err();
+        let why = alone(&changed, 5, 0).unwrap_err();
         assert!(why.contains("`State.sum` (u64) is gone, `State.count` (u64) is new"), "{why}");
+        assert_eq!(alone(&changed, 0, 0), Ok(Path::Replaced));
+        assert_eq!(alone(&changed, 0, 1), Err(why.clone()));
+        assert_eq!(upgrade_path(&found(changed, 0), 0, true, &registry), Err(why), "the cluster would refuse the node");
         let other = Schema { name: "gone".into(), ..same };
-        assert!(upgrade_path(&found(other.clone(), 2), &registry).unwrap_err().contains("`gone` has 2 actors"));
-        assert!(upgrade_path(&found(other, 0), &registry).is_ok());
+        assert!(alone(&other, 2, 0).unwrap_err().contains("`gone` has 2 actors"));
+        assert!(alone(&other, 0, 3).unwrap_err().contains("`gone` has 3 pending messages"));
+        assert_eq!(alone(&other, 0, 0), Ok(Path::Removed));
     }
 
     #[test]

@@ -3,11 +3,10 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use ringhold_kernels::checkpoint::{self, Record, Splitter};
-use ringhold_kernels::id::TypeId;
-use rustc_hash::FxHashMap;
+use ringhold_kernels::checkpoint::{self, Splitter};
 
 use super::layout::{ABOUT, CHUNK_BYTES, PartInfo, Place, chunk_key, chunk_name, manifest_key, pack};
+use super::mismatch::TypeCounts;
 use super::{About, Error, LOG_FORMAT, Manifest, Mark, PARTS_MAX, Part, Store, logged};
 use crate::blocks::hold;
 
@@ -24,8 +23,7 @@ pub struct Draft {
     /// The size of the draft while it is buffered in memory for the commit log.
     in_memory: Option<usize>,
     parts: BTreeMap<u32, Writing>,
-    /// For each type, the number of actors and the number of messages to them.
-    counts: FxHashMap<TypeId, (u64, u64)>,
+    counts: TypeCounts,
 }
 
 /// A checkpoint that is completely written, but may not be durable. Dropping it without a commit discards its data.
@@ -98,16 +96,7 @@ impl Draft {
         let counts = &mut self.counts;
         let splitter = &mut self.parts.entry(part.number()).or_default().splitter;
         let counted = splitter.feed(bytes, |record, _| {
-            let (id, actor) = match record {
-                Record::Actor { id, .. } => (id, 1),
-                Record::Queued { header, .. } | Record::Timer { header, .. } | Record::Out { header, .. } => {
-                    (header.to(), 0)
-                }
-                Record::Removed { .. } | Record::Cut(_) | Record::Node { .. } => return Ok(()),
-            };
-            let (actors, messages) = counts.entry(id.type_id).or_default();
-            *actors += actor;
-            *messages += 1 - actor;
+            counts.add(&record);
             Ok::<_, checkpoint::Error>(())
         });
         counted.map_err(|source| self.no_records(part, source))?;
@@ -145,12 +134,7 @@ impl Draft {
             let part_of = Part::of(*number).expect("only records were appended");
             part.splitter.finish().map_err(|source| self.no_records(part_of, source))?;
         }
-        for found in &mut about.types {
-            // Summed over all tenants.
-            let counts = self.counts.iter().filter(|(id, _)| found.type_id.is_type_of(**id));
-            (found.actors, found.messages) =
-                counts.fold((0, 0), |(a, m), (_, (actors, messages))| (a + actors, m + messages));
-        }
+        self.counts.fill_in(&mut about.types);
         self.write(ABOUT, &about.to_bytes())?;
         let manifest = Arc::new(match self.in_memory {
             Some(_) => self.finish_in_memory(&about),

@@ -1,9 +1,12 @@
-//! Compares the actor types in a checkpoint with the types in this binary.
+//! Counts the actor types in a checkpoint, and compares them with the types in this binary.
 
 use std::fmt;
 
+use ringhold_kernels::checkpoint::Record;
 use ringhold_kernels::former;
+use ringhold_kernels::id::TypeId;
 use ringhold_kernels::registry::Registry;
+use rustc_hash::FxHashMap;
 
 use super::{Checkpoints, Error, Type};
 
@@ -40,6 +43,32 @@ impl fmt::Display for Mismatch {
     }
 }
 
+/// For each type id, the number of actors and the number of messages to them.
+#[derive(Default)]
+pub(super) struct TypeCounts(FxHashMap<TypeId, (u64, u64)>);
+
+impl TypeCounts {
+    #[inline]
+    pub fn add(&mut self, record: &Record<'_>) {
+        match record {
+            Record::Actor { id, .. } => self.0.entry(id.type_id).or_default().0 += 1,
+            Record::Queued { header, .. } | Record::Timer { header, .. } | Record::Out { header, .. } => {
+                self.0.entry(header.to().type_id).or_default().1 += 1;
+            }
+            Record::Removed { .. } | Record::Cut(_) | Record::Node { .. } => {}
+        }
+    }
+
+    /// Sets the counts of these types, summed over all tenants.
+    pub fn fill_in(&self, types: &mut [Type]) {
+        for found in types {
+            let counts = self.0.iter().filter(|(id, _)| found.type_id.is_type_of(**id));
+            (found.actors, found.messages) =
+                counts.fold((0, 0), |(a, m), (_, (actors, messages))| (a + actors, m + messages));
+        }
+    }
+}
+
 /// Returns the types that have stored actors or messages and do not match the registry.
 pub fn mismatches(types: &[Type], registry: &Registry) -> Vec<Mismatch> {
     let mut mismatches: Vec<Mismatch> = Vec::new();
@@ -65,21 +94,38 @@ pub fn mismatches(types: &[Type], registry: &Registry) -> Vec<Mismatch> {
 
 impl Checkpoints {
     /// Refuses a checkpoint that holds actors, or messages to them, of types that do not match the registry.
-    ///
-    /// Every checkpoint in the chain is checked, not only the newest.
     pub fn check_types(&self, device: &str, epoch: u64, registry: &Registry) -> Result<(), Error> {
-        let mut types = Vec::new();
-        for manifest in self.chain(device, epoch)? {
-            let held = self.about(&manifest)?.types.into_iter().filter(|kept| kept.actors + kept.messages > 0);
-            for kept in held {
+        let is_unknown = |kept: &Type| !mismatches(std::slice::from_ref(kept), registry).is_empty();
+        let mut mismatches = mismatches(&self.contents(device, epoch, is_unknown)?, registry);
+        self.explain(&mut mismatches, registry);
+        if mismatches.is_empty() { Ok(()) } else { Err(Error::Types { device: device.into(), epoch, mismatches }) }
+    }
+
+    /// Counts the actors and messages of the `wanted` types that a device would load from a checkpoint. Types may be left out
+    /// if they have none.
+    ///
+    /// The older checkpoints of a chain still count deleted actors and handled messages. So this reads the whole chain if it
+    /// has ever held a wanted type.
+    pub fn contents(&self, device: &str, epoch: u64, wanted: impl Fn(&Type) -> bool) -> Result<Vec<Type>, Error> {
+        let chain = self.chain(device, epoch)?;
+        let mut types: Vec<Type> = Vec::new();
+        for manifest in &chain {
+            for kept in self.about(manifest)?.types {
                 let is_same = |known: &Type| (known.type_id, known.layout_hash) == (kept.type_id, kept.layout_hash);
-                if !types.iter().any(is_same) {
+                if kept.actors + kept.messages > 0 && wanted(&kept) && !types.iter().any(is_same) {
                     types.push(kept);
                 }
             }
         }
-        let mut mismatches = mismatches(&types, registry);
-        self.explain(&mut mismatches, registry);
-        if mismatches.is_empty() { Ok(()) } else { Err(Error::Types { device: device.into(), epoch, mismatches }) }
+        if types.is_empty() || chain.len() == 1 {
+            return Ok(types);
+        }
+        let mut counts = TypeCounts::default();
+        self.visit(device, epoch, |_, record, _| {
+            counts.add(&record);
+            Ok::<_, Error>(())
+        })?;
+        counts.fill_in(&mut types);
+        Ok(types)
     }
 }

@@ -36,7 +36,8 @@ impl Checkpoints {
         if is_new { Ok(blocks.sync()?) } else { Ok(()) }
     }
 
-    fn schema(&self, layout_hash: u64) -> Option<Schema> {
+    /// Returns a stored schema, if it can be read.
+    pub fn schema(&self, layout_hash: u64) -> Option<Schema> {
         let key = key(layout_hash);
         let value = self.0.blocks.get(&key).ok()??;
         json::schema_from_text(unseal(&key, &value).ok()?)

@@ -348,6 +348,18 @@ fn types_that_this_binary_runs_otherwise_are_refused_by_name_once_there_are_acto
     let text = commit(5, Some(4), 2, "gone", Some(TypeId::of("gone"))).unwrap_err();
     // The types in the rest of the chain are checked too.
     assert!(text.contains("`gone` (layout 0000000000000002) is not in this binary") && text.contains(NAME), "{text}");
+
+    let delete = |epoch, name| {
+        let mut draft = store.begin("cpu0", epoch, Some(epoch - 1)).unwrap();
+        let mut removed = Vec::new();
+        checkpoint::push_removed(&mut removed, ActorId::new(TypeId::of(name), Key(1)));
+        draft.append(Part::RingPair(0), &removed).unwrap();
+        draft.commit(about(epoch)).unwrap();
+        store.check_types("cpu0", epoch, &registry).map_err(|error| error.to_string())
+    };
+    let text = delete(6, "gone").unwrap_err();
+    assert!(!text.contains("`gone`") && text.contains(NAME), "{text}");
+    assert_eq!(delete(7, NAME), Ok(()), "deleted actors do not count");
 }
 
 #[test]

@@ -9,6 +9,7 @@
 use std::collections::BTreeMap;
 
 use ringhold_actor::id::TypeId;
+use ringhold_actor::schema::Schema;
 use serde::{Deserialize, Serialize};
 
 use super::{ActorType, admin};
@@ -30,6 +31,14 @@ pub enum Request {
     LetterDetails { node: u32, numbers: Vec<u64> },
     /// Whether all nodes accept the [claim](crate::idempotency::CLAIM) of a batch.
     MayClaimBatches,
+    /// The schema with this hash. With `node`, the connected node may ask one that runs this layout, or else that one.
+    Schema { node: Option<u32>, layout_hash: u64 },
+    /// The messages of former versions that have only gained fields since.
+    FormerMessages,
+    /// How many queued messages and timers for an actor type the node's newest checkpoints contain.
+    StoredMessages(TypeId),
+    /// The devices of the cluster that own shards, and do not run.
+    StoppedDevices,
 }
 
 /// The answer to the [`Request`] with the same name.
@@ -41,6 +50,20 @@ pub enum Response {
     /// The encoded details, by the numbers of their letters.
     LetterDetails(BTreeMap<u64, String>),
     MayClaimBatches(bool),
+    Schema(Option<Box<Schema>>),
+    FormerMessages(Vec<FormerMessage>),
+    StoredMessages(u64),
+    /// The causes, by the numbers of the devices.
+    StoppedDevices(BTreeMap<u16, String>),
+}
+
+/// A variant of a former version's message. It is converted by setting the fields that it lacks to zero.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct FormerMessage {
+    pub type_id: TypeId,
+    pub name: String,
+    /// The names of the fields that it had.
+    pub fields: Vec<String>,
 }
 
 impl From<Request> for super::Request {

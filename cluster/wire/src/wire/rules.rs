@@ -225,6 +225,10 @@ rules! {
         admin::Request::Query(query::Request::TypeVersions) => Request::ActorTypes.rule(),
         admin::Request::Query(query::Request::IsCommitted(_)) => Request::ActorTypes.rule(),
         admin::Request::Query(query::Request::MayClaimBatches) => Request::ActorTypes.rule(),
+        admin::Request::Query(query::Request::Schema { .. }) => Request::ActorTypes.rule(),
+        admin::Request::Query(query::Request::FormerMessages) => Request::ActorTypes.rule(),
+        admin::Request::Query(query::Request::StoredMessages(_)) => Request::Cluster(admin::Request::Disks).rule(),
+        admin::Request::Query(query::Request::StoppedDevices) => Request::Cluster(admin::Request::Disks).rule(),
         admin::Request::Query(query::Request::LetterDetails { .. }) => Request::DeadLetters { filter: Default::default(), limit: 0 }.rule(),
     }
 }

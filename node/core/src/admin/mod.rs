@@ -23,6 +23,7 @@ pub mod audit;
 mod balancing;
 mod cluster;
 mod disks;
+mod layouts;
 mod letters;
 mod peers;
 mod placing;
@@ -31,6 +32,7 @@ mod recent;
 mod removal;
 mod settle;
 mod status;
+mod stopped_devices;
 mod tenant_removal;
 
 use std::sync::Arc;
@@ -109,7 +111,14 @@ impl Admin {
         if cluster.number() == node {
             return self.request(request.into()).await;
         }
-        cluster.ask_node(node, request.into()).await.unwrap_or_else(Response::Failed)
+        let mut response = cluster.ask_node(node, request.into()).await.unwrap_or_else(Response::Failed);
+        if let (Response::DeadLetters(found), Some(member)) = (&mut response, cluster.state().nodes.get(&node)) {
+            for letter in &mut found.letters {
+                let Some(now) = self.router.registry.get(letter.to_type) else { continue };
+                letters::adapt(letter, member.types.get(&now.schema.name).copied().unwrap_or(now.layout_hash), now);
+            }
+        }
+        response
     }
 }
 

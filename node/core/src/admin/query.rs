@@ -6,7 +6,7 @@ use ringhold_cluster::state::WHOLE_REQUESTS_SINCE;
 use ringhold_wire::wire::query::{Request, Response, TypeVersions};
 use ringhold_wire::wire::{self, Code, Failed, admin};
 
-use super::{Admin, peers};
+use super::{Admin, layouts, peers};
 
 /// How long another node may take to answer.
 const PEER_TIMEOUT: Duration = Duration::from_secs(5);
@@ -26,6 +26,19 @@ impl Admin {
             Request::MayClaimBatches => {
                 Ok(Response::MayClaimBatches(self.router.cluster.state().version() >= Some(WHOLE_REQUESTS_SINCE)))
             }
+            Request::Schema { node, layout_hash } => {
+                let schema = self.schema(layout_hash).await;
+                let state = self.router.cluster.state();
+                let runs_it = state.types().into_iter().find(|((_, hash), _)| *hash == layout_hash);
+                let other = node.map(|node| runs_it.map_or(node, |(_, nodes)| nodes[0]));
+                match other.filter(|other| schema.is_none() && *other != self.router.cluster.number()) {
+                    Some(other) => self.query_at(other, Request::Schema { node: None, layout_hash }).await,
+                    None => Ok(Response::Schema(schema.map(Box::new))),
+                }
+            }
+            Request::FormerMessages => Ok(Response::FormerMessages(layouts::former_messages(&self.router.registry))),
+            Request::StoredMessages(of) => self.stored_messages(of).await.map(Response::StoredMessages),
+            Request::StoppedDevices => Ok(Response::StoppedDevices(self.stopped_devices().await)),
             _ => Err(Failed::new(
                 Code::UpgradeRequired,
                 "cannot answer the query: the node runs an earlier release than the client. Upgrade the node first",

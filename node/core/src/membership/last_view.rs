@@ -7,7 +7,7 @@ use std::time::Duration;
 use ringhold_cluster::control::offline::LastKnown;
 use ringhold_cluster::control::rejoin;
 use ringhold_cluster::jobs::on;
-use ringhold_cluster::state::{DeviceNumber, State};
+use ringhold_cluster::state::{DeviceNumber, Member, State};
 use ringhold_storage::blocks::Reopening;
 use ringhold_storage::checkpoints::Checkpoints;
 use ringhold_storage::folder::{DataFolder, Membership};
@@ -99,6 +99,23 @@ impl LastView {
             devices,
         }
     }
+}
+
+/// Returns the devices that a stopped node is to run besides its configured ones: those of a backup that it has yet to start from, or
+/// those that had failed over to it when it last ran. Also returns the node as it was then.
+///
+/// # Errors
+/// If the log cannot be read.
+pub(crate) fn adopted_devices(
+    log: &RaftLog,
+    folder: Option<&DataFolder>,
+) -> Result<(Vec<DeviceNumber>, Option<Member>), Error> {
+    if join::record(log)?.is_none() {
+        return Ok((join::begins_with(log)?.into_iter().flat_map(|state| state.devices.into_keys()).collect(), None));
+    }
+    let Some(LastView { facts, mut state }) = folder.and_then(LastView::of) else { return Ok((Vec::new(), None)) };
+    let number = facts.belongs.number;
+    Ok((state.adopted_by(number).into_keys().collect(), state.nodes.remove(&number)))
 }
 
 /// Checks a data directory whose Raft log names no cluster.

@@ -51,6 +51,7 @@ pub use clocks::{APART_MAX, ClockDiffers};
 pub use disk_probe::DiskProbe;
 pub use join::{Error, LeftOut, StoppedMember, found, has_run, restore, stopped_member};
 pub use join::{has_stored_devices, is_member, keep_devices, record_store_damage};
+pub(crate) use last_view::adopted_devices;
 pub use last_view::{LastView, refuse_lost_log};
 pub use protocol::{BackupRequest, BackupResponse, MigrationRequest, MigrationResponse, PinnedDevice, Stage};
 pub use protocol::{

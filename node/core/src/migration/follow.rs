@@ -12,6 +12,7 @@ use std::time::Duration;
 use ringhold_cluster::peers::lane::Envelope;
 use ringhold_cluster::state::{DeviceNumber, NodeNumber, State};
 use ringhold_kernels::id::TypeId;
+use ringhold_kernels::message::payload_bytes_max;
 use ringhold_kernels::outbox::{AWAY, PARKED};
 use ringhold_kernels::tenant::Tenant;
 use tokio::sync::{OwnedMutexGuard, OwnedRwLockReadGuard, oneshot};
@@ -332,17 +333,21 @@ impl Migrator {
         let carried = Carried(bytes).rebased_at(network.steady_us(), stamps::present_us(network));
         let carried = carried.ok_or("the transfer is incomplete")?;
         let state = self.router.cluster.state();
-        let types = state.nodes.get(&from).map(|leader| &leader.types).ok_or("its node is not a member")?;
-        if let Some(unknown) = carried.unknown_type(&self.router.registry) {
+        let sender = state.nodes.get(&from).ok_or("its node is not a member")?;
+        let registry = &self.router.registry;
+        let former = Conversion::from_node(sender, registry, payload_bytes_max(self.router.slot_bytes as usize));
+        if let Some(unknown) = carried.unknown_type(&former) {
             let has_id = |name: &&String| Tenant::all().any(|tenant| TypeId::of(name).of_tenant(tenant) == unknown);
-            let name = types.keys().find(has_id).map_or_else(|| format!("{:08x}", unknown.0), String::clone);
+            let name = sender.types.keys().find(has_id).map_or_else(|| format!("{:08x}", unknown.0), String::clone);
             return Err(format!(
                 "the receiving node lacks the actor type `{name}`: start it with the same actor types"
             ));
         }
-        let former = Conversion::from_node(types, &self.router.registry);
-        let bytes = carried.converted(&former).map_err(|e| e.to_string())?.0;
-        self.router.moving.arriving.put_back(id, &bytes);
+        let carried = carried.converted(&former).map_err(|e| e.to_string())?;
+        self.router.letters.append(&target.name, former.into_letters());
+        self.router.moving.arriving.put_back(id, &carried.0);
+        let bytes = carried.to_stored(registry);
+        drop(carried);
         target.checkpointing.store_adoption(adoption, bytes).await.map_err(|e| e.to_string())?;
         Ok(MigrationResponse::Carried)
     }

@@ -351,7 +351,11 @@ impl Move<'_> {
     async fn carry(&self, adoption: u64, carried: oneshot::Receiver<Carried>) -> Result<Option<Carried>, Error> {
         let Ok(carried) = carried.await else { return Ok(None) };
         if let Some(target) = &self.here {
-            target.checkpointing.store_adoption(adoption, carried.0.clone()).await.map_err(Error::NotKept)?;
+            target
+                .checkpointing
+                .store_adoption(adoption, carried.to_stored(&self.migrator.router.registry))
+                .await
+                .map_err(Error::NotKept)?;
             return Ok(Some(carried));
         }
         for (number, part) in carried.0.chunks(PART_BYTES).enumerate() {

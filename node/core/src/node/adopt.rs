@@ -57,7 +57,7 @@ impl DeviceAdopter {
         let Some(router) = self.router.upgrade().filter(|router| !router.draining.load(SeqCst)) else { return };
         router.follow();
         let given = state.adopted_by(self.cluster.number()).into_keys().filter(|number| !own.contains(number));
-        let (mut waiting, mut all_run) = (BTreeMap::new(), true);
+        let mut waiting = BTreeMap::new();
         for number in given {
             let device = &state.devices[&number];
             if let Err(why) = self.find_copy(&state, number, comparisons).await {
@@ -85,12 +85,12 @@ impl DeviceAdopter {
                     );
                 }
                 Err(e) => {
-                    all_run = false;
                     tracing::error!(device = name, "the device was assigned to this node, but cannot start: {e}");
+                    waiting.insert(number, format!("device `{name}`, which cannot start: {e}"));
                 }
             }
         }
-        all_run &= waiting.is_empty();
+        let all_run = waiting.is_empty();
         *self.cluster.waiting_devices.lock() = waiting;
         router.ledger.fail_unresolved();
         if all_run {

@@ -12,6 +12,7 @@ use ringhold_kernels::message::payload_bytes_max;
 use ringhold_kernels::outbox::SHARDS;
 use ringhold_kernels::registry::{ActorType, Registry};
 use ringhold_kernels::tenant::Tenant;
+use ringhold_storage::checkpoints::{self, Checkpoints, Mismatch, replica_name};
 use ringhold_wire::network::{BoxFuture, Network};
 use ringhold_wire::wire::NodeName;
 use serde_json::json;
@@ -316,17 +317,35 @@ fn check_checkpoints(
         }
         // Check the actor types before the cluster learns of this start. Otherwise it would assume that this
         // node's stored state is compatible with the types that the node announces.
-        for device in store.devices() {
-            let newest = store.manifests().into_iter().filter(|manifest| manifest.device == device);
-            if let Some(manifest) = newest.max_by_key(|manifest| manifest.epoch)
-                && let Err(why @ ringhold_storage::checkpoints::Error::Types { .. }) =
-                    store.check_types(&device, manifest.epoch, registry)
-            {
-                return Err(why.into());
-            }
-        }
+        check_stored_types(store, registry, storage)?;
     }
     Ok((left_out, sends_to))
+}
+
+/// Checks that the node can load the actors of its own devices, and of those that it has adopted.
+fn check_stored_types(store: &Checkpoints, registry: &Registry, storage: &Storage) -> Result<(), Error> {
+    let check = |device: &str| {
+        let readable = store.manifests().into_iter().filter(|manifest| manifest.device == device);
+        readable.map(|manifest| manifest.epoch).max().map_or(Ok(()), |epoch| store.check_types(device, epoch, registry))
+    };
+    for device in store.devices() {
+        if let Err(why @ checkpoints::Error::Types { .. }) = check(&device) {
+            return Err(why.into());
+        }
+    }
+    let (adopted, before) = membership::adopted_devices(&storage.control, storage.folder.as_ref())?;
+    // A device that could not run here before either must not keep the node from running its others.
+    let could_load = |Mismatch { name, kept, .. }: &Mismatch| {
+        before.as_ref().is_none_or(|node| node.types.get(name) == Some(kept) || node.converts_from(name, *kept))
+    };
+    for number in adopted {
+        if let Err(why) = check(&replica_name(number))
+            && matches!(&why, checkpoints::Error::Types { mismatches, .. } if mismatches.iter().all(could_load))
+        {
+            return Err(why.into());
+        }
+    }
+    Ok(())
 }
 
 /// Binds the node's port, and opens the audit log. Clients are not served before [`open_server`].

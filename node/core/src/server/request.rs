@@ -80,7 +80,8 @@ pub(super) async fn request(
         | Request::Cluster(admin::Request::Query(
             wire::query::Request::TypeVersions
             | wire::query::Request::IsCommitted(_)
-            | wire::query::Request::MayClaimBatches,
+            | wire::query::Request::MayClaimBatches
+            | wire::query::Request::FormerMessages,
         )) => shared.services().requests.request(request).await,
         Request::Tenancy => Response::Tenancy(shared.services().catalog.tenancy(session.tenant())),
         Request::Audit { issued_only, limit } => audit_lines(shared, issued_only, limit).await,

@@ -19,7 +19,7 @@ use ringhold_wire::tls::{DEFAULT_TENANT, SigningRequest, VALIDITY_YEARS, check_t
 use serde::Deserialize;
 use serde_json::Value;
 
-use super::{Console, actors, cluster, principal};
+use super::{Console, cluster, principal};
 use crate::error::{Error, Kind};
 
 pub const UNKNOWN_SERIAL: &str = "no node has a record of this serial number: check it for a typing error. Certificates that were \
@@ -378,14 +378,13 @@ async fn revoke(console: &Console, serial: &str) -> Result<Preview, Error> {
 }
 
 async fn letter(console: &Console, node: NodeNumber, number: u64, retry: bool) -> Result<Preview, Error> {
-    let types = actors::types_of_any(&console.nodes).await?;
     console.nodes.list().get(&node).ok_or_else(|| no_node(node))?;
     let filter = LetterFilter { numbers: Some(vec![number]), ..LetterFilter::default() };
     let list = console.nodes.one(node, move |admin| {
         let filter = filter.clone();
-        async move { admin.node_dead_letters(filter, 1).await }
+        async move { Ok((admin.node_dead_letters(filter, 1).await?.letters, admin.actor_types().await?)) }
     });
-    let found = list.await?.letters;
+    let (found, types) = list.await?;
     let gone =
         || Error::new(Kind::Conflict, format!("node {node} keeps no dead letter {number}: it may have been handled"));
     let DecodedLetter { to, message, .. } = DecodedLetter::new(node, number, found.first().ok_or_else(gone)?, &types);

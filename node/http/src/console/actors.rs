@@ -95,22 +95,24 @@ pub async fn letters(nodes: &Arc<Nodes>, query: &Query) -> Answer {
         async move {
             let found = admin.node_dead_letters(filter, limit).await?;
             let details = admin.letter_details(admin.client().welcome().number, &found.letters).await;
-            Ok((found, details))
+            // The nodes may run different versions of a type.
+            let types = if found.letters.is_empty() { Vec::new() } else { admin.actor_types().await? };
+            Ok((found, details, types))
         }
     });
     let found = list.await.at_least_one()?;
     let mut all: Vec<_> = found
         .answered
         .iter()
-        .flat_map(|(node, (found, _))| found.letters.iter().map(|letter| (*node, letter)))
+        .flat_map(|(node, (found, ..))| found.letters.iter().map(|letter| (*node, letter)))
         .collect();
     all.sort_by_key(|(node, letter)| Reverse((letter.at_us, *node, letter.number)));
     let letters = all.into_iter().take(limit as usize).map(|(node, letter)| {
-        let (_, details) = &found.answered[&node];
-        letter_json(node, letter, &details.get(&letter.number).cloned().unwrap_or_default(), &types)
+        let (_, details, types) = &found.answered[&node];
+        letter_json(node, letter, &details.get(&letter.number).cloned().unwrap_or_default(), types)
     });
     Ok(json!({
-        "matching": found.answered.values().map(|(found, _)| found.matching).sum::<u64>(),
+        "matching": found.answered.values().map(|(found, ..)| found.matching).sum::<u64>(),
         "letters": letters.collect::<Value>(),
         "silent": silent_json(&found),
     }))

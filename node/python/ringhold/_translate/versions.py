@@ -80,7 +80,41 @@ def updated(module: Module, history: History) -> list[Layout]:
         _check_messages(module.cls, waiting, now, history.pending)
         now["version"] = earlier[-1]["version"] + (earlier[-1]["rust"] != now["rust"])
     # A node cannot tell equal layouts apart, and needs no conversion between them.
-    return [*(each for each in earlier if each["rust"] != now["rust"]), now]
+    first, *later = [*(each for each in earlier if each["rust"] != now["rust"]), now]
+    layouts = [first]
+    for each in later:
+        layouts += _barrier(layouts[-1], each)
+        layouts.append({**each, "version": max(each["version"], layouts[-1]["version"] + 1)})
+    return layouts
+
+
+def _barrier(was: Layout, now: Layout) -> list[Layout]:
+    """Returns a version to put between two, if a message gains a field that must not be zero.
+
+    That version lacks the message, so nodes refuse to convert it for dead letters and for old clients.
+    """
+    later = now["messages"]
+    barred = {
+        name
+        for name, each in was["messages"].items()
+        if name in later and _gains_nonzero(each["fields"], later[name]["fields"])
+    }
+    if not barred:
+        return []
+    version, rust = was["version"] + 1, was["rust"]
+    first = rust.index("pub enum Message {") + 1
+    kept = [line for name, line in zip(was["messages"], rust[first:], strict=False) if name not in barred]
+    # The added variant makes the layout unique. No method has such a name.
+    rust = [*rust[:first], *kept, f"Version_{version},", *rust[first + len(was["messages"]) :]]
+    messages = {name: each for name, each in was["messages"].items() if name not in barred}
+    return [{**was, "version": version, "messages": messages, "rust": rust}]
+
+
+def _gains_nonzero(was: Shape, now: Shape) -> bool:
+    return any(
+        _gains_nonzero(was["parts"][name], part) if name in was["parts"] else part["not_zero"]
+        for name, part in now["parts"].items()
+    )
 
 
 def former_versions(layouts: list[Layout]) -> list[str]:

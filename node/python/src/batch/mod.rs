@@ -407,7 +407,7 @@ fn variants(ty: &Type) -> &[Variant] {
 }
 
 /// Returns a variant with its tag.
-fn variant<'a>(ty: &'a Type, name: &str) -> Option<(usize, &'a Variant)> {
+pub fn variant<'a>(ty: &'a Type, name: &str) -> Option<(usize, &'a Variant)> {
     variants(ty).iter().enumerate().find(|(_, variant)| variant.name == name)
 }
 

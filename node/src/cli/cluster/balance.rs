@@ -12,7 +12,7 @@ use super::super::output::{Output, counted, span};
 use super::disks::{self, DiskHealth};
 use super::{show, status_json, status_text};
 use crate::client::admin::Admin;
-use crate::client::admin::report::{over_share, setting, verdict};
+use crate::client::admin::report::{over_share, setting, stopped_shards, verdict};
 
 /// Shows the cluster's status.
 pub(super) fn status(globals: &Globals, output: Output) -> Result<u8, Failure> {
@@ -28,8 +28,14 @@ pub(super) fn status(globals: &Globals, output: Output) -> Result<u8, Failure> {
 /// Returns whether all actors can be reached and no node has far more than its share, and the state of the disks.
 pub async fn health(admin: &Admin) -> Result<(Verdict, DiskHealth), Failure> {
     let status = admin.status().await?;
-    let (balance, disks) = tokio::join!(balance(admin, &status), disks::health(admin, &status));
-    Ok((verdict(&status, balance.as_ref()), disks))
+    let (balance, disks, stopped) =
+        tokio::join!(balance(admin, &status), disks::health(admin, &status), admin.stopped_devices());
+    let mut reasons = verdict(&status, balance.as_ref()).reasons;
+    match stopped {
+        Ok(stopped) => reasons.extend(stopped_shards(&status, &stopped)),
+        Err(why) => reasons.push(format!("cannot find out whether all devices run: {why}")),
+    }
+    Ok((Verdict { ok: reasons.is_empty(), reasons }, disks))
 }
 
 /// Fetches the distribution of shards. Returns `None` if the node runs an earlier release, or its leader does not

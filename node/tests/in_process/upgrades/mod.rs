@@ -5,7 +5,9 @@ mod largest;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use ringhold::client::Client;
+use ringhold::client::admin::LetterFilter;
+use ringhold::client::dynamic::DecodedLetter;
+use ringhold::client::{Client, Reason};
 use ringhold::config::DeviceKind;
 use ringhold::membership::shards::ShardSet;
 use ringhold::node::Node;
@@ -13,6 +15,7 @@ use ringhold::{Key, Registry};
 use ringhold_kernels::actor::Actor;
 use ringhold_kernels::outbox::shard_of;
 use ringhold_wire::tls::{Authority, Role};
+use serde_json::json;
 
 use crate::ring::RingDevices;
 use crate::setup::{Setup, authority, in_process, options, types};
@@ -277,10 +280,16 @@ async fn nodes_of_two_releases_run_side_by_side_and_actors_move_to_the_newer_one
         assert!(began.elapsed() < PATIENCE);
         tokio::time::sleep(Duration::from_millis(10)).await;
     }
-    // The payment in cents becomes a dead letter. The new node can resend it later; for the old node it is not a valid
-    // message.
+    // The payment in cents becomes one dead letter, which both nodes list as it was sent. The old node cannot retry it.
     let letters = async || (new.letters.count(), old.letters.count());
-    assert_eq!(eventually("a dead letter on each node", letters, |&(new, old)| new > 0 && old > 0).await, (1, 1));
+    assert_eq!(eventually("a dead letter", letters, |&(_, old)| old > 0).await, (0, 1));
+    for admin in [client.admin(), updated.admin()] {
+        let list = admin.dead_letters(&LetterFilter::default(), 9).await.unwrap();
+        let [letter] = &list.letters[..] else { panic!("{list:?}") };
+        let message = DecodedLetter::listed(&list, letter, &admin.actor_types().await.unwrap()).json["message"].take();
+        assert_eq!(message, json!({"Pay": {"cents": 700, "times": 1}}));
+        assert_eq!(admin.retry_dead_letters(&list).await.unwrap().left, [(Reason::Malformed as u8, 1)]);
+    }
 
     let why = after.migrator().migrate_to(shards, 0).await.unwrap_err().to_string();
     assert!(why.contains("this node's version of `account`"), "{why}");
@@ -295,4 +304,7 @@ async fn nodes_of_two_releases_run_side_by_side_and_actors_move_to_the_newer_one
     }
     client.tell(Key(moves), second::Message::Give { to: stays, amount: 2 }).await.unwrap();
     until_it_has(&client, stays, 1_500).await;
+    let list = client.admin().dead_letters(&LetterFilter::default(), 9).await.unwrap();
+    assert_eq!(client.admin().retry_dead_letters(&list).await.unwrap().done, 1);
+    until_it_has(&client, stays, 2_200).await;
 }

@@ -153,6 +153,53 @@ fn every_kind_of_host_runs_them_and_a_later_version_converts_them() {
     ringhold(&node, &["actor", "inspect", "meter", "7"]).ends(0).prints("(version 2)");
 }
 
+const ALARMS: &str = "#[ringhold::actor]
+pub mod alarm {
+    pub struct State { pub rings: u32 }
+    pub enum Message { Ring, Wake { other: u64 } }
+    pub enum Reply { Done }
+    pub fn handle(state: &mut State, message: Message, ctx: &mut Context) {
+        match message {
+            Message::Ring => state.rings += 1,
+            Message::Wake { other } => ctx.send_after(86_400_000_000, id(other), Message::Ring),
+        }
+        ctx.reply(Reply::Done);
+    }
+}
+";
+
+#[test]
+#[ignore = "slow"]
+fn a_type_can_be_removed_as_soon_as_the_upgrade_check_accepts_that() {
+    let folder = scratch();
+    let node = Node::start_with(folder.path(), &configure(folder.path(), &[METERS, ALARMS].concat(), ""));
+    fs::write(folder.path().join("next.rs"), METERS).unwrap();
+    let check = || ringhold(&node, &["node", "upgrade-check", "--config", "node.toml", "--actors", "next.rs"]);
+    assert_eq!(used(&node, 5), 5);
+    ringhold(&node, &["actor", "ask", "alarm", "1", "Ring"]).ends(0);
+    check().ends(4).prints("`alarm` has 1 actors");
+    ringhold(&node, &["actor", "delete", "alarm", "--all", "--yes"]).ends(0);
+    testkit::until("the check to pass", || check().stdout.contains("is compatible").then_some(()));
+    node.stop();
+    assert_eq!(used(&Node::start_with(folder.path(), &configure(folder.path(), METERS, "")), 1), 6);
+}
+
+#[test]
+#[ignore = "slow"]
+fn the_upgrade_check_finds_timers_for_a_type_without_actors() {
+    let folder = scratch();
+    let waking = METERS
+        .replace("state.total += amount", "ctx.send_after(86_400_000_000, alarm::id(1u64), alarm::Message::Ring)");
+    let waking =
+        waking.replace("pub mod meter {", "pub mod meter {\nuse super::alarm;").replace("{ amount } =>", "{ .. } =>");
+    let node = Node::start_with(folder.path(), &configure(folder.path(), &(waking + ALARMS), ""));
+    used(&node, 5);
+    fs::write(folder.path().join("next.rs"), METERS).unwrap();
+    ringhold(&node, &["node", "upgrade-check", "--config", "node.toml", "--actors", "next.rs"])
+        .ends(4)
+        .prints("`alarm` has 1 pending message,");
+}
+
 #[test]
 fn mistakes_are_reported_before_the_node_starts() {
     let folder = scratch();

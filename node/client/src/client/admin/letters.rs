@@ -4,11 +4,14 @@
 //! their node's number: letter 17 of node 2 is 2000000000017.
 
 use std::cmp::Reverse;
+use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
+use ringhold_actor::schema::Schema;
 use ringhold_wire::frame::session_and_number;
-use ringhold_wire::wire::{DeadLetters, LETTERS_MAX, LetterRequest, Request, Response, Welcome, admin, query};
+use ringhold_wire::labelled;
+use ringhold_wire::wire::{DeadLetters, LETTERS_MAX, LetterRequest, Request, Response, Welcome, query};
 use serde::Serialize;
 use serde_json::{Value, json};
 use tokio::task::JoinSet;
@@ -37,9 +40,16 @@ pub struct DeadLetterList {
     table: u64,
     /// The details of faults, by node and by the letter's number there.
     details: BTreeMap<NodeNumber, BTreeMap<u64, Detail>>,
+    /// The layouts of the messages that the connected node cannot convert, by their hashes.
+    schemas: BTreeMap<u64, Option<Schema>>,
 }
 
 impl DeadLetterList {
+    /// Returns the schema that a labelled message of these letters has, if a node knows it.
+    pub(in crate::client) fn schema(&self, layout_hash: u64) -> Option<&Schema> {
+        self.schemas.get(&layout_hash)?.as_ref()
+    }
+
     /// Returns the line and the cause of the fault that made one of these letters, as far as they are known.
     pub fn detail(&self, listed: &ListedLetter) -> Detail {
         self.details
@@ -132,9 +142,22 @@ impl Admin {
         }
         list.letters.sort_by_key(|listed| Reverse((listed.letter.at_us, listed.node, listed.number)));
         list.letters.truncate(limit as usize);
+        for listed in &list.letters {
+            if let Some((layout_hash, _)) = labelled::split(&listed.letter.payload)
+                && let Entry::Vacant(entry) = list.schemas.entry(layout_hash)
+            {
+                entry.insert(self.schema(listed.node, layout_hash).await);
+            }
+        }
         let named: BTreeSet<&u64> = filter.numbers.iter().flatten().collect();
         list.not_kept = (named.len() as u64).saturating_sub(list.matching);
         Ok(list)
+    }
+
+    /// Returns the schema with this hash, which a letter on `node` has, if it can be found.
+    async fn schema(&self, node: NodeNumber, layout_hash: u64) -> Option<Schema> {
+        let schema = query!(self, query::Request::Schema { node: Some(node), layout_hash }, Schema);
+        Some(*schema.ok()???)
     }
 
     /// Returns the details of the faults among a node's letters, by number. A node that does not answer has none.
@@ -145,12 +168,8 @@ impl Admin {
         if numbers.is_empty() {
             return BTreeMap::new();
         }
-        match self.call(query::Request::LetterDetails { node, numbers }.into()).await {
-            Ok(Response::Cluster(admin::Response::Query(query::Response::LetterDetails(details)))) => {
-                details.into_iter().map(|(number, text)| (number, Detail::parse(&text))).collect()
-            }
-            _ => BTreeMap::new(),
-        }
+        let details = query!(self, query::Request::LetterDetails { node, numbers }, LetterDetails);
+        details.ok().flatten().into_iter().flatten().map(|(number, text)| (number, Detail::parse(&text))).collect()
     }
 
     /// Lists those of the newest dead letters that these clients have sent. `with_actors` adds the letters from actors since the

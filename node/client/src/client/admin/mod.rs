@@ -35,6 +35,21 @@ macro_rules! call_cluster {
     };
 }
 
+/// Sends a query, and returns the value of the response with this name, or `None` if the node's release lacks the query.
+macro_rules! query {
+    ($admin:expr, $query:expr, $name:ident) => {{
+        use ringhold_wire::wire::{Code, Response, admin};
+        match $admin.call($query.into()).await {
+            Ok(Response::Cluster(admin::Response::Query(ringhold_wire::wire::query::Response::$name(value)))) => {
+                Ok(Some(value))
+            }
+            Ok(other) => Err($admin.client.unexpected(&other)),
+            Err(error) if error.code() == Code::UpgradeRequired => Ok(None),
+            Err(error) => Err(error),
+        }
+    }};
+}
+
 mod audit;
 pub mod backup;
 mod certificates;
@@ -184,14 +199,25 @@ impl Admin {
     /// Returns whether an actor type may have the grade `committed`. A node of an earlier release does not say.
     #[doc(hidden)]
     pub async fn may_be_committed(&self, of: ringhold_actor::id::TypeId) -> Result<bool, Error> {
-        match self.call(query::Request::IsCommitted(of).into()).await {
-            Ok(Response::Cluster(admin::Response::Query(query::Response::IsCommitted(is_committed)))) => {
-                Ok(is_committed)
-            }
-            Ok(other) => Err(self.client.unexpected(&other)),
-            Err(error) if error.code() == super::Code::UpgradeRequired => Ok(true),
-            Err(error) => Err(error),
-        }
+        Ok(query!(self, query::Request::IsCommitted(of), IsCommitted)?.unwrap_or(true))
+    }
+
+    /// Lists the messages of former versions that have only gained fields since. A node of an earlier release lists none.
+    #[doc(hidden)]
+    pub async fn former_messages(&self) -> Result<Vec<query::FormerMessage>, Error> {
+        Ok(query!(self, query::Request::FormerMessages, FormerMessages)?.unwrap_or_default())
+    }
+
+    /// Counts the queued messages and timers for a type in the connected node's checkpoints. A node of an earlier release counts none.
+    #[doc(hidden)]
+    pub async fn stored_messages(&self, of: ringhold_actor::id::TypeId) -> Result<u64, Error> {
+        Ok(query!(self, query::Request::StoredMessages(of), StoredMessages)?.unwrap_or_default())
+    }
+
+    /// Returns the devices that own shards and do not run, each with the cause. A node of an earlier release reports none.
+    #[doc(hidden)]
+    pub async fn stopped_devices(&self) -> Result<std::collections::BTreeMap<u16, String>, Error> {
+        Ok(query!(self, query::Request::StoppedDevices, StoppedDevices)?.unwrap_or_default())
     }
 
     /// Returns the client's tenant, and the other tenants that it may name.

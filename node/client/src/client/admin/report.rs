@@ -6,7 +6,7 @@ use ringhold_actor::histogram::Counts;
 use ringhold_actor::tenant::TENANTS_MAX;
 use ringhold_wire::voters;
 use ringhold_wire::wire::Verdict;
-use ringhold_wire::wire::admin::{Balance, Balancing, Node, NodeShare, Role, Status};
+use ringhold_wire::wire::admin::{Balance, Balancing, Device, Node, NodeShare, Role, Status};
 
 use super::{Latencies, NodeNumber};
 use crate::client::text::{counted, number, span};
@@ -65,6 +65,24 @@ pub fn verdict(status: &Status, balance: Option<&Balance>) -> Verdict {
         reasons.extend(balance.shares.iter().filter(|share| share.is_far_over).map(|share| over_share(status, share)));
     }
     Verdict { ok: reasons.is_empty(), reasons }
+}
+
+/// Describes the shards whose devices do not run. Those of silent nodes are left out if [`verdict`] reports them.
+#[doc(hidden)]
+pub fn stopped_shards(status: &Status, stopped: &BTreeMap<u16, String>) -> Vec<String> {
+    let is_reported = |node: &Node| unreachable_shards(status) > 0 && is_silent(node);
+    let describe = |device: &Device| {
+        let why = stopped.get(&device.number)?;
+        let node = status.nodes.iter().find(|node| node.number == device.node).filter(|node| !is_reported(node))?;
+        Some(format!(
+            "device `{}` of node {} ({}) owns {}, and does not run: {why}",
+            device.name,
+            node.number,
+            node.name,
+            counted(device.shards.into(), "shard")
+        ))
+    };
+    status.devices.iter().filter_map(describe).collect()
 }
 
 /// Describes the members that do not vote yet, if the cluster has fewer voters than it should.

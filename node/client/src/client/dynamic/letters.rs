@@ -2,6 +2,7 @@
 
 use ringhold_actor::id::{ActorId, FullKey, TypeId};
 use ringhold_actor::{json, suggest};
+use ringhold_wire::labelled;
 use ringhold_wire::tls::hex;
 use ringhold_wire::wire::{ActorType, DeadLetter, LetterFilter};
 use serde_json::{Value, json};
@@ -48,15 +49,31 @@ pub struct DecodedLetter {
 impl DecodedLetter {
     /// Decodes a letter that `node` stores, and that is listed under `number`.
     pub fn new(node: u32, number: u64, letter: &DeadLetter, types: &[ActorType]) -> DecodedLetter {
+        DecodedLetter::decode(node, number, letter, types, None)
+    }
+
+    /// `list` may have the schema of a message that is not in the layout of `types`.
+    fn decode(
+        node: u32,
+        number: u64,
+        letter: &DeadLetter,
+        types: &[ActorType],
+        list: Option<&DeadLetterList>,
+    ) -> DecodedLetter {
         let names = type_names(types);
-        let schema = types.iter().map(|of| &of.schema).find(|schema| schema.type_id() == letter.to_type);
-        let message = schema.and_then(|schema| json::from_bytes(&schema.message, &letter.payload, &names));
+        let label = labelled::split(&letter.payload);
+        let (schema, payload) = match label {
+            Some((layout_hash, payload)) => (list.and_then(|list| list.schema(layout_hash)), payload),
+            None => (types.iter().find(|of| of.type_id == letter.to_type).map(|of| &of.schema), &letter.payload[..]),
+        };
+        let schema = schema.filter(|_| letter.reason != Reason::WrongType as u8);
+        let message = schema.and_then(|schema| json::from_bytes(&schema.message, payload, &names));
+        let version = if label.is_some() { " of another version" } else { "" };
         // A message carries only its receiver's key.
         let (receiver, sender) = (letter.to(), letter.from());
         let bare = |id: ActorId| names.key_type(id.type_id).without_text(id.key);
-        let to = schema
-            .filter(|schema| letter.payload.len() >= schema.message.size() && letter.reason != Reason::WrongType as u8);
-        let to = to.map_or_else(|| bare(receiver), |schema| schema.key_in_message(receiver.key, &letter.payload));
+        let to = schema.filter(|schema| payload.len() >= schema.message.size());
+        let to = to.map_or_else(|| bare(receiver), |schema| schema.key_in_message(receiver.key, payload));
         let from = if sender == receiver { to.clone() } else { bare(sender) };
         let text = |id: ActorId, key: &FullKey| {
             if id.is_client() { "a client".into() } else { format!("{} {key}", names.name(id.type_id)) }
@@ -78,7 +95,8 @@ impl DecodedLetter {
                 "to": id(receiver, &to),
                 "from": id(sender, &from),
                 "message": message,
-                "payload": hex(&letter.payload),
+                "payload": hex(payload),
+                "other_layout": label.map(|(layout_hash, _)| format!("{layout_hash:016x}")),
                 "history": history.collect::<Value>(),
             }),
             from: text(sender, &from),
@@ -86,8 +104,8 @@ impl DecodedLetter {
                 || text(receiver, &to),
                 |shard| format!("every {} in shard {shard}", names.name(letter.to_type)),
             ),
-            message: message
-                .map_or_else(|| counted(letter.payload.len() as u64, "byte"), |message| message.to_string()),
+            message: message.map_or_else(|| counted(payload.len() as u64, "byte"), |message| message.to_string())
+                + version,
             key: to,
             why: reason_text(letter.reason),
         }
@@ -101,13 +119,17 @@ impl DecodedLetter {
         detail: &Detail,
         types: &[ActorType],
     ) -> DecodedLetter {
-        let mut decoded = DecodedLetter::new(node, number, letter, types);
-        decoded.json.as_object_mut().expect("made as one").extend(detail_fields(detail));
-        DecodedLetter { why: letter_text(letter.reason, detail), ..decoded }
+        DecodedLetter::new(node, number, letter, types).explained(letter.reason, detail)
     }
 
     /// Decodes a letter of a list.
     pub fn listed(list: &DeadLetterList, listed: &ListedLetter, types: &[ActorType]) -> DecodedLetter {
-        DecodedLetter::with_detail(listed.node, listed.number, &listed.letter, &list.detail(listed), types)
+        let decoded = DecodedLetter::decode(listed.node, listed.number, &listed.letter, types, Some(list));
+        decoded.explained(listed.letter.reason, &list.detail(listed))
+    }
+
+    fn explained(mut self, reason: u8, detail: &Detail) -> DecodedLetter {
+        self.json.as_object_mut().expect("made as one").extend(detail_fields(detail));
+        DecodedLetter { why: letter_text(reason, detail), ..self }
     }
 }

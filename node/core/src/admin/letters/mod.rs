@@ -1,8 +1,8 @@
 //! Lists, resends and drops the dead letters of a node: the durable ones in its devices, and the others in its store.
 
+mod layout;
 mod removal;
 
-use std::borrow::Cow;
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -10,7 +10,6 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use ringhold_cluster::jobs::Jobs;
-use ringhold_kernels::asker::TRAILER_BYTES;
 use ringhold_kernels::hlc::Hlc;
 use ringhold_kernels::id::ActorId;
 use ringhold_kernels::message::Reason;
@@ -21,6 +20,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 use crate::device::Device;
 use crate::messaging::{Router, SETTLE_INTERVAL};
+pub(super) use layout::adapt;
 
 /// How long a list waits for letters that are being committed.
 const COMMIT_WAIT_MAX: Duration = Duration::from_secs(1);
@@ -133,32 +133,9 @@ impl Letters {
         Ok(done)
     }
 
-    /// Returns the message, converted to the current version of its actor type. A forwarded ask loses its asker, which has
-    /// had an error, so that a retry is a plain tell.
-    fn payload<'a>(&self, letter: &'a DeadLetter) -> Cow<'a, [u8]> {
-        let now = self.router.registry.get(letter.header.to().type_id);
-        let former = now.and_then(|now| match letter.layout {
-            Some(layout) => now.former(layout),
-            // The letter was stored by an earlier release, which did not record layouts.
-            None => now.formers.iter().rfind(|former| former.schema.message.size() == letter.payload.len()),
-        });
-        let size = match former {
-            Some(former) => Some(former.schema.message.size()),
-            None => {
-                now.filter(|now| letter.layout.is_none_or(|then| then == now.layout_hash)).map(|now| now.message_bytes)
-            }
-        };
-        let may_have_asker = !letter.header.from().is_client() && letter.reason != Reason::WrongType;
-        let payload = match size {
-            Some(size) if may_have_asker && letter.payload.len() == size + TRAILER_BYTES => &letter.payload[..size],
-            _ => &letter.payload,
-        };
-        let converted = former.and_then(|former| former.message(payload).ok());
-        converted.map_or(Cow::Borrowed(payload), Cow::Owned)
-    }
-
     fn to_wire(&self, (number, letter): (u64, DeadLetter)) -> wire::DeadLetter {
-        let (to, from, payload) = (letter.header.to(), letter.header.from(), self.payload(&letter).into_owned());
+        let (to, from) = (letter.header.to(), letter.header.from());
+        let payload = layout::listed(&letter, &self.router.registry);
         let strike = |s: dead_letters::Strike| LetterStrike { at_us: s.at_us, term: s.term, how: s.how };
         wire::DeadLetter {
             number,

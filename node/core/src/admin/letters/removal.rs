@@ -11,7 +11,7 @@ use ringhold_wire::frame::client_id;
 use ringhold_wire::wire::{Code, Failed, LetterFilter, LettersDone};
 use tokio::time::{Instant, sleep};
 
-use super::{DISK_TIMEOUT, Letters, Place, RETRIED_AT_ONCE, from_wire};
+use super::{DISK_TIMEOUT, Letters, Place, RETRIED_AT_ONCE, from_wire, layout};
 use crate::device::Device;
 use crate::device::gateway::Admitted;
 use crate::messaging::shed_policy::Level;
@@ -136,7 +136,7 @@ impl Letters {
         progress: &mut Progress,
     ) -> Result<(), Reason> {
         let letter = device.gateway.lock().letters().get(number).ok_or(Reason::NoDevice)?;
-        let payload = self.payload(&letter);
+        let payload = layout::message(&letter, &self.router.registry)?;
         let header = self.header(&letter, &payload)?;
         let offer = || {
             let mut gateway = device.gateway.lock();
@@ -156,7 +156,7 @@ impl Letters {
         deadline: Instant,
         progress: &mut Progress,
     ) -> Result<(), Reason> {
-        let payload = self.payload(letter);
+        let payload = layout::message(letter, &self.router.registry)?;
         let header = self.header(letter, &payload)?;
         let offer = || {
             let Some((device, mut gateway)) = self.router.routes.gateway_of(header.to()) else {

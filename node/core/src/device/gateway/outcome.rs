@@ -7,6 +7,7 @@ use ringhold_kernels::message::{Header, Reason};
 use ringhold_kernels::registry::Registry;
 use ringhold_kernels::suspects::Suspect;
 use ringhold_storage::dead_letters::{DeadLetter, Strike};
+use ringhold_wire::labelled;
 use ringhold_wire::wire::Detail;
 use tokio::time::Instant;
 
@@ -114,8 +115,12 @@ impl Undelivered {
 
     /// Returns the dead letter that a device makes of the message at this wall time.
     pub fn dated(self, device: &str, at_us: u64, registry: &Registry) -> DeadLetter {
-        let Undelivered { header, payload, reason, history, detail } = self;
-        let layout = registry.get(header.to().type_id).map(|of| of.layout_hash);
+        let Undelivered { mut header, payload, reason, history, detail } = self;
+        let (layout, payload) = match labelled::split(&payload) {
+            Some((layout, original)) => (Some(layout), original.to_vec()),
+            None => (registry.get(header.to().type_id).map(|of| of.layout_hash), payload),
+        };
+        header.len = payload.len() as u16;
         DeadLetter { header, payload, reason, at_us, device: device.into(), history, layout, detail }
     }
 }

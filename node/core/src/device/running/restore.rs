@@ -137,6 +137,7 @@ fn read(
             }
             Ok(())
         };
+        let former = former.for_adoption(adoption);
         adoption.each::<Error>(|record, bytes| former.each(record, bytes, &mut each))?;
     }
     for (ring_pair, ((mut rest, then), last)) in first.into_iter().zip(then).zip(last).enumerate() {
@@ -185,7 +186,8 @@ pub(super) fn restore_gateway(
     let store = &options.store;
     store.check_types(device, epoch, registry)?;
     gateway.adoptions.restore(adopted(&store.about(&*store.manifest(device, epoch)?)?));
-    let former = Conversion::of(store, device, epoch, registry, now_us)?;
+    let payload_bytes_max = gateway.link().segment().shape().payload_bytes_max();
+    let former = Conversion::of(store, device, epoch, registry, now_us, payload_bytes_max)?;
     // The gateway looks only at the keys of actors, but an outdated state must not fail a conversion.
     let states = if former.is_needed() { States::Newest } else { States::All };
     store.visit_states(device, epoch, states, |_, record, bytes| {
@@ -216,14 +218,21 @@ pub(super) fn restore_gateway(
             gateway.adoptions.cancel(number);
             continue;
         }
+        let former = former.for_adoption(&carried);
+        if carried.unknown_type(&former).is_some() {
+            let why = "shards have moved here with actors whose type or layout this binary lacks: start the binary that ran last";
+            return Err(Error::Part { device: device.into(), why });
+        }
         gateway.begin_to_adopt(number, &shards);
         carried.each::<Error>(|record, bytes| {
             former.each(record, bytes, |record, _| {
                 gateway.adopt(record).map_err(|why| Error::Part { device: device.into(), why })
             })
         })?;
+        out.letters.extend(former.into_letters());
         tracing::info!(device, number, shards = shards.len(), "restoring shards that moved here after the checkpoint");
     }
+    out.letters.extend(former.into_letters());
     gateway.idempotency_keys().resume(store.manifest(device, epoch)?.at_us, network.steady_us());
     Ok((out, stale))
 }
@@ -263,7 +272,7 @@ impl Device {
         let adoptions: Vec<Carried> = adoptions.into_iter().map(|(_, carried)| carried).collect();
         let (stale, registry) = (checkpointer.stale.clone(), self.registry.clone());
         let read = move || {
-            let former = Conversion::of(&store, &name, epoch, &registry, present_us)?;
+            let former = Conversion::of(&store, &name, epoch, &registry, present_us, payload_bytes_max)?;
             // Set this before the host can be cut, because the next checkpoint must not be based on one with other
             // layouts.
             stale.fetch_or(former.is_needed(), SeqCst);
@@ -386,7 +395,7 @@ mod tests {
             Ok(())
         };
         let limits = HostLimits { ring_pairs: 1, payload_bytes_max: 60 };
-        let former = Conversion::of(&store, DEVICE, 1, &Arc::default(), 0).unwrap();
+        let former = Conversion::of(&store, DEVICE, 1, &Arc::default(), 0, 60).unwrap();
         read(&store, DEVICE, 1, &former, &[adoption], 0, limits, ring_pair_of, pass_on).unwrap();
         let ring_pair = ring_pair.into_inner();
         let (mut leave, mut come) = (Vec::new(), Vec::new());
@@ -426,7 +435,7 @@ mod tests {
             Ok(())
         };
         let limits = HostLimits { ring_pairs: 1, payload_bytes_max: 60 };
-        let former = Conversion::of(&store, "cpu0", 1, &Arc::default(), 0).unwrap();
+        let former = Conversion::of(&store, "cpu0", 1, &Arc::default(), 0, 60).unwrap();
         read(&store, "cpu0", 1, &former, &[], 0, limits, |_| Some(0), pass_on).unwrap();
         let ring_pair = ring_pair.into_inner();
         let (mut out, mut stay) = (Vec::new(), 0);

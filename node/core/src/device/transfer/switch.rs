@@ -139,8 +139,10 @@ impl LeavingPart {
 pub struct Carried(pub Vec<u8>);
 
 /// The kind of an adoption's first record. Its body contains the adoption number (`u64`), the wall time of the cut
-/// (`u64`, µs since the Unix epoch), and a bitmap of the shards.
+/// (`u64`, µs since the Unix epoch), and a bitmap of the shards. In a stored adoption, the id (`u32`) and the layout hash
+/// (`u64`) of each actor type follow, unless an earlier release has stored it.
 const ADOPTION: u8 = 15;
+const LAYOUTS_AT: usize = 16 + SHARD_SET_BYTES;
 
 /// The bytes are not the records of an adoption.
 struct Invalid;
@@ -155,7 +157,7 @@ impl Carried {
     /// Combines the data from the workers and from the gateway. `cut_us` is when the device was cut.
     pub(crate) fn new(number: u64, cut_us: u64, shards: &ShardSet, ring_pairs: &[LeavingPart], left: &Left) -> Carried {
         let mut bytes = Vec::new();
-        let mut head = Vec::with_capacity(16 + SHARD_SET_BYTES);
+        let mut head = Vec::with_capacity(LAYOUTS_AT);
         [number, cut_us].iter().for_each(|word| head.extend(word.to_le_bytes()));
         head.extend(shards.to_bytes());
         checkpoint::push_node(&mut bytes, ADOPTION, &head);
@@ -178,6 +180,31 @@ impl Carried {
         let Record::Node { kind: ADOPTION, body } = checkpoint::records(&self.0).next()?.ok()? else { return None };
         let cut_us = u64::from_le_bytes(*body.get(8..)?.first_chunk()?);
         Some((cut_us, ShardSet::from_bytes(body.get(16..)?.first_chunk()?)))
+    }
+
+    /// Returns the bytes to store, which record that the actor types have their current layouts.
+    pub(crate) fn to_stored(&self, registry: &Registry) -> Vec<u8> {
+        let Some(Ok(Record::Node { kind: ADOPTION, body })) = checkpoint::records(&self.0).next() else {
+            unreachable!("the records of a move begin with their head");
+        };
+        let mut head = body[..LAYOUTS_AT].to_vec();
+        for of in registry.types() {
+            head.extend(of.type_id.0.to_le_bytes());
+            head.extend(of.layout_hash.to_le_bytes());
+        }
+        let mut bytes = Vec::with_capacity(self.0.len() + head.len());
+        checkpoint::push_node(&mut bytes, ADOPTION, &head);
+        bytes.extend_from_slice(&self.0[bytes_of(&self.0)..]);
+        bytes
+    }
+
+    /// Returns the layouts of the actor types in a stored adoption, if they are recorded.
+    pub fn layouts(&self) -> Option<Vec<(TypeId, u64)>> {
+        let Record::Node { kind: ADOPTION, body } = checkpoint::records(&self.0).next()?.ok()? else { return None };
+        let read = |entry: &[u8]| {
+            Some((TypeId(u32::from_le_bytes(*entry.first_chunk()?)), u64::from_le_bytes(*entry.last_chunk()?)))
+        };
+        body.get(LAYOUTS_AT..).filter(|entries| !entries.is_empty())?.chunks_exact(12).map(read).collect()
     }
 
     /// Rebases the times for another node, whose steady clock reads `now_us` and is unrelated to the source's. Each
@@ -209,11 +236,11 @@ impl Carried {
         Some(Carried(bytes))
     }
 
-    /// Returns the type of an actor that this registry cannot run, if there is one.
-    pub(crate) fn unknown_type(&self, registry: &Registry) -> Option<TypeId> {
+    /// Returns the type of an actor that this node lacks, or has in a layout that it cannot convert to, if there is one.
+    pub(crate) fn unknown_type(&self, former: &Conversion) -> Option<TypeId> {
         let records = checkpoint::records(&self.0).map_while(Result::ok);
         records.filter(|record| !record.is_gateway_state()).find_map(|record| match record {
-            Record::Actor { id, .. } if registry.get(id.type_id).is_none() => Some(id.type_id),
+            Record::Actor { id, .. } if !former.loads(id.type_id) => Some(id.type_id),
             _ => None,
         })
     }
@@ -254,6 +281,8 @@ impl Carried {
 
 #[cfg(test)]
 mod tests {
+    use std::sync::Arc;
+
     use ringhold_kernels::checkpoint::{DEAD_LETTERS, IDEMPOTENCY_KEYS, PRODUCERS};
     use ringhold_kernels::hlc::Hlc;
     use ringhold_kernels::id::{ActorId, Key};
@@ -284,8 +313,9 @@ mod tests {
         for type_id in accounts.chain([IDEMPOTENCY_KEYS, PRODUCERS, DEAD_LETTERS]) {
             checkpoint::push_actor(&mut carried.0, ActorId::new(type_id, Key(1)), 0, 0, 8);
         }
-        assert_eq!(carried.unknown_type(&registry), None);
+        let former = Conversion::new([].into_iter(), &Arc::new(registry), 0, 60);
+        assert_eq!(carried.unknown_type(&former), None);
         checkpoint::push_actor(&mut carried.0, ActorId::new(TypeId::of("meter"), Key(1)), 0, 0, 8);
-        assert_eq!(carried.unknown_type(&registry), Some(TypeId::of("meter")));
+        assert_eq!(carried.unknown_type(&former), Some(TypeId::of("meter")));
     }
 }

@@ -80,7 +80,7 @@ pub fn stopped_member(log: &RaftLog) -> Result<Option<StoppedMember>, Error> {
 }
 
 /// Reads which cluster the node belongs to.
-pub(super) fn record(log: &RaftLog) -> Result<Option<MembershipRecord>, Error> {
+pub fn record(log: &RaftLog) -> Result<Option<MembershipRecord>, Error> {
     let Some(bytes) = log.record(RECORD)? else { return Ok(None) };
     protocol::decode(&bytes).map(Some).map_err(Error::Record)
 }
@@ -143,7 +143,7 @@ pub fn restore(log: &RaftLog, state: &State) -> Result<(), Error> {
 }
 
 /// Returns the initial state of a founder's cluster, or `None` if the cluster starts empty.
-pub(super) fn begins_with(log: &RaftLog) -> Result<Option<State>, Error> {
+pub fn begins_with(log: &RaftLog) -> Result<Option<State>, Error> {
     let Some(count) = log.record(BEGINS_WITH)? else { return Ok(None) };
     let missing = || Error::Record("a part of the restored cluster state is missing".into());
     let count = u32::from_le_bytes(count.try_into().map_err(|_| missing())?);

@@ -31,7 +31,7 @@ enum Batch {
 pub(crate) async fn receive(router: &Router, node: NodeNumber, stream: LaneStream) -> Result<(), Fault> {
     let since = Instant::now();
     let former = loop {
-        match router.former_types_of(node, stream.node.incarnation) {
+        match router.former_types_of(node, stream.node.incarnation, FormerTypes::from_node) {
             Some(former) => break former,
             None if since.elapsed() < BEGIN_TIMEOUT => sleep(POLL_INTERVAL).await,
             // The other node will open a new stream.

@@ -31,11 +31,12 @@ use std::time::Duration;
 
 use parking_lot::{Mutex, RwLock};
 use ringhold_cluster::peers::lane::{Envelope, HOPS_MAX, Inbound, LANE_BYTES_MAX, Numbered, Outbound};
-use ringhold_cluster::state::{NodeNumber, State};
+use ringhold_cluster::state::{Member, NodeNumber, State};
 use ringhold_kernels::former::Version;
 use ringhold_kernels::message::{Header, Reason, split_first};
 use ringhold_kernels::registry::Registry;
 use ringhold_kernels::schema::Type;
+use ringhold_wire::labelled::LABEL_BYTES;
 use tokio::sync::Notify;
 
 use super::Router;
@@ -106,7 +107,7 @@ impl Lanes {
             };
             now.formers.iter().map(of)
         });
-        Lanes { grows: grows.max().unwrap_or(0), ..Lanes::default() }
+        Lanes { grows: grows.fold(LABEL_BYTES.next_multiple_of(8), usize::max), ..Lanes::default() }
     }
 
     fn to(&self, node: NodeNumber) -> Arc<OutgoingLane> {
@@ -231,15 +232,18 @@ impl Lanes {
 }
 
 impl Router {
-    /// Returns the actor types for which this incarnation of a node uses a former version. Returns `None` until this
-    /// node has learned of that incarnation.
-    fn former_types_of(&self, node: NodeNumber, run: u64) -> Option<FormerTypes> {
-        if self.registry.types().iter().all(|of| of.formers.is_empty()) {
-            return Some(FormerTypes::default());
+    /// Returns the conversions that `of` chooses for this incarnation of a node. Returns `None` if there may be some, and this node
+    /// has not learned of that incarnation yet.
+    fn former_types_of(
+        &self,
+        node: NodeNumber,
+        run: u64,
+        of: fn(&Member, &Arc<Registry>) -> FormerTypes,
+    ) -> Option<FormerTypes> {
+        match self.cluster.state().nodes.get(&node).filter(|member| member.incarnation == run) {
+            Some(member) => Some(of(member, &self.registry)),
+            None => self.registry.types().iter().all(|of| of.formers.is_empty()).then(FormerTypes::default),
         }
-        let state = self.cluster.state();
-        let member = state.nodes.get(&node).filter(|member| member.incarnation == run)?;
-        Some(FormerTypes::of(member.types().map(|(name, hash)| (name.as_str(), *hash)), &self.registry))
     }
 
     /// Sends a message to the node that owns its actor's shard. Rejects it if no such node is known.

@@ -147,7 +147,10 @@ impl LaneSender {
         let address = self.router.cluster.control().address_of(lane.node.into(), &member.address);
         let opened = self.router.cluster.peers().open_lane(&address, member.id, OPEN_TIMEOUT).await;
         let LaneStream { node, version, writer, mut reader } = opened.map_err(|e| e.to_string())?;
-        let former = self.router.former_types_of(lane.node, node.incarnation).ok_or("it has just started")?;
+        let former = self
+            .router
+            .former_types_of(lane.node, node.incarnation, FormerTypes::to_node)
+            .ok_or("it has just started")?;
         let first = timeout(OPEN_TIMEOUT, reader.next()).await.map_err(|_| "it did not report what it has received")?;
         match first.map_err(|e| e.to_string())? {
             Some((header, body)) => {

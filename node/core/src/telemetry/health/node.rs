@@ -13,7 +13,7 @@ pub fn report(router: &Router, pulse: &Pulse) -> Report {
     let makes_checkpoints = devices.iter().any(|device| device.checkpoints.is_some());
     let cluster = &router.cluster;
     let (state, own) = (cluster.state(), cluster.number());
-    // Devices that have failed over to this node, but have no good replica to start from.
+    // Devices that have failed over to this node, but have no good replica, or cannot start from it.
     let mut copies_missing: Vec<String> =
         cluster.waiting_devices.lock().values().map(|why| format!("it waits for {why}")).collect();
     let mut warnings = handlers::warnings(&state);

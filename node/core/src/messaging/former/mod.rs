@@ -1,0 +1,227 @@
+//! Converts messages for clients and nodes that use a former version of an actor type: incoming messages to the current
+//! version, and outgoing messages to the peer's version.
+//!
+//! Exactly one end of a lane converts a message. That is the receiver if it can, which matters during a rollback, when each node
+//! declares the other's version as a former one. A message that cannot be converted is [labelled](ringhold_wire::labelled).
+
+use std::collections::{HashMap, HashSet};
+use std::sync::Arc;
+
+use parking_lot::Mutex;
+use ringhold_cluster::state::{LABELS_SINCE, Member};
+use ringhold_kernels::asker::{fail_answer, mark_answer, read_answer};
+use ringhold_kernels::former::{NotConverted, Version};
+use ringhold_kernels::hlc::Hlc;
+use ringhold_kernels::id::{ActorId, TypeId};
+use ringhold_kernels::message::{Header, Kind, Reason, append, split_first};
+use ringhold_kernels::registry::{ActorType, Registry};
+use ringhold_kernels::schema::Schema;
+use ringhold_wire::frame::session_and_number;
+use ringhold_wire::idempotency::without_key;
+use ringhold_wire::labelled::{self, label};
+
+/// The actor types for which a client or a node uses a former version.
+#[derive(Default)]
+pub struct FormerTypes {
+    registry: Arc<Registry>,
+    /// The peer's layout hash for each such type, by type id.
+    had: HashMap<TypeId, u64>,
+    /// Whether the peer is a node that can keep labelled messages.
+    takes_labels: bool,
+    /// The types that such a node lacks. Messages to them are labelled, because it could not record their layout.
+    missing: HashSet<TypeId>,
+    /// The actor type that each of the client's asks was sent to, by ask number. An actor of another type may send the
+    /// answer.
+    asked: Mutex<HashMap<u32, TypeId>>,
+}
+
+impl FormerTypes {
+    /// `theirs` lists the names and layout hashes of the peer's types.
+    pub fn of<'a>(theirs: impl Iterator<Item = (&'a str, u64)>, registry: &Arc<Registry>) -> FormerTypes {
+        let former = theirs.filter_map(|(name, layout_hash)| {
+            let now = registry.by_name(name)?;
+            now.former(layout_hash).map(|_| (now.type_id, layout_hash))
+        });
+        FormerTypes { had: former.collect(), registry: registry.clone(), ..FormerTypes::default() }
+    }
+
+    /// Returns the conversions for the messages that a node sends to this one.
+    pub fn from_node(sender: &Member, registry: &Arc<Registry>) -> FormerTypes {
+        // A node of an earlier release converts whatever it can, in both directions.
+        let is_left = |name: &str| sender.versions.1 >= LABELS_SINCE || !converts_ours(sender, name, registry);
+        FormerTypes::of(layouts(sender).filter(|(name, _)| is_left(name)), registry)
+    }
+
+    /// Returns the conversions for the messages that this node sends to another.
+    pub fn to_node(receiver: &Member, registry: &Arc<Registry>) -> FormerTypes {
+        let theirs = layouts(receiver).filter(|(name, _)| !converts_ours(receiver, name, registry));
+        let takes_labels = receiver.versions.1 >= LABELS_SINCE;
+        let missing =
+            registry.types().iter().filter(|of| takes_labels && !receiver.types.contains_key(&of.schema.name));
+        FormerTypes {
+            takes_labels,
+            missing: missing.map(|of| of.type_id).collect(),
+            ..FormerTypes::of(theirs, registry)
+        }
+    }
+
+    /// Returns whether the client uses a former version of this type.
+    pub fn has(&self, name: &str) -> bool {
+        self.had.contains_key(&TypeId::of(name))
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.had.is_empty() && self.missing.is_empty()
+    }
+
+    fn version(&self, id: TypeId) -> Option<&Version> {
+        let now = self.registry.get(id)?;
+        now.former(*self.had.get(&now.type_id)?)
+    }
+
+    /// Converts the peer's messages to the current versions.
+    pub fn update(&self, messages: &mut Vec<u8>) {
+        let before = std::mem::take(messages);
+        let mut rest = &before[..];
+        while let Some((mut sent, whole, after)) = split_first(rest) {
+            let (header, payload, _) = without_key(sent, whole);
+            if header.is(Kind::Ask) {
+                self.asked.lock().insert(session_and_number(header.from()).1, header.to().type_id);
+            }
+            match self.message(&header, payload) {
+                Some(mut converted) => {
+                    // The trailer with an idempotency key, if there is one.
+                    converted.extend(&whole[payload.len()..]);
+                    sent.len = converted.len() as u16;
+                    append(messages, &sent, &converted);
+                }
+                None => append(messages, &sent, whole),
+            }
+            rest = after;
+        }
+    }
+
+    /// Converts the payload of a peer's message to the current version. Returns `None` if it is unchanged. The device
+    /// refuses a message that cannot be converted.
+    pub fn message(&self, header: &Header, payload: &[u8]) -> Option<Vec<u8>> {
+        if header.is_for_gateway() {
+            let version = self.version(header.from().type_id)?;
+            let mut payload = payload.to_vec();
+            let is_plain = read_answer(header, &payload).is_some_and(|(answer, _)| answer.version().is_none());
+            return (is_plain && mark_answer(&mut payload, Some(version.version))).then_some(payload);
+        }
+        let is_plain = header.is_for_handlers() && labelled::split(payload).is_none();
+        let version = self.version(header.to().type_id).filter(|_| is_plain)?;
+        Some(version.message(payload).unwrap_or_else(|why| {
+            tracing::warn!(actor = version.schema.name, version = version.version, "a message is refused: {why}");
+            // An ask gets an error instead of a dead letter.
+            if header.is(Kind::Ask) { Vec::new() } else { label(version.layout_hash, payload) }
+        }))
+    }
+
+    /// Converts the payload of a message between actors to the other node's version. Returns `None` if it is unchanged.
+    ///
+    /// # Errors
+    /// The other node's version has no such message, and its release cannot keep a labelled one.
+    pub fn message_for_then(&self, header: &Header, payload: &[u8]) -> Option<Result<Vec<u8>, NotConverted>> {
+        if header.is_for_gateway() {
+            return self.answer_for_then(header, payload).map(Ok);
+        }
+        let now = self.registry.get(header.to().type_id)?;
+        if self.missing.contains(&now.type_id) {
+            return Some(Ok(label(now.layout_hash, payload)));
+        }
+        let then = self.version(now.type_id)?;
+        if self.takes_labels && labelled::split(payload).is_some() {
+            return None;
+        }
+        Some(match convert_back(then, &now.schema, payload) {
+            Err(_) if self.takes_labels => Ok(label(now.layout_hash, payload)),
+            converted => converted,
+        })
+    }
+
+    fn answer_for_then(&self, header: &Header, payload: &[u8]) -> Option<Vec<u8>> {
+        let version = self.version(header.from().type_id)?;
+        let (answer, _) = read_answer(header, payload).filter(|(answer, _)| answer.is(Kind::Reply))?;
+        match answer.version() {
+            Some(mark)
+                if self
+                    .marked(header.from().type_id, mark)
+                    .is_some_and(|(_, then)| then.version == version.version) =>
+            {
+                let mut payload = payload.to_vec();
+                mark_answer(&mut payload, None).then_some(payload)
+            }
+            Some(_) => None,
+            None => Some(version.reply(payload).unwrap_or_else(|_| fail_answer(payload, Reason::NoReply))),
+        }
+    }
+
+    /// Converts a reply to the client's version. Returns `None` if it is unchanged.
+    pub fn reply(&self, header: &Header, payload: &[u8]) -> Option<(Header, Vec<u8>)> {
+        let asked = self.asked.lock().remove(&session_and_number(header.to()).1);
+        if !header.is(Kind::Reply) {
+            return None;
+        }
+        let of = asked.unwrap_or(header.from().type_id);
+        let client = self.version(of);
+        let converted = match (header.version(), client) {
+            (None, None) => return None,
+            (None, Some(client)) => client.reply(payload),
+            // The reply was produced before the type changed.
+            (Some(mark), client) => match (client, self.marked(of, mark)) {
+                (Some(client), Some((_, then))) if client.version == then.version => Ok(payload.to_vec()),
+                (Some(client), Some((_, then))) if client.version < then.version => client.reply_from(then, payload),
+                (Some(client), Some((_, then))) => then.reply_for_later(payload, &client.schema.reply),
+                (None, Some((now, then))) => then.reply_for_later(payload, &now.schema.reply),
+                (_, None) => Err(NotConverted::NoCounterpart("Reply".into())),
+            },
+        };
+        let (mut header, payload) = match converted {
+            Ok(payload) => (header.without_reason(), payload),
+            Err(why) => {
+                tracing::warn!("cannot convert a reply to a layout that the client can read: {why}");
+                // `malformed` would tell the client that no handler has run.
+                (header.with_kind(Kind::Error).with_reason(Reason::NoReply), Vec::new())
+            }
+        };
+        header.len = payload.len() as u16;
+        Some((header, payload))
+    }
+
+    /// Returns a type, and the former version that a reply's mark names. The largest mark stands for all later versions too.
+    fn marked(&self, id: TypeId, mark: u32) -> Option<(&ActorType, &Version)> {
+        let now = self.registry.get(id)?;
+        let reply = Header::new(Kind::Reply, ActorId::default(), ActorId::default(), 0, Hlc(0));
+        let mut named = now.formers.iter().filter(|former| reply.of_version(former.version).version() == Some(mark));
+        named.next().filter(|_| named.next().is_none()).map(|then| (now, then))
+    }
+}
+
+fn layouts(member: &Member) -> impl Iterator<Item = (&str, u64)> {
+    member.types().map(|(name, hash)| (name.as_str(), *hash))
+}
+
+/// Returns whether a node declares this node's version of a type as a former one.
+fn converts_ours(member: &Member, name: &str, registry: &Registry) -> bool {
+    registry.by_name(name).is_some_and(|now| member.converts_from(name, now.layout_hash))
+}
+
+/// Converts a message to a former version, by the names of its fields. A conversion function may have changed their meaning, so
+/// that function must turn the result into the original again.
+fn convert_back(then: &Version, now: &Schema, message: &[u8]) -> Result<Vec<u8>, NotConverted> {
+    let converted = then.message_for_then(message, now)?;
+    let meaning = |message: &[u8]| {
+        let mut meaning = Vec::new();
+        now.write_meaning(&message[..now.message.size()], &mut meaning);
+        meaning
+    };
+    if then.has_message_function() && meaning(&then.message(&converted)?) != meaning(message) {
+        return Err(NotConverted::NoCounterpart(then.schema.message.name()));
+    }
+    Ok(converted)
+}
+
+#[cfg(test)]
+mod tests;
