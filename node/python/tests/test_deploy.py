@@ -238,7 +238,7 @@ def test_a_restored_backup_refuses_another_class_and_then_starts_with_its_own(lo
     (source := tmp_path / "old.rs").write_text(translate([old]).text)
     restore = ["cluster", "restore", tmp_path / "backup", "--data-dir", data := tmp_path / "data", "--actors", source]
     subprocess.run([cluster.binary, *restore], check=True, capture_output=True)
-    with pytest.raises(ringhold.Error, match="`counter` has the layout"):
+    with pytest.raises(ringhold.Error, match="did not start: checkpoint .* `counter` has the layout"):
         ringhold.start(actors=new, data_dir=data)
     for count, cls in enumerate([old, new], 6):
         with ringhold.start(actors=cls, data_dir=data, timeout=120) as cluster:

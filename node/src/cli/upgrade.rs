@@ -92,7 +92,8 @@ fn upgrade_path(
             (actors, _) => format!("{actors} actors"),
         };
         return Err(format!(
-            "`{name}` has {data}, and is not in this binary: register it, or give its source file with `--actors`"
+            "`{name}` has {data}, and is not in this binary: register it, or give its source file with `--actors`. To remove it, \
+             first delete its actors and wait for its timers"
         ));
     };
     match now.version_of(found.layout_hash) {

@@ -110,10 +110,11 @@ pub(crate) fn adopted_devices(
     log: &RaftLog,
     folder: Option<&DataFolder>,
 ) -> Result<(Vec<DeviceNumber>, Option<Member>), Error> {
-    if join::record(log)?.is_none() {
-        return Ok((join::begins_with(log)?.into_iter().flat_map(|state| state.devices.into_keys()).collect(), None));
-    }
-    let Some(LastView { facts, mut state }) = folder.and_then(LastView::of) else { return Ok((Vec::new(), None)) };
+    let Some(folder) = folder else { return Ok((Vec::new(), None)) };
+    let Some(LastView { facts, mut state }) = LastView::of(folder) else {
+        let restored = join::begins_with(log)?.filter(|_| !folder.has_membership_file());
+        return Ok((restored.into_iter().flat_map(|state| state.devices.into_keys()).collect(), None));
+    };
     let number = facts.belongs.number;
     Ok((state.adopted_by(number).into_keys().collect(), state.nodes.remove(&number)))
 }

@@ -12,7 +12,6 @@ use std::time::Duration;
 use ringhold_cluster::peers::lane::Envelope;
 use ringhold_cluster::state::{DeviceNumber, NodeNumber, State};
 use ringhold_kernels::id::TypeId;
-use ringhold_kernels::message::payload_bytes_max;
 use ringhold_kernels::outbox::{AWAY, PARKED};
 use ringhold_kernels::tenant::Tenant;
 use tokio::sync::{OwnedMutexGuard, OwnedRwLockReadGuard, oneshot};
@@ -335,7 +334,7 @@ impl Migrator {
         let state = self.router.cluster.state();
         let sender = state.nodes.get(&from).ok_or("its node is not a member")?;
         let registry = &self.router.registry;
-        let former = Conversion::from_node(sender, registry, payload_bytes_max(self.router.slot_bytes as usize));
+        let former = Conversion::from_node(sender, registry);
         if let Some(unknown) = carried.unknown_type(&former) {
             let has_id = |name: &&String| Tenant::all().any(|tenant| TypeId::of(name).of_tenant(tenant) == unknown);
             let name = sender.types.keys().find(has_id).map_or_else(|| format!("{:08x}", unknown.0), String::clone);
@@ -344,7 +343,6 @@ impl Migrator {
             ));
         }
         let carried = carried.converted(&former).map_err(|e| e.to_string())?;
-        self.router.letters.append(&target.name, former.into_letters());
         self.router.moving.arriving.put_back(id, &carried.0);
         let bytes = carried.to_stored(registry);
         drop(carried);

@@ -82,7 +82,7 @@ fn facts(status: &Status, balance: Option<&Balance>) -> Vec<(&'static str, Strin
 
 #[cfg(test)]
 mod tests {
-    use ringhold_wire::wire::admin::{Node, NodeShare, Role, Setting};
+    use ringhold_wire::wire::admin::{Device, Node, NodeShare, Role, Setting};
 
     use super::*;
 
@@ -127,5 +127,21 @@ mod tests {
         assert_eq!(reasons("5", &three, 0), [why]);
         assert!(reasons("1", &three, 0).is_empty() && reasons("5", &three, 3).is_empty());
         assert!(reasons("5", &[Role::Leader, Role::Voter, Role::Voter, Role::Learner], 0).is_empty());
+    }
+
+    #[test]
+    fn a_device_that_does_not_run_is_reported_once() {
+        let node =
+            |number, heard_ms| Node { number, name: format!("n{number}"), heard_ms, shards: 8, ..Node::default() };
+        let device =
+            |number: u16| Device { number, node: number.into(), name: "cpu0".into(), shards: 8, ..Device::default() };
+        let nodes = vec![node(1, Some(0)), node(2, Some(0)), node(3, Some(60_000))];
+        let status = Status { agreed: true, nodes, devices: (1..=3).map(device).collect(), ..Status::default() };
+        let stopped = [(2, "it has failed".into()), (3, "no answer".into())].into();
+        assert_eq!(
+            stopped_shards(&status, &stopped),
+            ["device `cpu0` of node 2 (n2) owns 8 shards, and does not run: it has failed"]
+        );
+        assert_eq!(verdict(&status, None).reasons, ["8 shards of silent nodes cannot be reached"]);
     }
 }

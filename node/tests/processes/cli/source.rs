@@ -201,6 +201,52 @@ fn the_upgrade_check_finds_timers_for_a_type_without_actors() {
 }
 
 #[test]
+#[ignore = "slow"]
+fn timers_of_a_removed_message_become_durable_letters_even_if_they_fill_a_slot() {
+    let source = |version: &str, messages: &str, arms: &str, former: &str| {
+        format!(
+            "#[ringhold::actor{version}]
+            pub mod alarm {{
+                pub struct State {{ pub sum: u32 }}
+                pub enum Message {{ Set, {messages} }}
+                pub enum Reply {{ Sum {{ sum: u32 }} }}
+                pub fn handle(state: &mut State, message: Message, ctx: &mut Context) {{
+                    match message {{ {arms} }}
+                    ctx.reply(Reply::Sum {{ sum: state.sum }});
+                }}
+                {former}
+            }}"
+        )
+    };
+    let ring = "Ring { parts: [u32; 14] }";
+    let arms = "Message::Set => ctx.send_after(86_400_000_000, ctx.id(), Message::Ring { parts: [3; 14] }),
+        Message::Ring { parts } => state.sum += parts[13],";
+    let first = source("", ring, arms, "");
+    let former = format!("#[retired] pub mod v1 {{ pub enum Message {{ Set, {ring} }} }}");
+    let second = source("(version = 2)", "", "Message::Set => {}", &former);
+    let third = source("(version = 3)", ring, arms, "pub mod v2 { pub enum Message { Set } }");
+    let folder = scratch();
+    // The node's own queue would evict all but one.
+    let start = |source| Node::start_with(folder.path(), &configure(folder.path(), source, "[dead_letters]\nkept = 1"));
+    let letters = |node: &Node| ringhold(node, &["deadletter", "list", "--json"]).ends(0).json();
+
+    let node = start(&first);
+    for key in ["1", "2", "3"] {
+        ringhold(&node, &["actor", "ask", "alarm", key, "Set"]).ends(0);
+    }
+    node.stop();
+    let node = start(&second);
+    let listed = testkit::until("three letters", || Some(letters(&node)).filter(|list| list["matching"] == 3));
+    assert_eq!(listed["letters"][0]["message"], json!({"Ring": {"parts": vec![3; 14]}}));
+    ringhold(&node, &["deadletter", "retry", "--all", "--yes"]).ends(1);
+    node.kill();
+    let node = start(&third);
+    assert_eq!(letters(&node)["matching"], 3);
+    ringhold(&node, &["deadletter", "retry", "--all", "--yes"]).ends(0);
+    assert_eq!(ringhold(&node, &["actor", "ask", "alarm", "2", "Set"]).ends(0).json()["Sum"]["sum"], 3);
+}
+
+#[test]
 fn mistakes_are_reported_before_the_node_starts() {
     let folder = scratch();
     let run = |args: &[&str]| run(folder.path(), args);

@@ -90,6 +90,11 @@ fn a_restarted_node_takes_a_better_damaged_replica_than_its_own_copy() {
     let place = killed("60s");
     let counts = [("a", 20), ("b", 50), ("c", 90)].map(|(name, percent)| damage(&place, name, percent));
     let nodes = NAMES.map(|name| place.start_waiting(name));
+    // The leader hears from the waiting node, so its shards count as reachable.
+    testkit::until("`health cluster` to name the device", || {
+        let (code, said, _) = nodes[1].run(&["health", "cluster"]);
+        (code == 1 && said.contains("of node 1 (a) owns 4,096 shards, and does not run")).then_some(())
+    });
     let report = accept(&nodes.each_ref(), |line| !line.contains("does not answer"));
     assert!(report.contains("continues from the copy on node `c`"), "{report}");
     continues_from(&nodes[1], counts[2]);

@@ -5,6 +5,7 @@ use ringhold_kernels::checkpoint::{self, Cut, Record};
 use ringhold_kernels::hlc::Hlc;
 use ringhold_kernels::id::Key;
 use ringhold_kernels::message::{HEADER_BYTES, Header, Kind, Reason, split_first};
+use ringhold_wire::labelled;
 
 use super::journal::{CutContext, Position, Released};
 use super::{DeviceGateway, ELSEWHERE, Outcome, Undelivered, is_answer, is_ask, node_record};
@@ -45,7 +46,8 @@ impl DeviceGateway {
             // Unless the shard has moved, report an error rather than silently dropping the record.
             return if self.shards.has_moved(key) { Ok(()) } else { Err(ELSEWHERE) };
         }
-        let DeviceGateway { link, journal, shards, pending, lanes, .. } = self;
+        self.keep_if_oversized(record, 0);
+        let DeviceGateway { link, journal, shards, pending, lanes, oversized, .. } = self;
         match record {
             _ if record.is_gateway_state() => return pending.records.restore(record, Origin::Checkpoint),
             Record::Queued { header, .. } if is_ask(header) => {
@@ -90,6 +92,7 @@ impl DeviceGateway {
                 if !link.holds(payload) {
                     match is_ask(&header) {
                         true => pending.fail(header.from().key.0, Reason::TooLarge, Hlc(header.hlc), out),
+                        false if labelled::split(payload).is_some() => oversized.push(&header, payload, 0),
                         false => {
                             pending.count(Reason::TooLarge);
                             out.letters.push(Undelivered::new(&header, payload, Reason::TooLarge));
@@ -197,6 +200,7 @@ impl DeviceGateway {
         self.pending.records.commit();
         self.recount_held_letters();
         out.letters.extend(self.dropped.commit());
+        out.letters.extend(self.oversized.commit());
         self.lanes.commit(numbered.iter());
         out.numbered.extend(numbered);
         self.annotate_poison(out, first);

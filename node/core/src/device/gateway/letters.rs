@@ -151,6 +151,18 @@ impl DeviceGateway {
             let tenant = self.sorter.tenant_of(&letter.header);
             self.pending.records.letters.stage(&letter.clone().dated(device, now_us, &self.sorter.registry), tenant);
         }
+        let DeviceGateway { oversized, journal, sorter, link, pending, .. } = self;
+        oversized.stage(journal.closing_adopted(), |letter| {
+            let records = &mut pending.records;
+            let is_durable = records.letters.are_allowed()
+                && link.ring_pair_of(letter.header.to().key).is_some()
+                && sorter.is_durable(&letter.header, journal, &records.producers);
+            if is_durable {
+                let tenant = sorter.tenant_of(&letter.header);
+                records.letters.stage(&letter.clone().dated(device, now_us, &sorter.registry), tenant);
+            }
+            is_durable
+        });
     }
 
     /// Admits the message of a durable letter, and removes the letter if the message is taken. One checkpoint will contain both changes.

@@ -18,6 +18,7 @@ mod keyed;
 mod letters;
 mod moves;
 mod outcome;
+pub(in crate::device) mod oversized;
 mod pace;
 mod past;
 mod pending_asks;
@@ -92,6 +93,7 @@ pub struct DeviceGateway {
     pending: PendingAsks,
     dropped: DroppedAsks,
     sorter: LetterSorter,
+    oversized: oversized::Oversized,
     /// The limit on asks in the device: as many as the part of an egress ring that is reserved for answers.
     asks_max: usize,
     /// The gateway's clock, which stamps every message that is admitted.
@@ -143,6 +145,7 @@ impl DeviceGateway {
             pending: PendingAsks { records, failures: Failures::new(registry.clone()), ..PendingAsks::default() },
             dropped: DroppedAsks::default(),
             sorter: LetterSorter::new(registry.clone()),
+            oversized: Default::default(),
             lanes: DeviceLanes::default(),
             asks_max: (shape.egress_slots / 2) as usize,
             clock: Hlc::default(),

@@ -234,7 +234,7 @@ impl DeviceGateway {
             if let Record::Cut(cut) = &record {
                 self.clock = self.clock.merge(Hlc(cut.hlc));
             }
-            if let Err(why) = self.adopt(&record) {
+            if let Err(why) = self.adopt(number, &record) {
                 tracing::error!("a record of shards that have arrived is invalid: {why}: this is a bug in Ringhold");
             }
         }
@@ -260,11 +260,12 @@ impl DeviceGateway {
         self.adoptions.begin(number);
     }
 
-    /// Restores one record of an adoption.
+    /// Restores one record of the adoption with this number.
     ///
     /// # Errors
     /// If the record is not valid.
-    pub fn adopt(&mut self, record: &Record<'_>) -> Result<(), &'static str> {
+    pub fn adopt(&mut self, number: u64, record: &Record<'_>) -> Result<(), &'static str> {
+        self.keep_if_oversized(record, number);
         match record {
             Record::Queued { header, .. } if is_ask(header) && self.link.ring_pair_of(header.to().key).is_some() => {
                 self.pending.asks.insert(header.from().key.0);

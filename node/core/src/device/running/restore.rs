@@ -17,6 +17,7 @@ use tokio::time::sleep;
 
 use super::Device;
 use super::checkpointer::{self, Checkpointer, Error};
+use crate::device::gateway::oversized::oversized;
 use crate::device::gateway::{DeviceGateway, Outcome};
 use crate::device::transfer::former::Conversion;
 use crate::device::transfer::stamps::present_us;
@@ -62,6 +63,9 @@ fn read(
     let mut last = vec![Vec::new(); ring_pairs];
     let replaced = |record: &Record<'_>, ring_pairs: &mut [Vec<u8>]| {
         let Some((header, payload)) = record.too_large(payload_bytes_max) else { return false };
+        if oversized(record, payload_bytes_max).is_some() {
+            return true;
+        }
         if let Some(ring_pair) = ring_pair_of(record).and(ring_pair_of(&Record::Out { header, payload })) {
             checkpoint::push_message(&mut ring_pairs[ring_pair], RecordKind::Out, 0, &header, payload);
         }
@@ -186,8 +190,7 @@ pub(super) fn restore_gateway(
     let store = &options.store;
     store.check_types(device, epoch, registry)?;
     gateway.adoptions.restore(adopted(&store.about(&*store.manifest(device, epoch)?)?));
-    let payload_bytes_max = gateway.link().segment().shape().payload_bytes_max();
-    let former = Conversion::of(store, device, epoch, registry, now_us, payload_bytes_max)?;
+    let former = Conversion::of(store, device, epoch, registry, now_us)?;
     // The gateway looks only at the keys of actors, but an outdated state must not fail a conversion.
     let states = if former.is_needed() { States::Newest } else { States::All };
     store.visit_states(device, epoch, states, |_, record, bytes| {
@@ -226,13 +229,11 @@ pub(super) fn restore_gateway(
         gateway.begin_to_adopt(number, &shards);
         carried.each::<Error>(|record, bytes| {
             former.each(record, bytes, |record, _| {
-                gateway.adopt(record).map_err(|why| Error::Part { device: device.into(), why })
+                gateway.adopt(number, record).map_err(|why| Error::Part { device: device.into(), why })
             })
         })?;
-        out.letters.extend(former.into_letters());
         tracing::info!(device, number, shards = shards.len(), "restoring shards that moved here after the checkpoint");
     }
-    out.letters.extend(former.into_letters());
     gateway.idempotency_keys().resume(store.manifest(device, epoch)?.at_us, network.steady_us());
     Ok((out, stale))
 }
@@ -272,7 +273,7 @@ impl Device {
         let adoptions: Vec<Carried> = adoptions.into_iter().map(|(_, carried)| carried).collect();
         let (stale, registry) = (checkpointer.stale.clone(), self.registry.clone());
         let read = move || {
-            let former = Conversion::of(&store, &name, epoch, &registry, present_us, payload_bytes_max)?;
+            let former = Conversion::of(&store, &name, epoch, &registry, present_us)?;
             // Set this before the host can be cut, because the next checkpoint must not be based on one with other
             // layouts.
             stale.fetch_or(former.is_needed(), SeqCst);
@@ -395,7 +396,7 @@ mod tests {
             Ok(())
         };
         let limits = HostLimits { ring_pairs: 1, payload_bytes_max: 60 };
-        let former = Conversion::of(&store, DEVICE, 1, &Arc::default(), 0, 60).unwrap();
+        let former = Conversion::of(&store, DEVICE, 1, &Arc::default(), 0).unwrap();
         read(&store, DEVICE, 1, &former, &[adoption], 0, limits, ring_pair_of, pass_on).unwrap();
         let ring_pair = ring_pair.into_inner();
         let (mut leave, mut come) = (Vec::new(), Vec::new());
@@ -435,7 +436,7 @@ mod tests {
             Ok(())
         };
         let limits = HostLimits { ring_pairs: 1, payload_bytes_max: 60 };
-        let former = Conversion::of(&store, "cpu0", 1, &Arc::default(), 0, 60).unwrap();
+        let former = Conversion::of(&store, "cpu0", 1, &Arc::default(), 0).unwrap();
         read(&store, "cpu0", 1, &former, &[], 0, limits, |_| Some(0), pass_on).unwrap();
         let ring_pair = ring_pair.into_inner();
         let (mut out, mut stay) = (Vec::new(), 0);

@@ -15,6 +15,7 @@ use tokio::time::Instant;
 use super::former::Conversion;
 use super::stamps::{corrected, corrected_record};
 use crate::device::gateway::Left;
+use crate::device::gateway::oversized::oversized;
 use crate::device::hosts::CheckpointError;
 use crate::membership::shards::{SHARD_SET_BYTES, ShardSet};
 
@@ -81,6 +82,7 @@ impl Switch {
             }
             if let Some(ring_pair) = router.ring_pair_of_record(&record) {
                 match record.too_large(payload_bytes_max) {
+                    Some(_) if oversized(&record, payload_bytes_max).is_some() => {}
                     Some((header, payload)) => {
                         let ring_pair =
                             router.ring_pair_of_record(&Record::Out { header, payload }).unwrap_or(ring_pair);
@@ -313,7 +315,7 @@ mod tests {
         for type_id in accounts.chain([IDEMPOTENCY_KEYS, PRODUCERS, DEAD_LETTERS]) {
             checkpoint::push_actor(&mut carried.0, ActorId::new(type_id, Key(1)), 0, 0, 8);
         }
-        let former = Conversion::new([].into_iter(), &Arc::new(registry), 0, 60);
+        let former = Conversion::new([].into_iter(), &Arc::new(registry), 0);
         assert_eq!(carried.unknown_type(&former), None);
         checkpoint::push_actor(&mut carried.0, ActorId::new(TypeId::of("meter"), Key(1)), 0, 0, 8);
         assert_eq!(carried.unknown_type(&former), Some(TypeId::of("meter")));

@@ -22,9 +22,9 @@ use super::{Cluster, MembershipRecord, Options};
 use crate::runtime::signal::WaitsFor;
 pub use copies::record_store_damage;
 pub use left_out::{LeftOut, has_run};
-use record::found_as;
 pub use record::{StoppedMember, found, restore, stopped_member};
-pub(super) use record::{begins_with, devices_lost, had_devices, keep, record};
+pub(super) use record::{begins_with, devices_lost, had_devices, keep};
+use record::{found_as, record};
 pub use record::{has_stored_devices, is_member, keep_devices};
 
 /// How long a node keeps trying to join. The nodes that it contacts may still be starting.

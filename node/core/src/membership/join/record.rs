@@ -80,7 +80,7 @@ pub fn stopped_member(log: &RaftLog) -> Result<Option<StoppedMember>, Error> {
 }
 
 /// Reads which cluster the node belongs to.
-pub fn record(log: &RaftLog) -> Result<Option<MembershipRecord>, Error> {
+pub(super) fn record(log: &RaftLog) -> Result<Option<MembershipRecord>, Error> {
     let Some(bytes) = log.record(RECORD)? else { return Ok(None) };
     protocol::decode(&bytes).map(Some).map_err(Error::Record)
 }

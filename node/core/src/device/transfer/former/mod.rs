@@ -5,7 +5,6 @@
 //! checkpoint is a full one, so the older checkpoints stay unchanged for the release that wrote them. A message that has no
 //! counterpart is [labelled](ringhold_wire::labelled).
 
-use std::cell::RefCell;
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
@@ -21,7 +20,7 @@ use ringhold_wire::labelled::{self, label};
 
 use super::stamps::corrected_record;
 use super::switch::Carried;
-use crate::device::gateway::{Undelivered, node_record};
+use crate::device::gateway::node_record;
 use crate::device::hosts::CheckpointError as Error;
 use crate::device::state::lanes::record;
 
@@ -42,21 +41,17 @@ pub(crate) struct Conversion {
     had: Vec<(TypeId, u64)>,
     /// The current time.
     now_us: u64,
-    payload_bytes_max: usize,
-    /// The messages that no longer fit into a slot once they are labelled.
-    oversized: RefCell<Vec<Undelivered>>,
 }
 
 impl Conversion {
-    /// Creates a conversion for records in these layouts, and for a device whose slots take `payload_bytes_max`.
+    /// Creates a conversion for records in these layouts.
     pub(super) fn new(
         layouts: impl Iterator<Item = (TypeId, u64)>,
         registry: &Arc<Registry>,
         now_us: u64,
-        payload_bytes_max: usize,
     ) -> Conversion {
         let had = layouts.filter(|(id, hash)| registry.get(*id).is_none_or(|now| now.layout_hash != *hash)).collect();
-        Conversion { registry: registry.clone(), had, now_us, payload_bytes_max, oversized: RefCell::default() }
+        Conversion { registry: registry.clone(), had, now_us }
     }
 
     /// # Errors
@@ -67,7 +62,6 @@ impl Conversion {
         epoch: u64,
         registry: &Arc<Registry>,
         now_us: u64,
-        payload_bytes_max: usize,
     ) -> Result<Conversion, checkpoints::Error> {
         let (mut had, mut seen) = (BTreeMap::new(), HashMap::new());
         let chain = if epoch > 0 { store.chain(device, epoch)? } else { Vec::new() };
@@ -81,20 +75,20 @@ impl Conversion {
                 }
             }
         }
-        Ok(Conversion::new(had.into_iter(), registry, now_us, payload_bytes_max))
+        Ok(Conversion::new(had.into_iter(), registry, now_us))
     }
 
     /// Creates a conversion for records written by a node with these actor types. Their timestamps must already be
     /// corrected.
-    pub fn from_node(sender: &Member, registry: &Arc<Registry>, payload_bytes_max: usize) -> Conversion {
+    pub fn from_node(sender: &Member, registry: &Arc<Registry>) -> Conversion {
         let layouts = sender.types().map(|(name, hash)| (TypeId::of(name), *hash));
-        Conversion::new(layouts, registry, u64::MAX, payload_bytes_max)
+        Conversion::new(layouts, registry, u64::MAX)
     }
 
     /// Returns the conversion for an adoption that follows this checkpoint. The node may have been upgraded between the two.
     pub fn for_adoption(&self, adoption: &Carried) -> Conversion {
         let layouts = adoption.layouts().unwrap_or_else(|| self.had.clone());
-        Conversion::new(layouts.into_iter(), &self.registry, self.now_us, self.payload_bytes_max)
+        Conversion::new(layouts.into_iter(), &self.registry, self.now_us)
     }
 
     /// Whether anything may have to be converted.
@@ -105,11 +99,6 @@ impl Conversion {
     /// Whether the stored actors of this type can be loaded.
     pub fn loads(&self, id: TypeId) -> bool {
         self.registry.get(id).is_some() && (self.layout(id).is_none() || self.version(id).is_some())
-    }
-
-    /// Returns the dead letters of the messages that [`Conversion::each`] has left out.
-    pub fn into_letters(self) -> Vec<Undelivered> {
-        self.oversized.into_inner()
     }
 
     /// Calls `then` with the record converted to the current versions.
@@ -141,26 +130,9 @@ impl Conversion {
             None => then(record, bytes),
             Some(bytes) => {
                 let record = checkpoint::records(&bytes).next().expect("it has just been written");
-                let record = record.map_err(Error::Record)?;
-                if self.takes_oversized(&record) { Ok(()) } else { then(&record, &bytes) }
+                then(&record.map_err(Error::Record)?, &bytes)
             }
         }
-    }
-
-    /// Makes a dead letter of a labelled message that a host would have to truncate.
-    fn takes_oversized(&self, record: &Record<'_>) -> bool {
-        let (Record::Queued { header, payload, .. }
-        | Record::Timer { header, payload, .. }
-        | Record::Out { header, payload }) = record
-        else {
-            return false;
-        };
-        let is_oversized = payload.len() > self.payload_bytes_max && labelled::split(payload).is_some();
-        if is_oversized {
-            let reason = header.reason().filter(|_| header.is(Kind::DeadLetter)).unwrap_or(Reason::Malformed);
-            self.oversized.borrow_mut().push(Undelivered::new(header, payload, reason));
-        }
-        is_oversized
     }
 
     fn converted(&self, record: &Record<'_>) -> Result<Option<Vec<u8>>, Error> {
@@ -218,10 +190,20 @@ impl Conversion {
         // A dead letter that has not been stored yet would get the current layout.
         let is_letter = header.is(Kind::DeadLetter);
         let is_message = header.is_for_handlers() || (is_letter && header.reason() != Some(Reason::WrongType));
-        if labelled::split(payload).is_some() {
+        if !is_message {
             return Ok(None);
         }
-        let Some(layout) = self.layout(header.to().type_id).filter(|_| is_message) else { return Ok(None) };
+        let resized = |payload: Vec<u8>| {
+            let mut header = *header;
+            header.len = payload.len() as u16;
+            (header, payload)
+        };
+        // After a rollback, the type may have the message again.
+        if let Some((layout, original)) = labelled::split(payload) {
+            let now = self.registry.get(header.to().type_id).filter(|now| now.layout_hash == layout);
+            return Ok(now.map(|_| resized(original.to_vec())));
+        }
+        let Some(layout) = self.layout(header.to().type_id) else { return Ok(None) };
         let converted = match self.version(header.to().type_id).map(|of| (of, of.message(payload))) {
             Some((_, Ok(converted))) => Some(converted),
             // The payload was never a valid message, or its layout is unknown here.
@@ -236,9 +218,7 @@ impl Conversion {
         // The device refuses both. An ask gets an error instead of a dead letter.
         let payload =
             converted.unwrap_or_else(|| if header.is(Kind::Ask) { Vec::new() } else { label(layout, payload) });
-        let mut header = *header;
-        header.len = payload.len() as u16;
-        Ok(Some((header, payload)))
+        Ok(Some(resized(payload)))
     }
 
     /// A reply is not converted, only marked with the version that produced it, because the client that asked may know

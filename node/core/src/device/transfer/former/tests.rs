@@ -90,10 +90,10 @@ fn registry<A: Actor>() -> Arc<Registry> {
     Arc::new(registry)
 }
 
-/// Returns the conversion from the first version, for slots of this size.
-fn from_before(registry: &Arc<Registry>, payload_bytes_max: usize) -> Conversion {
+/// Returns the conversion from the first version.
+fn from_before(registry: &Arc<Registry>) -> Conversion {
     let old = ActorType::of::<before::Actor>();
-    Conversion::new([(old.type_id, old.layout_hash)].into_iter(), registry, u64::MAX, payload_bytes_max)
+    Conversion::new([(old.type_id, old.layout_hash)].into_iter(), registry, u64::MAX)
 }
 
 /// Returns the messages and the states that a conversion makes of these records.
@@ -140,25 +140,21 @@ fn a_message_without_a_counterpart_keeps_its_bytes_and_its_layout() {
     let layout_hash = ActorType::of::<before::Actor>().layout_hash;
     let labelled = label(layout_hash, &message);
     for registry in [registry::<without_set::Actor>(), registry::<unrelated::Actor>(), Arc::default()] {
-        let former = from_before(&registry, 60);
+        let former = from_before(&registry);
         assert_eq!(contents(&former, records.clone()), [&labelled[..]; 4]);
         let again = Carried(records.clone()).converted(&former).unwrap();
-        assert_eq!(contents(&from_before(&self::registry::<meter::Actor>(), 60), again.0), [&labelled[..]; 4]);
-        assert!(former.into_letters().is_empty());
+        assert_eq!(contents(&from_before(&self::registry::<meter::Actor>()), again.0), [&labelled[..]; 4]);
     }
 }
 
 #[test]
-fn a_labelled_message_that_no_slot_takes_becomes_a_whole_letter() {
+fn a_rollback_removes_the_labels() {
     let (message, records) = pending_sets();
-    let registry = registry::<without_set::Actor>();
-    let former = from_before(&registry, message.len());
-    assert_eq!(contents(&former, records).len(), 1, "the gateway disposes of the admitted one");
-    let letters = former.into_letters().into_iter().map(|letter| letter.dated("cpu0", 0, &registry));
-    let letters: Vec<_> = letters.map(|letter| (letter.reason, letter.layout, letter.payload)).collect();
-    let layout = Some(ActorType::of::<before::Actor>().layout_hash);
-    let reasons = [Reason::Malformed, Reason::Malformed, Reason::Stopping];
-    assert_eq!(letters, reasons.map(|reason| (reason, layout, message.clone())));
+    let new = registry::<without_set::Actor>();
+    let labelled = Carried(records).converted(&from_before(&new)).unwrap();
+    let layouts = new.types().iter().map(|of| (of.type_id, of.layout_hash));
+    let back = Conversion::new(layouts, &registry::<before::Actor>(), u64::MAX);
+    assert_eq!(contents(&back, labelled.0), [&message[..]; 4]);
 }
 
 #[test]
@@ -170,19 +166,19 @@ fn an_adoption_is_read_under_its_own_layouts_and_not_those_of_the_checkpoint() {
         carried
     };
     let (then, now) = (before::State { watts: 700 }.to_bytes(), meter::State { watts: 700 }.to_bytes());
-    let unchanged = Conversion::new([].into_iter(), &new, u64::MAX, 60);
+    let unchanged = Conversion::new([].into_iter(), &new, u64::MAX);
     for (checkpoint, stored) in [
-        (&from_before(&new, 60), adoption(now.clone()).to_stored(&new)),
+        (&from_before(&new), adoption(now.clone()).to_stored(&new)),
         (&unchanged, adoption(then.clone()).to_stored(&old)),
         // An earlier release has stored it.
-        (&from_before(&new, 60), adoption(then.clone()).0),
+        (&from_before(&new), adoption(then.clone()).0),
     ] {
         let stored = Carried(stored);
         assert_eq!(stored.head(), Some((0, ShardSet::default())));
         assert_eq!(contents(&checkpoint.for_adoption(&stored), stored.0), [&now[..]]);
     }
     let stored = Carried(adoption(now).to_stored(&new));
-    let rolled_back = Conversion::new([].into_iter(), &old, u64::MAX, 60);
+    let rolled_back = Conversion::new([].into_iter(), &old, u64::MAX);
     assert_eq!(stored.unknown_type(&rolled_back.for_adoption(&stored)), Some(meter::Actor::TYPE));
 }
 
@@ -218,7 +214,7 @@ fn every_kind_of_record_of_a_former_version_becomes_one_of_the_present() {
     draft.append(Part::RingPair(0), &records).unwrap();
     draft.commit(About { ring_pairs: 1, types: vec![Type::from(&old)], ..About::default() }).unwrap();
 
-    let former = Conversion::of(&store, "cpu0", 1, &Arc::new(registry), 0, 60).unwrap();
+    let former = Conversion::of(&store, "cpu0", 1, &Arc::new(registry), 0).unwrap();
     let message = meter::Message::Set { watts: 700 }.to_bytes();
     let mut seen = 0;
     store
@@ -277,7 +273,7 @@ pub mod named {
 fn a_labelled_message_survives_a_later_change_of_the_state() {
     let registry = registry::<named::Actor>();
     let first = registry.types()[0].formers[0].layout_hash;
-    let former = Conversion::new([(named::Actor::TYPE, first)].into_iter(), &registry, u64::MAX, 60);
+    let former = Conversion::new([(named::Actor::TYPE, first)].into_iter(), &registry, u64::MAX);
     let labelled = label(5, &[0, 7].repeat(12));
     let to = ActorId::new(named::Actor::TYPE, Key(3));
     let mut records = Vec::new();

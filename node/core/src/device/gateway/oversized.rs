@@ -1,0 +1,95 @@
+//! Keeps the [labelled](ringhold_wire::labelled) messages of a checkpoint or an adoption that no slot of the device takes.
+//!
+//! The host never gets such a message, so the next checkpoint lacks it. That same checkpoint stores its dead letter instead.
+
+use ringhold_kernels::checkpoint::Record;
+use ringhold_kernels::message::{Header, Kind, Reason};
+use ringhold_wire::labelled;
+
+use super::{DeviceGateway, Undelivered};
+
+/// The letters of such messages, until a checkpoint without the messages is durable.
+#[derive(Default)]
+pub(super) struct Oversized(Vec<Waiting>);
+
+struct Waiting {
+    letter: Undelivered,
+    /// The adoption that contains the message; 0 if the restored checkpoint does.
+    adoption: u64,
+    /// Whether the checkpoint of the closed cut stores the letter; `None` if it does not replace the message.
+    is_stored: Option<bool>,
+}
+
+/// Returns the message of a record for the host, if it is labelled and too large.
+pub(in crate::device) fn oversized<'a>(record: &Record<'a>, payload_bytes_max: usize) -> Option<(Header, &'a [u8])> {
+    let (Record::Queued { header, payload, .. }
+    | Record::Timer { header, payload, .. }
+    | Record::Out { header, payload }) = *record
+    else {
+        return None;
+    };
+    (payload.len() > payload_bytes_max && labelled::split(payload).is_some()).then_some((header, payload))
+}
+
+impl Oversized {
+    pub fn push(&mut self, header: &Header, payload: &[u8], adoption: u64) {
+        let reason = header.reason().filter(|_| header.is(Kind::DeadLetter)).unwrap_or(Reason::Malformed);
+        self.0.push(Waiting { letter: Undelivered::new(header, payload, reason), adoption, is_stored: None });
+    }
+
+    /// Offers the letters to the checkpoint of a closed cut, which contains the adoptions up to `adopted`. `store` returns whether it
+    /// has taken a letter.
+    pub fn stage(&mut self, adopted: u64, mut store: impl FnMut(&Undelivered) -> bool) {
+        for waiting in &mut self.0 {
+            waiting.is_stored = (waiting.adoption <= adopted).then(|| store(&waiting.letter));
+        }
+    }
+
+    /// Forgets the letters of a checkpoint that has become durable. Returns those that it has not stored.
+    pub fn commit(&mut self) -> impl Iterator<Item = Undelivered> {
+        let covered = self.0.extract_if(.., |waiting| waiting.is_stored.is_some());
+        covered.filter(|waiting| waiting.is_stored == Some(false)).map(|waiting| waiting.letter)
+    }
+}
+
+impl DeviceGateway {
+    /// Keeps the message of a record if it is [oversized], and belongs to this device.
+    pub(super) fn keep_if_oversized(&mut self, record: &Record<'_>, adoption: u64) {
+        if let Some((header, payload)) = oversized(record, self.link.segment().shape().payload_bytes_max())
+            && self.link.router().ring_pair_of_record(record).is_some()
+        {
+            self.oversized.push(&header, payload, adoption);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use ringhold_kernels::hlc::Hlc;
+    use ringhold_kernels::id::ActorId;
+
+    use super::*;
+
+    #[test]
+    fn a_letter_waits_for_the_first_durable_checkpoint_that_replaces_its_message() {
+        let mut oversized = Oversized::default();
+        let header = Header::new(Kind::Tell, ActorId::default(), ActorId::default(), 1, Hlc(1));
+        for (mark, adoption) in [(1, 0), (2, 0), (3, 7)] {
+            oversized.push(&header, &[mark], adoption);
+        }
+        let stage = |oversized: &mut Oversized, adopted| {
+            let mut offered = Vec::new();
+            oversized.stage(adopted, |letter| {
+                offered.push(letter.payload[0]);
+                letter.payload != [2]
+            });
+            offered
+        };
+        assert_eq!(stage(&mut oversized, 6), [1, 2]);
+        assert_eq!(stage(&mut oversized, 6), [1, 2], "the checkpoint has failed");
+        assert_eq!(oversized.commit().map(|letter| letter.payload).collect::<Vec<_>>(), [[2]]);
+        assert_eq!(stage(&mut oversized, 7), [3]);
+        assert_eq!(oversized.commit().count(), 0);
+        assert!(stage(&mut oversized, 7).is_empty());
+    }
+}
