@@ -64,8 +64,16 @@ fn bench_with(threads: u32) -> Bench {
     bench
 }
 
+/// Waits until the kernel has returned, and the host has counted a pass for it. Before that pass, the host may still take a sample
+/// of the clock, or launch the kernel again to correct it.
 fn wait_until_idle(bench: &mut Bench) {
-    wait_until(bench, "the kernel does not return", |bench| relaunch::is_idle(&bench.segment));
+    let mut returned = None;
+    wait_until(bench, "the kernel does not return", |bench| {
+        let launch = launches(bench);
+        let now = relaunch::is_idle(&bench.segment).then(|| (launch, bench.segment.kernel().passes.load(Relaxed)));
+        let before = std::mem::replace(&mut returned, now);
+        before.zip(now).is_some_and(|(before, now)| before.0 == now.0 && before.1 < now.1)
+    });
 }
 
 fn launches(bench: &Bench) -> u64 {
