@@ -65,7 +65,7 @@ pub fn check(globals: &Globals, registry: &Registry, output: Output) -> Result<u
     })
 }
 
-/// What a start of this binary does with one of the node's actor types.
+/// The effect of starting this binary on one of the node's actor types.
 #[derive(Debug, PartialEq, Eq)]
 enum Path {
     Same,

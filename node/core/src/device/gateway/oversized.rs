@@ -1,4 +1,4 @@
-//! Keeps the [labelled](ringhold_wire::labelled) messages of a checkpoint or an adoption that no slot of the device takes.
+//! Keeps the [labelled] messages of a checkpoint or an adoption that no slot of the device takes.
 //!
 //! The host never gets such a message, so the next checkpoint lacks it. That same checkpoint stores its dead letter instead.
 

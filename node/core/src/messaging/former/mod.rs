@@ -2,7 +2,7 @@
 //! version, and outgoing messages to the peer's version.
 //!
 //! Exactly one end of a lane converts a message. That is the receiver if it can, which matters during a rollback, when each node
-//! declares the other's version as a former one. A message that cannot be converted is [labelled](ringhold_wire::labelled).
+//! declares the other's version as a former one. A message that cannot be converted is [labelled].
 
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;

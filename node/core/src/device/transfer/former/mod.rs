@@ -3,7 +3,7 @@
 //!
 //! Records are converted as they are read, whenever a device starts from such a checkpoint. The device's next
 //! checkpoint is a full one, so the older checkpoints stay unchanged for the release that wrote them. A message that has no
-//! counterpart is [labelled](ringhold_wire::labelled).
+//! counterpart is [labelled].
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
@@ -178,7 +178,8 @@ impl Conversion {
 
     /// Returns the checkpoint's layout of this type, unless it is the current one.
     fn layout(&self, id: TypeId) -> Option<u64> {
-        let is_it = |of: TypeId| self.registry.get(id).map_or_else(|| of.is_type_of(id), |now| now.type_id == of);
+        let now = self.registry.get(id);
+        let is_it = |of: TypeId| now.map_or_else(|| of.is_type_of(id), |now| now.type_id == of);
         self.had.iter().find(|(of, _)| is_it(*of)).map(|(_, hash)| *hash)
     }
 
