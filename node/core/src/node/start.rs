@@ -322,7 +322,7 @@ fn check_checkpoints(
     Ok((left_out, sends_to))
 }
 
-/// Checks that the node can load the actors of its own devices, and of those that it has adopted.
+/// Checks that the node can load the actors of its configured and its adopted devices.
 fn check_stored_types(store: &Checkpoints, registry: &Registry, storage: &Storage) -> Result<(), Error> {
     let check = |device: &str| {
         let readable = store.manifests().into_iter().filter(|manifest| manifest.device == device);

@@ -67,7 +67,7 @@ pub fn verdict(status: &Status, balance: Option<&Balance>) -> Verdict {
     Verdict { ok: reasons.is_empty(), reasons }
 }
 
-/// Describes the shards whose devices do not run. Those of silent nodes are left out if [`verdict`] reports them.
+/// Describes the shards whose devices do not run. Omits the shards of silent nodes if [`verdict`] reports them.
 #[doc(hidden)]
 pub fn stopped_shards(status: &Status, stopped: &BTreeMap<u16, String>) -> Vec<String> {
     let is_reported = |node: &Node| unreachable_shards(status) > 0 && is_silent(node);
