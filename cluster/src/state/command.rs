@@ -6,7 +6,7 @@ use std::ops::Range;
 use ringhold_wire::wire::admin::TokenRecord;
 use serde::{Deserialize, Serialize};
 
-use super::{AboutDevice, Cluster, DeviceNumber, Member, NodeNumber, Quota, State};
+use super::{AboutDevice, Cluster, DeviceNumber, Member, NewRevision, NodeNumber, Quota, State};
 
 /// A change of the state.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -67,6 +67,8 @@ pub enum Command {
     ReleaseBackup { node: NodeNumber, good_us: Option<u64> },
     /// Records issued access tokens, and forgets expired ones. `now_s`: as in `UseToken`.
     RecordTokens { records: Vec<TokenRecord>, now_s: u64 },
+    /// Records the source file of incarnation `run` of a node, as a new revision of the program unless it is known.
+    RunProgram { node: NodeNumber, run: u64, revision: Box<NewRevision> },
 }
 
 /// A node's request for admission.

@@ -68,6 +68,11 @@ impl Member {
         self.types.iter().filter(|(name, _)| !name.contains(FORMER))
     }
 
+    /// Returns whether some of the node's actor types come from a source file.
+    pub fn has_source(&self) -> bool {
+        self.types().any(|(name, _)| self.types.contains_key(&from_source(name).0))
+    }
+
     /// Returns the hash of a type's handler code. Nodes of earlier releases record none.
     fn code_hash(&self, name: &str) -> Option<u64> {
         let prefix = code_prefix(name);

@@ -4,7 +4,7 @@
 //! no randomness and no I/O. An invalid command is [`Refused`] on every node alike, and changes nothing.
 //!
 //! The state contains only metadata that needs consensus and changes rarely: members, devices, shard ownership, actor
-//! types and settings. It never contains messages.
+//! types, their source file and settings. It never contains messages.
 //!
 //! | topic | file |
 //! |---|---|
@@ -13,6 +13,7 @@
 //! | devices, replicas and failover; the owners of shards | `devices.rs`, `shards.rs` |
 //! | settings | [`ringhold_wire::settings`], `rebalance.rs`, `copies.rs` |
 //! | join tokens and revoked certificates; access tokens; tenants | `tokens.rs`, `access.rs`, `tenants.rs` |
+//! | the revisions of the source file | `program/` |
 //! | scheduled backups; accepted losses | `backups.rs`, `losses.rs` |
 //! | founding a cluster from the state of another | `restored.rs` |
 
@@ -34,6 +35,7 @@ mod idempotency;
 mod letters;
 mod losses;
 mod members;
+mod program;
 mod rebalance;
 mod refused;
 mod restored;
@@ -51,6 +53,7 @@ pub use idempotency::{IDEMPOTENCY_SINCE, WHOLE_REQUESTS_SINCE};
 pub use letters::DURABLE_LETTERS_SINCE;
 pub use losses::AcceptedLoss;
 pub use members::{LABELS_SINCE, Member, former_type, from_source, handler_code};
+pub use program::{NewRevision, PROGRAM_SINCE};
 pub use rebalance::{REBALANCES_SINCE, Rebalance};
 pub use refused::{Layout, Refused};
 pub use restored::Unreadable;
@@ -80,7 +83,8 @@ pub use tokens::{REVOKED_MAX, REVOKES_SINCE, TOKENS_MAX};
 /// keys, named producers and the messages of broadcasts.
 ///
 /// Version 6 lets an idempotency key identify a batch, and lets checkpoints store the hash of a message's meaning with
-/// its key. It also adds the setting `dead_letter_bytes`, and lets checkpoints contain dead letters.
+/// its key. It also adds [`Command::RunProgram`] and the setting `dead_letter_bytes`, and lets checkpoints contain dead
+/// letters.
 pub const VERSION: u16 = 6;
 /// The oldest version that this build still reads. Logs and snapshots contain entries in old versions long after all
 /// nodes read a newer one, so a build reads every version before its own.
@@ -173,6 +177,12 @@ impl State {
             Command::ClaimBackup { node, now_us } => Ok(self.claim_backup(node, now_us)),
             Command::ReleaseBackup { node, good_us } => Ok(self.release_backup(node, good_us)),
             Command::RecordTokens { records, now_s } => Ok(self.record_tokens(&records, now_s)),
+            Command::RunProgram { node, run, revision } => {
+                self.nodes.get(&node).ok_or(Refused::NoSuchNode(node))?;
+                self.is_last_start(node, run)?;
+                self.run_program(node, *revision);
+                Ok(Outcome::Done)
+            }
         }
     }
 

@@ -84,9 +84,10 @@ impl State {
 
     fn founded_again(mut self, cluster: Cluster) -> State {
         self.cluster = Some(cluster);
+        let founder = self.next_node();
+        self.pass_program_to(founder, self.current_revision());
         (self.nodes, self.given_up) = Default::default();
         self.forget_backups();
-        let founder = self.next_node();
         for (number, device) in &mut self.devices {
             if !device.adopted {
                 // There may be a device of the same name.

@@ -11,7 +11,7 @@ use crate::control::failover;
 
 const CLUSTER: [u8; 16] = [7; 16];
 
-fn founded() -> State {
+pub(super) fn founded() -> State {
     let mut state = State::default();
     state.apply(Command::Found { cluster: Cluster { id: CLUSTER, name: "test".into() }, shards: 16 }).unwrap();
     state
@@ -37,7 +37,7 @@ fn device(name: &str) -> AboutDevice {
     AboutDevice { name: name.into(), kind: "cpu".into(), workers: 1, memory_bytes: None, place: Place::default() }
 }
 
-fn admission(number: u8, devices: &[&str]) -> Admission {
+pub(super) fn admission(number: u8, devices: &[&str]) -> Admission {
     let devices = devices.iter().map(|name| device(name)).collect();
     Admission { cluster: CLUSTER, number: None, member: member(number), devices, fresh: false }
 }

@@ -13,7 +13,7 @@ pub const REVOKED_MAX: usize = 16_384;
 pub(super) const REVOKED: u8 = 0xff;
 /// The prefix of the extension values that version 3 and later versions add to [`State::tokens`]. The next byte
 /// identifies the value: 0 is the setting `rebalance`, 1 and 2 belong to `min_copies`, 3 and 4 to idempotency keys,
-/// 5 to dead letters, 16 to 18 to scheduled backups, and 32 to access tokens.
+/// 5 to dead letters, 16 to 18 to scheduled backups, 32 to access tokens, and 48 to 51 to the program.
 pub(super) const FACT: u8 = 0xfd;
 /// How long an expired token or certificate is remembered, if there is room: a node whose clock is behind may still
 /// accept it.

@@ -273,6 +273,15 @@ pub struct Registry {
     by_id: HashMap<TypeId, (usize, Tenant)>,
     /// The file with the compiled types of a source file, and their places in `types`.
     source: Option<(OwnedFd, std::ops::Range<usize>)>,
+    source_text: Option<SourceText>,
+}
+
+/// A source file as its cluster keeps it.
+#[doc(hidden)]
+pub struct SourceText {
+    /// The file's name, without its directory.
+    pub file: String,
+    pub text: String,
 }
 
 /// Why a type was not registered.
@@ -390,6 +399,18 @@ impl Registry {
         types.into_iter().try_for_each(|new| self.add(new).map(drop))?;
         self.source = Some((compiled, first..self.types.len()));
         Ok(())
+    }
+
+    /// Stores the text from which the source types were compiled.
+    #[doc(hidden)]
+    pub fn set_source_text(&mut self, source: SourceText) {
+        self.source_text = Some(source);
+    }
+
+    /// Returns the text that was given to [`Registry::set_source_text`].
+    #[doc(hidden)]
+    pub fn source_text(&self) -> Option<&SourceText> {
+        self.source_text.as_ref()
     }
 
     /// Returns the types that come from a source file.

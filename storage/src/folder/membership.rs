@@ -59,8 +59,8 @@ impl Membership {
         &self.view
     }
 
-    /// Returns `None` if there is no record. The error is the path of a damaged one.
-    pub(super) fn read(folder: &Path) -> Result<Option<Membership>, PathBuf> {
+    /// Reads the record, which needs no lock. Returns `None` if there is none. The error is the path of a damaged one.
+    pub fn read(folder: &Path) -> Result<Option<Membership>, PathBuf> {
         let path = folder.join(FILE);
         match fs::read(&path) {
             Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),

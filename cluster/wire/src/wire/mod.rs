@@ -31,6 +31,7 @@
 //! | the cause of a fault, and the actor at which an ask failed | `detail.rs` |
 //! | operators' requests about the cluster; plans for moving shards | `admin.rs`, `plan.rs` |
 //! | the request to which new queries are added | `query.rs` |
+//! | the revisions of the cluster's source file | `program.rs` |
 //! | tables of actors, and their changes | `table.rs` |
 //! | importing and deleting actors | `edit.rs` |
 //! | recent metrics, slow asks and traces | `recent.rs` |
@@ -66,6 +67,7 @@ mod letters;
 mod limits;
 pub mod plan;
 mod preamble;
+pub mod program;
 pub mod query;
 pub mod recent;
 mod request;

@@ -12,6 +12,7 @@ use ringhold_actor::id::TypeId;
 use ringhold_actor::schema::Schema;
 use serde::{Deserialize, Serialize};
 
+use super::program::{Program, RevisionSource};
 use super::{ActorType, admin};
 
 /// The first protocol version that has the envelope.
@@ -39,6 +40,10 @@ pub enum Request {
     StoredMessages(TypeId),
     /// The devices of the cluster that own shards, and do not run.
     StoppedDevices,
+    /// The revisions of the cluster's source file.
+    Program,
+    /// The text of a revision, by default of the current one.
+    ProgramSource(Option<u32>),
 }
 
 /// The answer to the [`Request`] with the same name.
@@ -55,6 +60,8 @@ pub enum Response {
     StoredMessages(u64),
     /// The causes, by the numbers of the devices.
     StoppedDevices(BTreeMap<u16, String>),
+    Program(Program),
+    ProgramSource(Box<RevisionSource>),
 }
 
 /// A variant of a former version's message. It is converted by setting the fields that it lacks to zero.

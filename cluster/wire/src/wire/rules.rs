@@ -200,6 +200,8 @@ rules! {
         admin::Request::Balancing => Rule::observe("read how shards are spread"),
         admin::Request::Disks => Rule::observe("read the state of the cluster's disks"),
         admin::Request::Scrub => Rule::observe("read the results of a node's scrubbing"),
+        admin::Request::Query(query::Request::Program) => Rule::observe("list the revisions of the program"),
+        admin::Request::Query(query::Request::ProgramSource(_)) => Rule::new("read the source of the program", Permission::Operate, false),
         admin::Request::Set { .. } => Rule::operate("change a setting"),
         admin::Request::Migrate { .. } => Rule::operate("move shards"),
         admin::Request::Drain { .. } => Rule::operate("drain a node"),

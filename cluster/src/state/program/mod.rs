@@ -1,0 +1,300 @@
+//! The cluster's program: the last revisions of the source file, the layouts that its types have had, and the revision that each
+//! node runs.
+//!
+//! They are entries of the [token map](State::tokens), so backups and recoveries carry them without another format. A key consists
+//! of a prefix, a big-endian number, and the content:
+//!
+//! | prefix | number | content | value |
+//! |---|---|---|---|
+//! | `REVISION` | the revision | an encoded [`Revision`] | 0 |
+//! | `SOURCE` | the revision | its compressed text | 0 |
+//! | `SCHEMA` | a layout hash | the compressed schema, in JSON | the first revision that had it |
+//! | `RUNS` | a node | | its revision |
+
+use std::collections::BTreeSet;
+
+use ring::digest::{SHA256, digest};
+use ringhold_kernels::json::{schema_from_text, schema_to_text};
+use ringhold_kernels::registry::{ActorType, Registry};
+use ringhold_kernels::schema::Schema;
+use ringhold_wire::tls::hex;
+use ringhold_wire::wire::program::{Program, Revision, RevisionSource, RevisionType};
+use ringhold_wire::wire::{self, Code, Failed};
+use serde::{Deserialize, Serialize};
+
+use super::tokens::FACT;
+use super::{Member, NodeNumber, State};
+
+/// The first version in which a cluster keeps its program.
+pub const PROGRAM_SINCE: u16 = 6;
+const REVISIONS_MAX: usize = 10;
+/// The limit for all compressed texts, and also for all compressed schemas. Every node rewrites the agreed state whenever it
+/// changes, and a restored state must fit into one entry of the log.
+const COMPRESSED_BYTES_MAX: usize = 1 << 20;
+/// A damaged length must not exhaust the memory.
+const DECOMPRESSED_BYTES_MAX: usize = 16 << 20;
+
+type Prefix = [u8; 2];
+const REVISION: Prefix = [FACT, 48];
+const SOURCE: Prefix = [FACT, 49];
+const SCHEMA: Prefix = [FACT, 50];
+const RUNS: Prefix = [FACT, 51];
+
+/// A source file as a node proposes it. The proposer compresses it, because libraries may differ in their output.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct NewRevision {
+    /// The state assigns its number.
+    revision: Revision,
+    #[serde(with = "serde_bytes")]
+    source: Vec<u8>,
+    /// By layout hash.
+    schemas: Vec<(u64, Vec<u8>)>,
+}
+
+impl NewRevision {
+    /// Describes the source file of a registry, if it has one.
+    pub fn of(registry: &Registry, author: String, at_us: u64) -> Option<NewRevision> {
+        let source = registry.source_text()?;
+        Some(NewRevision::new(&source.file, &source.text, registry.source_types(), author, at_us))
+    }
+
+    fn new(file: &str, text: &str, types: &[ActorType], author: String, at_us: u64) -> NewRevision {
+        let describe = |of: &ActorType| RevisionType {
+            name: of.schema.name.clone(),
+            version: of.version,
+            layout_hash: of.layout_hash,
+        };
+        let sha256 = hex(digest(&SHA256, text.as_bytes()).as_ref());
+        let revision = Revision {
+            number: 0,
+            author,
+            at_us,
+            file: file.into(),
+            sha256,
+            types: types.iter().map(describe).collect(),
+        };
+        let formers = types.iter().flat_map(|of| &of.formers).map(|former| &former.schema);
+        let mut schemas = Vec::new();
+        let mut room = COMPRESSED_BYTES_MAX;
+        for schema in types.iter().map(|of| &of.schema).chain(formers) {
+            let compressed = compress(&schema_to_text(schema));
+            // The text still describes a schema that does not fit.
+            if let Some(left) = room.checked_sub(compressed.len()) {
+                room = left;
+                schemas.push((schema.layout_hash(), compressed));
+            }
+        }
+        NewRevision { revision, source: compress(text), schemas }
+    }
+}
+
+/// An entry of the token map, without its prefix.
+struct Entry<'a> {
+    number: u64,
+    content: &'a [u8],
+    value: u64,
+}
+
+impl State {
+    /// Returns the kept revisions, and the nodes that run them.
+    pub fn program(&self) -> Program {
+        let named =
+            |(node, member): (&NodeNumber, &Member)| Some((member.name.clone(), self.recorded_revision(*node)?));
+        Program {
+            current: self.current_revision(),
+            revisions: self.revisions().collect(),
+            nodes: self.nodes.iter().filter_map(named).collect(),
+        }
+    }
+
+    /// Returns the newest revision that a node runs.
+    pub fn current_revision(&self) -> Option<u32> {
+        self.revisions_in_use().pop_last()
+    }
+
+    /// Returns the revision that a node has recorded, unless it has since started without a source file.
+    pub fn recorded_revision(&self, node: NodeNumber) -> Option<u32> {
+        // The first node of a restored cluster has its revision before it is admitted.
+        let has_source = self.nodes.get(&node).map_or(self.nodes.is_empty(), Member::has_source);
+        let revision = self.entry(RUNS, node.into()).filter(|_| has_source)?.value;
+        self.entry(REVISION, revision).map(|_| revision as u32)
+    }
+
+    /// Returns the revision for a node that starts without a file. A member keeps its revision, so that a crash never upgrades it.
+    pub fn revision_to_start(&self, node: NodeNumber) -> Option<u32> {
+        match self.nodes.get(&node) {
+            Some(member) if !member.has_source() => None,
+            Some(_) => self.recorded_revision(node).or_else(|| self.current_revision()),
+            None => self.revision_for_new_node(),
+        }
+    }
+
+    /// Returns the current revision, unless some member runs without a source file.
+    pub fn revision_for_new_node(&self) -> Option<u32> {
+        self.current_revision().filter(|_| self.nodes.values().all(Member::has_source))
+    }
+
+    /// Returns a kept revision with its text.
+    pub fn source(&self, revision: u32) -> Option<RevisionSource> {
+        let text = String::from_utf8(decompress(self.entry(SOURCE, revision.into())?.content)?).ok()?;
+        Some(RevisionSource { revision: self.revision(revision)?, text })
+    }
+
+    /// Like [`State::source`], for a user's request. The default is the current revision.
+    ///
+    /// # Errors
+    /// If the cluster does not keep that revision.
+    pub fn find_source(&self, revision: Option<u32>) -> Result<RevisionSource, Failed> {
+        revision.or_else(|| self.current_revision()).and_then(|number| self.source(number)).ok_or_else(|| {
+            let kept: Vec<String> = self.revisions().map(|revision| revision.number.to_string()).collect();
+            let why = match (revision, kept.join(", ")) {
+                (_, kept) if kept.is_empty() => "the cluster keeps no program".into(),
+                (Some(number), kept) => format!("the cluster has no revision {number}. Name one of these: {kept}"),
+                (None, kept) => format!("no node runs a source file now. Name one of these revisions: {kept}"),
+            };
+            Failed::new(Code::NotFound, format!("cannot read the source: {why}"))
+        })
+    }
+
+    /// Returns a layout that a type of the program has had, even in a revision that is no longer kept.
+    pub fn schema(&self, layout_hash: u64) -> Option<Schema> {
+        schema_from_text(&decompress(self.entry(SCHEMA, layout_hash)?.content)?)
+    }
+
+    /// Returns whether a node has recorded that it runs this text.
+    pub fn has_recorded(&self, node: NodeNumber, new: &NewRevision) -> bool {
+        let recorded = self.recorded_revision(node).and_then(|number| self.revision(number));
+        recorded.is_some_and(|revision| revision.sha256 == new.revision.sha256)
+    }
+
+    /// Chooses the source file for the first node of a restored or recovered cluster, or none.
+    pub fn begin_with_program(&mut self, new: Option<NewRevision>) {
+        let founder = self.next_node();
+        match new {
+            Some(new) => self.run_program(founder, new),
+            None => self.remove_entry(RUNS, founder.into()),
+        }
+    }
+
+    /// Gives the first node of a new cluster this revision, and forgets the revisions of the previous nodes.
+    pub(super) fn pass_program_to(&mut self, founder: NodeNumber, revision: Option<u32>) {
+        self.tokens.retain(|key, _| !key.starts_with(&RUNS));
+        if let Some(revision) = revision {
+            self.insert_entry(RUNS, founder.into(), &[], revision.into());
+        }
+    }
+
+    /// Records that a node runs a text. A return to an earlier text that no node runs any more is a new revision.
+    pub(super) fn run_program(&mut self, node: NodeNumber, new: NewRevision) {
+        let in_use = self.revisions_in_use();
+        let newest = self.entries(REVISION).last().map_or(0, |entry| entry.number as u32);
+        let same = self.revisions().filter(|revision| revision.sha256 == new.revision.sha256).last();
+        let same = same.map(|revision| revision.number).filter(|number| *number == newest || in_use.contains(number));
+        let number = same.unwrap_or(newest.saturating_add(1));
+        self.insert_entry(RUNS, node.into(), &[], number.into());
+        if same.is_none() {
+            self.add_revision(number, new);
+        }
+    }
+
+    fn add_revision(&mut self, number: u32, NewRevision { revision, source, schemas }: NewRevision) {
+        let encoded = wire::encode(&Revision { number, ..revision }).expect("it is smaller than its command");
+        // The key's end delimits the content, so its length is left out.
+        self.insert_entry(REVISION, number.into(), &encoded[4..], 0);
+        self.insert_entry(SOURCE, number.into(), &source, 0);
+        for (layout_hash, schema) in &schemas {
+            if self.entry(SCHEMA, *layout_hash).is_none() {
+                self.insert_entry(SCHEMA, *layout_hash, schema, number.into());
+            }
+        }
+        self.drop_old_revisions();
+        self.drop_old_schemas(&schemas.iter().map(|(layout_hash, _)| *layout_hash).collect());
+    }
+
+    /// Drops the oldest revisions beyond the limits. A revision in use is dropped only if all others are in use too.
+    fn drop_old_revisions(&mut self) {
+        let in_use = self.revisions_in_use();
+        let mut numbers: Vec<u64> = self.entries(REVISION).map(|entry| entry.number).collect();
+        numbers.sort_by_key(|number| in_use.contains(&(*number as u32)));
+        for number in numbers {
+            let is_too_large = self.bytes_of(SOURCE) > COMPRESSED_BYTES_MAX && !in_use.contains(&(number as u32));
+            if is_too_large || self.entries(REVISION).count() > REVISIONS_MAX {
+                self.remove_entry(REVISION, number);
+                self.remove_entry(SOURCE, number);
+            }
+        }
+    }
+
+    /// Drops the oldest schemas beyond the limit, except for the `needed` ones.
+    fn drop_old_schemas(&mut self, needed: &BTreeSet<u64>) {
+        let mut bytes = self.bytes_of(SCHEMA);
+        let unneeded = self.entries(SCHEMA).filter(|entry| !needed.contains(&entry.number));
+        let oldest_first: BTreeSet<_> =
+            unneeded.map(|entry| (entry.value, entry.number, entry.content.len())).collect();
+        for (_, layout_hash, length) in oldest_first {
+            if bytes <= COMPRESSED_BYTES_MAX {
+                break;
+            }
+            self.remove_entry(SCHEMA, layout_hash);
+            bytes -= length;
+        }
+    }
+
+    fn revisions_in_use(&self) -> BTreeSet<u32> {
+        self.entries(RUNS).filter_map(|entry| self.recorded_revision(entry.number as NodeNumber)).collect()
+    }
+
+    fn revisions(&self) -> impl Iterator<Item = Revision> {
+        self.entries(REVISION).filter_map(|entry| wire::decode(entry.content).ok())
+    }
+
+    fn revision(&self, number: u32) -> Option<Revision> {
+        wire::decode(self.entry(REVISION, number.into())?.content).ok()
+    }
+
+    fn bytes_of(&self, prefix: Prefix) -> usize {
+        self.entries(prefix).map(|entry| entry.content.len()).sum()
+    }
+
+    fn entries(&self, prefix: Prefix) -> impl Iterator<Item = Entry<'_>> {
+        self.entries_from(prefix, 0)
+    }
+
+    fn entry(&self, prefix: Prefix, number: u64) -> Option<Entry<'_>> {
+        self.entries_from(prefix, number).next().filter(|entry| entry.number == number)
+    }
+
+    fn entries_from(&self, prefix: Prefix, first: u64) -> impl Iterator<Item = Entry<'_>> {
+        self.tokens.range(key(prefix, first, &[])..).map_while(move |(key, value)| {
+            let (number, content) = key.strip_prefix(&prefix)?.split_first_chunk()?;
+            Some(Entry { number: u64::from_be_bytes(*number), content, value: *value })
+        })
+    }
+
+    fn insert_entry(&mut self, prefix: Prefix, number: u64, content: &[u8], value: u64) {
+        self.tokens.insert(key(prefix, number, content), value);
+    }
+
+    fn remove_entry(&mut self, prefix: Prefix, number: u64) {
+        let start = key(prefix, number, &[]);
+        self.tokens.retain(|key, _| !key.starts_with(&start));
+    }
+}
+
+fn key(prefix: Prefix, number: u64, content: &[u8]) -> Vec<u8> {
+    [&prefix[..], &number.to_be_bytes(), content].concat()
+}
+
+/// Returns the length as a little-endian `u32`, followed by an LZ4 block.
+fn compress(text: &str) -> Vec<u8> {
+    lz4_flex::block::compress_prepend_size(text.as_bytes())
+}
+
+fn decompress(bytes: &[u8]) -> Option<Vec<u8>> {
+    let (length, block) = bytes.split_first_chunk()?;
+    let length = Some(u32::from_le_bytes(*length) as usize).filter(|length| *length <= DECOMPRESSED_BYTES_MAX)?;
+    lz4_flex::block::decompress(block, length).ok()
+}
+
+#[cfg(test)]
+mod tests;

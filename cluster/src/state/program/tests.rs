@@ -1,0 +1,162 @@
+//! Which revisions a cluster keeps, and which one a node starts.
+
+use std::collections::BTreeMap;
+
+use rand_chacha::ChaCha8Rng;
+use rand_core::{RngCore, SeedableRng};
+
+use super::super::tests::{admission, founded};
+use super::super::{Cluster, Command, Refused, from_source};
+use super::*;
+
+fn text(text: &str) -> NewRevision {
+    NewRevision::new("bank.rs", text, &[], "node n1".into(), 7)
+}
+
+/// Admits a node, which runs this text or no source file.
+fn start(state: &mut State, node: u8, new: Option<NewRevision>) {
+    let mut admission = admission(node, &["cpu0"]);
+    admission.cluster = state.cluster.as_ref().unwrap().id;
+    admission.member.types.extend(new.as_ref().map(|_| from_source("bank.account")));
+    state.apply(Command::Admit(admission)).unwrap();
+    let (node, _) = state.by_id(&[node; 16]).unwrap();
+    if let Some(new) = new {
+        state.apply(Command::RunProgram { node, run: 1, revision: Box::new(new) }).unwrap();
+    }
+}
+
+fn running(texts: &[(u8, &str)]) -> State {
+    let mut state = founded();
+    for (node, source) in texts {
+        start(&mut state, *node, Some(text(source)));
+    }
+    state
+}
+
+fn numbers(state: &State) -> Vec<u32> {
+    state.program().revisions.iter().map(|revision| revision.number).collect()
+}
+
+fn incompressible(seed: u64, bytes: usize) -> String {
+    let mut random = ChaCha8Rng::seed_from_u64(seed);
+    (0..bytes).map(|_| char::from(b'0' + (random.next_u32() % 64) as u8)).collect()
+}
+
+#[test]
+fn members_keep_their_revisions_and_a_new_node_gets_the_newest_in_use() {
+    let mut state = running(&[(1, "old"), (2, "old"), (3, "old"), (2, "new"), (1, "old")]);
+    let program = state.program();
+    assert_eq!((program.current, numbers(&state)), (Some(2), vec![1, 2]));
+    assert_eq!(program.nodes, BTreeMap::from([("n1".into(), 1), ("n2".into(), 2), ("n3".into(), 1)]));
+    assert_eq!([1, 2, 3, 4].map(|node| state.revision_to_start(node)), [1, 2, 1, 2].map(Some));
+    assert_eq!(state.find_source(None).unwrap().text, "new");
+
+    // The node that tried the new text goes back.
+    start(&mut state, 2, Some(text("old")));
+    assert_eq!((state.revision_for_new_node(), numbers(&state)), (Some(1), vec![1, 2]));
+    start(&mut state, 3, Some(text("new")));
+    assert_eq!((state.current_revision(), numbers(&state)), (Some(2), vec![1, 2]));
+    state.apply(Command::Remove { node: 3 }).unwrap();
+    assert_eq!(state.current_revision(), Some(1));
+}
+
+#[test]
+fn a_return_to_a_text_that_no_node_runs_is_a_new_revision() {
+    let state = running(&[(1, "old"), (2, "old"), (1, "new"), (2, "new"), (1, "old"), (2, "old")]);
+    assert_eq!((state.current_revision(), numbers(&state)), (Some(3), vec![1, 2, 3]));
+    let [first, third] = [1, 3].map(|number| state.source(number).unwrap());
+    assert_eq!((first.text, first.revision.sha256), (third.text, third.revision.sha256));
+}
+
+#[test]
+fn a_node_that_has_started_without_a_source_file_gets_none() {
+    let mut state = running(&[(1, "old"), (2, "old")]);
+    start(&mut state, 2, None);
+    assert_eq!([1, 2, 3].map(|node| state.revision_to_start(node)), [Some(1), None, None]);
+    start(&mut state, 1, None);
+    assert_eq!((state.current_revision(), numbers(&state)), (None, vec![1]));
+    let unnamed = state.find_source(None).unwrap_err();
+    assert!(unnamed.code() == Code::NotFound && unnamed.text.ends_with("these revisions: 1"), "{unnamed}");
+    assert_eq!(state.find_source(Some(1)).unwrap().text, "old");
+}
+
+#[test]
+fn the_late_command_of_an_earlier_start_changes_nothing() {
+    let mut state = running(&[(1, "new")]);
+    let before = state.clone();
+    let late = |node, run| Command::RunProgram { node, run, revision: Box::new(text("old")) };
+    assert_eq!(state.apply(late(1, 0)), Err(Refused::StartedAgain(1)));
+    assert_eq!(state.apply(late(2, 1)), Err(Refused::NoSuchNode(2)));
+    assert_eq!(state, before);
+}
+
+#[test]
+fn ten_revisions_are_kept_with_those_in_use_and_all_layouts() {
+    let mut state = running(&[(1, "first")]);
+    for turn in 2..=15 {
+        start(
+            &mut state,
+            2,
+            Some(NewRevision { schemas: vec![(turn, vec![1]), (99, vec![2])], ..text(&turn.to_string()) }),
+        );
+    }
+    assert_eq!(numbers(&state), [1, 7, 8, 9, 10, 11, 12, 13, 14, 15]);
+    assert_eq!(state.entries(SOURCE).count(), REVISIONS_MAX);
+    assert_eq!(state.source(1).unwrap().text, "first");
+    assert_eq!(state.find_source(Some(6)).unwrap_err().code(), Code::NotFound);
+    let layouts: Vec<_> = state.entries(SCHEMA).map(|entry| (entry.number, entry.value)).collect();
+    assert_eq!(layouts, (2..=15).map(|turn| (turn, turn)).chain([(99, 2)]).collect::<Vec<_>>());
+}
+
+#[test]
+fn large_texts_and_schemas_displace_the_oldest() {
+    let mut state = founded();
+    for turn in 1..=8 {
+        let schemas = vec![(100 - turn, vec![0; 400 << 10])];
+        start(&mut state, 1, Some(NewRevision { schemas, ..text(&incompressible(turn, 256 << 10)) }));
+    }
+    assert_eq!(numbers(&state), [6, 7, 8]);
+    assert_eq!(state.source(8).unwrap().text, incompressible(8, 256 << 10));
+    assert!(state.entries(SCHEMA).map(|entry| entry.number).eq([92, 93]));
+
+    // Even nodes that all run different texts leave room for the rest of a restored state.
+    for node in 2..=14 {
+        start(&mut state, node, Some(text(&incompressible(100 + u64::from(node), 256 << 10))));
+    }
+    assert_eq!(numbers(&state).len(), REVISIONS_MAX);
+    assert!(state.to_bytes().unwrap().len() < 4 << 20);
+    assert_eq!(state.revision_to_start(1), state.current_revision(), "its own was dropped");
+}
+
+#[test]
+fn a_restored_or_recovered_cluster_continues_with_the_newest_revision_in_use() {
+    let before = running(&[(1, "old"), (2, "old"), (3, "newer"), (3, "newest"), (3, "old"), (2, "newer")]);
+    let before = State::from_bytes(&before.to_bytes().unwrap()).unwrap();
+    let cluster = || Cluster { id: [8; 16], name: "new".into() };
+    for mut state in
+        [before.clone().for_new_cluster(cluster()), before.for_recovered_cluster(cluster(), &BTreeMap::new())]
+    {
+        let founder = state.next_node();
+        assert_eq!(state.revision_to_start(founder), Some(4));
+        let mut with_file = state.clone();
+        with_file.begin_with_program(Some(text("corrected")));
+        assert_eq!(with_file.source(with_file.revision_to_start(founder).unwrap()).unwrap().text, "corrected");
+        with_file.begin_with_program(None);
+        assert_eq!(with_file.revision_to_start(founder), None);
+
+        state.begin_with_program(Some(text("newer")));
+        start(&mut state, 9, Some(text("newer")));
+        assert_eq!((state.program().nodes, numbers(&state)), (BTreeMap::from([("n9".into(), 4)]), vec![1, 2, 3, 4]));
+    }
+}
+
+#[test]
+fn damaged_entries_are_not_read() {
+    let mut state = running(&[(1, "old")]);
+    state.remove_entry(SOURCE, 1);
+    state.insert_entry(SOURCE, 1, &[0xff; 9], 0);
+    state.insert_entry(SCHEMA, 5, &compress("{}"), 1);
+    state.insert_entry(REVISION, 2, &[0xff], 0);
+    state.tokens.insert(RUNS.to_vec(), 1);
+    assert_eq!((state.source(1), state.schema(5), numbers(&state)), (None, None, vec![1]));
+}
