@@ -58,11 +58,12 @@ def test_the_examples_survive_a_failover_a_backup_and_a_restore(tmp_path):
         work(cluster, 2)
         cluster.nodes[0].start()
         cluster.admin.backup(backup)
+    file.unlink()
     restore = [cluster.binary, "cluster", "restore", backup, "--data-dir", restored]
-    refused = subprocess.run(restore, capture_output=True, text=True, check=False)
+    refused = subprocess.run([*restore, "--no-program"], capture_output=True, text=True, check=False)
     assert refused.returncode != 0 and "`--actors`" in refused.stderr
-    subprocess.run([*restore, "--actors", file], check=True)
-    with ringhold.start(nodes=3, actors=file, data_dir=restored, timeout=120) as cluster:
+    subprocess.run(restore, check=True)
+    with ringhold.start(nodes=3, data_dir=restored, timeout=120) as cluster:
         work(cluster, 3)
 
 

@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use ringhold_kernels::checkpoint::{self, Record};
 use ringhold_kernels::id::TypeId;
+use ringhold_kernels::schema::Schema;
 use ringhold_kernels::tenant::Tenant;
 use ringhold_storage::backup;
 use ringhold_storage::blocks::Sled;
@@ -58,6 +59,11 @@ impl Verified {
     pub(crate) fn layouts(&self, name: &str) -> Vec<u64> {
         let types = self.contents.types.iter().filter(|of| of.name == name);
         types.filter_map(|of| u64::from_str_radix(&of.layout_hash, 16).ok()).collect()
+    }
+
+    /// Returns the schemas of a type's [layouts](Verified::layouts), if the cluster kept its program.
+    pub(crate) fn schemas(&self, name: &str) -> Vec<Schema> {
+        self.layouts(name).into_iter().filter_map(|layout_hash| self.state.schema(layout_hash)).collect()
     }
 
     /// Visits every actor of a type once, of all tenants. One device at a time is unpacked below `scratch`. Calls `progress` with

@@ -24,11 +24,12 @@ use ringhold_storage::checkpoints::Mismatch;
 pub(crate) use actors::BackedUp;
 #[doc(hidden)]
 pub use recover::Recovered;
+pub(crate) use remains::Survivors;
 #[doc(hidden)]
 pub use remains::{Error as NotRecovered, LeftCopy, LeftDevice, Remains};
-pub(crate) use restore::verify_files;
 #[doc(hidden)]
 pub use restore::{Restored, Verified, verify};
+pub(crate) use restore::{read_state, verify_files};
 pub use schedule::Schedule;
 
 pub(crate) use crate::client::admin::backup::CONTENTS;

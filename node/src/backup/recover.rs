@@ -55,7 +55,8 @@ impl Remains {
         let has_authority = self.take_authority()?;
         let id = lineage::successor(&self.newest_id(), network);
         let cluster = Cluster { id, name: self.cluster().0.into() };
-        let state = self.state.clone().for_recovered_cluster(cluster, &terms(&self.devices));
+        let mut state = self.state.clone().for_recovered_cluster(cluster, &terms(&self.devices));
+        state.begin_with_program(self.program.clone());
         let next = first.folder.begin_next_control()?;
         {
             let log = RaftLog::open(Arc::new(Reopening::open(&next)?), &next)?;

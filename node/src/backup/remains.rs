@@ -5,7 +5,8 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use ringhold_cluster::control;
-use ringhold_cluster::state::{Device, DeviceNumber, NodeNumber, State, id_text};
+use ringhold_cluster::control::offline::LastKnown;
+use ringhold_cluster::state::{Device, DeviceNumber, NewRevision, NodeNumber, State, id_text};
 use ringhold_kernels::checkpoint::Record;
 use ringhold_kernels::id::ActorId;
 use ringhold_kernels::outbox::shard_of;
@@ -15,6 +16,7 @@ use ringhold_storage::checkpoints::{self, Checkpoints, replica_name};
 use ringhold_storage::folder::{self, DataFolder};
 use ringhold_storage::raft_log::{self, RaftLog};
 use ringhold_wire::lineage::{self, ClusterId};
+use ringhold_wire::network::{Network, RealNetwork};
 
 use crate::config::DEVICES_MAX;
 use crate::device::switch::Carried;
@@ -95,6 +97,15 @@ pub struct Remains {
     voters: BTreeSet<u64>,
     /// By number.
     pub devices: Vec<LeftDevice>,
+    /// The source file whose types the replicas were verified with.
+    pub(super) program: Option<NewRevision>,
+}
+
+/// The opened directories of a cluster that has lost its quorum, before their replicas are read.
+pub(crate) struct Survivors {
+    nodes: Vec<LeftNode>,
+    /// The newest that any of the nodes knows.
+    known: LastKnown,
 }
 
 /// A device of the cluster, and its best surviving replica.
@@ -136,18 +147,9 @@ impl LeftCopy {
     }
 }
 
-impl Remains {
-    /// Examines these directories, of which the first is to continue. Every byte that the recovery would use is
-    /// verified. `kept` is how many restore points the stores keep. Calls `progress` with the bytes read.
-    ///
-    /// # Errors
-    /// A directory cannot be used, or the cluster does not need to be recovered.
-    pub fn find(
-        folders: &[PathBuf],
-        kept: usize,
-        registry: &Registry,
-        progress: &mut dyn FnMut(u64),
-    ) -> Result<Remains, Error> {
+impl Survivors {
+    /// The first part of [`Remains::find`], which needs no actor types.
+    pub(crate) fn open(folders: &[PathBuf], kept: usize) -> Result<Survivors, Error> {
         let nodes = folders.iter().map(|path| open(path, kept)).collect::<Result<Vec<_>, _>>()?;
         let newest = nodes.iter().max_by_key(|node| node.member.known.last).expect("there is at least one folder");
         // A view has no term, but contains only committed entries.
@@ -155,6 +157,16 @@ impl Remains {
         let views = nodes.iter().filter(|node| !node.has_log && index(node) > index(newest));
         let known = views.max_by_key(|node| index(node)).unwrap_or(newest).member.known.clone();
         check_quorum_is_lost(&nodes, &known.voters)?;
+        Ok(Survivors { nodes, known })
+    }
+
+    pub(crate) fn state(&self) -> &State {
+        &self.known.state
+    }
+
+    /// The second part of [`Remains::find`].
+    pub(crate) fn examine(self, registry: &Registry, progress: &mut dyn FnMut(u64)) -> Result<Remains, Error> {
+        let Survivors { nodes, known } = self;
         let state = known.state;
         if state.devices.len() >= DEVICES_MAX {
             return Err(Error::TooManyDevices(state.devices.len()));
@@ -174,7 +186,24 @@ impl Remains {
             let (name, shards) = (device.about.name.clone(), counts[number]);
             devices.push(LeftDevice { number: *number, name, node, shards, copy: best(copies), term });
         }
-        Ok(Remains { nodes, state, voters: known.voters, devices })
+        let program = NewRevision::of(registry, "cluster recover".into(), RealNetwork.wall_us());
+        Ok(Remains { nodes, state, voters: known.voters, devices, program })
+    }
+}
+
+impl Remains {
+    /// Examines these directories, of which the first is to continue. Every byte that the recovery would use is
+    /// verified. `kept` is how many restore points the stores keep. Calls `progress` with the bytes read.
+    ///
+    /// # Errors
+    /// A directory cannot be used, or the cluster does not need to be recovered.
+    pub fn find(
+        folders: &[PathBuf],
+        kept: usize,
+        registry: &Registry,
+        progress: &mut dyn FnMut(u64),
+    ) -> Result<Remains, Error> {
+        Survivors::open(folders, kept)?.examine(registry, progress)
     }
 
     /// Returns the addresses at which nodes of this cluster, or of a cluster that has replaced it, may be running.

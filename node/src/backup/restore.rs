@@ -4,13 +4,13 @@ use std::fs::File;
 use std::io::{self, BufReader};
 use std::path::{Path, PathBuf};
 
-use ringhold_cluster::state::{Cluster, State, id_text};
+use ringhold_cluster::state::{Cluster, NewRevision, State, id_text};
 use ringhold_kernels::outbox::SHARDS;
 use ringhold_kernels::registry::Registry;
 use ringhold_storage::backup::{self, Sum};
 use ringhold_storage::checkpoints::mismatches;
 use ringhold_storage::folder::VERSION_FILE;
-use ringhold_wire::network::Network;
+use ringhold_wire::network::{Network, RealNetwork};
 
 use super::{Contents, DEVICES_MAX, Error, OfDevice, STATE, StagedDirectory, file_of, hex, io_at, read_manifest};
 use crate::config::Config;
@@ -22,6 +22,8 @@ pub struct Verified {
     pub(super) folder: PathBuf,
     pub contents: Contents,
     pub(super) state: State,
+    /// The source file whose types it was verified with.
+    program: Option<NewRevision>,
 }
 
 /// A cluster that starts from a backup.
@@ -48,6 +50,23 @@ pub(crate) fn verify_files(
     registry: Option<&Registry>,
     progress: &mut dyn FnMut(u64, u64),
 ) -> Result<Verified, Error> {
+    let (contents, state) = read_state(folder)?;
+    // The node adds one configured device.
+    if registry.is_some() && state.devices.len() >= DEVICES_MAX {
+        return Err(Error::TooManyDevices(state.devices.len()));
+    }
+    let (total, mut before) = (bytes_of(&contents), 0);
+    for device in &contents.devices {
+        verify_device(folder, device, registry, &mut |done| progress(total, before + done))?;
+        before += device.bytes;
+    }
+    let program =
+        registry.and_then(|registry| NewRevision::of(registry, "cluster restore".into(), RealNetwork.wall_us()));
+    Ok(Verified { folder: folder.into(), contents, state, program })
+}
+
+/// Reads and verifies a backup's manifest and agreed state.
+pub(crate) fn read_state(folder: &Path) -> Result<(Contents, State), Error> {
     let contents = read_manifest(folder)?;
     let path = folder.join(STATE);
     let (sum, agreed) =
@@ -64,16 +83,7 @@ pub(crate) fn verify_files(
     if state.shards.len() != SHARDS {
         return Err(other(&format!("it has {} shards, and this build has {SHARDS}", state.shards.len())));
     }
-    // The node adds one configured device.
-    if registry.is_some() && state.devices.len() >= DEVICES_MAX {
-        return Err(Error::TooManyDevices(state.devices.len()));
-    }
-    let (total, mut before) = (bytes_of(&contents), 0);
-    for device in &contents.devices {
-        verify_device(folder, device, registry, &mut |done| progress(total, before + done))?;
-        before += device.bytes;
-    }
-    Ok(Verified { folder: folder.into(), contents, state })
+    Ok((contents, state))
 }
 
 fn verify_device(
@@ -142,7 +152,8 @@ impl Verified {
             true => self.contents.cluster.name.clone(),
             false => config.node.cluster.clone(),
         };
-        let state = self.state.clone().for_new_cluster(Cluster { id, name: name.clone() });
+        let mut state = self.state.clone().for_new_cluster(Cluster { id, name: name.clone() });
+        state.begin_with_program(self.program.clone());
         {
             let storage = Storage::open(&there, network)?;
             let store = storage.checkpoints.as_ref().ok_or(Error::NoCheckpoints)?;

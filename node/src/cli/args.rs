@@ -81,6 +81,9 @@ pub(super) enum Command {
     #[command(subcommand)]
     Cluster(ClusterCommand),
 
+    /// List the revisions of the source file that the cluster keeps, and the nodes that run them
+    Program(super::program::Options),
+
     /// Show the node's devices, clients and dead letters
     Status,
 

@@ -4,12 +4,12 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use ringhold_kernels::registry::Registry;
 use ringhold_wire::network::{Network, RealNetwork};
 use serde_json::json;
 
 use super::exit::{self, Failure};
 use super::output::{Output, bytes, counted};
+use super::types::Types;
 use super::{Globals, config, connect, location};
 use crate::admin::audit::{Audit, By, Change};
 use crate::backup::{self, Error};
@@ -61,21 +61,16 @@ pub fn backup(globals: &Globals, to: &Location, output: Output) -> Result<u8, Fa
 }
 
 /// Restores a backup into a data directory.
-pub fn restore(globals: &Globals, from: &Location, registry: &Registry, output: Output) -> Result<u8, Failure> {
+pub fn restore(globals: &Globals, from: &Location, types: Types, output: Output) -> Result<u8, Failure> {
     logs::start(&Log { level: logs::level_of_client(globals.verbose), format: Format::Text });
     let config = config::load(globals.config.as_deref(), &config::overrides(globals))?;
-    location::read(globals, from, BACKUP, |folder| restore_copy(&config, from, &folder, registry, output))
+    location::read(globals, from, BACKUP, |folder| restore_copy(&config, from, &folder, types, output))
 }
 
 /// Restores the backup at `from`, whose files are in `folder`.
-fn restore_copy(
-    config: &Config,
-    from: &Location,
-    folder: &Path,
-    registry: &Registry,
-    output: Output,
-) -> Result<u8, Failure> {
-    let verified = backup::verify(folder, registry, &mut progress("read"))?;
+fn restore_copy(config: &Config, from: &Location, folder: &Path, types: Types, output: Output) -> Result<u8, Failure> {
+    let registry = types.or_program_of(&backup::read_state(folder)?.1)?;
+    let verified = backup::verify(folder, &registry, &mut progress("read"))?;
     let restored = verified.restore(config, &RealNetwork, &mut progress("written"))?;
     let audit = Arc::new(Audit::open(&restored.data_dir));
     let what = json!({"Restore": {"backup": from.to_string()}});

@@ -32,11 +32,15 @@ type Verdict = Result<Checked, Refusal>;
 
 pub fn check(path: &Path) -> Result<Checked, Failure> {
     let name = printable(&path.display().to_string());
-    let source = read(path, &name)?;
-    check_in_child(&source, &name)?.map_err(|refusal| refused(&refusal, &source, &name))
+    check_text(&read(path, &name)?, &name)
 }
 
-fn read(path: &Path, name: &str) -> Result<String, Failure> {
+/// Checks the text of a file that has this name in error messages.
+pub fn check_text(source: &str, name: &str) -> Result<Checked, Failure> {
+    check_in_child(source, name)?.map_err(|refusal| refused(&refusal, source, name))
+}
+
+pub fn read(path: &Path, name: &str) -> Result<String, Failure> {
     if path.extension().is_some_and(|extension| extension == "py") {
         let why = format!("cannot read {name}: it is Python. Run `ringhold translate` on it, and name the result");
         return Err(Failure::coded(Code::InvalidSource, why));

@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 use super::Globals;
 use super::exit::{self, Failure};
 use super::output::Output;
-use super::types::{BuiltIn, SourceArgs};
+use super::types::{BuiltIn, SourceArgs, last_program};
 use crate::config::{Checks, Config, Error, NodeSettings, Overrides, Source};
 use crate::node::preflight;
 
@@ -34,8 +34,8 @@ pub fn check(
         Some(file) => Some(Source::open(file)?),
         None => None,
     };
-    let registry =
-        types.with_file(args.actors.or_else(|| NodeSettings::source_file_in(source.as_ref()?)).as_deref())?;
+    let registry = types.with_source_or(&args, || NodeSettings::source_file_in(source.as_ref()?))?;
+    let registry = registry.or_program(|| last_program(values_of(source.clone(), globals)))?;
     match preflight::load_checked(source, &overrides(globals), &registry, preflight::check) {
         Ok(_) => {
             output.result(json!({"valid": true, "file": name, "problems": []}), || match &name {
@@ -64,7 +64,10 @@ fn from_stdin() -> Result<Source, Failure> {
 /// Loads the configuration for commands that start no node. A file that does not suit this machine can still name the
 /// node's address and its data directory.
 pub fn values(globals: &Globals) -> Result<Config, Failure> {
-    let source = globals.config.as_deref().map(Source::open).transpose()?;
+    values_of(globals.config.as_deref().map(Source::open).transpose()?, globals)
+}
+
+fn values_of(source: Option<Source>, globals: &Globals) -> Result<Config, Failure> {
     Ok(NodeSettings::check_all(source, &overrides(globals), Checks::Values)?.into_config())
 }
 

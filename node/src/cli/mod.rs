@@ -29,6 +29,7 @@ mod location;
 mod node;
 mod output;
 mod producer;
+mod program;
 mod recover;
 mod signals;
 mod status;
@@ -55,7 +56,7 @@ use args::{
 };
 use exit::Failure;
 use output::Output;
-use types::{BuiltIn, SourceArgs};
+use types::{BuiltIn, SourceArgs, last_program};
 
 /// Runs the command that the process's arguments name, with these actor types. `--actors` adds those of a source file.
 ///
@@ -153,7 +154,8 @@ fn run(cli: Cli, types: BuiltIn, output: Output) -> Result<u8, Failure> {
             node::start(globals, node::Start { listen, join, token }, types.with_source(&source, globals)?, output)
         }
         Command::Node(NodeCommand::UpgradeCheck(source)) => {
-            upgrade::check(globals, &types.with_source(&source, globals)?, output)
+            let registry = types.with_source(&source, globals)?.or_program(|| last_program(config::values(globals)))?;
+            upgrade::check(globals, &registry, output)
         }
         Command::Node(NodeCommand::Drain { node, undo }) => cluster::drain(globals, &node, !undo, output),
         Command::Node(NodeCommand::Remove { node, lose_shards, yes }) => {
@@ -194,6 +196,7 @@ fn run(cli: Cli, types: BuiltIn, output: Output) -> Result<u8, Failure> {
         Command::Actor(ActorCommand::Changes(args)) => tables::changes(globals, &args, output),
         Command::Actor(ActorCommand::Export(args)) => tables::export(globals, &args, output),
         Command::Actor(ActorCommand::Import(args)) => tables::import(globals, &args, output),
+        Command::Program(options) => program::run(&options, globals, output),
         Command::Producer(command) => producer::run(&command, globals, output),
         Command::Http(options) => http::run(&options, globals, described(types)?, output),
         // The package's `ringhold` script runs these two commands itself.

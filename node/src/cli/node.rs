@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use ringhold_cluster::control::Dismissed;
 use ringhold_kernels::registry::Registry;
+use ringhold_storage::folder::DataFolder;
 use ringhold_wire::network::joined;
 use serde_json::json;
 use tokio::signal::unix::{SignalKind, signal};
@@ -18,7 +19,7 @@ use tracing::info;
 use super::exit::{self, Failure};
 use super::output::{self, Output};
 use super::signals::Signals;
-use super::types::BuiltIn;
+use super::types::{BuiltIn, Types};
 use super::{Globals, config};
 use crate::backup::Schedule;
 use crate::config::rule::span_ms;
@@ -26,7 +27,7 @@ use crate::config::{Config, DeviceKind, Log, NodeSettings, Overrides};
 use crate::device::cuda::{ALL_GPUS, Place};
 use crate::device::host;
 use crate::device::machine::{Depth, Machine};
-use crate::node::{Environment, Error, Node, OpenStores, preflight, reporter};
+use crate::node::{Environment, Error, Node, OpenStores, find_program, preflight, reporter};
 use crate::runtime::logs;
 use crate::telemetry::health::report::Reporter;
 use crate::telemetry::health::systemd::ServiceManager;
@@ -38,10 +39,10 @@ pub struct Start {
     pub token: Option<PathBuf>,
 }
 
-pub fn start(
+pub(super) fn start(
     globals: &Globals,
     Start { listen, join, token }: Start,
-    registry: Registry,
+    types: Types,
     output: Output,
 ) -> Result<u8, Failure> {
     let overrides = Overrides { listen, join, ..config::overrides(globals) };
@@ -49,7 +50,7 @@ pub fn start(
     let log = |config: &Config| {
         logs::start(&Log { level: logs::raised(config.log.level, globals.verbose), ..config.log.clone() });
     };
-    let mut settings = preflight::load_settings(file, &overrides, &registry).map_err(|error| {
+    let invalid = |error: crate::config::Error| {
         // Scripts must be able to tell an invalid configuration from one that merely does not suit this machine or
         // binary.
         let code = config::load(file, &overrides).map_or(exit::USAGE, |config| {
@@ -57,7 +58,16 @@ pub fn start(
             exit::FAILED
         });
         Failure { code, ..Failure::from(error) }
-    })?;
+    };
+    let types = match types {
+        Types::OfCluster(built_in) if !may_have_program(globals, &overrides) => Types::Decided(built_in.registry),
+        types => types,
+    };
+    let mut settings = match &types {
+        Types::Decided(registry) => preflight::load_settings(file, &overrides, registry),
+        Types::OfCluster(_) => preflight::load_without_types(file, &overrides),
+    }
+    .map_err(invalid)?;
     let config = settings.config_mut();
     log(config);
     if let Some(killed_after) = std::env::var_os(STOP_TIMEOUT) {
@@ -114,11 +124,55 @@ pub fn start(
             }
             reporter.reports().waits_for.set("");
         }
-        serve(Run { settings, registry: Arc::new(registry), signals }, reporter, service, output).await
+        let (registry, opened) = match types {
+            Types::Decided(registry) => (registry, None),
+            Types::OfCluster(built_in) => {
+                let (registry, environment) = tokio::select! {
+                    found = with_program(built_in, &config, &reporter) => found?,
+                    name = signals.next() => {
+                        info!("{name} before the node was up: nothing to finish");
+                        return Ok(exit::OK);
+                    }
+                };
+                let checked = preflight::load_settings(file, &overrides, &registry).map_err(invalid)?;
+                settings.config_mut().actors = checked.into_config().actors;
+                (registry, Some(environment))
+            }
+        };
+        serve(Run { settings, registry: Arc::new(registry), opened, signals }, reporter, service, output).await
     });
     // A driver or a disk that does not answer can hold up the start of a node, but must not hold up its end.
     runtime.shutdown_timeout(SHUTDOWN_TIMEOUT);
     result
+}
+
+/// Returns false for a node that is about to found a cluster.
+fn may_have_program(globals: &Globals, overrides: &Overrides) -> bool {
+    let has_cluster = |config: Config| !config.node.join.is_empty() || DataFolder::exists(&config.node.data_dir);
+    !overrides.join.is_empty() || config::values(globals).is_ok_and(has_cluster)
+}
+
+/// Opens the data directory, and adds the revision of the cluster's program that the node is to run, if any.
+async fn with_program(
+    built_in: BuiltIn,
+    config: &Config,
+    reporter: &Result<Reporter, Error>,
+) -> Result<(Registry, Environment), Failure> {
+    let to_open = config.clone();
+    let environment =
+        joined(spawn_blocking(move || Environment::real(&to_open))).await.map_err(|error| failed(&error))?;
+    let waits_for = &reporter.as_ref().map_err(failed)?.reports().waits_for;
+    let source = find_program(config, &environment, waits_for).await.map_err(|error| failed(&error))?;
+    let number = source.as_ref().map(|source| source.revision.number);
+    let registry = joined(spawn_blocking(|| built_in.with_revision(source))).await?;
+    match (number, registry.source_text()) {
+        (Some(number), Some(_)) => info!("the node runs revision {number} of its cluster's program"),
+        (Some(number), None) => {
+            info!("the node runs its binary's types instead of revision {number} of its cluster's program")
+        }
+        (None, _) => {}
+    }
+    Ok((registry, environment))
 }
 
 /// The environment variable with the time between SIGTERM and SIGKILL. `deploy/Containerfile` sets it for `docker run`.
@@ -150,6 +204,8 @@ const START_AGAIN: Duration = Duration::from_secs(3);
 struct Run {
     settings: NodeSettings,
     registry: Arc<Registry>,
+    /// The environment of the first start, if it was opened to find the program.
+    opened: Option<Environment>,
     signals: Signals,
 }
 
@@ -217,12 +273,14 @@ impl Run {
     async fn start(&mut self, reporter: Result<Reporter, Error>) -> Result<Option<Node>, Error> {
         let settings = self.settings.clone();
         let registry = self.registry.clone();
+        let opened = self.opened.take();
         // Run it in its own task, so that signals are handled while the node starts.
         let mut starting = tokio::spawn(async move {
             // Open the data directory before the port: if another process uses both, the directory gives the better
             // error. A large store takes long to open, and must not block the only thread, which also runs the
             // heartbeat.
-            let environment = tokio::task::block_in_place(|| Environment::real(settings.config()))?;
+            let open = || tokio::task::block_in_place(|| Environment::real(settings.config()));
+            let environment = opened.map_or_else(open, Ok)?;
             Node::start_reporting(&settings, registry, environment, reporter?).await
         });
         let node = tokio::select! {

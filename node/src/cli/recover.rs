@@ -5,7 +5,6 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use ringhold_cluster::state::id_text;
-use ringhold_kernels::registry::Registry;
 use ringhold_storage::checkpoints;
 use ringhold_wire::network::{Network, RealNetwork};
 use ringhold_wire::tls::{Files, Identity, Role};
@@ -14,22 +13,17 @@ use serde_json::{Value, json};
 use super::backup::progress_of;
 use super::exit::{self, Failure};
 use super::output::{Output, Table, counted, number};
+use super::types::Types;
 use super::{Globals, config, connect};
 use crate::admin::audit::{Audit, By, Change};
-use crate::backup::{LeftDevice, NotRecovered, Remains};
+use crate::backup::{LeftDevice, NotRecovered, Remains, Survivors};
 use crate::config::{Config, Format, Log};
 use crate::membership::fence;
 use crate::runtime::logs;
 use crate::runtime::time::utc;
 
 /// Recovers a cluster that has lost its quorum, from this node's data directory and those in `also`.
-pub fn recover(
-    globals: &Globals,
-    also: &[PathBuf],
-    yes: bool,
-    registry: &Registry,
-    output: Output,
-) -> Result<u8, Failure> {
+pub fn recover(globals: &Globals, also: &[PathBuf], yes: bool, types: Types, output: Output) -> Result<u8, Failure> {
     logs::start(&Log { level: logs::level_of_client(globals.verbose), format: Format::Text });
     let config = config::values(globals)?;
     if !config.checkpoints.enabled {
@@ -37,8 +31,9 @@ pub fn recover(
     }
     let folders: Vec<PathBuf> = [std::slice::from_ref(&config.node.data_dir), also].concat();
     // The other directories may have other settings, and the operator may decline. So every restore point stays.
-    let remains = Remains::find(&folders, usize::MAX, registry, &mut progress_of("read"));
-    let remains = remains.map_err(failure)?;
+    let survivors = Survivors::open(&folders, usize::MAX).map_err(failure)?;
+    let registry = types.or_program_of(survivors.state())?;
+    let remains = survivors.examine(&registry, &mut progress_of("read")).map_err(failure)?;
     check_running(&config, &remains)?;
     for path in remains.without_log().map(Path::display) {
         let _ = writeln!(

@@ -1,25 +1,32 @@
-//! The actor types that a command works with: those of the binary, and those of a source file.
+//! The actor types that a command works with: those of the binary, and those of a source file or of the cluster's program.
 
 use std::fs::File;
 use std::os::fd::OwnedFd;
 use std::path::{Path, PathBuf};
 
 use clap::Args;
-use ringhold_kernels::registry::{self, Registry};
+use ringhold_cluster::state::State;
+use ringhold_kernels::registry::{self, Registry, SourceText};
 use ringhold_source::{Program, RegisterError};
+use ringhold_wire::wire::program::{Revision, RevisionSource, RevisionType};
 
 use super::exit::{self, Failure};
 use super::output::printable;
 use super::values::path;
-use super::{Globals, checker};
+use super::{Globals, checker, config};
 use crate::client::Code;
-use crate::config::{NodeSettings, Source};
+use crate::config::{Config, NodeSettings, Source};
+use crate::membership::LastView;
 
 #[derive(Args, Clone, Debug, Default)]
 pub(super) struct SourceArgs {
-    /// A Rust file with the node's actor types [default: `actors.source` of the configuration]
+    /// A Rust file with the node's actor types [default: `actors.source` of the configuration, or else the cluster's program]
     #[arg(long, value_name = "FILE", value_parser = path())]
     pub actors: Option<PathBuf>,
+
+    /// Use only the actor types of this binary, although the cluster keeps a program
+    #[arg(long, conflicts_with = "actors")]
+    pub no_program: bool,
 }
 
 /// The types that were compiled into the binary.
@@ -29,38 +36,110 @@ pub struct BuiltIn {
     pub are_samples: bool,
 }
 
+/// The actor types of a command, as far as its options and its configuration decide them.
+pub(super) enum Types {
+    Decided(Registry),
+    /// No file is named, so the cluster's program applies if there is one.
+    OfCluster(BuiltIn),
+}
+
+impl Types {
+    /// Returns the types. `find` is called if the cluster's program applies.
+    pub fn or_program(self, find: impl FnOnce() -> Option<RevisionSource>) -> Result<Registry, Failure> {
+        match self {
+            Types::Decided(registry) => Ok(registry),
+            Types::OfCluster(built_in) => built_in.with_revision(find()),
+        }
+    }
+
+    /// Returns the types for a cluster that continues from this state.
+    pub fn or_program_of(self, state: &State) -> Result<Registry, Failure> {
+        self.or_program(|| state.source(state.current_revision()?))
+    }
+}
+
+/// Returns the revision that the node with this configuration would start without a file. The node may be running.
+pub(super) fn last_program(config: Result<Config, Failure>) -> Option<RevisionSource> {
+    LastView::at(&config.ok()?.node.data_dir)?.program()
+}
+
 impl BuiltIn {
     /// Adds the types of the file that the option or the configuration names, if any.
-    pub(super) fn with_source(self, args: &SourceArgs, globals: &Globals) -> Result<Registry, Failure> {
-        self.with_file(args.actors.clone().or_else(|| configured(globals)).as_deref())
+    pub(super) fn with_source(self, args: &SourceArgs, globals: &Globals) -> Result<Types, Failure> {
+        self.with_source_or(args, || configured(globals))
     }
 
-    /// Like [`BuiltIn::with_source`], for a command that only describes data. It still works while the configured file has errors.
+    /// Like [`BuiltIn::with_source`], with a function that returns the configuration's file.
+    pub(super) fn with_source_or(
+        self,
+        args: &SourceArgs,
+        configured: impl FnOnce() -> Option<PathBuf>,
+    ) -> Result<Types, Failure> {
+        let file = args.actors.clone().or_else(configured);
+        match (file, args.no_program) {
+            (Some(_), true) => Err(Failure::usage(
+                "cannot use --no-program: the configuration names a file. Remove `actors.source` too",
+            )),
+            (Some(file), false) => self.with_compiled_source(compile_file(&file)?).map(Types::Decided),
+            (None, true) => Ok(Types::Decided(self.registry)),
+            (None, false) => Ok(Types::OfCluster(self)),
+        }
+    }
+
+    /// Returns the types for a command that only describes data. It still works while the configured file has errors.
     pub(super) fn for_describing(self, args: &SourceArgs, globals: &Globals) -> Result<Registry, Failure> {
         if args.actors.is_some() {
-            return self.with_source(args, globals);
+            return self.with_source(args, globals)?.or_program(|| None);
         }
-        match configured(globals).map(|file| (compile(&file), file)) {
-            Some((Ok(program), file)) => self.with_program_of(&file, program),
-            Some((Err(_), _)) | None => Ok(self.registry),
+        match configured(globals).map(|file| compile_file(&file)) {
+            Some(Ok(compiled)) => self.with_compiled_source(compiled),
+            Some(Err(_)) | None => Ok(self.registry),
         }
     }
 
-    pub fn with_file(self, file: Option<&Path>) -> Result<Registry, Failure> {
-        let Some(file) = file else { return Ok(self.registry) };
-        self.with_program_of(file, compile(file)?)
+    /// Like [`BuiltIn::for_describing`], for the data in the node's directory.
+    pub(super) fn for_describing_stored(self, args: &SourceArgs, globals: &Globals) -> Result<Registry, Failure> {
+        if args.actors.is_some() || args.no_program || configured(globals).is_some() {
+            return self.for_describing(args, globals);
+        }
+        let source = last_program(config::values(globals)).filter(|source| self.may_run(&source.revision));
+        match source.map(compile_revision) {
+            Some(Ok(compiled)) => self.with_compiled_source(compiled),
+            Some(Err(_)) | None => Ok(self.registry),
+        }
     }
 
-    fn with_program_of(self, file: &Path, program: Program) -> Result<Registry, Failure> {
-        let cannot = |code, why: &str| cannot_load(file, code, why);
+    /// Adds the types of a revision of the cluster's program, unless this binary replaces it.
+    pub(super) fn with_revision(self, source: Option<RevisionSource>) -> Result<Registry, Failure> {
+        let Some(source) = source.filter(|source| self.may_run(&source.revision)) else { return Ok(self.registry) };
+        let number = source.revision.number;
+        compile_revision(source).and_then(|compiled| self.with_compiled_source(compiled)).map_err(|failure| {
+            let remedy = format!(
+                "Print it with `ringhold program source {number}` and `--local` or `--backup`, correct it, and name it with \
+                 `--actors`. `--no-program` runs only this binary's types"
+            );
+            Failure { message: format!("{}\n\n{remedy}", failure.message), ..failure }
+        })
+    }
+
+    /// Returns false if the binary has no compiler, or if a type has moved from the source file into the binary.
+    fn may_run(&self, revision: &Revision) -> bool {
+        let is_built_in = |of: &RevisionType| !self.are_samples && self.registry.by_name(&of.name).is_some();
+        cfg!(feature = "cranelift") && !revision.types.iter().any(is_built_in)
+    }
+
+    fn with_compiled_source(self, Compiled { name, source, program }: Compiled) -> Result<Registry, Failure> {
+        let cannot = |code, why: &str| cannot_load(&name, code, why);
         // SAFETY: the checker is a process of this binary.
-        unsafe { self.with_program(program) }.map_err(|error| match error {
+        let mut registry = unsafe { self.with_program(program) }.map_err(|error| match error {
             RegisterError::Conflict(registry::Error::Twice(name)) => {
                 cannot(Code::InvalidSource, &format!("this binary has a type named `{name}` too. Rename or remove one"))
             }
             RegisterError::Conflict(_) => cannot(Code::InvalidSource, &error.to_string()),
             RegisterError::Memory(_) => cannot(Code::Internal, &error.to_string()),
-        })
+        })?;
+        registry.set_source_text(source);
+        Ok(registry)
     }
 
     /// Adds the types that a node has compiled and passed to its device host.
@@ -81,16 +160,61 @@ impl BuiltIn {
     }
 }
 
-fn compile(file: &Path) -> Result<Program, Failure> {
-    let why = "this binary was built without the feature `cranelift`. Enable it, or register the types in `main`";
-    checker::check(file)?.1.ok_or_else(|| cannot_load(file, Code::InvalidArgument, why))
+/// A source file and its code.
+struct Compiled {
+    /// Names the file in error messages.
+    name: String,
+    source: SourceText,
+    program: Program,
 }
 
-fn cannot_load(file: &Path, code: Code, why: &str) -> Failure {
-    Failure::coded(code, format!("cannot load the actors of {}: {why}", printable(&file.display().to_string())))
+fn compile_file(path: &Path) -> Result<Compiled, Failure> {
+    let name = printable(&path.display().to_string());
+    let file = path.file_name().unwrap_or_default().to_string_lossy().into_owned();
+    compile(SourceText { file, text: checker::read(path, &name)? }, name)
+}
+
+fn compile_revision(RevisionSource { revision, text }: RevisionSource) -> Result<Compiled, Failure> {
+    let name = format!("{} (revision {} of the cluster's program)", printable(&revision.file), revision.number);
+    compile(SourceText { file: revision.file, text }, name)
+}
+
+fn compile(source: SourceText, name: String) -> Result<Compiled, Failure> {
+    let why = "this binary was built without the feature `cranelift`. Enable it, or register the types in `main`";
+    let program = checker::check_text(&source.text, &name)?.1;
+    let program = program.ok_or_else(|| cannot_load(&name, Code::InvalidArgument, why))?;
+    Ok(Compiled { name, source, program })
+}
+
+fn cannot_load(name: &str, code: Code, why: &str) -> Failure {
+    Failure::coded(code, format!("cannot load the actors of {name}: {why}"))
 }
 
 /// Returns the configuration's source file. The errors of a configuration are reported when it is loaded.
 fn configured(globals: &Globals) -> Option<PathBuf> {
     NodeSettings::source_file_in(&Source::open(globals.config.as_deref()?).ok()?)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::shipped::counter;
+
+    #[test]
+    fn a_binary_that_contains_a_type_of_the_program_replaces_the_program() {
+        let built_in = |are_samples| {
+            let mut registry = Registry::new();
+            registry.register::<counter::Actor>().unwrap();
+            BuiltIn { registry, are_samples }
+        };
+        let revision = |names: &[&str]| Revision {
+            types: names.iter().map(|name| RevisionType { name: (*name).into(), version: 1, layout_hash: 0 }).collect(),
+            ..Revision::default()
+        };
+        let moved = RevisionSource { revision: revision(&["meter", "counter"]), text: "never compiled".into() };
+        let registry = built_in(false).with_revision(Some(moved)).unwrap();
+        assert!(registry.by_name("counter").is_some() && registry.source_text().is_none());
+        assert_eq!(built_in(false).may_run(&revision(&["meter"])), cfg!(feature = "cranelift"));
+        assert_eq!(built_in(true).may_run(&revision(&["counter"])), cfg!(feature = "cranelift"));
+    }
 }

@@ -21,6 +21,9 @@ impl Admin {
                 return Some(now.schema.clone());
             }
         }
+        if let Some(schema) = self.router.cluster.state().schema(layout_hash) {
+            return Some(schema);
+        }
         let device = self.router.routes.present().find(|device| device.checkpointing.is_on())?;
         device.checkpointing.on_store(move |store, _| store.schema(layout_hash)).await
     }

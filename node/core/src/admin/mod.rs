@@ -13,6 +13,7 @@
 //! | removing a node safely | `removal.rs` |
 //! | removing a tenant | `tenant_removal.rs` |
 //! | recent metrics, slow asks and traces of all nodes | `recent.rs` |
+//! | the revisions of the source file | `program.rs` |
 //! | newer queries | `query.rs` |
 //! | the audit log; the records of access tokens | `audit.rs`, `access_tokens.rs` |
 //! | forwarding a request to another node | `peers.rs` |
@@ -27,6 +28,7 @@ mod layouts;
 mod letters;
 mod peers;
 mod placing;
+mod program;
 mod query;
 mod recent;
 mod removal;

@@ -6,7 +6,7 @@ use ringhold_cluster::state::WHOLE_REQUESTS_SINCE;
 use ringhold_wire::wire::query::{Request, Response, TypeVersions};
 use ringhold_wire::wire::{self, Code, Failed, admin};
 
-use super::{Admin, layouts, peers};
+use super::{Admin, layouts, peers, program};
 
 /// How long another node may take to answer.
 const PEER_TIMEOUT: Duration = Duration::from_secs(5);
@@ -39,6 +39,11 @@ impl Admin {
             Request::FormerMessages => Ok(Response::FormerMessages(layouts::former_messages(&self.router.registry))),
             Request::StoredMessages(of) => self.stored_messages(of).await.map(Response::StoredMessages),
             Request::StoppedDevices => Ok(Response::StoppedDevices(self.stopped_devices().await)),
+            Request::Program => Ok(Response::Program(program::state(&self.router.cluster).await?.program())),
+            Request::ProgramSource(revision) => {
+                let source = program::state(&self.router.cluster).await?.find_source(revision)?;
+                Ok(Response::ProgramSource(Box::new(source)))
+            }
             _ => Err(Failed::new(
                 Code::UpgradeRequired,
                 "cannot answer the query: the node runs an earlier release than the client. Upgrade the node first",

@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 use super::{Error, Invalid, Problem};
 
 /// A configuration that has not been parsed yet.
+#[derive(Clone)]
 pub struct Source {
     /// `None` if it does not come from a file.
     pub file: Option<PathBuf>,

@@ -1,8 +1,8 @@
 //! Answers requests from other nodes, including requests to join.
 
 use std::net::SocketAddr;
-use std::sync::Weak;
 use std::sync::atomic::Ordering::SeqCst;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use ringhold_cluster::control::Control;
@@ -196,6 +196,9 @@ impl Cluster {
             },
             Message::Heard => Ok(Reply::Heard(self.leads().then(|| self.heard_here().into_iter().collect()))),
             Message::Join(join) => Ok(Reply::Joined(self.let_join(&from, *join).await)),
+            Message::Program { cluster_name } => {
+                Ok(Reply::Program(self.program_for_new_node(cluster_name).await.map(|source| source.map(Box::new))))
+            }
             Message::Request(request) => match self.requests.get().and_then(Weak::upgrade) {
                 Some(requests) => Ok(Reply::Response(Box::new(requests.request(*request).await))),
                 None => Err("the node is starting".into()),
@@ -250,7 +253,7 @@ impl Cluster {
     }
 
     /// Returns the refusal that a joining node gets while this node is still starting.
-    fn is_starting(&self) -> NotJoined {
+    pub(super) fn is_starting(&self) -> NotJoined {
         let waits = self.known.lock().belongs.is_none() && !self.options.join.is_empty();
         NotJoined::NotNow(match waits {
             true => format!(
@@ -263,6 +266,19 @@ impl Cluster {
         })
     }
 
+    /// Reads the agreed state for a node that wants to join the cluster with this name.
+    pub(super) async fn state_for_joining(&self, cluster_name: String) -> Result<Arc<State>, NotJoined> {
+        let control = self.control.get().ok_or_else(|| self.is_starting())?;
+        let state = control.read(JOIN_TIMEOUT).await.map_err(|why| NotJoined::NotNow(why.to_string()))?;
+        let founded = state.cluster.as_ref().filter(|_| !state.nodes.is_empty());
+        // Wait for the founder to be admitted, because the first member gets the founder's number.
+        let cluster = founded.ok_or_else(|| NotJoined::NotNow("its cluster is being founded".into()))?;
+        if cluster.name != cluster_name {
+            return Err(NotJoined::OtherName { wanted: cluster_name, actual: cluster.name.clone() });
+        }
+        Ok(state)
+    }
+
     /// Admits a new member, or readmits a member that has never received the Raft log.
     async fn let_join(
         &self,
@@ -270,14 +286,8 @@ impl Cluster {
         Join { cluster_name, member, devices }: Join,
     ) -> Result<Joined, NotJoined> {
         let not_now = |why: &str| NotJoined::NotNow(why.into());
-        let control = self.control.get().ok_or_else(|| self.is_starting())?;
-        let state = control.read(JOIN_TIMEOUT).await.map_err(|e| not_now(&e.to_string()))?;
-        let founded = state.cluster.as_ref().filter(|_| !state.nodes.is_empty());
-        // Wait for the founder to be admitted, because the first member gets the founder's number.
-        let cluster = founded.ok_or_else(|| not_now("its cluster is being founded"))?;
-        if cluster.name != cluster_name {
-            return Err(NotJoined::OtherName { wanted: cluster_name, actual: cluster.name.clone() });
-        }
+        let state = self.state_for_joining(cluster_name).await?;
+        let cluster = state.cluster.as_ref().expect("it has members");
         if let Some(taken) = self.address_taken(&state, &member).await {
             return Err(taken.into());
         }
@@ -285,7 +295,7 @@ impl Cluster {
             return Err(unreached);
         }
         let admission = Admission { cluster: cluster.id, number: from.number, member, devices, fresh: true };
-        match control.propose(Command::Admit(admission), JOIN_TIMEOUT).await {
+        match self.control().propose(Command::Admit(admission), JOIN_TIMEOUT).await {
             Ok(Ok(Outcome::Admitted { node, .. })) => {
                 Ok(Joined { number: node, cluster: cluster.id, cluster_name: cluster.name.clone() })
             }

@@ -1,6 +1,7 @@
 //! A node's last view of its cluster, which it keeps outside its Raft log, and its return after the loss of that log.
 
 use std::collections::BTreeSet;
+use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -12,6 +13,7 @@ use ringhold_storage::blocks::Reopening;
 use ringhold_storage::checkpoints::Checkpoints;
 use ringhold_storage::folder::{DataFolder, Membership};
 use ringhold_storage::raft_log::{self, RaftLog};
+use ringhold_wire::wire::program::RevisionSource;
 use serde::{Deserialize, Serialize};
 use tokio::time::sleep;
 
@@ -45,7 +47,16 @@ struct Facts {
 impl LastView {
     /// Returns the view in a data directory, unless it is missing or damaged.
     pub fn of(folder: &DataFolder) -> Option<LastView> {
-        let facts: Facts = protocol::decode(folder.membership()?.view()).ok()?;
+        LastView::decode(folder.membership()?)
+    }
+
+    /// Like [`LastView::of`], for a directory that a running node may be using.
+    pub fn at(data_dir: &Path) -> Option<LastView> {
+        LastView::decode(&Membership::read(data_dir).ok()??)
+    }
+
+    fn decode(membership: &Membership) -> Option<LastView> {
+        let facts: Facts = protocol::decode(membership.view()).ok()?;
         Some(LastView { state: State::from_bytes(&facts.state).ok()?, facts })
     }
 
@@ -55,6 +66,11 @@ impl LastView {
     /// If the log cannot be read.
     pub fn was_stored(log: &RaftLog) -> Result<bool, raft_log::Error> {
         Ok(log.record(HAS_VIEW)?.is_some())
+    }
+
+    /// Returns the revision of the program that the node would start without a file.
+    pub fn program(&self) -> Option<RevisionSource> {
+        self.state.source(self.state.revision_to_start(self.facts.belongs.number)?)
     }
 
     /// Returns the addresses of the other members.

@@ -13,6 +13,7 @@ pub mod fence;
 pub(crate) mod issue;
 mod join;
 mod last_view;
+mod program;
 #[doc(hidden)]
 pub mod protocol;
 mod renewal;
@@ -53,6 +54,7 @@ pub use join::{Error, LeftOut, StoppedMember, found, has_run, restore, stopped_m
 pub use join::{has_stored_devices, is_member, keep_devices, record_store_damage};
 pub(crate) use last_view::adopted_devices;
 pub use last_view::{LastView, refuse_lost_log};
+pub(crate) use program::{StoredProgram, stored_program};
 pub use protocol::{BackupRequest, BackupResponse, MigrationRequest, MigrationResponse, PinnedDevice, Stage};
 pub use protocol::{
     Purpose, Reached, SnapshotRequest, SnapshotResponse, SnapshotStep, StepReached, TableRequest, TableResponse,

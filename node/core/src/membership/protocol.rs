@@ -41,6 +41,8 @@ pub enum Message {
     Table(TableRequest),
     /// Sent by the coordinator of a snapshot. Requires version 4 of the agreed state.
     Snapshot(SnapshotRequest),
+    /// Asks for the source file that a new node is to run. A node of an earlier release answers with an error.
+    Program { cluster_name: String },
 }
 
 /// A coordinator's request to a node that takes part in a snapshot: see `snapshot/`. `id` identifies the attempt.
@@ -253,6 +255,7 @@ pub enum Reply {
     Serves(bool),
     Table(TableResponse),
     Snapshot(Result<SnapshotResponse, wire::Failed>),
+    Program(Result<Option<Box<wire::program::RevisionSource>>, NotJoined>),
 }
 
 /// The result of a successful join.

@@ -5,6 +5,7 @@
 //! | the node's environment and storage | `environment.rs` |
 //! | opening the data directory, which may be damaged | `data_directory.rs` |
 //! | startup | `start.rs` |
+//! | finding the source file of a node that starts without one | `program.rs` |
 //! | keeping the same devices when GPUs are added or removed | `returning_devices.rs` |
 //! | creating devices and their tasks | `factory.rs` |
 //! | devices that fail over to the running node | `adopt.rs` |
@@ -25,6 +26,7 @@ mod factory;
 mod inlet;
 #[doc(hidden)]
 pub mod preflight;
+mod program;
 mod returning_devices;
 mod start;
 mod unfit;
@@ -55,6 +57,8 @@ use crate::telemetry::health::report::Reporter;
 #[doc(hidden)]
 pub use environment::OpenStores;
 pub use environment::{Environment, Storage, found};
+#[doc(hidden)]
+pub use program::find_program;
 #[doc(hidden)]
 pub use start::reporter;
 pub use unfit::Unfit;

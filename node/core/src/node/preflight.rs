@@ -31,6 +31,12 @@ pub fn load_settings(file: Option<&Path>, overrides: &Overrides, registry: &Regi
     load_checked(source, overrides, registry, check_without_gpus)
 }
 
+/// Like [`load_settings`], for a node that does not know its actor types yet.
+pub fn load_without_types(file: Option<&Path>, overrides: &Overrides) -> Result<NodeSettings, Error> {
+    let check = |settings: &NodeSettings| [check_of_machine(settings.config()), addresses(settings.config())].concat();
+    NodeSettings::check_all(file.map(Source::open).transpose()?, overrides, Checks::Also(&check))
+}
+
 /// Loads a configuration that `check` finds no problem in. The types of a source file are added to `actors.committed`, unless
 /// `actors.fast` names them.
 #[doc(hidden)]
@@ -76,6 +82,12 @@ fn check_of_node(config: &Config, registry: &Registry) -> Vec<Problem> {
     problems.extend(unknown_types(config, registry));
     problems.extend(threads(config, registry));
     problems.extend(slots(config, registry));
+    problems.extend(check_of_machine(config));
+    problems
+}
+
+fn check_of_machine(config: &Config) -> Vec<Problem> {
+    let mut problems = Vec::new();
     problems.extend(data_dir(config));
     problems.extend(certificates(config));
     problems.extend(compiler(config));

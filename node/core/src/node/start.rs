@@ -32,6 +32,7 @@ use crate::messaging::{Parts, Router, lanes, load_shedder, traces};
 use crate::migration::Migrator;
 use crate::runtime::critical::CriticalTasks;
 use crate::runtime::memory::{Limit, SetBy};
+use crate::runtime::signal::WaitsFor;
 use crate::server::Services;
 use crate::server::{self, Server};
 use crate::snapshot::Snapshots;
@@ -97,11 +98,12 @@ impl Node {
             let cluster = member(config, &planned, &registry, &storage, &network, (left_out, sends_to));
             let control = ControlGuard(cluster.clone());
             // Bind the port first: if it is taken, nothing has happened yet.
-            let server = listen(config, &storage, &network, &cluster, &reporter).await?;
+            let server = listen(config, &storage, &network, &cluster, &reporter.reports().waits_for).await?;
             let tasks = Arc::new(CriticalTasks::default());
             let numbers = join_cluster(config, &storage, &cluster, &server, &reporter, gone).await?;
             // From here on the other nodes know that this one is available, however long its devices take.
             spawn_membership_tasks(config, &storage, &cluster, server.sessions(), &tasks);
+            record_program(&cluster, &registry, &reporter, &tasks).await?;
 
             let shards = Arc::new(Shards::new(&cluster.state().shards, numbers.clone()));
             let maker = Arc::new(DeviceFactory {
@@ -349,12 +351,12 @@ fn check_stored_types(store: &Checkpoints, registry: &Registry, storage: &Storag
 }
 
 /// Binds the node's port, and opens the audit log. Clients are not served before [`open_server`].
-async fn listen(
+pub(super) async fn listen(
     config: &Config,
     storage: &Storage,
     network: &Arc<dyn Network>,
     cluster: &Arc<Cluster>,
-    reporter: &Reporter,
+    waits_for: &WaitsFor,
 ) -> Result<Server, Error> {
     let options = server::Options {
         listen: config.node.listen,
@@ -362,7 +364,7 @@ async fn listen(
         network: network.clone(),
         sessions_max: config.limits.sessions as usize,
         peers: Some(cluster.peers().clone()),
-        waits_for: reporter.reports().waits_for.clone(),
+        waits_for: waits_for.clone(),
     };
     until_free(&**network, config.node.listen).await;
     let server = Server::listen(options, Arc::new(Sessions::default()))?;
@@ -441,6 +443,29 @@ fn spawn_membership_tasks(
             sessions.end_changed(|serial| state.has_revoked(serial), |name| state.tenant_number(name))
         })
     });
+}
+
+/// Records the node's source file before a device stores data in its layouts. During an upgrade from a release that keeps no
+/// program, a task records it later.
+async fn record_program(
+    cluster: &Arc<Cluster>,
+    registry: &Arc<Registry>,
+    reporter: &Reporter,
+    tasks: &CriticalTasks,
+) -> Result<(), Error> {
+    if !cluster.keeps_program() {
+        let (cluster, registry) = (cluster.clone(), registry.clone());
+        tasks.spawn("records the node's source file", async move { cluster.record_program(&registry).await });
+        return Ok(());
+    }
+    let waits_for = &reporter.reports().waits_for;
+    waits_for.set("it waits for the cluster to record its source file");
+    tokio::select! {
+        biased;
+        () = cluster.record_program(registry) => waits_for.set(""),
+        why = cluster.dismissed() => return Err(why.into()),
+    }
+    Ok(())
 }
 
 /// Creates the configured devices, without starting them.
@@ -591,7 +616,7 @@ fn layouts(of: &ActorType) -> impl Iterator<Item = (String, u64)> {
 }
 
 /// Creates the node's cluster membership, before it founds or joins a cluster.
-fn member(
+pub(super) fn member(
     config: &Config,
     planned: &[Planned],
     registry: &Registry,

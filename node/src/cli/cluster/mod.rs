@@ -50,11 +50,15 @@ pub fn run(command: &ClusterCommand, globals: &Globals, types: BuiltIn, output: 
         ClusterCommand::Migrate { shards, to } => migrate(globals, shards, *to, output),
         ClusterCommand::Backup { folder } => backup::backup(globals, folder, output),
         ClusterCommand::Restore { folder, part, source } => match &part.type_name {
-            Some(name) => tables::restore(globals, folder, name, part, &types.with_source(source, globals)?, output),
-            None => backup::restore(globals, folder, &types.with_source(source, globals)?, output),
+            Some(name) => {
+                // The backup describes the layouts of its program.
+                let registry = types.with_source(source, globals)?.or_program(|| None)?;
+                tables::restore(globals, folder, name, part, &registry, output)
+            }
+            None => backup::restore(globals, folder, types.with_source(source, globals)?, output),
         },
         ClusterCommand::Recover { also, yes, source } => {
-            recover::recover(globals, also, *yes, &types.with_source(source, globals)?, output)
+            recover::recover(globals, also, *yes, types.with_source(source, globals)?, output)
         }
         ClusterCommand::Token { valid, authority } => token(globals, *valid, *authority, output),
         ClusterCommand::Certificate(options) => certificate::issue(globals, options, output),

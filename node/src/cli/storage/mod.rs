@@ -46,7 +46,7 @@ pub fn run(command: &StorageCommand, globals: &Globals, types: BuiltIn, output: 
         StorageCommand::List => list(&Store::inspect(globals)?, output),
         StorageCommand::Verify => verify::run(globals, output),
         StorageCommand::Show { device, type_name, key, epoch, source } => {
-            let registry = &types.for_describing(source, globals)?;
+            let registry = &types.for_describing_stored(source, globals)?;
             let store = Store::inspect(globals)?;
             let epoch = store.epoch(device, *epoch)?;
             match (type_name, key) {

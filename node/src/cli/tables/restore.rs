@@ -163,7 +163,7 @@ async fn extract(
     let scratch = scratch.map_err(|why| Failure::new(exit::FAILED, format!("cannot unpack the backup: {why}")))?;
     let mut spools = Spools {
         name: now.name.clone(),
-        known: built.chain([now]).cloned().collect(),
+        known: built.chain([now]).cloned().chain(backup.schemas(&now.name)).collect(),
         filter,
         folder: scratch.path().into(),
         by_layout: BTreeMap::new(),
@@ -194,7 +194,7 @@ fn no_scratch(error: &std::io::Error) -> Failure {
 /// The actors that are to be restored, by layout.
 struct Spools {
     name: String,
-    /// The layouts of the type that the node or this binary knows.
+    /// The layouts of the type that the node, this binary or the backup describes.
     known: Vec<Schema>,
     filter: Option<String>,
     folder: PathBuf,

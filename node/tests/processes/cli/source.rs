@@ -100,8 +100,12 @@ async fn a_rust_client_calls_actors_that_were_written_in_python() {
 async fn data_and_rust_clients_work_with_compiled_in_types_and_with_their_source() {
     let folder = scratch();
     let from_source = configure(folder.path(), SHIPPED, "fast = [\"counter\"]");
-    for (turn, config) in [(1, ""), (2, &from_source), (3, "")] {
-        let node = Node::start_with(folder.path(), config);
+    for (turn, config, options) in [(1, "", &[][..]), (2, &from_source, &[]), (3, "", &["--no-program"])] {
+        fs::write(folder.path().join("node.toml"), config).unwrap();
+        let args = [&["node", "start", "--json", "--config", "node.toml", "--listen", "127.0.0.1:0"], options].concat();
+        let (log, data) = (folder.path().join("log"), folder.path().join("ringhold-data"));
+        let node = Node::spawn(&mut super::command(folder.path(), &args), log, data).unwrap();
+        assert_eq!(ringhold(&node, &["program", "--json"]).ends(0).json()["current"].is_null(), turn != 2);
         let client = node.client().await;
         let reply = client.ask(7u64, account::Message::Deposit { cents: 5 }).await.unwrap();
         assert_eq!(reply, account::Reply::Balance { cents: 5 * turn });
@@ -289,12 +293,12 @@ fn a_node_without_a_type_does_not_join_and_receives_none_of_its_actors() {
     };
     let token = ringhold(&first, &["cluster", "token", "--json"]).ends(0).json();
     fs::write(folder.join("token"), token["token"].as_str().unwrap()).unwrap();
-    let refused = start(&["--token", "token"]).err().unwrap();
+    let refused = start(&["--token", "token", "--no-program"]).err().unwrap();
     assert!(refused.contains("from a source file: `meter`"), "{refused}");
 
     fs::write(folder.join("meters.rs"), METERS).unwrap();
     start(&["--actors", "meters.rs"]).unwrap().stop();
-    let _second = start(&[]).unwrap();
+    let _second = start(&["--no-program"]).unwrap();
     assert_eq!(used(&first, 5), 5);
     let devices = ringhold(&first, &["cluster", "devices", "--json"]).ends(0).json();
     let target =

@@ -9,6 +9,7 @@ mod failures;
 mod leaving;
 mod losses;
 mod members;
+mod program;
 mod recover;
 mod s3;
 mod schedule;

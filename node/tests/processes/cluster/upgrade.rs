@@ -8,7 +8,7 @@ use ringhold_kernels::trial::skipped;
 use super::*;
 
 /// Names the binary of the last release. See `CONTRIBUTING.md`.
-const RELEASED: &str = "RINGHOLD_RELEASED";
+pub(super) const RELEASED: &str = "RINGHOLD_RELEASED";
 
 #[test]
 #[ignore = "needs the last release"]

@@ -58,6 +58,8 @@ mod letters;
 #[doc(hidden)]
 pub mod nodes;
 #[doc(hidden)]
+pub mod program;
+#[doc(hidden)]
 pub mod report;
 mod resilience;
 mod shards;

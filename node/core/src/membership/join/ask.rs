@@ -1,7 +1,8 @@
-//! Asks other nodes to admit this node to their cluster.
+//! Asks other nodes for their program, and to admit this node to their cluster.
 
 use ringhold_cluster::peers::CallError;
 use ringhold_cluster::state::Refused;
+use ringhold_wire::wire::program::RevisionSource;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
 
@@ -14,6 +15,36 @@ use super::{ATTEMPT_TIMEOUT, Error, JOIN_TIMEOUT, Joining, LOG_INTERVAL, PAUSE, 
 impl Joining<'_> {
     /// Joins the cluster of one of the nodes in the configuration.
     pub(super) async fn join(&self) -> Result<MembershipRecord, Error> {
+        let (address, Joined { number, cluster, cluster_name }) =
+            self.ask_until_answered(|address| async move { self.ask_to_join(&address).await }).await?;
+        let belongs = MembershipRecord { cluster, cluster_name, number, founder: false };
+        keep_joined_through(&self.options.log, &address)?;
+        keep(&self.options.log, &belongs)?;
+        tracing::info!("joined cluster `{}` as node {number}", belongs.cluster_name);
+        Ok(belongs)
+    }
+
+    /// Asks one of the nodes in the configuration for the source file that a new node is to run.
+    pub(super) async fn program(&self) -> Result<Option<RevisionSource>, Error> {
+        let message = &Message::Program { cluster_name: self.options.node.cluster.clone() };
+        let ask = |address: String| async move {
+            match self.cluster.call(&address, message, ATTEMPT_TIMEOUT).await {
+                Ok(Reply::Program(answer)) => Ok(answer),
+                Ok(_) => Ok(Err(NotJoined::NotNow("unexpected response".into()))),
+                // The node cannot decode the request, so its cluster keeps no program.
+                Err(CallError::Answered { .. }) => Ok(Ok(None)),
+                Err(why) => Err(why),
+            }
+        };
+        Ok(self.ask_until_answered(ask).await?.1.map(|source| *source))
+    }
+
+    /// Asks the nodes in the configuration until one answers or refuses for good. Returns its address and its answer.
+    async fn ask_until_answered<T, F>(&self, ask: impl Fn(String) -> F) -> Result<(String, T), Error>
+    where
+        F: Future<Output = Result<Result<T, NotJoined>, CallError>>,
+    {
+        self.waits_for.set("it waits for one of the nodes in `node.join`");
         let deadline = Instant::now() + JOIN_TIMEOUT;
         loop {
             let (mut failed, mut strangers) = (Vec::new(), Vec::new());
@@ -21,17 +52,11 @@ impl Joining<'_> {
             while let Some(Ok((address, reached))) = present.join_next().await {
                 // Ask one node at a time, or two nodes could both admit this one.
                 let asked = match reached {
-                    Ok(()) => self.ask_to_join(&address).await,
+                    Ok(()) => ask(address.clone()).await,
                     Err(why) => Err(why),
                 };
                 match asked {
-                    Ok(Ok(Joined { number, cluster, cluster_name })) => {
-                        let belongs = MembershipRecord { cluster, cluster_name, number, founder: false };
-                        keep_joined_through(&self.options.log, &address)?;
-                        keep(&self.options.log, &belongs)?;
-                        tracing::info!("joined cluster `{}` as node {number}", belongs.cluster_name);
-                        return Ok(belongs);
-                    }
+                    Ok(Ok(answer)) => return Ok((address, answer)),
                     Ok(Err(NotJoined::NotNow(why))) => failed.push((address, why)),
                     Ok(Err(NotJoined::Refused(Refused::NameTaken { .. }))) if self.takes_another_name() => {
                         failed.push((address, "its name is taken".into()));

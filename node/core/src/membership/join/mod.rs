@@ -14,6 +14,7 @@ use ringhold_cluster::control::{self, Control};
 use ringhold_cluster::peers::{CallError, PeerRefused};
 use ringhold_cluster::state::{self, Admission, Command, DeviceNumber, Member, Outcome, Refused, State, id_text};
 use ringhold_storage::raft_log;
+use ringhold_wire::wire::program::RevisionSource;
 use tokio::time::{Instant, sleep};
 
 use super::calls::PeerCalls;
@@ -23,7 +24,7 @@ use crate::runtime::signal::WaitsFor;
 pub use copies::record_store_damage;
 pub use left_out::{LeftOut, has_run};
 pub use record::{StoppedMember, found, restore, stopped_member};
-pub(super) use record::{begins_with, devices_lost, had_devices, keep};
+pub(super) use record::{begins_with, devices_lost, had_devices, is_founder, keep};
 use record::{found_as, record};
 pub use record::{has_stored_devices, is_member, keep_devices};
 
@@ -97,15 +98,11 @@ fn each(attempts: &[(String, String)]) -> String {
 pub(super) async fn start(cluster: &Cluster, port: u16, waits_for: &WaitsFor) -> Result<Vec<DeviceNumber>, Error> {
     let options = &cluster.options;
     cluster.load_store_damage()?;
-    let (said, asked) = (Mutex::default(), Mutex::default());
-    let joining = Joining { cluster, options, port, waits_for, said, asked };
+    let joining = Joining::new(cluster, port, waits_for);
     let belongs = match record(&options.log)? {
         Some(belongs) => belongs,
         None if options.join.is_empty() => found_as(&options.log, &options.node.cluster, &*options.network)?,
-        None => {
-            waits_for.set("it waits for one of the nodes in `node.join`");
-            joining.join().await?
-        }
+        None => joining.join().await?,
     };
     if belongs.cluster_name != options.node.cluster {
         let (name, configured) = (&belongs.cluster_name, &options.node.cluster);
@@ -154,6 +151,12 @@ pub(super) async fn start(cluster: &Cluster, port: u16, waits_for: &WaitsFor) ->
     Ok(devices)
 }
 
+/// Implements [`Cluster::ask_for_program`].
+pub(super) async fn ask_for_program(cluster: &Cluster, waits_for: &WaitsFor) -> Result<Option<RevisionSource>, Error> {
+    // The port only serves to rename a node whose admission is refused.
+    Joining::new(cluster, 0, waits_for).program().await
+}
+
 /// A node that is founding, joining or rejoining a cluster.
 struct Joining<'a> {
     cluster: &'a Cluster,
@@ -166,7 +169,11 @@ struct Joining<'a> {
     asked: Mutex<Option<Instant>>,
 }
 
-impl Joining<'_> {
+impl<'a> Joining<'a> {
+    fn new(cluster: &'a Cluster, port: u16, waits_for: &'a WaitsFor) -> Joining<'a> {
+        Joining { cluster, options: &cluster.options, port, waits_for, said: Mutex::default(), asked: Mutex::default() }
+    }
+
     /// Initializes the founder's log, unless that was done before.
     async fn begin(&self, belongs: &MembershipRecord) -> Result<(), Error> {
         let control = self.cluster.control();

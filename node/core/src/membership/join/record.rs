@@ -50,6 +50,11 @@ pub fn is_member(log: &RaftLog) -> Result<bool, Error> {
     Ok(record(log)?.is_some())
 }
 
+/// Returns whether the node is the first of its cluster.
+pub fn is_founder(log: &RaftLog) -> Result<bool, Error> {
+    Ok(record(log)?.is_some_and(|belongs| belongs.founder))
+}
+
 /// Records that the state stored here belongs to the devices with these numbers.
 pub fn keep_devices(log: &RaftLog, devices: &[(String, DeviceNumber)]) -> Result<(), Error> {
     let bytes = protocol::encode(&devices).map_err(Error::Record)?;

@@ -1,0 +1,67 @@
+//! Reads the cluster's program.
+
+use ringhold_wire::time::utc;
+use ringhold_wire::wire::program::{Program, Revision, RevisionSource, RevisionType};
+use ringhold_wire::wire::{Code, Failed, query};
+use serde_json::{Value, json};
+
+use super::{Admin, Error};
+
+impl Admin {
+    /// Returns the revisions of the cluster's source file, and the nodes that run them.
+    #[doc(hidden)]
+    pub async fn program(&self) -> Result<Program, Error> {
+        query!(self, query::Request::Program, Program)?.ok_or_else(earlier_release)
+    }
+
+    /// Returns a revision with its text. The default is the current revision.
+    #[doc(hidden)]
+    pub async fn program_source(&self, revision: Option<u32>) -> Result<RevisionSource, Error> {
+        let source = query!(self, query::Request::ProgramSource(revision), ProgramSource)?;
+        source.map(|source| *source).ok_or_else(earlier_release)
+    }
+}
+
+fn earlier_release() -> Error {
+    let text =
+        "cannot read the program: a node runs an earlier release, which does not keep it. Upgrade all nodes first";
+    Error::Failed(Failed::new(Code::UpgradeRequired, text))
+}
+
+/// Describes a program for the command line and the console.
+pub fn program_json(program: &Program) -> Value {
+    let with_nodes = |revision: &Revision| {
+        let mut value = revision_json(revision);
+        value["nodes"] = nodes_of(program, revision).into();
+        value
+    };
+    json!({"current": program.current, "revisions": program.revisions.iter().map(with_nodes).collect::<Value>()})
+}
+
+/// Describes a revision, and adds its text.
+pub fn source_json(source: &RevisionSource) -> Value {
+    let mut value = revision_json(&source.revision);
+    value["source"] = source.text.as_str().into();
+    value
+}
+
+/// Returns the names of the nodes that run a revision.
+pub fn nodes_of<'a>(program: &'a Program, revision: &Revision) -> Vec<&'a str> {
+    program.nodes.iter().filter(|(_, runs)| **runs == revision.number).map(|(name, _)| name.as_str()).collect()
+}
+
+fn revision_json(Revision { number, author, at_us, file, sha256, types }: &Revision) -> Value {
+    json!({
+        "revision": number,
+        "author": author,
+        "at_us": at_us,
+        "time": utc(*at_us),
+        "file": file,
+        "sha256": sha256,
+        "types": types.iter().map(type_json).collect::<Value>(),
+    })
+}
+
+fn type_json(RevisionType { name, version, layout_hash }: &RevisionType) -> Value {
+    json!({"name": name, "version": version, "layout_hash": format!("{layout_hash:016x}")})
+}

@@ -1,0 +1,43 @@
+//! Finds the source file of a node that starts without one: in its data directory, or at the nodes that it is about to join.
+
+use std::time::Duration;
+
+use ringhold_cluster::jobs::on;
+use ringhold_kernels::registry::Registry;
+use ringhold_wire::wire::program::RevisionSource;
+
+use super::start::{listen, member};
+use super::{Environment, Error};
+use crate::config::Config;
+use crate::membership::{self, LastView, StoredProgram};
+use crate::runtime::signal::WaitsFor;
+
+/// A node that has to wait longer than this listens meanwhile, so that clients and other new nodes learn the reason.
+const LISTEN_AFTER: Duration = Duration::from_millis(500);
+
+/// Returns the revision of the cluster's program that the node is to run, if any.
+///
+/// # Errors
+/// If the Raft log cannot be read, or a new node cannot reach its cluster.
+pub async fn find_program(
+    config: &Config,
+    environment: &Environment,
+    waits_for: &WaitsFor,
+) -> Result<Option<RevisionSource>, Error> {
+    let Environment { network, storage, .. } = environment;
+    let (log, view) = (storage.control.clone(), storage.folder.as_ref().and_then(LastView::of));
+    match on(&*storage.jobs, move || membership::stored_program(&log, view)).await? {
+        StoredProgram::Known(source) => return Ok(source.map(|source| *source)),
+        StoredProgram::Unknown if config.node.join.is_empty() => return Ok(None),
+        StoredProgram::Unknown => {}
+    }
+    let cluster = member(config, &[], &Registry::new(), storage, network, Default::default());
+    let mut asking = std::pin::pin!(cluster.ask_for_program(waits_for));
+    if let Ok(answer) = tokio::time::timeout(LISTEN_AFTER, &mut asking).await {
+        return Ok(answer?);
+    }
+    let server = listen(config, storage, network, &cluster, waits_for).await?;
+    let answer = asking.await;
+    server.close().await;
+    Ok(answer?)
+}

@@ -1,0 +1,107 @@
+//! `program`: shows the revisions of the cluster's source file. The doc comments on [`Options`] are the text of `--help`.
+
+use std::io::{IsTerminal, stdout};
+
+use clap::{Args, Subcommand};
+use ringhold_cluster::state::State;
+use ringhold_wire::wire::program::{Program, RevisionSource};
+
+use super::backup::BACKUP;
+use super::exit::{self, Failure};
+use super::output::{Output, Table, printable};
+use super::{Globals, config, connect, location, values};
+use crate::backup;
+use crate::client::admin::program::{nodes_of, program_json, source_json};
+use crate::client::{self, Code};
+use crate::config::Location;
+use crate::membership::LastView;
+use crate::runtime::time::utc;
+
+#[derive(Args)]
+pub(super) struct Options {
+    #[command(subcommand)]
+    command: Option<Command>,
+
+    /// Read a backup instead of the running cluster: a directory, or s3://BUCKET/PREFIX
+    #[arg(long, global = true, value_name = "DIR", value_parser = values::location())]
+    backup: Option<Location>,
+
+    /// Read the data directory instead of the running cluster; its node may be stopped
+    #[arg(long, global = true, conflicts_with = "backup")]
+    local: bool,
+}
+
+#[derive(Subcommand)]
+enum Command {
+    /// Print the source file of a revision
+    Source {
+        /// The revision's number [default: the newest that a node runs]
+        revision: Option<u32>,
+    },
+}
+
+pub(super) fn run(options: &Options, globals: &Globals, output: Output) -> Result<u8, Failure> {
+    let show = |state: &State| match options.command {
+        None => show_revisions(&state.program(), output),
+        Some(Command::Source { revision }) => {
+            show_source(&state.find_source(revision).map_err(client::Error::Failed)?, output)
+        }
+    };
+    if let Some(from) = &options.backup {
+        return location::read(globals, from, BACKUP, |folder| show(&backup::read_state(&folder)?.1));
+    }
+    if options.local {
+        return show(&last_state(globals)?);
+    }
+    connect::run(globals, async |admin| match options.command {
+        None => show_revisions(&admin.program().await?, output),
+        Some(Command::Source { revision }) => show_source(&admin.program_source(revision).await?, output),
+    })
+}
+
+fn last_state(globals: &Globals) -> Result<State, Failure> {
+    let data_dir = config::values(globals)?.node.data_dir;
+    let view = LastView::at(&data_dir).ok_or_else(|| {
+        let text = format!(
+            "cannot read the program in {}: its file MEMBER is missing, unreadable or damaged. Name the directory of a node \
+             that has run (`--data-dir`), or a backup (`--backup`)",
+            data_dir.display()
+        );
+        Failure::coded(Code::NotFound, text)
+    })?;
+    Ok(view.into_member().known.state)
+}
+
+fn show_revisions(program: &Program, output: Output) -> Result<u8, Failure> {
+    output.result(program_json(program), || {
+        if program.revisions.is_empty() {
+            return "the cluster keeps no program: no node has run a source file (`node start --actors`)\n".into();
+        }
+        let mut table = Table::new([">REVISION", "TIME (UTC)", "AUTHOR", "FILE", "TYPES", "RUNS ON"]);
+        for revision in &program.revisions {
+            let types: Vec<String> = revision.types.iter().map(|of| format!("{} v{}", of.name, of.version)).collect();
+            table.row([
+                revision.number.to_string(),
+                utc(revision.at_us),
+                printable(&revision.author),
+                printable(&revision.file),
+                printable(&types.join(", ")),
+                printable(&nodes_of(program, revision).join(", ")),
+            ]);
+        }
+        table.text()
+    });
+    Ok(exit::OK)
+}
+
+/// A file or a pipe receives the exact text. A terminal must not interpret its control characters.
+fn show_source(source: &RevisionSource, output: Output) -> Result<u8, Failure> {
+    output.result(source_json(source), || {
+        if stdout().is_terminal() {
+            source.text.lines().map(|line| printable(&line.replace('\t', "    ")) + "\n").collect()
+        } else {
+            source.text.clone()
+        }
+    });
+    Ok(exit::OK)
+}
