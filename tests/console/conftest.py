@@ -90,6 +90,25 @@ def http(pytestconfig, demo, tmp_path):
 
 
 @pytest.fixture
+def console_of_source(pytestconfig, tmp_path):
+    """Starts a node that runs a source file, and returns the URL of its console."""
+    started = []
+
+    def run(*arguments):
+        started.append(Program(pytestconfig.option.ringhold, tmp_path, *arguments, "--listen", "127.0.0.1:0"))
+        return started[-1]
+
+    def start(name, text):
+        (tmp_path / name).write_text(text)
+        address = run("node", "start", "--actors", name).printed(r"listens on ([\d.:]+),")[1]
+        return "http://" + run("http", "--address", address).printed(r"listening at (?:http://)?([\d.:]+);")[1]
+
+    yield start
+    for program in reversed(started):
+        program.stop()
+
+
+@pytest.fixture
 def cli(pytestconfig, demo):
     """Runs a command on the demo's cluster, and returns its result."""
 

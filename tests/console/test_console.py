@@ -234,6 +234,24 @@ def test_the_role_observe_is_offered_nothing(console, page, http):
     expect(page.locator("main :is(button, input, select)")).to_have_count(0)
 
 
+def test_a_revision_is_listed_and_its_source_is_shown_as_text(console, page, console_of_source):
+    text = f"""// {MARKUP}
+#[ringhold::actor]
+pub mod bell {{
+    pub struct State {{ pub rings: u64 }}
+    pub enum Message {{ Ring }}
+    pub fn handle(state: &mut State, _message: Message, _ctx: &mut Context) {{ state.rings += 1; }}
+}}
+"""
+    console.url = console_of_source("<i>bell.rs", text)
+    console.open("program")
+    row = region(page, "Revisions").get_by_role("row").filter(has_text="<i>bell.rs")
+    expect(row).to_contain_text("bell v1")
+    row.get_by_role("link", name="Revision 1").click()
+    assert region(page, "Source").locator("pre").text_content() == text
+    console.review("program")
+
+
 def test_the_hour_and_its_slowest_asks_are_shown(console, page):
     console.open("messages")
     expect(page.get_by_role("img", name=re.compile("^Messages a second.*at most [1-9]"))).to_be_visible()

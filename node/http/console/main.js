@@ -14,6 +14,7 @@ import { signInForm, signOutButton } from "./login.js";
 import * as messages from "./messages.js";
 import * as node from "./node.js";
 import * as operate from "./operate.js";
+import * as program from "./program.js";
 import { recordOwners } from "./shards.js";
 import * as trace from "./trace.js";
 
@@ -167,6 +168,7 @@ function viewOf(page, parts) {
   if (page === "actors") return parts.length < 2 ? actors : actor;
   if (page === "messages") return parts[0] === "traces" && parts[1] ? trace : messages;
   if (page === "nodes") return node;
+  if (page === "program") return program;
   if (page === "events") return events;
   if (page === "operate") return operate;
   throw new Error(`The console has no page “${page}”. Choose one above.`);

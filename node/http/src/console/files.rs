@@ -18,8 +18,8 @@ macro_rules! files {
 
 const FILES: &[(&str, &str)] = files! {
     "actor.js" "actors.js" "api.js" "chart.js" "cluster.js" "dom.js" "events.js" "form.js" "format.js" "index.html"
-    "keys.js" "letters.js" "live.js" "login.js" "main.js" "messages.js" "node.js" "operate.js" "shards.js" "style.css"
-    "trace.js" "views.css"
+    "keys.js" "letters.js" "live.js" "login.js" "main.js" "messages.js" "node.js" "operate.js" "program.js" "shards.js"
+    "style.css" "trace.js" "views.css"
 };
 
 /// Returns the page, if the client accepts HTML.

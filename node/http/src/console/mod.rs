@@ -10,6 +10,7 @@ mod cluster;
 mod files;
 mod keys;
 mod operate;
+mod program;
 mod recent;
 
 use std::path::PathBuf;
@@ -40,8 +41,8 @@ const BUSY_SHARED_FOR: Duration = Duration::from_secs(5);
 const RECENT: Duration = Duration::from_secs(10);
 
 /// The routes that a page reads.
-const PAGES: [&str; 10] =
-    ["cluster", "types", "busy", "history", "slow", "traces", "letters", "operate", "events", "issued"];
+const PAGES: [&str; 11] =
+    ["cluster", "types", "busy", "history", "slow", "traces", "letters", "operate", "events", "issued", "program"];
 
 pub struct Console {
     nodes: Arc<Nodes>,
@@ -80,7 +81,7 @@ pub async fn answer(caller: &Caller, mut request: Request, path: &[&str]) -> Res
     let (method, allowed) = match path {
         ["operate", _] | ["operate", _, "preview"] => (Method::POST, "POST"),
         [page] if PAGES.contains(page) => (Method::GET, "GET, HEAD"),
-        ["traces", _] => (Method::GET, "GET, HEAD"),
+        ["traces" | "program", _] => (Method::GET, "GET, HEAD"),
         _ => return Err(not_found()),
     };
     if request.method() != method && (request.method(), &method) != (&Method::HEAD, &Method::GET) {
@@ -99,6 +100,8 @@ pub async fn answer(caller: &Caller, mut request: Request, path: &[&str]) -> Res
         ["letters"] => actors::letters(nodes, &query).await,
         ["events"] => audit::events(nodes).await,
         ["issued"] => audit::issued(nodes).await,
+        ["program"] => program::revisions(nodes).await,
+        ["program", revision] => program::source(nodes, revision).await,
         ["operate"] => operate::overview(console).await,
         ["operate", action] => operate::run(console, action, &body::text(&mut request).await?).await,
         ["operate", action, "preview"] => operate::preview(console, action, &body::text(&mut request).await?).await,

@@ -144,6 +144,8 @@ fn wrong_input(http: &Http) {
     http.get("/console/operate/backup").fails(405, "method", "POST");
     http.get("/console/nothing.js").fails(404, "not_found", "nothing.js");
     http.get("/console/traces/7").fails(400, "invalid", "32 hexadecimal");
+    http.get("/console/program/first").fails(400, "invalid", "its number");
+    http.get("/console/program/1").fails(404, "not_found", "keeps no program");
     http.get("/console/letters?reason=poisn").fails(400, "invalid", "`poison`");
     http.get("/console/letters?limit=-1").fails(400, "invalid", "`limit`");
 }
@@ -206,7 +208,11 @@ fn roles(http: &Http, node: &Node, files: &Path) {
     assert_eq!(observer.shows("cluster", |cluster| cluster["devices"][1]["shards"] == 1_024)["you"]["role"], "observe");
     observer.post("/console/operate/backup", "{}").fails(403, "denied", "require the role `operate`");
 
+    assert_eq!(observer.shows("program", |_| true), json!({"current": null, "revisions": []}));
+    observer.get("/console/program/1").fails(403, "denied", "`operate`");
+
     let member = issue("operate", "-team");
+    member.get("/console/program").fails(403, "denied", "`default`");
     let cluster = member.shows("cluster", |cluster| cluster["nodes"][0]["answers"] == true);
     assert!(cluster["you"]["tenant"] == "-team" && cluster["devices"] == json!([]), "{cluster}");
     assert_eq!(member.shows("slow", |_| true)["hours"], json!([]));
