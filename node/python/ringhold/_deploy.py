@@ -11,7 +11,7 @@ from typing import Any
 from . import _native
 from ._actors import BaseActors
 from ._processes import Node, Processes
-from ._schema.classes import is_actor_class
+from ._schema.classes import is_actor_class, type_name
 from ._translate import Pending, Translation
 from .errors import Error, Overloaded, SourceError
 
@@ -61,6 +61,8 @@ class Deployer:
                 return False
             if not nodes:
                 raise Error("cannot deploy: no node is running. Start them first")
+            if not processes.deployed.classes:
+                self._check_program(nodes[0], classes)
             types = [found for node in nodes for found in self._ask(node, "actor", "types")]
             self._check_upgrade(nodes[0], sections, types)
             self._check_memory(len(nodes), types, state_bytes)
@@ -91,6 +93,13 @@ class Deployer:
     def _counts(self, nodes: list[Node]) -> list[tuple[int, int]]:
         devices = [device for node in nodes for device in self._ask(node, "devices")["devices"]]
         return [(device["timers"] + device["inbox_used"], device["handled"]) for device in devices]
+
+    def _check_program(self, node: Node, classes: Sequence[type]) -> None:
+        """Nodes that have started without classes may run the cluster's program, which the deploy replaces."""
+        revisions = self._processes.ask(node, "program").get("revisions", [])
+        running = {found["name"] for revision in revisions if revision["nodes"] for found in revision["types"]}
+        if missing := sorted(running - set(map(type_name, classes))):
+            raise Error(f"cannot deploy: the cluster also runs the type `{missing[0]}`. Deploy all classes together")
 
     def _check_upgrade(self, node: Node, sections: dict[str, Any], types: list[Any]) -> None:
         file = self._processes.configure(node.name, sections)

@@ -42,6 +42,12 @@ class Deployed:
         """Notes that the nodes have stopped with no messages but delayed ones."""
         _write(self._file, History(self._history.layouts, Pending.DELAYED))
 
+    def record_running(self) -> None:
+        """Withdraws that note, because nodes that start without classes run the stored ones."""
+        if self._history.layouts:
+            self._history = History(self._history.layouts, Pending.ANY)
+            _write(self._file, self._history)
+
     @contextlib.contextmanager
     def starting(self, translation: Translation, has_started: Callable[[], bool]) -> Iterator[None]:
         """Stores the layouts before a node can convert its data, and withdraws them if none starts."""

@@ -157,6 +157,7 @@ class Processes:
             self.deployed = Deployed(self.data_dir)
             if not isinstance(source, list):
                 self.sections |= {"actors": {**self.sections.get("actors", {}), "source": source}} if source else {}
+                self.deployed.record_running()
                 self._start(count)
                 return
             translation = self.deployed.translate(source)

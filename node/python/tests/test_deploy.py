@@ -2,6 +2,7 @@
 
 import asyncio
 import itertools
+import json
 import subprocess
 from collections import deque
 from datetime import timedelta
@@ -235,14 +236,26 @@ def test_a_restored_backup_refuses_another_class_and_then_starts_with_its_own(lo
     with ringhold.start(actors=old, timeout=120) as cluster:
         cluster.actors(old)[1].add(5)
         cluster.admin.backup(tmp_path / "backup")
-    (source := tmp_path / "old.rs").write_text(translate([old]).text)
-    restore = ["cluster", "restore", tmp_path / "backup", "--data-dir", data := tmp_path / "data", "--actors", source]
+    restore = ["cluster", "restore", tmp_path / "backup", "--data-dir", data := tmp_path / "data"]
     subprocess.run([cluster.binary, *restore], check=True, capture_output=True)
     with pytest.raises(ringhold.Error, match="did not start: checkpoint .* `counter` has the layout"):
         ringhold.start(actors=new, data_dir=data)
     for count, cls in enumerate([old, new], 6):
         with ringhold.start(actors=cls, data_dir=data, timeout=120) as cluster:
             assert cluster.actors(cls)[1].add(1) == count
+
+
+def test_a_data_directory_runs_its_classes_without_them_and_they_are_deployed_together(load, tmp_path):
+    account, counter = load(FIRST).Account, load(COUNTER.format(1)).Counter
+    with ringhold.start(actors=[account, counter], data_dir=tmp_path / "data", timeout=120) as cluster:
+        cluster.actors(counter)[1].add(5)
+    edited = load(COUNTER.format(1) + "    more: int").Counter
+    with ringhold.start(data_dir=tmp_path / "data", timeout=120) as cluster:
+        assert cluster.actors(counter)[1].add(1) == 6
+        assert json.loads((tmp_path / "data/python-layouts.json").read_text())["pending"] == "ANY"
+        with pytest.raises(ringhold.Error, match="also runs the type `account`"):
+            cluster.deploy(edited)
+        assert cluster.deploy(edited, account)[1].add(1) == 7
 
 
 def test_an_actor_that_never_settles_can_be_repaired(load):
