@@ -145,7 +145,7 @@ fn wrong_input(http: &Http) {
     http.get("/console/nothing.js").fails(404, "not_found", "nothing.js");
     http.get("/console/traces/7").fails(400, "invalid", "32 hexadecimal");
     http.get("/console/program/first").fails(400, "invalid", "its number");
-    http.get("/console/program/1").fails(404, "not_found", "keeps no program");
+    http.get("/console/program/1").fails(409, "conflict", "keeps no program");
     http.get("/console/letters?reason=poisn").fails(400, "invalid", "`poison`");
     http.get("/console/letters?limit=-1").fails(400, "invalid", "`limit`");
 }
