@@ -7,7 +7,7 @@ use ringhold_wire::tls::unhex;
 use ringhold_wire::wire;
 use ringhold_wire::wire::admin::TokenRecord;
 
-use super::tokens::{FACT, TOKEN_KEPT_S};
+use super::tokens::{FACT, LENGTH_BYTES, TOKEN_KEPT_S};
 use super::{Outcome, State};
 
 /// The first version in which a cluster records access tokens.
@@ -17,8 +17,6 @@ pub const RECORDS_TOKENS_SINCE: u16 = 5;
 const RECORDS_MAX: usize = 10_000;
 
 const RECORD: [u8; 2] = [FACT, 32];
-/// The length that precedes an encoded value.
-const LENGTH_BYTES: usize = 4;
 
 impl State {
     /// Returns the recorded access tokens. Some may have expired, or be revoked.

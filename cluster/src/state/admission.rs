@@ -74,6 +74,9 @@ impl State {
         }
         let draining = self.nodes.get(&number).is_some_and(|before| before.draining);
         self.nodes.insert(number, Member { draining, ..member });
+        if !self.nodes[&number].has_source() {
+            self.forget_revision_of(number);
+        }
         if is_new_cluster {
             self.begin_rebalance();
             self.begin_copies();

@@ -207,6 +207,7 @@ impl State {
         }
         self.nodes.remove(&node);
         self.given_up.remove(&node);
+        self.forget_revision_of(node);
         self.devices.retain(|_, device| device.node != node);
         for device in self.devices.values_mut() {
             device.replicate(device.replicas.iter().copied().filter(|replica| *replica != node).collect());

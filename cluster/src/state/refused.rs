@@ -116,7 +116,7 @@ pub enum Refused {
     )]
     OlderType { name: String, to: DeviceNumber, node: NodeNumber },
     #[error(
-        "the node lacks actor types that the cluster runs from a source file: `{}`. Start it with the same file (`--actors`)",
+        "the node lacks actor types that the cluster runs from a source file: `{}`. Give it that file (`--actors`), which `ringhold program source` prints",
         .0.join("`, `")
     )]
     MissingTypes(Vec<String>),

@@ -15,6 +15,8 @@ pub(super) const REVOKED: u8 = 0xff;
 /// identifies the value: 0 is the setting `rebalance`, 1 and 2 belong to `min_copies`, 3 and 4 to idempotency keys,
 /// 5 to dead letters, 16 to 18 to scheduled backups, 32 to access tokens, and 48 to 51 to the program.
 pub(super) const FACT: u8 = 0xfd;
+/// The length that precedes an encoded value. A value in a key is stored without it.
+pub(super) const LENGTH_BYTES: usize = 4;
 /// How long an expired token or certificate is remembered, if there is room: a node whose clock is behind may still
 /// accept it.
 pub(super) const TOKEN_KEPT_S: u64 = 24 * 3_600;

@@ -34,7 +34,7 @@ pub fn check(
         Some(file) => Some(Source::open(file)?),
         None => None,
     };
-    let registry = types.with_source_or(&args, || NodeSettings::source_file_in(source.as_ref()?))?;
+    let registry = types.with_source_of(&args, source.as_ref())?;
     let registry = registry.or_program(|| last_program(values_of(source.clone(), globals)))?;
     match preflight::load_checked(source, &overrides(globals), &registry, preflight::check) {
         Ok(_) => {

@@ -145,7 +145,7 @@ fn uses_data_directory(command: &Command) -> bool {
 fn run(cli: Cli, types: BuiltIn, output: Output) -> Result<u8, Failure> {
     let globals = &cli.globals;
     let _handover = uses_data_directory(&cli.command).then(|| config::handover(globals));
-    let described = |types: BuiltIn| types.for_describing(&SourceArgs::default(), globals);
+    let described = |types: BuiltIn| types.for_describing(&SourceArgs::default(), globals, || None);
     match cli.command {
         #[cfg(feature = "demo")]
         Command::Demo(options) => demo::run(&options, globals, types.registry, output),

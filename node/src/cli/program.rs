@@ -9,12 +9,12 @@ use ringhold_wire::wire::program::{Program, RevisionSource};
 use super::backup::BACKUP;
 use super::exit::{self, Failure};
 use super::output::{Output, Table, printable};
+use super::types::last_known;
 use super::{Globals, config, connect, location, values};
 use crate::backup;
 use crate::client::admin::program::{nodes_of, program_json, source_json};
 use crate::client::{self, Code};
 use crate::config::Location;
-use crate::membership::LastView;
 use crate::runtime::time::utc;
 
 #[derive(Args)]
@@ -53,29 +53,33 @@ pub(super) fn run(options: &Options, globals: &Globals, output: Output) -> Resul
     if options.local {
         return show(&last_state(globals)?);
     }
-    connect::run(globals, async |admin| match options.command {
+    let shown = connect::run(globals, async |admin| match options.command {
         None => show_revisions(&admin.program().await?, output),
         Some(Command::Source { revision }) => show_source(&admin.program_source(revision).await?, output),
+    });
+    shown.map_err(|failure| match failure.code {
+        exit::UNREACHABLE => failure.and("with `--local`, the command reads the data directory instead"),
+        _ => failure,
     })
 }
 
 fn last_state(globals: &Globals) -> Result<State, Failure> {
     let data_dir = config::values(globals)?.node.data_dir;
-    let view = LastView::at(&data_dir).ok_or_else(|| {
+    let member = last_known(&data_dir).ok_or_else(|| {
         let text = format!(
-            "cannot read the program in {}: its file MEMBER is missing, unreadable or damaged. Name the directory of a node \
-             that has run (`--data-dir`), or a backup (`--backup`)",
+            "cannot read the program in {}: it has no readable record of a cluster. Name the directory of a node that has \
+             run (`--data-dir`), or a backup (`--backup`)",
             data_dir.display()
         );
         Failure::coded(Code::NotFound, text)
     })?;
-    Ok(view.into_member().known.state)
+    Ok(member.known.state)
 }
 
 fn show_revisions(program: &Program, output: Output) -> Result<u8, Failure> {
     output.result(program_json(program), || {
         if program.revisions.is_empty() {
-            return "the cluster keeps no program: no node has run a source file (`node start --actors`)\n".into();
+            return "the cluster keeps no program: no node has run a source file (`node start --actors`), or only with an earlier release\n".into();
         }
         let mut table = Table::new([">REVISION", "TIME (UTC)", "AUTHOR", "FILE", "TYPES", "RUNS ON"]);
         for revision in &program.revisions {

@@ -8,15 +8,16 @@ use clap::Args;
 use ringhold_cluster::state::State;
 use ringhold_kernels::registry::{self, Registry, SourceText};
 use ringhold_source::{Program, RegisterError};
+use ringhold_storage::folder::DataFolder;
 use ringhold_wire::wire::program::{Revision, RevisionSource, RevisionType};
 
 use super::exit::{self, Failure};
 use super::output::printable;
 use super::values::path;
-use super::{Globals, checker, config};
+use super::{Globals, checker, storage};
 use crate::client::Code;
 use crate::config::{Config, NodeSettings, Source};
-use crate::membership::LastView;
+use crate::membership::{LastView, StoppedMember};
 
 #[derive(Args, Clone, Debug, Default)]
 pub(super) struct SourceArgs {
@@ -24,7 +25,7 @@ pub(super) struct SourceArgs {
     #[arg(long, value_name = "FILE", value_parser = path())]
     pub actors: Option<PathBuf>,
 
-    /// Use only the actor types of this binary, although the cluster keeps a program
+    /// Use only the actor types of this binary, and neither `actors.source` nor the cluster's program
     #[arg(long, conflicts_with = "actors")]
     pub no_program: bool,
 }
@@ -54,58 +55,76 @@ impl Types {
 
     /// Returns the types for a cluster that continues from this state.
     pub fn or_program_of(self, state: &State) -> Result<Registry, Failure> {
-        self.or_program(|| state.source(state.current_revision()?))
+        self.or_program(|| state.current_source())
     }
 }
 
-/// Returns the revision that the node with this configuration would start without a file. The node may be running.
+/// Returns the last knowledge of the node with this data directory. The node may be running.
+pub(super) fn last_known(data_dir: &Path) -> Option<StoppedMember> {
+    let viewed = LastView::at(data_dir).map(LastView::into_member);
+    // A restored node stores its first view when it starts.
+    viewed.or_else(|| storage::member(&DataFolder::inspect(data_dir).ok()?).ok()?.ok()?)
+}
+
+/// Returns the revision that the node with this configuration would start without a file.
 pub(super) fn last_program(config: Result<Config, Failure>) -> Option<RevisionSource> {
-    LastView::at(&config.ok()?.node.data_dir)?.program()
+    let member = last_known(&config.ok()?.node.data_dir)?;
+    member.known.state.source_to_start(member.number)
+}
+
+/// The origin of the types that are not compiled into the binary.
+enum Origin {
+    File(PathBuf),
+    Cluster,
+    Nowhere,
+}
+
+impl SourceArgs {
+    /// An option overrides the configuration, whose errors are reported when it is loaded.
+    fn origin(&self, config: Option<&Source>) -> Origin {
+        let configured = config.filter(|_| !self.no_program).and_then(NodeSettings::source_file_in);
+        match self.actors.clone().or(configured) {
+            Some(file) => Origin::File(file),
+            None if self.no_program || config.is_some_and(NodeSettings::ignores_program_in) => Origin::Nowhere,
+            None => Origin::Cluster,
+        }
+    }
 }
 
 impl BuiltIn {
     /// Adds the types of the file that the option or the configuration names, if any.
     pub(super) fn with_source(self, args: &SourceArgs, globals: &Globals) -> Result<Types, Failure> {
-        self.with_source_or(args, || configured(globals))
+        self.with_source_of(args, config_file(globals).as_ref())
     }
 
-    /// Like [`BuiltIn::with_source`], with a function that returns the configuration's file.
-    pub(super) fn with_source_or(
+    /// Like [`BuiltIn::with_source`], for this configuration.
+    pub(super) fn with_source_of(self, args: &SourceArgs, config: Option<&Source>) -> Result<Types, Failure> {
+        match args.origin(config) {
+            Origin::File(file) => self.with_compiled_source(compile_file(&file)?).map(Types::Decided),
+            Origin::Cluster => Ok(Types::OfCluster(self)),
+            Origin::Nowhere => Ok(Types::Decided(self.registry)),
+        }
+    }
+
+    /// Returns the types for a command that only describes data. It still works while the configured file or the program has
+    /// errors. `find` is called if the cluster's program applies.
+    pub(super) fn for_describing(
         self,
         args: &SourceArgs,
-        configured: impl FnOnce() -> Option<PathBuf>,
-    ) -> Result<Types, Failure> {
-        let file = args.actors.clone().or_else(configured);
-        match (file, args.no_program) {
-            (Some(_), true) => Err(Failure::usage(
-                "cannot use --no-program: the configuration names a file. Remove `actors.source` too",
-            )),
-            (Some(file), false) => self.with_compiled_source(compile_file(&file)?).map(Types::Decided),
-            (None, true) => Ok(Types::Decided(self.registry)),
-            (None, false) => Ok(Types::OfCluster(self)),
-        }
-    }
-
-    /// Returns the types for a command that only describes data. It still works while the configured file has errors.
-    pub(super) fn for_describing(self, args: &SourceArgs, globals: &Globals) -> Result<Registry, Failure> {
-        if args.actors.is_some() {
-            return self.with_source(args, globals)?.or_program(|| None);
-        }
-        match configured(globals).map(|file| compile_file(&file)) {
-            Some(Ok(compiled)) => self.with_compiled_source(compiled),
-            Some(Err(_)) | None => Ok(self.registry),
-        }
-    }
-
-    /// Like [`BuiltIn::for_describing`], for the data in the node's directory.
-    pub(super) fn for_describing_stored(self, args: &SourceArgs, globals: &Globals) -> Result<Registry, Failure> {
-        if args.actors.is_some() || args.no_program || configured(globals).is_some() {
-            return self.for_describing(args, globals);
-        }
-        let source = last_program(config::values(globals)).filter(|source| self.may_run(&source.revision));
-        match source.map(compile_revision) {
-            Some(Ok(compiled)) => self.with_compiled_source(compiled),
-            Some(Err(_)) | None => Ok(self.registry),
+        globals: &Globals,
+        find: impl FnOnce() -> Option<RevisionSource>,
+    ) -> Result<Registry, Failure> {
+        let compiled = match args.origin(config_file(globals).as_ref()) {
+            Origin::File(file) if args.actors.is_some() => Some(compile_file(&file)?),
+            Origin::File(file) => compile_file(&file).ok(),
+            Origin::Cluster => {
+                find().filter(|source| self.may_run(&source.revision)).and_then(|source| compile_revision(source).ok())
+            }
+            Origin::Nowhere => None,
+        };
+        match compiled {
+            Some(compiled) => self.with_compiled_source(compiled),
+            None => Ok(self.registry),
         }
     }
 
@@ -171,7 +190,11 @@ struct Compiled {
 fn compile_file(path: &Path) -> Result<Compiled, Failure> {
     let name = printable(&path.display().to_string());
     let file = path.file_name().unwrap_or_default().to_string_lossy().into_owned();
-    compile(SourceText { file, text: checker::read(path, &name)? }, name)
+    let text = checker::read(path, &name).map_err(|failure| {
+        let remedy = "a node that has run this file starts without it, if you leave out `--actors` and `actors.source`";
+        if path.exists() { failure } else { failure.and(remedy) }
+    })?;
+    compile(SourceText { file, text }, name)
 }
 
 fn compile_revision(RevisionSource { revision, text }: RevisionSource) -> Result<Compiled, Failure> {
@@ -190,9 +213,8 @@ fn cannot_load(name: &str, code: Code, why: &str) -> Failure {
     Failure::coded(code, format!("cannot load the actors of {name}: {why}"))
 }
 
-/// Returns the configuration's source file. The errors of a configuration are reported when it is loaded.
-fn configured(globals: &Globals) -> Option<PathBuf> {
-    NodeSettings::source_file_in(&Source::open(globals.config.as_deref()?).ok()?)
+fn config_file(globals: &Globals) -> Option<Source> {
+    Source::open(globals.config.as_deref()?).ok()
 }
 
 #[cfg(test)]

@@ -22,7 +22,7 @@ use ringhold_wire::wire::program::{Program, Revision, RevisionSource, RevisionTy
 use ringhold_wire::wire::{self, Code, Failed};
 use serde::{Deserialize, Serialize};
 
-use super::tokens::FACT;
+use super::tokens::{FACT, LENGTH_BYTES};
 use super::{Member, NodeNumber, State};
 
 /// The first version in which a cluster keeps its program.
@@ -121,17 +121,18 @@ impl State {
     }
 
     /// Returns the revision for a node that starts without a file. A member keeps its revision, so that a crash never upgrades it.
-    pub fn revision_to_start(&self, node: NodeNumber) -> Option<u32> {
-        match self.nodes.get(&node) {
-            Some(member) if !member.has_source() => None,
-            Some(_) => self.recorded_revision(node).or_else(|| self.current_revision()),
-            None => self.revision_for_new_node(),
-        }
+    pub fn source_to_start(&self, node: NodeNumber) -> Option<RevisionSource> {
+        self.source(self.revision_to_start(node)?)
     }
 
-    /// Returns the current revision, unless some member runs without a source file.
-    pub fn revision_for_new_node(&self) -> Option<u32> {
-        self.current_revision().filter(|_| self.nodes.values().all(Member::has_source))
+    fn revision_to_start(&self, node: NodeNumber) -> Option<u32> {
+        let has_source = self.nodes.get(&node).is_some_and(Member::has_source);
+        self.recorded_revision(node).or_else(|| self.current_revision().filter(|_| has_source))
+    }
+
+    /// Returns the current revision with its text. New nodes, restores and recoveries use it.
+    pub fn current_source(&self) -> Option<RevisionSource> {
+        self.source(self.current_revision()?)
     }
 
     /// Returns a kept revision with its text.
@@ -176,6 +177,13 @@ impl State {
         }
     }
 
+    /// Forgets the revision of a node that was removed, or has started without a source file.
+    pub(super) fn forget_revision_of(&mut self, node: NodeNumber) {
+        if self.version() >= Some(PROGRAM_SINCE) {
+            self.remove_entry(RUNS, node.into());
+        }
+    }
+
     /// Gives the first node of a new cluster this revision, and forgets the revisions of the previous nodes.
     pub(super) fn pass_program_to(&mut self, founder: NodeNumber, revision: Option<u32>) {
         self.tokens.retain(|key, _| !key.starts_with(&RUNS));
@@ -199,8 +207,7 @@ impl State {
 
     fn add_revision(&mut self, number: u32, NewRevision { revision, source, schemas }: NewRevision) {
         let encoded = wire::encode(&Revision { number, ..revision }).expect("it is smaller than its command");
-        // The key's end delimits the content, so its length is left out.
-        self.insert_entry(REVISION, number.into(), &encoded[4..], 0);
+        self.insert_entry(REVISION, number.into(), &encoded[LENGTH_BYTES..], 0);
         self.insert_entry(SOURCE, number.into(), &source, 0);
         for (layout_hash, schema) in &schemas {
             if self.entry(SCHEMA, *layout_hash).is_none() {

@@ -17,6 +17,7 @@ fn text(text: &str) -> NewRevision {
 fn start(state: &mut State, node: u8, new: Option<NewRevision>) {
     let mut admission = admission(node, &["cpu0"]);
     admission.cluster = state.cluster.as_ref().unwrap().id;
+    admission.member.versions = (1, PROGRAM_SINCE);
     admission.member.types.extend(new.as_ref().map(|_| from_source("bank.account")));
     state.apply(Command::Admit(admission)).unwrap();
     let (node, _) = state.by_id(&[node; 16]).unwrap();
@@ -48,12 +49,12 @@ fn members_keep_their_revisions_and_a_new_node_gets_the_newest_in_use() {
     let program = state.program();
     assert_eq!((program.current, numbers(&state)), (Some(2), vec![1, 2]));
     assert_eq!(program.nodes, BTreeMap::from([("n1".into(), 1), ("n2".into(), 2), ("n3".into(), 1)]));
-    assert_eq!([1, 2, 3, 4].map(|node| state.revision_to_start(node)), [1, 2, 1, 2].map(Some));
-    assert_eq!(state.find_source(None).unwrap().text, "new");
+    assert_eq!([1, 2, 3].map(|node| state.revision_to_start(node)), [1, 2, 1].map(Some));
+    assert_eq!(state.current_source().unwrap().text, "new");
 
     // The node that tried the new text goes back.
     start(&mut state, 2, Some(text("old")));
-    assert_eq!((state.revision_for_new_node(), numbers(&state)), (Some(1), vec![1, 2]));
+    assert_eq!((state.current_revision(), numbers(&state)), (Some(1), vec![1, 2]));
     start(&mut state, 3, Some(text("new")));
     assert_eq!((state.current_revision(), numbers(&state)), (Some(2), vec![1, 2]));
     state.apply(Command::Remove { node: 3 }).unwrap();
@@ -72,12 +73,16 @@ fn a_return_to_a_text_that_no_node_runs_is_a_new_revision() {
 fn a_node_that_has_started_without_a_source_file_gets_none() {
     let mut state = running(&[(1, "old"), (2, "old")]);
     start(&mut state, 2, None);
-    assert_eq!([1, 2, 3].map(|node| state.revision_to_start(node)), [Some(1), None, None]);
+    assert_eq!(
+        [state.revision_to_start(1), state.revision_to_start(2), state.current_revision()],
+        [Some(1), None, Some(1)]
+    );
     start(&mut state, 1, None);
     assert_eq!((state.current_revision(), numbers(&state)), (None, vec![1]));
     let unnamed = state.find_source(None).unwrap_err();
     assert!(unnamed.code() == Code::NotFound && unnamed.text.ends_with("these revisions: 1"), "{unnamed}");
     assert_eq!(state.find_source(Some(1)).unwrap().text, "old");
+    assert_eq!(state.entries(RUNS).count(), 0, "a later start with a file must not find them");
 }
 
 #[test]

@@ -120,7 +120,7 @@ codes! {
     65 Denied "denied" => Denied, 403 denied, 1, Useless;
     /// The node rejected a value in the request.
     66 InvalidRequest "invalid_request" => Error, 409 conflict, 1, Useless;
-    /// The node, device, tenant, setting, backup or producer does not exist.
+    /// The node, device, tenant, setting, backup, producer or revision does not exist.
     67 NotFound "not_found" => Error, 409 conflict, 1, Useless;
     /// The state or configuration of the cluster does not allow the request.
     68 Conflict "conflict" => Error, 409 conflict, 1, Useless;

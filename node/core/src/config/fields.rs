@@ -95,7 +95,7 @@ impl Device {
 impl NodeSettings {
     /// Visits every field, with its rule and its documentation.
     pub(super) fn visit<V: Visitor>(&mut self, v: &mut V) {
-        let NodeSettings { config, source_file, fast_types, shares_gpu } = self;
+        let NodeSettings { config, source_file, ignores_program, fast_types, shares_gpu } = self;
         let node = &mut config.node;
         v.section("node", "The node itself.");
         v.field("name", &mut node.name, Optional(Name, "node-1"), "A name for display. Unset: the host's name.");
@@ -281,6 +281,13 @@ impl NodeSettings {
             Optional(PathTo, "/etc/ringhold/actors.rs"),
             "A Rust file with actor types, which the node compiles when it starts: see docs/source-files.md. They replace \
              the sample types, and are `committed`. `--actors` overrides it.",
+        );
+        v.field(
+            "program",
+            ignores_program,
+            Choice(&[("on", false), ("off", true)]),
+            "On: a node without a source file runs the one that its cluster keeps: see docs/program.md. Off: it runs only \
+             the types of its binary, as with `--no-program`.",
         );
         v.field(
             "fast",

@@ -14,6 +14,8 @@ use super::{Config, Error, Invalid, Overrides, Problem, Source, check, read, rul
 pub struct NodeSettings {
     pub(super) config: Config,
     pub(super) source_file: Option<PathBuf>,
+    /// The opposite of `actors.program`.
+    pub(super) ignores_program: bool,
     pub(super) fast_types: Vec<String>,
     /// `share` of the devices that set it, by their index.
     pub(super) shares_gpu: BTreeMap<usize, bool>,
@@ -86,6 +88,16 @@ impl NodeSettings {
         read::read(source.text().ok()?, &mut settings, &mut Vec::new());
         let is_valid = check::values(&settings).iter().all(|problem| problem.field != SOURCE_FIELD);
         settings.source_file.filter(|_| is_valid)
+    }
+
+    /// Returns whether `actors.program` is off, whatever problems the configuration has.
+    #[doc(hidden)]
+    pub fn ignores_program_in(source: &Source) -> bool {
+        let mut settings = NodeSettings::default();
+        if let Ok(text) = source.text() {
+            read::read(text, &mut settings, &mut Vec::new());
+        }
+        settings.ignores_program
     }
 
     /// Returns the problem for a node that would ignore the source file, because the registry lacks its types.

@@ -13,7 +13,6 @@ use ringhold_storage::blocks::Reopening;
 use ringhold_storage::checkpoints::Checkpoints;
 use ringhold_storage::folder::{DataFolder, Membership};
 use ringhold_storage::raft_log::{self, RaftLog};
-use ringhold_wire::wire::program::RevisionSource;
 use serde::{Deserialize, Serialize};
 use tokio::time::sleep;
 
@@ -66,11 +65,6 @@ impl LastView {
     /// If the log cannot be read.
     pub fn was_stored(log: &RaftLog) -> Result<bool, raft_log::Error> {
         Ok(log.record(HAS_VIEW)?.is_some())
-    }
-
-    /// Returns the revision of the program that the node would start without a file.
-    pub fn program(&self) -> Option<RevisionSource> {
-        self.state.source(self.state.revision_to_start(self.facts.belongs.number)?)
     }
 
     /// Returns the addresses of the other members.

@@ -20,8 +20,10 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(250);
 pub(crate) enum StoredProgram {
     /// The revision to start, or `None` for the types of the binary.
     Known(Option<Box<RevisionSource>>),
-    /// The node is new, or has not yet received the agreed state.
-    Unknown,
+    /// The node belongs to no cluster yet.
+    NewNode,
+    /// The node has joined with a source file, but has not yet received the agreed state.
+    NotReceived,
 }
 
 /// Reads the program of a stopped node.
@@ -29,7 +31,7 @@ pub(crate) enum StoredProgram {
 /// # Errors
 /// If the log cannot be read.
 pub(crate) fn stored_program(log: &RaftLog, view: Option<LastView>) -> Result<StoredProgram, Error> {
-    let Some(logged) = stopped_member(log)? else { return Ok(StoredProgram::Unknown) };
+    let Some(logged) = stopped_member(log)? else { return Ok(StoredProgram::NewNode) };
     // A node that rejoins has lost entries that its view includes. After a recovery, the view belongs to the old cluster.
     let viewed = view.map(LastView::into_member).filter(|viewed| {
         let index = |last: Option<(u64, u64)>| last.map(|(_, index)| index);
@@ -37,10 +39,10 @@ pub(crate) fn stored_program(log: &RaftLog, view: Option<LastView>) -> Result<St
     });
     let member = viewed.unwrap_or(logged);
     let state = &member.known.state;
-    if !state.nodes.contains_key(&member.number) && !join::is_founder(log)? {
-        return Ok(StoredProgram::Unknown);
+    if !state.nodes.contains_key(&member.number) && join::has_joined_with_source(log)? {
+        return Ok(StoredProgram::NotReceived);
     }
-    let source = state.revision_to_start(member.number).and_then(|revision| state.source(revision));
+    let source = state.source_to_start(member.number);
     Ok(StoredProgram::Known(source.map(Box::new)))
 }
 
@@ -54,7 +56,15 @@ impl Cluster {
     /// [keeps its program](Cluster::keeps_program).
     pub(crate) async fn record_program(&self, registry: &Registry) {
         let author = format!("node {}", self.known.lock().name);
-        let Some(new) = NewRevision::of(registry, author, self.options.network.wall_us()) else { return };
+        let Some(new) = NewRevision::of(registry, author, self.options.network.wall_us()) else {
+            if let Some(revision) = self.state().current_revision() {
+                tracing::warn!(
+                    "the node runs only its binary's actor types, but other nodes run revision {revision} of the cluster's \
+                     program. To run that too, print it with `ringhold program source`, and name it with `--actors`"
+                );
+            }
+            return;
+        };
         let node = self.number();
         loop {
             let seen = self.changes();
@@ -90,6 +100,6 @@ impl Cluster {
         if has_source && self.keeps_program() && state.current_revision().is_none() {
             return Err(self.is_starting());
         }
-        Ok(state.revision_for_new_node().and_then(|revision| state.source(revision)))
+        Ok(state.current_source())
     }
 }

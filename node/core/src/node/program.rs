@@ -25,11 +25,12 @@ pub async fn find_program(
     waits_for: &WaitsFor,
 ) -> Result<Option<RevisionSource>, Error> {
     let Environment { network, storage, .. } = environment;
-    let (log, view) = (storage.control.clone(), storage.folder.as_ref().and_then(LastView::of));
+    let log = storage.control.clone();
+    let view = storage.folder.as_ref().and_then(LastView::of);
     match on(&*storage.jobs, move || membership::stored_program(&log, view)).await? {
         StoredProgram::Known(source) => return Ok(source.map(|source| *source)),
-        StoredProgram::Unknown if config.node.join.is_empty() => return Ok(None),
-        StoredProgram::Unknown => {}
+        StoredProgram::NewNode if config.node.join.is_empty() => return Ok(None),
+        StoredProgram::NewNode | StoredProgram::NotReceived => {}
     }
     let cluster = member(config, &[], &Registry::new(), storage, network, Default::default());
     let mut asking = std::pin::pin!(cluster.ask_for_program(waits_for));

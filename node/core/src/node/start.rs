@@ -454,7 +454,8 @@ async fn record_program(
     tasks: &CriticalTasks,
 ) -> Result<(), Error> {
     if !cluster.keeps_program() {
-        let (cluster, registry) = (cluster.clone(), registry.clone());
+        let cluster = cluster.clone();
+        let registry = registry.clone();
         tasks.spawn("records the node's source file", async move { cluster.record_program(&registry).await });
         return Ok(());
     }

@@ -24,7 +24,7 @@ use serde_json::{Value, json};
 
 use super::exit::{self, Failure};
 use super::output::{Output, Table, bytes, counted, number};
-use super::types::BuiltIn;
+use super::types::{BuiltIn, last_program};
 use super::{ActorArgs, Globals, StorageCommand, config, left_out, location};
 use crate::admin::audit::{Audit, By, Change};
 use crate::client::admin::backup::{self, StagedDirectory};
@@ -46,7 +46,7 @@ pub fn run(command: &StorageCommand, globals: &Globals, types: BuiltIn, output: 
         StorageCommand::List => list(&Store::inspect(globals)?, output),
         StorageCommand::Verify => verify::run(globals, output),
         StorageCommand::Show { device, type_name, key, epoch, source } => {
-            let registry = &types.for_describing_stored(source, globals)?;
+            let registry = &types.for_describing(source, globals, || last_program(config::values(globals)))?;
             let store = Store::inspect(globals)?;
             let epoch = store.epoch(device, *epoch)?;
             match (type_name, key) {
@@ -136,7 +136,7 @@ fn config_of_existing_directory(globals: &Globals) -> Result<Config, Failure> {
 
 /// Reads the node's view of its cluster from a data directory; `None` if the node belongs to no cluster. The inner error describes
 /// damage to the Raft log, which does not prevent an export.
-fn member(folder: &DataFolder) -> Result<Result<Option<StoppedMember>, String>, blocks::Error> {
+pub(super) fn member(folder: &DataFolder) -> Result<Result<Option<StoppedMember>, String>, blocks::Error> {
     let control = folder.control_path();
     if !control.exists() {
         return Ok(Ok(None));

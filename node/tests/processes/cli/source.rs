@@ -1,5 +1,6 @@
 //! Nodes that run the actor types of a source file.
 
+use std::cell::RefCell;
 use std::fs;
 use std::path::Path;
 
@@ -280,9 +281,10 @@ fn a_node_without_a_type_does_not_join_and_receives_none_of_its_actors() {
         |name: &str| format!("[node]\nname = \"{name}\"\nlease = \"20s\"\n[[devices]]\nkind = \"cpu\"\nworkers = 1");
     let first = Node::start_with(folders[0].path(), &configure(folders[0].path(), METERS, &device("a")));
     ringhold(&first, &["cluster", "settings", "rebalance=manual"]).ends(0);
-    let (folder, config) = (folders[1].path(), device("b"));
+    let folder = folders[1].path();
+    let config = RefCell::new(device("b"));
     let start = |options: &[&str]| {
-        fs::write(folder.join("node.toml"), &config).unwrap();
+        fs::write(folder.join("node.toml"), &*config.borrow()).unwrap();
         let args =
             ["node", "start", "--json", "--config", "node.toml", "--join", &first.address, "--listen", "127.0.0.1:0"];
         Node::spawn(
@@ -298,7 +300,9 @@ fn a_node_without_a_type_does_not_join_and_receives_none_of_its_actors() {
 
     fs::write(folder.join("meters.rs"), METERS).unwrap();
     start(&["--actors", "meters.rs"]).unwrap().stop();
-    let _second = start(&["--no-program"]).unwrap();
+    config.borrow_mut().push_str("\n[actors]\nprogram = \"off\"");
+    let second = start(&[]).unwrap();
+    assert!(second.log().contains("other nodes run revision 1"), "{}", second.log());
     assert_eq!(used(&first, 5), 5);
     let devices = ringhold(&first, &["cluster", "devices", "--json"]).ends(0).json();
     let target =

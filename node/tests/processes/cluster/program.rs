@@ -119,6 +119,7 @@ fn a_backup_is_restored_without_the_file_or_with_a_later_one() {
     assert_eq!(place.offline("none", &["program", "--local"]).0, 1);
 
     place.output("same", &["cluster", "restore", "backup"]);
+    assert_eq!(place.output("same", &["program", "source", "--local"]), FIRST);
     let same = place.start("same", &[]);
     assert_eq!((revisions(&same), add_one(&same)), (json!([["node a", ["same"]]]), json!(4)));
     same.stop();

@@ -9,7 +9,7 @@ use tokio::time::{Instant, sleep};
 use super::super::MembershipRecord;
 use super::super::calls::call;
 use super::super::protocol::{Join, Joined, Message, NotJoined, Reply};
-use super::record::{joined_through, keep, keep_joined_through};
+use super::record::{joined_through, keep, keep_joined_through, keep_joined_with_source};
 use super::{ATTEMPT_TIMEOUT, Error, JOIN_TIMEOUT, Joining, LOG_INTERVAL, PAUSE, each};
 
 impl Joining<'_> {
@@ -19,6 +19,9 @@ impl Joining<'_> {
             self.ask_until_answered(|address| async move { self.ask_to_join(&address).await }).await?;
         let belongs = MembershipRecord { cluster, cluster_name, number, founder: false };
         keep_joined_through(&self.options.log, &address)?;
+        if self.member().has_source() {
+            keep_joined_with_source(&self.options.log)?;
+        }
         keep(&self.options.log, &belongs)?;
         tracing::info!("joined cluster `{}` as node {number}", belongs.cluster_name);
         Ok(belongs)
@@ -45,10 +48,11 @@ impl Joining<'_> {
         F: Future<Output = Result<Result<T, NotJoined>, CallError>>,
     {
         self.waits_for.set("it waits for one of the nodes in `node.join`");
+        let addresses = self.addresses()?;
         let deadline = Instant::now() + JOIN_TIMEOUT;
         loop {
             let (mut failed, mut strangers) = (Vec::new(), Vec::new());
-            let mut present = self.present_at(&self.options.join);
+            let mut present = self.present_at(&addresses);
             while let Some(Ok((address, reached))) = present.join_next().await {
                 // Ask one node at a time, or two nodes could both admit this one.
                 let asked = match reached {
@@ -75,7 +79,7 @@ impl Joining<'_> {
                 }
             }
             // One address may belong to another cluster's node by now. If all do, the configuration is wrong.
-            if strangers.len() == self.options.join.len() {
+            if strangers.len() == addresses.len() {
                 return Err(strangers.swap_remove(0));
             }
             if Instant::now() >= deadline {
@@ -84,6 +88,13 @@ impl Joining<'_> {
             self.say(&format!("to be admitted to a cluster: {}", each(&failed)));
             sleep(PAUSE).await;
         }
+    }
+
+    /// Returns the addresses in the configuration, and that of the node that has admitted this one, if any.
+    fn addresses(&self) -> Result<Vec<String>, Error> {
+        let mut addresses = self.options.join.clone();
+        addresses.extend(joined_through(&self.options.log)?.filter(|before| !self.options.join.contains(before)));
+        Ok(addresses)
     }
 
     /// Connects to all of these addresses concurrently. Yields the results in the order of completion.
@@ -123,8 +134,7 @@ impl Joining<'_> {
         if self.asked.lock().is_some_and(|asked| asked.elapsed() < LOG_INTERVAL) {
             return Ok(waits);
         }
-        let mut addresses = self.options.join.clone();
-        addresses.extend(joined_through(&self.options.log)?.filter(|before| !self.options.join.contains(before)));
+        let addresses = self.addresses()?;
         let mut failed = Vec::new();
         let mut present = self.present_at(&addresses);
         while let Some(Ok((address, reached))) = present.join_next().await {

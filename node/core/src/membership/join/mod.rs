@@ -24,7 +24,7 @@ use crate::runtime::signal::WaitsFor;
 pub use copies::record_store_damage;
 pub use left_out::{LeftOut, has_run};
 pub use record::{StoppedMember, found, restore, stopped_member};
-pub(super) use record::{begins_with, devices_lost, had_devices, is_founder, keep};
+pub(super) use record::{begins_with, devices_lost, had_devices, has_joined_with_source, keep};
 use record::{found_as, record};
 pub use record::{has_stored_devices, is_member, keep_devices};
 
@@ -402,6 +402,7 @@ mod tests {
     use ringhold_storage::raft_log::RaftLog;
 
     use super::*;
+    use crate::membership::{StoredProgram, stored_program};
 
     #[test]
     fn what_a_node_has_of_a_device_is_lost_once_another_has_its_number() {
@@ -413,5 +414,16 @@ mod tests {
         assert_eq!(devices_lost(&log, &[device("a", 3), device("b", 1)]).unwrap(), ["a"]);
         keep_devices(&log, &[device("a", 3), device("b", 1)]).unwrap();
         assert!(devices_lost(&log, &[device("a", 3), device("b", 1)]).unwrap().is_empty());
+    }
+
+    #[test]
+    fn a_node_that_has_joined_with_a_source_and_has_no_state_yet_fetches_the_program_again() {
+        let log = RaftLog::open(Arc::new(InMemory::default()), Path::new("a disk")).unwrap();
+        assert!(matches!(stored_program(&log, None), Ok(StoredProgram::NewNode)));
+        keep(&log, &MembershipRecord { cluster: [7; 16], cluster_name: "test".into(), number: 2, founder: false })
+            .unwrap();
+        assert!(matches!(stored_program(&log, None), Ok(StoredProgram::Known(None))));
+        record::keep_joined_with_source(&log).unwrap();
+        assert!(matches!(stored_program(&log, None), Ok(StoredProgram::NotReceived)));
     }
 }

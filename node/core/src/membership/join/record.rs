@@ -14,6 +14,8 @@ use super::Error;
 const RECORD: &str = "member";
 /// The log's record of the address of the node that admitted this one.
 const JOINED_THROUGH: &str = "joined-through";
+/// The log's record that the node had a source file when it joined.
+const JOINED_WITH_SOURCE: &str = "joined-with-source";
 /// The log's record of the numbers of the node's devices, by name.
 const DEVICES: &str = "devices";
 /// The log's record of a restored cluster's initial state: the number of pieces, as a `u32`. Absent if the cluster
@@ -48,11 +50,6 @@ pub fn has_stored_devices(log: &RaftLog) -> Result<bool, Error> {
 /// The log cannot be read.
 pub fn is_member(log: &RaftLog) -> Result<bool, Error> {
     Ok(record(log)?.is_some())
-}
-
-/// Returns whether the node is the first of its cluster.
-pub fn is_founder(log: &RaftLog) -> Result<bool, Error> {
-    Ok(record(log)?.is_some_and(|belongs| belongs.founder))
 }
 
 /// Records that the state stored here belongs to the devices with these numbers.
@@ -103,6 +100,15 @@ pub(super) fn joined_through(log: &RaftLog) -> Result<Option<String>, Error> {
 
 pub(super) fn keep_joined_through(log: &RaftLog, address: &str) -> Result<(), Error> {
     Ok(log.set_record(JOINED_THROUGH, address.as_bytes())?)
+}
+
+/// Returns whether the node had a source file when it joined.
+pub fn has_joined_with_source(log: &RaftLog) -> Result<bool, Error> {
+    Ok(log.record(JOINED_WITH_SOURCE)?.is_some())
+}
+
+pub(super) fn keep_joined_with_source(log: &RaftLog) -> Result<(), Error> {
+    Ok(log.set_record(JOINED_WITH_SOURCE, &[])?)
 }
 
 /// Makes a node the founder of a new cluster.
