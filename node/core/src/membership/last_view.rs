@@ -145,6 +145,7 @@ impl Cluster {
     /// Stores the node's view. Returns whether there is nothing left to store.
     pub(crate) async fn store_view(&self) -> bool {
         let Some(data_dir) = self.options.data_dir.clone() else { return true };
+        let _storing = self.storing_view.lock().await;
         let ((index, state), voters) = (self.control().state_at(), self.control().members().voters);
         let belongs = self.known.lock().belongs.clone().expect("the cluster was started");
         let (log, id) = (self.options.log.clone(), self.options.id);

@@ -132,6 +132,8 @@ pub struct Cluster {
     has_store_damage: AtomicBool,
     /// The devices that have failed over to this node but have no good replica yet, each with the reason for the wait.
     pub(crate) waiting_devices: Mutex<BTreeMap<DeviceNumber, String>>,
+    /// Held while the view is stored, so that an older one cannot replace a newer one.
+    storing_view: tokio::sync::Mutex<()>,
     /// Rate-limits the log lines about joining nodes that are unreachable, by node id.
     unreached: LogLimit<[u8; 16]>,
 }
@@ -233,6 +235,7 @@ impl Cluster {
             over: AtomicBool::new(false),
             has_store_damage: AtomicBool::new(false),
             waiting_devices: Mutex::default(),
+            storing_view: Default::default(),
             unreached: LogLimit::new(),
         })
     }

@@ -73,6 +73,8 @@ impl Cluster {
                 continue;
             }
             if self.state().has_recorded(node, &new) {
+                // Commands beside the running node read its revision from the view.
+                self.store_view().await;
                 return;
             }
             let command = Command::RunProgram { node, run: self.incarnation, revision: Box::new(new.clone()) };
