@@ -1,6 +1,8 @@
 //! `gpu-check`: runs the check and prints its report. Each line is printed once it is known, in case the driver crashes.
 
 use std::io::{Write, stderr};
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 use std::sync::mpsc::{self, RecvTimeoutError};
 use std::time::Duration;
 
@@ -14,6 +16,7 @@ use super::values::time;
 use crate::gpu_check::correctness::Checked;
 use crate::gpu_check::device::TIMEOUT;
 use crate::gpu_check::figure::Figure;
+use crate::gpu_check::kernel::Launches;
 use crate::gpu_check::steps::{self, Event};
 use crate::gpu_check::{latency, speed};
 
@@ -53,16 +56,23 @@ pub fn run(Options { gpu, launch_timeout }: Options, output: Output) -> Result<u
     let (sender, events) = mpsc::channel();
     let steps = std::thread::spawn(move || steps::run(gpu, launch_timeout, |event| _ = sender.send(event)));
     let (mut report, mut is_compiling, timeout) = (Report::default(), false, TIMEOUT + launch_timeout * 2);
+    let mut launches: Option<Arc<Launches>> = None;
     let ended = loop {
+        let answers = || launches.as_ref().map(|launches| launches.answers.load(Relaxed));
+        let answers_before = answers();
         match events.recv_timeout(timeout) {
             Ok(event) => {
+                if let Event::Launching(of_kernel) = &event {
+                    launches.clone_from(of_kernel);
+                }
                 is_compiling = matches!(event, Event::Compiling(_));
                 let lines = report.add(event);
                 if !output.json {
                     output::print(&lines);
                 }
             }
-            Err(RecvTimeoutError::Timeout) if is_compiling => {}
+            // On a busy GPU, a step may take longer than the timeout. Each of its waits has its own.
+            Err(RecvTimeoutError::Timeout) if is_compiling || answers() != answers_before => {}
             Err(RecvTimeoutError::Timeout) => break Err(format!("the driver has not answered for {timeout:?}")),
             Err(RecvTimeoutError::Disconnected) => break steps.join().unwrap_or(Err("a step panicked".into())),
         }
@@ -121,7 +131,7 @@ impl Report {
                 let _ = writeln!(stderr(), "compiling {what}");
                 String::new()
             }
-            Event::Launching => String::new(),
+            Event::Launching(_) => String::new(),
             Event::Checked(name, result) => self.check(name, result),
             Event::Measured(figures) => {
                 let rows: String = figures.into_iter().map(|figure| self.figure(figure)).collect();

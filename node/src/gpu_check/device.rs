@@ -308,7 +308,7 @@ impl<'a> Device<'a> {
             self.push(Kind::Inspect, of, offset as u64, &(offset as u32).to_le_bytes())?;
             asked += 1;
         }
-        let (mut state, mut exists, began) = (vec![0; bytes], true, Instant::now());
+        let (mut state, mut exists, mut began) = (vec![0; bytes], true, Instant::now());
         while asked > 0 {
             self.collect();
             for (header, payload) in std::mem::take(&mut self.answers) {
@@ -317,6 +317,7 @@ impl<'a> Device<'a> {
                     continue;
                 }
                 asked -= 1;
+                began = Instant::now();
                 let Some((about, part)) = Inspected::split(&payload).filter(|_| header.is(Kind::Inspected)) else {
                     exists = false;
                     continue;
@@ -372,6 +373,7 @@ fn serve(
     let (mut began, mut launched, mut result) = (Instant::now(), 1, Ok(()));
     launches.count.fetch_add(1, Relaxed);
     while let Look::Runs(pause) = device.look().map_err(explain)? {
+        launches.answers.fetch_add(1, Relaxed);
         if segment.kernel().launches.load(Relaxed) > launched {
             (began, launched) = (Instant::now(), launched + 1);
             launches.count.fetch_add(1, Relaxed);

@@ -134,6 +134,8 @@ pub struct Text {
 pub struct Launches {
     pub count: AtomicU64,
     pub longest_ms: AtomicU64,
+    /// How often the driver has reported whether the kernel runs.
+    pub answers: AtomicU64,
     /// The final state of each device's clock.
     pub clocks: Mutex<Vec<ClockReading>>,
     /// Why no further launch can succeed.

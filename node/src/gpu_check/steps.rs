@@ -1,5 +1,6 @@
 //! The steps of `ringhold gpu-check`, in their order.
 
+use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
@@ -13,7 +14,7 @@ use ringhold_kernels::ring_kernel::THREADS_MIN;
 
 use super::correctness::{self, Checked};
 use super::figure::{Figure, Measured};
-use super::kernel::{Card, Kernel, Sizes};
+use super::kernel::{Card, Kernel, Launches, Sizes};
 use super::{Failed, actors, ceilings, expect, failed, latency, shared, speed};
 use crate::client::text::bytes;
 use crate::shipped::rod;
@@ -58,8 +59,8 @@ pub enum Event {
     Fact(&'static str, String),
     /// The compiler runs until the next event. It may take any time.
     Compiling(String),
-    /// The GPU is about to be used.
-    Launching,
+    /// The GPU is about to be used, with the ring kernel that these launches belong to, if any.
+    Launching(Option<Arc<Launches>>),
     /// The result of a check, or the failure of a measurement.
     Checked(&'static str, Checked),
     Measured(Vec<Figure>),
@@ -84,7 +85,7 @@ pub fn run(number: u32, launch_timeout: Duration, report: impl Fn(Event)) -> Res
     // These kernels end by themselves. They show that the GPU sees the host's stores, without which a ring kernel cannot be stopped.
     report(Event::Compiling("the kernels that measure the GPU's limits".into()));
     let code = card.compile(&ceilings::program(), None)?;
-    report(Event::Launching);
+    report(Event::Launching(None));
     ceilings::measure(&card, &code, sizes.memory, launch_timeout, |figure| report(Event::Measured(vec![figure])))?;
 
     let check = |returns, is_first| {
@@ -96,7 +97,7 @@ pub fn run(number: u32, launch_timeout: Duration, report: impl Fn(Event)) -> Res
             let (workers, memory, seconds) = (sizes.workers, bytes(sizes.memory), kernel.compile_time.as_secs());
             report(Event::Fact("kernel", format!("{workers} workers, a budget of {memory}, compiled in {seconds} s")));
         }
-        report(Event::Launching);
+        report(Event::Launching(Some(kernel.launches.clone())));
         if returns {
             run_steps(&kernel, &SHARED_CHECKS, &SHARED_MEASUREMENTS, &report)?;
         } else {
