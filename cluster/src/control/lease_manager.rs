@@ -21,12 +21,14 @@ use super::running::Consensus;
 use super::types::{LogId, Types};
 use super::{Role, Timing, failover};
 use crate::failpoint;
-use crate::state::{Command, DeviceNumber, NodeNumber, Refused};
+use crate::state::{Command, DeviceNumber, NodeNumber, Refused, SwitchStep};
 
 /// The number of renewals per lease duration.
 const ASKS_PER_LEASE: u32 = 4;
 /// The maximum number of renewals in flight.
 const ASKS_MAX: usize = 8;
+/// How long after its own start a leader waits for the nodes that restart with it in a deploy.
+const RESTART_PATIENCE: Duration = Duration::from_secs(10);
 
 /// Combines a node's three roles in the lease protocol: holder, grantor and voter.
 pub(super) struct LeaseManager {
@@ -34,6 +36,7 @@ pub(super) struct LeaseManager {
     links: Links,
     timing: Timing,
     lease: Lease,
+    started_us: u64,
     /// The node is about to shut down, so silence from other nodes does not mean that they have failed.
     ending: AtomicBool,
     halves: Mutex<Halves>,
@@ -69,7 +72,8 @@ impl LeaseManager {
             joined: None,
             forsaken: BTreeMap::new(),
         };
-        LeaseManager { consensus, links, timing, lease, ending: AtomicBool::new(false), halves: Mutex::new(halves) }
+        let ending = AtomicBool::new(false);
+        LeaseManager { consensus, links, timing, lease, started_us, ending, halves: Mutex::new(halves) }
     }
 
     pub fn lease(&self) -> Lease {
@@ -302,7 +306,9 @@ impl LeaseManager {
         halves.grantor.set_patience(leading.patience().as_micros() as u64);
         // The leader never declares itself dead: without a quorum it cannot commit, and with one it holds its lease.
         let nodes = state.nodes.iter().map(|(node, member)| (u64::from(*node), member.incarnation));
-        let nodes = nodes.filter(|(node, _)| *node != self.consensus.number());
+        let is_patient = now_us < self.started_us + RESTART_PATIENCE.as_micros() as u64;
+        let restarts = |node: u64| is_patient && state.switch_step(node as NodeNumber) == Some(SwitchStep::Stopped);
+        let nodes = nodes.filter(|(node, _)| *node != self.consensus.number() && !restarts(*node));
         let heard = self.consensus.heard();
         let shows_life = |node| heard.get(&node).is_some_and(|heard| *heard < self.timing.election_max);
         let given_up: Vec<_> =
@@ -326,7 +332,8 @@ impl LeaseManager {
                     devices.len()
                 );
             }
-            match devices.is_empty() {
+            // A deploy can go on without a node only once that is declared dead.
+            match devices.is_empty() && !state.awaits_stop_of(node) {
                 // None of its devices can fail over.
                 true => halves.grantor.settled(term, node.into()),
                 false => {

@@ -77,7 +77,9 @@ impl State {
         if !self.nodes[&number].has_source() {
             self.forget_revision_of(number);
         }
+        self.admit_to_deployment(number);
         if is_new_cluster {
+            self.begin_deploys();
             self.begin_rebalance();
             self.begin_copies();
         }
@@ -105,6 +107,7 @@ impl State {
         if let Some(version) = self.version().filter(|version| !(oldest..=newest).contains(version)) {
             return Err(Refused::Version { version, versions: member.versions });
         }
+        self.check_revision(member)?;
         let mut others = self.nodes.iter().filter(|(number, _)| known != Some(**number));
         if let Some((other, its)) = others.find(|(_, other)| other.lease_ms != member.lease_ms) {
             return Err(Refused::OtherLease { leases: (member.lease_ms, its.lease_ms), other: *other });

@@ -6,7 +6,9 @@ use std::ops::Range;
 use ringhold_wire::wire::admin::TokenRecord;
 use serde::{Deserialize, Serialize};
 
-use super::{AboutDevice, Cluster, DeviceNumber, Member, NewRevision, NodeNumber, Quota, State};
+use super::{
+    AboutDevice, Activation, Cluster, DeviceNumber, Member, NewRevision, NodeNumber, Quota, State, SwitchStep,
+};
 
 /// A change of the state.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -69,6 +71,10 @@ pub enum Command {
     RecordTokens { records: Vec<TokenRecord>, now_s: u64 },
     /// Records the source file of incarnation `run` of a node, as a new revision of the program unless it is known.
     RunProgram { node: NodeNumber, run: u64, revision: Box<NewRevision> },
+    /// Makes a new revision the one of all nodes, which then switch to it.
+    Activate(Box<Activation>),
+    /// Records that incarnation `run` of a node has reached a step of its switch to this revision.
+    Switch { node: NodeNumber, run: u64, revision: u32, step: SwitchStep },
 }
 
 /// A node's request for admission.

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use ringhold_wire::wire::admin::Place;
 use serde::{Deserialize, Serialize};
 
-use super::{COPIES_SINCE, DeviceNumber, NodeNumber, Outcome, Refused, State};
+use super::{COPIES_SINCE, DeviceNumber, NodeNumber, Outcome, Refused, State, SwitchStep};
 
 /// The maximum number of replicas of a device, excluding its own node. Replicas that are being replaced count until
 /// their successors are in sync.
@@ -170,6 +170,7 @@ impl State {
             device.changes += u64::from(device.replicas.contains(&node));
         }
         self.given_up.insert(node, now + 1);
+        self.advance_switch(node, SwitchStep::Dead);
         Ok(Outcome::Done)
     }
 

@@ -27,6 +27,11 @@ pub fn from_source(name: &str) -> (String, u64) {
     (format!("{name}{FORMER}source"), 0)
 }
 
+/// Returns the pseudo-entry in a node's type list that records the hash of its source file.
+pub fn source_text(sha256: &str) -> (String, u64) {
+    (format!("{FORMER}text:{sha256}"), 0)
+}
+
 fn code_prefix(name: &str) -> String {
     format!("{name}{FORMER}code:")
 }
@@ -206,6 +211,7 @@ impl State {
             return Err(Refused::StillOwns { node, shards });
         }
         self.nodes.remove(&node);
+        self.leave_switch(node);
         self.given_up.remove(&node);
         self.forget_revision_of(node);
         self.devices.retain(|_, device| device.node != node);

@@ -13,7 +13,7 @@
 //! | devices, replicas and failover; the owners of shards | `devices.rs`, `shards.rs` |
 //! | settings | [`ringhold_wire::settings`], `rebalance.rs`, `copies.rs` |
 //! | join tokens and revoked certificates; access tokens; tenants | `tokens.rs`, `access.rs`, `tenants.rs` |
-//! | the revisions of the source file | `program/` |
+//! | the revisions of the source file, and deploys | `program/` |
 //! | scheduled backups; accepted losses | `backups.rs`, `losses.rs` |
 //! | founding a cluster from the state of another | `restored.rs` |
 
@@ -21,7 +21,7 @@ use std::collections::BTreeMap;
 
 use ringhold_wire::settings::idempotency::{BYTES, RETENTION};
 use ringhold_wire::settings::letters::BYTES as LETTER_BYTES;
-use ringhold_wire::settings::{MIN_COPIES, REBALANCE};
+use ringhold_wire::settings::{DEPLOY, MIN_COPIES, REBALANCE};
 use ringhold_wire::time::span_text;
 use serde::{Deserialize, Serialize};
 
@@ -52,8 +52,8 @@ pub use devices::{AboutDevice, Device, REPLICAS_MAX};
 pub use idempotency::{IDEMPOTENCY_SINCE, WHOLE_REQUESTS_SINCE};
 pub use letters::DURABLE_LETTERS_SINCE;
 pub use losses::AcceptedLoss;
-pub use members::{LABELS_SINCE, Member, former_type, from_source, handler_code};
-pub use program::{NewRevision, PROGRAM_SINCE};
+pub use members::{LABELS_SINCE, Member, former_type, from_source, handler_code, source_text};
+pub use program::{Activation, Deployment, NewRevision, NodeTypes, PROGRAM_SINCE, SwitchStep, sha256_of};
 pub use rebalance::{REBALANCES_SINCE, Rebalance};
 pub use refused::{Layout, Refused};
 pub use restored::Unreadable;
@@ -83,8 +83,8 @@ pub use tokens::{REVOKED_MAX, REVOKES_SINCE, TOKENS_MAX};
 /// keys, named producers and the messages of broadcasts.
 ///
 /// Version 6 lets an idempotency key identify a batch, and lets checkpoints store the hash of a message's meaning with
-/// its key. It also adds [`Command::RunProgram`] and the setting `dead_letter_bytes`, and lets checkpoints contain dead
-/// letters.
+/// its key. It also adds [`Command::RunProgram`], [`Command::Activate`], [`Command::Switch`] and the settings `deploy` and
+/// `dead_letter_bytes`, and lets checkpoints contain dead letters.
 pub const VERSION: u16 = 6;
 /// The oldest version that this build still reads. Logs and snapshots contain entries in old versions long after all
 /// nodes read a newer one, so a build reads every version before its own.
@@ -153,6 +153,7 @@ impl State {
                 self.set_idempotency(&name, &value)
             }
             Command::Set { name, value } if name == LETTER_BYTES.name => self.set_dead_letter_bytes(&value),
+            Command::Set { name, value } if name == DEPLOY.name => self.set_deploy(&value),
             Command::Set { name, value } => Ok(self.settings.set(&name, &value).map(|()| Outcome::Done)?),
             Command::Replicate { device, replicas } => self.replicate(device, replicas),
             Command::InSync { device, term, changes, node, in_sync } => {
@@ -180,7 +181,17 @@ impl State {
             Command::RunProgram { node, run, revision } => {
                 self.nodes.get(&node).ok_or(Refused::NoSuchNode(node))?;
                 self.is_last_start(node, run)?;
-                self.run_program(node, *revision);
+                if self.deployed_revision().is_none() {
+                    self.run_program(node, *revision);
+                }
+                Ok(Outcome::Done)
+            }
+            Command::Activate(activation) => self.activate(*activation),
+            Command::Switch { node, run, revision, step } => {
+                self.is_last_start(node, run)?;
+                if self.deployed_revision() == Some(revision) {
+                    self.advance_switch(node, step);
+                }
                 Ok(Outcome::Done)
             }
         }
@@ -194,6 +205,7 @@ impl State {
             _ if name == RETENTION.name => Some(span_text(self.idempotency_retention_ms())),
             _ if name == BYTES.name => Some(self.idempotency_bytes().to_string()),
             _ if name == LETTER_BYTES.name => Some(self.dead_letter_bytes().to_string()),
+            _ if name == DEPLOY.name => Some(if self.allows_deploys() { "on" } else { "off" }.into()),
             _ => self.settings.get(name),
         }
     }

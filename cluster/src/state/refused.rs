@@ -1,6 +1,7 @@
 //! Why a command was refused.
 
 use ringhold_wire::settings::InvalidSetting;
+use ringhold_wire::wire::program::RevisionSource;
 use serde::{Deserialize, Serialize};
 
 use super::{DeviceNumber, NAME_BYTES_MAX, NodeNumber};
@@ -120,6 +121,20 @@ pub enum Refused {
         .0.join("`, `")
     )]
     MissingTypes(Vec<String>),
+    #[error("the nodes are switching to another revision of the program: try again in a moment")]
+    Switching,
+    #[error(
+        "all nodes must run revision {}, which is deployed, and this one cannot load it. Start it from the command line, without \
+         `--no-program`. To let each node run its own types again, run `ringhold cluster settings deploy=off`",
+        .0.revision.number
+    )]
+    NotDeployed(Box<RevisionSource>),
+    #[error("deploying is turned off in this cluster: turn it on with `ringhold cluster settings deploy=on`")]
+    DeploysOff,
+    #[error(
+        "the deployed revision has changed in the meantime: see `ringhold program`, and try again if yours is still wanted"
+    )]
+    OtherDeploy,
 }
 
 /// An actor type whose layout differs between two nodes.

@@ -57,6 +57,9 @@ impl State {
         if !self.devices.contains_key(&from) {
             return Err(Refused::NoSuchDevice(from));
         }
+        if self.is_switching() {
+            return Err(Refused::Switching);
+        }
         if self.nodes[&target.node].draining {
             return Err(Refused::ToDraining { to, node: target.node });
         }

@@ -4,6 +4,7 @@ use std::collections::HashMap;
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::panic::{RefUnwindSafe, UnwindSafe};
 use std::ptr::NonNull;
+use std::sync::Arc;
 
 use crate::actor::{Actor, Context, Fault, FaultKind, MessageOf};
 use crate::asker::{self, waiting_in};
@@ -18,6 +19,7 @@ use crate::schema::Schema;
 use crate::tenant::Tenant;
 
 /// A registered actor type: its layout and its code, without the Rust type.
+#[derive(Clone)]
 pub struct ActorType {
     /// The names, types and offsets of the state, messages and replies.
     pub schema: Schema,
@@ -68,7 +70,7 @@ pub struct ActorType {
 
 /// Returns the waiting askers in the fields of an encoded message or state.
 #[doc(hidden)]
-pub type AskersIn = Box<dyn Fn(&[u8]) -> Vec<ActorId> + Send + Sync + UnwindSafe + RefUnwindSafe>;
+pub type AskersIn = Arc<dyn Fn(&[u8]) -> Vec<ActorId> + Send + Sync + UnwindSafe + RefUnwindSafe>;
 
 /// Runs one message over the state at the pointer; on a fault the state is as before. `number` counts the actor's messages from 1.
 ///
@@ -162,8 +164,8 @@ impl ActorType {
             cuda_functions: A::CUDA_FUNCTIONS,
             log_lines: A::LOG_LINES,
             causes: Causes::of(A::CHECKS),
-            askers_in: Box::new(askers_in::<A::Message>),
-            askers_in_state: Box::new(askers_in::<A::State>),
+            askers_in: Arc::new(askers_in::<A::Message>),
+            askers_in_state: Arc::new(askers_in::<A::State>),
             run: run::<A>,
             store: store::<A>,
             load: load::<A>,
@@ -266,18 +268,19 @@ unsafe fn begin<A: Actor>(state: *mut u8) {
 }
 
 /// The actor types that a binary can run, in the order registered.
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub struct Registry {
     types: Vec<ActorType>,
     /// The type's index and the tenant, for each id that a type has.
     by_id: HashMap<TypeId, (usize, Tenant)>,
     /// The file with the compiled types of a source file, and their places in `types`.
-    source: Option<(OwnedFd, std::ops::Range<usize>)>,
+    source: Option<(Arc<OwnedFd>, std::ops::Range<usize>)>,
     source_text: Option<SourceText>,
 }
 
 /// A source file as its cluster keeps it.
 #[doc(hidden)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SourceText {
     /// The file's name, without its directory.
     pub file: String,
@@ -397,7 +400,7 @@ impl Registry {
         assert!(self.source.is_none(), "a registry has one source file");
         let first = self.types.len();
         types.into_iter().try_for_each(|new| self.add(new).map(drop))?;
-        self.source = Some((compiled, first..self.types.len()));
+        self.source = Some((Arc::new(compiled), first..self.types.len()));
         Ok(())
     }
 

@@ -7,6 +7,7 @@ use std::fs::File;
 use std::io::{self, Write};
 use std::mem::transmute;
 use std::os::unix::fs::FileExt;
+use std::sync::Arc;
 
 use ringhold_actor::cause::Causes;
 use ringhold_actor::registry::{self, ActorType, Load, Registry, Run, Store};
@@ -114,8 +115,8 @@ impl CompiledType {
             cuda_functions: self.cuda_functions.leak(),
             log_lines: log_lines.leak(),
             causes: self.causes,
-            askers_in: Box::new(|payload| layout.message_askers.waiting_in(payload)),
-            askers_in_state: Box::new(|state| layout.state_askers.waiting_in(state)),
+            askers_in: Arc::new(|payload| layout.message_askers.waiting_in(payload)),
+            askers_in_state: Arc::new(|state| layout.state_askers.waiting_in(state)),
             // SAFETY: `machine::entries` generates these three with these signatures.
             run: unsafe { transmute::<*const u8, Run>(run) },
             store: unsafe { transmute::<*const u8, Store>(store) },

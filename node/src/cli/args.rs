@@ -81,6 +81,11 @@ pub(super) enum Command {
     #[command(subcommand)]
     Cluster(ClusterCommand),
 
+    /// Make all nodes switch to another source file of actors, or back to an earlier one
+    ///
+    /// The nodes compile and check the file while they serve. Then they restart together, and connected clients wait.
+    Deploy(super::deploy::Options),
+
     /// List the revisions of the source file that the cluster keeps, and the nodes that run them
     Program(super::program::Options),
 

@@ -15,6 +15,7 @@ mod connect;
 mod deadletter;
 #[cfg(feature = "demo")]
 mod demo;
+mod deploy;
 #[cfg(test)]
 mod deployed;
 mod devices;
@@ -25,6 +26,7 @@ mod health;
 mod http;
 mod left_out;
 mod load;
+mod loader;
 mod location;
 mod node;
 mod output;
@@ -151,7 +153,7 @@ fn run(cli: Cli, types: BuiltIn, output: Output) -> Result<u8, Failure> {
         Command::Demo(options) => demo::run(&options, globals, types.registry, output),
         Command::Check { file } => check::run(&file, output),
         Command::Node(NodeCommand::Start { listen, join, token, source }) => {
-            node::start(globals, node::Start { listen, join, token }, types.with_source(&source, globals)?, output)
+            node::start(globals, node::Start { listen, join, token, source }, types, output)
         }
         Command::Node(NodeCommand::UpgradeCheck(source)) => {
             let registry = types.with_source(&source, globals)?.or_program(|| last_program(config::values(globals)))?;
@@ -196,6 +198,7 @@ fn run(cli: Cli, types: BuiltIn, output: Output) -> Result<u8, Failure> {
         Command::Actor(ActorCommand::Changes(args)) => tables::changes(globals, &args, output),
         Command::Actor(ActorCommand::Export(args)) => tables::export(globals, &args, output),
         Command::Actor(ActorCommand::Import(args)) => tables::import(globals, &args, output),
+        Command::Deploy(options) => deploy::run(&options, globals, output),
         Command::Program(options) => program::run(&options, globals, output),
         Command::Producer(command) => producer::run(&command, globals, output),
         Command::Http(options) => http::run(&options, globals, described(types)?, output),

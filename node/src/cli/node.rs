@@ -17,9 +17,10 @@ use tokio::time::{Instant, sleep, timeout};
 use tracing::info;
 
 use super::exit::{self, Failure};
+use super::loader::SourceLoader;
 use super::output::{self, Output};
 use super::signals::Signals;
-use super::types::{BuiltIn, Types};
+use super::types::{BuiltIn, SourceArgs, Types};
 use super::{Globals, config};
 use crate::backup::Schedule;
 use crate::config::rule::span_ms;
@@ -27,24 +28,27 @@ use crate::config::{Config, DeviceKind, Log, NodeSettings, Overrides};
 use crate::device::cuda::{ALL_GPUS, Place};
 use crate::device::host;
 use crate::device::machine::{Depth, Machine};
+use crate::node::deploy::{Deployer, Loaded};
 use crate::node::{Environment, Error, Node, OpenStores, find_program, preflight, reporter};
 use crate::runtime::logs;
 use crate::telemetry::health::report::Reporter;
 use crate::telemetry::health::systemd::ServiceManager;
 
 /// How a node is started.
-pub struct Start {
+pub(super) struct Start {
     pub listen: Option<SocketAddr>,
     pub join: Vec<String>,
     pub token: Option<PathBuf>,
+    pub source: SourceArgs,
 }
 
 pub(super) fn start(
     globals: &Globals,
-    Start { listen, join, token }: Start,
-    types: Types,
+    Start { listen, join, token, source }: Start,
+    built_in: BuiltIn,
     output: Output,
 ) -> Result<u8, Failure> {
+    let types = built_in.clone().for_start(&source, globals)?;
     let overrides = Overrides { listen, join, ..config::overrides(globals) };
     let file = globals.config.as_deref();
     let log = |config: &Config| {
@@ -124,10 +128,10 @@ pub(super) fn start(
             }
             reporter.reports().waits_for.set("");
         }
-        let (registry, opened) = match types {
-            Types::Decided(registry) => (registry, None),
+        let (registry, opened, is_deployed) = match types {
+            Types::Decided(registry) => (registry, None, false),
             Types::OfCluster(built_in) => {
-                let (registry, environment) = tokio::select! {
+                let (registry, environment, is_deployed) = tokio::select! {
                     found = with_program(built_in, &config, &reporter) => found?,
                     name = signals.next() => {
                         info!("{name} before the node was up: nothing to finish");
@@ -136,10 +140,23 @@ pub(super) fn start(
                 };
                 let checked = preflight::load_settings(file, &overrides, &registry).map_err(invalid)?;
                 settings.config_mut().actors = checked.into_config().actors;
-                (registry, Some(environment))
+                if source.names_file(globals) {
+                    tracing::warn!(
+                        "the node ignores `--actors` and `actors.source`, because its cluster runs a deployed revision: \
+                         change it with `ringhold deploy`"
+                    );
+                }
+                (registry, Some(environment), is_deployed)
             }
         };
-        serve(Run { settings, registry: Arc::new(registry), opened, signals }, reporter, service, output).await
+        let loader = SourceLoader {
+            built_in: (!source.ignores_program(globals)).then_some(built_in),
+            config_file: globals.config.clone(),
+            overrides: overrides.clone(),
+        };
+        let loaded = Loaded { registry: Arc::new(registry), actors: settings.config().actors.clone() };
+        let deployer = Deployer::new(Box::new(loader), loaded, is_deployed);
+        serve(Run { settings, deployer, opened, signals, service }, reporter, output).await
     });
     // A driver or a disk that does not answer can hold up the start of a node, but must not hold up its end.
     runtime.shutdown_timeout(SHUTDOWN_TIMEOUT);
@@ -152,18 +169,20 @@ fn may_have_program(globals: &Globals, overrides: &Overrides) -> bool {
     !overrides.join.is_empty() || config::values(globals).is_ok_and(has_cluster)
 }
 
-/// Opens the data directory, and adds the revision of the cluster's program that the node is to run, if any.
+/// Opens the data directory, and adds the revision of the cluster's program that the node is to run, if any. Also returns whether
+/// that revision is deployed.
 async fn with_program(
     built_in: BuiltIn,
     config: &Config,
     reporter: &Result<Reporter, Error>,
-) -> Result<(Registry, Environment), Failure> {
+) -> Result<(Registry, Environment, bool), Failure> {
     let to_open = config.clone();
     let environment =
         joined(spawn_blocking(move || Environment::real(&to_open))).await.map_err(|error| failed(&error))?;
     let waits_for = &reporter.as_ref().map_err(failed)?.reports().waits_for;
     let source = find_program(config, &environment, waits_for).await.map_err(|error| failed(&error))?;
     let number = source.as_ref().map(|source| source.revision.number);
+    let is_deployed = source.as_ref().is_some_and(|source| source.is_deployed);
     let registry = joined(spawn_blocking(|| built_in.with_revision(source))).await?;
     match (number, registry.source_text()) {
         (Some(number), Some(_)) => info!("the node runs revision {number} of its cluster's program"),
@@ -172,7 +191,8 @@ async fn with_program(
         }
         (None, _) => {}
     }
-    Ok((registry, environment))
+    let is_deployed = is_deployed && registry.source_text().is_some();
+    Ok((registry, environment, is_deployed))
 }
 
 /// The environment variable with the time between SIGTERM and SIGKILL. `deploy/Containerfile` sets it for `docker run`.
@@ -199,14 +219,18 @@ const UNFIT_AFTER_MAX: Duration = Duration::from_secs(600);
 const FORGOTTEN_AFTER: Duration = Duration::from_secs(3_600);
 /// After how long a node that has stepped down tries to start again.
 const START_AGAIN: Duration = Duration::from_secs(3);
+/// Why such a node is not ready.
+const TAKEN_OVER: &str =
+    "other nodes have taken over its devices, and it waits until its disk and its certificate allow it";
 
 /// The inputs for starting and restarting a node.
 struct Run {
     settings: NodeSettings,
-    registry: Arc<Registry>,
+    deployer: Arc<Deployer>,
     /// The environment of the first start, if it was opened to find the program.
     opened: Option<Environment>,
     signals: Signals,
+    service: Option<ServiceManager>,
 }
 
 /// How a node has ended.
@@ -217,19 +241,16 @@ enum Ended {
     SteppedDown,
     /// The cluster has declared the node dead, and other nodes have taken over its devices.
     DeclaredDead,
+    /// The node has stopped for a deploy.
+    Switched,
 }
 
-async fn serve(
-    mut run: Run,
-    reporter: Result<Reporter, Error>,
-    mut service: Option<ServiceManager>,
-    output: Output,
-) -> Result<u8, Failure> {
+async fn serve(mut run: Run, reporter: Result<Reporter, Error>, output: Output) -> Result<u8, Failure> {
     let started = match run.start(reporter).await {
         // The lease of the previous process has run out just now.
         Err(Error::Dismissed(why @ Dismissed::GivenUp)) => {
             tracing::warn!("{why}");
-            run.start_again(&mut service, None, Duration::ZERO).await?
+            run.start_again(None, Duration::ZERO, TAKEN_OVER).await?
         }
         started => started.map_err(|error| failed(&error))?,
     };
@@ -249,19 +270,20 @@ async fn serve(
     let mut patience = UNFIT_AFTER;
     loop {
         let (began, stores) = (Instant::now(), node.open_stores());
-        let pause = match run.until_end(node, service.as_ref(), patience).await {
-            Ok(Ended::DeclaredDead) => Duration::ZERO,
+        let (pause, why) = match run.until_end(node, patience).await {
+            Ok(Ended::Switched) => (Duration::ZERO, "it switches to a deployed revision"),
+            Ok(Ended::DeclaredDead) => (Duration::ZERO, TAKEN_OVER),
             Ok(Ended::SteppedDown) => {
                 let is_forgotten = began.elapsed() >= FORGOTTEN_AFTER;
                 patience = if is_forgotten { UNFIT_AFTER } else { UNFIT_AFTER_MAX.min(patience * 4) };
-                START_AGAIN
+                (START_AGAIN, TAKEN_OVER)
             }
             ended @ (Ok(Ended::Stopped) | Err(_)) => {
                 let _ = timeout(CLOSE_TIMEOUT, spawn_blocking(|| stores.close())).await;
                 return ended.map(|_| exit::OK);
             }
         };
-        match run.start_again(&mut service, Some(stores), pause).await? {
+        match run.start_again(Some(stores), pause, why).await? {
             Some(again) => node = again,
             None => return Ok(exit::OK),
         }
@@ -270,28 +292,36 @@ async fn serve(
 
 impl Run {
     /// Starts the node. Returns `None` if it is asked to stop meanwhile.
-    async fn start(&mut self, reporter: Result<Reporter, Error>) -> Result<Option<Node>, Error> {
-        let settings = self.settings.clone();
-        let registry = self.registry.clone();
-        let opened = self.opened.take();
-        // Run it in its own task, so that signals are handled while the node starts.
-        let mut starting = tokio::spawn(async move {
-            // Open the data directory before the port: if another process uses both, the directory gives the better
-            // error. A large store takes long to open, and must not block the only thread, which also runs the
-            // heartbeat.
-            let open = || tokio::task::block_in_place(|| Environment::real(settings.config()));
-            let environment = opened.map_or_else(open, Ok)?;
-            Node::start_reporting(&settings, registry, environment, reporter?).await
-        });
-        let node = tokio::select! {
-            started = &mut starting => match started {
-                Ok(node) => node?,
-                Err(panic) => std::panic::resume_unwind(panic.into_panic()),
-            },
-            name = self.signals.next() => {
-                info!("{name} before the node was up: nothing to finish");
-                starting.abort();
-                return Ok(None);
+    async fn start(&mut self, mut reporter: Result<Reporter, Error>) -> Result<Option<Node>, Error> {
+        let node = loop {
+            let settings = self.settings.clone();
+            let deployer = self.deployer.clone();
+            let opened = self.opened.take();
+            // Run it in its own task, so that signals are handled while the node starts.
+            let mut starting = tokio::spawn(async move {
+                // Open the data directory before the port: if another process uses both, the directory gives the better
+                // error. A large store takes long to open, and must not block the only thread, which also runs the
+                // heartbeat.
+                let open = || tokio::task::block_in_place(|| Environment::real(settings.config()));
+                let environment = opened.map_or_else(open, Ok)?;
+                let stores = OpenStores::of(&environment.storage);
+                let started = deployer.start(&settings, environment, reporter?).await?;
+                if started.is_none() {
+                    joined(spawn_blocking(|| stores.close())).await;
+                }
+                Ok::<_, Error>(started)
+            });
+            let started = tokio::select! {
+                started = &mut starting => started.unwrap_or_else(|panic| std::panic::resume_unwind(panic.into_panic()))?,
+                name = self.signals.next() => {
+                    info!("{name} before the node was up: nothing to finish");
+                    starting.abort();
+                    return Ok(None);
+                }
+            };
+            match started {
+                Some(node) => break node,
+                None => reporter = self.report_again(""),
             }
         };
         info!("node {} listens on {}, process {}", node.id(), node.address(), std::process::id());
@@ -301,25 +331,26 @@ impl Run {
         Ok(Some(node))
     }
 
-    /// Starts the node once more after it has lost its devices, as soon as that succeeds. First closes its `stores`, and waits
-    /// for `pause`. Returns `None` if it is asked to stop meanwhile.
+    /// Starts to report the health of the next start, which waits for this reason.
+    fn report_again(&mut self, why: &str) -> Result<Reporter, Error> {
+        let mut reporter = reporter(self.settings.config())?;
+        reporter.beat();
+        reporter.reports().waits_for.set(why);
+        self.service = Some(ServiceManager::tell(reporter.reports().clone()));
+        Ok(reporter)
+    }
+
+    /// Starts the node once more in this process, as soon as that succeeds. First closes its `stores`, and waits for `pause`. Health
+    /// reports `why` meanwhile. Returns `None` if it is asked to stop meanwhile.
     async fn start_again(
         &mut self,
-        service: &mut Option<ServiceManager>,
         mut stores: Option<OpenStores>,
         mut pause: Duration,
+        why: &str,
     ) -> Result<Option<Node>, Failure> {
-        let mut why = String::from("its disk and its certificate allow it");
+        let mut why = why.to_owned();
         loop {
-            let reporter = reporter(self.settings.config()).map(|mut reporter| {
-                reporter.beat();
-                *service = Some(ServiceManager::tell(reporter.reports().clone()));
-                reporter
-                    .reports()
-                    .waits_for
-                    .set(format!("other nodes have taken over its devices, and it waits until {why}"));
-                reporter
-            });
+            let reporter = self.report_again(&why);
             let closing = stores.take().map(|stores| spawn_blocking(|| stores.close()));
             let ready = async {
                 sleep(std::mem::replace(&mut pause, START_AGAIN)).await;
@@ -338,7 +369,7 @@ impl Run {
                 Ok(node) => return Ok(node),
                 Err(error) if error.is_final() => return Err(failed(&error)),
                 Err(error) => {
-                    let now = format!("this is fixed: {error}");
+                    let now = format!("it has stopped its devices, and waits until this is fixed: {error}");
                     if now != why {
                         tracing::warn!("the node cannot start again yet, and retries: {error}");
                         why = now;
@@ -349,12 +380,8 @@ impl Run {
     }
 
     /// Runs the node until it stops.
-    async fn until_end(
-        &mut self,
-        node: Node,
-        service: Option<&ServiceManager>,
-        patience: Duration,
-    ) -> Result<Ended, Failure> {
+    async fn until_end(&mut self, node: Node, patience: Duration) -> Result<Ended, Failure> {
+        let service = self.service.as_ref();
         if let Some(service) = service {
             service.serves();
         }
@@ -373,6 +400,19 @@ impl Run {
                 }
                 tracing::warn!("{why}");
                 return Ok(Ended::DeclaredDead);
+            }
+            () = node.deploy_begun() => {
+                let mut switching = node.switch();
+                tokio::select! {
+                    () = &mut switching => return Ok(Ended::Switched),
+                    name = self.signals.next() => {
+                        info!("{name}: the node exits after its last checkpoints; another signal stops it immediately");
+                    }
+                }
+                return tokio::select! {
+                    () = switching => Ok(Ended::Stopped),
+                    name = self.signals.next() => Err(failed(&format!("{name} during a deploy: the node exited immediately"))),
+                };
             }
             why = node.unfit(patience) => {
                 tracing::error!("{why}. Other nodes take over the devices, and this one starts again as soon as it can");

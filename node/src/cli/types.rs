@@ -31,6 +31,7 @@ pub(super) struct SourceArgs {
 }
 
 /// The types that were compiled into the binary.
+#[derive(Clone)]
 pub struct BuiltIn {
     pub registry: Registry,
     /// Whether they are the samples of the shipped binary, which a source file replaces.
@@ -80,6 +81,16 @@ enum Origin {
 }
 
 impl SourceArgs {
+    /// Returns whether the option or the configuration names a source file.
+    pub fn names_file(&self, globals: &Globals) -> bool {
+        matches!(self.origin(config_file(globals).as_ref()), Origin::File(_))
+    }
+
+    /// Returns whether the node is to run only the types of its binary.
+    pub fn ignores_program(&self, globals: &Globals) -> bool {
+        matches!(self.origin(config_file(globals).as_ref()), Origin::Nowhere)
+    }
+
     /// An option overrides the configuration, whose errors are reported when it is loaded.
     fn origin(&self, config: Option<&Source>) -> Origin {
         let configured = config.filter(|_| !self.no_program).and_then(NodeSettings::source_file_in);
@@ -141,6 +152,22 @@ impl BuiltIn {
         })
     }
 
+    /// Adds the types of a text that is being deployed.
+    pub(super) fn with_text(self, source: SourceText) -> Result<Registry, Failure> {
+        let name = printable(&source.file);
+        self.with_compiled_source(compile(source, name)?)
+    }
+
+    /// Returns the types for `node start`. A deployed revision takes precedence over a file, which units and pods may still name.
+    pub(super) fn for_start(self, args: &SourceArgs, globals: &Globals) -> Result<Types, Failure> {
+        let is_deployed = || last_program(super::config::values(globals)).is_some_and(|source| source.is_deployed);
+        if args.names_file(globals) && is_deployed() {
+            Ok(Types::OfCluster(self))
+        } else {
+            self.with_source(args, globals)
+        }
+    }
+
     /// Returns false if the binary has no compiler, or if a type has moved from the source file into the binary.
     fn may_run(&self, revision: &Revision) -> bool {
         let is_built_in = |of: &RevisionType| !self.are_samples && self.registry.by_name(&of.name).is_some();
@@ -197,7 +224,7 @@ fn compile_file(path: &Path) -> Result<Compiled, Failure> {
     compile(SourceText { file, text }, name)
 }
 
-fn compile_revision(RevisionSource { revision, text }: RevisionSource) -> Result<Compiled, Failure> {
+fn compile_revision(RevisionSource { revision, text, .. }: RevisionSource) -> Result<Compiled, Failure> {
     let name = format!("{} (revision {} of the cluster's program)", printable(&revision.file), revision.number);
     compile(SourceText { file: revision.file, text }, name)
 }
@@ -233,7 +260,11 @@ mod tests {
             types: names.iter().map(|name| RevisionType { name: (*name).into(), version: 1, layout_hash: 0 }).collect(),
             ..Revision::default()
         };
-        let moved = RevisionSource { revision: revision(&["meter", "counter"]), text: "never compiled".into() };
+        let moved = RevisionSource {
+            revision: revision(&["meter", "counter"]),
+            text: "never compiled".into(),
+            is_deployed: false,
+        };
         let registry = built_in(false).with_revision(Some(moved)).unwrap();
         assert!(registry.by_name("counter").is_some() && registry.source_text().is_none());
         assert_eq!(built_in(false).may_run(&revision(&["meter"])), cfg!(feature = "cranelift"));

@@ -38,6 +38,8 @@ counters! {
         pub changes: u64,
         /// Imports and deletions that were acknowledged.
         pub edits: u64,
+        /// Revisions that were deployed.
+        pub deploys: u64,
         /// The longest wait for all replies, among the clients that started after a node had died permanently.
         pub failover_ms: u64,
         ..disks: DiskFigures,

@@ -14,7 +14,7 @@ use tokio::time::{sleep, timeout};
 
 use super::plan::Mishap;
 use super::site::{Order, Site};
-use super::{ADMIN_PATIENCE, World, disks, late, takeover};
+use super::{ADMIN_PATIENCE, World, deploys, disks, late, takeover};
 use crate::network::Machine;
 use crate::random::{Random, Stream};
 use crate::recovery::clients::connect;
@@ -65,13 +65,7 @@ pub async fn inject(world: Arc<World>, mishap: Mishap) {
             site.death(&node).await;
         }
         Mishap::CutOff { node, deaf, mute, clients, span } => {
-            let site = world.pick(node);
-            let mut others = world.member_machines();
-            others.retain(|other| !Arc::ptr_eq(other, &site.machine));
-            if clients {
-                others.extend(world.machines.lock().iter().cloned());
-            }
-            cut(&world, &site.machine, &others, (deaf, mute), span).await;
+            cut_off(&world, world.pick(node), (deaf, mute), clients, span).await;
         }
         Mishap::Flap { node, other, times, span } => {
             let (one, other) = (world.pick(node), world.pick(other));
@@ -138,9 +132,20 @@ pub async fn inject(world: Arc<World>, mishap: Mishap) {
         Mishap::HangUntilServed { node } => disks::hang_until_served(&world, node).await,
         Mishap::MissedFailover { key } => late::miss_failover(&world, key).await,
         Mishap::MoveBeforeStart => takeover::move_before_start(&world).await,
+        Mishap::Deploy(deploy) => deploys::deploy(&world, deploy).await,
         Mishap::Join => join(&world).await,
         Mishap::Leave { node } => leave(&world, world.pick(node)).await,
     }
+}
+
+/// Cuts a node off from the other nodes, and perhaps from the clients.
+pub async fn cut_off(world: &World, site: &Site, directions: (bool, bool), clients: bool, span: Duration) {
+    let mut others = world.member_machines();
+    others.retain(|other| !Arc::ptr_eq(other, &site.machine));
+    if clients {
+        others.extend(world.machines.lock().iter().cloned());
+    }
+    cut(world, &site.machine, &others, directions, span).await;
 }
 
 /// Cuts the network between one machine and others, in either or both directions.

@@ -2,6 +2,7 @@
 
 mod audit;
 mod broadcasts;
+pub mod deploys;
 pub mod disks;
 mod ending;
 mod figures;
@@ -230,6 +231,7 @@ impl World {
         }
         let moving = self.plan.moves.map(|moves| tokio::spawn(mishaps::move_shards(self.clone(), moves)));
         let rallying = self.plan.rallies.then(|| tokio::spawn(rally::play(self.clone())));
+        let deploying = self.plan.deploys.then(|| tokio::spawn(deploys::play(self.clone())));
         let broadcasting = if self.plan.broadcasts { Some(broadcasts::start(self.clone()).await) } else { None };
         let retrying = if self.plan.retries { Some(retries::start(self.clone()).await) } else { None };
         let producing = if self.plan.producers { Some(producers::start(self.clone()).await) } else { None };
@@ -288,7 +290,7 @@ impl World {
             self.stays.store(true, Relaxed);
             moving.await.expect("a panic is noted where it happens");
         }
-        for client in rallying.into_iter().chain(broadcasting).chain(retrying).chain(producing) {
+        for client in rallying.into_iter().chain(deploying).chain(broadcasting).chain(retrying).chain(producing) {
             client.await.expect("a panic is noted where it happens");
         }
         if let Some(parcels) = parcels
@@ -587,7 +589,7 @@ impl World {
     }
 }
 
-/// Keeps checking that no two nodes hold the same device. Never returns.
+/// Keeps checking that no two nodes hold the same device, or run different revisions. Never returns.
 async fn watch(world: Arc<World>) {
     loop {
         let mut held: BTreeMap<DeviceNumber, NodeNumber> = BTreeMap::new();
@@ -602,6 +604,7 @@ async fn watch(world: Arc<World>) {
                 }
             }
         }
+        deploys::check_one_revision(&world);
         sleep(LOOK).await;
     }
 }

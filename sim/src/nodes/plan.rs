@@ -10,6 +10,7 @@ use ringhold_kernels::id::TypeId;
 use ringhold_node::config;
 use ringhold_node::config::Config;
 
+use super::deploys::{self, Deploy, Trouble};
 use super::disks::{BRIEFLY, Damage, Moment, PAST_LEASE};
 use super::tables;
 use crate::devices;
@@ -72,6 +73,8 @@ pub struct Plan {
     pub producers: bool,
     /// Messages fail, and an operator retries their dead letters: see `letters.rs`.
     pub letters: bool,
+    /// The nodes take part in deploys, and actors pass balls meanwhile: see `deploys.rs`.
+    pub deploys: bool,
     /// A client reads tables and follows changes: see `tables/`.
     pub tables: Option<tables::Plan>,
 }
@@ -114,6 +117,8 @@ pub enum Mishap {
     MissedFailover { key: u64 },
     /// A node dies, and shards move before its device has started elsewhere: see `takeover.rs`.
     MoveBeforeStart,
+    /// An operator deploys a revision: see `deploys.rs`.
+    Deploy(Deploy),
 }
 
 /// The number that selects the second node in a [`Mishap`].
@@ -168,6 +173,8 @@ pub enum Bias {
     Producers,
     /// Handlers fault, and their dead letters are retried, under the same faults.
     Letters,
+    /// Revisions are deployed while shards move, and one that cannot start is rolled back. With odd seeds, a node fails at each step.
+    Deploys,
 }
 
 impl Bias {
@@ -312,7 +319,7 @@ impl Bias {
                     let moment = Moment::Down([BRIEFLY, PAST_LEASE][turn - 1]);
                     Mishap::Damage(Damage { node: EACH_OF_THREE[0], fault, whole_disk: false, age: span, moment })
                 }
-                Bias::Disks | Bias::Damage => unreachable!("these biases have plans of their own"),
+                Bias::Disks | Bias::Damage | Bias::Deploys => unreachable!("these biases have plans of their own"),
             };
             (ms(r.between(50, 300)), mishap)
         };
@@ -338,6 +345,9 @@ impl Plan {
         }
         if bias == Some(Bias::Damage) {
             return Plan::new(seed, Some(Bias::Hangs)).with_damage_alone(seed).with_backups();
+        }
+        if bias == Some(Bias::Deploys) {
+            return Plan::new(seed, Some(Bias::Hangs)).with_deploys(seed);
         }
         let mut plan = Plan::of(seed);
         match bias {
@@ -394,6 +404,36 @@ impl Plan {
         self.clients.truncate(1);
         self.config.node.lease = Duration::from_secs(1);
         self.for_disk_faults(r)
+    }
+
+    /// Replaces the mishaps by deploys.
+    fn with_deploys(mut self, seed: u64) -> Plan {
+        let r = &mut Random::new(seed, Stream::Plan, 10);
+        let ms = Duration::from_millis;
+        let is_disturbed = seed % 2 == 1;
+        self.deploys = true;
+        self.config.node.lease = ms(1_000);
+        self.config.checkpoints.committed_interval = ms(r.pick(&[10, 30]));
+        self.config.actors.committed.extend(is_disturbed.then(|| "player".to_owned()));
+        self.moves = r.per_mille(500).then_some(Moves { pause_max: ms(1_000), shards_per_mille: 300 });
+        self.clients.truncate(1);
+        self.newcomer = Client { operations: 20, ..self.clients[0].clone() };
+        let moments = deploys::Moment::ALL.map(Some);
+        let moments = if is_disturbed { &moments[..] } else { &[None; 3] };
+        // There must be an earlier revision to roll back to.
+        let broken = r.between(1, moments.len() as u64 - 1) as usize;
+        self.mishaps.clear();
+        for (edition, moment) in moments.iter().enumerate() {
+            let trouble = moment.map(|moment| Trouble {
+                node: r.word(),
+                moment,
+                is_cut: r.per_mille(300),
+                span: ms(r.pick(&[50, 4_000])),
+            });
+            let deploy = Deploy { edition, is_broken: edition == broken, trouble };
+            self.mishaps.push((ms(r.between(50, 300)), Mishap::Deploy(deploy)));
+        }
+        self
     }
 
     /// Adds a client that takes backups and reads tables.
@@ -538,6 +578,7 @@ impl Plan {
             retries: false,
             producers: false,
             letters: false,
+            deploys: false,
             tables: None,
         }
     }

@@ -15,7 +15,7 @@ use crate::observed::{self, Observed, Run};
 use crate::random::{Random, Stream};
 use crate::recovery::clients::connect;
 
-const PLAYERS: u64 = 16;
+pub const PLAYERS: u64 = 16;
 
 /// Counts the balls that it receives, and passes them on.
 #[ringhold::actor]

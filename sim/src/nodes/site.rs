@@ -8,10 +8,12 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use ringhold_cluster::control::Dismissed;
+use ringhold_kernels::registry::{Registry, SourceText};
 use ringhold_node::membership as cluster;
 use ringhold_node::membership::Cluster;
 use ringhold_node::messaging::Router;
 use ringhold_node::node;
+use ringhold_node::node::deploy::Deployer;
 use ringhold_node::node::{Environment, Node, Storage};
 use ringhold_storage::checkpoints::{self, Checkpoints};
 use ringhold_storage::dead_letters::InMemory;
@@ -21,7 +23,7 @@ use ringhold_wire::tls::{Identity, Role};
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep};
 
-use super::{World, broadcasts, letters, mishaps, plan, producers, rally, retries, tables, upgrade};
+use super::{World, broadcasts, deploys, letters, mishaps, plan, producers, rally, retries, tables, upgrade};
 use crate::devices::SimDevices;
 use crate::disk::{self, Folder, Handle, SimDisk};
 use crate::network::Machine;
@@ -43,6 +45,7 @@ pub struct Site {
     /// The node has not joined the cluster yet, or has left it.
     pub absent: AtomicBool,
     called: Notify,
+    power_cut: Notify,
     /// The node's Raft log was damaged, so the node may refuse to participate.
     pub log_damaged: AtomicBool,
 }
@@ -57,6 +60,10 @@ struct State {
     needs_replacement: bool,
     /// How often the node was replaced by a new one.
     replacements: u8,
+    /// Starts the node within one process, if the plan has deploys.
+    deployer: Option<Arc<Deployer>>,
+    /// How long the machine stays off after [`Site::cut_power`].
+    outage: Duration,
 }
 
 /// The handles to a running node.
@@ -64,6 +71,7 @@ struct State {
 pub struct Running {
     pub router: Arc<Router>,
     pub cluster: Arc<Cluster>,
+    pub registry: Arc<Registry>,
 }
 
 /// An instruction to stop a node. `down` is how long it stays down; `None` means forever.
@@ -85,6 +93,8 @@ pub const CONTROL: &str = "control/";
 pub const STEP_DOWN_AFTER: Duration = Duration::from_secs(5);
 /// How soon a process supervisor restarts a node.
 const RESTART: Duration = Duration::from_millis(200);
+/// The pause before a node starts again within its process. Its disk and its network are reset nevertheless.
+const IN_PROCESS: Duration = Duration::from_nanos(1);
 /// A node that can reach the others must be up within this simulated time after its start.
 const UP_BUDGET: Duration = Duration::from_secs(20);
 
@@ -115,6 +125,7 @@ impl Site {
             lost: AtomicBool::new(false),
             absent: AtomicBool::new(number > world.plan.nodes),
             called: Notify::new(),
+            power_cut: Notify::new(),
             log_damaged: AtomicBool::new(false),
         })
     }
@@ -131,6 +142,12 @@ impl Site {
     pub fn order(&self, order: Order) {
         self.state.lock().order = Some(order);
         self.ordered.notify_one();
+    }
+
+    /// Cuts the power at once, even while the node starts or stops.
+    pub fn cut_power(&self, outage: Duration) {
+        self.state.lock().outage = outage;
+        self.power_cut.notify_one();
     }
 
     /// Starts a node on this machine that joins the cluster.
@@ -179,8 +196,12 @@ impl Site {
             let down = tokio::select! {
                 biased;
                 () = self.disk.failure() => Some(Duration::from_millis(self.disk.draw(2_000))),
+                () = self.power_cut.notified() => Some(self.state.lock().outage),
                 down = self.live(&world, handle) => down,
             };
+            if down != Some(IN_PROCESS) {
+                self.state.lock().deployer = None;
+            }
             let node = self.state.lock().node.take();
             self.changed.notify_waiters();
             world.net.power_off(&self.machine);
@@ -225,7 +246,8 @@ impl Site {
     async fn live(&self, world: &World, handle: Handle) -> Option<Duration> {
         let began = Instant::now();
         let node = match self.start(world, &handle).await {
-            Ok(node) => node,
+            Ok(Some(node)) => node,
+            Ok(None) => return Some(IN_PROCESS),
             Err(_) if !handle.has_power() => return std::future::pending().await,
             Err(node::Error::Dismissed(why)) => return self.dismissed(world, why),
             Err(node::Error::Cluster(cluster::Error::Removed { .. })) => return self.leaves(world),
@@ -243,7 +265,8 @@ impl Site {
         }
         let cluster = node.cluster().expect("it has a control plane").clone();
         world.trace.event(format_args!("node {} is up, with devices {:?}", self.number, cluster.own_devices()));
-        self.state.lock().node = Some(Running { router: node.router().clone(), cluster });
+        self.state.lock().node =
+            Some(Running { router: node.router().clone(), cluster, registry: node.registry().clone() });
         self.changed.notify_waiters();
         let order = tokio::select! {
             biased;
@@ -257,6 +280,10 @@ impl Site {
                 world.figures.lock().disks.step_downs += 1;
                 node.step_down(&why).await;
                 return Some(RESTART);
+            }
+            () = node.deploy_begun() => {
+                node.switch().await;
+                return Some(IN_PROCESS);
             }
             order = self.ordered() => order,
         };
@@ -299,7 +326,8 @@ impl Site {
         }
     }
 
-    async fn start(&self, world: &World, handle: &Handle) -> Result<Node, node::Error> {
+    /// Returns `None` if the node is to start again in its process.
+    async fn start(&self, world: &World, handle: &Handle) -> Result<Option<Node>, node::Error> {
         self.machine.begin_process();
         let network: Arc<dyn Network> = self.machine.clone();
         let replacements = self.state.lock().replacements;
@@ -339,12 +367,26 @@ impl Site {
         if world.plan.letters {
             letters::register(&mut registry);
         }
-        if world.plan.rallies {
+        if world.plan.rallies || world.plan.deploys {
             rally::register(&mut registry);
         }
         if world.plan.tables.is_some() {
             tables::register(&mut registry);
         }
-        Node::start(&config, registry, Environment { network, devices, storage }).await
+        if !world.plan.deploys {
+            return Node::start(&config, registry, Environment { network, devices, storage }).await.map(Some);
+        }
+        let environment = Environment { network, devices: Arc::new(deploys::Choosy(devices)), storage };
+        let reporter = node::reporter(&config)?;
+        if self.state.lock().deployer.is_none() {
+            let mut found = None;
+            if cluster::is_member(&environment.storage.control)? {
+                found = node::find_program(&config, &environment, &reporter.reports().waits_for).await?;
+            }
+            let deployed = found.map(|source| SourceText { file: source.revision.file, text: source.text });
+            self.state.lock().deployer = Some(deploys::deployer(registry, config.actors.clone(), deployed));
+        }
+        let deployer = self.state.lock().deployer.clone().expect("it was just made");
+        deployer.start(&config.into(), environment, reporter).await
     }
 }

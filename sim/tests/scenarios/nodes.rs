@@ -91,6 +91,20 @@ fn a_letter_that_outlives_its_retry_is_noticed() {
     assert!(wrong.iter().any(|why| why.starts_with("parcel 0 was applied 0 times")), "{wrong:#?}");
 }
 
+#[test]
+#[ignore = "slow"]
+fn deploys_survive_a_failure_at_each_step_and_a_node_that_does_not_wait_for_the_others_is_noticed() {
+    let of =
+        |seed, plant| run(seed, Options { plant, bias: Some(Bias::Deploys), stop_early: true, ..Options::default() });
+    assert_eq!([0, 1].map(|seed| assert_passes(of(seed, None)).deploys), [4, 7]);
+    for (failpoint, expected) in
+        [(Failpoint::SwitchesAlone, "passes have counted"), (Failpoint::ReportsStopEarly, "two revisions at once")]
+    {
+        let wrong = of(0, Some(Plant::Node(failpoint))).violations;
+        assert!(wrong.iter().any(|why| why.contains(expected)), "{failpoint:?}: {wrong:#?}");
+    }
+}
+
 /// Asserts that the first seeds pass with this bias, and that each of them fails with the planted fault, for an
 /// expected reason. The bias must construct the situation in which the fault matters.
 pub fn assert_every_seed_notices(plant: Plant, bias: Bias, expected: &[&str]) {

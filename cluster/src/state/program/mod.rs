@@ -10,6 +10,10 @@
 //! | `SOURCE` | the revision | its compressed text | 0 |
 //! | `SCHEMA` | a layout hash | the compressed schema, in JSON | the first revision that had it |
 //! | `RUNS` | a node | | its revision |
+//! | `DEPLOYED` | the deployed revision | an encoded [`Deployment`] | 0 |
+//! | `SWITCH` | a node that has yet to start the deployed revision | | its [`SwitchStep`] |
+
+mod deploy;
 
 use std::collections::BTreeSet;
 
@@ -24,6 +28,7 @@ use serde::{Deserialize, Serialize};
 
 use super::tokens::{FACT, LENGTH_BYTES};
 use super::{Member, NodeNumber, State};
+pub use deploy::{Activation, Deployment, NodeTypes, SwitchStep};
 
 /// The first version in which a cluster keeps its program.
 pub const PROGRAM_SINCE: u16 = 6;
@@ -39,6 +44,13 @@ const REVISION: Prefix = [FACT, 48];
 const SOURCE: Prefix = [FACT, 49];
 const SCHEMA: Prefix = [FACT, 50];
 const RUNS: Prefix = [FACT, 51];
+const DEPLOYED: Prefix = [FACT, 52];
+const SWITCH: Prefix = [FACT, 53];
+
+/// Returns the hash that identifies the text of a revision.
+pub fn sha256_of(text: &str) -> String {
+    hex(digest(&SHA256, text.as_bytes()).as_ref())
+}
 
 /// A source file as a node proposes it. The proposer compresses it, because libraries may differ in their output.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -64,7 +76,7 @@ impl NewRevision {
             version: of.version,
             layout_hash: of.layout_hash,
         };
-        let sha256 = hex(digest(&SHA256, text.as_bytes()).as_ref());
+        let sha256 = sha256_of(text);
         let revision = Revision {
             number: 0,
             author,
@@ -107,9 +119,9 @@ impl State {
         }
     }
 
-    /// Returns the newest revision that a node runs.
+    /// Returns the deployed revision, or else the newest that a node runs.
     pub fn current_revision(&self) -> Option<u32> {
-        self.revisions_in_use().pop_last()
+        self.deployed_revision().or_else(|| self.revisions_in_use().pop_last())
     }
 
     /// Returns the revision that a node has recorded, unless it has since started without a source file.
@@ -120,9 +132,10 @@ impl State {
         self.entry(REVISION, revision).map(|_| revision as u32)
     }
 
-    /// Returns the revision for a node that starts without a file. A member keeps its revision, so that a crash never upgrades it.
+    /// Returns the revision for a node that starts without a file. Unless one is deployed, a member keeps its revision, so that a
+    /// crash never upgrades it.
     pub fn source_to_start(&self, node: NodeNumber) -> Option<RevisionSource> {
-        self.source(self.revision_to_start(node)?)
+        self.source(self.deployed_revision().or_else(|| self.revision_to_start(node))?)
     }
 
     fn revision_to_start(&self, node: NodeNumber) -> Option<u32> {
@@ -138,7 +151,8 @@ impl State {
     /// Returns a kept revision with its text.
     pub fn source(&self, revision: u32) -> Option<RevisionSource> {
         let text = String::from_utf8(decompress(self.entry(SOURCE, revision.into())?.content)?).ok()?;
-        Some(RevisionSource { revision: self.revision(revision)?, text })
+        let is_deployed = self.deployed_revision() == Some(revision);
+        Some(RevisionSource { revision: self.revision(revision)?, text, is_deployed })
     }
 
     /// Like [`State::source`], for a user's request. The default is the current revision.
@@ -168,9 +182,14 @@ impl State {
         recorded.is_some_and(|revision| revision.sha256 == new.revision.sha256)
     }
 
-    /// Chooses the source file for the first node of a restored or recovered cluster, or none.
+    /// Chooses the source file for the first node of a restored or recovered cluster, or none. Any other text than the deployed one
+    /// ends the deployment.
     pub fn begin_with_program(&mut self, new: Option<NewRevision>) {
         let founder = self.next_node();
+        let deployed = self.deployed_revision().and_then(|number| self.revision(number));
+        if deployed.as_ref().map(|revision| &revision.sha256) != new.as_ref().map(|new| &new.revision.sha256) {
+            self.remove_entries(DEPLOYED);
+        }
         match new {
             Some(new) => self.run_program(founder, new),
             None => self.remove_entry(RUNS, founder.into()),
@@ -186,7 +205,8 @@ impl State {
 
     /// Gives the first node of a new cluster this revision, and forgets the revisions of the previous nodes.
     pub(super) fn pass_program_to(&mut self, founder: NodeNumber, revision: Option<u32>) {
-        self.tokens.retain(|key, _| !key.starts_with(&RUNS));
+        self.remove_entries(RUNS);
+        self.remove_entries(SWITCH);
         if let Some(revision) = revision {
             self.insert_entry(RUNS, founder.into(), &[], revision.into());
         }
@@ -195,7 +215,7 @@ impl State {
     /// Records that a node runs a text. A return to an earlier text that no node runs any more is a new revision.
     pub(super) fn run_program(&mut self, node: NodeNumber, new: NewRevision) {
         let in_use = self.revisions_in_use();
-        let newest = self.entries(REVISION).last().map_or(0, |entry| entry.number as u32);
+        let newest = self.newest_revision();
         let same = self.revisions().filter(|revision| revision.sha256 == new.revision.sha256).last();
         let same = same.map(|revision| revision.number).filter(|number| *number == newest || in_use.contains(number));
         let number = same.unwrap_or(newest.saturating_add(1));
@@ -203,6 +223,11 @@ impl State {
         if same.is_none() {
             self.add_revision(number, new);
         }
+    }
+
+    /// Returns 0 if there is none.
+    fn newest_revision(&self) -> u32 {
+        self.entries(REVISION).last().map_or(0, |entry| entry.number as u32)
     }
 
     fn add_revision(&mut self, number: u32, NewRevision { revision, source, schemas }: NewRevision) {
@@ -220,7 +245,8 @@ impl State {
 
     /// Drops the oldest revisions beyond the limits. A revision in use is dropped only if all others are in use too.
     fn drop_old_revisions(&mut self) {
-        let in_use = self.revisions_in_use();
+        let mut in_use = self.revisions_in_use();
+        in_use.extend(self.deployed_revision().into_iter().chain(self.deployment().and_then(|now| now.rollback)));
         let mut numbers: Vec<u64> = self.entries(REVISION).map(|entry| entry.number).collect();
         numbers.sort_by_key(|number| in_use.contains(&(*number as u32)));
         for number in numbers {
@@ -255,7 +281,8 @@ impl State {
         self.entries(REVISION).filter_map(|entry| wire::decode(entry.content).ok())
     }
 
-    fn revision(&self, number: u32) -> Option<Revision> {
+    /// Returns a kept revision.
+    pub fn revision(&self, number: u32) -> Option<Revision> {
         wire::decode(self.entry(REVISION, number.into())?.content).ok()
     }
 
@@ -280,6 +307,10 @@ impl State {
 
     fn insert_entry(&mut self, prefix: Prefix, number: u64, content: &[u8], value: u64) {
         self.tokens.insert(key(prefix, number, content), value);
+    }
+
+    fn remove_entries(&mut self, prefix: Prefix) {
+        self.tokens.retain(|key, _| !key.starts_with(&prefix));
     }
 
     fn remove_entry(&mut self, prefix: Prefix, number: u64) {

@@ -6,7 +6,7 @@ use rand_chacha::ChaCha8Rng;
 use rand_core::{RngCore, SeedableRng};
 
 use super::super::tests::{admission, founded};
-use super::super::{Cluster, Command, Refused, from_source};
+use super::super::{Cluster, Command, Refused, from_source, source_text};
 use super::*;
 
 fn text(text: &str) -> NewRevision {
@@ -164,4 +164,104 @@ fn damaged_entries_are_not_read() {
     state.insert_entry(REVISION, 2, &[0xff], 0);
     state.tokens.insert(RUNS.to_vec(), 1);
     assert_eq!((state.source(1), state.schema(5), numbers(&state)), (None, None, vec![1]));
+}
+
+/// Returns the types of a node that runs this text.
+fn types_of(source: &str) -> NodeTypes {
+    let types = [("bank.account".into(), 1), from_source("bank.account"), source_text(&sha256_of(source))];
+    NodeTypes { types: types.into(), ..NodeTypes::default() }
+}
+
+fn activation(state: &State, id: u64, source: &str) -> Activation {
+    Activation {
+        id,
+        replaces: state.deployed_revision(),
+        is_rollback: false,
+        revision: text(source),
+        types: types_of(source),
+        runs: state.nodes.iter().map(|(node, member)| (*node, member.incarnation)).collect(),
+    }
+}
+
+fn activate(state: &mut State, activation: Activation) -> Result<(), Refused> {
+    state.apply(Command::Activate(Box::new(activation))).map(drop)
+}
+
+fn restart(state: &mut State, node: u8, source: &str) -> Result<(), Refused> {
+    let mut admission = admission(node, &["cpu0"]);
+    admission.member.versions = (1, PROGRAM_SINCE);
+    admission.member.types = types_of(source).types;
+    state.apply(Command::Admit(admission)).map(drop)
+}
+
+fn report(state: &mut State, node: NodeNumber, step: SwitchStep) {
+    let revision = state.deployed_revision().unwrap();
+    state.apply(Command::Switch { node, run: 1, revision, step }).unwrap();
+}
+
+fn set_deploy(state: &mut State, value: &str) -> Result<(), Refused> {
+    state.apply(Command::Set { name: "deploy".into(), value: value.into() }).map(drop)
+}
+
+#[test]
+fn no_node_is_admitted_until_all_have_stopped_and_then_only_with_the_deployed_text() {
+    let mut state = running(&[(1, "old"), (2, "old"), (3, "old")]);
+    let new = activation(&state, 7, "new");
+    activate(&mut state, new.clone()).unwrap();
+    report(&mut state, 1, SwitchStep::Stopped);
+    report(&mut state, 1, SwitchStep::Holding);
+    report(&mut state, 2, SwitchStep::Stopped);
+    assert_eq!(state.switch_step(1), Some(SwitchStep::Stopped), "a late report changes nothing");
+    assert_eq!(restart(&mut state, 1, "new"), Err(Refused::Switching));
+    assert_eq!(set_deploy(&mut state, "off"), Err(Refused::Switching));
+    let moves = Command::Move { shards: vec![0..1, 2..3], from: 0, to: 1, runs: (1, 1), at_s: 1 };
+    assert_eq!(state.apply(moves), Err(Refused::Switching));
+
+    // None of its devices can fail over.
+    state.apply(Command::GiveUp { node: 3, times: 0, devices: BTreeMap::new() }).unwrap();
+    assert_eq!(state.nodes[&3].types, types_of("new").types);
+    assert!(matches!(restart(&mut state, 3, "old"), Err(Refused::NotDeployed(source)) if source.text == "new"));
+    restart(&mut state, 3, "new").unwrap();
+    assert_eq!((state.switch_step(3), state.recorded_revision(3)), (None, Some(2)));
+
+    let before = state.clone();
+    activate(&mut state, new).unwrap();
+    assert_eq!(state, before, "a repeated request deploys once");
+    set_deploy(&mut state, "off").unwrap();
+    assert_eq!(state.source_to_start(1).map(|source| (source.text, source.is_deployed)), Some(("new".into(), false)));
+    restart(&mut state, 1, "old").unwrap();
+}
+
+#[test]
+fn a_deploy_is_refused_unless_it_is_allowed_and_nothing_has_changed_since_its_checks() {
+    let mut state = running(&[(1, "old"), (2, "old")]);
+    let (first, second) = (activation(&state, 1, "first"), activation(&state, 2, "second"));
+    set_deploy(&mut state, "off").unwrap();
+    assert_eq!(activate(&mut state, first.clone()), Err(Refused::DeploysOff));
+    set_deploy(&mut state, "on").unwrap();
+    let restarted = Activation { runs: BTreeMap::from([(1, 1), (2, 0)]), ..first.clone() };
+    assert_eq!(activate(&mut state, restarted), Err(Refused::StartedAgain(2)));
+    activate(&mut state, first).unwrap();
+    assert_eq!(activate(&mut state, second.clone()), Err(Refused::OtherDeploy));
+    assert_eq!(activate(&mut state, Activation { replaces: Some(2), ..second }), Err(Refused::Switching));
+}
+
+#[test]
+fn many_deploys_keep_the_revision_to_roll_back_to_and_a_restore_keeps_the_deployed_one() {
+    let mut state = running(&[(1, "old")]);
+    for id in 0..30 {
+        let source = incompressible(id, 400 << 10);
+        let next = activation(&state, id, &source);
+        activate(&mut state, next).unwrap();
+        report(&mut state, 1, SwitchStep::Stopped);
+        let rollback = state.deployment().unwrap().rollback.unwrap();
+        assert!(rollback == id as u32 + 1 && state.source(rollback).is_some() && numbers(&state).len() <= 3);
+    }
+    let deployed = state.current_source().unwrap();
+    let mut restored = state.for_new_cluster(Cluster { id: [8; 16], name: "test".into() });
+    assert_eq!(restored.switch_step(1), None);
+    restored.begin_with_program(Some(text(&deployed.text)));
+    assert_eq!(restored.source_to_start(1), Some(deployed));
+    restored.begin_with_program(Some(text("another")));
+    assert!(restored.deployed_revision().is_none() && restored.source_to_start(1).unwrap().text == "another");
 }

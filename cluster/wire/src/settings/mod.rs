@@ -56,6 +56,13 @@ pub const REBALANCE: Setting = Setting {
     rule: "`auto` or `manual`",
 };
 
+pub const DEPLOY: Setting = Setting {
+    name: "deploy",
+    about: "Whether clients with the role `operate` may deploy source files. While it is off, each node runs the file that it is \
+            started with.",
+    rule: "`on` or `off`",
+};
+
 /// All settings.
 pub const SETTINGS: &[Setting] = &[
     Setting {
@@ -74,6 +81,7 @@ pub const SETTINGS: &[Setting] = &[
     idempotency::RETENTION,
     idempotency::BYTES,
     letters::BYTES,
+    DEPLOY,
     REBALANCE,
     placement::PLACEMENT,
     placement::AFFINITY,
@@ -97,6 +105,7 @@ impl Settings {
     pub fn check(name: &str, value: &str) -> Result<(), InvalidSetting> {
         match name {
             "rebalance" if ["auto", "manual"].contains(&value) => Ok(()),
+            "deploy" if ["on", "off"].contains(&value) => Ok(()),
             "min_copies" if copies(value).is_some() => Ok(()),
             _ if idempotency::parse(name, value).is_some() => Ok(()),
             _ if name == letters::BYTES.name && value.parse::<u64>().is_ok() => Ok(()),

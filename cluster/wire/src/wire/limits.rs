@@ -4,6 +4,8 @@ use std::time::Duration;
 
 /// The largest request from a client, in bytes.
 pub const REQUEST_BYTES_MAX: usize = 64 << 10;
+/// The largest request from a client with the role `operate`, in bytes. A deploy contains a source file of up to 256 KiB.
+pub const OPERATOR_REQUEST_BYTES_MAX: usize = REQUEST_BYTES_MAX + (256 << 10);
 /// The largest hello, in bytes: it lists actor types and unanswered asks.
 pub const HELLO_BYTES_MAX: usize = 256 << 10;
 /// The largest control value that a client reads, in bytes: schemas and states of actors.

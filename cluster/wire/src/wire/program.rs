@@ -44,4 +44,57 @@ pub struct RevisionType {
 pub struct RevisionSource {
     pub revision: Revision,
     pub text: String,
+    /// Whether a deploy has made it the revision of all nodes.
+    pub is_deployed: bool,
+}
+
+/// A request to make all nodes run another revision.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Deploy {
+    /// Random. A request that is repeated with the same id deploys only once.
+    pub id: u64,
+    /// The deployed revision that the client has seen. The request is refused if another deploy has replaced it.
+    pub replaces: Option<u32>,
+    pub source: DeploySource,
+    /// The node replaces it with the holder of the client's certificate.
+    pub author: String,
+}
+
+/// The text to deploy.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum DeploySource {
+    /// A source file, and its name without its directory.
+    File { file: String, text: String },
+    /// A kept revision. The default is the one that the last deploy of a file has replaced.
+    Rollback(Option<u32>),
+}
+
+/// The result of a [`Deploy`]. The nodes may still be switching.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Deployed {
+    pub revision: Revision,
+    /// False if this text was deployed already.
+    pub is_new: bool,
+}
+
+/// How far the nodes have come with the deployed revision.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct DeployProgress {
+    /// `None` if no revision is deployed.
+    pub revision: Option<u32>,
+    /// By the node's name.
+    pub nodes: BTreeMap<String, NodeProgress>,
+}
+
+/// How far a node has come with the deployed revision.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum NodeProgress {
+    /// It runs the revision. If it has switched to it, it served no clients for this long.
+    Runs { pause_ms: Option<u64> },
+    /// It does not run the revision yet, for this reason.
+    Waits(String),
+    /// It cannot start the revision, for this reason.
+    Failed(String),
+    /// It does not answer, and other nodes have taken over its devices.
+    Down,
 }

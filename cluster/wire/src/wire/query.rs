@@ -12,7 +12,7 @@ use ringhold_actor::id::TypeId;
 use ringhold_actor::schema::Schema;
 use serde::{Deserialize, Serialize};
 
-use super::program::{Program, RevisionSource};
+use super::program::{Deploy, DeployProgress, Deployed, Program, RevisionSource};
 use super::{ActorType, admin};
 
 /// The first protocol version that has the envelope.
@@ -44,6 +44,10 @@ pub enum Request {
     Program,
     /// The text of a revision, by default of the current one.
     ProgramSource(Option<u32>),
+    /// Activates a revision, once every node has compiled and checked it.
+    Deploy(Box<Deploy>),
+    /// How far the nodes have come with the deployed revision.
+    DeployProgress,
 }
 
 /// The answer to the [`Request`] with the same name.
@@ -62,6 +66,8 @@ pub enum Response {
     StoppedDevices(BTreeMap<u16, String>),
     Program(Program),
     ProgramSource(Box<RevisionSource>),
+    Deploy(Box<Deployed>),
+    DeployProgress(DeployProgress),
 }
 
 /// A variant of a former version's message. It is converted by setting the fields that it lacks to zero.

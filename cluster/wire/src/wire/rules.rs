@@ -202,6 +202,7 @@ rules! {
         admin::Request::Scrub => Rule::observe("read the results of a node's scrubbing"),
         admin::Request::Query(query::Request::Program) => Rule::observe("list the revisions of the program"),
         admin::Request::Query(query::Request::ProgramSource(_)) => Rule::new("read the source of the program", Permission::Operate, false),
+        admin::Request::Query(query::Request::Deploy(_)) => Rule::operate("deploy a revision of the program"),
         admin::Request::Set { .. } => Rule::operate("change a setting"),
         admin::Request::Migrate { .. } => Rule::operate("move shards"),
         admin::Request::Drain { .. } => Rule::operate("drain a node"),
@@ -224,6 +225,7 @@ rules! {
     through {
         // Every client may learn that the node is too old for its query.
         admin::Request::Query(query::Request::Unknown) => Request::Health.rule(),
+        admin::Request::Query(query::Request::DeployProgress) => admin::Request::Query(query::Request::Program).rule(),
         admin::Request::Query(query::Request::TypeVersions) => Request::ActorTypes.rule(),
         admin::Request::Query(query::Request::IsCommitted(_)) => Request::ActorTypes.rule(),
         admin::Request::Query(query::Request::MayClaimBatches) => Request::ActorTypes.rule(),

@@ -211,6 +211,7 @@ pub enum NotConverted {
 }
 
 /// A former version of a registered type, with all conversion steps from it to the present one.
+#[derive(Clone)]
 pub struct Version {
     /// The version's number.
     pub version: u32,

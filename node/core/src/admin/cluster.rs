@@ -6,8 +6,8 @@ use std::time::Duration;
 use ringhold_cluster::control::{self, Members};
 use ringhold_cluster::placement::settings::{Groups, Weights};
 use ringhold_cluster::state::{
-    Command, DURABLE_LETTERS_SINCE, IDEMPOTENCY_SINCE, NodeNumber, REBALANCES_SINCE, RECORDS_TOKENS_SINCE,
-    REVOKES_SINCE, Refused, SETTINGS, State, TENANTS_SINCE, id_text, ranges,
+    Command, DURABLE_LETTERS_SINCE, IDEMPOTENCY_SINCE, NodeNumber, PROGRAM_SINCE, REBALANCES_SINCE,
+    RECORDS_TOKENS_SINCE, REVOKES_SINCE, Refused, SETTINGS, State, TENANTS_SINCE, id_text, ranges,
 };
 use ringhold_wire::tls::{SigningRequest, hex, unhex};
 use ringhold_wire::wire::admin::{
@@ -52,6 +52,7 @@ impl ClusterAdmin<'_> {
                     "rebalance" => Some(REBALANCES_SINCE),
                     "idempotency_retention" | "idempotency_bytes" => Some(IDEMPOTENCY_SINCE),
                     "dead_letter_bytes" => Some(DURABLE_LETTERS_SINCE),
+                    "deploy" => Some(PROGRAM_SINCE),
                     _ => None,
                 };
                 if let Some(since) = since {

@@ -13,7 +13,7 @@
 //! | removing a node safely | `removal.rs` |
 //! | removing a tenant | `tenant_removal.rs` |
 //! | recent metrics, slow asks and traces of all nodes | `recent.rs` |
-//! | the revisions of the source file | `program.rs` |
+//! | the revisions of the source file; deploying one | `program.rs`, `deploy.rs` |
 //! | newer queries | `query.rs` |
 //! | the audit log; the records of access tokens | `audit.rs`, `access_tokens.rs` |
 //! | forwarding a request to another node | `peers.rs` |
@@ -23,6 +23,7 @@ mod actors;
 pub mod audit;
 mod balancing;
 mod cluster;
+mod deploy;
 mod disks;
 mod layouts;
 mod letters;
@@ -61,6 +62,7 @@ use crate::telemetry::snapshot;
 use actors::Actors;
 pub(crate) use cluster::{control_failure, refusal};
 use letters::Letters;
+pub(crate) use program::answer as answer_about_program;
 
 /// Answers operators' requests.
 pub struct Admin {

@@ -39,15 +39,11 @@ impl Admin {
             Request::FormerMessages => Ok(Response::FormerMessages(layouts::former_messages(&self.router.registry))),
             Request::StoredMessages(of) => self.stored_messages(of).await.map(Response::StoredMessages),
             Request::StoppedDevices => Ok(Response::StoppedDevices(self.stopped_devices().await)),
-            Request::Program => Ok(Response::Program(program::state(&self.router.cluster).await?.program())),
-            Request::ProgramSource(revision) => {
-                let source = program::state(&self.router.cluster).await?.find_source(revision)?;
-                Ok(Response::ProgramSource(Box::new(source)))
-            }
-            _ => Err(Failed::new(
-                Code::UpgradeRequired,
-                "cannot answer the query: the node runs an earlier release than the client. Upgrade the node first",
-            )),
+            query => program::answer(&self.router.cluster, &query).await.unwrap_or_else(|| {
+                let text =
+                    "cannot answer the query: the node runs an earlier release than the client. Upgrade the node first";
+                Err(Failed::new(Code::UpgradeRequired, text))
+            }),
         }
     }
 

@@ -82,6 +82,7 @@ impl PeerService for Cluster {
                     | Message::Request(_)
                     | Message::Table(_)
                     | Message::Snapshot(_)
+                    | Message::Deploy(_)
             );
             let reply = tokio::select! {
                 biased;
@@ -175,6 +176,7 @@ impl Cluster {
                 Some(inlet) => Ok(Reply::Table(inlet.table(asked).await)),
                 None => Err("the node is starting".into()),
             },
+            Message::Deploy(request) => Ok(Reply::Deploy(self.answer_deploy(request).await)),
             Message::Present => Ok(Reply::Present),
             Message::Serves => {
                 let inlet = self.inlet.get().and_then(Weak::upgrade).filter(|_| !self.is_closed());
@@ -300,6 +302,7 @@ impl Cluster {
                 Ok(Joined { number: node, cluster: cluster.id, cluster_name: cluster.name.clone() })
             }
             Ok(Ok(Outcome::Done)) => Err(not_now("unexpected outcome of the admission")),
+            Ok(Err(refused @ Refused::Switching)) => Err(not_now(&refused.to_string())),
             Ok(Err(refused)) => Err(refused.into()),
             Err(why) => Err(not_now(&why.to_string())),
         }

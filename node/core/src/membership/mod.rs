@@ -8,6 +8,7 @@ mod answers;
 mod calls;
 pub mod chain;
 pub(crate) mod clocks;
+pub mod deploy;
 mod disk_probe;
 pub mod fence;
 pub(crate) mod issue;
@@ -114,6 +115,8 @@ pub struct Cluster {
     requests: OnceLock<Weak<dyn Requests>>,
     /// Accepts messages from actors on other nodes, once the node is open.
     inlet: OnceLock<Weak<dyn Inlet>>,
+    /// Answers the coordinator of a deploy, if the node can load source files.
+    participant: OnceLock<Weak<dyn deploy::Participant>>,
     known: Mutex<StartState>,
     /// The latest known distribution of the cluster's shards over its nodes.
     pub(crate) spread: Mutex<spread::Spread>,
@@ -225,6 +228,7 @@ impl Cluster {
             control: OnceLock::new(),
             requests: OnceLock::new(),
             inlet: OnceLock::new(),
+            participant: OnceLock::new(),
             known: Mutex::new(known),
             spread: Mutex::default(),
             record: OnceLock::new(),

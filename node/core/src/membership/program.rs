@@ -72,7 +72,7 @@ impl Cluster {
                 self.changed(seen).await;
                 continue;
             }
-            if self.state().has_recorded(node, &new) {
+            if self.state().has_recorded(node, &new) || self.state().deployed_revision().is_some() {
                 // Commands beside the running node read its revision from the view.
                 self.store_view().await;
                 return;

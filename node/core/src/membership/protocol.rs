@@ -8,6 +8,7 @@ use ringhold_wire::wire;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
+use super::deploy::{DeployRequest, DeployResponse};
 use super::replicas::{ReplicaRequest, ReplicaResponse};
 use crate::membership::issue::{Issue, Issued};
 
@@ -43,6 +44,8 @@ pub enum Message {
     Snapshot(SnapshotRequest),
     /// Asks for the source file that a new node is to run. A node of an earlier release answers with an error.
     Program { cluster_name: String },
+    /// Sent by the coordinator of a deploy. Requires version 6 of the agreed state.
+    Deploy(DeployRequest),
 }
 
 /// A coordinator's request to a node that takes part in a snapshot: see `snapshot/`. `id` identifies the attempt.
@@ -256,6 +259,7 @@ pub enum Reply {
     Table(TableResponse),
     Snapshot(Result<SnapshotResponse, wire::Failed>),
     Program(Result<Option<Box<wire::program::RevisionSource>>, NotJoined>),
+    Deploy(Result<DeployResponse, wire::Failed>),
 }
 
 /// The result of a successful join.

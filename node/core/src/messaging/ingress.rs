@@ -58,6 +58,11 @@ pub trait Ingress: Send + Sync + 'static {
         false
     }
 
+    /// Returns whether the node runs no devices, and so admits only administrators that have sent no messages.
+    fn stands_by(&self) -> bool {
+        false
+    }
+
     /// Returns whether the certificate with this serial number, without leading zeros, was revoked.
     fn is_revoked(&self, _serial: &[u8]) -> bool {
         false

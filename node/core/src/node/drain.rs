@@ -13,6 +13,8 @@ use super::{Drained, Node};
 /// The time reserved for the last checkpoints, however long pending asks take. At most half of the drain timeout is
 /// reserved.
 const LAST_CHECKPOINT: Duration = Duration::from_secs(5);
+/// How long a device may take to stop after its last checkpoint. Its host is killed after the first half.
+pub(super) const STOP_TIMEOUT: Duration = LEAVE_TIMEOUT.saturating_mul(2);
 
 impl Node {
     /// Drains the node: it stops accepting messages, answers pending asks, and shuts down. Actors resume from the last
@@ -20,8 +22,6 @@ impl Node {
     /// work. After the drain timeout the node shuts down regardless.
     pub fn drain(self) -> BoxFuture<'static, Drained> {
         Box::pin(async move {
-            // The block captures only the fields that it names, and Raft must run until the devices are handed over.
-            let _control = self.control;
             let started = Instant::now();
             let left = |limit: Duration| limit.saturating_sub(started.elapsed());
             self.router.draining.store(true, SeqCst);
@@ -40,44 +40,53 @@ impl Node {
                 false => self.router.settled(left(self.drain_timeout)).await,
             };
             let finished_after = started.elapsed();
-            for device in self.router.devices() {
-                device.stop();
-            }
-            let ended = async || {
-                for device in self.router.devices() {
-                    device.ended().await;
-                }
-            };
             let limit = match hands_over && finished {
-                // A host is killed after the first half of this time.
-                true => LEAVE_TIMEOUT * 2,
+                true => STOP_TIMEOUT,
                 false => left(self.drain_timeout).max(Duration::from_secs(1)),
             };
-            let in_order = timeout(limit, ended()).await.is_ok();
-            let mut nothing_runs = in_order;
-            // Workers with a stuck handler never exit, so they are killed along with the tasks.
-            if !in_order && self.router.devices().iter().filter(|device| device.leave()).count() > 0 {
-                nothing_runs = timeout(LEAVE_TIMEOUT, ended()).await.is_ok();
-            }
+            let (in_order, nothing_runs) = self.stop_devices(limit).await;
             tracing::info!(
                 answered_ms = answered.as_millis(),
                 finished_ms = (finished_after - answered).as_millis(),
                 ended_ms = (started.elapsed() - finished_after).as_millis(),
                 "the node's devices have ended"
             );
-            self.tasks.shutdown().await;
-            self.router.devices().iter().for_each(|device| device.checkpointing.stop_replicating());
-            self.router.give_up_lanes();
-            self.cluster.end(nothing_runs).await;
-            self.server.close().await;
-            if let Err(e) = self.storage.dead_letters.flush() {
-                tracing::error!("cannot flush the dead letters: {e}");
-            }
+            self.shut_down(self.cluster.end(nothing_runs)).await;
             Drained {
                 complete: drained.complete && finished && in_order,
                 unanswered: drained.unanswered,
                 took: started.elapsed(),
             }
         })
+    }
+
+    /// Stops the devices. Returns whether they have ended within `limit`, and whether they have ended at all.
+    pub(super) async fn stop_devices(&self, limit: Duration) -> (bool, bool) {
+        for device in self.router.devices() {
+            device.stop();
+        }
+        let ended = async || {
+            for device in self.router.devices() {
+                device.ended().await;
+            }
+        };
+        let in_order = timeout(limit, ended()).await.is_ok();
+        // Workers with a stuck handler never exit, so they are killed along with the tasks.
+        if !in_order && self.router.devices().iter().filter(|device| device.leave()).count() > 0 {
+            return (false, timeout(LEAVE_TIMEOUT, ended()).await.is_ok());
+        }
+        (in_order, in_order)
+    }
+
+    /// Ends the node's tasks, then awaits `end_membership`, and closes the port.
+    pub(super) async fn shut_down(&self, end_membership: impl Future<Output = ()>) {
+        self.tasks.shutdown().await;
+        self.router.devices().iter().for_each(|device| device.checkpointing.stop_replicating());
+        self.router.give_up_lanes();
+        end_membership.await;
+        self.server.close().await;
+        if let Err(e) = self.storage.dead_letters.flush() {
+            tracing::error!("cannot flush the dead letters: {e}");
+        }
     }
 }

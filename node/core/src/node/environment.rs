@@ -61,7 +61,8 @@ impl OpenStores {
     /// How long to wait for the tasks of a dropped node to release the stores.
     const RELEASE_TIMEOUT: Duration = Duration::from_secs(5);
 
-    pub(super) fn of(storage: &Storage) -> OpenStores {
+    /// Keeps these stores open.
+    pub fn of(storage: &Storage) -> OpenStores {
         let (control, dead_letters) = (storage.control.clone(), storage.dead_letters.clone());
         OpenStores { control, dead_letters, _checkpoints: storage.checkpoints.clone() }
     }

@@ -12,6 +12,7 @@
 //! | support for scheduled backups | `backups.rs` |
 //! | requests from other nodes | `inlet.rs` |
 //! | checking a configuration before startup | `preflight.rs` |
+//! | switching to a deployed revision | `deploy/` |
 //! | graceful shutdown | `drain.rs` |
 //! | stepping down when the node cannot do its work | `unfit.rs` |
 
@@ -19,6 +20,8 @@ pub mod adopt;
 #[doc(hidden)]
 pub mod backups;
 mod data_directory;
+#[doc(hidden)]
+pub mod deploy;
 mod drain;
 mod environment;
 pub mod export;
@@ -159,7 +162,9 @@ pub struct Node {
     _telemetry: Option<export::Exporter>,
     storage: Storage,
     drain_timeout: Duration,
-    control: ControlGuard,
+    /// Takes part in deploys, unless the node is embedded in a program.
+    preparer: Option<Arc<deploy::Preparer>>,
+    _control: ControlGuard,
 }
 
 /// Stops the control plane when dropped. A pending request may keep the [`Cluster`] alive, but Raft must not vote or write
@@ -219,6 +224,12 @@ impl Node {
 
     pub fn router(&self) -> &Arc<Router> {
         &self.router
+    }
+
+    /// Returns the node's actor types.
+    #[doc(hidden)]
+    pub fn registry(&self) -> &Arc<registry::Registry> {
+        &self.router.registry
     }
 
     pub fn migrator(&self) -> &Arc<Migrator> {

@@ -6,7 +6,10 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use ringhold_cluster::state::{AboutDevice, former_type, from_source, handler_code};
+use ringhold_cluster::jobs::on;
+use ringhold_cluster::state::{
+    AboutDevice, NodeTypes, Refused, former_type, from_source, handler_code, sha256_of, source_text,
+};
 use ringhold_kernels::id::TypeId;
 use ringhold_kernels::message::payload_bytes_max;
 use ringhold_kernels::outbox::SHARDS;
@@ -41,6 +44,7 @@ use crate::telemetry::health::report::Reporter;
 use crate::telemetry::{health, metrics};
 
 use super::adopt::DeviceAdopter;
+use super::deploy::{Deployer, Preparer};
 use super::factory::{self, ByType, DeviceFactory, NewDevice, start_timeout};
 use super::inlet::PeerInlet;
 use super::returning_devices::as_they_were;
@@ -73,6 +77,17 @@ impl Node {
         settings: &NodeSettings,
         registry: Arc<Registry>,
         environment: Environment,
+        reporter: Reporter,
+    ) -> BoxFuture<'_, Result<Node, Error>> {
+        Node::start_for(None, settings, registry, environment, reporter)
+    }
+
+    /// With a deployer, the node takes part in deploys. If one begins, the node may be returned before its devices are up.
+    pub(super) fn start_for(
+        deployer: Option<Arc<Deployer>>,
+        settings: &NodeSettings,
+        registry: Arc<Registry>,
+        environment: Environment,
         mut reporter: Reporter,
     ) -> BoxFuture<'_, Result<Node, Error>> {
         Box::pin(async move {
@@ -84,8 +99,12 @@ impl Node {
             let Environment { network, devices: makers, storage } = environment;
             let configured = config.devices.0.clone();
             let sharing = Sharing::of(settings);
-            let (config, planned) = plan_devices(config, &sharing, &*makers, &storage)?;
-            let config = &config;
+            let planned = match deployer.as_ref().and_then(|deployer| deployer.take_planned()) {
+                Some(planned) => planned,
+                None => plan_devices(config, &sharing, &*makers, &storage)?,
+            };
+            let decided = config::Devices(planned.iter().map(|planned| planned.device.clone()).collect());
+            let config = &Config { devices: decided, ..config.clone() };
             let by_type = by_type(config, &registry)?;
             if storage.checkpoints.is_none() && !by_type.committed.is_empty() {
                 tracing::warn!(
@@ -93,10 +112,21 @@ impl Node {
                      anything is on the disk"
                 );
             }
-            let (left_out, sends_to) = check_checkpoints(config, &registry, &storage)?;
+            let (left_out, sends_to) = check_checkpoints(config, &storage)?;
+            // Check the actor types before the cluster learns of this start. Otherwise it would assume that this node's stored state is
+            // compatible with the types that the node announces. A deploy has announced them already, and the node may have missed
+            // it: then the devices that have failed over since must not be checked.
+            let is_deployed = deployer.as_ref().is_some_and(|deployer| deployer.runs_deployed());
+            if !is_deployed {
+                check_stored_types(&registry, &storage)?;
+            }
             let gone: Vec<String> = left_out.iter().map(|device| device.name.clone()).collect();
             let cluster = member(config, &planned, &registry, &storage, &network, (left_out, sends_to));
             let control = ControlGuard(cluster.clone());
+            let preparer = deployer.map(|deployer| {
+                let devices = (planned.clone(), sharing.clone(), makers.clone());
+                Preparer::new(deployer, &cluster, config, &storage, devices)
+            });
             // Bind the port first: if it is taken, nothing has happened yet.
             let server = listen(config, &storage, &network, &cluster, &reporter.reports().waits_for).await?;
             let tasks = Arc::new(CriticalTasks::default());
@@ -104,6 +134,10 @@ impl Node {
             // From here on the other nodes know that this one is available, however long its devices take.
             spawn_membership_tasks(config, &storage, &cluster, server.sessions(), &tasks);
             record_program(&cluster, &registry, &reporter, &tasks).await?;
+            if is_deployed {
+                let (registry, store) = (registry.clone(), storage.checkpoints.clone());
+                on(&*storage.jobs, move || store.map_or(Ok(()), |store| check_own_types(&store, &registry))).await?;
+            }
 
             let shards = Arc::new(Shards::new(&cluster.state().shards, numbers.clone()));
             let maker = Arc::new(DeviceFactory {
@@ -134,6 +168,9 @@ impl Node {
                 tables: admin.tables.clone(),
                 pulse: pulse.clone(),
             });
+            if let Some(preparer) = &preparer {
+                preparer.set_router(&router);
+            }
             router.follow();
             made.iter().for_each(|made| drop(made.copy(&tasks)));
             let adopter = DeviceAdopter {
@@ -146,6 +183,7 @@ impl Node {
                 biased;
                 why = cluster.dismissed() => return Err(why.into()),
                 () = prepare_devices(&router, &server, &adopter) => {}
+                _ = cluster.switch_begun() => return Err(membership::Error::Refused(Refused::Switching).into()),
             }
 
             open_server(&server, &router, &admin, &inlet);
@@ -163,7 +201,8 @@ impl Node {
                 storage,
                 _telemetry: telemetry,
                 drain_timeout: config.node.drain_timeout,
-                control,
+                preparer,
+                _control: control,
             };
             node.spawn_tasks(&maker, moving, adopter);
             node.run_devices(&maker, made);
@@ -257,6 +296,7 @@ impl Node {
                     biased;
                     why = self.failed() => return Err(Error::Failed(why)),
                     why = self.dismissed() => return Err(why.into()),
+                    () = self.deploy_begun() => break,
                     () = tokio::time::sleep(Duration::from_millis(1)) => {}
                 }
             }
@@ -266,7 +306,7 @@ impl Node {
 }
 
 /// Checks that the node can run the registered actor types with this configuration.
-fn check_actor_types(config: &Config, registry: &Registry) -> Result<(), Error> {
+pub(super) fn check_actor_types(config: &Config, registry: &Registry) -> Result<(), Error> {
     if registry.types().is_empty() {
         return Err(Error::NoActorTypes);
     }
@@ -280,30 +320,25 @@ fn check_actor_types(config: &Config, registry: &Registry) -> Result<(), Error> 
     Ok(())
 }
 
-/// Decides which devices the node runs. Returns the configuration with exactly these devices, and their plans.
+/// Decides which devices the node runs.
 fn plan_devices(
     config: &Config,
     sharing: &Sharing,
     makers: &dyn Devices,
     storage: &Storage,
-) -> Result<(Config, Vec<Planned>), Error> {
+) -> Result<Vec<Planned>, Error> {
     let mut planned = makers.plan_with(&config.devices, sharing)?;
     if let Some(devices) =
         storage.checkpoints.as_ref().and_then(|s| as_they_were(&config.devices, &planned, &s.devices()))
     {
         planned = makers.plan_with(&devices, sharing)?;
     }
-    let decided = config::Devices(planned.iter().map(|planned| planned.device.clone()).collect());
-    Ok((Config { devices: decided, ..config.clone() }, planned))
+    Ok(planned)
 }
 
-/// Checks the stored checkpoints against the configured devices and the actor types. Returns the stored devices that
+/// Checks the stored checkpoints against the configured devices. Returns the stored devices that
 /// the configuration leaves out and, if there are any, the devices to which the remaining ones send messages.
-fn check_checkpoints(
-    config: &Config,
-    registry: &Registry,
-    storage: &Storage,
-) -> Result<(Vec<LeftOut>, BTreeSet<u16>), Error> {
+fn check_checkpoints(config: &Config, storage: &Storage) -> Result<(Vec<LeftOut>, BTreeSet<u16>), Error> {
     let (mut left_out, mut sends_to) = (Vec::new(), BTreeSet::new());
     if let Some(store) = &storage.checkpoints {
         let keeps = |name: &String| (0..config.devices.0.len()).any(|index| config.device_name(index) == *name);
@@ -317,31 +352,41 @@ fn check_checkpoints(
         for name in kept.iter().filter(|_| !left_out.is_empty()) {
             sends_to.extend(emptied::sends_to(store, name)?);
         }
-        // Check the actor types before the cluster learns of this start. Otherwise it would assume that this
-        // node's stored state is compatible with the types that the node announces.
-        check_stored_types(store, registry, storage)?;
     }
     Ok((left_out, sends_to))
 }
 
-/// Checks that the node can load the actors of its configured and its adopted devices.
-fn check_stored_types(store: &Checkpoints, registry: &Registry, storage: &Storage) -> Result<(), Error> {
-    let check = |device: &str| {
-        let readable = store.manifests().into_iter().filter(|manifest| manifest.device == device);
-        readable.map(|manifest| manifest.epoch).max().map_or(Ok(()), |epoch| store.check_types(device, epoch, registry))
-    };
+/// Checks that these types can load the newest checkpoint of a device.
+pub(super) fn check_device_types(
+    store: &Checkpoints,
+    device: &str,
+    registry: &Registry,
+) -> Result<(), checkpoints::Error> {
+    let readable = store.manifests().into_iter().filter(|manifest| manifest.device == device);
+    readable.map(|manifest| manifest.epoch).max().map_or(Ok(()), |epoch| store.check_types(device, epoch, registry))
+}
+
+/// Checks that the node can load the actors of its configured devices.
+fn check_own_types(store: &Checkpoints, registry: &Registry) -> Result<(), Error> {
     for device in store.devices() {
-        if let Err(why @ checkpoints::Error::Types { .. }) = check(&device) {
+        if let Err(why @ checkpoints::Error::Types { .. }) = check_device_types(store, &device, registry) {
             return Err(why.into());
         }
     }
+    Ok(())
+}
+
+/// Checks that the node can load the actors of its configured and its adopted devices.
+fn check_stored_types(registry: &Registry, storage: &Storage) -> Result<(), Error> {
+    let Some(store) = &storage.checkpoints else { return Ok(()) };
+    check_own_types(store, registry)?;
     let (adopted, before) = membership::adopted_devices(&storage.control, storage.folder.as_ref())?;
     // A device that could not run here before either must not keep the node from running its others.
     let could_load = |Mismatch { name, kept, .. }: &Mismatch| {
         before.as_ref().is_none_or(|node| node.types.get(name) == Some(kept) || node.converts_from(name, *kept))
     };
     for number in adopted {
-        if let Err(why) = check(&replica_name(number))
+        if let Err(why) = check_device_types(store, &replica_name(number), registry)
             && matches!(&why, checkpoints::Error::Types { mismatches, .. } if mismatches.iter().all(could_load))
         {
             return Err(why.into());
@@ -589,7 +634,7 @@ pub(super) fn ids_of(type_id: TypeId) -> impl Iterator<Item = TypeId> {
 }
 
 /// Resolves the actor types that the configuration names.
-fn by_type(config: &Config, registry: &Registry) -> Result<ByType, Error> {
+pub(super) fn by_type(config: &Config, registry: &Registry) -> Result<ByType, Error> {
     let mut unknown = Vec::new();
     let mut id = |field: &str, name: &String| {
         let found = registry.by_name(name).map(|actor| actor.type_id);
@@ -616,6 +661,16 @@ fn layouts(of: &ActorType) -> impl Iterator<Item = (String, u64)> {
     former.chain([(of.schema.name.clone(), of.layout_hash), handler_code(&of.schema.name, of.code_hash())])
 }
 
+/// Returns the types with which a node asks for admission.
+pub(super) fn node_types(config: &Config, registry: &Registry) -> NodeTypes {
+    let of_source = registry.source_types().iter().map(|of| from_source(&of.schema.name));
+    let text = registry.source_text().map(|source| source_text(&sha256_of(&source.text)));
+    NodeTypes {
+        types: registry.types().iter().flat_map(layouts).chain(of_source).chain(text).collect(),
+        committed: config.actors.committed.iter().cloned().collect(),
+    }
+}
+
 /// Creates the node's cluster membership, before it founds or joins a cluster.
 pub(super) fn member(
     config: &Config,
@@ -632,7 +687,7 @@ pub(super) fn member(
         memory_bytes: factory::actors_bytes(config, registry, device),
         place: place.clone(),
     });
-    let of_source = registry.source_types().iter().map(|of| from_source(&of.schema.name));
+    let NodeTypes { types, committed } = node_types(config, registry);
     Cluster::new(membership::Options {
         id: storage.node_id.parse::<uuid::Uuid>().map(uuid::Uuid::into_bytes).unwrap_or_default(),
         node: name(config, &storage.node_id),
@@ -647,8 +702,8 @@ pub(super) fn member(
             storage.folder.as_ref().map(|folder| folder.path().into()),
             storage.jobs.clone(),
         ),
-        types: registry.types().iter().flat_map(layouts).chain(of_source).collect(),
-        committed: config.actors.committed.iter().cloned().collect(),
+        types,
+        committed,
         devices: devices.collect(),
         left_out,
         sends_to,
@@ -676,7 +731,7 @@ async fn until_free(network: &dyn Network, listen: SocketAddr) {
 }
 
 /// Returns the address at which other nodes reach this one.
-fn address(config: &Config, listens: SocketAddr) -> String {
+pub(super) fn address(config: &Config, listens: SocketAddr) -> String {
     match (&config.node.advertise, listens.ip().is_unspecified()) {
         (Some(advertised), _) => advertised.clone(),
         (None, true) => format!("{}:{}", host_name(), listens.port()),

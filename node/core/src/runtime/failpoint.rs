@@ -56,5 +56,9 @@ ringhold_cluster::failpoints! {
         ForgetsLetters,
         /// A dead letter stays after its retry.
         KeepsRetriedLetters,
+        /// In a deploy, a node stops without waiting for the messages of other nodes.
+        SwitchesAlone,
+        /// In a deploy, a node reports that it has stopped while its devices still run.
+        ReportsStopEarly,
     }
 }

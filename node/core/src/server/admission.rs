@@ -87,6 +87,9 @@ pub(super) fn admit_client(
         Some(not_accepted(hello, why.clone()))
     } else if shared.draining.is_set() {
         Some(Refused::Stopping)
+    } else if ingress.stands_by() && (!hello.admin || hello.lane.first > 1 || hello.lane.again > 0) {
+        // This node knows nothing of earlier messages now, and their client must not take them for lost.
+        Some(Refused::Starting(shared.waits_for.with_time()))
     } else if hello.types.len() > wire::TYPES_MAX {
         Some(Refused::Hello(format!("it names {} actor types; the limit is {}", hello.types.len(), wire::TYPES_MAX)))
     } else if hello.lane.waiting.len() > wire::ASKS_MAX as usize || hello.lane.first == 0 {

@@ -1,6 +1,8 @@
-//! Describes an import or a deletion for the audit log: the type, the tenant, the filter or the source, and the changed actors.
+//! Describes the requests that are too large for the audit log: imports, deletions and deploys.
 
+use ringhold_cluster::state::sha256_of;
 use ringhold_kernels::id::Key;
+use ringhold_wire::wire::program::DeploySource;
 use ringhold_wire::wire::{EditRequest, EditResponse, EditStep, Existing};
 use serde_json::{Value, json};
 
@@ -23,6 +25,17 @@ pub(super) fn describe(request: &EditRequest, catalog: &Catalog) -> Value {
             json!({"ImportActors": {"type": type_name, "tenant": tenant, "source": source, "replace": replace}})
         }
         EditStep::Check | EditStep::Stage { .. } => json!({"PrepareImport": {"type": type_name, "tenant": tenant}}),
+    }
+}
+
+/// Describes a deploy by the hash of its text.
+pub(super) fn describe_deploy(source: &DeploySource) -> Value {
+    match source {
+        DeploySource::File { file, text } => {
+            let file: String = file.chars().take(TEXT_CHARS_MAX).collect();
+            json!({"Deploy": {"file": file, "sha256": sha256_of(text)}})
+        }
+        DeploySource::Rollback(revision) => json!({"Rollback": {"to": revision}}),
     }
 }
 

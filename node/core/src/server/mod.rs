@@ -75,6 +75,8 @@ pub(crate) struct Services {
 const ROOM_RETRY: Duration = Duration::from_millis(20);
 /// How long a drain waits for clients to finish their lanes before it refuses further messages.
 const DRAIN_GRACE: Duration = Duration::from_secs(2);
+/// How long clients may take to get their answers before a restart.
+const PAUSE_GRACE: Duration = Duration::from_millis(100);
 
 /// How long the connections of a dropped server may keep its port.
 const PORT_RELEASE_TIMEOUT: Duration = Duration::from_millis(300);
@@ -271,6 +273,17 @@ impl Server {
         shared.closing.set();
         let _ = timeout(wire::REFUSAL_DEADLINE, shared.until(Sessions::is_empty)).await;
         Drained { complete, unanswered }
+    }
+
+    /// Ends the sessions of all clients for a restart, and refuses no message. Clients resend what the last checkpoints do not cover,
+    /// and get their remaining answers afterwards.
+    pub(crate) async fn pause_clients(&self) {
+        let shared = &self.shared;
+        shared.draining.set();
+        shared.sessions.wake_writers();
+        let _ = timeout(PAUSE_GRACE, shared.until(Sessions::all_finished)).await;
+        shared.closing.set();
+        let _ = timeout(wire::REFUSAL_DEADLINE, shared.until(Sessions::is_empty)).await;
     }
 
     /// Closes all connections.

@@ -9,7 +9,7 @@ use ringhold_kernels::id::Key;
 use ringhold_kernels::tenant::Tenant;
 use ringhold_wire::counters::bump;
 use ringhold_wire::network::joined;
-use ringhold_wire::tls::{Token, expiry_of_pem, hex, serial_of_pem};
+use ringhold_wire::tls::{Permission, Token, expiry_of_pem, hex, serial_of_pem};
 use ringhold_wire::wire::admin;
 use ringhold_wire::wire::{self, Code, ControlError, Request, Response};
 use serde_json::{Value, json};
@@ -41,17 +41,18 @@ pub(super) async fn request(
     shared: &Arc<Shared>,
 ) -> Served {
     let counters = &shared.counters;
-    let request: Request =
-        match timeout(wire::GREETING_DEADLINE, wire::receive(&mut recv, wire::REQUEST_BYTES_MAX)).await {
-            Ok(request) => request.map_err(|e| control_fault(&e, counters))?,
-            Err(_) => return Err(too_slow("timed out waiting for a request", counters)),
-        };
+    let is_operator = session.principal().grant.role == Permission::Operate;
+    let bytes_max = if is_operator { wire::OPERATOR_REQUEST_BYTES_MAX } else { wire::REQUEST_BYTES_MAX };
+    let request: Request = match timeout(wire::GREETING_DEADLINE, wire::receive(&mut recv, bytes_max)).await {
+        Ok(request) => request.map_err(|e| control_fault(&e, counters))?,
+        Err(_) => return Err(too_slow("timed out waiting for a request", counters)),
+    };
     bump(&counters.requests);
     let _open = session.open_request(&shared.progress);
     let rule = request.rule();
     let catalog = &*shared.services().catalog;
     let typed = if let Request::OfActor { actor, .. } = &request { Some(actor.typed.clone()) } else { None };
-    let request = match request.authorize(session.principal(), session.tenant(), catalog) {
+    let mut request = match request.authorize(session.principal(), session.tenant(), catalog) {
         Ok(request) => request,
         Err(refusal) => {
             // At `debug`: a client may ask any number of times.
@@ -60,11 +61,17 @@ pub(super) async fn request(
             return Ok(());
         }
     };
+    if let Request::Cluster(admin::Request::Query(wire::query::Request::Deploy(deploy))) = &mut request {
+        deploy.author.clone_from(&session.principal().subject);
+    }
     let actor = names(&request, typed, catalog);
     let by = By::Client { principal: session.principal(), name: session.client_name(), from: session.address() };
     let change = rule.is_audited.then(|| {
         let what = match &request {
             Request::Edit(edit) => audited::describe(edit, &shared.services().catalog),
+            Request::Cluster(admin::Request::Query(wire::query::Request::Deploy(deploy))) => {
+                audited::describe_deploy(&deploy.source)
+            }
             request => serde_json::to_value(request).unwrap_or_else(|_| rule.what.into()),
         };
         let mut change = Change::begin(shared.audit.get().cloned(), shared.network.wall_us(), &by, what);
@@ -113,6 +120,9 @@ pub(super) async fn request(
             }
             Response::Cluster(admin::Response::Token { text, .. }) => {
                 change.add("issued", text.parse().ok().map(|token: Token| hex(&token.serial())).into());
+            }
+            Response::Cluster(admin::Response::Query(wire::query::Response::Deploy(deployed))) => {
+                change.add("revision", deployed.revision.number.into());
             }
             _ => {}
         }

@@ -4,6 +4,7 @@ mod access;
 mod addresses;
 mod balance;
 mod damaged_files;
+mod deploy;
 mod disks;
 mod failures;
 mod leaving;

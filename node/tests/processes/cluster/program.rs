@@ -9,7 +9,7 @@ use super::upgrade::RELEASED;
 use super::*;
 
 /// It differs from the sample of the same name in its layout, and in doubling each amount.
-const FIRST: &str = "// Größe\r
+pub(super) const FIRST: &str = "// Größe\r
 #[ringhold::actor]
 pub mod counter {
     pub struct State { pub count: u32 }
@@ -23,7 +23,7 @@ pub mod counter {
 }";
 
 /// Returns a second version, with a wider count, that triples each amount.
-fn second() -> String {
+pub(super) fn second() -> String {
     let former = "pub mod v1 { pub struct State { pub count: u32 } }\n    pub struct State { pub count: u64 }";
     let text = FIRST.replace("actor]", "actor(version = 2)]").replace("pub struct State { pub count: u32 }", former);
     text.replace("2 * amount", "3 * amount as u64")
@@ -31,12 +31,19 @@ fn second() -> String {
 
 impl Place {
     /// Starts a node with a source file, and then deletes the file.
-    fn start_from(&self, name: &str, text: &str, more: &[&str]) -> Node {
+    pub(super) fn start_from(&self, name: &str, text: &str, more: &[&str]) -> Node {
         let file = self.folder("counter.rs");
         fs::write(&file, text).unwrap();
         let node = self.start(name, &[&["--actors", file.to_str().unwrap()], more].concat());
         fs::remove_file(file).unwrap();
         node
+    }
+
+    /// Writes a file to deploy, and returns its path.
+    pub(super) fn source(&self, text: &str) -> String {
+        let file = self.folder("deployed.rs");
+        fs::write(&file, text).unwrap();
+        file.to_str().unwrap().into()
     }
 
     /// Runs a command on the data directory of a node that need not be running.
@@ -45,14 +52,14 @@ impl Place {
     }
 
     #[track_caller]
-    fn output(&self, name: &str, args: &[&str]) -> String {
+    pub(super) fn output(&self, name: &str, args: &[&str]) -> String {
         let (code, stdout, stderr) = self.offline(name, args);
         assert_eq!(code, 0, "{args:?}: {stdout}{stderr}");
         stdout
     }
 }
 
-fn add_one(node: &Node) -> Value {
+pub(super) fn add_one(node: &Node) -> Value {
     node.json(&["actor", "ask", "counter", "7", r#"{"Add": {"amount": 1}}"#])["Count"]["count"].clone()
 }
 
@@ -190,5 +197,13 @@ fn a_cluster_of_the_last_release_keeps_its_program_once_all_nodes_are_upgraded()
     let a = place.start_from("a", FIRST, &[]);
     testkit::until("both nodes have recorded the file", || (revisions(&a)[0][1] == json!(["a", "b"])).then_some(()));
     a.stop();
-    assert_eq!(add_one(&place.start("a", &[])), 4);
+    let a = place.start("a", &[]);
+    assert_eq!(add_one(&a), 4);
+
+    // Its operators must first allow deploys.
+    let file = place.source(&second());
+    assert!(a.fails(&["deploy", &file]).contains("deploying is turned off"));
+    a.json(&["cluster", "settings", "deploy=on"]);
+    a.json(&["deploy", &file]);
+    assert_eq!(add_one(&a), 7);
 }

@@ -54,6 +54,7 @@ mod audit;
 pub mod backup;
 mod certificates;
 mod cluster;
+mod deploy;
 mod letters;
 #[doc(hidden)]
 pub mod nodes;

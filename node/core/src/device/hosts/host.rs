@@ -19,9 +19,10 @@ use ringhold_kernels::bell::{Bell, EventBell};
 use ringhold_kernels::clock::Clock;
 use ringhold_kernels::cpu;
 use ringhold_kernels::emulated::{Failure, Program};
+use ringhold_kernels::outbox::Owners;
 use ringhold_kernels::registry::Registry;
 use ringhold_kernels::ring_kernel::{self, Plan};
-use ringhold_kernels::segment::Segment;
+use ringhold_kernels::segment::{Segment, Shape};
 use ringhold_wire::network::BoxFuture;
 use rustix::fs::{MemfdFlags, memfd_create};
 use rustix::process::Signal;
@@ -100,6 +101,17 @@ pub struct Planned {
     pub place: placement::Place,
 }
 
+/// Everything that determines the kernel of a device.
+#[doc(hidden)]
+pub struct Kernel<'a> {
+    pub device: &'a config::Device,
+    /// The number of devices on its GPU.
+    pub sharers: u32,
+    pub shares_gpu: bool,
+    pub shape: Shape,
+    pub registry: &'a Arc<Registry>,
+}
+
 /// Creates device hosts. The implementation is chosen once, in `main` or by the simulator.
 pub trait Devices: Send + Sync {
     /// Plans the node's devices. By default, only CPU devices are available.
@@ -124,6 +136,15 @@ pub trait Devices: Send + Sync {
     /// Returns how much memory the node may use, with its device hosts, if its machine sets a limit.
     fn memory_limit(&self) -> Option<Limit> {
         None
+    }
+
+    /// Compiles a device's kernel into the cache, if it needs one. This uses none of a GPU's memory.
+    ///
+    /// # Errors
+    /// If the compiler refuses the kernel.
+    #[doc(hidden)]
+    fn compile<'a>(&'a self, _: Kernel<'a>) -> BoxFuture<'a, Result<(), String>> {
+        Box::pin(async { Ok(()) })
     }
 
     /// Creates a host for a planned device or a fallback. `sharers` is the number of devices on its GPU, if it has one.
@@ -164,6 +185,30 @@ impl Devices for RealDevices {
         let many_threads = Handle::try_current().is_ok_and(|now| now.runtime_flavor() == RuntimeFlavor::MultiThread);
         let plan = || cuda::plan_with(devices, sharing);
         Ok(if many_threads { block_in_place(plan) } else { plan() })
+    }
+
+    fn compile<'a>(&'a self, kernel: Kernel<'a>) -> BoxFuture<'a, Result<(), String>> {
+        Box::pin(async move {
+            let Kernel { device, sharers, shares_gpu, shape, registry } = kernel;
+            if matches!(device.kind, DeviceKind::Auto | DeviceKind::Cpu) {
+                return Ok(());
+            }
+            let workers = shape.workers as usize;
+            let segment = Segment::create(shape, registry.layout_hash(), &Owners::all_here(workers));
+            let place = Place { gpu: device.gpu, sharers, memory_bytes: device.memory_bytes };
+            let host = ProcessHost::new(device.kind, place, None, &self.kernels, workers, registry.clone());
+            let mut host = ProcessHost { shares_gpu, only_compiles: true, ..host.map_err(|why| why.to_string())? };
+            host.start(&segment.map_err(|why| why.to_string())?).map_err(|why| why.to_string())?;
+            let status = host.child.as_mut().expect("it was started").wait().await.map_err(|why| why.to_string())?;
+            let cause = host.output.take().and_then(|output| cause(output).ok()).unwrap_or_default();
+            match status.code().map(ExitReason::from) {
+                Some(ExitReason::InOrder) => {}
+                Some(ExitReason::NoKernelEver | ExitReason::Failed) => return Err(cause),
+                // The GPU has failed, which must not prevent a deploy. Its device has a fallback.
+                _ => tracing::warn!("cannot compile a kernel before the deploy: {}", describe(status, &cause).how),
+            }
+            Ok(())
+        })
     }
 
     fn host(
@@ -241,6 +286,8 @@ struct ProcessHost {
     /// See [`DeviceHost::allow_new_budget`].
     allows_new_budget: bool,
     shares_gpu: bool,
+    /// See [`ONLY_COMPILES`].
+    only_compiles: bool,
     /// The cores that the host runs on. `None` means all cores that the node may use.
     cores: Option<CpuSet>,
     kernels: PathBuf,
@@ -263,6 +310,9 @@ pub const ROLE: &str = "device-host";
 /// never reads the source, which may have been edited since the node started.
 pub const COMPILED_SOURCE: &str = "--compiled";
 
+/// If this environment variable is 1, the host compiles its kernel into the cache, and exits.
+const ONLY_COMPILES: &str = "RINGHOLD_HOST_ONLY_COMPILES";
+
 impl ProcessHost {
     fn new(
         kind: DeviceKind,
@@ -279,6 +329,7 @@ impl ProcessHost {
             place,
             allows_new_budget: false,
             shares_gpu: false,
+            only_compiles: false,
             cores,
             kernels,
             registry,
@@ -315,6 +366,7 @@ impl DeviceHost for ProcessHost {
             .args(fds.iter().map(RawFd::to_string))
             .envs(logs::of_this_format())
             .env(sharing::VARIABLE, if self.shares_gpu { "1" } else { "0" })
+            .env(ONLY_COMPILES, if self.only_compiles { "1" } else { "0" })
             .stdin(Stdio::piped())
             .stdout(output.try_clone()?)
             // Use a separate process group, so that a Ctrl-C in the terminal reaches only the node, which drains first.
@@ -435,8 +487,9 @@ pub fn serve(
         return Err(failed(format!("{} bells were handed over for {} workers", own.len(), segment.shape().workers)));
     }
     let node: Arc<dyn Bell> = Arc::new(EventBell::from_fd(node));
+    let only_compiles = std::env::var_os(ONLY_COMPILES).is_some_and(|value| value == "1");
     match kind {
-        DeviceKind::Cuda => {
+        DeviceKind::Cuda if !only_compiles => {
             let gone = Arc::new(AtomicBool::new(false));
             let told = gone.clone();
             // A process that exits while its kernel runs can leave the GPU in a bad state, so the kernel is stopped
@@ -451,18 +504,26 @@ pub fn serve(
                 served => served,
             };
         }
-        DeviceKind::Auto | DeviceKind::Cpu | DeviceKind::Emulated => std::thread::spawn(|| {
+        _ => std::thread::spawn(|| {
             wait_for_end_of_node();
             std::process::exit(0)
         }),
     };
+    if kind == DeviceKind::Cuda {
+        return cuda::compile(place, &segment, &registry, kernels).map_err(|failed| failed.exit());
+    }
     if kind == DeviceKind::Emulated {
         let plan =
             Plan::divide(place.memory_bytes.unwrap_or(EMULATED_BYTES), EMULATED_THREADS, &registry, segment.shape());
         let plan = Plan { returns: sharing::is_wanted(false), ..plan };
         segment.kernel().table_bytes_max.store(plan.table_bytes(segment.shape().workers), Relaxed);
-        let source = ring_kernel::source(&registry, segment.shape(), &plan).map_err(|e| failed(e.to_string()))?;
-        let program = Program::compile(&source, &[], kernels).map_err(|e| failed(e.to_string()))?;
+        let source = ring_kernel::source(&registry, segment.shape(), &plan).map_err(|e| failed(e.to_string()));
+        let program =
+            source.and_then(|source| Program::compile(&source, &[], kernels).map_err(|e| failed(e.to_string())));
+        if only_compiles {
+            return program.map(drop).map_err(|failed| failed.exit());
+        }
+        let program = program?;
         let host =
             Arc::new(program).start_with_bell(&segment, node, own[0].clone()).map_err(|e| failed(e.to_string()))?;
         return host.join().map_err(|e| match e {
@@ -564,9 +625,6 @@ impl DeviceHost for ThreadHost {
 
 #[cfg(test)]
 mod tests {
-    use ringhold_kernels::outbox::Owners;
-    use ringhold_kernels::segment::Shape;
-
     use super::*;
 
     #[test]

@@ -78,6 +78,8 @@ impl Joining<'_> {
             if before.incarnation == self.cluster.incarnation {
                 return Ok(());
             }
+            // The comparison may take long, and a deploy may be waiting for this node.
+            state.check_revision(&self.member())?;
             if let Err(why) = self.cluster.set_all_aside(&state).await {
                 self.say(&format!("for {why}"));
                 sleep(PAUSE).await;

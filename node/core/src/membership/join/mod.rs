@@ -112,20 +112,7 @@ pub(super) async fn start(cluster: &Cluster, port: u16, waits_for: &WaitsFor) ->
         );
     }
     waits_for.set("it waits for a quorum of the cluster's nodes");
-    cluster.known.lock().belongs = Some(belongs.clone());
-    let control = Control::start(control::Options {
-        number: belongs.number.into(),
-        log: options.log.clone(),
-        disk: options.jobs.clone(),
-        calls: Arc::new(PeerCalls(cluster.peers.clone())),
-        network: options.network.clone(),
-        timing: control::Timing::of_lease(options.lease),
-    })
-    .await?;
-    control.advertise(&cluster.address());
-    control.look_at(options.join.clone());
-    // This cannot fail, because the cell is set only here.
-    let _ = cluster.control.set(control);
+    start_control(cluster, &belongs).await?;
     let coming = async {
         if belongs.founder {
             joining.begin(&belongs).await?;
@@ -149,6 +136,32 @@ pub(super) async fn start(cluster: &Cluster, port: u16, waits_for: &WaitsFor) ->
     }
     waits_for.set("");
     Ok(devices)
+}
+
+/// Starts the control plane of a member without asking for its admission.
+pub(super) async fn start_unadmitted(cluster: &Cluster) -> Result<(), Error> {
+    let belongs = record(&cluster.options.log)?.ok_or(Refused::NotFounded)?;
+    cluster.load_store_damage()?;
+    start_control(cluster, &belongs).await
+}
+
+async fn start_control(cluster: &Cluster, belongs: &MembershipRecord) -> Result<(), Error> {
+    let options = &cluster.options;
+    cluster.known.lock().belongs = Some(belongs.clone());
+    let control = Control::start(control::Options {
+        number: belongs.number.into(),
+        log: options.log.clone(),
+        disk: options.jobs.clone(),
+        calls: Arc::new(PeerCalls(cluster.peers.clone())),
+        network: options.network.clone(),
+        timing: control::Timing::of_lease(options.lease),
+    })
+    .await?;
+    control.advertise(&cluster.address());
+    control.look_at(options.join.clone());
+    // This cannot fail, because a node starts only once.
+    let _ = cluster.control.set(control);
+    Ok(())
 }
 
 /// Implements [`Cluster::ask_for_program`].

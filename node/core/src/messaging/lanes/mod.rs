@@ -152,6 +152,11 @@ impl Lanes {
         self.all().iter().all(|lane| lane.out.lock().is_empty())
     }
 
+    /// Returns whether nothing is left to deliver to the chosen nodes.
+    pub(crate) fn are_empty_to(&self, is_chosen: impl Fn(NodeNumber) -> bool) -> bool {
+        self.all().iter().all(|lane| !is_chosen(lane.node) || lane.out.lock().is_empty())
+    }
+
     /// Returns how many bytes are in flight to each reachable node.
     pub(crate) fn unsent(&self) -> Vec<(NodeNumber, usize)> {
         let flowing = self.all().into_iter().filter(|lane| lane.flows.load(SeqCst));

@@ -9,6 +9,7 @@ use ringhold_cluster::control::Lease;
 use ringhold_cluster::peers::lane::{
     DeviceMark, Envelope, LaneReader, LaneStream, LaneWriter, Numbered, Wrong, with_payloads,
 };
+use ringhold_cluster::state::SwitchStep;
 use ringhold_kernels::message::{Header, Reason};
 use ringhold_wire::frame::{FrameHeader, LaneError, PACKED_SINCE};
 use tokio::task::JoinSet;
@@ -144,6 +145,10 @@ impl LaneSender {
         let lane = &*self.lane;
         let state = self.router.cluster.state();
         let member = state.nodes.get(&lane.node).ok_or("it was removed from the cluster")?;
+        // Its admitted incarnation may still be alive, with the types of a replaced revision.
+        if state.switch_step(lane.node) >= Some(SwitchStep::Stopped) {
+            return Err("it has not started the deployed revision yet".into());
+        }
         let address = self.router.cluster.control().address_of(lane.node.into(), &member.address);
         let opened = self.router.cluster.peers().open_lane(&address, member.id, OPEN_TIMEOUT).await;
         let LaneStream { node, version, writer, mut reader } = opened.map_err(|e| e.to_string())?;

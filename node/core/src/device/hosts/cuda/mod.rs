@@ -434,12 +434,11 @@ pub fn serve(
         free_bytes >> 20,
         bytes >> 20
     );
-    let threads = ring_kernel::threads(registry, THREADS_MIN);
     if returns {
         let why = if gpu.kernel_timeout { "it drives a display" } else { "it is asked to" };
         info!("the device shares cuda:{}, because {why}", gpu.number);
     }
-    let plan = Plan { returns, ..Plan::divide(bytes, threads, registry, segment.shape()) };
+    let plan = kernel_plan(bytes, returns, registry, segment);
     segment.kernel().table_bytes_max.store(plan.table_bytes(segment.shape().workers), Ordering::Relaxed);
     let compile = || code(&compiler, &gpu, registry, segment, &plan, kernels);
     let code = with_progress(&segment.device().compiling, REPORT_INTERVAL, compile)?;
@@ -481,6 +480,18 @@ pub fn serve(
     // SAFETY: the device is not used again, and its kernel has exited.
     unsafe { ManuallyDrop::drop(&mut device) };
     Ok(())
+}
+
+/// Compiles the kernel that [`serve`] would run into the cache. Without a memory budget, that kernel is not known yet.
+pub(super) fn compile(place: Place, segment: &Segment, registry: &Registry, kernels: &Path) -> Result<(), Failed> {
+    let Some(bytes) = place.memory_bytes else { return Ok(()) };
+    let (gpu, compiler) = gpu(&Driver::open()?, place.gpu)?;
+    let plan = kernel_plan(bytes, sharing::is_wanted(gpu.kernel_timeout), registry, segment);
+    code(&compiler, &gpu, registry, segment, &plan, kernels).map(drop)
+}
+
+fn kernel_plan(bytes: u64, returns: bool, registry: &Registry, segment: &Segment) -> Plan {
+    Plan { returns, ..Plan::divide(bytes, ring_kernel::threads(registry, THREADS_MIN), registry, segment.shape()) }
 }
 
 /// Adds the actor type that causes an error, if there is one. All handlers share a thread's stack, so the largest determines its size.

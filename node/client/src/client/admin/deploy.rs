@@ -1,0 +1,92 @@
+//! Deploys a revision of the cluster's program.
+
+use std::time::Duration;
+
+use ringhold_wire::wire::program::{Deploy, DeployProgress, DeploySource, Deployed, NodeProgress};
+use ringhold_wire::wire::{Code, query};
+use tokio::time::{Instant, sleep};
+
+use super::{Admin, Error};
+use crate::client::refusal;
+
+/// The timeout for the nodes to prepare a revision, which includes compiling it for their GPUs.
+const PREPARE_TIMEOUT: Duration = Duration::from_secs(3_600);
+/// How long a deploy is repeated while its outcome is unknown.
+const PATIENCE: Duration = Duration::from_secs(30);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
+
+impl Admin {
+    /// Makes all nodes switch to a revision, and returns once that is decided. The request is repeated after a node's failure, and still
+    /// deploys only once.
+    #[doc(hidden)]
+    pub async fn deploy(&self, source: DeploySource) -> Result<Deployed, Error> {
+        let mut id = [0; 8];
+        self.client.shared().options.network.random(&mut id);
+        let replaces = self.deploy_progress().await?.revision;
+        let deploy = Deploy { id: u64::from_le_bytes(id), replaces, source, author: String::new() };
+        let request = query::Request::Deploy(Box::new(deploy));
+        let mut unknown_since: Option<Instant> = None;
+        loop {
+            let error = match query!(self.within(PREPARE_TIMEOUT), request.clone(), Deploy) {
+                Ok(deployed) => return deployed.map(|deployed| *deployed).ok_or_else(earlier_release),
+                Err(error) => error,
+            };
+            if matches!(error, Error::ConnectionLost { .. } | Error::Timeout { .. })
+                || error.code() == Code::OutcomeUnknown
+            {
+                unknown_since.get_or_insert_with(Instant::now);
+            }
+            // Only these failures leave open whether an earlier attempt has succeeded.
+            let is_open = !matches!(error, Error::Failed(_)) || is_transient(&error);
+            match unknown_since.filter(|_| is_open) {
+                None => return Err(error),
+                Some(since) if since.elapsed() < PATIENCE && !error.is_final() => sleep(POLL_INTERVAL).await,
+                Some(_) => {
+                    let text = format!(
+                        "cannot tell whether the revision was deployed: see `ringhold program`. Last error: {error}"
+                    );
+                    return Err(refusal(Code::OutcomeUnknown, text));
+                }
+            }
+        }
+    }
+
+    /// Waits until every node runs a deployed revision or is down, until one has failed, or until `limit` has passed. Returns the
+    /// nodes' last progress.
+    #[doc(hidden)]
+    pub async fn await_deploy(&self, revision: u32, limit: Duration) -> Result<DeployProgress, Error> {
+        let began = Instant::now();
+        loop {
+            let progress = self.within(self.timeout).deploy_progress().await;
+            let is_over = match &progress {
+                Ok(progress) if progress.revision != Some(revision) => {
+                    let text = format!("revision {revision} has been replaced in the meantime: see `ringhold program`");
+                    return Err(refusal(Code::Conflict, text));
+                }
+                Ok(DeployProgress { nodes, .. }) => {
+                    nodes.values().any(|node| matches!(node, NodeProgress::Failed(_)))
+                        || !nodes.values().any(|node| matches!(node, NodeProgress::Waits(_)))
+                }
+                Err(error @ Error::Failed(_)) => !is_transient(error),
+                Err(error) => error.is_final(),
+            };
+            if is_over || began.elapsed() >= limit {
+                return progress;
+            }
+            sleep(POLL_INTERVAL).await;
+        }
+    }
+
+    async fn deploy_progress(&self) -> Result<DeployProgress, Error> {
+        query!(self, query::Request::DeployProgress, DeployProgress)?.ok_or_else(earlier_release)
+    }
+}
+
+/// Returns whether a node's answer may be due to the restart of the cluster.
+fn is_transient(error: &Error) -> bool {
+    matches!(error.code(), Code::OutcomeUnknown | Code::NoQuorum | Code::Unavailable | Code::Internal)
+}
+
+fn earlier_release() -> Error {
+    refusal(Code::UpgradeRequired, "cannot deploy: a node runs an earlier release. Upgrade all nodes first")
+}

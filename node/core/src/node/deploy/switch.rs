@@ -1,0 +1,132 @@
+//! Stops a node for a deploy, together with all other nodes.
+
+use std::sync::atomic::Ordering::SeqCst;
+use std::time::Duration;
+
+use ringhold_cluster::failpoint;
+use ringhold_cluster::state::{State, SwitchStep};
+use ringhold_wire::network::BoxFuture;
+use tokio::time::{Instant, sleep, timeout};
+
+use crate::messaging::SETTLE_INTERVAL;
+use crate::node::Node;
+use crate::node::drain::STOP_TIMEOUT;
+use crate::runtime::failpoint::Failpoint;
+
+/// How long a node waits for its lanes if a device has failed over during the switch. That device starts only afterwards, and messages
+/// for it may block a lane.
+const FAILOVER_PATIENCE: Duration = Duration::from_millis(500);
+/// How long a leader stays after the switch is complete, so that the other nodes learn of that without an election.
+const LEADER_LINGER: Duration = Duration::from_millis(20);
+
+impl Node {
+    /// Resolves once the cluster has activated another revision. Call [`Node::switch`] then.
+    #[doc(hidden)]
+    pub async fn deploy_begun(&self) {
+        if self.preparer.is_none() {
+            return std::future::pending().await;
+        }
+        self.cluster.switch_begun().await;
+    }
+
+    /// Stops the node, so that its [`Deployer`](super::Deployer) can start it with the deployed revision. Every wait ends after the
+    /// drain timeout, because the next start completes the node's part in any case.
+    #[doc(hidden)]
+    pub fn switch(self) -> BoxFuture<'static, ()> {
+        Box::pin(async move {
+            let Some(preparer) = self.preparer.clone() else { return };
+            let state = self.cluster.switch_begun().await;
+            let wanted = state.current_source().filter(|source| source.is_deployed);
+            if let Some(wanted) = &wanted {
+                tracing::info!("the node switches to revision {}", wanted.revision.number);
+            }
+            {
+                let mut memory = preparer.deployer.memory.lock();
+                (memory.wanted, memory.planned, memory.is_up) = (wanted, Some(preparer.planned.clone()), false);
+                memory.paused_at.get_or_insert_with(Instant::now);
+            }
+            tokio::select! {
+                biased;
+                why = self.dismissed() => tracing::warn!("{why}"),
+                () = self.stop_with_others(&state) => {}
+            }
+            self.shut_down(self.cluster.end_for_restart()).await;
+        })
+    }
+
+    async fn stop_with_others(&self, before: &State) {
+        let (began, limit) = (Instant::now(), self.drain_timeout);
+        failpoint!(Failpoint::ReportsStopEarly => {
+            self.cluster.report_step(SwitchStep::Stopped).await;
+            sleep(Duration::from_secs(self.cluster.number().into())).await;
+        });
+        self.router.draining.store(true, SeqCst);
+        self.server.pause_clients().await;
+        if timeout(limit, self.hold_output(before)).await.is_err() {
+            tracing::warn!("some messages for other nodes have not arrived within the drain timeout");
+        }
+        let mut waits_for_others = true;
+        failpoint!(Failpoint::SwitchesAlone => waits_for_others = false);
+        if waits_for_others {
+            self.await_step(SwitchStep::Holding).await;
+        }
+        let held = began.elapsed();
+        self.cluster.close();
+        self.router.devices().iter().for_each(|device| device.will_end());
+        self.migrator.hand_over(limit).await;
+        let stored = began.elapsed();
+        self.stop_devices(STOP_TIMEOUT).await;
+        // Until then, other nodes need this one for their quorum and their replicas.
+        self.await_step(SwitchStep::Stopped).await;
+        if self.cluster.leads() && before.nodes.len() > 1 {
+            sleep(LEADER_LINGER).await;
+        }
+        tracing::info!(
+            held_ms = held.as_millis(),
+            stored_ms = (stored - held).as_millis(),
+            stopped_ms = (began.elapsed() - stored).as_millis(),
+            "the node has stopped the previous revision"
+        );
+    }
+
+    /// Holds the output of all devices, and waits until their earlier messages have reached the other nodes.
+    async fn hold_output(&self, before: &State) {
+        // The cluster agrees on no further move, but cancelling one needs the devices' output.
+        while self.migrator.is_moving() {
+            sleep(SETTLE_INTERVAL).await;
+        }
+        self.router.follow();
+        self.router.routes.present().for_each(|device| device.hold_to_end());
+        // A checkpoint that has begun still releases its output.
+        for device in self.router.routes.present().cloned().collect::<Vec<_>>() {
+            drop(device.checkpointing.hold().await);
+        }
+        let mut failed_over_at = None;
+        loop {
+            let state = self.cluster.state();
+            if state.nodes.keys().any(|node| state.times_given_up(*node) > before.times_given_up(*node)) {
+                failed_over_at.get_or_insert_with(Instant::now);
+            }
+            let is_blocked = failed_over_at.is_some_and(|at: Instant| at.elapsed() >= FAILOVER_PATIENCE);
+            let has_sent = self.router.lanes.are_empty_to(|node| state.awaits_stop_of(node));
+            if is_blocked || has_sent && !self.migrator.is_moving() {
+                return;
+            }
+            sleep(SETTLE_INTERVAL).await;
+        }
+    }
+
+    /// Reports a step, and waits until all nodes have reached it.
+    async fn await_step(&self, step: SwitchStep) {
+        let reached = async {
+            self.cluster.report_step(step).await;
+            self.cluster.until(|state| state.all_have_reached(step)).await;
+        };
+        if timeout(self.drain_timeout, reached).await.is_err() {
+            tracing::warn!(
+                ?step,
+                "the node continues its switch, although other nodes lag behind by the drain timeout"
+            );
+        }
+    }
+}

@@ -1,0 +1,123 @@
+//! `deploy`: makes all nodes switch to another revision of the program. The doc comments on [`Options`] are the text of `--help`.
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+use clap::Args;
+use ringhold_wire::wire::program::{DeployProgress, DeploySource, Deployed, NodeProgress};
+use serde_json::{Value, json};
+
+use super::exit::{self, Failure};
+use super::output::{Output, counted, printable};
+use super::{Globals, checker, connect, values};
+use crate::client::Code;
+
+/// How long the command waits for a restarting cluster to accept a connection, at least.
+const RECONNECT_LIMIT: Duration = Duration::from_secs(60);
+
+#[derive(Args)]
+pub(super) struct Options {
+    /// A Rust file with all actor types of the program
+    #[arg(value_parser = values::path(), required_unless_present = "rollback")]
+    file: Option<PathBuf>,
+
+    /// Return to an earlier revision [default: the one that the last deployed file has replaced]
+    #[arg(long, value_name = "REVISION", num_args = 0..=1, conflicts_with = "file")]
+    rollback: Option<Option<u32>>,
+
+    /// How long to wait for the nodes to start the revision, once all have compiled it
+    #[arg(long, value_name = "TIME", default_value = "5m", value_parser = values::time)]
+    wait: Duration,
+}
+
+pub(super) fn run(options: &Options, globals: &Globals, output: Output) -> Result<u8, Failure> {
+    let source = match &options.file {
+        Some(path) => {
+            let name = printable(&path.display().to_string());
+            let text = checker::read(path, &name)?;
+            checker::check_text(&text, &name)?;
+            DeploySource::File { file: path.file_name().unwrap_or_default().to_string_lossy().into_owned(), text }
+        }
+        None => DeploySource::Rollback(options.rollback.flatten()),
+    };
+    // The named node may die during the deploy.
+    let members = connect::run(globals, async |admin| Ok(admin.owners().await?.nodes))?;
+    let adjust = |client: &mut crate::client::Options| {
+        client.addresses.extend(members.into_iter().map(|(_, address)| address));
+        client.reconnect_limit = Some(globals.deadline.max(RECONNECT_LIMIT));
+    };
+    connect::run_with(globals, adjust, async |admin| {
+        let deployed = admin.deploy(source).await?;
+        let number = deployed.revision.number;
+        let progress = admin.await_deploy(number, options.wait).await.map_err(|error| {
+            Failure::from(error)
+                .and(&format!("Revision {number} was deployed, but it is not known whether the nodes run it"))
+        })?;
+        check(&deployed, &progress)?;
+        output.result(to_json(&deployed, &progress), || summary(&deployed, &progress));
+        Ok(exit::OK)
+    })
+}
+
+/// Fails unless every node runs the revision or is down.
+fn check(deployed: &Deployed, progress: &DeployProgress) -> Result<(), Failure> {
+    let has_failed = progress.nodes.values().any(|node| matches!(node, NodeProgress::Failed(_)));
+    let mut reasons = String::new();
+    for (name, node) in &progress.nodes {
+        if let (NodeProgress::Failed(why), true) | (NodeProgress::Waits(why), false) = (node, has_failed) {
+            reasons.push_str(&format!("\n  node `{}`: {}", printable(name), printable(why)));
+        }
+    }
+    if reasons.is_empty() {
+        return Ok(());
+    }
+    let (code, what) =
+        if has_failed { (Code::Conflict, "cannot start") } else { (Code::Unavailable, "does not run yet") };
+    let number = deployed.revision.number;
+    let text = format!(
+        "revision {number} is deployed, but {what}:{reasons}\nThe nodes keep trying. `ringhold deploy --rollback` returns to the \
+         previous revision"
+    );
+    Err(Failure { details: Some(to_json(deployed, progress)), ..Failure::coded(code, text) })
+}
+
+/// Returns the longest time for which a node has served no clients.
+fn pause_ms(deployed: &Deployed, progress: &DeployProgress) -> Option<u64> {
+    let pauses = progress.nodes.values().filter_map(|node| match node {
+        NodeProgress::Runs { pause_ms } => *pause_ms,
+        _ => None,
+    });
+    pauses.max().filter(|_| deployed.is_new)
+}
+
+fn summary(deployed: &Deployed, progress: &DeployProgress) -> String {
+    let running = progress.nodes.values().filter(|node| matches!(node, NodeProgress::Runs { .. })).count();
+    let mut text = format!("revision {} runs on {}", deployed.revision.number, counted(running as u64, "node"));
+    if let Some(pause_ms) = pause_ms(deployed, progress) {
+        text.push_str(&format!("; clients paused for {:.1} s", pause_ms as f64 / 1_000.0));
+    }
+    text.push_str(if deployed.is_new { "\n" } else { " already; nothing has changed\n" });
+    for (name, _) in progress.nodes.iter().filter(|(_, node)| **node == NodeProgress::Down) {
+        text.push_str(&format!("node `{}` is down, and starts this revision when it returns\n", printable(name)));
+    }
+    text
+}
+
+fn to_json(deployed: &Deployed, progress: &DeployProgress) -> Value {
+    let node_json = |(name, node): (&String, &NodeProgress)| {
+        let (state, reason) = match node {
+            NodeProgress::Runs { .. } => ("running", None),
+            NodeProgress::Waits(why) => ("waiting", Some(why)),
+            NodeProgress::Failed(why) => ("failed", Some(why)),
+            NodeProgress::Down => ("down", None),
+        };
+        json!({"name": name, "state": state, "reason": reason})
+    };
+    json!({
+        "revision": deployed.revision.number,
+        "sha256": deployed.revision.sha256,
+        "changed": deployed.is_new,
+        "pause_ms": pause_ms(deployed, progress),
+        "nodes": progress.nodes.iter().map(node_json).collect::<Value>(),
+    })
+}
