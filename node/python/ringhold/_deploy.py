@@ -61,6 +61,7 @@ class Deployer:
                 return False
             if not nodes:
                 raise Error("cannot deploy: no node is running. Start them first")
+            processes.refuse_deployed()
             if not processes.deployed.classes:
                 self._check_program(nodes[0], classes)
             types = [found for node in nodes for found in self._ask(node, "actor", "types")]

@@ -155,6 +155,8 @@ class Processes:
         try:
             self.data_dir = self._folder / "data" if data_dir is None else Path(data_dir).expanduser().absolute()
             self.deployed = Deployed(self.data_dir)
+            if source and data_dir is not None and self.data_dir.exists():
+                self.refuse_deployed()
             if not isinstance(source, list):
                 self.sections |= {"actors": {**self.sections.get("actors", {}), "source": source}} if source else {}
                 self.deployed.record_running()
@@ -366,6 +368,16 @@ class Processes:
         if time.monotonic() > self._deadline:
             raise self.nodes[0]._failure(f"its cluster was not ready ({missing}); `ready_timeout` gives it longer")
         time.sleep(_POLL_S)
+
+    def refuse_deployed(self) -> None:
+        """Raises if `ringhold deploy` has chosen the program, because the nodes would then ignore any other."""
+        command = [str(self.binary), "--json", "--data-dir", str(self.data_dir), "program", "--local"]
+        done = subprocess.run(command, stdin=subprocess.DEVNULL, capture_output=True, check=False)
+        if done.returncode == 0 and json.loads(done.stdout).get("deployed"):
+            raise Error(
+                "cannot replace the actors: the cluster runs a revision from `ringhold deploy`. Start it without `actors`, "
+                "and use that command again, or run `ringhold cluster settings deploy=off`"
+            )
 
     def ask(self, node: Node, *arguments: str) -> Any:
         """Runs a `ringhold` command as the operator, and returns its JSON output."""

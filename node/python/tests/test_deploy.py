@@ -258,6 +258,19 @@ def test_a_data_directory_runs_its_classes_without_them_and_they_are_deployed_to
         assert cluster.deploy(edited, account)[1].add(1) == 7
 
 
+def test_classes_do_not_seem_to_replace_a_revision_that_the_command_line_has_deployed(load, tmp_path):
+    data, file = tmp_path / "data", tmp_path / "counter.rs"
+    edited = load(COUNTER.format(1) + "    more: int").Counter
+    with ringhold.start(actors=load(COUNTER.format(1)).Counter, data_dir=data, timeout=120) as cluster:
+        command = [cluster.local.binary, "--address", cluster.local.address, "--data-dir", data]
+        file.write_bytes(subprocess.check_output([*command, "program", "source"]))
+        subprocess.run([*command, "deploy", file], check=True)
+        with pytest.raises(ringhold.Error, match="a revision from `ringhold deploy`"):
+            cluster.deploy(edited)
+    with pytest.raises(ringhold.Error, match="a revision from `ringhold deploy`"):
+        ringhold.start(actors=edited, data_dir=data)
+
+
 def test_an_actor_that_never_settles_can_be_repaired(load):
     busy = COUNTER.format(1) + "    def spin(self) -> None:\n        self.count = {}\n        {}"
     with ringhold.start(actors=load(busy.format(1, "self.tell(Counter, 1).spin()")).Counter, timeout=120) as cluster:

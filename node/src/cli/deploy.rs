@@ -54,6 +54,7 @@ pub(super) fn run(options: &Options, globals: &Globals, output: Output) -> Resul
                 .and(&format!("Revision {number} was deployed, but it is not known whether the nodes run it"))
         })?;
         check(&deployed, &progress)?;
+        check_stops(&deployed, &progress)?;
         output.result(to_json(&deployed, &progress), || summary(&deployed, &progress));
         Ok(exit::OK)
     })
@@ -81,10 +82,25 @@ fn check(deployed: &Deployed, progress: &DeployProgress) -> Result<(), Failure> 
     Err(Failure { details: Some(to_json(deployed, progress)), ..Failure::coded(code, text) })
 }
 
+/// Fails if a node has stopped the previous revision before all messages were safe.
+fn check_stops(deployed: &Deployed, progress: &DeployProgress) -> Result<(), Failure> {
+    let is_incomplete = |node: &NodeProgress| matches!(node, NodeProgress::Runs { is_stop_incomplete: true, .. });
+    let Some((name, _)) = progress.nodes.iter().find(|(_, node)| deployed.is_new && is_incomplete(node)) else {
+        return Ok(());
+    };
+    let text = format!(
+        "revision {} runs, but node `{}` ran out of time while it stopped the previous one, so messages of `fast` types may be \
+         lost or repeated: see its log and `ringhold deadletter list`. `node.drain_timeout` gives it more time",
+        deployed.revision.number,
+        printable(name)
+    );
+    Err(Failure { details: Some(to_json(deployed, progress)), ..Failure::new(exit::FAILED, text) })
+}
+
 /// Returns the longest time for which a node has served no clients.
 fn pause_ms(deployed: &Deployed, progress: &DeployProgress) -> Option<u64> {
     let pauses = progress.nodes.values().filter_map(|node| match node {
-        NodeProgress::Runs { pause_ms } => *pause_ms,
+        NodeProgress::Runs { pause_ms, .. } => *pause_ms,
         _ => None,
     });
     pauses.max().filter(|_| deployed.is_new)

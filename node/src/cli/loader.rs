@@ -3,15 +3,20 @@
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use ringhold_kernels::registry::SourceText;
+use parking_lot::Mutex;
+use ringhold_kernels::registry::{Registry, SourceText};
 use ringhold_wire::network::{BoxFuture, joined};
 use ringhold_wire::wire::{Code, Failed};
 use tokio::task::spawn_blocking;
 
-use super::types::BuiltIn;
+use super::exit::Failure;
+use super::types::{BuiltIn, LEAVE_DEPLOYED};
 use crate::config::Overrides;
 use crate::node::deploy::{Loaded, Loader};
 use crate::node::preflight;
+
+/// How many compiled texts are kept for reuse.
+const KEPT_MAX: usize = 2;
 
 /// Compiles a text beside the binary's types, and reads the section `actors` of the configuration file again.
 #[derive(Clone)]
@@ -20,22 +25,35 @@ pub(super) struct SourceLoader {
     pub built_in: Option<BuiltIn>,
     pub config_file: Option<PathBuf>,
     pub overrides: Overrides,
+    /// The last results, the oldest first. Machine code is never freed, so a retry or a rollback reuses it.
+    pub compiled: Arc<Mutex<Vec<Arc<Registry>>>>,
 }
 
 impl SourceLoader {
     fn load_now(self, source: SourceText) -> Result<Loaded, Failed> {
         let Some(built_in) = self.built_in else {
-            let text = "it runs only its binary's types. Start it without `--no-program` and `actors.program = \"off\"`, or run \
-                        `ringhold cluster settings deploy=off`";
+            let text =
+                format!("it ignores its cluster's program (`--no-program` or `actors.program`). {LEAVE_DEPLOYED}");
             return Err(Failed::new(Code::Conflict, text));
         };
-        let registry = built_in.with_text(source);
-        let registry =
-            registry.map_err(|failure| Failed::new(failure.cause.unwrap_or(Code::Internal), failure.message))?;
+        let mut compiled = self.compiled.lock();
+        let has_source = |registry: &Arc<Registry>| registry.source_text() == Some(&source);
+        let registry = match compiled.iter().position(has_source) {
+            Some(index) => compiled.remove(index),
+            None => Arc::new(built_in.with_text(source).map_err(failed)?),
+        };
+        if compiled.len() == KEPT_MAX {
+            compiled.remove(0);
+        }
+        compiled.push(registry.clone());
         let settings = preflight::load_settings(self.config_file.as_deref(), &self.overrides, &registry);
         let settings = settings.map_err(|why| Failed::new(Code::Conflict, why.to_string()))?;
-        Ok(Loaded { registry: Arc::new(registry), actors: settings.into_config().actors })
+        Ok(Loaded { registry, actors: settings.into_config().actors })
     }
+}
+
+fn failed(failure: Failure) -> Failed {
+    Failed::new(failure.cause.unwrap_or(Code::Internal), failure.message)
 }
 
 impl Loader for SourceLoader {

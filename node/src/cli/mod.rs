@@ -21,6 +21,7 @@ mod deployed;
 mod devices;
 mod every;
 mod exit;
+mod first_types;
 mod gpu_check;
 mod health;
 mod http;

@@ -8,7 +8,6 @@ use std::time::Duration;
 
 use ringhold_cluster::control::Dismissed;
 use ringhold_kernels::registry::Registry;
-use ringhold_storage::folder::DataFolder;
 use ringhold_wire::network::joined;
 use serde_json::json;
 use tokio::signal::unix::{SignalKind, signal};
@@ -17,10 +16,11 @@ use tokio::time::{Instant, sleep, timeout};
 use tracing::info;
 
 use super::exit::{self, Failure};
+use super::first_types::{FirstTypes, first_types, with_program};
 use super::loader::SourceLoader;
 use super::output::{self, Output};
 use super::signals::Signals;
-use super::types::{BuiltIn, SourceArgs, Types};
+use super::types::{BuiltIn, SourceArgs};
 use super::{Globals, config};
 use crate::backup::Schedule;
 use crate::config::rule::span_ms;
@@ -29,7 +29,7 @@ use crate::device::cuda::{ALL_GPUS, Place};
 use crate::device::host;
 use crate::device::machine::{Depth, Machine};
 use crate::node::deploy::{Deployer, Loaded};
-use crate::node::{Environment, Error, Node, OpenStores, find_program, preflight, reporter};
+use crate::node::{Environment, Error, Node, OpenStores, preflight, reporter};
 use crate::runtime::logs;
 use crate::telemetry::health::report::Reporter;
 use crate::telemetry::health::systemd::ServiceManager;
@@ -48,7 +48,6 @@ pub(super) fn start(
     built_in: BuiltIn,
     output: Output,
 ) -> Result<u8, Failure> {
-    let types = built_in.clone().for_start(&source, globals)?;
     let overrides = Overrides { listen, join, ..config::overrides(globals) };
     let file = globals.config.as_deref();
     let log = |config: &Config| {
@@ -63,15 +62,12 @@ pub(super) fn start(
         });
         Failure { code, ..Failure::from(error) }
     };
-    let types = match types {
-        Types::OfCluster(built_in) if !may_have_program(globals, &overrides) => Types::Decided(built_in.registry),
-        types => types,
+    let load_settings = |registry: &Registry| preflight::load_settings(file, &overrides, registry).map_err(invalid);
+    let (types, settings) = first_types(&built_in, &source, globals, &overrides, load_settings)?;
+    let mut settings = match settings {
+        Some(settings) => settings,
+        None => preflight::load_without_types(file, &overrides).map_err(invalid)?,
     };
-    let mut settings = match &types {
-        Types::Decided(registry) => preflight::load_settings(file, &overrides, registry),
-        Types::OfCluster(_) => preflight::load_without_types(file, &overrides),
-    }
-    .map_err(invalid)?;
     let config = settings.config_mut();
     log(config);
     if let Some(killed_after) = std::env::var_os(STOP_TIMEOUT) {
@@ -129,30 +125,31 @@ pub(super) fn start(
             reporter.reports().waits_for.set("");
         }
         let (registry, opened, is_deployed) = match types {
-            Types::Decided(registry) => (registry, None, false),
-            Types::OfCluster(built_in) => {
-                let (registry, environment, is_deployed) = tokio::select! {
-                    found = with_program(built_in, &config, &reporter) => found?,
+            FirstTypes::Decided(registry) => (registry, None, false),
+            FirstTypes::OfCluster { unless_deployed } => {
+                let finding = with_program(&built_in, unless_deployed, &config, &reporter, load_settings);
+                let (found, environment) = tokio::select! {
+                    found = finding => found?,
                     name = signals.next() => {
                         info!("{name} before the node was up: nothing to finish");
                         return Ok(exit::OK);
                     }
                 };
-                let checked = preflight::load_settings(file, &overrides, &registry).map_err(invalid)?;
-                settings.config_mut().actors = checked.into_config().actors;
-                if source.names_file(globals) {
+                settings.config_mut().actors = found.actors;
+                if source.file(globals).is_some() {
                     tracing::warn!(
                         "the node ignores `--actors` and `actors.source`, because its cluster runs a deployed revision: \
                          change it with `ringhold deploy`"
                     );
                 }
-                (registry, Some(environment), is_deployed)
+                (found.registry, Some(environment), found.is_deployed)
             }
         };
         let loader = SourceLoader {
             built_in: (!source.ignores_program(globals)).then_some(built_in),
             config_file: globals.config.clone(),
             overrides: overrides.clone(),
+            compiled: Arc::default(),
         };
         let loaded = Loaded { registry: Arc::new(registry), actors: settings.config().actors.clone() };
         let deployer = Deployer::new(Box::new(loader), loaded, is_deployed);
@@ -161,38 +158,6 @@ pub(super) fn start(
     // A driver or a disk that does not answer can hold up the start of a node, but must not hold up its end.
     runtime.shutdown_timeout(SHUTDOWN_TIMEOUT);
     result
-}
-
-/// Returns false for a node that is about to found a cluster.
-fn may_have_program(globals: &Globals, overrides: &Overrides) -> bool {
-    let has_cluster = |config: Config| !config.node.join.is_empty() || DataFolder::exists(&config.node.data_dir);
-    !overrides.join.is_empty() || config::values(globals).is_ok_and(has_cluster)
-}
-
-/// Opens the data directory, and adds the revision of the cluster's program that the node is to run, if any. Also returns whether
-/// that revision is deployed.
-async fn with_program(
-    built_in: BuiltIn,
-    config: &Config,
-    reporter: &Result<Reporter, Error>,
-) -> Result<(Registry, Environment, bool), Failure> {
-    let to_open = config.clone();
-    let environment =
-        joined(spawn_blocking(move || Environment::real(&to_open))).await.map_err(|error| failed(&error))?;
-    let waits_for = &reporter.as_ref().map_err(failed)?.reports().waits_for;
-    let source = find_program(config, &environment, waits_for).await.map_err(|error| failed(&error))?;
-    let number = source.as_ref().map(|source| source.revision.number);
-    let is_deployed = source.as_ref().is_some_and(|source| source.is_deployed);
-    let registry = joined(spawn_blocking(|| built_in.with_revision(source))).await?;
-    match (number, registry.source_text()) {
-        (Some(number), Some(_)) => info!("the node runs revision {number} of its cluster's program"),
-        (Some(number), None) => {
-            info!("the node runs its binary's types instead of revision {number} of its cluster's program")
-        }
-        (None, _) => {}
-    }
-    let is_deployed = is_deployed && registry.source_text().is_some();
-    Ok((registry, environment, is_deployed))
 }
 
 /// The environment variable with the time between SIGTERM and SIGKILL. `deploy/Containerfile` sets it for `docker run`.
@@ -463,7 +428,7 @@ impl Run {
     }
 }
 
-fn failed(error: &impl ToString) -> Failure {
+pub(super) fn failed(error: &impl ToString) -> Failure {
     Failure::new(exit::FAILED, error.to_string())
 }
 

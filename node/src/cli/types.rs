@@ -30,6 +30,10 @@ pub(super) struct SourceArgs {
     pub no_program: bool,
 }
 
+/// The remedy for a node whose binary cannot run the deployed revision.
+pub(super) const LEAVE_DEPLOYED: &str = "To let each node run its own types, run `ringhold cluster settings deploy=off`. If no node \
+    runs, first start them with their previous binary and options";
+
 /// The types that were compiled into the binary.
 #[derive(Clone)]
 pub struct BuiltIn {
@@ -43,6 +47,8 @@ pub(super) enum Types {
     Decided(Registry),
     /// No file is named, so the cluster's program applies if there is one.
     OfCluster(BuiltIn),
+    /// This file applies, unless a revision is deployed.
+    OfFile(BuiltIn, PathBuf),
 }
 
 impl Types {
@@ -51,6 +57,10 @@ impl Types {
         match self {
             Types::Decided(registry) => Ok(registry),
             Types::OfCluster(built_in) => built_in.with_revision(find()),
+            Types::OfFile(built_in, file) => match find().filter(|source| source.is_deployed) {
+                None => built_in.with_file(&file),
+                deployed => built_in.with_revision(deployed),
+            },
         }
     }
 
@@ -81,9 +91,12 @@ enum Origin {
 }
 
 impl SourceArgs {
-    /// Returns whether the option or the configuration names a source file.
-    pub fn names_file(&self, globals: &Globals) -> bool {
-        matches!(self.origin(config_file(globals).as_ref()), Origin::File(_))
+    /// Returns the source file that the option or the configuration names.
+    pub fn file(&self, globals: &Globals) -> Option<PathBuf> {
+        match self.origin(config_file(globals).as_ref()) {
+            Origin::File(file) => Some(file),
+            Origin::Cluster | Origin::Nowhere => None,
+        }
     }
 
     /// Returns whether the node is to run only the types of its binary.
@@ -111,7 +124,8 @@ impl BuiltIn {
     /// Like [`BuiltIn::with_source`], for this configuration.
     pub(super) fn with_source_of(self, args: &SourceArgs, config: Option<&Source>) -> Result<Types, Failure> {
         match args.origin(config) {
-            Origin::File(file) => self.with_compiled_source(compile_file(&file)?).map(Types::Decided),
+            Origin::File(file) if args.actors.is_some() => self.with_file(&file).map(Types::Decided),
+            Origin::File(file) => Ok(Types::OfFile(self, file)),
             Origin::Cluster => Ok(Types::OfCluster(self)),
             Origin::Nowhere => Ok(Types::Decided(self.registry)),
         }
@@ -127,7 +141,10 @@ impl BuiltIn {
     ) -> Result<Registry, Failure> {
         let compiled = match args.origin(config_file(globals).as_ref()) {
             Origin::File(file) if args.actors.is_some() => Some(compile_file(&file)?),
-            Origin::File(file) => compile_file(&file).ok(),
+            Origin::File(file) => match find().filter(|source| source.is_deployed) {
+                Some(deployed) => compile_revision(deployed).ok(),
+                None => compile_file(&file).ok(),
+            },
             Origin::Cluster => {
                 find().filter(|source| self.may_run(&source.revision)).and_then(|source| compile_revision(source).ok())
             }
@@ -143,7 +160,11 @@ impl BuiltIn {
     pub(super) fn with_revision(self, source: Option<RevisionSource>) -> Result<Registry, Failure> {
         let Some(source) = source.filter(|source| self.may_run(&source.revision)) else { return Ok(self.registry) };
         let number = source.revision.number;
+        let is_deployed = source.is_deployed;
         compile_revision(source).and_then(|compiled| self.with_compiled_source(compiled)).map_err(|failure| {
+            if is_deployed {
+                return failure.and(&format!("\nRevision {number} is deployed. {LEAVE_DEPLOYED}"));
+            }
             let remedy = format!(
                 "Print it with `ringhold program source {number}` and `--local` or `--backup`, correct it, and name it with \
                  `--actors`. `--no-program` runs only this binary's types"
@@ -158,14 +179,9 @@ impl BuiltIn {
         self.with_compiled_source(compile(source, name)?)
     }
 
-    /// Returns the types for `node start`. A deployed revision takes precedence over a file, which units and pods may still name.
-    pub(super) fn for_start(self, args: &SourceArgs, globals: &Globals) -> Result<Types, Failure> {
-        let is_deployed = || last_program(super::config::values(globals)).is_some_and(|source| source.is_deployed);
-        if args.names_file(globals) && is_deployed() {
-            Ok(Types::OfCluster(self))
-        } else {
-            self.with_source(args, globals)
-        }
+    /// Adds the types of a file.
+    pub(super) fn with_file(self, path: &Path) -> Result<Registry, Failure> {
+        self.with_compiled_source(compile_file(path)?)
     }
 
     /// Returns false if the binary has no compiler, or if a type has moved from the source file into the binary.

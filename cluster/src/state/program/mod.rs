@@ -114,6 +114,7 @@ impl State {
             |(node, member): (&NodeNumber, &Member)| Some((member.name.clone(), self.recorded_revision(*node)?));
         Program {
             current: self.current_revision(),
+            is_deployed: self.deployed_revision().is_some(),
             revisions: self.revisions().collect(),
             nodes: self.nodes.iter().filter_map(named).collect(),
         }

@@ -9,6 +9,8 @@ use serde::{Deserialize, Serialize};
 pub struct Program {
     /// The newest revision that a node runs.
     pub current: Option<u32>,
+    /// Whether a deploy has made it the revision of all nodes.
+    pub is_deployed: bool,
     /// The oldest first.
     pub revisions: Vec<Revision>,
     /// The revision of each node that runs one, by the node's name.
@@ -89,8 +91,9 @@ pub struct DeployProgress {
 /// How far a node has come with the deployed revision.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum NodeProgress {
-    /// It runs the revision. If it has switched to it, it served no clients for this long.
-    Runs { pause_ms: Option<u64> },
+    /// It runs the revision. If it has switched to it, it served no clients for this long, and may have run out of time before all
+    /// messages were safe.
+    Runs { pause_ms: Option<u64>, is_stop_incomplete: bool },
     /// It does not run the revision yet, for this reason.
     Waits(String),
     /// It cannot start the revision, for this reason.

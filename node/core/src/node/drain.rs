@@ -51,7 +51,11 @@ impl Node {
                 ended_ms = (started.elapsed() - finished_after).as_millis(),
                 "the node's devices have ended"
             );
-            self.shut_down(self.cluster.end(nothing_runs)).await;
+            let leave = async {
+                self.cluster.end(nothing_runs).await;
+                self.server.close().await;
+            };
+            self.shut_down(leave).await;
             Drained {
                 complete: drained.complete && finished && in_order,
                 unanswered: drained.unanswered,
@@ -78,13 +82,12 @@ impl Node {
         (in_order, in_order)
     }
 
-    /// Ends the node's tasks, then awaits `end_membership`, and closes the port.
-    pub(super) async fn shut_down(&self, end_membership: impl Future<Output = ()>) {
+    /// Ends the node's tasks, and then awaits `leave`, which ends its membership and closes its port.
+    pub(super) async fn shut_down(&self, leave: impl Future<Output = ()>) {
         self.tasks.shutdown().await;
         self.router.devices().iter().for_each(|device| device.checkpointing.stop_replicating());
         self.router.give_up_lanes();
-        end_membership.await;
-        self.server.close().await;
+        leave.await;
         if let Err(e) = self.storage.dead_letters.flush() {
             tracing::error!("cannot flush the dead letters: {e}");
         }

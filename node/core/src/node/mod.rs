@@ -61,7 +61,7 @@ use crate::telemetry::health::report::Reporter;
 pub use environment::OpenStores;
 pub use environment::{Environment, Storage, found};
 #[doc(hidden)]
-pub use program::find_program;
+pub use program::{find_deployed, find_program};
 #[doc(hidden)]
 pub use start::reporter;
 pub use unfit::Unfit;

@@ -15,6 +15,22 @@ use crate::runtime::signal::WaitsFor;
 /// A node that has to wait longer than this listens meanwhile, so that clients and other new nodes learn the reason.
 const LISTEN_AFTER: Duration = Duration::from_millis(500);
 
+/// How long a node that cannot start with the types that it knows waits for another node to name a deployed revision.
+const DEPLOYED_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// Asks the other nodes for the deployed revision. Returns `None` if there is none, or if no node answers in time.
+pub async fn find_deployed(config: &Config, environment: &Environment, waits_for: &WaitsFor) -> Option<RevisionSource> {
+    let Environment { network, storage, .. } = environment;
+    let mut config = config.clone();
+    config.node.join.extend(storage.folder.as_ref().and_then(LastView::of).iter().flat_map(LastView::peers));
+    if config.node.join.is_empty() {
+        return None;
+    }
+    let cluster = member(&config, &[], &Registry::new(), storage, network, Default::default());
+    let source = tokio::time::timeout(DEPLOYED_TIMEOUT, cluster.ask_for_program(waits_for)).await.ok()?.ok()?;
+    source.filter(|source| source.is_deployed)
+}
+
 /// Returns the revision of the cluster's program that the node is to run, if any.
 ///
 /// # Errors

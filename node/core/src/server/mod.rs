@@ -80,6 +80,8 @@ const PAUSE_GRACE: Duration = Duration::from_millis(100);
 
 /// How long the connections of a dropped server may keep its port.
 const PORT_RELEASE_TIMEOUT: Duration = Duration::from_millis(300);
+/// The same before a restart. It is long enough to send the closes from that port.
+const RESTART_RELEASE_TIMEOUT: Duration = Duration::from_millis(20);
 
 /// The close reason of connections that end because the node stops.
 const STOPPING: &[u8] = b"the node is stopping";
@@ -292,6 +294,13 @@ impl Server {
         // Give the close time to reach the other ends; one that is gone is not waited for.
         let _ = timeout(wire::REFUSAL_DEADLINE, self.endpoint.wait_idle()).await;
     }
+
+    /// Closes all connections, and frees the port for the node's next start without waiting for them.
+    pub(crate) async fn close_for_restart(&self) {
+        self.endpoint.close(Close::Stopping.code(), STOPPING);
+        release_port(self.endpoint.clone(), self.shared.network.clone(), self.shared.address, RESTART_RELEASE_TIMEOUT)
+            .await;
+    }
 }
 
 /// Frees the port, whether the server was drained or not: the task that accepts connections would otherwise run forever.
@@ -299,15 +308,20 @@ impl Drop for Server {
     fn drop(&mut self) {
         self.endpoint.close(Close::Stopping.code(), b"the node is gone");
         if let Some(runtime) = self.shared.network.control_runtime() {
-            runtime.spawn(release_port(self.endpoint.clone(), self.shared.network.clone(), self.shared.address));
+            runtime.spawn(release_port(
+                self.endpoint.clone(),
+                self.shared.network.clone(),
+                self.shared.address,
+                PORT_RELEASE_TIMEOUT,
+            ));
         }
     }
 }
 
 /// Moves the closed connections of an endpoint to another port if they linger. They do so for three probe timeouts, which are
 /// many seconds after the process was paused, and the node that rejoins needs the port at once.
-async fn release_port(endpoint: Endpoint, network: Arc<dyn Network>, address: SocketAddr) {
-    if timeout(PORT_RELEASE_TIMEOUT, endpoint.wait_idle()).await.is_ok() {
+async fn release_port(endpoint: Endpoint, network: Arc<dyn Network>, address: SocketAddr, after: Duration) {
+    if timeout(after, endpoint.wait_idle()).await.is_ok() {
         return;
     }
     // Twice, because an endpoint also keeps its previous socket.

@@ -40,22 +40,37 @@ fn a_cluster_switches_with_a_node_down_and_rolls_back_once() {
     assert_eq!(add_one(&a), 2);
 
     c.stop();
+    // A new type gets its grade before the deploy.
+    let make_fast = |name: &str| {
+        let file = place.config(name, "");
+        fs::write(&file, fs::read_to_string(&file).unwrap().replace("[actors]", "[actors]\nfast = [\"gauge\"]"))
+            .unwrap();
+    };
+    make_fast("a");
+    let refused = b.fails(&["deploy", &place.source(&(times(10) + GAUGE))]);
+    assert!(refused.contains("`gauge` would have different grades"), "{refused}");
+    for name in ["b", "c", "d"] {
+        make_fast(name);
+    }
     let deployed = b.json(&["deploy", &place.source(&(times(10) + GAUGE))]);
     assert_eq!(outcome(&deployed), json!([2, true, ["running", "running", "down"]]));
     assert_eq!(add_one(&a), 12);
     assert_eq!(a.json(&["actor", "ask", "gauge", "1", "Raise"])["Level"]["level"], 1);
 
-    // A node that has missed the deploy, and a new one, still name the old file.
+    // A node that has missed the deploy, and a new one, still name an old and a missing file.
     let c = place.start_from("c", FIRST, &[]);
     let token = place.token("d", &a);
-    let d = place.start_from("d", FIRST, &["--join", &a.address, "--token", token.to_str().unwrap()]);
+    let d = place.start("d", &["--actors", "missing.rs", "--join", &a.address, "--token", token.to_str().unwrap()]);
     assert_eq!(d.json(&["actor", "types", "gauge"])["name"], "gauge");
     c.kill();
     let c = place.start("c", &["--actors", "missing.rs"]);
     assert!(c.log().contains("ignores `--actors`"), "{}", c.log());
 
+    for name in ["a", "b", "c", "d"] {
+        place.config(name, "");
+    }
     let refused = a.fails(&["deploy", "--rollback"]);
-    assert!(refused.contains("nothing was deployed") && refused.contains("gauge"), "{refused}");
+    assert!(refused.contains("nothing was deployed") && refused.contains("`gauge`"), "{refused}");
     a.json(&["actor", "delete", "gauge", "1", "--yes"]);
     let all = ["running"; 4];
     assert_eq!(outcome(&c.json(&["deploy", "--rollback"])), json!([3, true, all]));
@@ -97,7 +112,8 @@ fn a_deploy_is_checked_audited_and_kept_by_a_backup() {
 
     a.json(&["cluster", "backup", place.folder("backup").to_str().unwrap()]);
     a.stop();
-    place.output("b", &["cluster", "restore", "backup"]);
+    fs::write(place.folder("old.toml"), "actors.source = \"missing.rs\"").unwrap();
+    place.output("b", &["cluster", "restore", "backup", "--config", "old.toml"]);
     let b = place.start_from("b", FIRST, &[]);
     assert_eq!(add_one(&b), 8, "the deployed revision overrides the file");
 

@@ -1,9 +1,10 @@
 //! Benchmarks a cluster: messages between nodes (compared with a bare quinn stream and other frameworks' remote actors),
-//! failover, shard migration, the cost of the control plane, tables of actors (compared with PostgreSQL), and durable
+//! failover, deploys, shard migration, the cost of the control plane, tables of actors (compared with PostgreSQL), and durable
 //! commits (compared with Redis and PostgreSQL).
 
 pub mod actors;
 pub mod bare;
+mod deploy;
 mod durable;
 mod failover;
 mod growth;
@@ -32,7 +33,7 @@ pub struct Arguments {
     /// Only these sections.
     #[arg(long, value_enum)]
     only: Vec<Section>,
-    /// How often a node is killed: 20, or 1 with --quick.
+    /// How often a node is killed, or a file deployed: 20, or 1 with --quick.
     #[arg(long)]
     runs: Option<usize>,
     #[command(flatten)]
@@ -47,6 +48,8 @@ enum Section {
     Messages,
     /// From the SIGKILL of one of three nodes to the first answer from every shard.
     Failover,
+    /// How long clients wait during a deploy, and the nodes' memory over many deploys.
+    Deploy,
     /// From the SIGKILL of a replica's node until a million actors have three replicas again.
     Redundancy,
     /// How long a client waits while the shard of its actor moves to another node.
@@ -77,6 +80,7 @@ pub async fn run(arguments: &Arguments) -> Result<(), Failure> {
         let outcome = match section {
             Section::Messages => messages::run(quick, &mut report).await,
             Section::Failover => failover::run(quick, runs, &mut report).await,
+            Section::Deploy => deploy::run(quick, runs, &mut report).await,
             Section::Redundancy => redundancy::run(quick, &mut report).await,
             Section::Migration => migration::run(quick, &mut report).await,
             Section::Writes => writes::run(quick, &mut report).await,

@@ -35,7 +35,7 @@ pub fn program_json(program: &Program) -> Value {
         value["nodes"] = nodes_of(program, revision).into();
         value
     };
-    json!({"current": program.current, "revisions": program.revisions.iter().map(with_nodes).collect::<Value>()})
+    json!({"current": program.current, "deployed": program.is_deployed, "revisions": program.revisions.iter().map(with_nodes).collect::<Value>()})
 }
 
 /// Describes a revision, and adds its text.

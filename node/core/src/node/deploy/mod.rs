@@ -76,6 +76,8 @@ struct Memory {
     failure: Option<StartFailure>,
     has_started: bool,
     is_up: bool,
+    /// Whether the last switch ran out of time before all messages were safe.
+    is_stop_incomplete: bool,
     /// When the node stopped serving clients for a switch, and how long that lasted the last time.
     paused_at: Option<Instant>,
     pause: Option<Duration>,
@@ -101,6 +103,7 @@ impl Deployer {
             failure: None,
             has_started: false,
             is_up: false,
+            is_stop_incomplete: false,
             paused_at: None,
             pause: None,
         };

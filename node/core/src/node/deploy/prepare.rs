@@ -141,10 +141,10 @@ impl Preparer {
     }
 
     fn progress(&self, sha256: &str) -> NodeProgress {
-        let (failure, pause, runs_it) = {
+        let (failure, pause, is_stop_incomplete, runs_it) = {
             let memory = self.deployer.memory.lock();
             let has_text = memory.loaded.registry.source_text().is_some_and(|source| sha256_of(&source.text) == sha256);
-            (memory.failure.clone(), memory.pause, memory.is_up && has_text)
+            (memory.failure.clone(), memory.pause, memory.is_stop_incomplete, memory.is_up && has_text)
         };
         if let Some(failure) = failure.filter(|failure| failure.sha256 == sha256) {
             return NodeProgress::Failed(failure.why);
@@ -155,7 +155,7 @@ impl Preparer {
         let runs = |number| router.routes.place_of(number).is_some_and(|place| router.devices()[place].is_running());
         let state = self.cluster.state();
         let Some((number, device)) = state.devices_of(self.cluster.number()).find(|(number, _)| !runs(*number)) else {
-            return NodeProgress::Runs { pause_ms: pause.map(|pause| pause.as_millis() as u64) };
+            return NodeProgress::Runs { pause_ms: pause.map(|pause| pause.as_millis() as u64), is_stop_incomplete };
         };
         NodeProgress::Waits(match self.cluster.waiting_devices.lock().get(&number) {
             Some(why) => format!("it waits for {why}"),

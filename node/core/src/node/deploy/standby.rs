@@ -85,14 +85,15 @@ pub(super) async fn stand_by(
     server.pause_clients().await;
     cluster.close();
     cluster.end_for_restart().await;
-    server.close().await;
+    server.close_for_restart().await;
     Ok(())
 }
 
-/// Returns whether all nodes have stopped the previous revision, and the deployed one has not failed.
+/// Returns whether all nodes have stopped the previous revision, and another text has replaced the one that failed, if any.
 fn may_start(state: &State, failure: Option<&StartFailure>) -> bool {
     let deployed = state.deployed_revision().and_then(|number| state.revision(number));
-    !state.is_switching() && deployed.zip(failure).is_none_or(|(deployed, failure)| deployed.sha256 != failure.sha256)
+    let is_replaced = |failure: &StartFailure| deployed.is_some_and(|deployed| deployed.sha256 != failure.sha256);
+    !state.is_switching() && failure.is_none_or(is_replaced)
 }
 
 /// Answers requests about the program, and admits no messages.

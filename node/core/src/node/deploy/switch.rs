@@ -13,6 +13,8 @@ use crate::node::Node;
 use crate::node::drain::STOP_TIMEOUT;
 use crate::runtime::failpoint::Failpoint;
 
+/// The least time for delivering messages, and for the last checkpoints. Unlike a drain, a switch is not about to be killed.
+const STEP_TIMEOUT_MIN: Duration = Duration::from_secs(60);
 /// How long a node waits for its lanes if a device has failed over during the switch. That device starts only afterwards, and messages
 /// for it may block a lane.
 const FAILOVER_PATIENCE: Duration = Duration::from_millis(500);
@@ -29,8 +31,8 @@ impl Node {
         self.cluster.switch_begun().await;
     }
 
-    /// Stops the node, so that its [`Deployer`](super::Deployer) can start it with the deployed revision. Every wait ends after the
-    /// drain timeout, because the next start completes the node's part in any case.
+    /// Stops the node, so that its [`Deployer`](super::Deployer) can start it with the deployed revision. Every wait has a
+    /// timeout, because the next start completes the node's part in any case.
     #[doc(hidden)]
     pub fn switch(self) -> BoxFuture<'static, ()> {
         Box::pin(async move {
@@ -40,44 +42,56 @@ impl Node {
             if let Some(wanted) = &wanted {
                 tracing::info!("the node switches to revision {}", wanted.revision.number);
             }
-            {
+            let was_up = {
                 let mut memory = preparer.deployer.memory.lock();
-                (memory.wanted, memory.planned, memory.is_up) = (wanted, Some(preparer.planned.clone()), false);
+                memory.wanted = wanted;
+                memory.planned = Some(preparer.planned.clone());
                 memory.paused_at.get_or_insert_with(Instant::now);
-            }
+                std::mem::take(&mut memory.is_up)
+            };
+            // A device that has not come up may never make its last checkpoint.
+            let limit = if was_up { self.drain_timeout.max(STEP_TIMEOUT_MIN) } else { self.drain_timeout };
             tokio::select! {
                 biased;
                 why = self.dismissed() => tracing::warn!("{why}"),
-                () = self.stop_with_others(&state) => {}
+                is_complete = self.stop_with_others(&state, limit) => {
+                    preparer.deployer.memory.lock().is_stop_incomplete = was_up && !is_complete;
+                }
             }
-            self.shut_down(self.cluster.end_for_restart()).await;
+            let leave = async {
+                self.cluster.end_for_restart().await;
+                self.server.close_for_restart().await;
+            };
+            self.shut_down(leave).await;
         })
     }
 
-    async fn stop_with_others(&self, before: &State) {
-        let (began, limit) = (Instant::now(), self.drain_timeout);
+    /// Returns whether all messages have been delivered or are in the last checkpoints. `limit` applies to each of those two steps.
+    async fn stop_with_others(&self, before: &State, limit: Duration) -> bool {
+        let began = Instant::now();
         failpoint!(Failpoint::ReportsStopEarly => {
             self.cluster.report_step(SwitchStep::Stopped).await;
             sleep(Duration::from_secs(self.cluster.number().into())).await;
         });
         self.router.draining.store(true, SeqCst);
         self.server.pause_clients().await;
-        if timeout(limit, self.hold_output(before)).await.is_err() {
-            tracing::warn!("some messages for other nodes have not arrived within the drain timeout");
+        let has_sent = timeout(limit, self.hold_output(before)).await.is_ok();
+        if !has_sent {
+            tracing::error!("some messages for other nodes have not arrived within {} s", limit.as_secs());
         }
         let mut waits_for_others = true;
         failpoint!(Failpoint::SwitchesAlone => waits_for_others = false);
         if waits_for_others {
-            self.await_step(SwitchStep::Holding).await;
+            self.await_step(SwitchStep::Holding, limit).await;
         }
         let held = began.elapsed();
         self.cluster.close();
         self.router.devices().iter().for_each(|device| device.will_end());
-        self.migrator.hand_over(limit).await;
+        let has_stored = self.migrator.hand_over(limit).await;
         let stored = began.elapsed();
         self.stop_devices(STOP_TIMEOUT).await;
         // Until then, other nodes need this one for their quorum and their replicas.
-        self.await_step(SwitchStep::Stopped).await;
+        self.await_step(SwitchStep::Stopped, limit).await;
         if self.cluster.leads() && before.nodes.len() > 1 {
             sleep(LEADER_LINGER).await;
         }
@@ -87,6 +101,7 @@ impl Node {
             stopped_ms = (began.elapsed() - stored).as_millis(),
             "the node has stopped the previous revision"
         );
+        has_sent && has_stored
     }
 
     /// Holds the output of all devices, and waits until their earlier messages have reached the other nodes.
@@ -117,16 +132,13 @@ impl Node {
     }
 
     /// Reports a step, and waits until all nodes have reached it.
-    async fn await_step(&self, step: SwitchStep) {
+    async fn await_step(&self, step: SwitchStep, limit: Duration) {
         let reached = async {
             self.cluster.report_step(step).await;
             self.cluster.until(|state| state.all_have_reached(step)).await;
         };
-        if timeout(self.drain_timeout, reached).await.is_err() {
-            tracing::warn!(
-                ?step,
-                "the node continues its switch, although other nodes lag behind by the drain timeout"
-            );
+        if timeout(limit.max(STEP_TIMEOUT_MIN) * 2, reached).await.is_err() {
+            tracing::warn!(?step, "the node continues its switch, although not all nodes have reached this step");
         }
     }
 }
