@@ -262,7 +262,7 @@ def test_classes_do_not_seem_to_replace_a_revision_that_the_command_line_has_dep
     data, file = tmp_path / "data", tmp_path / "counter.rs"
     edited = load(COUNTER.format(1) + "    more: int").Counter
     with ringhold.start(actors=load(COUNTER.format(1)).Counter, data_dir=data, timeout=120) as cluster:
-        command = [cluster.local.binary, "--address", cluster.local.address, "--data-dir", data]
+        command = [cluster.binary, "--address", cluster.address, "--data-dir", data]
         file.write_bytes(subprocess.check_output([*command, "program", "source"]))
         subprocess.run([*command, "deploy", file], check=True)
         with pytest.raises(ringhold.Error, match="a revision from `ringhold deploy`"):
