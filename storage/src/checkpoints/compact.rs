@@ -53,7 +53,8 @@ impl Checkpoints {
 
     fn exceeds(&self, device: &str, factor: u64) -> bool {
         let Some(chain) = hold(&self.0.catalog).chain_size(device) else { return false };
-        let bytes = chain.increments_bytes + chain.increments as u64 * CHECKPOINT_BYTES;
+        let padding_bytes = hold(&self.0.logs).get(device).map_or(0, |log| log.padding_bytes());
+        let bytes = chain.increments_bytes + chain.increments as u64 * CHECKPOINT_BYTES + padding_bytes;
         bytes > factor * chain.full_bytes.max(INCREMENTS_BYTES_MIN) || chain.increments + 1 >= CHAIN_MAX
     }
 
@@ -70,6 +71,9 @@ impl Checkpoints {
     /// `progress` receives the number of bytes processed, out of the chain's total. The callback may sleep to leave
     /// disk bandwidth for commits.
     pub fn compact(&self, device: &str, progress: &mut dyn FnMut(u64)) -> Result<Option<Compacted>, Error> {
+        if let Some(log) = hold(&self.0.logs).get(device) {
+            log.forget_padding();
+        }
         let chain = hold(&self.0.catalog).newest_chain(device)?;
         let mut compacted = None;
         if chain.len() > 1 {

@@ -18,6 +18,7 @@ mod tests;
 
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, MutexGuard};
 
 use crate::blocks::{Error, hold};
@@ -78,6 +79,8 @@ pub(crate) struct CommitLog {
     kept: Mutex<VecDeque<Arc<FileId>>>,
     /// The files that only readers still need. Locked while files are removed.
     retired: Mutex<Vec<Arc<FileId>>>,
+    /// See [`CommitLog::padding_bytes`].
+    padding_bytes: AtomicU64,
 }
 
 #[derive(Default)]
@@ -176,6 +179,7 @@ fn replay(
 ) -> Result<Option<CommitLog>, Error> {
     let (mut name, mut witnessed) = (None, Position::default());
     let (mut tail, mut kept) = (Tail::default(), VecDeque::<Arc<FileId>>::new());
+    let mut padding_bytes = 0;
     for file in listed {
         let bytes = match files.recover(*file) {
             // The witness holds no data, so one that cannot be read counts as missing.
@@ -191,6 +195,7 @@ fn replay(
         let file = Arc::new(*file);
         kept.push_back(file.clone());
         tail.number = file.number;
+        let mut used_bytes = 0;
         for found in record::records(*file, &bytes) {
             // The process may have been killed between its first record and the witness.
             tail.lacks_witness = witnessed == Position::default() && found.previous != Position::default();
@@ -199,6 +204,7 @@ fn replay(
             if found.previous > tail.last && found.previous.file >= kept[0].number {
                 found.previous.label.lost().into_iter().for_each(|lost| each(name, lost));
             }
+            used_bytes = found.end;
             let (offset, content, end) = (found.offset as u32, found.content.start as u32, found.end as u32);
             each(name, Replayed::Record(&bytes[found.content], Location { file: file.clone(), offset, content, end }));
             (tail.last, tail.is_evidence) =
@@ -207,6 +213,7 @@ fn replay(
                 each(name, Replayed::Newest(found.label.epoch));
             }
         }
+        padding_bytes += bytes.len().saturating_sub(used_bytes) as u64;
     }
     let Some(name) = name.filter(|name| id_of(name) == listed[0].log) else { return Ok(None) };
     if witnessed > tail.last {
@@ -214,7 +221,8 @@ fn replay(
         tail.is_evidence = witnessed.label.epoch > 0;
         witnessed.label.lost().into_iter().for_each(|lost| each(&name, lost));
     }
-    Ok(Some(CommitLog { tail: Mutex::new(tail), kept: Mutex::new(kept), ..CommitLog::new(files.clone(), &name) }))
+    let (tail, kept, padding_bytes) = (Mutex::new(tail), Mutex::new(kept), AtomicU64::new(padding_bytes));
+    Ok(Some(CommitLog { tail, kept, padding_bytes, ..CommitLog::new(files.clone(), &name) }))
 }
 
 /// Returns the number of the log with this name. A name may be too long for a file, and may contain any character.
@@ -226,8 +234,18 @@ fn id_of(name: &str) -> u64 {
 impl CommitLog {
     /// Creates an empty log. Its first record creates a file.
     pub fn new(files: Arc<dyn LogFiles>, name: &str) -> CommitLog {
-        let (tail, kept, retired) = Default::default();
-        CommitLog { files, name: name.into(), id: id_of(name), tail, kept, retired }
+        let (tail, kept, retired, padding_bytes) = Default::default();
+        CommitLog { files, name: name.into(), id: id_of(name), tail, kept, retired, padding_bytes }
+    }
+
+    /// Returns how many bytes the start has read behind the last records of files. Each restart leaves such a file.
+    pub fn padding_bytes(&self) -> u64 {
+        self.padding_bytes.load(Relaxed)
+    }
+
+    /// Records that a compaction takes care of the files that the start has found.
+    pub fn forget_padding(&self) {
+        self.padding_bytes.store(0, Relaxed);
     }
 
     pub fn name(&self) -> &str {

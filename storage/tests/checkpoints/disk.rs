@@ -48,6 +48,23 @@ fn files(path: &Path) -> Vec<String> {
 }
 
 #[test]
+fn restarts_of_an_idle_device_do_not_pile_up_log_files() {
+    let scratch = tempfile::tempdir().unwrap();
+    let (mut device, random) = (Device::default(), &mut Random::new(3));
+    for _ in 0..30 {
+        let store = open(scratch.path()).unwrap();
+        commit(&store, &mut device, random, 1, 8);
+        if store.is_due("cpu0") {
+            store.compact("cpu0", &mut |_| ()).unwrap();
+            assert!(!store.is_due("cpu0"));
+        }
+    }
+    let left = files(&scratch.path().join("log"));
+    assert!(left.len() <= 8, "{left:?}");
+    assert_eq!(read(&open(scratch.path()).unwrap(), "cpu0", device.epoch).unwrap(), device.content);
+}
+
+#[test]
 #[ignore = "slow"]
 fn ten_thousand_checkpoints_stay_within_bounds_on_disk() {
     let scratch = tempfile::tempdir().unwrap();

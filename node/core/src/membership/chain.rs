@@ -74,11 +74,11 @@ impl Compactor {
         });
     }
 
-    fn compact(&self) {
-        // Sleep for half of the time, to leave the disk to commits.
+    fn compact(self: &Arc<Compactor>) {
+        // Sleep for half of the time, to leave the disk to commits. A stopped node has none, and its next start waits for the store.
         let (mut rested, mut began) = (0, Instant::now());
         let mut progress = |done: u64| {
-            if done - rested >= COMPACT_BYTES {
+            if done - rested >= COMPACT_BYTES && Arc::strong_count(self) > 1 {
                 self.jobs.rest(began.elapsed());
                 (rested, began) = (done, Instant::now());
             }
