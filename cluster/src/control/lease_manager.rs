@@ -304,11 +304,14 @@ impl LeaseManager {
             return Vec::new();
         }
         halves.grantor.set_patience(leading.patience().as_micros() as u64);
+        let restarted_us = self.started_us + RESTART_PATIENCE.as_micros() as u64;
+        if now_us < restarted_us {
+            let stopped = state.nodes.keys().filter(|node| state.switch_step(**node) == Some(SwitchStep::Stopped));
+            stopped.for_each(|node| halves.grantor.expects(u64::from(*node), restarted_us));
+        }
         // The leader never declares itself dead: without a quorum it cannot commit, and with one it holds its lease.
         let nodes = state.nodes.iter().map(|(node, member)| (u64::from(*node), member.incarnation));
-        let is_patient = now_us < self.started_us + RESTART_PATIENCE.as_micros() as u64;
-        let restarts = |node: u64| is_patient && state.switch_step(node as NodeNumber) == Some(SwitchStep::Stopped);
-        let nodes = nodes.filter(|(node, _)| *node != self.consensus.number() && !restarts(*node));
+        let nodes = nodes.filter(|(node, _)| *node != self.consensus.number());
         let heard = self.consensus.heard();
         let shows_life = |node| heard.get(&node).is_some_and(|heard| *heard < self.timing.election_max);
         let given_up: Vec<_> =

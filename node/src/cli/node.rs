@@ -153,7 +153,7 @@ pub(super) fn start(
         };
         let loaded = Loaded { registry: Arc::new(registry), actors: settings.config().actors.clone() };
         let deployer = Deployer::new(Box::new(loader), loaded, is_deployed);
-        serve(Run { settings, deployer, opened, signals, service }, reporter, output).await
+        serve(Run { settings, deployer, opened, has_retried: false, signals, service }, reporter, output).await
     });
     // A driver or a disk that does not answer can hold up the start of a node, but must not hold up its end.
     runtime.shutdown_timeout(SHUTDOWN_TIMEOUT);
@@ -194,6 +194,8 @@ struct Run {
     deployer: Arc<Deployer>,
     /// The environment of the first start, if it was opened to find the program.
     opened: Option<Environment>,
+    /// Whether the deployer has asked for another attempt to start.
+    has_retried: bool,
     signals: Signals,
     service: Option<ServiceManager>,
 }
@@ -217,6 +219,8 @@ async fn serve(mut run: Run, reporter: Result<Reporter, Error>, output: Output) 
             tracing::warn!("{why}");
             run.start_again(None, Duration::ZERO, TAKEN_OVER).await?
         }
+        // The previous attempt may still hold the port.
+        Err(Error::Transport(why)) if run.has_retried => run.start_again(None, START_AGAIN, &why.to_string()).await?,
         started => started.map_err(|error| failed(&error))?,
     };
     let Some(mut node) = started else { return Ok(exit::OK) };
@@ -286,7 +290,7 @@ impl Run {
             };
             match started {
                 Some(node) => break node,
-                None => reporter = self.report_again(""),
+                None => (reporter, self.has_retried) = (self.report_again(""), true),
             }
         };
         info!("node {} listens on {}, process {}", node.id(), node.address(), std::process::id());

@@ -128,6 +128,14 @@ impl Grantor {
         Verdict::Granted { span_us }
     }
 
+    /// Keeps a node from counting as silent before this time, because it is known to be restarting.
+    pub fn expects(&mut self, node: u64, until_us: u64) {
+        if let Some(leads) = &mut self.leads {
+            let note = leads.nodes.entry(node).or_default();
+            note.asked_us = note.asked_us.max(until_us);
+        }
+    }
+
     /// Records that this incarnation is about to shut down, and must be assigned no new work.
     pub fn ends(&mut self, node: u64, run: u64) {
         self.record_shutdown(node, run, Shutdown::Announced);

@@ -18,13 +18,14 @@ impl Migrator {
 
     /// Makes the last checkpoint of each device, and waits until other nodes have received all messages that local
     /// actors sent them. Returns false if any of this did not succeed within `limit`. The node must already have
-    /// stopped admitting messages.
-    pub async fn hand_over(&self, limit: Duration) -> bool {
+    /// stopped admitting messages. It does not wait longer than `host_limit` for a device whose host is down.
+    pub async fn hand_over(&self, limit: Duration, host_limit: Duration) -> bool {
         self.router.lanes.finish_taking();
         self.router.routes.present().for_each(|device| device.hold_to_end());
         let mut ending = JoinSet::new();
         for device in self.router.routes.present().cloned() {
-            ending.spawn(device.hand_over(self.router.clone(), limit));
+            let tasks = self.tasks.clone();
+            ending.spawn(device.hand_over(self.router.clone(), limit, host_limit, move |task| drop(tasks.send(task))));
         }
         let ended = async {
             let mut all = true;

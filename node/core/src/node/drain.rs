@@ -36,7 +36,7 @@ impl Node {
             self.cluster.close();
             let answered = started.elapsed();
             let finished = match hands_over {
-                true => self.migrator.hand_over(left(self.drain_timeout)).await,
+                true => self.migrator.hand_over(left(self.drain_timeout), self.drain_timeout).await,
                 false => self.router.settled(left(self.drain_timeout)).await,
             };
             let finished_after = started.elapsed();

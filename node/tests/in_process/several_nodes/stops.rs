@@ -168,5 +168,5 @@ async fn a_device_that_is_retired_during_a_drain_needs_no_last_checkpoint() {
     let device = node.router().devices()[0].clone();
     device.hold_to_end();
     device.retire();
-    assert!(device.hand_over(node.router().clone(), PATIENCE).await);
+    assert!(device.hand_over(node.router().clone(), PATIENCE, PATIENCE, |_| panic!("it makes a checkpoint")).await);
 }

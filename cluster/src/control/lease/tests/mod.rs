@@ -152,6 +152,16 @@ fn what_a_node_says_of_its_end_is_good_for_that_start_of_it() {
 }
 
 #[test]
+fn a_node_that_does_not_restart_when_expected_is_given_up_soon_after() {
+    let mut grantor = Grantor::new(LEASE_US, SPARE_US);
+    grantor.leads(0, 7, 0);
+    grantor.expects(1, 5 * LEASE_US);
+    let mut looks = (0..20 * LEASE_US).step_by(LEASE_US as usize / 10);
+    let given_up_us = looks.find(|now_us| !grantor.give_up(*now_us, [(1, 5)], |_| false).is_empty()).unwrap();
+    assert!((5 * LEASE_US..6 * LEASE_US).contains(&given_up_us), "{given_up_us}");
+}
+
+#[test]
 fn nothing_is_given_to_a_node_that_was_started_again_before_it_has_asked_for_its_lease() {
     let mut grantor = Grantor::new(LEASE_US, SPARE_US);
     grantor.leads(0, 7, 0);

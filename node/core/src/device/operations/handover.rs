@@ -12,7 +12,9 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::SeqCst;
 use std::time::Duration;
 
-use tokio::time::{sleep, timeout};
+use ringhold_wire::network::BoxFuture;
+use tokio::sync::oneshot;
+use tokio::time::{Instant, sleep, timeout};
 
 use crate::device::running::checkpointer::{Checkpointer, Error};
 use crate::device::running::{Device, Outlet};
@@ -40,29 +42,44 @@ impl Device {
     }
 
     /// Makes the last checkpoint, after [`Device::hold_to_end`]. If the host has just exited, the checkpoint is made
-    /// with the next host. Returns false, and logs the reason, if that did not succeed within `limit`.
-    pub async fn hand_over(self: Arc<Device>, outlet: Arc<dyn Outlet>, limit: Duration) -> bool {
+    /// with the next host. Returns false, and logs the reason, if that did not succeed within `limit`, or if the host
+    /// is down after `host_limit`.
+    ///
+    /// `spawn` must run a task until the node ends, because a checkpoint that has begun must continue after the timeout.
+    pub async fn hand_over(
+        self: Arc<Device>,
+        outlet: Arc<dyn Outlet>,
+        limit: Duration,
+        host_limit: Duration,
+        spawn: impl Fn(BoxFuture<'static, ()>),
+    ) -> bool {
         let Some(checkpointer) = self.checkpointing.get() else { return false };
-        let mut why = String::from("its host was not up");
-        let made = timeout(limit, async {
+        let (mut why, began) = (String::from("its host was not up"), Instant::now());
+        let (device, reason) = (&self, &mut why);
+        let made = timeout(limit, async move {
             // A permanently failed device has nothing newer than its last checkpoint. A retirement that began before the
             // drain may finish now, and leaves nothing to store.
-            while self.given_up().is_none() && !self.is_retired() {
-                if !self.is_running() {
+            while device.given_up().is_none() && !device.is_retired() {
+                if !device.is_running() {
+                    if began.elapsed() >= host_limit {
+                        return false;
+                    }
                     sleep(POLL_INTERVAL).await;
                     continue;
                 }
-                // Use a separate task, because a checkpoint that has begun must run to completion even after the
-                // timeout.
-                let last = tokio::spawn(self.clone().make_last(checkpointer.clone(), outlet.clone()));
-                match last.await.unwrap_or_else(|ended| std::panic::resume_unwind(ended.into_panic())) {
-                    Ok(()) => return,
-                    Err(failed) => why = failed.to_string(),
+                let (done, outcome) = oneshot::channel();
+                let last = device.clone().make_last(checkpointer.clone(), outlet.clone());
+                spawn(Box::pin(async move { drop(done.send(last.await)) }));
+                match outcome.await {
+                    Ok(Ok(())) => break,
+                    Ok(Err(failed)) => *reason = failed.to_string(),
+                    Err(_) => return false,
                 }
                 sleep(RETRY_PAUSE).await;
             }
+            true
         });
-        let made = made.await.is_ok();
+        let made = made.await.unwrap_or(false);
         if !made {
             tracing::error!(
                 device = self.name,

@@ -6,7 +6,7 @@ use std::time::Duration;
 use ringhold_cluster::jobs::{Jobs, on};
 use ringhold_cluster::state::{NewRevision, sha256_of};
 use ringhold_kernels::registry::{Registry, SourceText};
-use ringhold_storage::checkpoints::{self, Checkpoints, replica_name};
+use ringhold_storage::checkpoints::{self, Checkpoints, Mismatch, replica_name};
 use ringhold_wire::network::BoxFuture;
 use ringhold_wire::wire::program::NodeProgress;
 use ringhold_wire::wire::{Code, Failed};
@@ -25,6 +25,8 @@ use crate::node::{Storage, factory};
 
 /// How long the check of stored types waits for new checkpoints.
 const CHECKPOINT_TIMEOUT: Duration = Duration::from_secs(5);
+/// After this many restarts of a device's host, the coordinator is told that the revision does not start.
+const FAILED_STARTS_MAX: u32 = 3;
 
 /// One start's part in deploys.
 pub(in crate::node) struct Preparer {
@@ -130,8 +132,9 @@ impl Preparer {
             let (store, registry) = (store.clone(), registry.clone());
             match on(&*self.jobs, move || check_device_types(&store, &name, &registry)).await {
                 Ok(()) => {}
-                Err(why @ checkpoints::Error::Types { .. }) => {
-                    return Err(Failed::new(Code::Conflict, why.to_string()));
+                Err(checkpoints::Error::Types { mismatches, .. }) => {
+                    let reasons: Vec<_> = mismatches.iter().map(explain).collect();
+                    return Err(Failed::new(Code::Conflict, reasons.join("; ")));
                 }
                 // A newer checkpoint may have replaced it meanwhile.
                 Err(why) => return Err(Failed::new(Code::Unavailable, why.to_string())),
@@ -141,17 +144,19 @@ impl Preparer {
     }
 
     fn progress(&self, sha256: &str) -> NodeProgress {
-        let (failure, pause, is_stop_incomplete, runs_it) = {
+        let (failure, pause, is_stop_incomplete, has_text, is_up) = {
             let memory = self.deployer.memory.lock();
             let has_text = memory.loaded.registry.source_text().is_some_and(|source| sha256_of(&source.text) == sha256);
-            (memory.failure.clone(), memory.pause, memory.is_stop_incomplete, memory.is_up && has_text)
+            (memory.failure.clone(), memory.pause, memory.is_stop_incomplete, has_text, memory.is_up)
         };
         if let Some(failure) = failure.filter(|failure| failure.sha256 == sha256) {
             return NodeProgress::Failed(failure.why);
         }
-        let Some(router) = self.router().filter(|_| runs_it) else {
-            return NodeProgress::Waits("it is starting".into());
-        };
+        let starting = || NodeProgress::Waits("it is starting".into());
+        let Some(router) = self.router().filter(|_| has_text) else { return starting() };
+        if !is_up {
+            return obstacle(&router).unwrap_or_else(starting);
+        }
         let runs = |number| router.routes.place_of(number).is_some_and(|place| router.devices()[place].is_running());
         let state = self.cluster.state();
         let Some((number, device)) = state.devices_of(self.cluster.number()).find(|(number, _)| !runs(*number)) else {
@@ -174,6 +179,24 @@ impl Participant for Preparer {
             }
         })
     }
+}
+
+/// Explains why a file cannot take over the stored actors of a type.
+fn explain(Mismatch { name, built, differences, advice, .. }: &Mismatch) -> String {
+    let kept = format!("type `{name}` has actors or pending messages");
+    match (built, differences.join(", ")) {
+        (None, _) => format!("{kept}, and the file lacks it: keep the type, or delete its actors first"),
+        (Some(_), changes) if changes.is_empty() => format!("{kept}, and the file changes it: {advice}"),
+        (Some(_), changes) => format!("{kept}, and the file changes it ({changes}): {advice}"),
+    }
+}
+
+/// Returns why a device of a starting node is down, once its host has exited.
+fn obstacle(router: &Router) -> Option<NodeProgress> {
+    let down = router.routes.present().filter(|device| !device.is_running()).map(|device| device.status());
+    let status = down.filter(|status| status.restarts > 0).max_by_key(|status| status.restarts)?;
+    let why = format!("its device `{}` does not start: {}", status.name, status.detail);
+    Some(if status.restarts >= FAILED_STARTS_MAX { NodeProgress::Failed(why) } else { NodeProgress::Waits(why) })
 }
 
 /// Returns whether the next types cannot load some actors that the running ones may have.

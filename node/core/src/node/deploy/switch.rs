@@ -15,6 +15,8 @@ use crate::runtime::failpoint::Failpoint;
 
 /// The least time for delivering messages, and for the last checkpoints. Unlike a drain, a switch is not about to be killed.
 const STEP_TIMEOUT_MIN: Duration = Duration::from_secs(60);
+/// How long all nodes wait for a device whose host is down. The revision that is being replaced may be what keeps it down.
+const HOST_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long a node waits for its lanes if a device has failed over during the switch. That device starts only afterwards, and messages
 /// for it may block a lane.
 const FAILOVER_PATIENCE: Duration = Duration::from_millis(500);
@@ -87,7 +89,7 @@ impl Node {
         let held = began.elapsed();
         self.cluster.close();
         self.router.devices().iter().for_each(|device| device.will_end());
-        let has_stored = self.migrator.hand_over(limit).await;
+        let has_stored = self.migrator.hand_over(limit, HOST_TIMEOUT).await;
         let stored = began.elapsed();
         self.stop_devices(STOP_TIMEOUT).await;
         // Until then, other nodes need this one for their quorum and their replicas.
