@@ -375,8 +375,8 @@ class Processes:
         done = subprocess.run(command, stdin=subprocess.DEVNULL, capture_output=True, check=False)
         if done.returncode == 0 and json.loads(done.stdout).get("deployed"):
             raise Error(
-                "cannot replace the actors: the cluster runs a revision from `ringhold deploy`. Start it without `actors`, "
-                "and use that command again, or run `ringhold cluster settings deploy=off`"
+                "cannot replace the actors: the cluster runs a revision from `ringhold deploy`. Start it without "
+                "`actors`, and use that command again, or run `ringhold cluster settings deploy=off`"
             )
 
     def ask(self, node: Node, *arguments: str) -> Any:
