@@ -103,7 +103,7 @@ pub fn deployer(registry: Registry, actors: config::Actors, deployed: Option<Sou
     Deployer::new(Box::new(loader), loaded, is_deployed)
 }
 
-/// Devices that cannot run the text [`BROKEN`].
+/// Devices that cannot run the text `BROKEN`.
 pub struct Choosy(pub Arc<SimDevices>);
 
 impl host::Devices for Choosy {

@@ -208,7 +208,7 @@ fn roles(http: &Http, node: &Node, files: &Path) {
     assert_eq!(observer.shows("cluster", |cluster| cluster["devices"][1]["shards"] == 1_024)["you"]["role"], "observe");
     observer.post("/console/operate/backup", "{}").fails(403, "denied", "require the role `operate`");
 
-    assert_eq!(observer.shows("program", |_| true), json!({"current": null, "revisions": []}));
+    assert_eq!(observer.shows("program", |_| true), json!({"current": null, "deployed": false, "revisions": []}));
     observer.get("/console/program/1").fails(403, "denied", "`operate`");
 
     let member = issue("operate", "-team");
