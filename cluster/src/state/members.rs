@@ -27,9 +27,9 @@ pub fn from_source(name: &str) -> (String, u64) {
     (format!("{name}{FORMER}source"), 0)
 }
 
-/// Returns the pseudo-entry in a node's type list that records the hash of its source file.
-pub fn source_text(sha256: &str) -> (String, u64) {
-    (format!("{FORMER}text:{sha256}"), 0)
+/// Returns the pseudo-entry in a node's type list that records the [id](super::source_id) of its source file.
+pub fn source_text(id: &str) -> (String, u64) {
+    (format!("{FORMER}text:{id}"), 0)
 }
 
 fn code_prefix(name: &str) -> String {

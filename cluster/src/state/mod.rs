@@ -53,7 +53,10 @@ pub use idempotency::{IDEMPOTENCY_SINCE, WHOLE_REQUESTS_SINCE};
 pub use letters::DURABLE_LETTERS_SINCE;
 pub use losses::AcceptedLoss;
 pub use members::{LABELS_SINCE, Member, former_type, from_source, handler_code, source_text};
-pub use program::{Activation, Deployment, NewRevision, NodeTypes, PROGRAM_SINCE, SwitchStep, sha256_of};
+pub use program::{
+    Activation, Deployment, NewRevision, NodeTypes, PROGRAM_SINCE, SwitchStep, apply_source, pack_lineage, sha256_of,
+    source_id, unpack_lineage,
+};
 pub use rebalance::{REBALANCES_SINCE, Rebalance};
 pub use refused::{Layout, Refused};
 pub use restored::Unreadable;

@@ -6,6 +6,8 @@ use std::panic::{RefUnwindSafe, UnwindSafe};
 use std::ptr::NonNull;
 use std::sync::Arc;
 
+use serde::{Deserialize, Serialize};
+
 use crate::actor::{Actor, Context, Fault, FaultKind, MessageOf};
 use crate::asker::{self, waiting_in};
 use crate::cause::Causes;
@@ -16,6 +18,7 @@ use crate::message::{Header, payload_bytes_max, slot_bytes_for};
 use crate::outbox::{Outbox, RunFlags};
 use crate::plain::{Plain, write_zeros};
 use crate::schema::Schema;
+use crate::schema::lineage::Lineage;
 use crate::tenant::Tenant;
 
 /// A registered actor type: its layout and its code, without the Rust type.
@@ -185,6 +188,12 @@ impl ActorType {
         self.formers.iter().find(|former| former.layout_hash == layout_hash)
     }
 
+    /// Returns whether states of this layout can be loaded.
+    #[doc(hidden)]
+    pub fn loads_states(&self, layout_hash: u64) -> bool {
+        self.layout_hash == layout_hash || self.former(layout_hash).is_some_and(Version::converts_states)
+    }
+
     /// Returns the version with this layout, if it is the present one or a former one.
     pub fn version_of(&self, layout_hash: u64) -> Option<u32> {
         match self.layout_hash == layout_hash {
@@ -274,17 +283,20 @@ pub struct Registry {
     /// The type's index and the tenant, for each id that a type has.
     by_id: HashMap<TypeId, (usize, Tenant)>,
     /// The file with the compiled types of a source file, and their places in `types`.
-    source: Option<(Arc<OwnedFd>, std::ops::Range<usize>)>,
+    compiled_source: Option<Arc<OwnedFd>>,
+    source_places: std::ops::Range<usize>,
     source_text: Option<SourceText>,
 }
 
 /// A source file as its cluster keeps it.
 #[doc(hidden)]
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SourceText {
     /// The file's name, without its directory.
     pub file: String,
     pub text: String,
+    /// The packed [`Lineage`] that a deploy has given the text. It is empty for a node's own file.
+    pub lineage: Vec<u8>,
 }
 
 /// Why a type was not registered.
@@ -394,14 +406,32 @@ impl Registry {
         self.add(ActorType::of::<A>())
     }
 
-    /// Adds the types of a source file. Device hosts load the same types from `compiled`.
+    /// Adds the types of a source file. Device hosts in other processes load the same types from `compiled`.
     #[doc(hidden)]
-    pub fn add_source(&mut self, types: Vec<ActorType>, compiled: OwnedFd) -> Result<(), Error> {
-        assert!(self.source.is_none(), "a registry has one source file");
+    pub fn add_source(&mut self, types: Vec<ActorType>, compiled: Option<OwnedFd>) -> Result<(), Error> {
+        assert!(self.source_places.is_empty(), "a registry has one source file");
         let first = self.types.len();
         types.into_iter().try_for_each(|new| self.add(new).map(drop))?;
-        self.source = Some((Arc::new(compiled), first..self.types.len()));
+        self.compiled_source = compiled.map(Arc::new);
+        self.source_places = first..self.types.len();
         Ok(())
+    }
+
+    /// Gives the types of the source file the versions that their deploys have recorded, instead of the declared ones.
+    #[doc(hidden)]
+    pub fn follow(&mut self, lineage: &Lineage) {
+        for of in &mut self.types[self.source_places.clone()] {
+            if let Some((version, formers)) = lineage.versions(&of.schema) {
+                of.version = version;
+                of.formers = formers;
+            }
+        }
+    }
+
+    /// Returns whether a deploy has chosen the types.
+    #[doc(hidden)]
+    pub fn has_lineage(&self) -> bool {
+        self.source_text.as_ref().is_some_and(|source| !source.lineage.is_empty())
     }
 
     /// Stores the text from which the source types were compiled.
@@ -419,13 +449,13 @@ impl Registry {
     /// Returns the types that come from a source file.
     #[doc(hidden)]
     pub fn source_types(&self) -> &[ActorType] {
-        self.source.as_ref().map_or(&[], |(_, places)| &self.types[places.clone()])
+        &self.types[self.source_places.clone()]
     }
 
     /// Returns the file that was given to [`Registry::add_source`].
     #[doc(hidden)]
     pub fn compiled_source(&self) -> Option<BorrowedFd<'_>> {
-        self.source.as_ref().map(|(compiled, _)| compiled.as_fd())
+        self.compiled_source.as_ref().map(|compiled| compiled.as_fd())
     }
 
     fn add(&mut self, new: ActorType) -> Result<&mut Registry, Error> {

@@ -81,7 +81,7 @@ impl Program {
         // SAFETY: the caller's.
         let types =
             self.types.into_iter().zip(layouts).map(|(compiled, layout)| unsafe { compiled.into_type(code, layout) });
-        Ok(registry.add_source(types.collect(), file.into())?)
+        Ok(registry.add_source(types.collect(), Some(file.into()))?)
     }
 
     fn sealed_file(&self) -> io::Result<File> {

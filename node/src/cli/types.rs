@@ -5,7 +5,7 @@ use std::os::fd::OwnedFd;
 use std::path::{Path, PathBuf};
 
 use clap::Args;
-use ringhold_cluster::state::State;
+use ringhold_cluster::state::{State, apply_source};
 use ringhold_kernels::registry::{self, Registry, SourceText};
 use ringhold_source::{Program, RegisterError};
 use ringhold_storage::folder::DataFolder;
@@ -200,7 +200,7 @@ impl BuiltIn {
             RegisterError::Conflict(_) => cannot(Code::InvalidSource, &error.to_string()),
             RegisterError::Memory(_) => cannot(Code::Internal, &error.to_string()),
         })?;
-        registry.set_source_text(source);
+        apply_source(&mut registry, source).map_err(|failed| cannot(failed.code(), &failed.text))?;
         Ok(registry)
     }
 
@@ -237,12 +237,13 @@ fn compile_file(path: &Path) -> Result<Compiled, Failure> {
         let remedy = "a node that has run this file starts without it, if you leave out `--actors` and `actors.source`";
         if path.exists() { failure } else { failure.and(remedy) }
     })?;
-    compile(SourceText { file, text }, name)
+    compile(SourceText { file, text, lineage: Vec::new() }, name)
 }
 
-fn compile_revision(RevisionSource { revision, text, .. }: RevisionSource) -> Result<Compiled, Failure> {
+fn compile_revision(source: RevisionSource) -> Result<Compiled, Failure> {
+    let revision = &source.revision;
     let name = format!("{} (revision {} of the cluster's program)", printable(&revision.file), revision.number);
-    compile(SourceText { file: revision.file, text }, name)
+    compile(source.into(), name)
 }
 
 fn compile(source: SourceText, name: String) -> Result<Compiled, Failure> {
@@ -280,6 +281,7 @@ mod tests {
             revision: revision(&["meter", "counter"]),
             text: "never compiled".into(),
             is_deployed: false,
+            lineage: Vec::new(),
         };
         let registry = built_in(false).with_revision(Some(moved)).unwrap();
         assert!(registry.by_name("counter").is_some() && registry.source_text().is_none());

@@ -1,6 +1,6 @@
 //! An operator deploys revisions while actors on all nodes pass balls, and a node fails at each step of the switch.
 //!
-//! The simulator has no compiler, so every text loads the same types. The nodes tell revisions apart by their texts alone.
+//! The simulator has no compiler, so a text only names one of the [layouts](super::layouts) of the players.
 
 use std::io;
 use std::sync::Arc;
@@ -8,24 +8,28 @@ use std::time::Duration;
 
 use ringhold::Registry;
 use ringhold::client::{Client, Error};
-use ringhold_cluster::state::{State, SwitchStep};
+use ringhold_cluster::state::{State, SwitchStep, apply_source};
 use ringhold_kernels::registry::SourceText;
+use ringhold_kernels::schema::lineage::Edits;
 use ringhold_node::config;
 use ringhold_node::device::{self, host};
 use ringhold_node::node::deploy::{Deployer, Loaded, Loader};
 use ringhold_wire::network::BoxFuture;
-use ringhold_wire::wire::program::{DeploySource, NodeProgress};
+use ringhold_wire::wire::program::{DeploySource, NodeProgress, RevisionSource};
 use ringhold_wire::wire::{Code, Failed};
 use tokio::time::{Instant, sleep, timeout};
 
 use super::plan::Mishap;
 use super::rally::{PLAYERS, player};
-use super::{SETTLE_BUDGET, WELL_BUDGET, World, mishaps};
+use super::{SETTLE_BUDGET, WELL_BUDGET, World, layouts, mishaps};
 use crate::devices::SimDevices;
 use crate::recovery::clients::connect;
 
-/// The text of a revision that passes the checks, and whose devices cannot start.
+/// Starts the text of a revision that passes the checks, and whose devices cannot start.
 const BROKEN: &str = "broken";
+/// The file with which the nodes start, and its text.
+const FILE: &str = "actors.rs";
+const FIRST: &str = "first 0";
 /// How long a node takes to compile a text.
 const COMPILE_TIME: Duration = Duration::from_millis(50);
 /// How often a ball is passed on, and the pause before the next is served.
@@ -75,18 +79,19 @@ impl Moment {
     ];
 }
 
-/// Gives every text the same types.
-struct SameTypes(Loaded);
+/// Adds the players of a text to the other types.
+struct Players(Loaded);
 
-impl SameTypes {
+impl Players {
     fn with_text(&self, source: SourceText) -> Loaded {
         let mut registry = Registry::clone(&self.0.registry);
-        registry.set_source_text(source);
+        registry.add_source(vec![layouts::player(&source.text)], None).expect("it has a name of its own");
+        apply_source(&mut registry, source).expect("a node has packed the lineage");
         Loaded { registry: Arc::new(registry), ..self.0.clone() }
     }
 }
 
-impl Loader for SameTypes {
+impl Loader for Players {
     fn load(&self, source: SourceText) -> BoxFuture<'_, Result<Loaded, Failed>> {
         Box::pin(async move {
             sleep(COMPILE_TIME).await;
@@ -95,15 +100,16 @@ impl Loader for SameTypes {
     }
 }
 
-/// Creates the deployer of a new process, which has found this deployed text on its disk.
-pub fn deployer(registry: Registry, actors: config::Actors, deployed: Option<SourceText>) -> Arc<Deployer> {
-    let loader = SameTypes(Loaded { registry: Arc::new(registry), actors });
-    let is_deployed = deployed.is_some();
-    let loaded = deployed.map_or_else(|| loader.0.clone(), |source| loader.with_text(source));
+/// Creates the deployer of a new process, which has found this revision on its disk. The registry lacks the players.
+pub fn deployer(registry: Registry, actors: config::Actors, found: Option<RevisionSource>) -> Arc<Deployer> {
+    let loader = Players(Loaded { registry: Arc::new(registry), actors });
+    let is_deployed = found.as_ref().is_some_and(|found| found.is_deployed);
+    let first = SourceText { file: FILE.into(), text: FIRST.into(), lineage: Vec::new() };
+    let loaded = loader.with_text(found.map_or(first, SourceText::from));
     Deployer::new(Box::new(loader), loaded, is_deployed)
 }
 
-/// Devices that cannot run the text `BROKEN`.
+/// Devices that cannot run a text that starts with `BROKEN`.
 pub struct Choosy(pub Arc<SimDevices>);
 
 impl host::Devices for Choosy {
@@ -118,7 +124,7 @@ impl host::Devices for Choosy {
         workers: usize,
         registry: &Arc<Registry>,
     ) -> io::Result<Box<dyn host::DeviceHost>> {
-        if registry.source_text().is_some_and(|source| source.text == BROKEN) {
+        if registry.source_text().is_some_and(|source| source.text.starts_with(BROKEN)) {
             return Err(io::ErrorKind::OutOfMemory.into());
         }
         self.0.host(config, sharers, workers, registry)
@@ -142,16 +148,20 @@ pub fn check_one_revision(world: &World) {
 /// Deploys a text, and rolls it back if it is broken.
 pub async fn deploy(world: &Arc<World>, Deploy { edition, is_broken, trouble }: Deploy) {
     let client = connect(world.client_options(true)).await;
-    let text = if is_broken { BROKEN.into() } else { format!("edition {edition}") };
+    let running = world.newest().and_then(|state| state.current_source());
+    let (layout, edits) = layouts::after(running.as_ref().map_or(FIRST, |source| &source.text));
+    let text = format!("{} {edition} {layout}", if is_broken { BROKEN } else { "edition" });
     let deploying = async {
         if let Some(Trouble { moment: Moment::Before, span, .. }) = trouble {
             sleep(span / 2).await;
         }
-        let failures = deploy_once(world, &client, DeploySource::File { file: "actors.rs".into(), text }).await?;
+        let failures = deploy_once(world, &client, DeploySource::File { file: FILE.into(), text }, edits).await?;
         if failures.is_empty() == is_broken {
             return Err(format!("edition {edition} came to the failures {failures:?}"));
         }
-        if is_broken && let [why, ..] = &deploy_once(world, &client, DeploySource::Rollback(None)).await?[..] {
+        if is_broken
+            && let [why, ..] = &deploy_once(world, &client, DeploySource::Rollback(None), Edits::default()).await?[..]
+        {
             return Err(format!("a rollback has failed: {why}"));
         }
         Ok(())
@@ -169,14 +179,19 @@ pub async fn deploy(world: &Arc<World>, Deploy { edition, is_broken, trouble }: 
 
 /// Repeats a deploy that was refused because of a failing node, and checks that exactly one revision was added. Returns why nodes
 /// cannot start it.
-async fn deploy_once(world: &World, client: &Client, source: DeploySource) -> Result<Vec<String>, String> {
+async fn deploy_once(
+    world: &World,
+    client: &Client,
+    source: DeploySource,
+    edits: Edits,
+) -> Result<Vec<String>, String> {
     let (admin, began) = (client.admin(), Instant::now());
     let is_transient = |error: &Error| {
         matches!(error.code(), Code::Unavailable | Code::NoQuorum | Code::OutcomeUnknown)
             || !matches!(error, Error::Failed(_))
     };
     let deployed = loop {
-        match admin.deploy(source.clone()).await {
+        match admin.deploy(source.clone(), edits.clone()).await {
             Ok(deployed) => break deployed.revision.number,
             Err(error) if is_transient(&error) && began.elapsed() < WELL_BUDGET => {
                 world.trace.event(format_args!("the deploy is repeated after: {error}"));
@@ -190,7 +205,7 @@ async fn deploy_once(world: &World, client: &Client, source: DeploySource) -> Re
         figures.deploys += 1;
         figures.deploys
     };
-    if u64::from(deployed) != deploys {
+    if u64::from(deployed) != deploys + 1 {
         return Err(format!("deploy {deploys} has made revision {deployed}"));
     }
     let progress = admin.await_deploy(deployed, WELL_BUDGET).await;
@@ -198,8 +213,12 @@ async fn deploy_once(world: &World, client: &Client, source: DeploySource) -> Re
     let nodes = progress.map_err(|error| format!("the progress of a deploy is unknown: {error}"))?.nodes;
     let mut failures = Vec::new();
     for node in nodes.values() {
-        if let NodeProgress::Failed(why) = node {
-            failures.push(why.clone());
+        match node {
+            NodeProgress::Failed(why) => failures.push(why.clone()),
+            NodeProgress::Runs { unconverted, .. } if !unconverted.is_empty() => {
+                return Err(format!("revision {deployed} could not convert {unconverted:?}"));
+            }
+            _ => {}
         }
     }
     if failures.is_empty() && nodes.values().any(|node| matches!(node, NodeProgress::Waits(_))) {

@@ -7,6 +7,7 @@ pub mod disks;
 mod ending;
 mod figures;
 mod late;
+mod layouts;
 mod letters;
 mod mishaps;
 pub mod plan;

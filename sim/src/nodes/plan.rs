@@ -420,8 +420,7 @@ impl Plan {
         self.newcomer = Client { operations: 20, ..self.clients[0].clone() };
         let moments = deploys::Moment::ALL.map(Some);
         let moments = if is_disturbed { &moments[..] } else { &[None; 3] };
-        // There must be an earlier revision to roll back to.
-        let broken = r.between(1, moments.len() as u64 - 1) as usize;
+        let broken = r.between(0, moments.len() as u64 - 1) as usize;
         self.mishaps.clear();
         for (edition, moment) in moments.iter().enumerate() {
             let trouble = moment.map(|moment| Trouble {

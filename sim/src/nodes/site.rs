@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use ringhold_cluster::control::Dismissed;
-use ringhold_kernels::registry::{Registry, SourceText};
+use ringhold_kernels::registry::Registry;
 use ringhold_node::membership as cluster;
 use ringhold_node::membership::Cluster;
 use ringhold_node::messaging::Router;
@@ -367,7 +367,7 @@ impl Site {
         if world.plan.letters {
             letters::register(&mut registry);
         }
-        if world.plan.rallies || world.plan.deploys {
+        if world.plan.rallies && !world.plan.deploys {
             rally::register(&mut registry);
         }
         if world.plan.tables.is_some() {
@@ -383,8 +383,7 @@ impl Site {
             if cluster::is_member(&environment.storage.control)? {
                 found = node::find_program(&config, &environment, &reporter.reports().waits_for).await?;
             }
-            let deployed = found.map(|source| SourceText { file: source.revision.file, text: source.text });
-            self.state.lock().deployer = Some(deploys::deployer(registry, config.actors.clone(), deployed));
+            self.state.lock().deployer = Some(deploys::deployer(registry, config.actors.clone(), found));
         }
         let deployer = self.state.lock().deployer.clone().expect("it was just made");
         deployer.start(&config.into(), environment, reporter).await

@@ -74,7 +74,9 @@ pub fn mismatches(types: &[Type], registry: &Registry) -> Vec<Mismatch> {
     let mut mismatches: Vec<Mismatch> = Vec::new();
     for kept in types {
         let now = registry.get(kept.type_id);
-        if now.is_some_and(|now| now.version_of(kept.layout_hash).is_some()) {
+        // A deploy keeps the messages that it cannot convert as dead letters.
+        let loses_nothing = kept.actors == 0 && registry.has_lineage();
+        if loses_nothing || now.is_some_and(|now| now.loads_states(kept.layout_hash)) {
             continue;
         }
         let built = now.map(|now| now.layout_hash);

@@ -10,7 +10,7 @@ use ringhold_wire::settings::DEPLOY;
 use ringhold_wire::wire;
 use serde::{Deserialize, Serialize};
 
-use super::{DEPLOYED, NewRevision, PROGRAM_SINCE, RUNS, SWITCH};
+use super::{DEPLOYED, NewRevision, PROGRAM_SINCE, RUNS, SWITCH, source_id};
 use crate::state::tokens::{FACT, LENGTH_BYTES};
 use crate::state::{Member, NodeNumber, Outcome, Refused, Settings, State, source_text};
 
@@ -70,6 +70,12 @@ impl State {
         self.entries(DEPLOYED).next().map(|entry| entry.number as u32)
     }
 
+    /// Returns the [`source_id`] of the deployed revision.
+    pub fn deployed_id(&self) -> Option<String> {
+        let number = self.deployed_revision()?;
+        Some(source_id(&self.revision(number)?.sha256, self.lineage(number)))
+    }
+
     /// Returns the record of the deployed revision.
     pub fn deployment(&self) -> Option<Deployment> {
         wire::decode(self.entries(DEPLOYED).next()?.content).ok()
@@ -112,9 +118,8 @@ impl State {
         if self.is_switching() {
             return Err(Refused::Switching);
         }
-        let deployed = self.deployed_revision().and_then(|number| self.revision(number));
-        let other = deployed.filter(|deployed| !member.types.contains_key(&source_text(&deployed.sha256).0));
-        match other.and_then(|other| self.source(other.number)) {
+        let is_other = self.deployed_id().is_some_and(|id| !member.types.contains_key(&source_text(&id).0));
+        match self.deployed_revision().filter(|_| is_other).and_then(|number| self.source(number)) {
             Some(source) => Err(Refused::NotDeployed(Box::new(source))),
             None => Ok(()),
         }

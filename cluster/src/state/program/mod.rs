@@ -9,17 +9,19 @@
 //! | `REVISION` | the revision | an encoded [`Revision`] | 0 |
 //! | `SOURCE` | the revision | its compressed text | 0 |
 //! | `SCHEMA` | a layout hash | the compressed schema, in JSON | the first revision that had it |
+//! | `LINEAGE` | the last deployed revision | its [packed](pack_lineage) lineage | 0 |
 //! | `RUNS` | a node | | its revision |
 //! | `DEPLOYED` | the deployed revision | an encoded [`Deployment`] | 0 |
 //! | `SWITCH` | a node that has yet to start the deployed revision | | its [`SwitchStep`] |
 
 mod deploy;
+mod lineage;
 
 use std::collections::BTreeSet;
 
 use ring::digest::{SHA256, digest};
 use ringhold_kernels::json::{schema_from_text, schema_to_text};
-use ringhold_kernels::registry::{ActorType, Registry};
+use ringhold_kernels::registry::{ActorType, Registry, SourceText};
 use ringhold_kernels::schema::Schema;
 use ringhold_wire::tls::hex;
 use ringhold_wire::wire::program::{Program, Revision, RevisionSource, RevisionType};
@@ -29,6 +31,7 @@ use serde::{Deserialize, Serialize};
 use super::tokens::{FACT, LENGTH_BYTES};
 use super::{Member, NodeNumber, State};
 pub use deploy::{Activation, Deployment, NodeTypes, SwitchStep};
+pub use lineage::{apply_source, pack_lineage, source_id, unpack_lineage};
 
 /// The first version in which a cluster keeps its program.
 pub const PROGRAM_SINCE: u16 = 6;
@@ -46,6 +49,7 @@ const SCHEMA: Prefix = [FACT, 50];
 const RUNS: Prefix = [FACT, 51];
 const DEPLOYED: Prefix = [FACT, 52];
 const SWITCH: Prefix = [FACT, 53];
+const LINEAGE: Prefix = [FACT, 54];
 
 /// Returns the hash that identifies the text of a revision.
 pub fn sha256_of(text: &str) -> String {
@@ -61,16 +65,23 @@ pub struct NewRevision {
     source: Vec<u8>,
     /// By layout hash.
     schemas: Vec<(u64, Vec<u8>)>,
+    #[serde(with = "serde_bytes")]
+    lineage: Vec<u8>,
 }
 
 impl NewRevision {
     /// Describes the source file of a registry, if it has one.
     pub fn of(registry: &Registry, author: String, at_us: u64) -> Option<NewRevision> {
-        let source = registry.source_text()?;
-        Some(NewRevision::new(&source.file, &source.text, registry.source_types(), author, at_us))
+        Some(NewRevision::new(registry.source_text()?, registry.source_types(), author, at_us))
     }
 
-    fn new(file: &str, text: &str, types: &[ActorType], author: String, at_us: u64) -> NewRevision {
+    /// Returns the description, which has no number yet.
+    pub fn revision(&self) -> &Revision {
+        &self.revision
+    }
+
+    fn new(source: &SourceText, types: &[ActorType], author: String, at_us: u64) -> NewRevision {
+        let SourceText { file, text, lineage } = source;
         let describe = |of: &ActorType| RevisionType {
             name: of.schema.name.clone(),
             version: of.version,
@@ -89,14 +100,14 @@ impl NewRevision {
         let mut schemas = Vec::new();
         let mut room = COMPRESSED_BYTES_MAX;
         for schema in types.iter().map(|of| &of.schema).chain(formers) {
-            let compressed = compress(&schema_to_text(schema));
+            let compressed = compress(schema_to_text(schema).as_bytes());
             // The text still describes a schema that does not fit.
             if let Some(left) = room.checked_sub(compressed.len()) {
                 room = left;
                 schemas.push((schema.layout_hash(), compressed));
             }
         }
-        NewRevision { revision, source: compress(text), schemas }
+        NewRevision { revision, source: compress(text.as_bytes()), schemas, lineage: lineage.clone() }
     }
 }
 
@@ -153,7 +164,12 @@ impl State {
     pub fn source(&self, revision: u32) -> Option<RevisionSource> {
         let text = String::from_utf8(decompress(self.entry(SOURCE, revision.into())?.content)?).ok()?;
         let is_deployed = self.deployed_revision() == Some(revision);
-        Some(RevisionSource { revision: self.revision(revision)?, text, is_deployed })
+        let lineage = self.lineage(revision).to_vec();
+        Some(RevisionSource { revision: self.revision(revision)?, text, is_deployed, lineage })
+    }
+
+    fn lineage(&self, revision: u32) -> &[u8] {
+        self.entry(LINEAGE, revision.into()).map_or(&[], |entry| entry.content)
     }
 
     /// Like [`State::source`], for a user's request. The default is the current revision.
@@ -231,10 +247,14 @@ impl State {
         self.entries(REVISION).last().map_or(0, |entry| entry.number as u32)
     }
 
-    fn add_revision(&mut self, number: u32, NewRevision { revision, source, schemas }: NewRevision) {
+    fn add_revision(&mut self, number: u32, NewRevision { revision, source, schemas, lineage }: NewRevision) {
         let encoded = wire::encode(&Revision { number, ..revision }).expect("it is smaller than its command");
         self.insert_entry(REVISION, number.into(), &encoded[LENGTH_BYTES..], 0);
         self.insert_entry(SOURCE, number.into(), &source, 0);
+        if !lineage.is_empty() {
+            self.remove_entries(LINEAGE);
+            self.insert_entry(LINEAGE, number.into(), &lineage, 0);
+        }
         for (layout_hash, schema) in &schemas {
             if self.entry(SCHEMA, *layout_hash).is_none() {
                 self.insert_entry(SCHEMA, *layout_hash, schema, number.into());
@@ -325,8 +345,8 @@ fn key(prefix: Prefix, number: u64, content: &[u8]) -> Vec<u8> {
 }
 
 /// Returns the length as a little-endian `u32`, followed by an LZ4 block.
-fn compress(text: &str) -> Vec<u8> {
-    lz4_flex::block::compress_prepend_size(text.as_bytes())
+fn compress(bytes: &[u8]) -> Vec<u8> {
+    lz4_flex::block::compress_prepend_size(bytes)
 }
 
 fn decompress(bytes: &[u8]) -> Option<Vec<u8>> {

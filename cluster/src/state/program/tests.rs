@@ -10,7 +10,8 @@ use super::super::{Cluster, Command, Refused, from_source, source_text};
 use super::*;
 
 fn text(text: &str) -> NewRevision {
-    NewRevision::new("bank.rs", text, &[], "node n1".into(), 7)
+    let source = SourceText { file: "bank.rs".into(), text: text.into(), lineage: Vec::new() };
+    NewRevision::new(&source, &[], "node n1".into(), 7)
 }
 
 /// Admits a node, which runs this text or no source file.
@@ -160,7 +161,7 @@ fn damaged_entries_are_not_read() {
     let mut state = running(&[(1, "old")]);
     state.remove_entry(SOURCE, 1);
     state.insert_entry(SOURCE, 1, &[0xff; 9], 0);
-    state.insert_entry(SCHEMA, 5, &compress("{}"), 1);
+    state.insert_entry(SCHEMA, 5, &compress(b"{}"), 1);
     state.insert_entry(REVISION, 2, &[0xff], 0);
     state.tokens.insert(RUNS.to_vec(), 1);
     assert_eq!((state.source(1), state.schema(5), numbers(&state)), (None, None, vec![1]));
@@ -264,4 +265,18 @@ fn many_deploys_keep_the_revision_to_roll_back_to_and_a_restore_keeps_the_deploy
     assert_eq!(restored.source_to_start(1), Some(deployed));
     restored.begin_with_program(Some(text("another")));
     assert!(restored.deployed_revision().is_none() && restored.source_to_start(1).unwrap().text == "another");
+}
+
+#[test]
+fn a_node_with_the_text_of_a_rollback_is_refused_until_it_has_the_lineage() {
+    let mut state = running(&[(1, "old")]);
+    let id = source_id(&sha256_of("old"), &[7]);
+    let mut rollback = activation(&state, 1, "old");
+    rollback.revision.lineage = vec![7];
+    activate(&mut state, rollback).unwrap();
+    report(&mut state, 1, SwitchStep::Stopped);
+    let Err(Refused::NotDeployed(source)) = restart(&mut state, 1, "old") else { panic!("it was admitted") };
+    assert_eq!((source.lineage, state.deployed_id()), (vec![7], Some(id.clone())));
+    let member = Member { types: [source_text(&id)].into(), ..state.nodes[&1].clone() };
+    assert_eq!(state.check_revision(&member), Ok(()));
 }

@@ -2,6 +2,8 @@
 
 use std::collections::BTreeMap;
 
+use ringhold_actor::registry::SourceText;
+use ringhold_actor::schema::lineage::{Change, Edits};
 use serde::{Deserialize, Serialize};
 
 /// The revisions that a cluster keeps, and the nodes that run them.
@@ -48,6 +50,15 @@ pub struct RevisionSource {
     pub text: String,
     /// Whether a deploy has made it the revision of all nodes.
     pub is_deployed: bool,
+    /// See [`SourceText::lineage`].
+    #[serde(with = "serde_bytes")]
+    pub lineage: Vec<u8>,
+}
+
+impl From<RevisionSource> for SourceText {
+    fn from(RevisionSource { revision, text, lineage, .. }: RevisionSource) -> SourceText {
+        SourceText { file: revision.file, text, lineage }
+    }
 }
 
 /// A request to make all nodes run another revision.
@@ -58,6 +69,9 @@ pub struct Deploy {
     /// The deployed revision that the client has seen. The request is refused if another deploy has replaced it.
     pub replaces: Option<u32>,
     pub source: DeploySource,
+    pub edits: Edits,
+    /// Whether the nodes only prepare the revision.
+    pub is_check: bool,
     /// The node replaces it with the holder of the client's certificate.
     pub author: String,
 }
@@ -71,12 +85,22 @@ pub enum DeploySource {
     Rollback(Option<u32>),
 }
 
-/// The result of a [`Deploy`]. The nodes may still be switching.
+/// The result of a [`Deploy`]. The nodes may still be switching. After a check, a new revision has the number 0.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Deployed {
     pub revision: Revision,
     /// False if this text was deployed already.
     pub is_new: bool,
+    /// The types whose layout changes, by name. It is empty if the request was a repetition.
+    pub plan: BTreeMap<String, TypePlan>,
+}
+
+/// What a deploy does to a type.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct TypePlan {
+    pub changes: Vec<Change>,
+    /// How many actors it had when the nodes checked the revision.
+    pub actors: u64,
 }
 
 /// How far the nodes have come with the deployed revision.
@@ -93,11 +117,25 @@ pub struct DeployProgress {
 pub enum NodeProgress {
     /// It runs the revision. If it has switched to it, it served no clients for this long, and may have run out of time before all
     /// messages were safe.
-    Runs { pause_ms: Option<u64>, is_stop_incomplete: bool },
+    Runs { pause_ms: Option<u64>, is_stop_incomplete: bool, unconverted: Vec<Unconverted> },
     /// It does not run the revision yet, for this reason.
     Waits(String),
     /// It cannot start the revision, for this reason.
     Failed(String),
     /// It does not answer, and other nodes have taken over its devices.
     Down,
+}
+
+/// The pending messages of one kind that a device could not convert when it started.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Unconverted {
+    pub type_name: String,
+    /// The name of their variant, if it is known.
+    pub message: Option<String>,
+    /// They become dead letters at once.
+    pub tells: u64,
+    /// They become dead letters when they are due.
+    pub timers: u64,
+    /// Their askers get an error.
+    pub asks: u64,
 }

@@ -1,67 +1,105 @@
 //! Converts values from one layout to another. Fields and variants that have the same name in both are carried over.
 
 use crate::id::KeyType;
-use crate::schema::{Collection, Enum, Field, Schema, Shape, Type, Variant};
+use crate::schema::{Collection, Enum, Field, ScalarValue, Schema, Shape, Type, Variant};
+
+/// In a [view](super::lineage), the name of a field or variant that has no counterpart. A value that contains it cannot be carried.
+pub(super) const GONE: &str = "!";
+/// In a view, the name of a field whose values are discarded.
+pub(super) const DROPPED: &str = "-";
 
 /// Converts a value to the type `to`. Each part goes to the part with the same name, whose type is the same or wider, and the
 /// rest is zero. Returns `None` if a part of the value has no counterpart.
 pub fn carry(from: &Type, to: &Type, bytes: &[u8]) -> Option<Vec<u8>> {
-    let mut out = vec![0; to.size()];
-    fill(from, to, bytes, &mut out).then_some(out)
+    Direction::Forward.convert(from, to, bytes)
 }
 
-fn fill(from: &Type, to: &Type, bytes: &[u8], out: &mut [u8]) -> bool {
-    match (from, to) {
-        (Type::Struct(was), Type::Struct(is)) => match (from.shape(), to.shape()) {
-            (Shape::Ring(was), Shape::Ring(is)) | (Shape::Map(was), Shape::Map(is)) => entries(&was, &is, bytes, out),
-            (Shape::Time(was), Shape::Time(is)) if was == is => fill(&Type::I64, &Type::I64, bytes, out),
-            _ => !is_opaque(from) && !is_opaque(to) && fields(&was.fields, &is.fields, bytes, out),
-        },
-        (Type::Enum(from), Type::Enum(to)) => {
-            let tag = u32::from_le_bytes(bytes[..4].try_into().expect("an enum has a tag of four bytes"));
-            let Some(variant) = from.variants.get(tag as usize) else { return false };
-            let Some((tag, to)) = (0u32..).zip(&to.variants).find(|(_, to)| to.name == variant.name) else {
-                return false;
-            };
-            out[..4].copy_from_slice(&tag.to_le_bytes());
-            fields(&variant.fields, &to.fields, bytes, out)
+/// Which of the two layouts decides whether a conversion is complete.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Direction {
+    /// Every part of the value needs a counterpart.
+    Forward,
+    /// For a reader that knows an earlier layout. It does not get the added fields, and a widened value must fit its type.
+    Back,
+}
+
+impl Direction {
+    pub(super) fn convert(self, from: &Type, to: &Type, bytes: &[u8]) -> Option<Vec<u8>> {
+        let mut out = vec![0; to.size()];
+        self.fill(from, to, bytes, &mut out).then_some(out)
+    }
+
+    fn fill(self, from: &Type, to: &Type, bytes: &[u8], out: &mut [u8]) -> bool {
+        match (from, to) {
+            (Type::Struct(was), Type::Struct(is)) => match (from.shape(), to.shape()) {
+                (Shape::Ring(was), Shape::Ring(is)) | (Shape::Map(was), Shape::Map(is)) => {
+                    self.entries(&was, &is, bytes, out)
+                }
+                (Shape::Time(was), Shape::Time(is)) if was == is => self.fill(&Type::I64, &Type::I64, bytes, out),
+                (Shape::Text(was), Shape::Text(is)) => {
+                    let (kept, rest) = bytes[..was].split_at(was.min(is));
+                    out[..kept.len()].copy_from_slice(kept);
+                    rest.is_empty() || self == Direction::Back && is_zero(rest)
+                }
+                _ => !is_opaque(from) && !is_opaque(to) && self.fields(&was.fields, &is.fields, bytes, out),
+            },
+            (Type::Enum(from), Type::Enum(to)) => {
+                let tag = u32::from_le_bytes(bytes[..4].try_into().expect("an enum has a tag of four bytes"));
+                let Some(variant) = from.variants.get(tag as usize).filter(|it| it.name != GONE) else { return false };
+                let Some((tag, to)) = (0u32..).zip(&to.variants).find(|(_, to)| to.name == variant.name) else {
+                    return false;
+                };
+                out[..4].copy_from_slice(&tag.to_le_bytes());
+                self.fields(&variant.fields, &to.fields, bytes, out)
+            }
+            (Type::Array(item, _), _) if item.scalar().is_some() && from == to => copy(to, bytes, out),
+            (Type::Array(from, from_length), Type::Array(to, to_length)) => {
+                let kept = *from_length.min(to_length) as usize;
+                let rest = &bytes[kept * from.size()..*from_length as usize * from.size()];
+                (from_length <= to_length || self == Direction::Back && is_zero(rest))
+                    && (0..kept).all(|i| self.fill(from, to, &bytes[i * from.size()..], &mut out[i * to.size()..]))
+            }
+            (Type::F32, Type::F64) => {
+                let value = f32::from_le_bytes(bytes[..4].try_into().expect("four bytes"));
+                out[..8].copy_from_slice(&f64::from(value).to_le_bytes());
+                true
+            }
+            _ if from == to => copy(to, bytes, out),
+            _ => widen(from, to, bytes, out) || self == Direction::Back && narrow(from, to, bytes, out),
         }
-        (Type::Array(from, from_length), Type::Array(to, to_length)) => {
-            let fits = from_length <= to_length;
-            fits && (0..*from_length as usize)
-                .all(|i| fill(from, to, &bytes[i * from.size()..], &mut out[i * to.size()..]))
+    }
+
+    /// Carries the items of a `Ring` or the entries of a `Map` over in their order, to the first slots.
+    fn entries(self, from: &Collection, to: &Collection, bytes: &[u8], out: &mut [u8]) -> bool {
+        let slots = from.slots(bytes);
+        to.set_len(out, slots.len());
+        slots.len() <= to.capacity
+            && slots.enumerate().all(|(position, slot)| {
+                (0..from.columns.len()).all(|column| {
+                    let (was, is) = (from.columns[column].1, to.columns[column].1);
+                    self.fill(was, is, &bytes[from.offset(column, slot)..], &mut out[to.offset(column, position)..])
+                })
+            })
+    }
+
+    fn fields(self, from: &[Field], to: &[Field], bytes: &[u8], out: &mut [u8]) -> bool {
+        if self == Direction::Back && to.iter().any(|to| to.name == GONE) {
+            return false;
         }
-        (Type::F32, Type::F64) => {
-            let value = f32::from_le_bytes(bytes[..4].try_into().expect("four bytes"));
-            out[..8].copy_from_slice(&f64::from(value).to_le_bytes());
-            true
-        }
-        _ if from == to => {
-            out[..to.size()].copy_from_slice(&bytes[..to.size()]);
-            true
-        }
-        _ => widen(from, to, bytes, out),
+        from.iter().filter(|from| from.name != DROPPED).all(|from| match to.iter().find(|to| to.name == from.name) {
+            Some(to) => self.fill(&from.ty, &to.ty, &bytes[from.offset as usize..], &mut out[to.offset as usize..]),
+            None => self == Direction::Back,
+        })
     }
 }
 
-/// Carries the items of a `Ring` or the entries of a `Map` over in their order, to the first slots.
-fn entries(from: &Collection, to: &Collection, bytes: &[u8], out: &mut [u8]) -> bool {
-    let slots = from.slots(bytes);
-    to.set_len(out, slots.len());
-    slots.len() <= to.capacity
-        && slots.enumerate().all(|(position, slot)| {
-            (0..from.columns.len()).all(|column| {
-                let (was, is) = (from.columns[column].1, to.columns[column].1);
-                fill(was, is, &bytes[from.offset(column, slot)..], &mut out[to.offset(column, position)..])
-            })
-        })
+fn copy(ty: &Type, bytes: &[u8], out: &mut [u8]) -> bool {
+    out[..ty.size()].copy_from_slice(&bytes[..ty.size()]);
+    true
 }
 
-fn fields(from: &[Field], to: &[Field], bytes: &[u8], out: &mut [u8]) -> bool {
-    from.iter().all(|from| match to.iter().find(|to| to.name == from.name) {
-        Some(to) => fill(&from.ty, &to.ty, &bytes[from.offset as usize..], &mut out[to.offset as usize..]),
-        None => false,
-    })
+fn is_zero(bytes: &[u8]) -> bool {
+    bytes.iter().all(|byte| *byte == 0)
 }
 
 /// Returns whether this is a built-in struct whose fields must not be matched by name with those of another type.
@@ -84,6 +122,24 @@ fn widen(from: &Type, to: &Type, bytes: &[u8], out: &mut [u8]) -> bool {
     out[..to.size()].fill(if is_negative { 0xff } else { 0 });
     out[..from.size()].copy_from_slice(&bytes[..from.size()]);
     true
+}
+
+/// Converts a number to a narrower type, if it is within that type's range. A float is rounded.
+fn narrow(from: &Type, to: &Type, bytes: &[u8], out: &mut [u8]) -> bool {
+    let value = match from.scalar().and_then(|from| from.read(bytes)) {
+        Some(ScalarValue::F64(value)) if *to == Type::F32 => {
+            out[..4].copy_from_slice(&(value as f32).to_le_bytes());
+            return (value as f32).is_finite() == value.is_finite();
+        }
+        Some(ScalarValue::Unsigned(value)) => i128::from(value),
+        Some(ScalarValue::Signed(value)) => i128::from(value),
+        _ => return false,
+    };
+    let fits = to.scalar().and_then(|to| to.range()).is_some_and(|range| range.contains(&value));
+    if fits {
+        out[..to.size()].copy_from_slice(&value.to_le_bytes()[..to.size()]);
+    }
+    fits
 }
 
 /// Describes the first field or variant that [`carry`] would lose because it has no counterpart. If arrays are `fixed`, an array
@@ -127,7 +183,7 @@ fn lost_in(from: &Type, to: &Type, path: String, fixed: bool) -> Option<String> 
 }
 
 fn lost_of(from: &[Field], to: &[Field], path: &str, fixed: bool) -> Option<String> {
-    from.iter().find_map(|field| {
+    from.iter().filter(|field| field.name != DROPPED).find_map(|field| {
         let path = format!("{path}.{}", field.name);
         match to.iter().find(|to| to.name == field.name) {
             Some(to) => lost_in(&field.ty, &to.ty, path, fixed),

@@ -6,11 +6,13 @@
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 
-use crate::carry::{carry, lost};
+use serde::{Deserialize, Serialize};
+
+use crate::carry::{Direction, GONE, lost};
 use crate::id::{KeyType, unpadded};
 use crate::plain::Plain;
 use crate::registry::ActorType;
-use crate::schema::{Schema, Type};
+use crate::schema::{Field, Schema, Type};
 use crate::stack;
 
 /// A version as its module declares it: the types that differed in it, each with an optional conversion function.
@@ -32,11 +34,13 @@ struct Step {
     convert: Option<Arc<Convert>>,
     /// That function's signature, and where it belongs; `None` if there can be no such function.
     function: Option<String>,
+    direction: Direction,
 }
 
 /// The parts of a version that can be converted.
-#[derive(Clone, Copy)]
-enum Part {
+#[doc(hidden)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Part {
     State,
     Message,
     Reply,
@@ -93,7 +97,7 @@ pub fn advice(then: Option<&Schema>, now: &ActorType) -> String {
 }
 
 /// Returns the schema of the fields alone, which is what conversion steps work on.
-fn without_key(schema: &Schema) -> Schema {
+pub(super) fn without_key(schema: &Schema) -> Schema {
     schema.clone().with_key(KeyType::Untyped)
 }
 
@@ -110,7 +114,7 @@ impl Former {
     /// version, or `None` if unchanged.
     #[doc(hidden)]
     pub fn by_names(version: u32, key: Option<KeyType>, types: [Option<(Type, Type)>; 3]) -> Former {
-        let step = |(from, to)| Step { from, to, convert: None, function: None };
+        let step = |(from, to)| Step::by_names(from, to);
         let [state, message, reply] = types;
         let reply = reply.map(|(old, new)| step((new, old)));
         Former { version, is_retired: false, key, state: state.map(step), message: message.map(step), reply }
@@ -161,7 +165,16 @@ impl Step {
                 move |bytes: &[u8]| stack::with(stack_bytes, || Some(convert(*From::boxed(bytes)?).to_bytes()));
             Arc::new(of_bytes) as Arc<Convert>
         });
-        Step { from: From::describe(), to: To::describe(), convert, function: None }
+        Step { convert, ..Step::by_names(From::describe(), To::describe()) }
+    }
+
+    fn by_names(from: Type, to: Type) -> Step {
+        Step { from, to, convert: None, function: None, direction: Direction::Forward }
+    }
+
+    /// Returns the step that converts a reply for a client of the layout `to`.
+    fn back(from: Type, to: Type) -> Step {
+        Step { direction: Direction::Back, ..Step::by_names(from, to) }
     }
 
     fn run(&self, bytes: &[u8]) -> Result<Vec<u8>, NotConverted> {
@@ -176,7 +189,7 @@ impl Step {
                     text: panic_text(&*panic),
                 }),
             },
-            None => carry(&self.from, &self.to, bytes).ok_or_else(|| match self.function.clone() {
+            None => self.direction.convert(&self.from, &self.to, bytes).ok_or_else(|| match self.function.clone() {
                 Some(function) => NotConverted::NeedsFunction { of: self.to.name(), function },
                 None => NotConverted::NoCounterpart(self.to.name()),
             }),
@@ -226,6 +239,8 @@ pub struct Version {
     reply: Vec<Step>,
     /// The present state and message.
     now: [Frame; 2],
+    /// The [view](super::lineage) of a layout that a deploy has replaced. Its steps lead directly to the present layout.
+    view: Option<Box<Schema>>,
 }
 
 /// How a state or a message divides into its fields and its key.
@@ -303,9 +318,44 @@ impl Version {
                 message,
                 reply,
                 now,
+                view: None,
             });
         }
         versions
+    }
+
+    /// Returns a version that is converted to the layout `now` through its view.
+    pub(super) fn direct(version: u32, schema: Schema, view: Schema, now: &Schema) -> Version {
+        let fields = without_key(now);
+        let needed = |step: Step| Vec::from_iter((step.from != step.to).then_some(step));
+        Version {
+            version,
+            layout_hash: schema.layout_hash(),
+            schema,
+            is_retired: true,
+            state: needed(Step::by_names(view.state.clone(), fields.state)),
+            message: needed(Step::by_names(view.message.clone(), fields.message)),
+            reply: needed(Step::back(fields.reply, view.reply.clone())),
+            now: [&now.state, &now.message].map(|ty| Frame::of(ty, now.key_type())),
+            view: Some(Box::new(view)),
+        }
+    }
+
+    /// Returns whether a deploy has replaced this layout. The numbers of such versions have no order.
+    #[doc(hidden)]
+    pub fn is_direct(&self) -> bool {
+        self.view.is_some()
+    }
+
+    /// Returns false if a deploy has replaced this layout while it had no actors, with one that could not hold their states.
+    #[doc(hidden)]
+    pub fn converts_states(&self) -> bool {
+        !self.is_direct() || self.state.iter().all(|step| Part::State.lost(&step.from, &step.to).is_none())
+    }
+
+    /// Returns this version's fields, under their present names if those are known.
+    fn fields(&self) -> Schema {
+        self.view.as_deref().cloned().unwrap_or_else(|| without_key(&self.schema))
     }
 
     /// Returns whether this version is [retired](Former::retired).
@@ -368,6 +418,9 @@ impl Version {
     /// # Errors
     /// As [`Version::reply`].
     pub fn reply_from(&self, then: &Version, reply: &[u8]) -> Result<Vec<u8>, NotConverted> {
+        if self.is_direct() {
+            return Step::back(then.fields().reply, self.fields().reply).run(reply);
+        }
         // The conversion to this version passes through the later ones.
         run(&self.reply[then.reply.len()..], reply)
     }
@@ -381,13 +434,15 @@ impl Version {
         if self.schema.reply != *later && self.reply.iter().any(|step| step.convert.is_some()) {
             return Err(NotConverted::NoCounterpart(later.name()));
         }
-        Step { from: self.schema.reply.clone(), to: later.clone(), convert: None, function: None }.run(reply)
+        let step = if self.is_direct() { Step::back } else { Step::by_names };
+        step(self.fields().reply, later.clone()).run(reply)
     }
 
-    /// Returns whether a function takes part in converting this version's messages, so that their fields may change their meaning.
+    /// Returns whether converting a message may change more than its layout: a function takes part, or it loses or renames something.
     #[doc(hidden)]
-    pub fn has_message_function(&self) -> bool {
+    pub fn changes_messages(&self) -> bool {
         self.message.iter().any(|step| step.convert.is_some())
+            || self.view.as_ref().is_some_and(|view| !has_same_names(&self.schema.message, &view.message))
     }
 
     /// Converts a message back to this version, by the names of its fields.
@@ -395,9 +450,23 @@ impl Version {
     /// # Errors
     /// As [`Version::state`]. Also if a part of it has no counterpart.
     pub fn message_for_then(&self, message: &[u8], now: &Schema) -> Result<Vec<u8>, NotConverted> {
-        let (from, to) = (without_key(now).message, without_key(&self.schema).message);
-        let (step, then) = (Step { from, to, convert: None, function: None }, &self.schema);
+        let step = Step::by_names(without_key(now).message, self.fields().message);
+        let then = &self.schema;
         self.now[1].convert(Frame::of(&then.message, then.key_type()), &[step], &now.message, message)
+    }
+}
+
+/// Returns whether a view has the names of its layout, apart from variants that are gone.
+fn has_same_names(ty: &Type, view: &Type) -> bool {
+    let fields = |fields: &[Field], view: &[Field]| {
+        fields.iter().zip(view).all(|(field, view)| field.name == view.name && has_same_names(&field.ty, &view.ty))
+    };
+    match (ty, view) {
+        (Type::Array(item, _), Type::Array(view, _)) => has_same_names(item, view),
+        (Type::Enum(ty), Type::Enum(view)) => ty.variants.iter().zip(&view.variants).all(|(variant, view)| {
+            view.name == GONE || variant.name == view.name && fields(&variant.fields, &view.fields)
+        }),
+        _ => fields(ty.fields(), view.fields()),
     }
 }
 

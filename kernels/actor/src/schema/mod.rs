@@ -5,6 +5,8 @@ pub mod former;
 mod hash;
 pub mod json;
 mod key;
+#[doc(hidden)]
+pub mod lineage;
 mod meaning;
 mod scalar;
 mod shape;

@@ -49,7 +49,7 @@ impl Admin {
 pub(super) fn former_messages(registry: &Registry) -> Vec<FormerMessage> {
     let mut found = Vec::new();
     for now in registry.types() {
-        for former in now.formers.iter().filter(|former| !former.has_message_function()) {
+        for former in now.formers.iter().filter(|former| !former.changes_messages()) {
             for (tag, variant) in (0u32..).zip(variants(&former.schema.message)) {
                 if has_grown(variant, now) && converts(former, tag) {
                     let fields = variant.fields.iter().map(|field| field.name.clone()).collect();

@@ -1,10 +1,13 @@
 //! A member's part in deploys: the requests between nodes, and the steps of the switch that it reports to the cluster.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::Ordering::SeqCst;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use ringhold_cluster::state::{Command, NewRevision, NodeNumber, NodeTypes, State, SwitchStep};
+use ringhold_kernels::registry::SourceText;
+use ringhold_kernels::schema::lineage::{Change, Edits};
 use ringhold_wire::network::{BoxFuture, on_control_runtime};
 use ringhold_wire::wire::program::NodeProgress;
 use ringhold_wire::wire::{Code, Failed};
@@ -23,20 +26,38 @@ const PRESENT_TIMEOUT: Duration = Duration::from_secs(1);
 /// A request of a deploy's coordinator to a node.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub enum DeployRequest {
+    /// Asks the coordinator's own node what a source file changes. Its lineage is that of the deployed revision, if there is one.
+    Plan { source: SourceText, edits: Edits },
     /// Asks the node to compile a source file, also for its GPUs, and to check its configuration against it.
-    Compile { file: String, text: String },
+    Compile(SourceText),
     /// Asks the node whether the types of that file can load its actors. It is sent last, because the actors keep changing.
-    Check { file: String, text: String, author: String },
-    /// Asks how far the node has come with the text that has this hash.
-    Progress { sha256: String },
+    Check { source: SourceText, author: String },
+    /// Asks how far the node has come with the source that has this [id](ringhold_cluster::state::source_id).
+    Progress { id: String },
 }
 
 /// The answer to a [`DeployRequest`].
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub enum DeployResponse {
+    /// The packed lineage of the new revision, and the changes by type.
+    Planned {
+        lineage: Vec<u8>,
+        changes: BTreeMap<String, Vec<Change>>,
+    },
     Compiled,
-    Checked { revision: Box<NewRevision>, types: NodeTypes },
+    Checked(Box<Checked>),
     Progress(NodeProgress),
+}
+
+/// A node's findings about a revision.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Checked {
+    pub revision: NewRevision,
+    pub types: NodeTypes,
+    /// The number of actors of each running type.
+    pub actors: BTreeMap<String, u64>,
+    /// The types that have actors which the revision cannot load.
+    pub unloadable: BTreeSet<String>,
 }
 
 /// Answers the coordinator of a deploy.

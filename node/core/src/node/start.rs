@@ -7,9 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ringhold_cluster::jobs::on;
-use ringhold_cluster::state::{
-    AboutDevice, NodeTypes, Refused, former_type, from_source, handler_code, sha256_of, source_text,
-};
+use ringhold_cluster::state::{AboutDevice, NodeTypes, Refused, former_type, from_source, handler_code, source_text};
 use ringhold_kernels::id::TypeId;
 use ringhold_kernels::message::payload_bytes_max;
 use ringhold_kernels::outbox::SHARDS;
@@ -44,7 +42,7 @@ use crate::telemetry::health::report::Reporter;
 use crate::telemetry::{health, metrics};
 
 use super::adopt::DeviceAdopter;
-use super::deploy::{Deployer, Preparer};
+use super::deploy::{Deployer, Preparer, id_of};
 use super::factory::{self, ByType, DeviceFactory, NewDevice, start_timeout};
 use super::inlet::PeerInlet;
 use super::returning_devices::as_they_were;
@@ -664,7 +662,7 @@ fn layouts(of: &ActorType) -> impl Iterator<Item = (String, u64)> {
 /// Returns the types with which a node asks for admission.
 pub(super) fn node_types(config: &Config, registry: &Registry) -> NodeTypes {
     let of_source = registry.source_types().iter().map(|of| from_source(&of.schema.name));
-    let text = registry.source_text().map(|source| source_text(&sha256_of(&source.text)));
+    let text = registry.source_text().map(|source| source_text(&id_of(source)));
     NodeTypes {
         types: registry.types().iter().flat_map(layouts).chain(of_source).chain(text).collect(),
         committed: config.actors.committed.iter().cloned().collect(),

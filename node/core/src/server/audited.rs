@@ -2,7 +2,7 @@
 
 use ringhold_cluster::state::sha256_of;
 use ringhold_kernels::id::Key;
-use ringhold_wire::wire::program::DeploySource;
+use ringhold_wire::wire::program::{Deploy, DeploySource};
 use ringhold_wire::wire::{EditRequest, EditResponse, EditStep, Existing};
 use serde_json::{Value, json};
 
@@ -29,14 +29,16 @@ pub(super) fn describe(request: &EditRequest, catalog: &Catalog) -> Value {
 }
 
 /// Describes a deploy by the hash of its text.
-pub(super) fn describe_deploy(source: &DeploySource) -> Value {
-    match source {
-        DeploySource::File { file, text } => {
-            let file: String = file.chars().take(TEXT_CHARS_MAX).collect();
-            json!({"Deploy": {"file": file, "sha256": sha256_of(text)}})
-        }
-        DeploySource::Rollback(revision) => json!({"Rollback": {"to": revision}}),
-    }
+pub(super) fn describe_deploy(Deploy { source, edits, is_check, .. }: &Deploy) -> Value {
+    let short = |text: &str| text.chars().take(TEXT_CHARS_MAX).collect::<String>();
+    let (name, mut what) = match source {
+        DeploySource::File { file, text } => ("Deploy", json!({"file": short(file), "sha256": sha256_of(text)})),
+        DeploySource::Rollback(revision) => ("Rollback", json!({"to": revision})),
+    };
+    what["check"] = (*is_check).into();
+    what["drop"] = edits.drops.iter().map(|path| short(path)).collect();
+    what["rename"] = edits.renames.iter().map(|(path, to)| short(&format!("{path}={to}"))).collect();
+    json!({name: what})
 }
 
 /// Adds the changed actors to a line. Returns why the edit is incomplete, if it is.

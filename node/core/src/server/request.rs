@@ -70,7 +70,7 @@ pub(super) async fn request(
         let what = match &request {
             Request::Edit(edit) => audited::describe(edit, &shared.services().catalog),
             Request::Cluster(admin::Request::Query(wire::query::Request::Deploy(deploy))) => {
-                audited::describe_deploy(&deploy.source)
+                audited::describe_deploy(deploy)
             }
             request => serde_json::to_value(request).unwrap_or_else(|_| rule.what.into()),
         };
@@ -121,7 +121,9 @@ pub(super) async fn request(
             Response::Cluster(admin::Response::Token { text, .. }) => {
                 change.add("issued", text.parse().ok().map(|token: Token| hex(&token.serial())).into());
             }
-            Response::Cluster(admin::Response::Query(wire::query::Response::Deploy(deployed))) => {
+            Response::Cluster(admin::Response::Query(wire::query::Response::Deploy(deployed)))
+                if deployed.revision.number > 0 =>
+            {
                 change.add("revision", deployed.revision.number.into());
             }
             _ => {}

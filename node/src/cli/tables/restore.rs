@@ -64,7 +64,16 @@ fn restore_copy(
         scope.check_changes(schema)?;
         let tenant = if scope.is_shared(schema) { DEFAULT_TENANT } else { &scope.tenant };
         let sender = verified.tenants().get(&scope.tenant).copied();
-        let (files, others, producers) = extract(verified, schema, tenant, args.filter.clone(), registry).await?;
+        let mut known = built_schemas(registry, name);
+        known.push(schema.clone());
+        known.extend(verified.schemas(name));
+        // A backup of an earlier release has no schemas.
+        for layout_hash in verified.layouts(name) {
+            if known.iter().all(|known| known.layout_hash() != layout_hash) {
+                known.extend(admin.schema(None, layout_hash).await);
+            }
+        }
+        let (files, others, producers) = extract(verified, schema, tenant, args.filter.clone(), known).await?;
         check_rights(&scope, files.iter().map(|file| &file.schema)).await?;
         // Producers belong to the tenant for which a client acts.
         let mut options = connect::options(globals)?;
@@ -139,6 +148,11 @@ fn notes(name: &str, args: &RestoreArgs, others: &OtherTenants, ahead: &[Ahead])
     text
 }
 
+fn built_schemas(registry: &Registry, name: &str) -> Vec<Schema> {
+    let Some(built) = registry.by_name(name) else { return Vec::new() };
+    built.formers.iter().map(|former| &former.schema).chain([&built.schema]).cloned().collect()
+}
+
 /// How many actors of the type each other tenant has in the backup.
 type OtherTenants = BTreeMap<String, u64>;
 
@@ -149,25 +163,18 @@ async fn extract(
     now: &Schema,
     tenant: &str,
     filter: Option<String>,
-    registry: &Registry,
+    known: Vec<Schema>,
 ) -> Result<(Vec<RowFile>, OtherTenants, Producers), Failure> {
     let tenants = backup.tenants();
     if !tenants.contains_key(tenant) {
         let hint = suggest::hint(tenant, tenants.keys().map(String::as_str));
         return Err(Failure::usage(format!("the backup has no tenant `{tenant}`; {hint}")));
     }
-    let built = registry.by_name(&now.name).into_iter();
-    let built = built.flat_map(|built| built.formers.iter().map(|former| &former.schema).chain([&built.schema]));
     // The directory is deleted by this task, even if the thread is still running.
     let scratch = Scratch::new(0, None);
     let scratch = scratch.map_err(|why| Failure::new(exit::FAILED, format!("cannot unpack the backup: {why}")))?;
-    let mut spools = Spools {
-        name: now.name.clone(),
-        known: built.chain([now]).cloned().chain(backup.schemas(&now.name)).collect(),
-        filter,
-        folder: scratch.path().into(),
-        by_layout: BTreeMap::new(),
-    };
+    let mut spools =
+        Spools { name: now.name.clone(), known, filter, folder: scratch.path().into(), by_layout: BTreeMap::new() };
     // Before the long work, so that a wrong filter is refused at once.
     backup.layouts(&now.name).into_iter().try_for_each(|layout_hash| spools.of(layout_hash).map(drop))?;
     let tenant = tenant.to_owned();

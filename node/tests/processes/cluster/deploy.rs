@@ -88,7 +88,7 @@ fn a_deploy_is_checked_audited_and_kept_by_a_backup() {
     assert_eq!(add_one(&a), 2);
     for (text, why) in [
         ("fn main( {}".into(), "1 problem"),
-        (FIRST.replace("pub count: u32", "pub count: u32, pub more: u8"), "`State.more` (u8) is new"),
+        (FIRST.replace("pub count", "pub sum").replace("state.count", "state.sum"), "removes `count` (u32)"),
         (FIRST.replace("counter", "tally"), "actors.committed"),
     ] {
         let refused = a.fails(&["deploy", &place.source(&text)]);

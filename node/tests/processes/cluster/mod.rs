@@ -3,6 +3,7 @@
 mod access;
 mod addresses;
 mod balance;
+mod convert;
 mod damaged_files;
 mod deploy;
 mod disks;

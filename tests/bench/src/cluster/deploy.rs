@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 use tokio::task::{JoinSet, block_in_place};
 use tokio::time::sleep;
 
-use super::actors::{cell, pair};
+use super::actors::pair;
 use crate::harness::process::{open_files, resident_bytes, this_program};
 use crate::harness::{
     Cluster, Failure, PATIENCE, Report, Settings, join_all, median, percentile, progress, settle, shard,
@@ -24,10 +24,30 @@ const INTERVAL: Duration = Duration::from_millis(500);
 
 const METHOD: &str = "\
 Three nodes, each with one CPU device of one worker, replication factor 3, and the default lease of 400 ms (3 s with --quick). They have \
-actors of a `committed` type with 256 bytes of state, which are compiled into the binary, and a source file with one small type. Each \
-deploy changes that type's handler, which must then answer with the new number. Twelve tasks of one client ask all the time and check \
-every count. Two `fast` actors on two nodes pass a message back and forth, which must never be lost. The pause is the longest ask during \
-a deploy. Memory and open files are those of the three node processes after a deploy.";
+actors of a `committed` type with 256 bytes of state, from a source file. Each deploy changes its handler, and in turn adds or drops a \
+field, so that all actors are converted. Twelve tasks of one client, which keeps the first layout, ask all the time and check every count. \
+Two `fast` actors on two nodes pass a message back and forth, which must never be lost. The pause is the longest ask during a deploy. \
+Memory and open files are those of the three node processes after a deploy.";
+
+/// The client's description of the deployed type.
+#[ringhold::actor]
+pub mod tally {
+    pub struct State {
+        pub words: [u64; 31],
+        pub touched: u64,
+    }
+
+    pub enum Message {
+        Touch,
+        Read,
+    }
+
+    pub enum Reply {
+        Is { touched: u64, edition: u64 },
+    }
+
+    pub fn handle(_state: &mut State, _message: Message, _ctx: &mut Context) {}
+}
 
 /// The results of one deploy.
 struct Run {
@@ -67,10 +87,11 @@ pub async fn run(quick: bool, runs: usize, report: &mut Report) -> Result<(), Fa
 
 async fn measure(cluster: &Cluster, actors: u64, runs: usize) -> Result<Vec<Run>, Failure> {
     cluster.deal().await?;
-    let client = cluster.client(&[0, 1, 2]).await?;
+    block_in_place(|| deploy(cluster, 0))?;
+    let client = Client::connect(cluster.options(&[0, 1, 2])?.with::<tally::Actor>()).await?;
     let mut tells = client.tells();
     for key in 0..actors {
-        tells.send(Key(key), cell::Message::Touch).await?;
+        tells.send(Key(key), tally::Message::Touch).await?;
     }
     settle(&client).await?;
     cluster.until("all replicas are in sync", |status| status.devices.iter().all(|it| it.in_sync.len() == 3)).await?;
@@ -85,14 +106,14 @@ async fn measure(cluster: &Cluster, actors: u64, runs: usize) -> Result<Vec<Run>
     }
     let pids: Vec<u32> = cluster.nodes.iter().map(|node| node.process.id()).collect();
     let mut all = Vec::new();
-    for edition in 0..runs {
+    for edition in 1..=runs as u64 {
         longest_us.store(0, Relaxed);
         let began = Instant::now();
         block_in_place(|| deploy(cluster, edition))?;
         let command_s = began.elapsed().as_secs_f64();
-        let answer = block_in_place(|| command(cluster, "actor", &["ask", "edition", "0", "Read"]))?;
-        if answer["Is"]["number"] != edition {
-            return Err(format!("edition {edition} has answered {answer}").into());
+        let tally::Reply::Is { edition: answered, .. } = client.ask(Key(0), tally::Message::Read).await?;
+        if answered != edition {
+            return Err(format!("edition {answered} has answered instead of {edition}").into());
         }
         await_trip(&client).await?;
         sleep(INTERVAL).await;
@@ -107,41 +128,47 @@ async fn measure(cluster: &Cluster, actors: u64, runs: usize) -> Result<Vec<Run>
     stop.store(true, Relaxed);
     join_all(counts).await?;
     let mut touched_once = 0;
-    let check = |_, cell::Reply::Touched { times }| touched_once += u64::from(times == 1);
-    client.ask_all(0..actors, cell::Message::Read, PATIENCE, check).await?;
+    let check = |_, tally::Reply::Is { touched, .. }| touched_once += u64::from(touched == 1);
+    client.ask_all(0..actors, tally::Message::Read, PATIENCE, check).await?;
     if touched_once != actors {
         return Err(format!("only {touched_once} of {actors} actors have kept their state").into());
     }
     Ok(all)
 }
 
-fn deploy(cluster: &Cluster, edition: usize) -> Result<(), Failure> {
-    let file = cluster.nodes[0].data.with_file_name("edition.rs");
+/// Deploys a text at the first node. Odd editions have one more field.
+fn deploy(cluster: &Cluster, edition: u64) -> Result<(), Failure> {
+    let node = &cluster.nodes[0];
+    let file = node.data.with_file_name("tally.rs");
+    let field = if edition % 2 == 1 { "pub added: u64," } else { "" };
     let text = format!(
         "#[ringhold::actor]
-        pub mod edition {{
-            pub struct State {{}}
-            pub enum Message {{ Read }}
-            pub enum Reply {{ Is {{ number: u64 }} }}
-            pub fn handle(_state: &mut State, _message: Message, ctx: &mut Context) {{
-                ctx.reply(Reply::Is {{ number: {edition} }});
+        pub mod tally {{
+            pub struct State {{ {field} pub words: [u64; 31], pub touched: u64 }}
+            pub enum Message {{ Touch, Read }}
+            pub enum Reply {{ Is {{ touched: u64, edition: u64 }} }}
+            pub fn handle(state: &mut State, message: Message, ctx: &mut Context) {{
+                if let Message::Touch = message {{
+                    state.touched += 1;
+                    for i in 0..31 {{
+                        state.words[i] = state.touched;
+                    }}
+                }}
+                ctx.reply(Reply::Is {{ touched: state.touched, edition: {edition} }});
             }}
         }}"
     );
     std::fs::write(&file, text)?;
-    command(cluster, "deploy", &[&file.to_string_lossy()]).map(drop)
-}
-
-/// Runs a command at the first node, and returns its JSON.
-fn command(cluster: &Cluster, name: &str, arguments: &[&str]) -> Result<Value, Failure> {
-    let node = &cluster.nodes[0];
-    let mut command = this_program(name)?;
-    let output =
-        command.args(arguments).args(["--json", "--address", &node.address, "--data-dir"]).arg(&node.data).output()?;
-    if !output.status.success() {
-        return Err(format!("`{name}` has failed: {}", String::from_utf8_lossy(&output.stderr)).into());
+    let mut command = this_program("deploy")?;
+    command.arg(&file).args(["--address", &node.address, "--data-dir"]).arg(&node.data);
+    if edition > 0 && field.is_empty() {
+        command.args(["--drop", "tally.added"]);
     }
-    Ok(serde_json::from_slice(&output.stdout)?)
+    let output = command.output()?;
+    if !output.status.success() {
+        return Err(format!("a deploy has failed: {}", String::from_utf8_lossy(&output.stderr)).into());
+    }
+    Ok(())
 }
 
 /// Waits until the two `fast` actors have made another round trip.
@@ -164,7 +191,7 @@ async fn count(client: Client, key: u64, stop: Arc<AtomicBool>, longest_us: Arc<
     let mut expected = 0;
     while !stop.load(Relaxed) {
         let began = Instant::now();
-        let cell::Reply::Touched { times } = client.ask(Key(key), cell::Message::Count).await?;
+        let tally::Reply::Is { touched: times, .. } = client.ask(Key(key), tally::Message::Touch).await?;
         longest_us.fetch_max(began.elapsed().as_micros() as u64, Relaxed);
         expected += 1;
         if times != expected {

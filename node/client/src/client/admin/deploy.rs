@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use ringhold_actor::schema::lineage::Edits;
 use ringhold_wire::wire::program::{Deploy, DeployProgress, DeploySource, Deployed, NodeProgress};
 use ringhold_wire::wire::{Code, query};
 use tokio::time::{Instant, sleep};
@@ -19,12 +20,8 @@ impl Admin {
     /// Makes all nodes switch to a revision, and returns once that is decided. The request is repeated after a node's failure, and still
     /// deploys only once.
     #[doc(hidden)]
-    pub async fn deploy(&self, source: DeploySource) -> Result<Deployed, Error> {
-        let mut id = [0; 8];
-        self.client.shared().options.network.random(&mut id);
-        let replaces = self.deploy_progress().await?.revision;
-        let deploy = Deploy { id: u64::from_le_bytes(id), replaces, source, author: String::new() };
-        let request = query::Request::Deploy(Box::new(deploy));
+    pub async fn deploy(&self, source: DeploySource, edits: Edits) -> Result<Deployed, Error> {
+        let request = self.deploy_request(source, edits, false).await?;
         let mut unknown_since: Option<Instant> = None;
         loop {
             let error = match query!(self.within(PREPARE_TIMEOUT), request.clone(), Deploy) {
@@ -49,6 +46,26 @@ impl Admin {
                 }
             }
         }
+    }
+
+    /// Has the nodes prepare a revision as for a deploy, and changes nothing.
+    #[doc(hidden)]
+    pub async fn check_deploy(&self, source: DeploySource, edits: Edits) -> Result<Deployed, Error> {
+        let request = self.deploy_request(source, edits, true).await?;
+        query!(self.within(PREPARE_TIMEOUT), request, Deploy)?.map(|checked| *checked).ok_or_else(earlier_release)
+    }
+
+    async fn deploy_request(
+        &self,
+        source: DeploySource,
+        edits: Edits,
+        is_check: bool,
+    ) -> Result<query::Request, Error> {
+        let mut id = [0; 8];
+        self.client.shared().options.network.random(&mut id);
+        let replaces = self.deploy_progress().await?.revision;
+        let deploy = Deploy { id: u64::from_le_bytes(id), replaces, source, edits, is_check, author: String::new() };
+        Ok(query::Request::Deploy(Box::new(deploy)))
     }
 
     /// Waits until every node runs a deployed revision or is down, until one has failed, or until `limit` has passed. Returns the

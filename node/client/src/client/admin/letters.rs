@@ -146,7 +146,7 @@ impl Admin {
             if let Some((layout_hash, _)) = labelled::split(&listed.letter.payload)
                 && let Entry::Vacant(entry) = list.schemas.entry(layout_hash)
             {
-                entry.insert(self.schema(listed.node, layout_hash).await);
+                entry.insert(self.schema(Some(listed.node), layout_hash).await);
             }
         }
         let named: BTreeSet<&u64> = filter.numbers.iter().flatten().collect();
@@ -154,9 +154,10 @@ impl Admin {
         Ok(list)
     }
 
-    /// Returns the schema with this hash, which a letter on `node` has, if it can be found.
-    async fn schema(&self, node: NodeNumber, layout_hash: u64) -> Option<Schema> {
-        let schema = query!(self, query::Request::Schema { node: Some(node), layout_hash }, Schema);
+    /// Returns the schema with this hash, if it can be found. `node` is the one that has data in that layout.
+    #[doc(hidden)]
+    pub async fn schema(&self, node: Option<NodeNumber>, layout_hash: u64) -> Option<Schema> {
+        let schema = query!(self, query::Request::Schema { node, layout_hash }, Schema);
         Some(*schema.ok()???)
     }
 

@@ -38,10 +38,12 @@ pub use pump::Batches;
 use pump::Pump;
 use quiesce::Quiescence;
 use rate::Rate;
+use restore::RestoredGateway;
 
 use super::gateway::{DeviceGateway, Outcome, Retention, flow_control};
 use super::hosts::host::NodeBell;
 use super::hosts::{Backend, Error};
+use super::transfer::former::UnconvertedCounts;
 use crate::config;
 use crate::membership::shards::Shards;
 use crate::runtime::time::utc;
@@ -80,6 +82,8 @@ pub struct Device {
     pub(super) moves: Arc<tokio::sync::Mutex<()>>,
     /// The segment from which trace events are read, and the read position.
     traces: Mutex<Option<(Arc<Segment>, trace::Reader)>>,
+    /// The pending messages in the device's checkpoint that this start could not convert.
+    pub(crate) unconverted: UnconvertedCounts,
 }
 
 /// The backend that currently runs the device.
@@ -179,12 +183,13 @@ impl Device {
             }
             _ => Ok(Default::default()),
         };
-        let (restored, stale) = restored.map_err(|e| Error::Checkpoint(name.clone(), e))?;
+        let RestoredGateway { out, is_stale, unconverted } =
+            restored.map_err(|e| Error::Checkpoint(name.clone(), e))?;
         let device = Device {
             checkpointing: Checkpointing::new(
-                options.map(|options| Checkpointer::new(options, kept_as.clone(), stale)),
+                options.map(|options| Checkpointer::new(options, kept_as.clone(), is_stale)),
             ),
-            pump: Pump::new(batches, restored),
+            pump: Pump::new(batches, out),
             lifecycle: Lifecycle::default(),
             quiescence: Quiescence::default(),
             name,
@@ -216,6 +221,7 @@ impl Device {
             fault_log: FaultLog::new(),
             moves: Arc::default(),
             traces: Mutex::default(),
+            unconverted,
         };
         Ok(Arc::new(device))
     }

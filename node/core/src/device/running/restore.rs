@@ -19,7 +19,7 @@ use super::Device;
 use super::checkpointer::{self, Checkpointer, Error};
 use crate::device::gateway::oversized::oversized;
 use crate::device::gateway::{DeviceGateway, Outcome};
-use crate::device::transfer::former::Conversion;
+use crate::device::transfer::former::{Conversion, UnconvertedCounts};
 use crate::device::transfer::stamps::present_us;
 use crate::device::transfer::switch::Carried;
 use crate::membership::chain::adopted;
@@ -169,10 +169,18 @@ fn due_again_us(due_us: u64, made_us: u64, now_us: u64) -> u64 {
     due_us.min(now_us + due_us.saturating_sub(made_us))
 }
 
+/// What a gateway has found in its checkpoint.
+#[derive(Default)]
+pub(super) struct RestoredGateway {
+    /// The output to release.
+    pub out: Outcome,
+    /// Whether the checkpoint contains actors that now belong to another device.
+    pub is_stale: bool,
+    pub unconverted: UnconvertedCounts,
+}
+
 /// Restores the gateway's part of a device's checkpoint, and of the shards that moved to the device after it. Deletes
 /// the adoptions of cancelled moves.
-///
-/// Returns the output to release, and whether the checkpoint contains actors that now belong to another device.
 ///
 /// # Errors
 /// If the checkpoint cannot be read, or is incompatible with this binary.
@@ -184,7 +192,7 @@ pub(super) fn restore_gateway(
     own: &ShardSet,
     gateway: &mut DeviceGateway,
     network: &dyn Network,
-) -> Result<(Outcome, bool), Error> {
+) -> Result<RestoredGateway, Error> {
     let now_us = present_us(network);
     let (mut out, mut latest, mut stale) = (Outcome::default(), Hlc::default(), false);
     let store = &options.store;
@@ -235,7 +243,7 @@ pub(super) fn restore_gateway(
         tracing::info!(device, number, shards = shards.len(), "restoring shards that moved here after the checkpoint");
     }
     gateway.idempotency_keys().resume(store.manifest(device, epoch)?.at_us, network.steady_us());
-    Ok((out, stale))
+    Ok(RestoredGateway { out, is_stale: stale, unconverted: former.into_unconverted() })
 }
 
 impl Device {

@@ -16,6 +16,7 @@ use ringhold_kernels::id::{ActorId, TypeId};
 use ringhold_kernels::message::{Header, Kind, Reason, append, split_first};
 use ringhold_kernels::registry::{ActorType, Registry};
 use ringhold_kernels::schema::Schema;
+use ringhold_kernels::schema::lineage::MARKED_VERSION_MAX;
 use ringhold_wire::frame::session_and_number;
 use ringhold_wire::idempotency::without_key;
 use ringhold_wire::labelled::{self, label};
@@ -166,13 +167,18 @@ impl FormerTypes {
         }
         let of = asked.unwrap_or(header.from().type_id);
         let client = self.version(of);
-        let converted = match (header.version(), client) {
+        // A rollback makes a former layout the present one again.
+        let mark = header.version().filter(|mark| !self.registry.get(of).is_some_and(|now| is_present(now, *mark)));
+        let converted = match (mark, client) {
+            (None, None) if header.version().is_some() => Ok(payload.to_vec()),
             (None, None) => return None,
             (None, Some(client)) => client.reply(payload),
             // The reply was produced before the type changed.
             (Some(mark), client) => match (client, self.marked(of, mark)) {
                 (Some(client), Some((_, then))) if client.version == then.version => Ok(payload.to_vec()),
-                (Some(client), Some((_, then))) if client.version < then.version => client.reply_from(then, payload),
+                (Some(client), Some((_, then))) if client.is_direct() || client.version < then.version => {
+                    client.reply_from(then, payload)
+                }
                 (Some(client), Some((_, then))) => then.reply_for_later(payload, &client.schema.reply),
                 (None, Some((now, then))) => then.reply_for_later(payload, &now.schema.reply),
                 (_, None) => Err(NotConverted::NoCounterpart("Reply".into())),
@@ -199,6 +205,11 @@ impl FormerTypes {
     }
 }
 
+/// Returns whether a reply's mark names the present version of a type that deploys have changed.
+fn is_present(now: &ActorType, mark: u32) -> bool {
+    mark == now.version && now.formers.iter().any(Version::is_direct) && mark <= MARKED_VERSION_MAX
+}
+
 fn layouts(member: &Member) -> impl Iterator<Item = (&str, u64)> {
     member.types().map(|(name, hash)| (name.as_str(), *hash))
 }
@@ -217,7 +228,7 @@ fn convert_back(then: &Version, now: &Schema, message: &[u8]) -> Result<Vec<u8>,
         now.write_meaning(&message[..now.message.size()], &mut meaning);
         meaning
     };
-    if then.has_message_function() && meaning(&then.message(&converted)?) != meaning(message) {
+    if then.changes_messages() && meaning(&then.message(&converted)?) != meaning(message) {
         return Err(NotConverted::NoCounterpart(then.schema.message.name()));
     }
     Ok(converted)

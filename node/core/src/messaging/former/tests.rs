@@ -2,6 +2,7 @@ use ringhold_cluster::state::former_type;
 use ringhold_kernels::actor::Actor;
 use ringhold_kernels::id::Key;
 use ringhold_kernels::plain::Plain;
+use ringhold_kernels::schema::lineage::{Edits, Lineage};
 use ringhold_wire::frame::client_id;
 
 use super::*;
@@ -255,4 +256,51 @@ fn a_reply_whose_mark_fits_several_versions_is_refused() {
     let header = Header::new(Kind::Reply, client_id(7, 1), aged::id(1u64), reply.len(), Hlc(1)).of_version(128);
     let client = FormerTypes::of([].into_iter(), &Node::of::<aged::Actor>().registry);
     assert_eq!(client.reply(&header, &reply).unwrap().0.reason(), Some(Reason::NoReply));
+}
+
+#[ringhold::actor(name = "price")]
+pub mod taxed {
+    pub struct State {}
+    pub enum Message {
+        Read,
+    }
+    pub enum Reply {
+        Unknown,
+        Is { tax: u32, cents: u32 },
+    }
+    pub fn handle(_state: &mut State, _message: Message, _ctx: &mut Context) {}
+}
+
+#[ringhold::actor(name = "price")]
+pub mod untaxed {
+    pub struct State {}
+    pub enum Message {
+        Read,
+    }
+    pub enum Reply {
+        Is { cents: u32 },
+    }
+    pub fn handle(_state: &mut State, _message: Message, _ctx: &mut Context) {}
+}
+
+#[test]
+fn a_reply_that_has_waited_through_a_deploy_and_its_rollback_reaches_its_client() {
+    let (first, second) = ([ActorType::of::<untaxed::Actor>()], [ActorType::of::<taxed::Actor>()]);
+    let deployed = Lineage::declared(&first).next(&second, &Edits::default()).unwrap().0;
+    let mut registry = Registry::new();
+    registry.add_source(first.to_vec(), None).unwrap();
+    registry.follow(&deployed.next(&first, &Edits::default()).unwrap().0);
+    let registry = Arc::new(registry);
+    let client = |of: &ActorType| FormerTypes::of([("price", of.layout_hash)].into_iter(), &registry);
+    let told = |client: FormerTypes, version, bytes: &[u8]| {
+        let header = Header::new(Kind::Reply, client_id(7, 1), untaxed::id(1u64), bytes.len(), Hlc(1));
+        let (header, bytes) = client.reply(&header.of_version(version), bytes).unwrap();
+        header.is(Kind::Reply).then_some(bytes)
+    };
+    let untaxed = untaxed::Reply::Is { cents: 5 }.to_bytes();
+    let taxed = taxed::Reply::Is { tax: 1, cents: 5 }.to_bytes();
+    assert_eq!(told(client(&first[0]), 1, &untaxed), Some(untaxed.clone()));
+    assert_eq!(told(client(&first[0]), 2, &taxed), Some(untaxed.clone()));
+    assert_eq!(told(client(&second[0]), 2, &taxed), Some(taxed));
+    assert_eq!(told(client(&second[0]), 1, &untaxed), None, "nobody has computed its tax");
 }

@@ -15,7 +15,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use ringhold_cluster::state::{Refused, sha256_of};
+use ringhold_cluster::state::{Refused, apply_source, sha256_of, source_id};
 use ringhold_kernels::registry::{Registry, SourceText};
 use ringhold_wire::network::BoxFuture;
 use ringhold_wire::wire::Failed;
@@ -36,7 +36,8 @@ const RETRY_AFTER_MAX: Duration = Duration::from_secs(160);
 
 /// Compiles source files. This crate has no compiler.
 pub trait Loader: Send + Sync {
-    /// Compiles a text, and checks the node's configuration against its types. The registry must have that text.
+    /// Compiles a text, and checks the node's configuration against its types. The registry must have that text, whose lineage
+    /// is empty.
     fn load(&self, source: SourceText) -> BoxFuture<'_, Result<Loaded, Failed>>;
 }
 
@@ -48,20 +49,25 @@ pub struct Loaded {
 }
 
 impl Loaded {
-    fn has_text(&self, text: &str) -> bool {
-        self.registry.source_text().is_some_and(|source| source.text == text)
+    /// Returns the [`source_id`] of the types, which is empty without a source file.
+    fn id(&self) -> String {
+        self.registry.source_text().map(id_of).unwrap_or_default()
     }
+}
+
+pub(super) fn id_of(source: &SourceText) -> String {
+    source_id(&sha256_of(&source.text), &source.lineage)
 }
 
 /// Starts a node again and again in one process, each time with the revision that its cluster has deployed.
 pub struct Deployer {
     loader: Box<dyn Loader>,
-    /// The last text that was loaded. It is locked while another is loaded.
+    /// The last text that was loaded, without its lineage. It is locked while another is loaded.
     prepared: tokio::sync::Mutex<Option<Loaded>>,
     memory: Mutex<Memory>,
 }
 
-/// What a process remembers between the starts of its node.
+/// The state that outlives a start of the node.
 struct Memory {
     loaded: Loaded,
     /// Whether `loaded` is a deployed revision.
@@ -86,7 +92,7 @@ struct Memory {
 /// Why a deployed revision does not start.
 #[derive(Clone)]
 struct StartFailure {
-    sha256: String,
+    id: String,
     why: String,
     retry_after: Duration,
 }
@@ -127,10 +133,11 @@ impl Deployer {
                 standby::stand_by(self, settings.config(), environment, &reporter).await?;
                 return Ok(None);
             }
-            let Some(Loaded { registry, actors }) = self.load_wanted().await? else { return Ok(None) };
+            let Some(loaded) = self.load_wanted().await? else { return Ok(None) };
+            let id = loaded.id();
+            let Loaded { registry, actors } = loaded;
             let mut settings = settings.clone();
             settings.config_mut().actors = actors;
-            let text = registry.source_text().map(|source| source.text.clone()).unwrap_or_default();
             match Node::start_for(Some(self.clone()), &settings, registry, environment, reporter).await {
                 Ok(node) => {
                     if node.cluster.state().switch_step(node.cluster.number()).is_none() {
@@ -138,7 +145,7 @@ impl Deployer {
                     }
                     Ok(Some(node))
                 }
-                Err(error) => self.handle_error(error, &text).map(|()| None),
+                Err(error) => self.handle_error(error, id).map(|()| None),
             }
         })
     }
@@ -146,18 +153,20 @@ impl Deployer {
     /// Returns the types for the next start, or `None` if the node is to stand by instead.
     async fn load_wanted(&self) -> Result<Option<Loaded>, Error> {
         let wanted = self.memory.lock().wanted.clone();
-        if let Some(RevisionSource { revision, text, .. }) = wanted {
-            match self.load(SourceText { file: revision.file, text: text.clone() }, true).await {
+        if let Some(wanted) = wanted {
+            let number = wanted.revision.number;
+            let source = SourceText::from(wanted);
+            let id = id_of(&source);
+            match self.load(source, true).await {
                 Ok(loaded) => {
                     let mut memory = self.memory.lock();
                     (memory.loaded, memory.is_deployed, memory.wanted) = (loaded, true, None);
                 }
                 Err(failed) if self.memory.lock().has_started => {
-                    self.record_failure(&text, failed.text);
+                    self.record_failure(id, failed.text);
                     return Ok(None);
                 }
                 Err(failed) => {
-                    let number = revision.number;
                     return Err(Error::Failed(format!("cannot load the deployed revision {number}: {}", failed.text)));
                 }
             }
@@ -168,14 +177,19 @@ impl Deployer {
     /// Loads a text. With `may_reuse`, an earlier result for this text is returned, although the configuration may have changed since.
     async fn load(&self, source: SourceText, may_reuse: bool) -> Result<Loaded, Failed> {
         let mut prepared = self.prepared.lock().await;
-        if let Some(loaded) = prepared.as_ref().filter(|loaded| may_reuse && loaded.has_text(&source.text)) {
-            return Ok(loaded.clone());
-        }
-        Ok(prepared.insert(self.loader.load(source).await?).clone())
+        let bare = SourceText { lineage: Vec::new(), ..source.clone() };
+        let reused = prepared.as_ref().filter(|loaded| may_reuse && loaded.registry.source_text() == Some(&bare));
+        let Loaded { registry, actors } = match reused {
+            Some(loaded) => loaded.clone(),
+            None => prepared.insert(self.loader.load(bare).await?).clone(),
+        };
+        let mut registry = Registry::clone(&registry);
+        apply_source(&mut registry, source)?;
+        Ok(Loaded { registry: Arc::new(registry), actors })
     }
 
-    /// Prepares the next attempt after a failed start with this text, or returns the error.
-    fn handle_error(&self, error: Error, text: &str) -> Result<(), Error> {
+    /// Prepares the next attempt after a failed start of the source with this id, or returns the error.
+    fn handle_error(&self, error: Error, id: String) -> Result<(), Error> {
         use membership::Error::{NotJoined as NotAdmitted, Refused as Refusal};
         match error {
             Error::Cluster(
@@ -184,13 +198,13 @@ impl Deployer {
             ) => {
                 let number = source.revision.number;
                 tracing::warn!(
-                    "the node starts again with revision {number}, which is deployed, instead of its own actor types"
+                    "the node restarts with the deployed revision {number}, which replaces its own actor types"
                 );
                 self.memory.lock().wanted = Some(*source);
             }
             Error::Cluster(Refusal(Refused::Switching)) => self.memory.lock().stands_by = true,
             Error::Checkpoints(_) | Error::Device(_) | Error::GivenUp(..) | Error::NotUp(_) if self.runs_deployed() => {
-                self.record_failure(text, error.to_string());
+                self.record_failure(id, error.to_string());
             }
             error => return Err(error),
         }
@@ -203,17 +217,16 @@ impl Deployer {
         memory.pause = memory.paused_at.take().map(|since| since.elapsed());
     }
 
-    fn record_failure(&self, text: &str, why: String) {
-        let sha256 = sha256_of(text);
+    fn record_failure(&self, id: String, why: String) {
         let mut memory = self.memory.lock();
-        let before = memory.failure.as_ref().filter(|failure| failure.sha256 == sha256);
+        let before = memory.failure.as_ref().filter(|failure| failure.id == id);
         let retry_after = before.map_or(RETRY_AFTER_MIN, |failure| RETRY_AFTER_MAX.min(failure.retry_after * 2));
         tracing::error!(
             "cannot start the deployed revision: {why}. The node tries again in {} s. `ringhold deploy --rollback` returns to the \
              previous revision",
             retry_after.as_secs()
         );
-        memory.failure = Some(StartFailure { sha256, why, retry_after });
+        memory.failure = Some(StartFailure { id, why, retry_after });
         memory.stands_by = true;
     }
 

@@ -1,14 +1,17 @@
 //! Answers the coordinator of a deploy: compiles and checks a revision while the old one serves, and reports the node's progress.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
 use ringhold_cluster::jobs::{Jobs, on};
-use ringhold_cluster::state::{NewRevision, sha256_of};
+use ringhold_cluster::state::{NewRevision, pack_lineage, unpack_lineage};
 use ringhold_kernels::registry::{Registry, SourceText};
-use ringhold_storage::checkpoints::{self, Checkpoints, Mismatch, replica_name};
+use ringhold_kernels::schema::Type;
+use ringhold_kernels::schema::lineage::{Edits, Lineage};
+use ringhold_storage::checkpoints::{self, Checkpoints, replica_name};
 use ringhold_wire::network::BoxFuture;
-use ringhold_wire::wire::program::NodeProgress;
+use ringhold_wire::wire::program::{NodeProgress, Unconverted};
 use ringhold_wire::wire::{Code, Failed};
 use tokio::time::{Instant, sleep};
 
@@ -18,10 +21,11 @@ use crate::device::cuda::sharers;
 use crate::device::host::{Devices, Kernel, Planned, workers};
 use crate::device::sharing::Sharing;
 use crate::membership::Cluster;
-use crate::membership::deploy::{DeployRequest, DeployResponse, Participant};
+use crate::membership::deploy::{Checked, DeployRequest, DeployResponse, Participant};
 use crate::messaging::{Router, SETTLE_INTERVAL};
 use crate::node::start::{by_type, check_actor_types, check_device_types, node_types};
 use crate::node::{Storage, factory};
+use crate::telemetry::snapshot::actor_types;
 
 /// How long the check of stored types waits for new checkpoints.
 const CHECKPOINT_TIMEOUT: Duration = Duration::from_secs(5);
@@ -79,6 +83,21 @@ impl Preparer {
         self.store.as_ref().ok_or_else(|| Failed::new(Code::NoCheckpoints, text))
     }
 
+    async fn plan(&self, mut source: SourceText, edits: &Edits) -> Result<DeployResponse, Failed> {
+        let running = self.deployer.memory.lock().loaded.registry.clone();
+        let deployed = std::mem::take(&mut source.lineage);
+        // A node keeps its lineage after `deploy=off`.
+        let own = running.source_text().map(|source| &source.lineage);
+        let before = match [Some(&deployed), own].into_iter().flatten().find(|packed| !packed.is_empty()) {
+            Some(packed) => unpack_lineage(packed)?,
+            None => Lineage::declared(running.source_types()),
+        };
+        let next = self.deployer.load(source, false).await?.registry;
+        let planned = before.next(next.source_types(), edits);
+        let (lineage, changes) = planned.map_err(|why| Failed::new(Code::InvalidArgument, why.to_string()))?;
+        Ok(DeployResponse::Planned { lineage: pack_lineage(lineage)?, changes })
+    }
+
     async fn compile(&self, source: SourceText) -> Result<DeployResponse, Failed> {
         self.store()?;
         let Loaded { registry, actors } = self.deployer.load(source, false).await?;
@@ -92,10 +111,19 @@ impl Preparer {
     async fn check(&self, source: SourceText, author: String) -> Result<DeployResponse, Failed> {
         let Loaded { registry, actors } = self.deployer.load(source, true).await?;
         let config = Config { actors, ..self.config.clone() };
-        self.check_stored_types(self.store()?, &registry).await?;
+        let mut unloadable = self.unloadable_types(self.store()?, &registry).await?;
+        let mut actors = BTreeMap::new();
+        for of in self.router().iter().flat_map(|router| actor_types(router)).filter(|of| of.actors > 0) {
+            // A device may not have made a checkpoint in its present layouts yet.
+            if !loads_states(&registry, &of.schema.name, of.layout_hash) {
+                unloadable.insert(of.schema.name.clone());
+            }
+            actors.insert(of.schema.name, of.actors);
+        }
         let revision = NewRevision::of(&registry, author, self.cluster.options.network.wall_us());
-        let revision = Box::new(revision.expect("a loaded registry has its text"));
-        Ok(DeployResponse::Checked { revision, types: node_types(&config, &registry) })
+        let revision = revision.expect("a loaded registry has its text");
+        let types = node_types(&config, &registry);
+        Ok(DeployResponse::Checked(Box::new(Checked { revision, types, actors, unloadable })))
     }
 
     /// Fills the kernel cache, so that the devices need not compile during the pause.
@@ -121,35 +149,54 @@ impl Preparer {
         Ok(())
     }
 
-    /// Checks that the types can load the checkpoints of the node's devices.
-    async fn check_stored_types(&self, store: &Checkpoints, registry: &Arc<Registry>) -> Result<(), Failed> {
+    /// Returns the types whose actors in the checkpoints of the node's devices cannot be loaded.
+    async fn unloadable_types(
+        &self,
+        store: &Checkpoints,
+        registry: &Arc<Registry>,
+    ) -> Result<BTreeSet<String>, Failed> {
         if let Some(router) = self.router().filter(|router| drops_a_layout(&router.registry, registry)) {
             await_checkpoints(&router).await;
         }
         let state = self.cluster.state();
+        let mut names = BTreeSet::new();
         for (number, device) in state.devices_of(self.cluster.number()) {
             let name = if device.adopted { replica_name(number) } else { device.about.name.clone() };
             let (store, registry) = (store.clone(), registry.clone());
             match on(&*self.jobs, move || check_device_types(&store, &name, &registry)).await {
                 Ok(()) => {}
                 Err(checkpoints::Error::Types { mismatches, .. }) => {
-                    let reasons: Vec<_> = mismatches.iter().map(explain).collect();
-                    return Err(Failed::new(Code::Conflict, reasons.join("; ")));
+                    names.extend(mismatches.into_iter().map(|of| of.name))
                 }
                 // A newer checkpoint may have replaced it meanwhile.
                 Err(why) => return Err(Failed::new(Code::Unavailable, why.to_string())),
             }
         }
-        Ok(())
+        Ok(names)
     }
 
-    fn progress(&self, sha256: &str) -> NodeProgress {
+    /// Lists the pending messages that the node's devices could not convert.
+    fn unconverted(&self, router: &Router) -> Vec<Unconverted> {
+        let state = self.cluster.state();
+        let named = |((layout_hash, tag), counts): (&(u64, u32), &Unconverted)| {
+            let schema = state.schema(*layout_hash).or_else(|| self.store.as_ref()?.schema(*layout_hash));
+            let message = schema.as_ref().and_then(|schema| match &schema.message {
+                Type::Enum(message) => Some(message.variants.get(*tag as usize)?.name.clone()),
+                _ => None,
+            });
+            let type_name = schema.map_or_else(|| format!("layout {layout_hash:016x}"), |schema| schema.name);
+            Unconverted { type_name, message, ..counts.clone() }
+        };
+        router.devices().iter().flat_map(|device| &device.unconverted).map(named).collect()
+    }
+
+    fn progress(&self, id: &str) -> NodeProgress {
         let (failure, pause, is_stop_incomplete, has_text, is_up) = {
             let memory = self.deployer.memory.lock();
-            let has_text = memory.loaded.registry.source_text().is_some_and(|source| sha256_of(&source.text) == sha256);
+            let has_text = memory.loaded.id() == id;
             (memory.failure.clone(), memory.pause, memory.is_stop_incomplete, has_text, memory.is_up)
         };
-        if let Some(failure) = failure.filter(|failure| failure.sha256 == sha256) {
+        if let Some(failure) = failure.filter(|failure| failure.id == id) {
             return NodeProgress::Failed(failure.why);
         }
         let starting = || NodeProgress::Waits("it is starting".into());
@@ -160,7 +207,8 @@ impl Preparer {
         let runs = |number| router.routes.place_of(number).is_some_and(|place| router.devices()[place].is_running());
         let state = self.cluster.state();
         let Some((number, device)) = state.devices_of(self.cluster.number()).find(|(number, _)| !runs(*number)) else {
-            return NodeProgress::Runs { pause_ms: pause.map(|pause| pause.as_millis() as u64), is_stop_incomplete };
+            let pause_ms = pause.map(|pause| pause.as_millis() as u64);
+            return NodeProgress::Runs { pause_ms, is_stop_incomplete, unconverted: self.unconverted(&router) };
         };
         NodeProgress::Waits(match self.cluster.waiting_devices.lock().get(&number) {
             Some(why) => format!("it waits for {why}"),
@@ -173,22 +221,17 @@ impl Participant for Preparer {
     fn answer(&self, request: DeployRequest) -> BoxFuture<'_, Result<DeployResponse, Failed>> {
         Box::pin(async move {
             match request {
-                DeployRequest::Compile { file, text } => self.compile(SourceText { file, text }).await,
-                DeployRequest::Check { file, text, author } => self.check(SourceText { file, text }, author).await,
-                DeployRequest::Progress { sha256 } => Ok(DeployResponse::Progress(self.progress(&sha256))),
+                DeployRequest::Plan { source, edits } => self.plan(source, &edits).await,
+                DeployRequest::Compile(source) => self.compile(source).await,
+                DeployRequest::Check { source, author } => self.check(source, author).await,
+                DeployRequest::Progress { id } => Ok(DeployResponse::Progress(self.progress(&id))),
             }
         })
     }
 }
 
-/// Explains why a file cannot take over the stored actors of a type.
-fn explain(Mismatch { name, built, differences, advice, .. }: &Mismatch) -> String {
-    let kept = format!("type `{name}` has actors or pending messages");
-    match (built, differences.join(", ")) {
-        (None, _) => format!("{kept}, and the file lacks it: keep the type, or delete its actors first"),
-        (Some(_), changes) if changes.is_empty() => format!("{kept}, and the file changes it: {advice}"),
-        (Some(_), changes) => format!("{kept}, and the file changes it ({changes}): {advice}"),
-    }
+fn loads_states(registry: &Registry, name: &str, layout_hash: u64) -> bool {
+    registry.by_name(name).is_some_and(|of| of.loads_states(layout_hash))
 }
 
 /// Returns why a device of a starting node is down, once its host has exited.
@@ -201,8 +244,7 @@ fn obstacle(router: &Router) -> Option<NodeProgress> {
 
 /// Returns whether the next types cannot load some actors that the running ones may have.
 fn drops_a_layout(running: &Registry, next: &Registry) -> bool {
-    let is_kept = |name, layout_hash| next.by_name(name).is_some_and(|next| next.version_of(layout_hash).is_some());
-    running.types().iter().any(|of| !is_kept(&of.schema.name, of.layout_hash))
+    running.types().iter().any(|of| !loads_states(next, &of.schema.name, of.layout_hash))
 }
 
 /// Waits until the checkpoints contain the actors that have been created or deleted so far. A device that makes none in time is judged

@@ -91,8 +91,7 @@ pub(super) async fn stand_by(
 
 /// Returns whether all nodes have stopped the previous revision, and another text has replaced the one that failed, if any.
 fn may_start(state: &State, failure: Option<&StartFailure>) -> bool {
-    let deployed = state.deployed_revision().and_then(|number| state.revision(number));
-    let is_replaced = |failure: &StartFailure| deployed.is_some_and(|deployed| deployed.sha256 != failure.sha256);
+    let is_replaced = |failure: &StartFailure| state.deployed_id().is_some_and(|id| id != failure.id);
     !state.is_switching() && failure.is_none_or(is_replaced)
 }
 

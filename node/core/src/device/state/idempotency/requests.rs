@@ -46,7 +46,7 @@ impl Request {
             &now.schema
         } else {
             match former(now, self.layout) {
-                Some(former) if !former.has_message_function() => &former.schema,
+                Some(former) if !former.changes_messages() => &former.schema,
                 _ => return false,
             }
         };
@@ -70,7 +70,7 @@ pub(super) fn former(of: &ActorType, layout: Layout) -> Option<&Version> {
 
 /// Returns the layout of a former version of a type, or of the current one.
 pub(super) fn layout_of(registry: &Registry, of: TypeId, version: Option<u32>) -> Layout {
-    let hash = registry.get(of).and_then(|now| match version {
+    let hash = registry.get(of).and_then(|now| match version.filter(|version| *version != now.version) {
         Some(version) => Some(now.formers.iter().find(|former| former.version == version)?.layout_hash),
         None => Some(now.layout_hash),
     });

@@ -8,6 +8,7 @@
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
+use parking_lot::Mutex;
 use ringhold_cluster::state::Member;
 use ringhold_kernels::asker::{mark_answer, read_answer};
 use ringhold_kernels::checkpoint::{self, Kind as RecordKind, Record};
@@ -17,6 +18,7 @@ use ringhold_kernels::message::{Header, Kind, Reason, append, split_first};
 use ringhold_kernels::registry::Registry;
 use ringhold_storage::checkpoints::{self, Checkpoints};
 use ringhold_wire::labelled::{self, label};
+use ringhold_wire::wire::program::Unconverted;
 
 use super::stamps::corrected_record;
 use super::switch::Carried;
@@ -34,6 +36,9 @@ pub(super) fn message_at(kind: u8) -> Option<usize> {
     }
 }
 
+/// Counts messages by the hash of their layout and the tag of their variant. The counts have no names yet.
+pub(crate) type UnconvertedCounts = BTreeMap<(u64, u32), Unconverted>;
+
 /// Converts the records of the actor types whose layout in a checkpoint is not the current one.
 pub(crate) struct Conversion {
     registry: Arc<Registry>,
@@ -41,6 +46,7 @@ pub(crate) struct Conversion {
     had: Vec<(TypeId, u64)>,
     /// The current time.
     now_us: u64,
+    unconverted: Mutex<UnconvertedCounts>,
 }
 
 impl Conversion {
@@ -51,7 +57,7 @@ impl Conversion {
         now_us: u64,
     ) -> Conversion {
         let had = layouts.filter(|(id, hash)| registry.get(*id).is_none_or(|now| now.layout_hash != *hash)).collect();
-        Conversion { registry: registry.clone(), had, now_us }
+        Conversion { registry: registry.clone(), had, now_us, unconverted: Mutex::default() }
     }
 
     /// # Errors
@@ -96,9 +102,15 @@ impl Conversion {
         !self.had.is_empty()
     }
 
+    /// Returns the messages that have had no counterpart.
+    pub fn into_unconverted(self) -> UnconvertedCounts {
+        self.unconverted.into_inner()
+    }
+
     /// Whether the stored actors of this type can be loaded.
     pub fn loads(&self, id: TypeId) -> bool {
-        self.registry.get(id).is_some() && (self.layout(id).is_none() || self.version(id).is_some())
+        self.registry.get(id).is_some()
+            && (self.layout(id).is_none() || self.version(id).is_some_and(Version::converts_states))
     }
 
     /// Calls `then` with the record converted to the current versions.
@@ -145,15 +157,15 @@ impl Conversion {
                 checkpoint::push_actor(&mut out, id, handled, faults, state.len()).copy_from_slice(&state);
             }
             Record::Queued { phase, header, payload } => {
-                let Some((header, payload)) = self.message(&header, payload)? else { return Ok(None) };
+                let Some((header, payload)) = self.message(&header, payload, false)? else { return Ok(None) };
                 checkpoint::push_message(&mut out, RecordKind::Queued, phase, &header, &payload);
             }
             Record::Out { header, payload } => {
-                let Some((header, payload)) = self.message(&header, payload)? else { return Ok(None) };
+                let Some((header, payload)) = self.message(&header, payload, false)? else { return Ok(None) };
                 checkpoint::push_message(&mut out, RecordKind::Out, 0, &header, &payload);
             }
             Record::Timer { due_us, header, payload } => {
-                let Some((header, payload)) = self.message(&header, payload)? else { return Ok(None) };
+                let Some((header, payload)) = self.message(&header, payload, true)? else { return Ok(None) };
                 checkpoint::push_timer(&mut out, due_us, &header, &payload);
             }
             Record::Node { kind, body } => {
@@ -161,7 +173,7 @@ impl Conversion {
                     return Ok(None);
                 };
                 let Some((header, payload, _)) = split_first(message) else { return Ok(None) };
-                let Some((header, payload)) = self.message(&header, payload)? else { return Ok(None) };
+                let Some((header, payload)) = self.message(&header, payload, false)? else { return Ok(None) };
                 let mut body = head.to_vec();
                 append(&mut body, &header, &payload);
                 checkpoint::push_node(&mut out, kind, &body);
@@ -184,7 +196,7 @@ impl Conversion {
     }
 
     /// Converts a message to the current version. Returns `None` if it is unchanged.
-    fn message(&self, header: &Header, payload: &[u8]) -> Result<Option<(Header, Vec<u8>)>, Error> {
+    fn message(&self, header: &Header, payload: &[u8], is_timer: bool) -> Result<Option<(Header, Vec<u8>)>, Error> {
         if header.is(Kind::Reply) || header.is_for_gateway() {
             return Ok(self.reply(header, payload));
         }
@@ -209,13 +221,22 @@ impl Conversion {
             Some((_, Ok(converted))) => Some(converted),
             // The payload was never a valid message, or its layout is unknown here.
             None | Some((_, Err(NotConverted::NoValue(_)))) => None,
-            Some((of, Err(NotConverted::NeedsFunction { .. }))) if of.is_retired() => None,
+            Some((of, Err(NotConverted::NeedsFunction { .. } | NotConverted::NoCounterpart(_)))) if of.is_retired() => {
+                None
+            }
             // A letter must not keep its device from starting.
             Some(_) if is_letter => None,
             Some((of, Err(why))) => {
                 return Err(self.failed(of, &format!("a message to actor {}", header.to().key), why));
             }
         };
+        if converted.is_none() && !is_letter {
+            let tag = payload.first_chunk().copied().map_or(u32::MAX, u32::from_le_bytes);
+            let mut unconverted = self.unconverted.lock();
+            let counts = unconverted.entry((layout, tag)).or_default();
+            let others = if header.is(Kind::Ask) { &mut counts.asks } else { &mut counts.tells };
+            *(if is_timer { &mut counts.timers } else { others }) += 1;
+        }
         // The device refuses both. An ask gets an error instead of a dead letter.
         let payload =
             converted.unwrap_or_else(|| if header.is(Kind::Ask) { Vec::new() } else { label(layout, payload) });

@@ -1,10 +1,13 @@
 //! `deploy`: makes all nodes switch to another revision of the program. The doc comments on [`Options`] are the text of `--help`.
 
+mod plan;
+
 use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::Args;
-use ringhold_wire::wire::program::{DeployProgress, DeploySource, Deployed, NodeProgress};
+use ringhold_kernels::schema::lineage::Edits;
+use ringhold_wire::wire::program::{DeployProgress, DeploySource, Deployed, NodeProgress, Unconverted};
 use serde_json::{Value, json};
 
 use super::exit::{self, Failure};
@@ -25,9 +28,28 @@ pub(super) struct Options {
     #[arg(long, value_name = "REVISION", num_args = 0..=1, conflicts_with = "file")]
     rollback: Option<Option<u32>>,
 
+    /// Have the nodes compile and check the revision, print what it would change, and deploy nothing
+    #[arg(long)]
+    check: bool,
+
+    /// Discard the values of a field that the revision removes or narrows. May be repeated
+    #[arg(long, value_name = "TYPE.FIELD")]
+    drop: Vec<String>,
+
+    /// Keep the values of a field, a message or a variant under its new name. May be repeated
+    #[arg(long, value_name = "TYPE.OLD=NEW", value_parser = parse_rename)]
+    rename: Vec<(String, String)>,
+
     /// How long to wait for the nodes to start the revision, once all have compiled it
     #[arg(long, value_name = "TIME", default_value = "5m", value_parser = values::time)]
     wait: Duration,
+}
+
+fn parse_rename(text: &str) -> Result<(String, String), String> {
+    let parts =
+        text.split_once('=').filter(|(path, name)| path.contains('.') && !name.is_empty() && !name.contains('.'));
+    let (path, name) = parts.ok_or("write the old path and only the new name, such as `account.balance=cents`")?;
+    Ok((path.into(), name.into()))
 }
 
 pub(super) fn run(options: &Options, globals: &Globals, output: Output) -> Result<u8, Failure> {
@@ -40,6 +62,14 @@ pub(super) fn run(options: &Options, globals: &Globals, output: Output) -> Resul
         }
         None => DeploySource::Rollback(options.rollback.flatten()),
     };
+    let edits = Edits { drops: options.drop.clone(), renames: options.rename.clone() };
+    if options.check {
+        let checked = connect::run(globals, async |admin| Ok(admin.check_deploy(source, edits).await?))?;
+        let value =
+            json!({"sha256": checked.revision.sha256, "changed": checked.is_new, "plan": plan::to_json(&checked.plan)});
+        output.result(value, || check_summary(&checked));
+        return Ok(exit::OK);
+    }
     // The named node may die during the deploy.
     let members = connect::run(globals, async |admin| Ok(admin.owners().await?.nodes))?;
     let adjust = |client: &mut crate::client::Options| {
@@ -47,7 +77,7 @@ pub(super) fn run(options: &Options, globals: &Globals, output: Output) -> Resul
         client.reconnect_limit = Some(globals.deadline.max(RECONNECT_LIMIT));
     };
     connect::run_with(globals, adjust, async |admin| {
-        let deployed = admin.deploy(source).await?;
+        let deployed = admin.deploy(source, edits).await?;
         let number = deployed.revision.number;
         let progress = admin.await_deploy(number, options.wait).await.map_err(|error| {
             Failure::from(error)
@@ -90,7 +120,7 @@ fn check_stops(deployed: &Deployed, progress: &DeployProgress) -> Result<(), Fai
     };
     let text = format!(
         "revision {} runs, but node `{}` ran out of time while it stopped the previous one, so messages of `fast` types may be \
-         lost or repeated: see its log and `ringhold deadletter list`. `node.drain_timeout` gives it more time",
+         lost or repeated: see its log and `ringhold deadletter list`",
         deployed.revision.number,
         printable(name)
     );
@@ -106,9 +136,23 @@ fn pause_ms(deployed: &Deployed, progress: &DeployProgress) -> Option<u64> {
     pauses.max().filter(|_| deployed.is_new)
 }
 
+fn check_summary(checked: &Deployed) -> String {
+    let verdict = match checked.revision.number {
+        _ if checked.is_new && checked.plan.is_empty() => "no layout changes, and the nodes accept the revision".into(),
+        _ if checked.is_new => "the nodes accept the revision".into(),
+        number => format!("this text is revision {number}, which is deployed already"),
+    };
+    format!("{}{verdict}; nothing was deployed\n", plan::text(&checked.plan))
+}
+
+fn unconverted(deployed: &Deployed, progress: &DeployProgress) -> Vec<Unconverted> {
+    if deployed.is_new { plan::unconverted(progress) } else { Vec::new() }
+}
+
 fn summary(deployed: &Deployed, progress: &DeployProgress) -> String {
     let running = progress.nodes.values().filter(|node| matches!(node, NodeProgress::Runs { .. })).count();
-    let mut text = format!("revision {} runs on {}", deployed.revision.number, counted(running as u64, "node"));
+    let mut text = plan::text(&deployed.plan);
+    text.push_str(&format!("revision {} runs on {}", deployed.revision.number, counted(running as u64, "node")));
     if let Some(pause_ms) = pause_ms(deployed, progress) {
         text.push_str(&format!("; clients paused for {:.1} s", pause_ms as f64 / 1_000.0));
     }
@@ -116,7 +160,7 @@ fn summary(deployed: &Deployed, progress: &DeployProgress) -> String {
     for (name, _) in progress.nodes.iter().filter(|(_, node)| **node == NodeProgress::Down) {
         text.push_str(&format!("node `{}` is down, and starts this revision when it returns\n", printable(name)));
     }
-    text
+    text + &plan::unconverted_text(&unconverted(deployed, progress))
 }
 
 fn to_json(deployed: &Deployed, progress: &DeployProgress) -> Value {
@@ -134,6 +178,8 @@ fn to_json(deployed: &Deployed, progress: &DeployProgress) -> Value {
         "sha256": deployed.revision.sha256,
         "changed": deployed.is_new,
         "pause_ms": pause_ms(deployed, progress),
+        "plan": plan::to_json(&deployed.plan),
+        "unconverted": plan::unconverted_json(&unconverted(deployed, progress)),
         "nodes": progress.nodes.iter().map(node_json).collect::<Value>(),
     })
 }

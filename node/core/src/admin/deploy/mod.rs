@@ -2,7 +2,9 @@
 //!
 //! Preparing changes nothing, so a coordinator that fails leaves nothing to clean up. After the activation the nodes need no coordinator.
 
-use std::collections::BTreeMap;
+mod losses;
+
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -13,7 +15,7 @@ use ringhold_cluster::state::{
     Activation, Command, Member, NAME_BYTES_MAX, NewRevision, NodeNumber, NodeTypes, PROGRAM_SINCE, Refused, State,
 };
 use ringhold_kernels::registry::SourceText;
-use ringhold_wire::wire::program::{Deploy, DeployProgress, DeploySource, Deployed, NodeProgress};
+use ringhold_wire::wire::program::{Deploy, DeployProgress, DeploySource, Deployed, NodeProgress, TypePlan};
 use ringhold_wire::wire::{Code, Failed};
 use tokio::time::{Instant, sleep};
 
@@ -30,7 +32,7 @@ const PROGRESS_TIMEOUT: Duration = Duration::from_secs(1);
 const PATIENCE: Duration = Duration::from_secs(5);
 const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 
-/// Returns once the revision is activated. After any error but [`Code::OutcomeUnknown`], this call has changed nothing.
+/// Returns once the revision is activated, or checked. After any error but [`Code::OutcomeUnknown`], this call has changed nothing.
 pub(super) async fn deploy(cluster: &Cluster, request: &Deploy) -> Result<Deployed, Failed> {
     let mut first_failure: Option<Instant> = None;
     loop {
@@ -51,17 +53,23 @@ async fn attempt(cluster: &Cluster, request: &Deploy, is_last: bool) -> Result<D
     let deployed = state.current_source().filter(|source| source.is_deployed);
     let is_repeated = state.deployment().is_some_and(|deployment| deployment.id == request.id);
     if let Some(deployed) = deployed.as_ref().filter(|_| is_repeated) {
-        return Ok(Deployed { revision: deployed.revision.clone(), is_new: true });
+        return Ok(Deployed { revision: deployed.revision.clone(), is_new: true, plan: BTreeMap::new() });
     }
     state.check_deploy(request.replaces).map_err(failure)?;
-    let source = source_of(&state, &request.source)?;
-    if let Some(deployed) = deployed.filter(|deployed| deployed.text == source.text) {
-        return Ok(Deployed { revision: deployed.revision, is_new: false });
+    let mut source = source_of(&state, &request.source)?;
+    if let Some(deployed) = deployed {
+        if deployed.text == source.text {
+            return Ok(Deployed { revision: deployed.revision, is_new: false, plan: BTreeMap::new() });
+        }
+        source.lineage = deployed.lineage;
     }
     let is_rollback = matches!(request.source, DeploySource::Rollback(_));
     // While no node can start the deployed revision, none takes over the devices of a dead one.
     let skips_silent = is_rollback && is_last;
-    let (revision, types) = prepare(cluster, &state, source, &request.author, skips_silent).await?;
+    let Prepared { revision, types, plan } = prepare(cluster, &state, source, request, skips_silent).await?;
+    if request.is_check {
+        return Ok(Deployed { revision: revision.revision().clone(), is_new: true, plan });
+    }
     let runs = state.nodes.iter().map(|(node, member)| (*node, member.incarnation)).collect();
     let activation = Activation { id: request.id, replaces: request.replaces, is_rollback, revision, types, runs };
     let proposed = cluster.control().propose(Command::Activate(Box::new(activation)), QUORUM_TIMEOUT).await;
@@ -69,7 +77,7 @@ async fn attempt(cluster: &Cluster, request: &Deploy, is_last: bool) -> Result<D
     let activated = cluster.control().read(QUORUM_TIMEOUT).await.ok();
     let activated = activated.filter(|state| state.deployment().is_some_and(|deployment| deployment.id == request.id));
     match activated.and_then(|state| state.revision(state.deployed_revision()?)) {
-        Some(revision) => Ok(Deployed { revision, is_new: true }),
+        Some(revision) => Ok(Deployed { revision, is_new: true, plan }),
         None => Err(Failed::new(Code::OutcomeUnknown, "cannot confirm the deploy: see `ringhold program`")),
     }
 }
@@ -89,46 +97,80 @@ fn failure(refused: Refused) -> Failed {
     }
 }
 
+/// Returns the text to deploy, without a lineage.
 fn source_of(state: &State, source: &DeploySource) -> Result<SourceText, Failed> {
     match source {
         DeploySource::File { file, .. } if file.len() > NAME_BYTES_MAX => {
             Err(Failed::new(Code::InvalidRequest, format!("the file's name has more than {NAME_BYTES_MAX} bytes")))
         }
-        DeploySource::File { file, text } => Ok(SourceText { file: file.clone(), text: text.clone() }),
+        DeploySource::File { file, text } => {
+            Ok(SourceText { file: file.clone(), text: text.clone(), lineage: Vec::new() })
+        }
         DeploySource::Rollback(revision) => {
             let Some(revision) = revision.or_else(|| state.deployment()?.rollback) else {
                 let text =
                     "no deploy has replaced an earlier revision. Name one of those that `ringhold program` lists";
                 return Err(Failed::new(Code::NotFound, text));
             };
-            let source = state.find_source(Some(revision))?;
-            Ok(SourceText { file: source.revision.file, text: source.text })
+            Ok(SourceText { lineage: Vec::new(), ..state.find_source(Some(revision))?.into() })
         }
     }
 }
 
-/// Has the nodes compile and check a text. Returns its description, and the types that all nodes will have.
+/// A revision that the nodes have compiled and checked.
+struct Prepared {
+    revision: NewRevision,
+    /// The types that all nodes will have.
+    types: NodeTypes,
+    plan: BTreeMap<String, TypePlan>,
+}
+
+/// Has the nodes compile and check a text. `source` has the lineage of the deployed revision.
 async fn prepare(
     cluster: &Cluster,
     state: &State,
-    SourceText { file, text }: SourceText,
-    author: &str,
+    mut source: SourceText,
+    request: &Deploy,
     skips_silent: bool,
-) -> Result<(NewRevision, NodeTypes), Failed> {
-    let compile = DeployRequest::Compile { file: file.clone(), text: text.clone() };
-    ask_all(cluster, state, &compile, skips_silent).await?;
-    let check = DeployRequest::Check { file, text, author: author.into() };
-    let mut prepared = BTreeMap::new();
+) -> Result<Prepared, Failed> {
+    let plan = DeployRequest::Plan { source: source.clone(), edits: request.edits.clone() };
+    let planned = cluster.ask_deploying(state, cluster.number(), plan, PREPARE_TIMEOUT).await;
+    let planned = planned.map_err(|failed| match failed.code() {
+        Code::InvalidArgument => failed,
+        _ => of_node(failed, state, cluster.number()),
+    });
+    let DeployResponse::Planned { lineage, changes } = planned? else { return Err(super::peers::unexpected()) };
+    source.lineage = lineage;
+    ask_all(cluster, state, &DeployRequest::Compile(source.clone()), skips_silent).await?;
+
+    let mut plan: BTreeMap<_, _> =
+        changes.into_iter().map(|(name, changes)| (name, TypePlan { changes, actors: 0 })).collect();
+    let check = DeployRequest::Check { source, author: request.author.clone() };
+    let mut unloadable = BTreeSet::new();
+    let mut checks = BTreeMap::new();
     for (node, response) in ask_all(cluster, state, &check, skips_silent).await? {
-        let DeployResponse::Checked { revision, types } = response else { return Err(super::peers::unexpected()) };
-        prepared.insert(node, (&state.nodes[&node], *revision, types));
+        let DeployResponse::Checked(mut checked) = response else { return Err(super::peers::unexpected()) };
+        for (name, of) in &mut plan {
+            of.actors += checked.actors.get(name).unwrap_or(&0);
+        }
+        unloadable.append(&mut checked.unloadable);
+        checks.insert(node, checked);
     }
-    let (_, (first, revision, types)) =
-        prepared.pop_first().ok_or_else(|| Failed::new(Code::Unavailable, "no node has prepared the revision"))?;
-    for (other, _, other_types) in prepared.values() {
-        compare((first, &types), (other, other_types)).map_err(|why| Failed::new(Code::Conflict, why))?;
+    losses::refuse(&unloadable, &plan)?;
+    let (first, checked) =
+        checks.pop_first().ok_or_else(|| Failed::new(Code::Unavailable, "no node has prepared the revision"))?;
+    for (other, others) in &checks {
+        let compared = compare((&state.nodes[&first], &checked.types), (&state.nodes[other], &others.types));
+        compared.map_err(|why| Failed::new(Code::Conflict, why))?;
     }
-    Ok((revision, types))
+    Ok(Prepared { revision: checked.revision, types: checked.types, plan })
+}
+
+fn of_node(failed: Failed, state: &State, node: NodeNumber) -> Failed {
+    match state.nodes.get(&node) {
+        Some(member) => failed.context(format_args!("node `{}`", member.name)),
+        None => failed,
+    }
 }
 
 /// Asks this node and all nodes with devices. The others were declared dead, and load the revision when they return.
@@ -146,7 +188,7 @@ async fn ask_all(
         match response {
             Ok(response) => responses.push((node, response)),
             Err(failed) if failed.code() == Code::Unavailable && skips_silent => {}
-            Err(failed) => return Err(failed.context(format_args!("node `{}`", state.nodes[&node].name))),
+            Err(failed) => return Err(of_node(failed, state, node)),
         }
     }
     Ok(responses)
@@ -174,10 +216,10 @@ fn compare(one: (&Member, &NodeTypes), other: (&Member, &NodeTypes)) -> Result<(
 /// Asks every node how far it has come with the deployed revision.
 pub(super) async fn progress(cluster: &Cluster) -> Result<DeployProgress, Failed> {
     let state = &*read(cluster).await?;
-    let Some(revision) = state.deployed_revision().and_then(|number| state.revision(number)) else {
+    let Some((revision, id)) = state.deployed_revision().zip(state.deployed_id()) else {
         return Ok(DeployProgress::default());
     };
-    let request = &DeployRequest::Progress { sha256: revision.sha256 };
+    let request = &DeployRequest::Progress { id };
     let ask = |(node, member): (NodeNumber, String)| async move {
         if state.is_switching() {
             return (member, NodeProgress::Waits("the nodes are stopping the previous revision".into()));
@@ -195,5 +237,5 @@ pub(super) async fn progress(cluster: &Cluster) -> Result<DeployProgress, Failed
         (member, progress)
     };
     let nodes = join_all(state.nodes.iter().map(|(node, member)| (*node, member.name.clone())).map(ask)).await;
-    Ok(DeployProgress { revision: Some(revision.number), nodes: nodes.into_iter().collect() })
+    Ok(DeployProgress { revision: Some(revision), nodes: nodes.into_iter().collect() })
 }

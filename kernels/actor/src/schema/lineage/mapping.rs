@@ -1,0 +1,335 @@
+//! Makes the view of a layout that a deploy replaces, and updates the views of earlier layouts. All schemas here lack their keys.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::{Change, Edits, Effect, InvalidEdit, Part};
+use crate::carry::{DROPPED, GONE, lost};
+use crate::schema::{Field, Schema, Shape, Type, Variant};
+use crate::suggest;
+
+/// Identifies a field or variant by the type that declares it, so that an edit applies wherever that type is used.
+type Declaration = String;
+
+/// The edits of one type, and those that have had an effect.
+#[derive(Default)]
+pub(super) struct Rules {
+    drops: BTreeSet<Declaration>,
+    renames: BTreeMap<Declaration, String>,
+    used_drops: BTreeSet<Declaration>,
+    used_renames: BTreeSet<Declaration>,
+}
+
+/// Where a type, field or variant is in a layout. Arrays, collections and options add nothing to the path.
+#[derive(Clone)]
+struct Place {
+    part: Part,
+    path: String,
+    declaration: Declaration,
+}
+
+impl Place {
+    fn root(part: Part) -> Place {
+        Place { part, path: String::new(), declaration: format!("{part:?}") }
+    }
+
+    /// Enters a type. Tuples and results with equal names are unrelated, so they belong to the field that contains them.
+    fn within(&self, ty: &Type) -> Place {
+        let name = ty.name();
+        let is_declared = name.chars().all(|char| char.is_alphanumeric() || char == '_');
+        Place { declaration: if is_declared { name } else { self.declaration.clone() }, ..self.clone() }
+    }
+
+    fn member(&self, name: &str) -> Place {
+        let path = if self.path.is_empty() { name.into() } else { format!("{}.{name}", self.path) };
+        Place { path, declaration: format!("{}.{name}", self.declaration), part: self.part }
+    }
+
+    fn change(&self, ty: Option<&Type>, effect: Effect) -> Change {
+        Change { part: self.part, path: self.path.clone(), ty: ty.map(Type::name), effect, drop: None }
+    }
+}
+
+fn parts(schema: &Schema) -> [(Part, &Type); 3] {
+    [(Part::State, &schema.state), (Part::Message, &schema.message), (Part::Reply, &schema.reply)]
+}
+
+fn parts_mut(schema: &mut Schema) -> [&mut Type; 3] {
+    [&mut schema.state, &mut schema.message, &mut schema.reply]
+}
+
+impl Rules {
+    /// Prepares the return from the layout `running` to the layout `original`, which has this view.
+    pub(super) fn undo_renames(&mut self, running: &Schema, view: &Schema, original: &Schema) {
+        let mut renamed = BTreeMap::new();
+        visit_all(view, original, &mut |place, name, original| {
+            if name != original {
+                renamed.insert((place.part as usize, place.path.clone()), original.to_owned());
+            }
+        });
+        visit_all(running, running, &mut |place, _, _| {
+            if let Some(original) = renamed.remove(&(place.part as usize, place.path.clone())) {
+                self.renames.insert(place.declaration.clone(), original);
+            }
+        });
+    }
+
+    /// Returns the view of the layout `from` under the layout `to`, and their differences.
+    pub(super) fn map(
+        mut self,
+        from: &Schema,
+        to: &Schema,
+        edits: &Edits,
+    ) -> Result<(Schema, Vec<Change>), InvalidEdit> {
+        // A message and a reply may have the same name.
+        let mut by_path = BTreeMap::<String, BTreeSet<Declaration>>::new();
+        visit_all(from, from, &mut |place, _, _| {
+            by_path.entry(place.path.clone()).or_default().insert(place.declaration.clone());
+        });
+        let find = |path: &str| {
+            let hint = || suggest::hint(path, by_path.keys().map(String::as_str));
+            by_path.get(path).ok_or_else(|| format!("the running type has no such field; {}", hint()))
+        };
+        let of = &from.name;
+        for path in &edits.drops {
+            self.drops.extend(find(path).map_err(|why| InvalidEdit::drop(of, path, why))?.iter().cloned());
+        }
+        for (index, (path, name)) in edits.renames.iter().enumerate() {
+            if edits.renames[..index].iter().any(|(other, _)| other == path) {
+                return Err(InvalidEdit::rename(of, path, "it is renamed twice".into()));
+            }
+            let declarations = find(path).map_err(|why| InvalidEdit::rename(of, path, why))?;
+            self.renames.extend(declarations.iter().map(|declaration| (declaration.clone(), name.clone())));
+        }
+
+        let mut view = from.clone();
+        let mut changes = Vec::new();
+        for (view, (part, to)) in parts_mut(&mut view).into_iter().zip(parts(to)) {
+            self.map_type(view, to, &Place::root(part), &mut changes);
+        }
+
+        if let Some(path) = edits.drops.iter().find(|path| by_path[*path].is_disjoint(&self.used_drops)) {
+            let why = "the deploy neither removes such a field, nor gives it a type that cannot hold its values. Leave the option out";
+            return Err(InvalidEdit::drop(of, path, why.into()));
+        }
+        if let Some((path, name)) = edits.renames.iter().find(|(path, _)| by_path[path].is_disjoint(&self.used_renames))
+        {
+            let why = format!("the new layout has no `{name}` in its place, or something else is renamed to that");
+            return Err(InvalidEdit::rename(of, path, why));
+        }
+        Ok((view, changes))
+    }
+
+    /// Turns a type into its view. Returns false if it has nothing in common with `to`.
+    fn map_type(&mut self, view: &mut Type, to: &Type, place: &Place, changes: &mut Vec<Change>) -> bool {
+        let fits = |was: usize, is: usize| was <= is || place.part == Part::Reply;
+        let (fits, is_resized) = match (view.shape(), to.shape()) {
+            // The positions of an array's items may be significant, as in a ring buffer.
+            (Shape::Array(_, was), Shape::Array(_, is)) => {
+                (was == is || place.part != Part::State && fits(was, is), was != is)
+            }
+            (Shape::Ring(was), Shape::Ring(is)) | (Shape::Map(was), Shape::Map(is)) => {
+                (fits(was.capacity, is.capacity), was.capacity != is.capacity)
+            }
+            (Shape::Option(_), Shape::Option(_))
+            | (Shape::Enum(_), Shape::Enum(_))
+            | (Shape::Tuple(_) | Shape::Struct(_), Shape::Tuple(_) | Shape::Struct(_)) => (true, false),
+            _ if is_leaf(view) && is_leaf(to) => {
+                let holds = |from, to| lost(from, to, false).is_none();
+                (holds(view, to) || place.part == Part::Reply && holds(to, view), view != to)
+            }
+            _ => (false, false),
+        };
+        if !fits {
+            return false;
+        }
+        if is_resized {
+            changes.push(place.change(Some(view), Effect::Resized { from: view.name(), to: to.name() }));
+        }
+        let within = place.within(view);
+        match (view, to.shape()) {
+            (Type::Struct(view), Shape::Tuple(_) | Shape::Struct(_)) => {
+                self.map_fields(&mut view.fields, to.fields(), &within, changes);
+                true
+            }
+            (Type::Enum(view), Shape::Enum(to)) => {
+                self.map_variants(&mut view.variants, &to.variants, &within, changes);
+                true
+            }
+            (view, _) => {
+                items_mut(view).into_iter().zip(items(to)).all(|(view, to)| self.map_type(view, to, place, changes))
+            }
+        }
+    }
+
+    fn map_fields(&mut self, view: &mut [Field], to: &[Field], within: &Place, changes: &mut Vec<Change>) {
+        let targets = self.targets(view.iter().map(|it| &it.name), to.iter().map(|it| &it.name), within);
+        for (field, target) in view.iter_mut().zip(&targets) {
+            let place = within.member(&field.name);
+            let target = target.map(|index| &to[index]);
+            let mut inner = Vec::new();
+            let kept = target.filter(|target| self.map_type(&mut field.ty, &target.ty, &place, &mut inner));
+            let change = |effect| place.change(Some(&field.ty), effect);
+            let loses = kept.is_none() || inner.iter().any(Change::is_loss);
+            if loses && self.drops.contains(&place.declaration) {
+                changes.push(change(Effect::Dropped));
+                changes.extend(target.map(|to| within.member(&to.name).change(Some(&to.ty), Effect::Added)));
+                self.used_drops.insert(place.declaration);
+                field.name = DROPPED.into();
+                continue;
+            }
+            match (kept, target) {
+                (Some(kept), _) if kept.name == field.name => {}
+                (Some(kept), _) => inner.insert(0, change(Effect::Renamed { to: kept.name.clone() })),
+                (None, Some(to)) => inner = vec![change(Effect::Replaced { from: field.ty.name(), to: to.ty.name() })],
+                (None, None) => inner = vec![change(Effect::Removed)],
+            }
+            for loss in inner.iter_mut().filter(|change| change.is_loss()) {
+                loss.drop.get_or_insert_with(|| place.path.clone());
+            }
+            changes.extend(inner);
+            field.name = kept.map_or(GONE, |kept| &kept.name).into();
+        }
+        for (_, added) in to.iter().enumerate().filter(|(index, _)| !targets.contains(&Some(*index))) {
+            changes.push(within.member(&added.name).change(Some(&added.ty), Effect::Added));
+        }
+    }
+
+    fn map_variants(&mut self, view: &mut [Variant], to: &[Variant], within: &Place, changes: &mut Vec<Change>) {
+        let targets = self.targets(view.iter().map(|it| &it.name), to.iter().map(|it| &it.name), within);
+        for (variant, target) in view.iter_mut().zip(&targets) {
+            let place = within.member(&variant.name);
+            let Some(target) = target.map(|index| &to[index]) else {
+                changes.push(place.change(None, Effect::Removed));
+                variant.name = GONE.into();
+                continue;
+            };
+            if target.name != variant.name {
+                changes.push(place.change(None, Effect::Renamed { to: target.name.clone() }));
+                variant.name.clone_from(&target.name);
+            }
+            self.map_fields(&mut variant.fields, &target.fields, &place, changes);
+        }
+        for (_, added) in to.iter().enumerate().filter(|(index, _)| !targets.contains(&Some(*index))) {
+            changes.push(within.member(&added.name).change(None, Effect::Added));
+        }
+    }
+
+    /// Finds the counterpart of each name in `to`. A rename takes its target away from the member that had that name.
+    fn targets<'a>(
+        &mut self,
+        from: impl Iterator<Item = &'a String> + Clone,
+        to: impl Iterator<Item = &'a String> + Clone,
+        within: &Place,
+    ) -> Vec<Option<usize>> {
+        let position = |name: &String| to.clone().position(|to| to == name);
+        let mut targets = Vec::new();
+        for name in from.clone() {
+            let declaration = within.member(name).declaration;
+            let target = self.renames.get(&declaration).and_then(position).filter(|it| !targets.contains(&Some(*it)));
+            self.used_renames.extend(target.map(|_| declaration));
+            targets.push(target);
+        }
+        for (index, name) in from.enumerate() {
+            if targets[index].is_none() {
+                targets[index] = position(name).filter(|target| !targets.contains(&Some(*target)));
+            }
+        }
+        targets
+    }
+}
+
+fn is_leaf(ty: &Type) -> bool {
+    matches!(ty.shape(), Shape::Scalar(_) | Shape::ActorId | Shape::Text(_) | Shape::Time(_))
+}
+
+/// Returns the types that an array, a collection or an option contains.
+fn items(ty: &Type) -> Vec<&Type> {
+    match ty.shape() {
+        Shape::Array(item, _) => vec![item],
+        Shape::Ring(of) | Shape::Map(of) => of.columns.iter().map(|(_, item)| *item).collect(),
+        Shape::Option(held) => vec![&held.ty],
+        _ => Vec::new(),
+    }
+}
+
+fn items_mut(ty: &mut Type) -> Vec<&mut Type> {
+    match ty {
+        _ if items(ty).is_empty() => Vec::new(),
+        Type::Array(item, _) => vec![item],
+        // The columns of a collection are its arrays.
+        Type::Struct(of) => of.fields.iter_mut().flat_map(|field| items_mut(&mut field.ty)).collect(),
+        Type::Enum(of) => of.variants.iter_mut().flat_map(|it| &mut it.fields).map(|field| &mut field.ty).collect(),
+        _ => Vec::new(),
+    }
+}
+
+/// Gets a field or variant, its name, and its name in the twin.
+type Visitor<'a> = dyn FnMut(&Place, &str, &str) + 'a;
+
+/// Visits the fields and variants of a schema. `twin` differs from it only in names.
+fn visit_all(schema: &Schema, twin: &Schema, each: &mut Visitor<'_>) {
+    for ((part, ty), (_, twin)) in parts(schema).into_iter().zip(parts(twin)) {
+        visit(ty, twin, &Place::root(part), each);
+    }
+}
+
+fn visit(ty: &Type, twin: &Type, place: &Place, each: &mut Visitor<'_>) {
+    let visit_fields = |fields: &[Field], twins: &[Field], within: &Place, each: &mut Visitor<'_>| {
+        for (field, twin) in fields.iter().zip(twins) {
+            let place = within.member(&field.name);
+            each(&place, &field.name, &twin.name);
+            visit(&field.ty, &twin.ty, &place, each);
+        }
+    };
+    match (ty.shape(), twin) {
+        (Shape::Tuple(_) | Shape::Struct(_), _) => visit_fields(ty.fields(), twin.fields(), &place.within(ty), each),
+        (Shape::Enum(of), Type::Enum(twin)) => {
+            for (variant, twin) in of.variants.iter().zip(&twin.variants) {
+                let place = place.within(ty).member(&variant.name);
+                each(&place, &variant.name, &twin.name);
+                visit_fields(&variant.fields, &twin.fields, &place, each);
+            }
+        }
+        _ => {
+            for (item, twin) in items(ty).into_iter().zip(items(twin)) {
+                visit(item, twin, place, each);
+            }
+        }
+    }
+}
+
+/// Updates the view of an earlier layout, whose names are those of the layout `replaced`, which has just got the view `its_view`.
+pub(super) fn follow(view: &mut Schema, replaced: &Schema, its_view: &Schema) {
+    let replaced = parts(replaced).into_iter().zip(parts(its_view));
+    for (view, ((_, replaced), (_, its_view))) in parts_mut(view).into_iter().zip(replaced) {
+        follow_type(view, replaced, its_view);
+    }
+}
+
+fn follow_type(view: &mut Type, replaced: &Type, its_view: &Type) {
+    match (view, replaced, its_view) {
+        (Type::Array(view, _), Type::Array(replaced, _), Type::Array(its_view, _)) => {
+            follow_type(view, replaced, its_view)
+        }
+        (Type::Struct(view), ..) => follow_fields(&mut view.fields, replaced.fields(), its_view.fields()),
+        (Type::Enum(view), Type::Enum(replaced), Type::Enum(its_view)) => {
+            for variant in &mut view.variants {
+                let mut pairs = replaced.variants.iter().zip(&its_view.variants);
+                if let Some((replaced, its_view)) = pairs.find(|(replaced, _)| replaced.name == variant.name) {
+                    variant.name.clone_from(&its_view.name);
+                    follow_fields(&mut variant.fields, &replaced.fields, &its_view.fields);
+                }
+            }
+        }
+        _ => {}
+    }
+}
+
+fn follow_fields(view: &mut [Field], replaced: &[Field], its_view: &[Field]) {
+    for field in view {
+        if let Some((replaced, its_view)) = replaced.iter().zip(its_view).find(|(it, _)| it.name == field.name) {
+            field.name.clone_from(&its_view.name);
+            follow_type(&mut field.ty, &replaced.ty, &its_view.ty);
+        }
+    }
+}
