@@ -17,6 +17,10 @@
 # With that it may talk to actors and read what there is. To change the cluster, use `exec` as above, or have a certificate made with the
 # role `operate`: docs/certificates.md.
 #
+# The nodes start with the sample types. This deploys your own source file, and takes the options of `ringhold deploy`:
+#
+#   RINGHOLD_PROGRAM=$PWD/bank.rs docker compose -f deploy/compose.yaml run --rm deploy
+#
 # The gateway is at http://127.0.0.1:7481, and requires a token. docs/gateway.md shows how to open it to other machines.
 #
 #   docker compose -f deploy/compose.yaml exec node-1 ringhold http token create --name me --role operate --data-dir /var/lib/ringhold
@@ -112,6 +116,16 @@ services:
     healthcheck:
       <<: *check
       test: ["CMD", "ringhold", "health", "ready", "--address", "127.0.0.1:7422", "--data-dir", "/var/lib/ringhold"]
+
+  deploy:
+    <<: *node
+    # `up` does not start it.
+    profiles: [deploy]
+    restart: "no"
+    volumes: [node-1:/var/lib/ringhold:ro, "${RINGHOLD_PROGRAM:-/dev/null}:/actors.rs:ro"]
+    healthcheck: {disable: true}
+    entrypoint: ["ringhold", "deploy", "/actors.rs", "--address", "127.0.0.1:7420", "--data-dir", "/var/lib/ringhold"]
+    command: []
 
   gateway:
     <<: *node

@@ -7,6 +7,8 @@ spec:
   nodes: 3
   image: ringhold
   storage: {size: 10Gi}
+  # For your own actor types: kubectl create configmap bank --from-file=bank.rs
+  # program: {configMap: bank}
   # Sections of ringhold.toml.
   config:
     actors: {committed: [account]}

@@ -6,6 +6,7 @@
 //! | `next.rs` | chooses the next step from the observed state |
 //! | `reconcile.rs` | observes the cluster and executes the step |
 //! | `objects.rs` | builds pods, services and configurations |
+//! | `program.rs` | deploys the source file |
 //! | `gateway.rs` | runs the HTTP gateway |
 //! | `certificates.rs` | issues and renews certificates |
 //! | `command.rs` | controls nodes through the `ringhold` command |
@@ -16,6 +17,7 @@ mod gateway;
 mod merge;
 mod next;
 mod objects;
+mod program;
 mod reconcile;
 mod resource;
 

@@ -20,6 +20,7 @@ use crate::command::{self, Ringhold};
 use crate::merge::has;
 use crate::next::{Disk, Member, Observed, Pod, Step};
 use crate::objects::{self, FOUNDED, FOUNDING, INSTANCE, Names, PORT, STORAGE};
+use crate::program::AWAITED;
 use crate::resource::{RingholdCluster, Status, Tenant};
 
 /// The field manager name, by which the API server tracks the fields that the operator owns.
@@ -71,6 +72,8 @@ pub enum Error {
         "spec.gateway: tokens would travel unencrypted. Set tlsSecret, or publicUrl if an ingress encrypts the connections"
     )]
     GatewayUnencrypted,
+    #[error("cannot deploy the ConfigMap `{config_map}`: {why}")]
+    Program { config_map: String, why: String },
 }
 
 impl Error {
@@ -148,6 +151,7 @@ pub async fn reconcile(cluster: Arc<RingholdCluster>, context: Arc<Context>) -> 
         Ok(Step::Wait(what)) => (State::Busy, format!("waiting for {what}"), BUSY),
         Ok(Step::Stuck(why)) => (State::Failed("NeedsDecision"), why.clone(), FAILED),
         Ok(step) => (State::Busy, round.names.tells(step), BUSY),
+        Err(why @ Error::Program { .. }) => (State::Failed("DeployFailed"), why.to_string(), FAILED),
         Err(why) if why.is_users() => (State::Failed("InvalidConfiguration"), why.to_string(), FAILED),
         Err(why) => (State::Failed("Error"), why.to_string(), FAILED),
     };
@@ -221,7 +225,7 @@ impl Names {
 }
 
 /// Returns a stable hash of a value.
-fn hash(value: &Value) -> String {
+pub fn hash(value: &Value) -> String {
     let digest = ring::digest::digest(&ring::digest::SHA256, value.to_string().as_bytes());
     digest.as_ref()[..8].iter().map(|byte| format!("{byte:02x}")).collect()
 }
@@ -245,7 +249,7 @@ impl Round<'_> {
         }
         self.certificates().await?;
         let pods = self.pods().await?;
-        let common = objects::common_config(names, self.cluster);
+        let mut common = objects::common_config(names, self.cluster);
         // Configuration errors refer to this file by name.
         std::fs::write(self.folder(CONFIG), toml::to_string(&common)?)?;
         let members = self.members(&pods).await?;
@@ -254,6 +258,14 @@ impl Round<'_> {
         }
 
         let founds = status.id.is_none() && self.founds().await?;
+        if spec.program.is_some() {
+            if founds {
+                status.program = Some(AWAITED.into());
+            }
+            if let Some(sections) = common.as_object_mut().filter(|_| status.program.as_deref() == Some(AWAITED)) {
+                sections.remove("actors");
+            }
+        }
         let disks = self.disks(status.id.as_deref()).await?;
         let sets: Api<StatefulSet> = Api::namespaced(self.client.clone(), &names.namespace);
         let there = sets.get_opt(&names.cluster).await?;
@@ -343,18 +355,23 @@ impl Round<'_> {
                 let moved: Value = self.ask(&["cluster", "rebalance", "--yes"]).await?;
                 // Some nodes are meant to own no shards, for example because of their weight.
                 if moved["migrated"].as_array().is_none_or(Vec::is_empty) {
-                    return self.settled(is_other_storage).await;
+                    return self.settled(status, is_other_storage).await;
                 }
             }
-            Step::Settled => return self.settled(is_other_storage).await,
+            Step::Settled => return self.settled(status, is_other_storage).await,
+            // The nodes may be unable to start a revision, and wait for a corrected one.
+            Step::Wait(_) if status.program.as_ref().is_some_and(|hash| hash != AWAITED) => {
+                self.program(status).await?
+            }
             Step::Wait(_) | Step::Stuck(_) => {}
         }
         Ok(step)
     }
 
-    async fn settled(&self, is_other_storage: bool) -> Result<Step, Error> {
+    async fn settled(&self, status: &mut Status, is_other_storage: bool) -> Result<Step, Error> {
         self.tenants().await?;
         self.gateway().await?;
+        self.program(status).await?;
         if is_other_storage { Err(Error::Storage) } else { Ok(Step::Settled) }
     }
 
@@ -375,7 +392,7 @@ impl Round<'_> {
     }
 
     /// Runs a command against the cluster's nodes, at the addresses that [`Round::members`] has found.
-    async fn ask<T: serde::de::DeserializeOwned>(&self, args: &[&str]) -> Result<T, Error> {
+    pub async fn ask<T: serde::de::DeserializeOwned>(&self, args: &[&str]) -> Result<T, Error> {
         let addresses = std::fs::read_to_string(self.folder("addresses"))?;
         let connect = ["--config", CONFIG, "--tls", "nodes", "--deadline", "10s", "--address", &addresses];
         Ok(self.ringhold.run(self.folder.path(), &[args, &connect[..]].concat()).await?)

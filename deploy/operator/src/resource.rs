@@ -39,6 +39,9 @@ pub struct Spec {
     /// The container image of the nodes.
     pub image: String,
 
+    /// The source file with the actor types. The operator deploys it whenever its content changes.
+    pub program: Option<Program>,
+
     /// The GPUs that each node needs. Without this, nodes run their actors on CPUs.
     pub gpus: Option<Gpus>,
 
@@ -72,6 +75,16 @@ fn three() -> u32 {
 
 fn any_object(_: &mut SchemaGenerator) -> Schema {
     json_schema!({"type": "object", "x-kubernetes-preserve-unknown-fields": true})
+}
+
+/// The source file of a cluster.
+#[derive(Clone, Debug, Deserialize, Serialize, JsonSchema)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+pub struct Program {
+    /// A ConfigMap with one key that ends in `.rs`. Its optional keys `drop` and `rename` list the values of those options of
+    /// `ringhold deploy`.
+    #[schemars(length(max = 253), regex(pattern = "^[a-z0-9]([-.a-z0-9]*[a-z0-9])?$"))]
+    pub config_map: String,
 }
 
 /// GPUs for each node. Nodes of Kubernetes are chosen by the labels of NVIDIA's GPU feature discovery.
@@ -185,6 +198,8 @@ pub struct Status {
     pub selector: Option<String>,
     /// The operator's current step, or the condition that it is waiting for.
     pub summary: Option<String>,
+    /// A hash of the program's ConfigMap as it was last deployed, or `awaited` or `unknown`.
+    pub program: Option<String>,
     /// The pods whose nodes are drained, to be restarted or removed.
     #[serde(default)]
     pub drained: Vec<String>,

@@ -1,15 +1,16 @@
-"""`python -m ringhold` and the script `ringhold`: the binary's command line, `sql` and `translate`."""
+"""`python -m ringhold` and the script `ringhold`: the binary's command line, and the commands that need Python."""
 
 import os
 import signal
 import sys
 from pathlib import Path
 
-from . import _binary, _source_file
+from . import _binary, _deploy_command, _source_file
 from .errors import Error
 
 # The binary's global options that take a value.
 _WITH_VALUE = ("--address", "--config", "--data-dir", "--deadline", "--tls")
+_OF_DEPLOY_WITH_VALUE = ("--drop", "--rename", "--wait")
 
 
 def _command_position(arguments: list[str]) -> int:
@@ -18,6 +19,20 @@ def _command_position(arguments: list[str]) -> int:
     while at < len(arguments) and arguments[at].startswith("-"):
         at += 2 if arguments[at] in _WITH_VALUE else 1
     return at
+
+
+def _deploy_python(arguments: list[str]) -> None:
+    """Exits after deploying, if the arguments name a Python file."""
+    connection, file_at, at = [], None, 0
+    while at < len(arguments):
+        length = 2 if arguments[at] in (*_WITH_VALUE, *_OF_DEPLOY_WITH_VALUE) else 1
+        if arguments[at].partition("=")[0] in _WITH_VALUE:
+            connection += arguments[at : at + length]
+        elif arguments[at].endswith(".py") and not arguments[at].startswith("-"):
+            file_at = at
+        at += length
+    if file_at is not None:
+        sys.exit(_deploy_command.main(arguments, file_at, connection))
 
 
 def main() -> None:
@@ -29,6 +44,8 @@ def main() -> None:
         sys.exit(_sql.main(arguments[:at] + arguments[at + 1 :]))
     if arguments[at : at + 1] == ["translate"]:
         sys.exit(_source_file.main(arguments[:at] + arguments[at + 1 :]))
+    if arguments[at : at + 1] == ["deploy"]:
+        _deploy_python(arguments)
     try:
         binary = _binary.find()
         if binary.resolve() == Path(sys.argv[0]).resolve():

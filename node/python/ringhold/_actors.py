@@ -83,8 +83,8 @@ class BaseActors:
             found = (
                 [cls for cls in (*classes, self._codec.cls) if type_name(cls) == actor_type.name] if self._codec else []
             )
-            vars(self).clear()
-            type(self).__init__(self, actor_type, *cast(Any, found[:1]))
+            # Other threads may be using this object.
+            self.__dict__ = vars(type(self)(actor_type, *cast(Any, found[:1])))
 
     def within(self, seconds: float, /) -> Self:
         """Returns the same actors with another timeout for their asks."""

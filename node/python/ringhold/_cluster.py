@@ -2,16 +2,17 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
 from typing import Self, overload
 
 from . import _changes, _connect, _native, _tables
 from ._actors import A, Actor, Actors, ClassActors
 from ._changes import Changes
+from ._deploy import BaseCluster
 from ._producers import Producer
 from ._schema.classes import type_name
 from ._tables import Snapshot
-from ._tells import Check, FailedTells
+from ._tells import Check
 from .admin import Admin
 
 
@@ -35,13 +36,10 @@ def connect(
     return Cluster(_connect.begin(address, data_dir, tls, timeout, stuck_after).wait())
 
 
-class Cluster:
+class Cluster(BaseCluster):
     """A connection to a cluster, from `connect`. Threads may share it, and it reconnects automatically."""
 
-    def __init__(self, connection: _native.Connection) -> None:
-        self._connection = connection
-        self._actors: dict[str | type, Actors] = {}
-        self._failed_tells = FailedTells(connection)
+    _actors: dict[str | type, Actors]
 
     @property
     def types(self) -> list[str]:
@@ -65,6 +63,20 @@ class Cluster:
             found = self._connection.actor_type(name)
             self._actors[named] = ClassActors(found, named) if isinstance(named, type) else Actors(found)
         return self._actors[named]
+
+    def deploy(
+        self, cls: type[A], /, *more: type[Actor], drop: Iterable[str] = (), rename: Mapping[str, str] | None = None
+    ) -> ClassActors[A]:
+        """Adds or replaces classes in the running cluster, keeps all actors, and returns those of the first class.
+
+        New attributes start as zero. A change that would lose data raises `SourceError` before anything stops.
+
+        Args:
+            drop: The attributes whose values may be lost, such as `["account.note"]`.
+            rename: The new names of attributes, such as `{"account.balance": "cents"}`.
+        """
+        self._deploy([cls, *more], drop, rename)
+        return self.actors(cls)
 
     def producer(self, name: str, /) -> Producer:
         """Opens a named producer, whose messages are handled once even if this program is killed and run again.

@@ -82,7 +82,7 @@ class Codec:
     def _differs(self, part: str) -> Error:
         error = Error(
             f"the cluster's `{self.actor.name}` differs from the class `{self.cls.__name__}` in the {part}: "
-            "start the nodes with this version of the class"
+            "deploy this version of the class, or use the deployed one"
         )
         error.code = "client_layout"
         return error

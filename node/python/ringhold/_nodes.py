@@ -5,14 +5,11 @@ from collections.abc import Mapping
 from typing import Any
 
 from . import _backends, _connect, _native
-from ._actors import A, Actor, ClassActors
 from ._backends import GPU_TIMEOUT, Backend
 from ._cluster import Cluster
 from ._connect import Folder
-from ._deploy import Deployer
 from ._processes import CLOSING_SETTLE_S, READY_TIMEOUT, ActorTypes, Local, Processes
-from ._tells import FailedTells
-from .errors import Deadline, Error
+from .errors import Error
 
 
 def start(
@@ -41,7 +38,9 @@ def start(
     """
     processes = Processes(nodes, actors, binary, data_dir, config, ready_timeout)
     try:
-        return LocalCluster(processes.connect(timeout).wait(), processes, timeout)
+        cluster = LocalCluster(processes.connect(timeout).wait(), processes)
+        cluster._deploy_pending()
+        return cluster
     except BaseException:
         processes.stop()
         raise
@@ -50,10 +49,9 @@ def start(
 class LocalCluster(Cluster, Local):
     """Nodes that `start` runs, and a connection to them."""
 
-    def __init__(self, connection: _native.Connection, processes: Processes, timeout: float = _connect.TIMEOUT) -> None:
-        Cluster.__init__(self, connection)
+    def __init__(self, connection: _native.Connection, processes: Processes) -> None:
+        Cluster.__init__(self, connection, processes)
         Local.__init__(self, processes)
-        self._timeout, self._deployer = timeout, Deployer(processes)
 
     def backends(self) -> list[Backend]:
         """Returns where each device of the running nodes runs now, and why that is not its GPU."""
@@ -68,33 +66,12 @@ class LocalCluster(Cluster, Local):
         while not wait.poll():
             pass
 
-    def deploy(self, cls: type[A], /, *more: type[Actor]) -> ClassActors[A]:
-        """Restarts the nodes with new or edited classes, keeps all actors, and returns those of the first class.
-
-        New attributes start as zero. A change that would lose data raises `SourceError` before anything stops.
-        """
-        deployer, is_settled = self._deployer, False
-        deployer.check([cls, *more])
-        if not deployer.restarting:
-            self.flush()
-            with contextlib.suppress(Deadline):
-                self.settle()
-                is_settled = True
-        if deployer.prepare([cls, *more], is_settled):
-            super().close()
-            deployer.restart()
-            self._connection = deployer.resume(self._processes.connect(self._timeout).wait(), self._actors.values())
-            self._failed_tells = FailedTells(self._connection)
-        return self.actors(cls)
-
     def close(self) -> None:
         """Flushes all tells, and stops the nodes after a last checkpoint. Removes a temporary data directory."""
-        is_settled = False
         try:
-            if self._processes.keeps_classes:
+            if self._last and self._processes.keeps_data:
                 with contextlib.suppress(Error):
                     self._connection.settle(CLOSING_SETTLE_S).wait()
-                    is_settled = True
             super().close()
         finally:
-            self._processes.stop(is_settled=is_settled)
+            self._processes.stop()

@@ -1,7 +1,6 @@
 """Runs the nodes of a cluster as child processes that do not outlive Python."""
 
 import contextlib
-import hashlib
 import json
 import os
 import selectors
@@ -17,9 +16,8 @@ from pathlib import Path
 from typing import Any
 
 from . import _backends, _binary, _connect, _exit, _native, _source_file
-from ._deployed import Deployed
-from ._schema.classes import is_actor_class
-from ._translate import Translation
+from ._schema.classes import is_actor_class, type_name
+from ._translate import HEADER, Translation, layouts_file, translate
 from .errors import Error
 
 ActorTypes = str | os.PathLike[str] | type | Iterable[type]
@@ -27,7 +25,7 @@ ActorTypes = str | os.PathLike[str] | type | Iterable[type]
 
 READY_TIMEOUT = 120.0
 CLOSING_SETTLE_S = 5.0
-"""How long `close` lets classes settle, so that the next `start` may remove their methods."""
+"""How long `close` lets classes settle, so that the next `start` finds no messages for methods that it removes."""
 
 _ANY_PORT = "127.0.0.1:0"
 _POLL_S = 0.05
@@ -140,7 +138,11 @@ class Processes:
         self.binary = _binary.find(binary)
         self.nodes: list[Node] = []
         self.sections = _sections(count, config or {})
-        self._slot_bytes: int | None = self.sections.get("queues", {}).get("slot_bytes")
+        self.translation: Translation | None = None
+        """The classes that the nodes have started with."""
+        self.pending: Path | list[type] | None = None
+        """The actor types to deploy, because the nodes have started with the program of their data directory."""
+        self._has_fixed_slots = "slot_bytes" in self.sections.get("queues", {})
         source = None if actors is None else _source(actors, self.sections)
         self._timeout, self._deadline = timeout, time.monotonic() + timeout
         self._folder = Path(tempfile.mkdtemp(prefix="ringhold-"))
@@ -154,17 +156,15 @@ class Processes:
         _running.add(self)
         try:
             self.data_dir = self._folder / "data" if data_dir is None else Path(data_dir).expanduser().absolute()
-            self.deployed = Deployed(self.data_dir)
-            if source and data_dir is not None and self.data_dir.exists():
-                self.refuse_deployed()
-            if not isinstance(source, list):
-                self.sections |= {"actors": {**self.sections.get("actors", {}), "source": source}} if source else {}
-                self.deployed.record_running()
-                self._start(count)
-                return
-            translation = self.deployed.translate(source)
-            self.sections, _ = self.sections_for(translation)
-            with self.deployed.starting(translation, lambda: any(node.address for node in self.nodes)):
+            program = self._stored_program()
+            # Without checkpoints there are no actors to convert, and nothing can be deployed.
+            has_actors = self.sections.get("checkpoints", {}).get("enabled") != "off"
+            if source and program and (program["deployed"] or (isinstance(source, list) and has_actors)):
+                self._start_stored(count, program, source)
+            elif isinstance(source, list):
+                self._start_classes(count, source)
+            else:
+                self._set("actors", "source", source)
                 self._start(count)
         except BaseException:
             self.stop(orderly=False)
@@ -175,15 +175,15 @@ class Processes:
         return self in _running
 
     @property
-    def keeps_classes(self) -> bool:
-        """Whether a later `start` may find the actors of its classes."""
-        return self.is_open and bool(self.deployed.classes) and self._folder not in self.data_dir.parents
+    def keeps_data(self) -> bool:
+        """Whether a later `start` may find the actors."""
+        return self.is_open and self._folder not in self.data_dir.parents
 
     def connect(self, timeout: float) -> "_native.Call[_native.Connection]":
         addresses = [node.address for node in sorted(self.nodes, key=lambda node: not node.running)]
         return _connect.begin(addresses, self.data_dir, None, timeout, _connect.STUCK_AFTER)
 
-    def stop(self, *, orderly: bool = True, is_settled: bool = False) -> None:
+    def stop(self, *, orderly: bool = True) -> None:
         """Stops the nodes, after a last checkpoint if `orderly`. Does nothing the second time, or after a fork."""
         try:
             _running.remove(self)
@@ -197,10 +197,6 @@ class Processes:
                 for node in self.nodes:
                     with contextlib.suppress(subprocess.TimeoutExpired):
                         node._process.wait(deadline - time.monotonic())
-                if is_settled and not any(node.running for node in self.nodes):
-                    # Without the note, the next start is only stricter.
-                    with contextlib.suppress(Error):
-                        self.deployed.record_settled()
         finally:
             # The watchdog has not been waited for, so no other group can have its number.
             with contextlib.suppress(ProcessLookupError):
@@ -228,34 +224,67 @@ class Processes:
                 raise node._failure(f"it was not ready in time ({reasons})")
             time.sleep(_POLL_S)
 
-    def restart(self, nodes: list[Node]) -> None:
-        """Stops nodes together, and starts them again with the present `sections`."""
-        for node in nodes:
-            node._process.terminate()
-        for node in nodes:
-            node._wait_until_stopped()
-        for node in nodes:
-            self.start_again(node, wait=False)
-        self._deadline = time.monotonic() + self._timeout
-        # A command that precedes the node would take a second to try again.
-        self._wait_for_addresses(nodes)
-        # While a replica is down, nodes serve without ever being ready.
-        while len(nodes) == len(self.nodes) and (missing := self._missing()):
-            self._pause(missing)
+    def prepare_deploy(self, translation: Translation) -> None:
+        """Checks a translation, and gives the nodes large enough slots for it."""
+        self._grow_slots(_source_file.write(translation, self._folder / "next.rs", self.binary))
+        for node in self.nodes:
+            self._configure(node.name)
 
-    def sections_for(self, translation: Translation) -> tuple[dict[str, Any], dict[str, int]]:
-        """Writes and checks a source file. Returns a configuration with large enough slots, and the states' sizes."""
-        # A running node keeps its file, in case this one is refused.
-        path = self._folder / f"actors-{hashlib.sha256(translation.text.encode()).hexdigest()[:12]}.rs"
-        sections = {**self.sections, "actors": {**self.sections.get("actors", {}), "source": path}}
-        needed, state_bytes = _source_file.write(translation, path, self.binary)
-        if needed and not self._slot_bytes:
-            sections["queues"] = {**sections.get("queues", {}), "slot_bytes": needed}
-        return sections, state_bytes
+    def allow_deploys(self) -> None:
+        """A data directory of an earlier release has them turned off. If this fails, the deploy reports why."""
+        for node in [node for node in self.nodes if node.running][:1]:
+            self.ask(node, "cluster", "settings", "deploy=on")
 
-    def configure(self, name: str, sections: Mapping[str, Any]) -> Path:
+    def _set(self, section: str, key: str, value: object) -> None:
+        if value is not None:
+            self.sections = {**self.sections, section: {**self.sections.get(section, {}), key: value}}
+
+    def _grow_slots(self, slot_bytes: int | None) -> None:
+        if slot_bytes and not self._has_fixed_slots:
+            self._set("queues", "slot_bytes", max(slot_bytes, self.sections.get("queues", {}).get("slot_bytes", 0)))
+
+    def _stored_program(self) -> Any:
+        """Returns the revisions in the data directory if a node runs one, and makes the slots large enough for it."""
+        program = self._command("program", "--local") if self.data_dir.exists() else {}
+        if program.get("current") is None:
+            return None
+        text = self._command("program", "source", "--local").get("source", "")
+        if text.startswith(HEADER):
+            (stored := self._folder / "stored.rs").write_text(text, "utf-8")
+            self._grow_slots(_source_file.slot_bytes_of(stored, self.binary))
+        return program
+
+    def _start_stored(self, count: int, program: Any, source: Path | list[type]) -> None:
+        """Starts the stored program, with a configuration that does not name the classes which it lacks."""
+        current = next(each for each in program["revisions"] if each["revision"] == program["current"])
+        names: set[str] = set()
+        if isinstance(source, list):
+            self.prepare_deploy(translation := translate(source))
+            names.update(map(type_name, translation.sites))
+        added = names - {each["name"] for each in current["types"]}
+        wanted = self.sections
+        for key, value in wanted.get("actors", {}).items():
+            if isinstance(value, Mapping):
+                self._set("actors", key, {name: each for name, each in value.items() if name not in added})
+            elif isinstance(value, list | tuple):
+                self._set("actors", key, [name for name in value if name not in added])
+        self._start(count)
+        self.sections, self.pending = wanted, source
+
+    def _start_classes(self, count: int, classes: list[type]) -> None:
+        imported = layouts_file.read(self.data_dir)
+        self.translation = translate(classes, imported=imported)
+        self._grow_slots(_source_file.write(self.translation, path := self._folder / "actors.rs", self.binary))
+        self._set("actors", "source", path)
+        self._start(count)
+        if imported:
+            while self._command("program", "--local").get("current") is None:
+                self._pause("it has not recorded its classes")
+            (self.data_dir / layouts_file.NAME).unlink()
+
+    def _configure(self, name: str) -> Path:
         """Writes the configuration file of a node."""
-        file, named = self._folder / f"{name}.toml", {**sections, "node": {**sections["node"], "name": name}}
+        file, named = self._folder / f"{name}.toml", {**self.sections, "node": {**self.sections["node"], "name": name}}
         file.write_text("".join(f"{_toml(key)} = {_toml(value)}\n" for key, value in named.items()), "utf-8")
         return file
 
@@ -287,7 +316,7 @@ class Processes:
         return self.nodes[-1]
 
     def _run(self, name: str, data_dir: Path, log: Path, *arguments: str) -> "subprocess.Popen[bytes]":
-        command = [str(self.binary), "node", "start", "--json", "--config", str(self.configure(name, self.sections))]
+        command = [str(self.binary), "node", "start", "--json", "--config", str(self._configure(name))]
         # If Python is a service of systemd, its nodes must not report in its name.
         environment = {key: value for key, value in os.environ.items() if key != "NOTIFY_SOCKET"}
         # A node looks for NVRTC among this interpreter's packages.
@@ -369,19 +398,12 @@ class Processes:
             raise self.nodes[0]._failure(f"its cluster was not ready ({missing}); `ready_timeout` gives it longer")
         time.sleep(_POLL_S)
 
-    def refuse_deployed(self) -> None:
-        """Raises if `ringhold deploy` has chosen the program, because the nodes would then ignore any other."""
-        command = [str(self.binary), "--json", "--data-dir", str(self.data_dir), "program", "--local"]
-        done = subprocess.run(command, stdin=subprocess.DEVNULL, capture_output=True, check=False)
-        if done.returncode == 0 and json.loads(done.stdout).get("deployed"):
-            raise Error(
-                "cannot replace the actors: the cluster runs a revision from `ringhold deploy`. Start it without "
-                "`actors`, and use that command again, or run `ringhold cluster settings deploy=off`"
-            )
-
     def ask(self, node: Node, *arguments: str) -> Any:
         """Runs a `ringhold` command as the operator, and returns its JSON output."""
-        command = [str(self.binary), "--json", "--address", node.address, "--data-dir", str(self.data_dir), *arguments]
+        return self._command("--address", node.address, *arguments)
+
+    def _command(self, *arguments: str) -> Any:
+        command = [str(self.binary), "--json", "--data-dir", str(self.data_dir), *arguments]
         done = subprocess.run(command, stdin=subprocess.DEVNULL, capture_output=True, check=False)
         try:
             return json.loads(done.stdout)

@@ -1,4 +1,4 @@
-"""Writes the translation of classes to a file, for `start` and for the command `ringhold translate`."""
+"""Writes the translation of classes to a file, for `start`, for deploys and for the command `ringhold translate`."""
 
 import argparse
 import importlib.util
@@ -8,8 +8,9 @@ import os
 import subprocess
 import sys
 import traceback
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from pathlib import Path
+from typing import Any
 
 from . import _binary
 from ._schema.classes import is_actor_class, own_members, type_name
@@ -23,14 +24,10 @@ _PAYLOADS = {128: 60, 256: 156, 512: 348, 1024: 732, 2048: 1500, 4096: 3036}
 _ASKER_BYTES = 12
 
 
-def write(translation: Translation, path: Path, binary: Path) -> tuple[int | None, dict[str, int]]:
-    """Writes and checks the file. Returns the `queues.slot_bytes` if it needs more, and each type's bytes of state."""
+def write(translation: Translation, path: Path, binary: Path) -> int | None:
+    """Writes and checks the file. Returns the `queues.slot_bytes` if it needs more than the default."""
     path.write_text(translation.text, "utf-8")
-    done = subprocess.run([binary, "check", "--json", path], stdin=subprocess.DEVNULL, capture_output=True, check=False)
-    try:
-        result = json.loads(done.stdout)
-    except ValueError:
-        raise Error(f"cannot check the translation with `{binary}`: {done.stderr.decode(errors='replace')}") from None
+    result = _check(path, binary)
     if failure := result.get("error"):
         problem = next(iter(failure.get("problems", ())), {"line": 1, "message": failure["message"]})
         origin, text = translation.origins[problem["line"] - 1], f"cannot compile this actor: {problem['message']}"
@@ -38,12 +35,55 @@ def write(translation: Translation, path: Path, binary: Path) -> tuple[int | Non
         error = location.error(text) if location else SourceError(text)
         error.code = failure.get("code", error.code)
         raise error
-    sizes = [(each[f"{part}_bytes"], part, each["name"]) for each in result["actors"] for part in ("message", "reply")]
+    return _slot_bytes(result["actors"], translation.defers)
+
+
+def slot_bytes_of(path: Path, binary: Path) -> int | None:
+    """Returns `queues.slot_bytes` that suffice for an earlier translation, if the default may not."""
+    actors = _check(path, binary).get("actors")
+    try:
+        return _slot_bytes(actors, True) if actors else None
+    except SourceError:
+        return max(_PAYLOADS)
+
+
+def read(path: Path) -> str:
+    try:
+        return path.read_bytes().decode()
+    except (OSError, ValueError) as cause:
+        error = Error(f"cannot read {path}: {getattr(cause, 'strerror', cause)}")
+        error.code = "invalid_argument"
+        raise error from None
+
+
+def message_names(schemas: Iterable[Any]) -> dict[str, list[str]]:
+    """Returns the names of the messages of each type, from their schemas in JSON."""
+    return {each["name"]: [variant["name"] for variant in each["message"]["Enum"]["variants"]] for each in schemas}
+
+
+def report(error: Exception, is_json: bool) -> int:
+    """Prints the error of a command, and returns its exit code."""
+    if is_json:
+        code = getattr(error, "code", None) or "invalid_argument"
+        print(json.dumps({"error": {"code": code, "message": str(error)}}))
+    print(f"error: {error}", file=sys.stderr)
+    return 2
+
+
+def _check(path: Path, binary: Path) -> Any:
+    done = subprocess.run([binary, "check", "--json", path], stdin=subprocess.DEVNULL, capture_output=True, check=False)
+    try:
+        return json.loads(done.stdout)
+    except ValueError:
+        raise Error(f"cannot check the translation with `{binary}`: {done.stderr.decode(errors='replace')}") from None
+
+
+def _slot_bytes(actors: list[Any], defers: bool) -> int | None:
+    sizes = [(each[f"{part}_bytes"], part, each["name"]) for each in actors for part in ("message", "reply")]
     size, part, name = max(sizes)
     for slot_bytes, payload in _PAYLOADS.items():
-        if size + _ASKER_BYTES * translation.defers <= payload:
-            state_bytes = {each["name"]: each["state_bytes"] for each in result["actors"]}
-            return slot_bytes if slot_bytes > _DEFAULT_SLOT_BYTES else None, state_bytes
+        if size + _ASKER_BYTES * defers <= payload:
+            return slot_bytes if slot_bytes > _DEFAULT_SLOT_BYTES else None
     raise SourceError(
         f"a {part} of `{name}` has {size:,} bytes, which no message can hold: "
         "send less, or let clients read the attribute"
@@ -55,14 +95,10 @@ def main(argv: Sequence[str]) -> int:
     arguments = _parser().parse_args(argv)
     output = arguments.output or arguments.file.with_suffix(".rs")
     try:
-        translation = translate(_classes(arguments.file))
+        translation = translate(classes_of(arguments.file))
         slot_bytes = _replace(output, translation)
     except (Error, OSError) as error:
-        code = getattr(error, "code", None) or "invalid_argument"
-        if arguments.json:
-            print(json.dumps({"error": {"code": code, "message": str(error)}}))
-        print(f"error: {error}", file=sys.stderr)
-        return 2
+        return report(error, arguments.json)
     names = sorted(map(type_name, translation.sites))
     if arguments.json:
         print(json.dumps({"file": str(output), "actors": names, "slot_bytes": slot_bytes or _DEFAULT_SLOT_BYTES}))
@@ -86,7 +122,7 @@ def _parser() -> argparse.ArgumentParser:
     return parser
 
 
-def _classes(file: Path) -> list[type]:
+def classes_of(file: Path) -> list[type]:
     """Imports the file, and returns its public classes that have messages, imported ones included."""
     spec = importlib.util.spec_from_file_location(file.stem, file)
     if not (file.is_file() and spec and spec.loader):
@@ -117,7 +153,7 @@ def _replace(output: Path, translation: Translation) -> int | None:
         raise Error(f"cannot write {output}: it exists, and is no translation. Choose another name with --output")
     draft = output.with_name(f".{output.name}.{os.getpid()}")
     try:
-        slot_bytes, _ = write(translation, draft, _binary.find())
+        slot_bytes = write(translation, draft, _binary.find())
         draft.replace(output)
     except OSError as error:
         raise Error(f"cannot write {output}: {error.strerror}") from None

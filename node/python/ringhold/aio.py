@@ -18,16 +18,16 @@ from ._actors import A, BaseActor, BaseActors, Key, Message, Method, P, R, batch
 from ._backends import GPU_TIMEOUT, Backend
 from ._changes import AsyncChanges as Changes
 from ._codec import Codec
-from ._deploy import Deployer
+from ._deploy import BaseCluster
 from ._processes import CLOSING_SETTLE_S, READY_TIMEOUT, ActorTypes, Local, Processes
 from ._producers import AsyncProducer as Producer
 from ._replies import Replies
 from ._schema.classes import type_name
 from ._tables import AsyncSnapshot as Snapshot
 from ._tables import AsyncTable as Table
-from ._tells import Check, FailedTells
+from ._tells import Check
 from .admin import AsyncAdmin as Admin
-from .errors import Deadline, Error
+from .errors import Error
 
 __all__ = [
     "Actor",
@@ -193,13 +193,10 @@ class ClassActors(Actors, Generic[A]):
         return self._handle(self._type, key)
 
 
-class Cluster:
+class Cluster(BaseCluster):
     """A connection to a cluster, from `connect`. Tasks and loops may share it, and it reconnects automatically."""
 
-    def __init__(self, connection: _native.Connection) -> None:
-        self._connection = connection
-        self._actors: dict[str | type, Actors] = {}
-        self._failed_tells = FailedTells(connection)
+    _actors: dict[str | type, Actors]
 
     @property
     def types(self) -> list[str]:
@@ -223,6 +220,13 @@ class Cluster:
             found = self._connection.actor_type(name)
             self._actors[named] = ClassActors(found, named) if isinstance(named, type) else Actors(found)
         return self._actors[named]
+
+    async def deploy(
+        self, cls: type[A], /, *more: type, drop: Iterable[str] = (), rename: Mapping[str, str] | None = None
+    ) -> ClassActors[A]:
+        """Adds or replaces classes as `ringhold.Cluster.deploy` does. The nodes may complete a cancelled deploy."""
+        await asyncio.to_thread(self._deploy, [cls, *more], drop, rename)
+        return await self.actors(cls)
 
     async def producer(self, name: str, /) -> Producer:
         """Opens a named producer as `ringhold.Cluster.producer` does."""
@@ -295,7 +299,14 @@ async def start(
     starting = loop.run_in_executor(None, Processes, nodes, actors, binary, data_dir, config, ready_timeout)
     try:
         processes = await asyncio.shield(starting)
-        return LocalCluster(await _run(processes.connect(timeout)), processes, timeout)
+        cluster = LocalCluster(await _run(processes.connect(timeout)), processes)
+        try:
+            await asyncio.to_thread(cluster._deploy_pending)
+        except Error:
+            # The nodes have run the stored classes, so they need a last checkpoint.
+            await asyncio.to_thread(processes.stop)
+            raise
+        return cluster
     except BaseException:
         # A thread cannot be cancelled, so its nodes are stopped once they are there.
         starting.add_done_callback(lambda done: None if done.exception() else done.result().stop(orderly=False))
@@ -305,10 +316,9 @@ async def start(
 class LocalCluster(Cluster, Local):
     """Nodes that `start` runs, and a connection to them."""
 
-    def __init__(self, connection: _native.Connection, processes: Processes, timeout: float = _connect.TIMEOUT) -> None:
-        Cluster.__init__(self, connection)
+    def __init__(self, connection: _native.Connection, processes: Processes) -> None:
+        Cluster.__init__(self, connection, processes)
         Local.__init__(self, processes)
-        self._timeout, self._deployer = timeout, Deployer(processes)
 
     async def backends(self) -> list[Backend]:
         """Returns where each device runs now, as `ringhold.LocalCluster.backends` does."""
@@ -320,32 +330,12 @@ class LocalCluster(Cluster, Local):
         while not await asyncio.to_thread(wait.poll):
             pass
 
-    async def deploy(self, cls: type[A], /, *more: type) -> ClassActors[A]:
-        """Applies new or edited classes as `ringhold.LocalCluster.deploy` does."""
-        deployer, is_settled = self._deployer, False
-        await asyncio.to_thread(deployer.check, [cls, *more])
-        if not deployer.restarting:
-            await self.flush()
-            with contextlib.suppress(Deadline):
-                await self.settle()
-                is_settled = True
-        if await asyncio.to_thread(deployer.prepare, [cls, *more], is_settled):
-            await super().close()
-            await asyncio.to_thread(deployer.restart)
-            self._connection = deployer.resume(
-                await _run(self._processes.connect(self._timeout)), self._actors.values()
-            )
-            self._failed_tells = FailedTells(self._connection)
-        return await self.actors(cls)
-
     async def close(self) -> None:
         """Flushes all tells, and stops the nodes after a last checkpoint. Removes a temporary data directory."""
-        is_settled = False
         try:
-            if self._processes.keeps_classes:
+            if self._last and self._processes.keeps_data:
                 with contextlib.suppress(Error):
                     await _run(self._connection.settle(CLOSING_SETTLE_S))
-                    is_settled = True
             await super().close()
         finally:
-            await asyncio.to_thread(self._processes.stop, is_settled=is_settled)
+            await asyncio.to_thread(self._processes.stop)

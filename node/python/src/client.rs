@@ -13,6 +13,7 @@ use pyo3::types::PyDict;
 use ringhold_actor::id::ActorId;
 use ringhold_actor::json::TypeNames;
 use ringhold_actor::schema::Schema;
+use ringhold_actor::schema::lineage::Edits;
 use ringhold_actor::suggest;
 use ringhold_client::client::dynamic::{check_owner, with_name};
 use ringhold_client::client::{AskError, Client, Code, Error, Idempotent, Options};
@@ -20,13 +21,14 @@ use ringhold_wire::idempotency::check_key;
 use ringhold_wire::network::RealNetwork;
 use ringhold_wire::tls::{Files, Identity, Role};
 use ringhold_wire::wire::NamedActor;
+use ringhold_wire::wire::program::DeploySource;
 use ringhold_wire::wire::query::FormerMessage;
 
 use crate::call::{Call, Spawned};
 use crate::process::{Local, Process};
 use crate::session::{Learned, Session};
 use crate::values::keys::{self, Key};
-use crate::{batch, errors, values};
+use crate::{batch, deploy, errors, values};
 
 /// Longer times, such as `math.inf`, are cut to this, which a clock can still add.
 const FOR_EVER: Duration = Duration::from_secs(10 * 365 * 24 * 3600);
@@ -111,6 +113,31 @@ impl Connection {
     fn refresh(&self) -> PyResult<Call> {
         let (session, client, process) = (self.session.get()?.clone(), self.client()?, Process::current()?);
         Ok(Call::new(async move { Spawned::new(process, async move { session.refresh(&client).await }).await }, none))
+    }
+
+    /// Returns the hash of the cluster's source file, and the schemas of its types as JSON.
+    fn source_schemas(&self) -> PyResult<Call> {
+        deploy::source_schemas(self.client()?)
+    }
+
+    /// Deploys a source file. The call returns a warning for each kind of message that could not be converted.
+    fn deploy(&self, file: String, text: String, drops: Vec<String>, renames: Vec<(String, String)>) -> PyResult<Call> {
+        deploy::deploy(
+            self.session.get()?.clone(),
+            DeploySource::File { file, text },
+            Edits { drops, renames, is_rollback: false },
+        )
+    }
+
+    /// Returns a new connection if the cluster's layouts differ from those that this one has learned, or else `None`.
+    fn renewed(&self) -> PyResult<Call> {
+        self.client()?;
+        let (session, process) = (self.session.get()?.clone(), Process::current()?);
+        let work = async move { Spawned::new(process, deploy::renewed(session)).await };
+        Ok(Call::new(work, |py, session| {
+            let session = session.map_err(|error| errors::of_client(py, &error))?;
+            session.map(|session| Connection { session: Local::new(session) }).into_py_any(py)
+        }))
     }
 
     fn flush(&self) -> PyResult<Call> {

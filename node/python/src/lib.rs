@@ -6,6 +6,7 @@ mod admin;
 mod batch;
 mod call;
 mod client;
+mod deploy;
 mod errors;
 mod poller;
 mod process;

@@ -103,6 +103,14 @@ impl Session {
         self.types.lock().iter().find(|ty| ty.schema.name == name).cloned()
     }
 
+    /// Returns the addresses of the nodes that the clients use, and the configured ones.
+    pub fn addresses(&self) -> Vec<String> {
+        let mut addresses: Vec<String> = self.clients.lock().iter().map(Client::address).collect();
+        let others: Vec<_> = self.options.addresses.iter().filter(|it| !addresses.contains(it)).cloned().collect();
+        addresses.extend(others);
+        addresses
+    }
+
     pub fn type_names(&self) -> Vec<String> {
         let mut names: Vec<String> = self.types.lock().iter().map(|ty| ty.schema.name.clone()).collect();
         names.sort();
@@ -124,7 +132,7 @@ impl Session {
             return Ok(clients.remove(0));
         }
         let types = self.types.lock().iter().map(|learned| TypeLayout::of(&learned.schema)).collect();
-        let addresses = clients.iter().map(Client::address).chain(self.options.addresses.clone()).collect();
+        let addresses = self.addresses();
         Client::connect(Options { types, addresses, ..self.options.clone() }).await
     }
 

@@ -1,9 +1,11 @@
 """Edited classes on a running cluster, and on stored data."""
 
 import asyncio
-import itertools
 import json
+import re
 import subprocess
+import sys
+import threading
 from collections import deque
 from datetime import timedelta
 
@@ -11,8 +13,7 @@ import pytest
 from waiting import until
 
 import ringhold
-from ringhold._processes import Processes
-from ringhold._translate import History, Pending, translate
+from ringhold._translate import translate
 
 FIRST = """
 class Kind(enum.Enum):
@@ -74,8 +75,15 @@ class Counter(ringhold.Actor):
 """
 
 
-def pids(cluster):
-    return [node.pid for node in cluster.nodes]
+def command(cluster, *arguments):
+    """Runs the package's command line, and returns its JSON."""
+    options = ["--json", "--address", cluster.address, "--data-dir", cluster.data_dir]
+    done = subprocess.run([sys.executable, "-m", "ringhold", *arguments, *options], capture_output=True, check=False)
+    return json.loads(done.stdout)
+
+
+def revision(cluster):
+    return command(cluster, "program")["current"]
 
 
 def test_three_nodes_keep_their_actors_and_timers(load, tmp_path):
@@ -126,28 +134,24 @@ def test_start_converts_stored_actors_and_refuses_a_loss(load, tmp_path, monkeyp
         ringhold.start(actors=versions[2], data_dir=data, config={"node": {"lease": "never"}})
     with ringhold.start(actors=versions[1], data_dir=data, timeout=120) as cluster:
         assert cluster.actors(versions[1])[1].add(1) == 6
-    with pytest.raises(ringhold.SourceError, match="`self.a` is gone"):
+    with pytest.raises(ringhold.SourceError, match="removes `a`"):
         ringhold.start(actors=versions[0], data_dir=data)
-    text = (file := data / "python-layouts.json").read_text()
-    for damaged in ("", "[]", text[:-1], text.replace("pub a:", "pub b:")):
-        file.write_text(damaged)
-        with pytest.raises(ringhold.Error, match="is damaged"):
-            ringhold.start(actors=versions[1], data_dir=data)
+    # The stored program lacks a type that the configuration names.
+    account, config = load(SECOND).Account, {"actors": {"fast": ["account"]}}
+    for count in (7, 8):
+        with ringhold.start(actors=[versions[1], account], data_dir=data, config=config, timeout=120) as cluster:
+            assert (cluster.actors(versions[1])[1].add(1), revision(cluster)) == (count, 3)
 
 
 def test_a_refused_deploy_stops_nothing(load):
     first = load(FIRST).Account
     with ringhold.start(actors=[first], timeout=120) as cluster:
-        ada, before = cluster.actors(first)["ada"], pids(cluster)
+        ada = cluster.actors(first)["ada"]
+        ada.deposit(0)
         ada.promise(timedelta(days=1))
         for old, new, expected in [
-            ("balance", "total", "`self.balance` is gone"),
-            ("bonus", "reward", "pending messages to `Account.bonus`.*when no timers are pending"),
-            (
-                "def bonus(self, cents: ringhold.i32",
-                "def bonus(self, cents: int, times: int = 1",
-                "instead of its default",
-            ),
+            ("balance", "total", "--rename account.balance=total"),
+            ("    kind: Kind\n", "    kind: Kind\n    rate: float = 1.0\n", "`recent.rate` .* instead of its default"),
             ("return self.balance", "print(1)", "cannot call `print`"),
             ("    closing:", "    large: Annotated[list[tuple[int, int, int]], 1_000_000]\n    closing:", "MiB"),
         ]:
@@ -156,13 +160,12 @@ def test_a_refused_deploy_stops_nothing(load):
         with pytest.raises(TypeError, match="subclasses of ringhold.Actor"):
             cluster.deploy("account")
         assert cluster.deploy(first)["ada"].deposit(1) == 1
-        assert ada.deposit(1) == 2 and pids(cluster) == before
+        assert ada.deposit(1) == 2 and revision(cluster) == 1
     with pytest.raises(ringhold.Error, match="was closed"):
         cluster.deploy(first)
 
 
-def test_methods_come_and_go(load, monkeypatch):
-    """Each layout returns, which a node refuses in a list of former versions."""
+def test_methods_come_and_go(load):
     tick = "    def later(self): self.after(1).tick()\n    def tick(self): self.count += 1\n"
     with ringhold.start(timeout=120) as cluster:
         for n, more in enumerate(["", tick, "", tick], 1):
@@ -170,16 +173,6 @@ def test_methods_come_and_go(load, monkeypatch):
             assert counter.add(1) == n
         counter.later()
         until(lambda: counter.count == 5)
-
-        def interrupt(processes, nodes):
-            nodes[0].stop()
-            raise KeyboardInterrupt
-
-        last = load(COUNTER.format(10) + tick).Counter
-        with monkeypatch.context() as patch, pytest.raises(KeyboardInterrupt):
-            patch.setattr(Processes, "restart", interrupt)
-            cluster.deploy(last)
-        assert cluster.deploy(last)[1].add(1) == 15
 
 
 WALLET = """
@@ -231,18 +224,15 @@ def test_dead_letters_and_old_classes_are_converted_or_refused(load):
             client.actors(old)
 
 
-def test_a_restored_backup_refuses_another_class_and_then_starts_with_its_own(load, tmp_path):
+def test_a_restored_backup_starts_with_a_later_class(load, tmp_path):
     old, new = (load(COUNTER.format(1) + more).Counter for more in ("", "    more: int"))
     with ringhold.start(actors=old, timeout=120) as cluster:
         cluster.actors(old)[1].add(5)
         cluster.admin.backup(tmp_path / "backup")
     restore = ["cluster", "restore", tmp_path / "backup", "--data-dir", data := tmp_path / "data"]
     subprocess.run([cluster.binary, *restore], check=True, capture_output=True)
-    with pytest.raises(ringhold.Error, match="did not start: checkpoint .* `counter` has the layout"):
-        ringhold.start(actors=new, data_dir=data)
-    for count, cls in enumerate([old, new], 6):
-        with ringhold.start(actors=cls, data_dir=data, timeout=120) as cluster:
-            assert cluster.actors(cls)[1].add(1) == count
+    with ringhold.start(actors=new, data_dir=data, timeout=120) as cluster:
+        assert (cluster.actors(new)[1].add(1), cluster.actors(new)[1].more) == (6, 0)
 
 
 def test_a_data_directory_runs_its_classes_without_them_and_they_are_deployed_together(load, tmp_path):
@@ -252,35 +242,72 @@ def test_a_data_directory_runs_its_classes_without_them_and_they_are_deployed_to
     edited = load(COUNTER.format(1) + "    more: int").Counter
     with ringhold.start(data_dir=tmp_path / "data", timeout=120) as cluster:
         assert cluster.actors(counter)[1].add(1) == 6
-        assert json.loads((tmp_path / "data/python-layouts.json").read_text())["pending"] == "ANY"
         with pytest.raises(ringhold.Error, match="also runs the type `account`"):
             cluster.deploy(edited)
         assert cluster.deploy(edited, account)[1].add(1) == 7
 
 
-def test_classes_do_not_seem_to_replace_a_revision_that_the_command_line_has_deployed(load, tmp_path):
-    data, file = tmp_path / "data", tmp_path / "counter.rs"
-    edited = load(COUNTER.format(1) + "    more: int").Counter
-    with ringhold.start(actors=load(COUNTER.format(1)).Counter, data_dir=data, timeout=120) as cluster:
-        command = [cluster.binary, "--address", cluster.address, "--data-dir", data]
-        file.write_bytes(subprocess.check_output([*command, "program", "source"]))
-        subprocess.run([*command, "deploy", file], check=True)
-        with pytest.raises(ringhold.Error, match="a revision from `ringhold deploy`"):
-            cluster.deploy(edited)
-    with pytest.raises(ringhold.Error, match="a revision from `ringhold deploy`"):
-        ringhold.start(actors=edited, data_dir=data)
+def test_any_connection_renames_drops_and_reports_a_removed_method(load, caplog):
+    first = load(FIRST).Account
+    text = FIRST.replace("balance", "total").replace("bonus", "reward").replace("    waiting:", "    #")
+    with ringhold.start(actors=first, timeout=120) as cluster:
+        cluster.actors(first)["ada"].deposit(5)
+        cluster.actors(first)["ada"].promise(timedelta(days=1))
+        with ringhold.connect(cluster.address, data_dir=cluster.data_dir, timeout=120) as client:
+            accounts = client.deploy(load(text).Account, rename={"account.balance": "total"}, drop=["account.waiting"])
+            assert accounts["ada"].deposit(1) == accounts["ada"].total == 6
+        assert "could not convert 1 timer with `BonusByClosing`" in caplog.text
+        # The classes that this connection knows must not undo the other one's deploy.
+        with pytest.raises(ringhold.Error, match="also runs the type `account`"):
+            cluster.deploy(load(COUNTER.format(1)).Counter)
+
+
+def test_a_pending_timer_outlives_the_code_that_has_set_it(load, caplog):
+    first = load(FIRST).Account
+    with ringhold.start(actors=first, timeout=120) as cluster:
+        cluster.actors(first)["ada"].promise(timedelta(days=1))
+        cluster.deploy(load(FIRST.replace("self.after(delay, self.closing).bonus(100)", "pass")).Account)
+        assert revision(cluster) == 2 and "could not convert" not in caplog.text
+
+
+def test_a_service_gets_a_field_under_load_is_rolled_back_and_restored(load, tmp_path):
+    first, second = (load(COUNTER.format(1) + more) for more in ("", "    visits: int  # Größe\n"))
+    stop, counts = threading.Event(), []
+
+    def count(counter):
+        while not stop.is_set():
+            counts.append(counter.add(1))
+
+    with ringhold.start(3, actors=first.Counter, timeout=120) as cluster:
+        with ringhold.connect(cluster.address, data_dir=cluster.data_dir, timeout=120) as client:
+            (load_thread := threading.Thread(target=count, args=[client.actors(first.Counter)[1]])).start()
+            try:
+                until(lambda: counts)
+                plan = command(cluster, "deploy", second.__file__)["plan"]
+                assert [(each["actors"], each["changes"][0]["path"]) for each in plan] == [(1, "visits")]
+                assert command(cluster, "program", "source", "--python")["source"].endswith("# Größe\n")
+                assert command(cluster, "deploy", "--rollback")["error"]["code"] == "data_loss"
+                assert command(cluster, "deploy", "--rollback", "--drop", "counter.visits")["revision"] == 3
+                before = len(counts)
+                until(lambda: len(counts) > before)
+            finally:
+                stop.set()
+                load_thread.join()
+        assert counts == list(range(1, len(counts) + 1))
+        cluster.admin.backup(tmp_path / "backup")
+    restore = ["cluster", "restore", tmp_path / "backup", "--data-dir", data := tmp_path / "data"]
+    subprocess.run([cluster.binary, *restore], check=True, capture_output=True)
+    with ringhold.start(data_dir=data, timeout=120) as cluster:
+        assert cluster.actors(first.Counter)[1].count == len(counts)
 
 
 def test_an_actor_that_never_settles_can_be_repaired(load):
     busy = COUNTER.format(1) + "    def spin(self) -> None:\n        self.count = {}\n        {}"
     with ringhold.start(actors=load(busy.format(1, "self.tell(Counter, 1).spin()")).Counter, timeout=120) as cluster:
         cluster.actors("counter")[1].tell("Spin")
-        settle = cluster.settle
-        cluster.settle = lambda: settle(0.2)
-        with pytest.raises(ringhold.SourceError, match="`Counter.spin`.*has settled"):
-            cluster.deploy(load(COUNTER.format(1)).Counter)
-        counter = cluster.deploy(load(busy.format(2, "pass")).Counter)[1]
-        until(lambda: counter.count == 2)
+        with ringhold.connect(cluster.address, data_dir=cluster.data_dir, timeout=15) as client:
+            client.deploy(repaired := load(busy.format(2, "pass")).Counter)
+        until(lambda: cluster.actors(repaired)[1].count == 2)
 
 
 def test_classes_replace_only_samples_without_actors(load):
@@ -291,7 +318,7 @@ def test_classes_replace_only_samples_without_actors(load):
             sample = (await cluster.actors("account"))[1]
             await sample.ask("Deposit", cents=5)
             for cls in (first, counter):
-                with pytest.raises(ringhold.Error, match="the type `account` would be lost"):
+                with pytest.raises(ringhold.Error, match="type `account` has actors"):
                     await cluster.deploy(cls)
             assert (await sample.ask("Read")).cents == 5
         async with await ringhold.aio.start(timeout=120) as cluster:
@@ -305,7 +332,7 @@ def test_classes_replace_only_samples_without_actors(load):
 def test_deploy_needs_checkpoints_and_the_configuration_must_fit(load):
     counter, second = load(COUNTER.format(1)).Counter, load(SECOND).Account
     with ringhold.start(config={"checkpoints": {"enabled": "off"}}) as cluster:
-        with pytest.raises(ringhold.Error, match="without checkpoints"):
+        with pytest.raises(ringhold.Error, match="makes no checkpoints"):
             cluster.deploy(counter)
     config = {"queues": {"slot_bytes": 128}, "limits": {"memory_bytes": 2**30}}
     with ringhold.start(actors=counter, config=config, timeout=120) as cluster:
@@ -371,31 +398,27 @@ LOST = [
 ]
 
 
-def edited(load, *edits, pending=Pending.NONE):
-    """Translates each list of attributes after the one before."""
-    history = History()
-    for attributes in edits:
-        lines = "".join(f"    {line}\n" for line in attributes)
-        module = load(f"{TYPES}class It(ringhold.Actor):\n{lines}    def go(self) -> None: pass")
-        translation = translate([module.It], history=history)
-        history = History(translation.layouts, pending)
-    return translation
+def with_attributes(load, attributes):
+    lines = "".join(f"    {line}\n" for line in attributes)
+    return load(f"{TYPES}class It(ringhold.Actor):\n{lines}    def go(self) -> None: pass").It
 
 
-@pytest.mark.parametrize(("old", "new"), LOST)
-def test_a_loss_names_the_attribute(old, new, load):
-    with pytest.raises(ringhold.SourceError, match="cannot keep the actors of `It`, because .*`self.it") as raised:
-        edited(load, [f"it: {old}"], [f"it: {new}"])
-    assert str(raised.value).endswith(f"it: {new}")
+def test_the_nodes_convert_exactly_the_changes_that_lose_nothing(load):
+    changes = KEPT + LOST
+    old, new = (with_attributes(load, [f"a{n}: {pair[side]}" for n, pair in enumerate(changes)]) for side in (0, 1))
+    with ringhold.start(actors=old, timeout=120) as cluster:
+        cluster.actors(old)[1].go()
+        with pytest.raises(ringhold.SourceError) as raised:
+            cluster.deploy(new)
+        lost = {int(number) for number in re.findall(r"--drop it\.a(\d+)", str(raised.value))}
+        assert [changes[n] for n in sorted(lost)] == LOST
+        cluster.deploy(new, drop=[f"it.a{n}" for n in lost])[1].go()
+        for key in ("uuid.UUID", "Annotated[str, 36]"):
+            with pytest.raises(ringhold.SourceError, match="changes the keys"):
+                cluster.deploy(with_attributes(load, [f"key: {key}"]))
 
 
-def test_a_node_accepts_every_change_that_the_translator_does(load, tmp_path):
-    old, new = ([f"a{n}: {pair[side]}" for n, pair in enumerate(KEPT)] for side in (0, 1))
-    edits = [old, new, new[::-1], new, *([*new, *(f"b{n}: bool" for n in range(count))] for count in range(5))]
-    ringhold._source_file.write(edited(load, *edits), tmp_path / "it.rs", ringhold._binary.find())
-
-
-def test_a_key_can_only_grow(load):
-    for old, new in itertools.permutations(["int", "uuid.UUID", "Annotated[str, 36]"], 2):
-        with pytest.raises(ringhold.SourceError, match="`key` was"):
-            edited(load, [f"key: {old}"], [f"key: {new}"])
+def test_a_translation_names_the_fields_that_must_not_start_at_zero(load):
+    cls = with_attributes(load, ["a: Rated | None", "b: Small | Named | None", "c: tuple[int, uuid.UUID] | None"])
+    marks = [line.split()[-1] for line in translate([cls]).text.splitlines() if line.startswith("//@ required")]
+    assert marks == ["it.a.rate", "it.b.Named.who", "it.c.1"]

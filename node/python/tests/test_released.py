@@ -1,6 +1,5 @@
 """This release opens the data of Python actors that b5156826 stored: see node/tests/released."""
 
-import json
 import subprocess
 from pathlib import Path
 
@@ -43,17 +42,35 @@ def check_accounts(cluster, module):
     assert accounts["bob"].deposit(1) == 4
 
 
-def test_the_same_class_keeps_its_layouts(load, data):
-    stored = json.loads((data / "python-layouts.json").read_text())["types"]
+def test_the_stored_layouts_are_imported_once(load, data):
+    text = (file := data / "python-layouts.json").read_text()
     same = load(SECOND)
+    for damaged in ("", "[]", text[:-1], text.replace("pub note:", "pub mote:")):
+        file.write_text(damaged)
+        with pytest.raises(ringhold.Error, match="is damaged"):
+            ringhold.start(actors=same.Account, data_dir=data)
+    file.write_text(text)
     with ringhold.start(actors=same.Account, data_dir=data, timeout=120) as cluster:
         check_accounts(cluster, same)
-    assert json.loads((data / "python-layouts.json").read_text())["types"] == stored
+    assert not file.exists()
+    later = load(SECOND + "    visits: int\n")
+    with ringhold.start(actors=later.Account, data_dir=data, timeout=120) as cluster:
+        assert cluster.actors(later.Account)["bob"].deposit(1) == 5
 
 
 def test_a_changed_class_is_compared_with_the_stored_layouts(load, data):
-    with pytest.raises(ringhold.SourceError, match="`self.note` is gone"):
+    with pytest.raises(ringhold.SourceError, match=r"\.note` is gone"):
         ringhold.start(actors=load(FIRST).Account, data_dir=data)
+    with pytest.raises(ringhold.SourceError, match="`key` was"):
+        ringhold.start(actors=load(SECOND.replace("Annotated[str, 8]", "uuid.UUID")).Account, data_dir=data)
     wider = load(SECOND.replace("    balance: int\n", "    visits: int\n    balance: int\n"))
     with ringhold.start(actors=wider.Account, data_dir=data, timeout=120) as cluster:
         check_accounts(cluster, wider)
+
+
+def test_a_parameter_with_a_default_is_not_imported_as_zero(load, data):
+    later = load(SECOND.replace("self, cents: ringhold.i32", "self, cents: ringhold.i32, times: int = 1"))
+    with ringhold.start(actors=later.Account, data_dir=data, timeout=120) as cluster:
+        check_accounts(cluster, later)
+        with pytest.raises(ringhold.Error, match="in the message `Deposit`"):
+            cluster.actors(load(SECOND).Account)

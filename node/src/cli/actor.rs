@@ -122,15 +122,15 @@ fn send(
 ) -> Result<u8, Failure> {
     // Invalid JSON is reported even if no node answers. Only the node knows the type of the key.
     let message = message(&args.message)?;
-    let work = async |admin: &Admin, stop: &mut Stop| {
-        let types = admin.actor_types().await?;
-        let found = find_type(&types, &args.actor.type_name)?;
+    let work = async |admin: &Admin, types: &[ActorType], stop: &mut Stop| {
+        let found = find_type(types, &args.actor.type_name)?;
         let key = parse_key(found, &args.actor.key)?;
-        let payload = encode(found, &key, &message, &type_names(&types), admin.client().welcome().payload_bytes_max)?;
-        stop.or_unknown(deliver(admin, &types, (ActorId::new(found.type_id, key.key), key), &payload)).await
+        let payload = encode(found, &key, &message, &type_names(types), admin.client().welcome().payload_bytes_max)?;
+        stop.or_unknown(deliver(admin, types, (ActorId::new(found.type_id, key.key), key), &payload)).await
     };
     Stop::around(output, |stop| {
-        connect::run_with(globals, |options| connect::as_sender(options, tenant), async |admin| work(admin, stop).await)
+        let adjust = |options: &mut _| connect::as_sender(options, tenant);
+        connect::run_sender(globals, &args.actor.type_name, adjust, async |admin, types| work(admin, types, stop).await)
     })
 }
 

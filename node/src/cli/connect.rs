@@ -9,12 +9,14 @@ use std::time::Duration;
 
 use ringhold_wire::network::RealNetwork;
 use ringhold_wire::tls::{Files, Identity, Role};
+use ringhold_wire::wire::TypeLayout;
 use tokio::runtime::Runtime;
 use tokio::time::{Instant, timeout};
 
 use super::exit::{self, Failure};
 use super::{Globals, config};
-use crate::client::admin::Admin;
+use crate::client::admin::{ActorType, Admin};
+use crate::client::dynamic::find_type;
 use crate::client::{Client, Code, Error, Options, in_trace};
 use crate::config::{Format, Log};
 use crate::runtime::logs;
@@ -36,6 +38,32 @@ pub fn run_with<T>(
     work: impl AsyncFnOnce(&Admin) -> Result<T, Failure>,
 ) -> Result<T, Failure> {
     run_or(globals, adjust, work, |error| Err(error.into()))
+}
+
+/// Like [`run_with`], for a command that sends messages to the actors of one type. `work` also gets the node's types.
+///
+/// The client connects again, and names the layout that it has learned. Otherwise the nodes could not convert its messages after a deploy.
+pub fn run_sender<T>(
+    globals: &Globals,
+    type_name: &str,
+    adjust: impl FnOnce(&mut Options),
+    work: impl AsyncFnOnce(&Admin, &[ActorType]) -> Result<T, Failure>,
+) -> Result<T, Failure> {
+    let mut sender = options(globals)?;
+    adjust(&mut sender);
+    let scout = Options { admin: true, ..sender.clone() };
+    let send = async |scout: &Admin| {
+        let types = scout.actor_types().await?;
+        let found = find_type(&types, type_name)?;
+        sender.types.push(TypeLayout { name: found.schema.name.clone(), layout_hash: found.layout_hash });
+        let _ = timeout(CLOSE_TIMEOUT, scout.client().clone().close()).await;
+        let (budget, began) = (scout.time_left(), Instant::now());
+        let client = Client::connect(sender).await?;
+        let result = work(&client.admin().with_budget(budget.saturating_sub(began.elapsed())), &types).await;
+        let _ = timeout(CLOSE_TIMEOUT, client.close()).await;
+        result
+    };
+    run_with(globals, |options| *options = scout, send)
 }
 
 /// Like [`run_with`], for commands that treat a failure to connect as an answer.

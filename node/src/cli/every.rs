@@ -13,7 +13,7 @@ use super::output::{Output, counted};
 use super::stop::Stop;
 use super::{Globals, connect};
 use crate::client::Code;
-use crate::client::admin::Admin;
+use crate::client::admin::{ActorType, Admin};
 use crate::client::dynamic::{encode, find_type, no_key, type_names};
 
 /// An encoded message for every actor of a type.
@@ -109,15 +109,15 @@ fn send(
     deliver: impl AsyncFnOnce(&Broadcast<'_>, &mut Stop) -> Result<u8, Failure>,
 ) -> Result<u8, Failure> {
     let message = message(&args.message)?;
-    let work = async |admin: &Admin, stop: &mut Stop| {
-        let types = admin.actor_types().await?;
-        let (found, bytes_max) = (find_type(&types, &args.type_name)?, admin.client().welcome().payload_bytes_max);
-        let payload = encode(found, &no_key(found), &message, &type_names(&types), bytes_max)?;
+    let work = async |admin: &Admin, types: &[ActorType], stop: &mut Stop| {
+        let (found, bytes_max) = (find_type(types, &args.type_name)?, admin.client().welcome().payload_bytes_max);
+        let payload = encode(found, &no_key(found), &message, &type_names(types), bytes_max)?;
         let is_committed = admin.may_be_committed(found.type_id).await?;
         deliver(&Broadcast { admin, of: &found.schema, payload: &payload, is_committed }, stop).await
     };
     let tenant = args.of.tenant.as_deref();
     Stop::around(output, |stop| {
-        connect::run_with(globals, |options| connect::as_sender(options, tenant), async |admin| work(admin, stop).await)
+        let adjust = |options: &mut _| connect::as_sender(options, tenant);
+        connect::run_sender(globals, &args.type_name, adjust, async |admin, types| work(admin, types, stop).await)
     })
 }

@@ -18,7 +18,7 @@ use crate::node::preflight;
 /// How many compiled texts are kept for reuse.
 const KEPT_MAX: usize = 2;
 
-/// Compiles a text beside the binary's types, and reads the section `actors` of the configuration file again.
+/// Compiles a text beside the binary's types, and reads the configuration file again.
 #[derive(Clone)]
 pub(super) struct SourceLoader {
     /// `None` if the node ignores its cluster's program.
@@ -48,7 +48,7 @@ impl SourceLoader {
         compiled.push(registry.clone());
         let settings = preflight::load_settings(self.config_file.as_deref(), &self.overrides, &registry);
         let settings = settings.map_err(|why| Failed::new(Code::Conflict, why.to_string()))?;
-        Ok(Loaded { registry, actors: settings.into_config().actors })
+        Ok(Loaded::new(registry, settings.config()))
     }
 }
 

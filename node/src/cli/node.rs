@@ -151,7 +151,7 @@ pub(super) fn start(
             overrides: overrides.clone(),
             compiled: Arc::default(),
         };
-        let loaded = Loaded { registry: Arc::new(registry), actors: settings.config().actors.clone() };
+        let loaded = Loaded::new(Arc::new(registry), settings.config());
         let deployer = Deployer::new(Box::new(loader), loaded, is_deployed);
         serve(Run { settings, deployer, opened, has_retried: false, signals, service }, reporter, output).await
     });

@@ -17,6 +17,9 @@ use crate::client::{self, Code};
 use crate::config::Location;
 use crate::runtime::time::utc;
 
+/// Starts the comments in which the Python package's `deploy` stores each line of the original file.
+const PYTHON_LINE: &str = "//@ python ";
+
 #[derive(Args)]
 pub(super) struct Options {
     #[command(subcommand)]
@@ -37,14 +40,18 @@ enum Command {
     Source {
         /// The revision's number [default: the newest that a node runs]
         revision: Option<u32>,
+
+        /// Print the Python file from which the revision was deployed, instead of its translation
+        #[arg(long)]
+        python: bool,
     },
 }
 
 pub(super) fn run(options: &Options, globals: &Globals, output: Output) -> Result<u8, Failure> {
     let show = |state: &State| match options.command {
         None => show_revisions(&state.program(), output),
-        Some(Command::Source { revision }) => {
-            show_source(&state.find_source(revision).map_err(client::Error::Failed)?, output)
+        Some(Command::Source { revision, python }) => {
+            show_source(state.find_source(revision).map_err(client::Error::Failed)?, python, output)
         }
     };
     if let Some(from) = &options.backup {
@@ -55,7 +62,9 @@ pub(super) fn run(options: &Options, globals: &Globals, output: Output) -> Resul
     }
     let shown = connect::run(globals, async |admin| match options.command {
         None => show_revisions(&admin.program().await?, output),
-        Some(Command::Source { revision }) => show_source(&admin.program_source(revision).await?, output),
+        Some(Command::Source { revision, python }) => {
+            show_source(admin.program_source(revision).await?, python, output)
+        }
     });
     shown.map_err(|failure| match failure.code {
         exit::UNREACHABLE => failure.and("with `--local`, the command reads the data directory instead"),
@@ -99,8 +108,15 @@ fn show_revisions(program: &Program, output: Output) -> Result<u8, Failure> {
 }
 
 /// A file or a pipe receives the exact text. A terminal must not interpret its control characters.
-fn show_source(source: &RevisionSource, output: Output) -> Result<u8, Failure> {
-    output.result(source_json(source), || {
+fn show_source(mut source: RevisionSource, is_python: bool, output: Output) -> Result<u8, Failure> {
+    if is_python {
+        source.text = source.text.split_inclusive('\n').filter_map(|line| line.strip_prefix(PYTHON_LINE)).collect();
+        if source.text.is_empty() {
+            let text = "cannot print the Python: this revision has none, because it was not deployed from a `.py` file";
+            return Err(Failure::coded(Code::NotFound, text));
+        }
+    }
+    output.result(source_json(&source), || {
         if stdout().is_terminal() {
             source.text.lines().map(|line| printable(&line.replace('\t', "    ")) + "\n").collect()
         } else {

@@ -101,8 +101,8 @@ impl Loader for Players {
 }
 
 /// Creates the deployer of a new process, which has found this revision on its disk. The registry lacks the players.
-pub fn deployer(registry: Registry, actors: config::Actors, found: Option<RevisionSource>) -> Arc<Deployer> {
-    let loader = Players(Loaded { registry: Arc::new(registry), actors });
+pub fn deployer(registry: Registry, config: &config::Config, found: Option<RevisionSource>) -> Arc<Deployer> {
+    let loader = Players(Loaded::new(Arc::new(registry), config));
     let is_deployed = found.as_ref().is_some_and(|found| found.is_deployed);
     let first = SourceText { file: FILE.into(), text: FIRST.into(), lineage: Vec::new() };
     let loaded = loader.with_text(found.map_or(first, SourceText::from));
@@ -159,9 +159,8 @@ pub async fn deploy(world: &Arc<World>, Deploy { edition, is_broken, trouble }: 
         if failures.is_empty() == is_broken {
             return Err(format!("edition {edition} came to the failures {failures:?}"));
         }
-        if is_broken
-            && let [why, ..] = &deploy_once(world, &client, DeploySource::Rollback(None), Edits::default()).await?[..]
-        {
+        let undo = Edits { is_rollback: true, ..Edits::default() };
+        if is_broken && let [why, ..] = &deploy_once(world, &client, DeploySource::Rollback(None), undo).await?[..] {
             return Err(format!("a rollback has failed: {why}"));
         }
         Ok(())

@@ -85,13 +85,16 @@ pub fn player(text: &str) -> ActorType {
     }
 }
 
-/// Returns the layout that follows that of a text, and the edits that lead to it. The return to the first one undoes the renames.
+/// Returns the layout that follows that of a text, and the edits that lead to it.
 pub fn after(text: &str) -> (u8, Edits) {
-    let renames = [("player.passes", "touches"), ("player.Pass", "Kick"), ("player.Pass.left", "more")];
-    let renames = renames.map(|(path, name)| (path.into(), name.into())).into();
+    let edits = |drops: &[&str], renames: &[(&str, &str)]| Edits {
+        drops: drops.iter().map(|path| format!("player.{path}")).collect(),
+        renames: renames.iter().map(|(path, name)| (format!("player.{path}"), (*name).into())).collect(),
+        is_rollback: false,
+    };
     match layout(text) {
         0 => (1, Edits::default()),
-        1 => (2, Edits { drops: vec!["player.last_rally".into()], renames }),
-        _ => (0, Edits::default()),
+        1 => (2, edits(&["last_rally"], &[("passes", "touches"), ("Pass", "Kick"), ("Pass.left", "more")])),
+        _ => (0, edits(&[], &[("touches", "passes"), ("Kick", "Pass"), ("Kick.more", "left")])),
     }
 }

@@ -383,7 +383,7 @@ impl Site {
             if cluster::is_member(&environment.storage.control)? {
                 found = node::find_program(&config, &environment, &reporter.reports().waits_for).await?;
             }
-            self.state.lock().deployer = Some(deploys::deployer(registry, config.actors.clone(), found));
+            self.state.lock().deployer = Some(deploys::deployer(registry, &config, found));
         }
         let deployer = self.state.lock().deployer.clone().expect("it was just made");
         deployer.start(&config.into(), environment, reporter).await

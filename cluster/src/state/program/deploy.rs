@@ -46,6 +46,8 @@ pub struct Activation {
     pub is_rollback: bool,
     pub revision: NewRevision,
     pub types: NodeTypes,
+    /// See [`Deployment::plan`].
+    pub plan: Vec<u8>,
     /// The incarnation of every member before the checks. A node that has started since may not pass them.
     pub runs: BTreeMap<NodeNumber, u64>,
 }
@@ -57,6 +59,8 @@ pub struct Deployment {
     /// The revision that a rollback returns to. After a rollback it is the deployed one, so that a repeated rollback does nothing.
     pub rollback: Option<u32>,
     types: NodeTypes,
+    /// The encoded plan, for a client that repeats its request because the switch has closed its connection. It may be empty.
+    pub plan: Vec<u8>,
 }
 
 impl State {
@@ -150,7 +154,7 @@ impl State {
     }
 
     pub(in crate::state) fn activate(&mut self, activation: Activation) -> Result<Outcome, Refused> {
-        let Activation { id, replaces, is_rollback, revision, types, runs } = activation;
+        let Activation { id, replaces, is_rollback, revision, types, plan, runs } = activation;
         if self.deployment().is_some_and(|deployment| deployment.id == id) {
             return Ok(Outcome::Done);
         }
@@ -160,7 +164,7 @@ impl State {
         }
         let number = self.newest_revision().saturating_add(1);
         let rollback = if is_rollback { Some(number) } else { self.current_revision() };
-        let encoded = wire::encode(&Deployment { id, rollback, types }).expect("it is smaller than its command");
+        let encoded = wire::encode(&Deployment { id, rollback, types, plan }).expect("it is smaller than its command");
         self.remove_entries(DEPLOYED);
         self.insert_entry(DEPLOYED, number.into(), &encoded[LENGTH_BYTES..], 0);
         self.add_revision(number, revision);

@@ -180,6 +180,7 @@ fn activation(state: &State, id: u64, source: &str) -> Activation {
         is_rollback: false,
         revision: text(source),
         types: types_of(source),
+        plan: Vec::new(),
         runs: state.nodes.iter().map(|(node, member)| (*node, member.incarnation)).collect(),
     }
 }

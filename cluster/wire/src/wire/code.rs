@@ -191,6 +191,8 @@ codes! {
     144 InvalidSource "invalid_source" => Error, 400 invalid, 2, Useless;
     /// A source file of actors is too large or too deeply nested, or checking it takes too much time or memory.
     145 SourceLimit "source_limit" => Error, 400 invalid, 2, Useless;
+    /// A deploy would lose stored actors, or values of their fields.
+    146 DataLoss "data_loss" => Error, 409 conflict, 1, Useless;
 }
 
 impl Code {

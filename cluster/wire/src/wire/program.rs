@@ -91,7 +91,7 @@ pub struct Deployed {
     pub revision: Revision,
     /// False if this text was deployed already.
     pub is_new: bool,
-    /// The types whose layout changes, by name. It is empty if the request was a repetition.
+    /// The types whose layout changes, by name.
     pub plan: BTreeMap<String, TypePlan>,
 }
 

@@ -18,7 +18,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::{Duration, Instant};
 
-use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim, Pod, Secret};
+use k8s_openapi::api::core::v1::{ConfigMap, PersistentVolume, PersistentVolumeClaim, Pod, Secret};
 use kube::api::{ApiResource, DeleteParams, DynamicObject, GroupVersionKind, ListParams, Patch, PatchParams};
 use kube::{Api, Client, ResourceExt};
 use serde_json::{Value, json};
@@ -268,6 +268,51 @@ impl World {
         self.until_settled(3).await;
         let state = self.ask("client", &["actor", "ask", "account", "alice", "Read"]).await;
         assert_eq!((state["Balance"]["cents"].as_u64(), &self.status().await["id"]), (Some(balance), &id));
+
+        step("a program is deployed whenever its ConfigMap changes");
+        self.program().await;
+    }
+
+    async fn program(&self) {
+        let maps: Api<ConfigMap> = Api::default_namespaced(self.client.clone());
+        let set = async |field: &str, rename: &str| {
+            let text = format!(
+                "#[ringhold::actor]
+                pub mod account {{
+                    pub struct State {{ pub {field}: u32 }}
+                    pub enum Message {{ Visit }}
+                    pub enum Reply {{ Is {{ count: u32 }} }}
+                    pub fn handle(state: &mut State, _message: Message, ctx: &mut Context) {{
+                        state.{field} += 1;
+                        ctx.reply(Reply::Is {{ count: state.{field} }});
+                    }}
+                }}"
+            );
+            let map = json!({"apiVersion": "v1", "kind": "ConfigMap", "data": {"bank.rs": text, "rename": rename}});
+            maps.patch("bank", &PatchParams::apply("test"), &Patch::Apply(map)).await.unwrap();
+        };
+        let until_refused = async |why: &str| {
+            self.until(why, async |world| world.status().await["summary"].to_string().contains(why)).await;
+            assert_eq!(self.condition("Degraded").await["reason"], "DeployFailed");
+        };
+        let visit_in = async |revision: u32| {
+            self.until("the revision", async |world| {
+                world.try_asking("nodes", &["program"]).await.1["current"] == revision
+                    && world.condition("Degraded").await["status"] == "False"
+            })
+            .await;
+            self.ask("client", &["actor", "ask", "account", "1", "Visit"]).await["Is"]["count"].clone()
+        };
+        self.change(json!({"program": {"configMap": "bank"}})).await;
+        until_refused("does not exist").await;
+        self.ask("nodes", &["actor", "delete", "account", "--all", "--yes"]).await;
+        let pods = self.names().await;
+        set("visits", "").await;
+        assert_eq!(visit_in(1).await, 1);
+        set("count", "").await;
+        until_refused("--rename account.visits=count").await;
+        set("count", "account.visits=count").await;
+        assert_eq!((visit_in(2).await, self.names().await), (json!(2), pods));
     }
 
     async fn gateway(&self, balance: u64) {

@@ -7,7 +7,6 @@ Every expression becomes statements, which do all that can fault or has an effec
 Read `code` first, then `values`, `expressions` and `statements`. `program` assembles the file.
 """
 
-from .program import HEADER, Translation, translate
-from .versions import History, Pending
+from .program import HEADER, SOURCE_BYTES_MAX, Translation, translate
 
-__all__ = ["HEADER", "History", "Pending", "Translation", "translate"]
+__all__ = ["HEADER", "SOURCE_BYTES_MAX", "Translation", "translate"]

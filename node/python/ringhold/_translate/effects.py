@@ -177,8 +177,6 @@ def send(s: Scope, call: ast.Call, how: str) -> Value:
         s.emit(f"ctx.forward({sent});")
         return NOTHING
     delay = given.get("delay") or given.get("after") or NOTHING
-    if delay.type != t.NONE:
-        receiver.delayed.add(chosen.name)
     return by_case(s, delay, partial(_emit_send, s, sent), t.NONE)
 
 

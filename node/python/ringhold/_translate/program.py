@@ -5,7 +5,7 @@ from __future__ import annotations
 import inspect
 import os
 import re
-from collections.abc import Iterable
+from collections.abc import Collection, Iterable, Mapping
 from dataclasses import dataclass
 from types import FunctionType
 from typing import TypeVar
@@ -14,11 +14,11 @@ from .._schema import types as t
 from .._schema.classes import Message, describe, read_signature
 from .._schema.source import Location, Unsupported, blamed, blamed_on, location_of
 from ..errors import SourceError
-from . import declarations, effects, numbers, sequences, statements, versions
+from . import declarations, effects, layouts_file, numbers, required, sequences, statements
 from .code import NOTHING, Code, Names, Site, Value, plain
+from .layouts_file import Layout
 from .statements import Function
 from .values import OVERFLOW, literal
-from .versions import History, Layout
 
 _T = TypeVar("_T", bound=t.Type)
 
@@ -27,7 +27,7 @@ _TAKEN_MODULES = t.KEYWORDS | t.UNUSABLE | {_SHARED, "ringhold", "std", "core", 
 HEADER = "// Translated from Python by `ringhold translate`. Edit the Python, and translate it again."
 _LINTS = "#[allow(warnings, clippy::all)]"
 _QUOTED_MAX = 100
-_SOURCE_BYTES_MAX = 256 << 10
+SOURCE_BYTES_MAX = 256 << 10
 # The exceptions for the faults that have no text in the source.
 _CAUSES = [
     f"//@ cause overflow = {OVERFLOW}",
@@ -45,8 +45,6 @@ class Translation:
     origins: list[Origin]
     sites: dict[type, list[Site]]
     """The places where each class can fault. It includes the classes that the given ones send to."""
-    layouts: dict[str, list[Layout]]
-    """The history of each actor type, including this translation."""
     defers: bool
     """Whether a message or a reply may travel with an asker."""
 
@@ -76,19 +74,25 @@ class Variant:
         return (*signature.parameters, (name, of))
 
 
-def translate(classes: Iterable[type], others: Iterable[type] = (), history: History | None = None) -> Translation:
+def translate(
+    classes: Iterable[type],
+    others: Iterable[type] = (),
+    running: Mapping[str, Collection[str]] | None = None,
+    imported: Mapping[str, list[Layout]] | None = None,
+) -> Translation:
     """Translates classes of actors, and all that they send to. Raises `SourceError`.
 
     Args:
         others: Classes to add, unless the translation has an actor type of their name by then.
-        history: The layouts that stored actors may have.
+        running: The names of the messages that each type has in the cluster now.
+        imported: Layouts to declare as former versions.
     """
     program = _Program()
     try:
         program.add(classes)
         for cls in others:
             program.add([] if describe(cls).name in program.modules else [cls])
-        return program.finish(history or History())
+        return program.finish(running or {}, imported or {})
     except SourceError as error:
         # The frames of the translator would only hide the user's line.
         raise error.with_traceback(None) from None
@@ -125,27 +129,27 @@ class _Program:
                     f"two different types are named `{part}`: rename one, or run the cells that use it again"
                 )
 
-    def finish(self, history: History) -> Translation:
-        modules, layouts = [self.modules[name] for name in sorted(self.modules)], dict(history.layouts)
-        for module in modules:
-            module.keep_timers(history)
-            layouts[module.actor.name] = versions.updated(module, history)
-        actors = [line for module in modules for line in module.lines(layouts[module.actor.name])]
+    def finish(self, running: Mapping[str, Collection[str]], imported: Mapping[str, list[Layout]]) -> Translation:
+        modules = [self.modules[name] for name in sorted(self.modules)]
+        for name, module in self.modules.items():
+            module.keep_timers(imported[name][-1]["messages"] if name in imported else running.get(name, ()))
+        actors = [line for module in modules for line in module.lines(imported.get(module.actor.name, []))]
         shared = [line for name in sorted(self._types) for line in declarations.value_type(self._types[name])]
         code = "\n".join(text for text, _ in actors)
         for name, helper in numbers.HELPERS.items():
             if f"{name}(" in code:
                 code += helper
                 shared += [line.strip() for line in helper.strip().splitlines()]
-        head = [HEADER, *_CAUSES, "", "#[ringhold::shared]", _LINTS, f"pub mod {_SHARED} {{", *shared, "}"]
+        marks = [f"//@ required {each.actor.name}.{path}" for each in modules for path in required.paths(each)]
+        head = [HEADER, *_CAUSES, *marks, "", "#[ringhold::shared]", _LINTS, f"pub mod {_SHARED} {{", *shared, "}"]
         lines = [*((text, None) for text in head), *actors]
         text = "\n".join(_indented(text for text, _ in lines)) + "\n"
-        if len(text.encode()) > _SOURCE_BYTES_MAX:
+        if len(text.encode()) > SOURCE_BYTES_MAX:
             # Without indentation and quoted Python, the file may still be within a node's limit.
             text = "".join(re.sub(r"^(//@ line \d+).*", r"\1", line) + "\n" for line, _ in lines)
         sites = {each.cls: list(each.sites) for each in modules}
         defers = any(function and function.defers for each in modules for function in each.functions.values())
-        return Translation(text, [origin for _, origin in lines], sites, layouts, defers)
+        return Translation(text, [origin for _, origin in lines], sites, defers)
 
 
 class Module:
@@ -158,8 +162,6 @@ class Module:
         self.sites: dict[Site, None] = {}
         self.functions: dict[tuple[FunctionType, t.Type | bool], Function | None] = {}
         """`None` marks a function that is being translated."""
-        self.delayed: set[str] = set()
-        """The variants that are sent with a delay."""
         self._program = program
         self._names = Names()
         self._receivers: set[str] = set()
@@ -201,11 +203,13 @@ class Module:
         plain_count, variants = len(self.actor.messages), list(self._variants.values())
         return variants[:plain_count] + sorted(variants[plain_count:], key=lambda each: each.name)
 
-    def keep_timers(self, history: History) -> None:
-        """Keeps the variants of pending timers that the class no longer sets."""
-        for each in history.waiting(self.actor.name).values():
-            if each["method"] in self.actor.messages and (each["timer"], t.TIMER) in self.actor.state:
-                self.variant(self.actor.messages[each["method"]], each["timer"])
+    def keep_timers(self, running: Collection[str]) -> None:
+        """Keeps the running variants for timers that the class no longer sets, because some may be pending."""
+        for timer in (name for name, of in self.actor.state if of == t.TIMER):
+            for message in self.actor.messages.values():
+                variant = Variant(message, timer, None)
+                if variant.name in running:
+                    self._variants.setdefault(variant.name, variant)
 
     def function(self, function: FunctionType, is_method: bool, receiver: t.Type | None) -> Function:
         key = (function, receiver or is_method)
@@ -221,8 +225,9 @@ class Module:
             raise Unsupported(f"`{function.__name__}` calls itself: write a loop, or send a message")
         return found
 
-    def lines(self, layouts: list[Layout]) -> list[tuple[str, Origin]]:
-        actor, variants, version = self.actor, self.variants(), layouts[-1]["version"]
+    def lines(self, imported: list[Layout]) -> list[tuple[str, Origin]]:
+        actor, variants = self.actor, self.variants()
+        version, former_versions = layouts_file.declare(self, imported)
         options = f', name = "{actor.name}"' * (self.name != actor.name) + f", version = {version}" * (version > 1)
         head = ["", *_about(self.cls), f"#[ringhold::actor(key = {actor.key.rust}{options})]", _LINTS]
         head += [f"pub mod {self.name} {{", f"use super::{_SHARED}::*;"]
@@ -236,7 +241,7 @@ class Module:
         head += ["pub fn handle(state: &mut State, message: Message, ctx: &mut Context) {", "match message {"]
         head += [*(line for each in variants for line in self._arm(each)), "}", "}"]
         functions = [line for function in self.functions.values() if function for line in _marked(function)]
-        tail = [*versions.former_versions(layouts), "}"]
+        tail = [*former_versions, "}"]
         return [*((text, self.cls) for text in head), *functions, *((text, self.cls) for text in tail)]
 
     def _arm(self, variant: Variant) -> list[str]:

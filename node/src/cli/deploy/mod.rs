@@ -7,20 +7,18 @@ use std::time::Duration;
 
 use clap::Args;
 use ringhold_kernels::schema::lineage::Edits;
-use ringhold_wire::wire::program::{DeployProgress, DeploySource, Deployed, NodeProgress, Unconverted};
+use ringhold_wire::wire::program::{DeployProgress, DeploySource, Deployed, NodeProgress};
 use serde_json::{Value, json};
 
 use super::exit::{self, Failure};
 use super::output::{Output, counted, printable};
 use super::{Globals, checker, connect, values};
 use crate::client::Code;
-
-/// How long the command waits for a restarting cluster to accept a connection, at least.
-const RECONNECT_LIMIT: Duration = Duration::from_secs(60);
+use crate::client::admin::deploy::{check_progress, outlast_deploy, unconverted};
 
 #[derive(Args)]
 pub(super) struct Options {
-    /// A Rust file with all actor types of the program
+    /// A Rust file with all actor types of the program. The command of the Python package also takes a Python file
     #[arg(value_parser = values::path(), required_unless_present = "rollback")]
     file: Option<PathBuf>,
 
@@ -54,6 +52,10 @@ fn parse_rename(text: &str) -> Result<(String, String), String> {
 
 pub(super) fn run(options: &Options, globals: &Globals, output: Output) -> Result<u8, Failure> {
     let source = match &options.file {
+        Some(path) if path.extension().is_some_and(|extension| extension == "py") => {
+            let text = "cannot deploy a Python file without the Python package: install it, and run `python -m ringhold deploy`";
+            return Err(Failure::coded(Code::InvalidSource, text));
+        }
         Some(path) => {
             let name = printable(&path.display().to_string());
             let text = checker::read(path, &name)?;
@@ -62,7 +64,8 @@ pub(super) fn run(options: &Options, globals: &Globals, output: Output) -> Resul
         }
         None => DeploySource::Rollback(options.rollback.flatten()),
     };
-    let edits = Edits { drops: options.drop.clone(), renames: options.rename.clone() };
+    let edits =
+        Edits { drops: options.drop.clone(), renames: options.rename.clone(), is_rollback: options.file.is_none() };
     if options.check {
         let checked = connect::run(globals, async |admin| Ok(admin.check_deploy(source, edits).await?))?;
         let value =
@@ -70,12 +73,8 @@ pub(super) fn run(options: &Options, globals: &Globals, output: Output) -> Resul
         output.result(value, || check_summary(&checked));
         return Ok(exit::OK);
     }
-    // The named node may die during the deploy.
     let members = connect::run(globals, async |admin| Ok(admin.owners().await?.nodes))?;
-    let adjust = |client: &mut crate::client::Options| {
-        client.addresses.extend(members.into_iter().map(|(_, address)| address));
-        client.reconnect_limit = Some(globals.deadline.max(RECONNECT_LIMIT));
-    };
+    let adjust = |client: &mut _| outlast_deploy(client, members.into_iter().map(|(_, address)| address));
     connect::run_with(globals, adjust, async |admin| {
         let deployed = admin.deploy(source, edits).await?;
         let number = deployed.revision.number;
@@ -83,48 +82,13 @@ pub(super) fn run(options: &Options, globals: &Globals, output: Output) -> Resul
             Failure::from(error)
                 .and(&format!("Revision {number} was deployed, but it is not known whether the nodes run it"))
         })?;
-        check(&deployed, &progress)?;
-        check_stops(&deployed, &progress)?;
+        check_progress(&deployed, &progress).map_err(|failed| {
+            let text = failed.text.lines().map(printable).collect::<Vec<_>>().join("\n");
+            Failure { details: Some(to_json(&deployed, &progress)), ..Failure::coded(failed.code(), text) }
+        })?;
         output.result(to_json(&deployed, &progress), || summary(&deployed, &progress));
         Ok(exit::OK)
     })
-}
-
-/// Fails unless every node runs the revision or is down.
-fn check(deployed: &Deployed, progress: &DeployProgress) -> Result<(), Failure> {
-    let has_failed = progress.nodes.values().any(|node| matches!(node, NodeProgress::Failed(_)));
-    let mut reasons = String::new();
-    for (name, node) in &progress.nodes {
-        if let (NodeProgress::Failed(why), true) | (NodeProgress::Waits(why), false) = (node, has_failed) {
-            reasons.push_str(&format!("\n  node `{}`: {}", printable(name), printable(why)));
-        }
-    }
-    if reasons.is_empty() {
-        return Ok(());
-    }
-    let (code, what) =
-        if has_failed { (Code::Conflict, "cannot start") } else { (Code::Unavailable, "does not run yet") };
-    let number = deployed.revision.number;
-    let text = format!(
-        "revision {number} is deployed, but {what}:{reasons}\nThe nodes keep trying. `ringhold deploy --rollback` returns to the \
-         previous revision"
-    );
-    Err(Failure { details: Some(to_json(deployed, progress)), ..Failure::coded(code, text) })
-}
-
-/// Fails if a node has stopped the previous revision before all messages were safe.
-fn check_stops(deployed: &Deployed, progress: &DeployProgress) -> Result<(), Failure> {
-    let is_incomplete = |node: &NodeProgress| matches!(node, NodeProgress::Runs { is_stop_incomplete: true, .. });
-    let Some((name, _)) = progress.nodes.iter().find(|(_, node)| deployed.is_new && is_incomplete(node)) else {
-        return Ok(());
-    };
-    let text = format!(
-        "revision {} runs, but node `{}` ran out of time while it stopped the previous one, so messages of `fast` types may be \
-         lost or repeated: see its log and `ringhold deadletter list`",
-        deployed.revision.number,
-        printable(name)
-    );
-    Err(Failure { details: Some(to_json(deployed, progress)), ..Failure::new(exit::FAILED, text) })
 }
 
 /// Returns the longest time for which a node has served no clients.
@@ -143,10 +107,6 @@ fn check_summary(checked: &Deployed) -> String {
         number => format!("this text is revision {number}, which is deployed already"),
     };
     format!("{}{verdict}; nothing was deployed\n", plan::text(&checked.plan))
-}
-
-fn unconverted(deployed: &Deployed, progress: &DeployProgress) -> Vec<Unconverted> {
-    if deployed.is_new { plan::unconverted(progress) } else { Vec::new() }
 }
 
 fn summary(deployed: &Deployed, progress: &DeployProgress) -> String {

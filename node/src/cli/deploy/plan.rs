@@ -4,10 +4,11 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use ringhold_kernels::former::Part;
 use ringhold_kernels::schema::lineage::{Change, Effect};
-use ringhold_wire::wire::program::{DeployProgress, NodeProgress, TypePlan, Unconverted};
+use ringhold_wire::wire::program::{TypePlan, Unconverted};
 use serde_json::{Value, json};
 
 use crate::cli::output::{counted, printable};
+use crate::client::admin::deploy::unconverted_lines;
 
 pub(super) fn text(plan: &BTreeMap<String, TypePlan>) -> String {
     let mut text = String::new();
@@ -74,6 +75,7 @@ fn change_json(change: &Change) -> Value {
     };
     let kind = match change.effect {
         Effect::Added => "added",
+        Effect::Required => "required",
         Effect::Resized { .. } => "resized",
         Effect::Renamed { .. } => "renamed",
         Effect::Dropped => "dropped",
@@ -83,36 +85,8 @@ fn change_json(change: &Change) -> Value {
     json!({"part": part, "path": change.path, "kind": kind, "text": change.to_string()})
 }
 
-/// Adds up the messages that the nodes could not convert.
-pub(super) fn unconverted(progress: &DeployProgress) -> Vec<Unconverted> {
-    let mut sums = BTreeMap::<_, Unconverted>::new();
-    for node in progress.nodes.values() {
-        let NodeProgress::Runs { unconverted, .. } = node else { continue };
-        for of in unconverted {
-            let none = Unconverted { tells: 0, timers: 0, asks: 0, ..of.clone() };
-            let sum = sums.entry((&of.type_name, &of.message)).or_insert(none);
-            sum.tells += of.tells;
-            sum.timers += of.timers;
-            sum.asks += of.asks;
-        }
-    }
-    sums.into_values().collect()
-}
-
 pub(super) fn unconverted_text(all: &[Unconverted]) -> String {
-    let mut text = String::new();
-    for Unconverted { type_name, message, tells, timers, asks } in all {
-        let counts = [
-            (*tells, "tell", "kept as dead letters"),
-            (*timers, "timer", "kept as dead letters once due"),
-            (*asks, "ask", "answered with an error"),
-        ];
-        for (count, noun, fate) in counts.into_iter().filter(|(count, ..)| *count > 0) {
-            let message = message.as_ref().map_or(String::new(), |message| format!(" with `{message}`"));
-            let line = format!("{type_name}: could not convert {}{message}; these are {fate}", counted(count, noun));
-            text.push_str(&(printable(&line) + "\n"));
-        }
-    }
+    let mut text: String = unconverted_lines(all).iter().map(|line| printable(line) + "\n").collect();
     if all.iter().any(|of| of.tells + of.timers > 0) {
         text.push_str("`ringhold deadletter list` shows the letters\n");
     }

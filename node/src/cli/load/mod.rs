@@ -45,7 +45,7 @@ use super::tables::scope::Scope;
 use super::tables::waiting::{note, on_thread};
 use super::{ActorArgs, Globals, MessageArgs, actor, backup, connect};
 use crate::client::Client;
-use crate::client::admin::Admin;
+use crate::client::admin::{ActorType, Admin};
 use crate::client::delivery::Delivery;
 use crate::client::dynamic::{find_type, type_names};
 use crate::client::{Code, Edited, Existing, Import, ImportOptions, Options, Producer};
@@ -91,10 +91,9 @@ pub fn tell(globals: &Globals, args: TellArgs, output: Output) -> Result<u8, Fai
     };
     let mut stop = Stop::listen(output)?;
     let (input, message) = (Input::read(&path)?, key_or_message);
-    let work = async |admin: &Admin| {
-        let types = admin.actor_types().await?;
-        let found = find_type(&types, &type_name)?;
-        let target = || Target::message(&found.schema, &message, type_names(&types)).map_err(Failure::usage);
+    let work = async |admin: &Admin, types: &[ActorType]| {
+        let found = find_type(types, &type_name)?;
+        let target = || Target::message(&found.schema, &message, type_names(types)).map_err(Failure::usage);
         target()?;
         let (loader, rows, resumed) = match &producer {
             Some(name) => {
@@ -144,7 +143,7 @@ pub fn tell(globals: &Globals, args: TellArgs, output: Output) -> Result<u8, Fai
         connect::as_sender(options, tenant.as_deref());
         options.retained_bytes = RETAINED_BYTES_MAX;
     };
-    connect::run_with(globals, adjust, work)
+    connect::run_sender(globals, &type_name, adjust, work)
 }
 
 /// Prints the reason once, if a node reports why it holds back the messages.

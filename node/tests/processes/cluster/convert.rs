@@ -96,9 +96,26 @@ fn states_are_converted_and_a_removed_message_becomes_a_letter() {
     // The rollback undoes the rename, and the letter has a receiver again.
     a.json(&["deploy", "--rollback"]);
     assert_eq!(state(&a), json!({"deposits": 0, "balance": -5, "note": 0}));
-    assert_eq!(a.run(&["deadletter", "retry", "--all"]).0, 0);
+    a.json(&["deadletter", "retry", "--all", "--yes"]);
     let refused = a.fails(&["deploy", "--rollback", "1", "--drop", "counter.deposits"]);
     assert!(refused.contains("changes `balance` from i64 to i32"), "{refused}");
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_load_that_overlaps_a_deploy_keeps_the_meaning_of_its_rows() {
+    const ROWS: usize = 50_000;
+    let place = Place::new();
+    let a = place.start_from("a", BANK, &[]);
+    assert_eq!(pay(&a, 0), 0);
+    let rows = place.folder("rows.csv");
+    std::fs::write(&rows, "id,amount\n".to_owned() + &"7,1\n".repeat(ROWS)).unwrap();
+    let load = ["actor", "tell", "counter", "Pay", "--key", "id", "--deadline", "2m", "--file", rows.to_str().unwrap()];
+    std::thread::scope(|scope| {
+        scope.spawn(|| a.json(&load));
+        a.json(&["deploy", &place.source(&grown())]);
+    });
+    assert_eq!(pay(&a, 0), ROWS);
 }
 
 #[test]

@@ -1,6 +1,6 @@
 //! The changes between two layouts, and the instructions that a user gives for them.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 use serde::{Deserialize, Serialize};
@@ -25,6 +25,8 @@ pub struct Change {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Effect {
     Added,
+    /// It is added, and zero would be the wrong value for it.
+    Required,
     /// Values are converted between these types.
     Resized {
         from: String,
@@ -51,7 +53,7 @@ impl Change {
     /// Returns whether values that contain the field or variant cannot be converted. Replies are converted backwards, so they need
     /// no variant that is removed.
     pub fn is_loss(&self) -> bool {
-        matches!(self.effect, Effect::Removed | Effect::Replaced { .. })
+        matches!(self.effect, Effect::Removed | Effect::Replaced { .. } | Effect::Required)
             && (self.part != Part::Reply || self.ty.is_some())
     }
 
@@ -76,6 +78,7 @@ impl fmt::Display for Change {
         let ty = ty.as_ref().map_or(String::new(), |ty| format!(" ({ty})"));
         match effect {
             Effect::Added => write!(f, "adds {what}{ty}"),
+            Effect::Required => write!(f, "adds {what}{ty}, which would be zero instead of its default"),
             Effect::Dropped => write!(f, "drops {what}{ty}"),
             Effect::Removed => write!(f, "removes {what}{ty}"),
             Effect::Renamed { to } => write!(f, "renames {what} to `{to}`"),
@@ -92,6 +95,14 @@ pub struct Edits {
     pub drops: Vec<String>,
     /// Paths, each with the new name of its last part.
     pub renames: Vec<(String, String)>,
+    /// Whether fields get their earlier names back if a layout returns. In a new file, an equal layout may be a coincidence.
+    pub is_rollback: bool,
+}
+
+/// Finds the comments `//@ required TYPE.PATH`, with which a translator names the fields that must not start at zero. The paths are
+/// those of the file's own layouts. Returns the paths of one type, without its name.
+pub(super) fn required<'a>(text: &'a str, of: &str) -> BTreeSet<&'a str> {
+    text.lines().filter_map(|line| line.strip_prefix("//@ required ")?.strip_prefix(of)?.strip_prefix('.')).collect()
 }
 
 /// Why an option does not fit a deploy.
@@ -121,7 +132,10 @@ impl Edits {
             let splits = names.iter().filter_map(|name| Some((*name, path.strip_prefix(name)?.strip_prefix('.')?)));
             let found = splits.max_by_key(|(name, _)| name.len());
             found.map(|(name, rest)| (name.to_owned(), rest.to_owned())).ok_or_else(|| {
-                let hint = suggest::hint(path.rsplit_once('.').map_or(path, |(of, _)| of), names.iter().copied());
+                let hint = match path.rsplit_once('.').filter(|_| !names.contains(&path)) {
+                    Some((of, _)) => suggest::hint(of, names.iter().copied()),
+                    None => "a whole type cannot be dropped or renamed".into(),
+                };
                 let why = format!("write TYPE.FIELD, with a type of the running source file; {hint}");
                 InvalidEdit { verb, path: path.into(), why }
             })

@@ -12,7 +12,9 @@ type Declaration = String;
 
 /// The edits of one type, and those that have had an effect.
 #[derive(Default)]
-pub(super) struct Rules {
+pub(super) struct Rules<'a> {
+    /// The paths of the next layout's fields that must not start at zero.
+    required: BTreeSet<&'a str>,
     drops: BTreeSet<Declaration>,
     renames: BTreeMap<Declaration, String>,
     used_drops: BTreeSet<Declaration>,
@@ -24,12 +26,14 @@ pub(super) struct Rules {
 struct Place {
     part: Part,
     path: String,
+    /// The path after all renames.
+    next_path: String,
     declaration: Declaration,
 }
 
 impl Place {
     fn root(part: Part) -> Place {
-        Place { part, path: String::new(), declaration: format!("{part:?}") }
+        Place { part, path: String::new(), next_path: String::new(), declaration: format!("{part:?}") }
     }
 
     /// Enters a type. Tuples and results with equal names are unrelated, so they belong to the field that contains them.
@@ -40,8 +44,17 @@ impl Place {
     }
 
     fn member(&self, name: &str) -> Place {
-        let path = if self.path.is_empty() { name.into() } else { format!("{}.{name}", self.path) };
-        Place { path, declaration: format!("{}.{name}", self.declaration), part: self.part }
+        self.renamed_member(name, name)
+    }
+
+    fn renamed_member(&self, name: &str, next_name: &str) -> Place {
+        let join = |path: &str, name: &str| if path.is_empty() { name.into() } else { format!("{path}.{name}") };
+        Place {
+            part: self.part,
+            path: join(&self.path, name),
+            next_path: join(&self.next_path, next_name),
+            declaration: join(&self.declaration, name),
+        }
     }
 
     fn change(&self, ty: Option<&Type>, effect: Effect) -> Change {
@@ -57,7 +70,11 @@ fn parts_mut(schema: &mut Schema) -> [&mut Type; 3] {
     [&mut schema.state, &mut schema.message, &mut schema.reply]
 }
 
-impl Rules {
+impl<'a> Rules<'a> {
+    pub(super) fn new(required: BTreeSet<&'a str>) -> Rules<'a> {
+        Rules { required, ..Rules::default() }
+    }
+
     /// Prepares the return from the layout `running` to the layout `original`, which has this view.
     pub(super) fn undo_renames(&mut self, running: &Schema, view: &Schema, original: &Schema) {
         let mut renamed = BTreeMap::new();
@@ -108,7 +125,7 @@ impl Rules {
         }
 
         if let Some(path) = edits.drops.iter().find(|path| by_path[*path].is_disjoint(&self.used_drops)) {
-            let why = "the deploy neither removes such a field, nor gives it a type that cannot hold its values. Leave the option out";
+            let why = "it is no field that the deploy removes, or gives a type that cannot hold its values. Leave the option out";
             return Err(InvalidEdit::drop(of, path, why.into()));
         }
         if let Some((path, name)) = edits.renames.iter().find(|(path, _)| by_path[path].is_disjoint(&self.used_renames))
@@ -148,8 +165,7 @@ impl Rules {
         let within = place.within(view);
         match (view, to.shape()) {
             (Type::Struct(view), Shape::Tuple(_) | Shape::Struct(_)) => {
-                self.map_fields(&mut view.fields, to.fields(), &within, changes);
-                true
+                self.map_fields(&mut view.fields, to.fields(), &within, changes)
             }
             (Type::Enum(view), Shape::Enum(to)) => {
                 self.map_variants(&mut view.variants, &to.variants, &within, changes);
@@ -161,11 +177,12 @@ impl Rules {
         }
     }
 
-    fn map_fields(&mut self, view: &mut [Field], to: &[Field], within: &Place, changes: &mut Vec<Change>) {
+    /// Returns false if a required field is added.
+    fn map_fields(&mut self, view: &mut [Field], to: &[Field], within: &Place, changes: &mut Vec<Change>) -> bool {
         let targets = self.targets(view.iter().map(|it| &it.name), to.iter().map(|it| &it.name), within);
         for (field, target) in view.iter_mut().zip(&targets) {
-            let place = within.member(&field.name);
             let target = target.map(|index| &to[index]);
+            let place = within.renamed_member(&field.name, target.map_or(&field.name, |target| &target.name));
             let mut inner = Vec::new();
             let kept = target.filter(|target| self.map_type(&mut field.ty, &target.ty, &place, &mut inner));
             let change = |effect| place.change(Some(&field.ty), effect);
@@ -180,6 +197,7 @@ impl Rules {
             match (kept, target) {
                 (Some(kept), _) if kept.name == field.name => {}
                 (Some(kept), _) => inner.insert(0, change(Effect::Renamed { to: kept.name.clone() })),
+                (None, Some(_)) if inner.iter().any(|change| change.effect == Effect::Required) => {}
                 (None, Some(to)) => inner = vec![change(Effect::Replaced { from: field.ty.name(), to: to.ty.name() })],
                 (None, None) => inner = vec![change(Effect::Removed)],
             }
@@ -189,25 +207,32 @@ impl Rules {
             changes.extend(inner);
             field.name = kept.map_or(GONE, |kept| &kept.name).into();
         }
+        let mut is_complete = true;
         for (_, added) in to.iter().enumerate().filter(|(index, _)| !targets.contains(&Some(*index))) {
-            changes.push(within.member(&added.name).change(Some(&added.ty), Effect::Added));
+            let place = within.member(&added.name);
+            // The view of a whole state has no name that could be marked.
+            let may_be_required = within.part != Part::Reply && !within.path.is_empty();
+            let is_required = may_be_required && self.required.contains(place.next_path.as_str());
+            changes.push(place.change(Some(&added.ty), if is_required { Effect::Required } else { Effect::Added }));
+            is_complete &= !is_required;
         }
+        is_complete
     }
 
     fn map_variants(&mut self, view: &mut [Variant], to: &[Variant], within: &Place, changes: &mut Vec<Change>) {
         let targets = self.targets(view.iter().map(|it| &it.name), to.iter().map(|it| &it.name), within);
         for (variant, target) in view.iter_mut().zip(&targets) {
-            let place = within.member(&variant.name);
             let Some(target) = target.map(|index| &to[index]) else {
-                changes.push(place.change(None, Effect::Removed));
+                changes.push(within.member(&variant.name).change(None, Effect::Removed));
                 variant.name = GONE.into();
                 continue;
             };
+            let place = within.renamed_member(&variant.name, &target.name);
             if target.name != variant.name {
                 changes.push(place.change(None, Effect::Renamed { to: target.name.clone() }));
-                variant.name.clone_from(&target.name);
             }
-            self.map_fields(&mut variant.fields, &target.fields, &place, changes);
+            let is_complete = self.map_fields(&mut variant.fields, &target.fields, &place, changes);
+            variant.name = if is_complete { target.name.clone() } else { GONE.into() };
         }
         for (_, added) in to.iter().enumerate().filter(|(index, _)| !targets.contains(&Some(*index))) {
             changes.push(within.member(&added.name).change(None, Effect::Added));
@@ -215,10 +240,10 @@ impl Rules {
     }
 
     /// Finds the counterpart of each name in `to`. A rename takes its target away from the member that had that name.
-    fn targets<'a>(
+    fn targets<'n>(
         &mut self,
-        from: impl Iterator<Item = &'a String> + Clone,
-        to: impl Iterator<Item = &'a String> + Clone,
+        from: impl Iterator<Item = &'n String> + Clone,
+        to: impl Iterator<Item = &'n String> + Clone,
         within: &Place,
     ) -> Vec<Option<usize>> {
         let position = |name: &String| to.clone().position(|to| to == name);

@@ -52,7 +52,7 @@ impl Lineage {
         Lineage(types.iter().map(|of| (of.schema.name.clone(), History::declared(of))).collect())
     }
 
-    /// Returns the lineage after a deploy of these types, and the changes of each type whose layout it changes.
+    /// Returns the lineage after a deploy of a text with these types, and the changes of each type whose layout it changes.
     ///
     /// A change may lose data. The views then say so, and nodes refuse to load such states.
     ///
@@ -61,10 +61,12 @@ impl Lineage {
     pub fn next(
         &self,
         types: &[ActorType],
+        text: &str,
         edits: &Edits,
     ) -> Result<(Lineage, BTreeMap<String, Vec<Change>>), InvalidEdit> {
         let mut next = Lineage::declared(types);
         let mut changes = BTreeMap::new();
+        let is_rollback = edits.is_rollback;
         let mut edits = edits.by_type(&self.0.keys().map(String::as_str).collect::<Vec<_>>())?;
         for (name, declared) in &mut next.0 {
             let Some(before) = self.0.get(name) else {
@@ -80,8 +82,9 @@ impl Lineage {
             }
             let mut history = before.clone();
             if before.present.layout_hash() != declared.present.layout_hash() {
-                let edits = edits.remove(name).unwrap_or_default();
-                changes.insert(name.clone(), history.advance(&declared.present, declared.version, &edits)?);
+                let edits = Edits { is_rollback, ..edits.remove(name).unwrap_or_default() };
+                let rules = Rules::new(change::required(text, name));
+                changes.insert(name.clone(), history.advance(&declared.present, declared.version, rules, &edits)?);
             }
             history.add_declared(declared);
             *declared = history;
@@ -115,7 +118,7 @@ impl History {
         let (version, oldest) = versions.next().expect("there is a present version");
         let mut history = History { version, present: oldest.clone(), formers: Vec::new() };
         for (version, schema) in versions {
-            history.advance(schema, version, &Edits::default()).expect("there are no edits");
+            history.advance(schema, version, Rules::default(), &Edits::default()).expect("there are no edits");
         }
         history
     }
@@ -125,13 +128,18 @@ impl History {
     }
 
     /// Replaces the present layout by another. The paths of `edits` lack the type's name.
-    fn advance(&mut self, schema: &Schema, declared_version: u32, edits: &Edits) -> Result<Vec<Change>, InvalidEdit> {
+    fn advance(
+        &mut self,
+        schema: &Schema,
+        declared_version: u32,
+        mut rules: Rules<'_>,
+        edits: &Edits,
+    ) -> Result<Vec<Change>, InvalidEdit> {
         let layout_hash = schema.layout_hash();
         let (from, to) = (without_key(&self.present), without_key(schema));
         let returned = self.former(layout_hash);
         let version = returned.map_or_else(|| self.free_version(declared_version), |former| former.version);
-        let mut rules = Rules::default();
-        if let Some(former) = returned {
+        if let Some(former) = returned.filter(|_| edits.is_rollback) {
             rules.undo_renames(&from, &former.view, &to);
         }
         let (view, mut changes) = rules.map(&from, &to, edits)?;

@@ -93,10 +93,10 @@ pub mod reworked {
 
 const REWORK: &str = "balance=cents Is.balance=cents items.qty=count items.note status";
 
-/// Parses paths below the type. One with `=` is a rename, and any other a drop.
+/// Parses paths below the type. One with `=` is a rename, and any other a drop. A rollback starts with `<`.
 fn edits(text: &str) -> Edits {
-    let mut edits = Edits::default();
-    for path in text.split_whitespace().map(|path| format!("shop.cart.{path}")) {
+    let mut edits = Edits { is_rollback: text.starts_with('<'), ..Edits::default() };
+    for path in text.trim_start_matches('<').split_whitespace().map(|path| format!("shop.cart.{path}")) {
         match path.split_once('=') {
             Some((path, name)) => edits.renames.push((path.into(), name.into())),
             None => edits.drops.push(path),
@@ -109,17 +109,19 @@ fn edits(text: &str) -> Edits {
 struct Deployed {
     lineage: Lineage,
     now: ActorType,
+    /// The text of the next deploy.
+    text: &'static str,
 }
 
 impl Deployed {
     fn new(now: ActorType) -> Deployed {
-        Deployed { lineage: Lineage::declared(std::slice::from_ref(&now)), now }
+        Deployed { lineage: Lineage::declared(std::slice::from_ref(&now)), now, text: "" }
     }
 
     fn deploy(&mut self, mut next: ActorType, text: &str) -> Result<Vec<Change>, InvalidEdit> {
-        let (lineage, changes) = self.lineage.next(std::slice::from_ref(&next), &edits(text))?;
+        let (lineage, changes) = self.lineage.next(std::slice::from_ref(&next), self.text, &edits(text))?;
         (next.version, next.formers) = lineage.versions(&next.schema).unwrap();
-        *self = Deployed { lineage, now: next };
+        *self = Deployed { lineage, now: next, text: "" };
         Ok(changes.into_values().flatten().collect())
     }
 
@@ -222,7 +224,7 @@ fn edits_apply_wherever_a_type_is_used_and_a_rollback_undoes_the_renames() {
     assert_eq!(reply, Some(json!({"Is": {"balance": 8, "name": ""}})));
     assert!(cluster.now.formers[0].changes_messages());
 
-    let changes = cluster.deploy(of::<first::Actor>(), "balance").unwrap();
+    let changes = cluster.deploy(of::<first::Actor>(), "<balance").unwrap();
     assert!(texts(&changes).contains(&"renames `cents` to `balance`".into()), "{changes:#?}");
     let state = json!({"cents": 6, "balance": 99, "items": [{"count": 2}], "status": "Open"});
     let back = json!({"balance": 6, "items": [{"qty": 2, "note": ""}], "status": "Open"});
@@ -231,11 +233,25 @@ fn edits_apply_wherever_a_type_is_used_and_a_rollback_undoes_the_renames() {
 }
 
 #[test]
+fn a_required_field_is_never_filled_with_zero() {
+    let mut cluster = Deployed::new(of::<reworked::Actor>());
+    cluster.text = "//@ required shop.cart.items.note\n//@ required shop.cart.Withdraw.fee\n";
+    let changes = cluster.deploy(of::<grown::Actor>(), "cents items.count=qty Refund=Withdraw").unwrap();
+    let required = changes.iter().filter(|change| change.effect == Effect::Required);
+    let required: Vec<_> = required.map(|change| (change.path.as_str(), change.drop.as_deref())).collect();
+    assert_eq!(required, [("items.note", Some("items")), ("Refund.fee", None)]);
+    let then = &reworked::Actor::schema();
+    assert!(!cluster.now.formers[0].converts_states());
+    assert_eq!(cluster.message(then, json!({"Refund": {"euros": 3}})), None);
+    assert_eq!(cluster.message(then, json!("Read")), Some(json!("Read")));
+}
+
+#[test]
 fn an_edit_that_has_no_effect_is_refused() {
     for (text, why) in [
         ("balanse", "cannot drop `shop.cart.balanse`: the running type has no such field; did you mean `balance`?"),
-        ("balance", "neither removes"),
-        ("Withdraw", "neither removes"),
+        ("balance", "no field that the deploy removes"),
+        ("Withdraw", "no field that the deploy removes"),
         ("balance=euros", "the new layout has no `euros`"),
         ("balance=cents status=cents", "cannot rename `shop.cart.status`"),
         ("balance=cents balance=status", "twice"),
@@ -246,7 +262,7 @@ fn an_edit_that_has_no_effect_is_refused() {
     let mut cluster = Deployed::new(of::<first::Actor>());
     assert!(cluster.deploy(of::<first::Actor>(), "balance").unwrap_err().to_string().contains("converts no fields"));
     let other = Edits { drops: vec!["shop.card.balance".into()], ..Edits::default() };
-    assert!(cluster.lineage.next(&[], &other).unwrap_err().to_string().contains("did you mean `shop.cart`?"));
+    assert!(cluster.lineage.next(&[], "", &other).unwrap_err().to_string().contains("did you mean `shop.cart`?"));
 }
 
 #[test]
@@ -302,6 +318,16 @@ fn a_direct_conversion_equals_the_conversions_of_all_deploys_in_between() {
             }
         }
     }
+}
+
+#[test]
+fn a_file_that_happens_to_have_an_earlier_layout_undoes_no_rename() {
+    let first = || with_fields(&["balance".into()], 0);
+    let both = with_fields(&["euros".into(), "balance".into()], 0);
+    let mut cluster = Deployed::new(first());
+    cluster.deploy(both.clone(), "balance=euros").unwrap();
+    cluster.deploy(first(), "euros").unwrap();
+    assert_eq!(cluster.state(&both.schema, json!({"euros": 2, "balance": 200})), Some(json!({"balance": 200})));
 }
 
 #[test]

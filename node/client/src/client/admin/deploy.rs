@@ -1,19 +1,23 @@
 //! Deploys a revision of the cluster's program.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use ringhold_actor::schema::lineage::Edits;
-use ringhold_wire::wire::program::{Deploy, DeployProgress, DeploySource, Deployed, NodeProgress};
-use ringhold_wire::wire::{Code, query};
+use ringhold_wire::wire::program::{Deploy, DeployProgress, DeploySource, Deployed, NodeProgress, Unconverted};
+use ringhold_wire::wire::{Code, Failed, query};
 use tokio::time::{Instant, sleep};
 
 use super::{Admin, Error};
-use crate::client::refusal;
+use crate::client::text::counted;
+use crate::client::{Options, refusal};
 
 /// The timeout for the nodes to prepare a revision, which includes compiling it for their GPUs.
 const PREPARE_TIMEOUT: Duration = Duration::from_secs(3_600);
 /// How long a deploy is repeated while its outcome is unknown.
 const PATIENCE: Duration = Duration::from_secs(30);
+/// How long a client waits for a restarting cluster to accept a connection, at least.
+const RECONNECT_LIMIT: Duration = Duration::from_secs(60);
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 impl Admin {
@@ -97,6 +101,75 @@ impl Admin {
     async fn deploy_progress(&self) -> Result<DeployProgress, Error> {
         query!(self, query::Request::DeployProgress, DeployProgress)?.ok_or_else(earlier_release)
     }
+}
+
+/// Lets a client outlast a deploy, even if the node that it names dies. `members` are the addresses of all nodes.
+pub fn outlast_deploy(options: &mut Options, members: impl IntoIterator<Item = String>) {
+    options.addresses.extend(members);
+    options.reconnect_limit = Some(options.connect_deadline.max(RECONNECT_LIMIT));
+}
+
+/// Fails unless every node runs the revision or is down, and has stopped the previous one in time. The text may have several lines.
+pub fn check_progress(deployed: &Deployed, progress: &DeployProgress) -> Result<(), Failed> {
+    let number = deployed.revision.number;
+    let has_failed = progress.nodes.values().any(|node| matches!(node, NodeProgress::Failed(_)));
+    let mut reasons = String::new();
+    for (name, node) in &progress.nodes {
+        if let (NodeProgress::Failed(why), true) | (NodeProgress::Waits(why), false) = (node, has_failed) {
+            reasons.push_str(&format!("\n  node `{name}`: {why}"));
+        }
+    }
+    if !reasons.is_empty() {
+        let (code, what) =
+            if has_failed { (Code::Conflict, "cannot start") } else { (Code::Unavailable, "does not run yet") };
+        let text = format!(
+            "revision {number} is deployed, but {what}:{reasons}\nThe nodes keep trying. `ringhold deploy --rollback` returns to \
+             the previous revision"
+        );
+        return Err(Failed::new(code, text));
+    }
+    let is_incomplete = |node: &NodeProgress| matches!(node, NodeProgress::Runs { is_stop_incomplete: true, .. });
+    let Some((name, _)) = progress.nodes.iter().find(|(_, node)| deployed.is_new && is_incomplete(node)) else {
+        return Ok(());
+    };
+    let text = format!(
+        "revision {number} runs, but node `{name}` ran out of time while it stopped the previous one, so messages of `fast` types \
+         may be lost or repeated: see its log and `ringhold deadletter list`"
+    );
+    Err(Failed::new(Code::Incomplete, text))
+}
+
+/// Adds up the messages that the nodes could not convert for a new revision.
+pub fn unconverted(deployed: &Deployed, progress: &DeployProgress) -> Vec<Unconverted> {
+    let mut sums = BTreeMap::<_, Unconverted>::new();
+    for node in progress.nodes.values().filter(|_| deployed.is_new) {
+        let NodeProgress::Runs { unconverted, .. } = node else { continue };
+        for of in unconverted {
+            let none = Unconverted { tells: 0, timers: 0, asks: 0, ..of.clone() };
+            let sum = sums.entry((&of.type_name, &of.message)).or_insert(none);
+            sum.tells += of.tells;
+            sum.timers += of.timers;
+            sum.asks += of.asks;
+        }
+    }
+    sums.into_values().collect()
+}
+
+/// Describes what becomes of those messages.
+pub fn unconverted_lines(all: &[Unconverted]) -> Vec<String> {
+    let mut lines = Vec::new();
+    for Unconverted { type_name, message, tells, timers, asks } in all {
+        let counts = [
+            (*tells, "tell", "kept as dead letters"),
+            (*timers, "timer", "kept as dead letters once due"),
+            (*asks, "ask", "answered with an error"),
+        ];
+        for (count, noun, fate) in counts.into_iter().filter(|(count, ..)| *count > 0) {
+            let message = message.as_ref().map_or(String::new(), |message| format!(" with `{message}`"));
+            lines.push(format!("{type_name}: could not convert {}{message}; these are {fate}", counted(count, noun)));
+        }
+    }
+    lines
 }
 
 /// Returns whether a node's answer may be due to the restart of the cluster.

@@ -54,7 +54,8 @@ mod audit;
 pub mod backup;
 mod certificates;
 mod cluster;
-mod deploy;
+#[doc(hidden)]
+pub mod deploy;
 mod letters;
 #[doc(hidden)]
 pub mod nodes;

@@ -11,7 +11,7 @@ use ringhold_wire::wire::{Code, Failed};
 pub(super) fn refuse(unloadable: &BTreeSet<String>, plan: &BTreeMap<String, TypePlan>) -> Result<(), Failed> {
     let changes = |name| plan.get(name).map_or(&[][..], |of| &of.changes);
     let reasons: Vec<String> = unloadable.iter().map(|name| explain(name, changes(name))).collect();
-    if reasons.is_empty() { Ok(()) } else { Err(Failed::new(Code::Conflict, reasons.join(". Also, "))) }
+    if reasons.is_empty() { Ok(()) } else { Err(Failed::new(Code::DataLoss, reasons.join(". Also, "))) }
 }
 
 fn explain(name: &str, changes: &[Change]) -> String {
@@ -42,20 +42,20 @@ fn remedy(name: &str, losses: &[&Change], changes: &[Change]) -> String {
     }
     let drops: Vec<String> = drops.iter().map(|path| format!("--drop {name}.{path}")).collect();
     let discard = format!("To discard those values, add `{}`", drops.join(" "));
-    let rename = losses.iter().find_map(|loss| Some((&loss.path, new_name(loss, changes)?)));
-    match rename {
-        Some((path, to)) => format!("If that is a rename, add `--rename {name}.{path}={to}`. {discard}"),
-        None => discard,
+    let mut added: Vec<&Change> = changes.iter().filter(|change| change.effect == Effect::Added).collect();
+    let mut renames = Vec::new();
+    for loss in losses {
+        if let Some(index) = added.iter().position(|added| may_be_renamed(loss, added)) {
+            renames.push(format!("--rename {name}.{}={}", loss.path, split(&added.remove(index).path).1));
+        }
     }
+    if renames.is_empty() { discard } else { format!("If that is a rename, add `{}`. {discard}", renames.join(" ")) }
 }
 
-/// Returns the name of something that is added in the place of something removed, preferably with the same type.
-fn new_name<'a>(loss: &Change, changes: &'a [Change]) -> Option<&'a str> {
-    let (parent, _) = split(&loss.path);
-    let is_sibling = |other: &&Change| other.part == loss.part && split(&other.path).0 == parent;
-    let added = changes.iter().filter(is_sibling).filter(|other| other.effect == Effect::Added);
-    let likeliest = added.min_by_key(|other| other.ty != loss.ty).filter(|_| loss.effect == Effect::Removed)?;
-    Some(split(&likeliest.path).1)
+/// Returns whether something with the same type is added in the place of something removed.
+fn may_be_renamed(loss: &Change, added: &Change) -> bool {
+    let is_sibling = added.part == loss.part && split(&added.path).0 == split(&loss.path).0;
+    loss.effect == Effect::Removed && is_sibling && added.ty == loss.ty
 }
 
 fn split(path: &str) -> (&str, &str) {

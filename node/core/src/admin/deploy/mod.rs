@@ -16,7 +16,7 @@ use ringhold_cluster::state::{
 };
 use ringhold_kernels::registry::SourceText;
 use ringhold_wire::wire::program::{Deploy, DeployProgress, DeploySource, Deployed, NodeProgress, TypePlan};
-use ringhold_wire::wire::{Code, Failed};
+use ringhold_wire::wire::{self, Code, Failed};
 use tokio::time::{Instant, sleep};
 
 use super::{control_failure, refusal};
@@ -30,6 +30,10 @@ const PREPARE_TIMEOUT: Duration = Duration::from_secs(1_800);
 const PROGRESS_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long a deploy waits for a silent node to return, or to lose its devices.
 const PATIENCE: Duration = Duration::from_secs(5);
+/// The agreed state keeps no larger plan.
+const PLAN_BYTES_MAX: usize = 64 << 10;
+/// An encoded value starts with its length.
+const LENGTH_BYTES: usize = 4;
 const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Returns once the revision is activated, or checked. After any error but [`Code::OutcomeUnknown`], this call has changed nothing.
@@ -51,9 +55,10 @@ pub(super) async fn deploy(cluster: &Cluster, request: &Deploy) -> Result<Deploy
 async fn attempt(cluster: &Cluster, request: &Deploy, is_last: bool) -> Result<Deployed, Failed> {
     let state = read(cluster).await?;
     let deployed = state.current_source().filter(|source| source.is_deployed);
-    let is_repeated = state.deployment().is_some_and(|deployment| deployment.id == request.id);
-    if let Some(deployed) = deployed.as_ref().filter(|_| is_repeated) {
-        return Ok(Deployed { revision: deployed.revision.clone(), is_new: true, plan: BTreeMap::new() });
+    let repeated = state.deployment().filter(|deployment| deployment.id == request.id);
+    if let Some((deployed, deployment)) = deployed.as_ref().zip(repeated) {
+        let plan = deployment.plan.get(LENGTH_BYTES..).and_then(|plan| wire::decode(plan).ok()).unwrap_or_default();
+        return Ok(Deployed { revision: deployed.revision.clone(), is_new: true, plan });
     }
     state.check_deploy(request.replaces).map_err(failure)?;
     let mut source = source_of(&state, &request.source)?;
@@ -71,7 +76,9 @@ async fn attempt(cluster: &Cluster, request: &Deploy, is_last: bool) -> Result<D
         return Ok(Deployed { revision: revision.revision().clone(), is_new: true, plan });
     }
     let runs = state.nodes.iter().map(|(node, member)| (*node, member.incarnation)).collect();
-    let activation = Activation { id: request.id, replaces: request.replaces, is_rollback, revision, types, runs };
+    let kept = wire::encode(&plan).ok().filter(|plan| plan.len() <= PLAN_BYTES_MAX).unwrap_or_default();
+    let activation =
+        Activation { id: request.id, replaces: request.replaces, is_rollback, revision, types, plan: kept, runs };
     let proposed = cluster.control().propose(Command::Activate(Box::new(activation)), QUORUM_TIMEOUT).await;
     proposed.map_err(|why| control_failure(&why))?.map_err(failure)?;
     let activated = cluster.control().read(QUORUM_TIMEOUT).await.ok();

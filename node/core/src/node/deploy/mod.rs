@@ -23,7 +23,7 @@ use ringhold_wire::wire::program::RevisionSource;
 use tokio::time::Instant;
 
 use super::{Environment, Error, Node};
-use crate::config::{self, NodeSettings};
+use crate::config::{self, Config, NodeSettings};
 use crate::device::host::Planned;
 use crate::membership;
 use crate::membership::protocol::NotJoined;
@@ -41,14 +41,26 @@ pub trait Loader: Send + Sync {
     fn load(&self, source: SourceText) -> BoxFuture<'_, Result<Loaded, Failed>>;
 }
 
-/// The actor types of a node, and their configuration.
+/// The actor types of a node, and the part of its configuration that depends on them.
 #[derive(Clone)]
 pub struct Loaded {
     pub registry: Arc<Registry>,
     pub actors: config::Actors,
+    pub slot_bytes: u32,
 }
 
 impl Loaded {
+    pub fn new(registry: Arc<Registry>, config: &Config) -> Loaded {
+        Loaded { registry, actors: config.actors.clone(), slot_bytes: config.queues.slot_bytes }
+    }
+
+    /// Returns a node's configuration for these types.
+    fn configure(&self, config: &Config) -> Config {
+        let mut config = Config { actors: self.actors.clone(), ..config.clone() };
+        config.queues.slot_bytes = self.slot_bytes;
+        config
+    }
+
     /// Returns the [`source_id`] of the types, which is empty without a source file.
     fn id(&self) -> String {
         self.registry.source_text().map(id_of).unwrap_or_default()
@@ -135,10 +147,9 @@ impl Deployer {
             }
             let Some(loaded) = self.load_wanted().await? else { return Ok(None) };
             let id = loaded.id();
-            let Loaded { registry, actors } = loaded;
             let mut settings = settings.clone();
-            settings.config_mut().actors = actors;
-            match Node::start_for(Some(self.clone()), &settings, registry, environment, reporter).await {
+            *settings.config_mut() = loaded.configure(settings.config());
+            match Node::start_for(Some(self.clone()), &settings, loaded.registry, environment, reporter).await {
                 Ok(node) => {
                     if node.cluster.state().switch_step(node.cluster.number()).is_none() {
                         self.record_start();
@@ -179,13 +190,13 @@ impl Deployer {
         let mut prepared = self.prepared.lock().await;
         let bare = SourceText { lineage: Vec::new(), ..source.clone() };
         let reused = prepared.as_ref().filter(|loaded| may_reuse && loaded.registry.source_text() == Some(&bare));
-        let Loaded { registry, actors } = match reused {
+        let loaded = match reused {
             Some(loaded) => loaded.clone(),
             None => prepared.insert(self.loader.load(bare).await?).clone(),
         };
-        let mut registry = Registry::clone(&registry);
+        let mut registry = Registry::clone(&loaded.registry);
         apply_source(&mut registry, source)?;
-        Ok(Loaded { registry: Arc::new(registry), actors })
+        Ok(Loaded { registry: Arc::new(registry), ..loaded })
     }
 
     /// Prepares the next attempt after a failed start of the source with this id, or returns the error.

@@ -12,10 +12,10 @@ use ringhold_kernels::schema::lineage::{Edits, Lineage};
 use ringhold_storage::checkpoints::{self, Checkpoints, replica_name};
 use ringhold_wire::network::BoxFuture;
 use ringhold_wire::wire::program::{NodeProgress, Unconverted};
-use ringhold_wire::wire::{Code, Failed};
+use ringhold_wire::wire::{ActorType, Code, Failed};
 use tokio::time::{Instant, sleep};
 
-use super::{Deployer, Loaded};
+use super::Deployer;
 use crate::config::Config;
 use crate::device::cuda::sharers;
 use crate::device::host::{Devices, Kernel, Planned, workers};
@@ -25,6 +25,7 @@ use crate::membership::deploy::{Checked, DeployRequest, DeployResponse, Particip
 use crate::messaging::{Router, SETTLE_INTERVAL};
 use crate::node::start::{by_type, check_actor_types, check_device_types, node_types};
 use crate::node::{Storage, factory};
+use crate::runtime::memory;
 use crate::telemetry::snapshot::actor_types;
 
 /// How long the check of stored types waits for new checkpoints.
@@ -92,16 +93,17 @@ impl Preparer {
             Some(packed) => unpack_lineage(packed)?,
             None => Lineage::declared(running.source_types()),
         };
-        let next = self.deployer.load(source, false).await?.registry;
-        let planned = before.next(next.source_types(), edits);
+        let next = self.deployer.load(source.clone(), false).await?.registry;
+        let planned = before.next(next.source_types(), &source.text, edits);
         let (lineage, changes) = planned.map_err(|why| Failed::new(Code::InvalidArgument, why.to_string()))?;
         Ok(DeployResponse::Planned { lineage: pack_lineage(lineage)?, changes })
     }
 
     async fn compile(&self, source: SourceText) -> Result<DeployResponse, Failed> {
         self.store()?;
-        let Loaded { registry, actors } = self.deployer.load(source, false).await?;
-        let config = Config { actors, ..self.config.clone() };
+        let loaded = self.deployer.load(source, false).await?;
+        let config = loaded.configure(&self.config);
+        let registry = loaded.registry;
         let checked = check_actor_types(&config, &registry).and_then(|()| by_type(&config, &registry));
         checked.map_err(|why| Failed::new(Code::Conflict, why.to_string()))?;
         self.compile_kernels(&config, &registry).await?;
@@ -109,11 +111,14 @@ impl Preparer {
     }
 
     async fn check(&self, source: SourceText, author: String) -> Result<DeployResponse, Failed> {
-        let Loaded { registry, actors } = self.deployer.load(source, true).await?;
-        let config = Config { actors, ..self.config.clone() };
+        let loaded = self.deployer.load(source, true).await?;
+        let config = loaded.configure(&self.config);
+        let registry = loaded.registry;
         let mut unloadable = self.unloadable_types(self.store()?, &registry).await?;
         let mut actors = BTreeMap::new();
-        for of in self.router().iter().flat_map(|router| actor_types(router)).filter(|of| of.actors > 0) {
+        let running = self.router().map(|router| actor_types(&router)).unwrap_or_default();
+        check_memory(&running, &registry, config.limits.memory_bytes.unwrap_or_else(memory::total_bytes))?;
+        for of in running.into_iter().filter(|of| of.actors > 0) {
             // A device may not have made a checkpoint in its present layouts yet.
             if !loads_states(&registry, &of.schema.name, of.layout_hash) {
                 unloadable.insert(of.schema.name.clone());
@@ -228,6 +233,23 @@ impl Participant for Preparer {
             }
         })
     }
+}
+
+/// Refuses states that would outgrow the memory, because they could not be shrunk again. A checkpoint needs a copy of them.
+fn check_memory(running: &[ActorType], next: &Registry, limit_bytes: u64) -> Result<(), Failed> {
+    let total =
+        |bytes: &dyn Fn(&ActorType) -> usize| running.iter().map(|of| of.actors * bytes(of) as u64).sum::<u64>();
+    let before = total(&|of| of.schema.state.size());
+    let after = total(&|of| next.by_name(&of.schema.name).map_or(0, |next| next.state_bytes));
+    if after <= before.max(limit_bytes / 2) {
+        return Ok(());
+    }
+    let text = format!(
+        "its states would take {} MiB, more than half of the {} MiB that it may use: make the fields smaller",
+        after >> 20,
+        limit_bytes >> 20
+    );
+    Err(Failed::new(Code::Overloaded, text))
 }
 
 fn loads_states(registry: &Registry, name: &str, layout_hash: u64) -> bool {

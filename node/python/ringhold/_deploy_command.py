@@ -1,0 +1,48 @@
+"""`ringhold deploy FILE.py`: translates the file, and passes the translation to the binary's command."""
+
+import json
+import subprocess
+import sys
+import tempfile
+import tokenize
+from pathlib import Path
+
+from . import _binary, _source_file
+from ._translate import SOURCE_BYTES_MAX, translate
+from .errors import Error
+
+# `ringhold program source --python` reads the original file from these comments.
+_PYTHON_LINE = "//@ python "
+_INTERRUPTED = 130
+
+
+def main(arguments: list[str], file_at: int, connection: list[str]) -> int:
+    """Runs the command, and returns its exit code. `connection` has the options that select the cluster."""
+    file = Path(arguments[file_at])
+    try:
+        binary, classes = _binary.find(), _source_file.classes_of(file)
+        command = [str(binary), "--json", *connection, "actor", "types"]
+        listed = subprocess.run(command, stdin=subprocess.DEVNULL, capture_output=True, check=False)
+        # Nodes that cannot start their revision list no types, and still accept a deploy.
+        running = _source_file.message_names(json.loads(listed.stdout)) if listed.returncode == 0 else {}
+        translation = translate(classes, running=running)
+        with tempfile.TemporaryDirectory(prefix="ringhold-") as folder:
+            translated = Path(folder, file.with_suffix(".rs").name)
+            if slot_bytes := _source_file.write(translation, translated, binary):
+                print(f"note: the messages and replies need `queues.slot_bytes = {slot_bytes}`", file=sys.stderr)
+            translated.write_text(_with_python(translation.text, file), "utf-8")
+            arguments = [*arguments[:file_at], str(translated), *arguments[file_at + 1 :]]
+            return subprocess.run([binary, *arguments], check=False).returncode
+    except (Error, OSError) as error:
+        return _source_file.report(error, "--json" in arguments)
+    except KeyboardInterrupt:
+        return _INTERRUPTED
+
+
+def _with_python(text: str, file: Path) -> str:
+    with tokenize.open(file) as lines:
+        whole = text + "".join(f"{_PYTHON_LINE}{line}" for line in lines)
+    if len(whole.encode()) <= SOURCE_BYTES_MAX:
+        return whole
+    print(f"note: the cluster keeps only the translation, because {file} is too large", file=sys.stderr)
+    return text
