@@ -371,7 +371,11 @@ impl Round<'_> {
     async fn settled(&self, status: &mut Status, is_other_storage: bool) -> Result<Step, Error> {
         self.tenants().await?;
         self.gateway().await?;
+        let was_awaited = self.cluster.spec.program.is_some() && status.program.as_deref() == Some(AWAITED);
         self.program(status).await?;
+        if was_awaited {
+            return Ok(Step::Wait("the nodes to get the configuration of their actors".into()));
+        }
         if is_other_storage { Err(Error::Storage) } else { Ok(Step::Settled) }
     }
 

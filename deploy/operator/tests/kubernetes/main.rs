@@ -270,15 +270,15 @@ impl World {
         assert_eq!((state["Balance"]["cents"].as_u64(), &self.status().await["id"]), (Some(balance), &id));
 
         step("a program is deployed whenever its ConfigMap changes");
-        self.program().await;
+        self.program(cluster).await;
     }
 
-    async fn program(&self) {
+    async fn program(&self, mut cluster: Value) {
         let maps: Api<ConfigMap> = Api::default_namespaced(self.client.clone());
-        let set = async |field: &str, rename: &str| {
+        let set = async |name: &str, field: &str, rename: &str| {
             let text = format!(
                 "#[ringhold::actor]
-                pub mod account {{
+                pub mod {name} {{
                     pub struct State {{ pub {field}: u32 }}
                     pub enum Message {{ Visit }}
                     pub enum Reply {{ Is {{ count: u32 }} }}
@@ -288,7 +288,8 @@ impl World {
                     }}
                 }}"
             );
-            let map = json!({"apiVersion": "v1", "kind": "ConfigMap", "data": {"bank.rs": text, "rename": rename}});
+            let data = json!({"bank.rs": text, "rename": rename});
+            let map = json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": "bank"}, "data": data});
             maps.patch("bank", &PatchParams::apply("test"), &Patch::Apply(map)).await.unwrap();
         };
         let until_refused = async |why: &str| {
@@ -307,12 +308,28 @@ impl World {
         until_refused("does not exist").await;
         self.ask("nodes", &["actor", "delete", "account", "--all", "--yes"]).await;
         let pods = self.names().await;
-        set("visits", "").await;
+        set("account", "visits", "").await;
         assert_eq!(visit_in(1).await, 1);
-        set("count", "").await;
+        set("account", "count", "").await;
         until_refused("--rename account.visits=count").await;
-        set("count", "account.visits=count").await;
+        set("account", "count", "account.visits=count").await;
         assert_eq!((visit_in(2).await, self.names().await), (json!(2), pods));
+
+        // A new cluster has nothing to rename, and its configuration may name the program's types.
+        self.clusters.delete("demo", &DeleteParams::default()).await.unwrap();
+        self.until("no pod is left", async |world| world.names().await.is_empty()).await;
+        let disks: Api<PersistentVolumeClaim> = Api::default_namespaced(self.client.clone());
+        disks.delete_collection(&DeleteParams::default(), &ListParams::default()).await.unwrap();
+        self.until("no disk is left", async |_| disks.list(&ListParams::default()).await.unwrap().items.is_empty())
+            .await;
+        set("visitor", "count", "visitor.visits=count").await;
+        let config = json!({"devices": [{"kind": "cpu", "workers": 1}], "actors": {"fast": ["visitor"]}});
+        cluster["spec"] = json!({"image": "ringhold", "nodes": 1, "config": config, "program": {"configMap": "bank"}});
+        self.clusters.patch("demo", &PatchParams::apply("test"), &Patch::Apply(&cluster)).await.unwrap();
+        let has_grade = async |_: &World| json!(maps.get_opt("demo").await.unwrap()).to_string().contains("visitor");
+        self.until("the nodes are configured", has_grade).await;
+        self.until_settled(1).await;
+        assert_eq!(self.ask("client", &["actor", "ask", "visitor", "1", "Visit"]).await["Is"]["count"], 1);
     }
 
     async fn gateway(&self, balance: u64) {
