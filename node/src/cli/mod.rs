@@ -122,6 +122,15 @@ fn tune_allocator() {
     }
 }
 
+/// Returns the free pages of all heaps to the system. The threads of a node that starts again in this process use other heaps.
+fn trim_allocator() {
+    #[cfg(target_env = "gnu")]
+    // SAFETY: it releases only memory that has been freed.
+    unsafe {
+        libc::malloc_trim(0);
+    }
+}
+
 fn end(result: Result<u8, Failure>, output: Output) -> ExitCode {
     logs::finish();
     match result.and_then(|code| output::written().map(|()| code)) {

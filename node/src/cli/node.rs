@@ -357,53 +357,56 @@ impl Run {
         let _backups = Schedule::start(&node, self.settings.config())
             .map_err(|error| failed(&format!("cannot start scheduled backups: {error}")))?;
         let why = tokio::select! {
-            name = self.signals.next() => name,
-            () = node.drain_asked() => "a client's request",
-            why = node.failed() => {
-                let what = "the node exits immediately, and continues from its last checkpoints when it is restarted";
-                return Err(failed(&format!("{why}: {what}")));
-            }
-            why = node.dismissed() => {
-                if why != Dismissed::GivenUp {
-                    return Err(failed(&why));
-                }
-                tracing::warn!("{why}");
-                return Ok(Ended::DeclaredDead);
-            }
-            () = node.deploy_begun() => {
-                let mut switching = node.switch();
-                tokio::select! {
-                    () = &mut switching => return Ok(Ended::Switched),
-                    name = self.signals.next() => {
-                        info!("{name}: the node exits after its last checkpoints; another signal stops it immediately");
-                    }
-                }
-                return tokio::select! {
-                    () = switching => Ok(Ended::Stopped),
-                    name = self.signals.next() => Err(failed(&format!("{name} during a deploy: the node exited immediately"))),
-                };
-            }
-            why = node.unfit(patience) => {
-                tracing::error!("{why}. Other nodes take over the devices, and this one starts again as soon as it can");
-                let mut ending = node.step_down(&why);
-                tokio::select! {
-                    _ = &mut ending => return Ok(Ended::SteppedDown),
-                    name = self.signals.next() => {
-                        info!("{name}: the node exits once it has handed over its devices; another signal stops it \
-                               immediately");
-                    }
-                }
-                if let Some(service) = service {
-                    service.drains(self.settings.config().node.drain_timeout);
-                }
-                return tokio::select! {
-                    _ = ending => Ok(Ended::Stopped),
-                    name = self.signals.next() => {
-                        Err(failed(&format!("{name} while the node was handing over its devices: it exited immediately")))
-                    }
-                };
-            }
-        };
+                   name = self.signals.next() => name,
+                   () = node.drain_asked() => "a client's request",
+                   why = node.failed() => {
+                       let what = "the node exits immediately, and continues from its last checkpoints when it is restarted";
+                       return Err(failed(&format!("{why}: {what}")));
+                   }
+                   why = node.dismissed() => {
+                       if why != Dismissed::GivenUp {
+                           return Err(failed(&why));
+                       }
+                       tracing::warn!("{why}");
+                       return Ok(Ended::DeclaredDead);
+                   }
+                   () = node.deploy_begun() => {
+                       let mut switching = node.switch();
+                       tokio::select! {
+                           () = &mut switching => {
+        super::trim_allocator();
+        return Ok(Ended::Switched);
+        }
+                           name = self.signals.next() => {
+                               info!("{name}: the node exits after its last checkpoints; another signal stops it immediately");
+                           }
+                       }
+                       return tokio::select! {
+                           () = switching => Ok(Ended::Stopped),
+                           name = self.signals.next() => Err(failed(&format!("{name} during a deploy: the node exited immediately"))),
+                       };
+                   }
+                   why = node.unfit(patience) => {
+                       tracing::error!("{why}. Other nodes take over the devices, and this one starts again as soon as it can");
+                       let mut ending = node.step_down(&why);
+                       tokio::select! {
+                           _ = &mut ending => return Ok(Ended::SteppedDown),
+                           name = self.signals.next() => {
+                               info!("{name}: the node exits once it has handed over its devices; another signal stops it \
+                                      immediately");
+                           }
+                       }
+                       if let Some(service) = service {
+                           service.drains(self.settings.config().node.drain_timeout);
+                       }
+                       return tokio::select! {
+                           _ = ending => Ok(Ended::Stopped),
+                           name = self.signals.next() => {
+                               Err(failed(&format!("{name} while the node was handing over its devices: it exited immediately")))
+                           }
+                       };
+                   }
+               };
         info!("{why}: the node drains; another signal stops it immediately");
         let drain_timeout = self.settings.config().node.drain_timeout;
         if let Some(service) = service {

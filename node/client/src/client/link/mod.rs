@@ -39,6 +39,10 @@ use session::{SessionEnd, run};
 
 /// If shards move again within this time of a session's start, the next session waits: the nodes' tables disagree.
 const MOVED_SETTLES: Duration = Duration::from_secs(1);
+/// A node that has stopped in order may be restarting for a deploy. For this long, the pause between attempts doubles only so often, or the
+/// client would wait up to twice as long as the node is away.
+const RESTART_TIME: Duration = Duration::from_secs(3);
+const RESTART_DOUBLINGS: u32 = 2;
 
 /// A restored cluster may lack messages that were durable, and later offsets would make it skip them.
 const OTHER_CLUSTER: &str =
@@ -448,7 +452,10 @@ async fn reach(
         if !has_work(shared, &outbox, link) && others_are_connected(&outbox, link) {
             return Ok(None);
         }
-        (wait, failures) = (backoff.after(failures, chance()), failures + 1);
+        wait = backoff.after(failures, chance());
+        let has_stopped = matches!(lost, Some(Lost::Closed { close: Some(Close::Stopping), .. }));
+        let may_be_back_soon = has_stopped && started.elapsed() < RESTART_TIME;
+        failures += u32::from(!may_be_back_soon || failures < RESTART_DOUBLINGS);
     }
     unreachable!("it only ends by returning")
 }
