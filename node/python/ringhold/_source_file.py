@@ -126,7 +126,7 @@ def classes_of(file: Path) -> list[type]:
     """Imports the file, and returns its public classes that have messages, imported ones included."""
     spec = importlib.util.spec_from_file_location(file.stem, file)
     if not (file.is_file() and spec and spec.loader):
-        raise Error(f"cannot import {file}: name a file that ends in .py")
+        raise Error(f"cannot import {file}: name an existing file that ends in .py")
     module = importlib.util.module_from_spec(spec)
     sys.modules.setdefault(spec.name, module)
     sys.path.insert(0, str(file.absolute().parent))

@@ -1,6 +1,6 @@
 //! An operator deploys revisions while actors on all nodes pass balls, and a node fails at each step of the switch.
 //!
-//! The simulator has no compiler, so a text only names one of the [layouts](super::layouts) of the players.
+//! The simulator has no compiler, so a text only names one of the players' layouts in `layouts.rs`.
 
 use std::io;
 use std::sync::Arc;
