@@ -43,7 +43,7 @@ class BaseCluster:
                 raise TypeError(f"cannot deploy {cls!r}: give subclasses of ringhold.Actor")
         with self._deploy_lock:
             sha256, running = self._running()
-            # After somebody else's deploy, the known classes are outdated.
+            # After another client's deploy, the known classes are outdated.
             own = [each for each in (self._last, self._attempted) if each and _sha256(each) == sha256]
             translation = _translate(classes, list(own[0].sites) if own else [], running)
             if missing := sorted(set(running) - set(map(type_name, translation.sites))):

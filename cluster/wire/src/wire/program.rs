@@ -95,7 +95,7 @@ pub struct Deployed {
     pub plan: BTreeMap<String, TypePlan>,
 }
 
-/// What a deploy does to a type.
+/// A deploy's changes to a type.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TypePlan {
     pub changes: Vec<Change>,

@@ -21,7 +21,7 @@ pub struct Change {
     pub drop: Option<String>,
 }
 
-/// What happens to a field, a variant or a type.
+/// The effect of a deploy on a field, a variant or a type.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Effect {
     Added,

@@ -169,7 +169,7 @@ fn due_again_us(due_us: u64, made_us: u64, now_us: u64) -> u64 {
     due_us.min(now_us + due_us.saturating_sub(made_us))
 }
 
-/// What a gateway has found in its checkpoint.
+/// The results of restoring a gateway.
 #[derive(Default)]
 pub(super) struct RestoredGateway {
     /// The output to release.
