@@ -175,6 +175,24 @@ def test_methods_come_and_go(load):
         until(lambda: counter.count == 5)
 
 
+def test_an_interrupted_deploy_is_completed_by_the_next(load, monkeypatch):
+    account, first = load(FIRST).Account, load(COUNTER.format(1)).Counter
+    last = load(COUNTER.format(10) + "    more: int").Counter
+    with ringhold.start(actors=[account, first], timeout=120) as cluster:
+        assert cluster.actors(first)[1].add(5) == 5
+        send = cluster._send
+
+        def interrupt(*arguments):
+            send(*arguments)
+            raise KeyboardInterrupt
+
+        with monkeypatch.context() as patch, pytest.raises(KeyboardInterrupt):
+            patch.setattr(cluster, "_send", interrupt)
+            cluster.deploy(last)
+        assert cluster.deploy(last)[1].add(1) == 15
+        assert cluster.actors(account)["ada"].deposit(1) == 1 and revision(cluster) == 2
+
+
 WALLET = """
 class Wallet(ringhold.Actor):
     balance: int

@@ -85,7 +85,7 @@ struct Players(Loaded);
 impl Players {
     fn with_text(&self, source: SourceText) -> Loaded {
         let mut registry = Registry::clone(&self.0.registry);
-        registry.add_source(vec![layouts::player(&source.text)], None).expect("it has a name of its own");
+        registry.add_source(vec![layouts::player(&source.text)], None).expect("the type name is unique");
         apply_source(&mut registry, source).expect("a node has packed the lineage");
         Loaded { registry: Arc::new(registry), ..self.0.clone() }
     }

@@ -302,5 +302,5 @@ fn a_reply_that_has_waited_through_a_deploy_and_its_rollback_reaches_its_client(
     assert_eq!(told(client(&first[0]), 1, &untaxed), Some(untaxed.clone()));
     assert_eq!(told(client(&first[0]), 2, &taxed), Some(untaxed.clone()));
     assert_eq!(told(client(&second[0]), 2, &taxed), Some(taxed));
-    assert_eq!(told(client(&second[0]), 1, &untaxed), None, "nobody has computed its tax");
+    assert_eq!(told(client(&second[0]), 1, &untaxed), None, "the reply lacks the tax");
 }
