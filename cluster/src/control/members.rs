@@ -151,13 +151,16 @@ impl Control {
 
     /// If this node is the leader, updates the voter set immediately instead of in the next round, and waits until the
     /// learners that should vote have caught up and do. Call this before the node stops, with a timeout.
+    ///
+    /// Also waits for a change that is in progress: until it completes, a commit needs a quorum of the former voters
+    /// too, and this node may be the only one.
     pub fn maintain_voters(&self) -> BoxFuture<'_, ()> {
         Box::pin(async move {
             while self.leader() == Some(self.number()) {
                 if let Err(why) = self.maintain_members(Duration::ZERO).await {
                     tracing::debug!("cannot update the voters before the node stops: {why}");
                 }
-                if self.lacks_voters().is_none() {
+                if self.lacks_voters().is_none() && !self.members().changing {
                     return;
                 }
                 sleep(self.0.timing.heartbeat).await;

@@ -26,6 +26,27 @@ async fn twenty_nodes_have_five_voters_and_all_learn_everything() {
     assert_eq!(follower.heard().len(), 0, "only the leader knows");
 }
 
+/// Until the change from one voter to three is complete, every quorum includes the first voter.
+#[tokio::test(start_paused = true)]
+async fn a_leader_completes_a_change_of_voters_before_it_stops() {
+    let world = World::new(47, Timing::default());
+    world.delay(Duration::from_millis(20));
+    let mut nodes = cluster(&world, 1).await;
+    for number in 2..=3 {
+        proposed(&nodes[0], admission(number)).await.unwrap();
+        let node = world.start(number, &address(number)).await.unwrap();
+        keep_members(&node);
+        nodes.push(node);
+    }
+    until("the change has begun", || nodes[1].members().changing).await;
+    let first = nodes.remove(0);
+    timeout(SOON, first.maintain_voters()).await.expect("the change completes");
+    first.hand_over().await.unwrap();
+    until("another leads", || first.leader().is_some_and(|leader| leader != 1)).await;
+    world.crash(first).await;
+    proposed(&nodes[0], token(1)).await.unwrap();
+}
+
 #[tokio::test(start_paused = true)]
 async fn a_voter_that_stays_away_is_replaced_and_stays_a_member() {
     let world = World::new(21, Timing::default());

@@ -192,7 +192,7 @@ impl Cluster {
         // handover.
         control.say_that_it_ends(self.this_start()).await;
         let leaves = self.state().nodes.get(&self.number()).is_some_and(|member| member.draining);
-        if leaves || control.lacks_voters().is_some() {
+        if leaves || control.lacks_voters().is_some() || control.members().changing {
             let _ = timeout(HAND_OVER_TIMEOUT, control.maintain_voters()).await;
         }
         let _ = timeout(HAND_OVER_TIMEOUT, self.hand_over()).await;
