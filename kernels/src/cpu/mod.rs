@@ -1,5 +1,6 @@
 //! The CPU device: a thread per worker.
 
+mod pages;
 pub mod table;
 pub mod worker;
 

@@ -11,6 +11,8 @@ use ringhold_actor::id::{ActorId, Key, TypeId};
 use ringhold_actor::queue::prefetch;
 use ringhold_actor::registry::{Begin, Registry};
 
+use super::pages::{self, Blocks};
+
 /// The header before an actor's state. 32 bytes.
 #[repr(C)]
 pub struct Slot {
@@ -100,6 +102,8 @@ struct Slab {
     free: usize,
     empty: usize,
     begin: Option<Begin>,
+    /// The source of chunks once the slab is large.
+    huge: Blocks,
 }
 
 /// A chunk's header, which its slots follow. Chunks are aligned to their size, so a slot's address gives its chunk.
@@ -113,6 +117,8 @@ struct Chunk {
     /// The next chunk with free slots, if this one is on the list.
     next: Option<NonNull<Chunk>>,
     is_open: bool,
+    /// Whether the chunk is from [`Slab::huge`], and not from the allocator.
+    is_huge: bool,
 }
 
 /// This many actors, with a few words of state each, fill a core's private cache.
@@ -122,16 +128,23 @@ const SMALL: usize = 512;
 /// The size of a chunk, unless one slot needs more. It is a power of two that needs few allocations and wastes little on a rare
 /// type.
 const CHUNK_BYTES: usize = 256 * 1024;
+/// A slab of this size grows in huge pages. The unused end of the last page then adds less than an eighth.
+const HUGE_FROM_BYTES: usize = 16 << 20;
+/// The number of entries in the smallest index.
+const INDEX_MIN: usize = 64;
 /// How many actors are moved at a time in order to empty chunks. That takes less than a millisecond.
 const MOVED_MAX: usize = 4_096;
-/// How far ahead a [`Cursor`] prefetches.
+/// How far ahead a pass over the slots prefetches.
 const SLOTS_AHEAD: usize = 32;
 
 impl Table {
     /// Creates an empty table for the registered types.
     pub fn new(registry: &Registry) -> Table {
-        let slabs = registry.types().iter().map(|t| Slab::new(t.state_bytes, t.begin)).collect();
-        Table { index: vec![0; 64], shift: 58, len: 0, slabs, removed: 0 }
+        Table::of(registry.types().iter().map(|t| Slab::new(t.state_bytes, t.begin)).collect())
+    }
+
+    fn of(slabs: Vec<Slab>) -> Table {
+        Table { index: vec![0; INDEX_MIN], shift: u64::BITS - INDEX_MIN.ilog2(), len: 0, slabs, removed: 0 }
     }
 
     /// Returns the number of actors.
@@ -218,8 +231,17 @@ impl Table {
     pub fn create(&mut self, id: ActorId, type_index: usize) -> Option<NonNull<Slot>> {
         debug_assert!(self.find(id).is_none());
         if (self.len + 1) * 2 > self.index.len() {
-            self.grow()?;
+            self.rebuild_index(self.index.len() * 2)?;
         }
+        let slot = self.append(id, type_index)?;
+        self.insert(hash(id), slot);
+        Some(slot)
+    }
+
+    /// Like [`Table::create`], but leaves the actor out of the index. Nothing else may use the table until
+    /// [`Table::index_appended`] has been called. For many actors, this is several times as fast.
+    #[inline]
+    pub fn append(&mut self, id: ActorId, type_index: usize) -> Option<NonNull<Slot>> {
         let slot = self.slabs[type_index].take()?;
         // SAFETY: a slot fresh from its slab is ours alone and zeroed.
         unsafe {
@@ -230,9 +252,19 @@ impl Table {
                 begin(state_of(slot));
             }
         }
-        self.insert(hash(id), slot);
         self.len += 1;
         Some(slot)
+    }
+
+    /// Builds the index after [`Table::append`]. Returns `None` if there is no memory for it.
+    pub fn index_appended(&mut self) -> Option<()> {
+        self.rebuild_index((self.len * 2).next_power_of_two().max(INDEX_MIN))?;
+        // SAFETY: live slots are initialised.
+        debug_assert!(
+            self.sweep().all(|slot| self.find(unsafe { slot.as_ref() }.id()) == Some(slot)),
+            "ids are unique"
+        );
+        Some(())
     }
 
     fn insert(&mut self, hash: u64, slot: NonNull<Slot>) {
@@ -244,20 +276,28 @@ impl Table {
         self.index[at] = slot.as_ptr() as u64 | tag(hash);
     }
 
-    fn grow(&mut self) -> Option<()> {
-        let len = self.index.len() * 2;
+    /// Replaces the index by one with `len` entries, a power of two.
+    fn rebuild_index(&mut self, len: usize) -> Option<()> {
         let mut index = Vec::new();
         index.try_reserve_exact(len).ok()?;
-        index.resize(len, 0);
-        self.shift -= 1;
+        pages::prefer_huge(index.spare_capacity_mut());
+        // Free the old index before the new one occupies memory.
         self.index = index;
-        // Reinsert in the order of the slabs, which reads memory in one sweep. The old index's order would miss the cache twice
-        // for every actor.
+        self.index.resize(len, 0);
+        self.shift = u64::BITS - len.ilog2();
+        // SAFETY: live slots are initialised.
+        let id_of = |slot: NonNull<Slot>| unsafe { slot.as_ref() }.id();
+        // Insert in the order of the slabs, which reads memory in one sweep. The old index's order would miss the cache twice for
+        // every actor.
         for number in 0..self.slabs.len() {
             for chunk in 0..self.slabs[number].chunks.len() {
-                for slot in self.slabs[number].live_slots(self.slabs[number].chunks[chunk]) {
-                    // SAFETY: live slots are initialised.
-                    self.insert(hash(unsafe { slot.as_ref() }.id()), slot);
+                let slots = self.slabs[number].live_slots(self.slabs[number].chunks[chunk]);
+                let mut ahead = slots.clone().skip(SLOTS_AHEAD);
+                for slot in slots {
+                    if let Some(later) = ahead.next() {
+                        self.expect(id_of(later));
+                    }
+                    self.insert(hash(id_of(slot)), slot);
                 }
             }
         }
@@ -410,7 +450,7 @@ pub fn prefetch_slot(slot: NonNull<Slot>, state_bytes: usize) {
 #[inline(always)]
 fn pointer(entry: Entry) -> NonNull<Slot> {
     // SAFETY: entries that are not empty hold the low 48 bits of a pointer, which are all that user-space pointers
-    // have on the 64-bit machines Ringhold runs on (asserted in `Slab::take`).
+    // have on the 64-bit machines Ringhold runs on (asserted in `Slab::allocate`).
     unsafe { NonNull::new_unchecked((entry & POINTER) as *mut Slot) }
 }
 
@@ -426,15 +466,47 @@ fn tag(hash: u64) -> u64 {
     hash << 24 & !POINTER
 }
 
+fn chunk_bytes(slot_bytes: usize) -> usize {
+    (size_of::<Chunk>() + slot_bytes).next_power_of_two().max(CHUNK_BYTES)
+}
+
 impl Slab {
     fn new(state_bytes: usize, begin: Option<Begin>) -> Slab {
         let slot_bytes = (SLOT_BYTES + state_bytes).next_multiple_of(8);
-        Slab { slot_bytes, chunks: Vec::new(), newest: None, open: None, free: 0, empty: 0, begin }
+        let huge = Blocks::new(chunk_bytes(slot_bytes));
+        Slab { slot_bytes, chunks: Vec::new(), newest: None, open: None, free: 0, empty: 0, begin, huge }
     }
 
     fn layout(&self) -> Layout {
-        let bytes = (size_of::<Chunk>() + self.slot_bytes).next_power_of_two().max(CHUNK_BYTES);
+        let bytes = chunk_bytes(self.slot_bytes);
         Layout::from_size_align(bytes, bytes).expect("sizes of states are bounded")
+    }
+
+    /// Allocates a chunk without slots. Returns `None` if there is no memory.
+    fn allocate(&mut self) -> Option<NonNull<Chunk>> {
+        let is_huge = self.bytes() >= HUGE_FROM_BYTES;
+        // SAFETY: the layout is not empty.
+        let memory = if is_huge { self.huge.take() } else { NonNull::new(unsafe { alloc_zeroed(self.layout()) }) };
+        let mut chunk = memory?.cast::<Chunk>();
+        assert!(chunk.as_ptr() as u64 + (self.layout().size() as u64) <= POINTER, "pointers have 48 bits");
+        // SAFETY: the memory is ours alone, and zeros are a valid header.
+        unsafe { chunk.as_mut() }.is_huge = is_huge;
+        Some(chunk)
+    }
+
+    /// Returns a chunk to the system.
+    ///
+    /// # Safety
+    /// The chunk came from [`Slab::allocate`], and is not used again.
+    unsafe fn deallocate(&self, chunk: NonNull<Chunk>) {
+        // SAFETY: the caller's promise.
+        unsafe {
+            if chunk.as_ref().is_huge {
+                self.huge.give_back(chunk.cast());
+            } else {
+                dealloc(chunk.as_ptr().cast(), self.layout());
+            }
+        }
     }
 
     fn bytes(&self) -> usize {
@@ -451,7 +523,7 @@ impl Slab {
     }
 
     /// Iterates over the actors' slots in a chunk, in memory order.
-    fn live_slots(&self, chunk: NonNull<Chunk>) -> impl Iterator<Item = NonNull<Slot>> + use<> {
+    fn live_slots(&self, chunk: NonNull<Chunk>) -> impl Iterator<Item = NonNull<Slot>> + Clone + use<> {
         // SAFETY: a slab's chunks are initialised.
         let (used, first, bytes) = (unsafe { chunk.as_ref() }.used, self.slot(chunk, 0), self.slot_bytes);
         // SAFETY: `used` slots of the chunk are initialised. A free slot has a type that no actor has.
@@ -480,9 +552,7 @@ impl Slab {
         // SAFETY: as above.
         let has_new = self.newest.is_some_and(|chunk| unsafe { chunk.as_ref() }.used < self.slots_per_chunk());
         if !has_new {
-            // SAFETY: the layout is not empty.
-            let chunk = NonNull::new(unsafe { alloc_zeroed(self.layout()) })?.cast::<Chunk>();
-            assert!(chunk.as_ptr() as u64 + (self.layout().size() as u64) <= POINTER, "pointers have 48 bits");
+            let chunk = self.allocate()?;
             self.chunks.push(chunk);
             self.newest = Some(chunk);
         }
@@ -547,20 +617,21 @@ impl Slab {
 
     /// Returns the chunks without actors to the system.
     fn give_back_empty(&mut self) {
-        let (layout, newest) = (self.layout(), self.newest);
+        let newest = self.newest;
+        let mut chunks = std::mem::take(&mut self.chunks);
         let mut freed = 0;
-        self.chunks.retain(|chunk| {
+        chunks.retain(|chunk| {
             // SAFETY: chunks are the slab's own.
             let about = unsafe { chunk.as_ref() };
             let stays = about.live > 0 || Some(*chunk) == newest;
             if !stays {
                 freed += about.used;
-                // SAFETY: allocated in `take` with the same layout. It holds no actor, and the list that may point to it is
-                // rebuilt below.
-                unsafe { dealloc(chunk.as_ptr().cast(), layout) };
+                // SAFETY: the chunk holds no actor, and the list that may point to it is rebuilt below.
+                unsafe { self.deallocate(*chunk) };
             }
             stays
         });
+        self.chunks = chunks;
         self.free -= freed;
         // SAFETY: as above.
         let keeps_empty = newest.is_some_and(|chunk| unsafe { chunk.as_ref() }.live == 0);
@@ -588,8 +659,8 @@ impl Slab {
 impl Drop for Slab {
     fn drop(&mut self) {
         for chunk in &self.chunks {
-            // SAFETY: allocated in `take` with the same layout.
-            unsafe { dealloc(chunk.as_ptr().cast(), self.layout()) };
+            // SAFETY: the chunks are the slab's own.
+            unsafe { self.deallocate(*chunk) };
         }
     }
 }
@@ -600,12 +671,43 @@ mod tests {
     use std::collections::HashMap;
 
     fn table(types: usize) -> Table {
-        Table {
-            index: vec![0; 64],
-            shift: 58,
-            len: 0,
-            slabs: (0..types).map(|i| Slab::new(8 + i * 20, None)).collect(),
-            removed: 0,
+        Table::of((0..types).map(|i| Slab::new(8 + i * 20, None)).collect())
+    }
+
+    #[test]
+    fn appended_actors_are_found_once_they_are_indexed() {
+        for count in [0, 1, 32, 33, 20_000] {
+            let mut table = table(2);
+            let id = |key: u64| ActorId::new(TypeId(key as u32 % 2 + 1), Key(key));
+            let slots: Vec<_> = (0..count).map(|key| table.append(id(key), key as usize % 2)).collect();
+            table.index_appended().unwrap();
+            let later = table.create(id(count), count as usize % 2);
+            assert!((0..=count).map(|key| table.find(id(key))).eq(slots.into_iter().chain([later])));
+            assert!(table.index.len() >= 2 * table.len() && table.find(id(count + 1)).is_none());
+        }
+    }
+
+    #[test]
+    fn only_a_large_slab_takes_huge_pages_and_it_returns_them() {
+        const ACTORS: u64 = 5_000;
+        let mut table = Table::of(vec![Slab::new(4_096, None)]);
+        let id = |key| ActorId::new(TypeId(1), Key(key));
+        for key in 0..ACTORS {
+            unsafe { *state_of(table.create(id(key), 0).unwrap()).cast::<u64>() = key };
+        }
+        let are_huge = table.slabs[0].chunks.iter().map(|chunk| unsafe { chunk.as_ref() }.is_huge);
+        assert_eq!(are_huge.filter(|is_huge| !is_huge).count(), HUGE_FROM_BYTES / CHUNK_BYTES);
+        assert!(table.memory_bytes() > HUGE_FROM_BYTES + 8 * CHUNK_BYTES);
+
+        for key in (0..ACTORS).filter(|key| key % 100 != 0) {
+            table.remove(table.find(id(key)).unwrap());
+        }
+        while table.needs_tidying() {
+            table.tidy();
+        }
+        assert!(table.memory_bytes() < 8 * CHUNK_BYTES);
+        for key in (0..ACTORS).step_by(100) {
+            assert_eq!(unsafe { *state_of(table.find(id(key)).unwrap()).cast::<u64>() }, key);
         }
     }
 

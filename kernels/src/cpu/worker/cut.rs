@@ -19,7 +19,7 @@ use super::switch::{HandedOver, Switch};
 use super::timers::Due;
 use super::{Step, Worker};
 use crate::checkpoint::{self, Cut, Kind as RecordKind, Record, Splitter};
-use crate::cpu::table::{Slot, prefetch_slot, state_of};
+use crate::cpu::table::{Slot, Table, prefetch_slot, state_of};
 use crate::segment::Segment;
 use crate::segment::bell::wake;
 use crate::segment::staging::{self, Reader, Writer};
@@ -33,6 +33,7 @@ const PREFETCHED: usize = 12;
 /// The memory that is kept for the next cut's copy, unless the last copy was larger. Copying to fresh memory from the system
 /// takes several times as long, and the device is paused meanwhile.
 const STAGED_BYTES_KEPT: usize = 4 << 20;
+const FITS_AGAIN: &str = "there is memory for the actors that were there before";
 
 /// The barriers at which the workers of a device meet. The counters accumulate over all cuts since the host's start.
 #[derive(Default)]
@@ -363,28 +364,33 @@ impl Worker {
         let bytes = std::mem::take(&mut loading.bytes);
         let taken = loading.splitter.feed::<checkpoint::Error>(&bytes, |record, _| {
             whole |= matches!(record, Record::Cut(_));
-            self.apply_record(record);
+            self.apply_record(record, Table::append);
             Ok(())
         });
         // The node has validated these records.
         taken.expect("the node sends valid records");
         loading.bytes = bytes;
         if whole {
+            self.table.index_appended().expect(FITS_AGAIN);
             return true;
         }
         self.cuts.loading = Some(loading);
         false
     }
 
-    /// Applies a record of the initial state or of an arriving shard. Returns the actor's slot if the record is an actor.
-    pub(super) fn apply_record(&mut self, record: Record<'_>) -> Option<NonNull<Slot>> {
+    /// Applies a record of the initial state or of an arriving shard. Returns the actor's slot if the record is an actor,
+    /// which `create` adds to the table.
+    pub(super) fn apply_record(
+        &mut self,
+        record: Record<'_>,
+        create: fn(&mut Table, ActorId, usize) -> Option<NonNull<Slot>>,
+    ) -> Option<NonNull<Slot>> {
         match record {
             Record::Actor { id, handled, faults, state } => {
                 let type_index =
                     self.registry.index_of(id.type_id).expect("the node restores types that are registered");
                 let actor = &self.registry.types()[type_index];
-                let slot =
-                    self.table.create(id, type_index).expect("there is memory for the actors that were there before");
+                let slot = create(&mut self.table, id, type_index).expect(FITS_AGAIN);
                 assert_eq!(state.len(), actor.state_bytes, "the node restores states of the registered layout");
                 // SAFETY: the slot is fresh and its type's; the state has the type's size.
                 let loaded = unsafe { (actor.load)(state.as_ptr(), state_of(slot)) };

@@ -21,7 +21,7 @@ use ringhold_actor::queue::{Queue, parts};
 use super::Worker;
 use super::cut::STREAM_BYTES;
 use crate::checkpoint::{self, Record, Splitter};
-use crate::cpu::table::Slot;
+use crate::cpu::table::{Slot, Table};
 
 /// The messages that workers hand over at a switch: for each receiving worker, the sending workers and their queues.
 pub(super) type HandedOver = Mutex<Vec<Vec<(usize, Queue)>>>;
@@ -194,7 +194,7 @@ impl Worker {
         }
         for record in checkpoint::records(&switch.arriving) {
             let record = record.expect("the node sends valid records");
-            if let Some(slot) = self.apply_record(record) {
+            if let Some(slot) = self.apply_record(record, Table::create) {
                 self.changes.touch(slot);
             }
         }

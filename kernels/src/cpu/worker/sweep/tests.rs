@@ -14,6 +14,7 @@ use ringhold_actor::registry::Registry;
 
 use super::*;
 use crate::checkpoint::Record;
+use crate::cpu::table::Table;
 use crate::cpu::worker::{Bells, workers};
 use crate::segment::bell::Bell;
 use crate::segment::ring::{Consumer, Producer};
@@ -112,7 +113,7 @@ impl Device {
         let payload = &message.to_bytes();
         let header = Header::new(kind, to, ActorId::default(), payload.len(), Hlc(STAMP));
         if self.restores {
-            self.worker.apply_record(Record::Queued { phase: 0, header, payload });
+            self.worker.apply_record(Record::Queued { phase: 0, header, payload }, Table::create);
             return;
         }
         while !self.ingress.push(&header, payload) {
