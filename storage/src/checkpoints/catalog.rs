@@ -41,6 +41,8 @@ struct Device {
     size: Option<ChainSize>,
     /// The highest epoch in the newest checkpoint's chain whose read has failed.
     suspect: Option<u64>,
+    /// The sets of the checkpoints that [`latest_again`](super::Checkpoints::latest_again) may skip.
+    verified: Vec<u64>,
 }
 
 /// The position of an intact checkpoint in its chain.
@@ -342,6 +344,11 @@ impl Catalog {
         self.set_failed(&manifest.device, manifest.epoch, false);
         over.extend(old.map(|entry| (manifest.epoch, entry.manifest)));
         over.into_values().flatten().for_each(|manifest| self.discard(manifest));
+    }
+
+    /// Replaces the sets of a device that were just verified, and returns the previous ones.
+    pub(super) fn set_verified(&mut self, device: &str, sets: Vec<u64>) -> Vec<u64> {
+        self.devices.get_mut(device).map_or(Vec::new(), |device| std::mem::replace(&mut device.verified, sets))
     }
 
     /// Records that a read of a checkpoint has failed. Returns whether the checkpoint is stored and counted as intact.

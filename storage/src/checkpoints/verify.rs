@@ -71,6 +71,21 @@ pub struct Looked {
 impl Checkpoints {
     /// Finds the newest whole checkpoint of a device. Every byte of its chain is read and checked.
     pub fn latest(&self, device: &str) -> Result<Found, Error> {
+        let mut checked = HashMap::new();
+        let found = self.find_latest(device, &mut checked);
+        let intact = checked.into_iter().filter(|(_, damage)| damage.is_none());
+        hold(&self.0.catalog).set_verified(device, intact.map(|(set, _)| set).collect());
+        found
+    }
+
+    /// Like [`Checkpoints::latest`], but skips the checkpoints that the last call of that function found intact. Checkpoints
+    /// that were added or replaced since then are read. A further call skips nothing.
+    pub fn latest_again(&self, device: &str) -> Result<Found, Error> {
+        let verified = hold(&self.0.catalog).set_verified(device, Vec::new());
+        self.find_latest(device, &mut verified.into_iter().map(|set| (set, None)).collect())
+    }
+
+    fn find_latest(&self, device: &str, checked: &mut HashMap<u64, Option<Damage>>) -> Result<Found, Error> {
         let mut found = Found { lost_syncs: self.0.blocks.lost_syncs(), ..Found::default() };
         let epochs = {
             let catalog = hold(&self.0.catalog);
@@ -78,9 +93,8 @@ impl Checkpoints {
             found.newest_at_us = catalog.newest_manifest(device).map(|manifest| manifest.at_us);
             catalog.epochs_newest_first(device)
         };
-        let mut checked = HashMap::new();
         for epoch in epochs {
-            match self.0.check_chain(device, epoch, &mut checked, &mut |_| ()) {
+            match self.0.check_chain(device, epoch, checked) {
                 Ok(manifest) => {
                     found.checkpoint = Some(manifest);
                     break;
@@ -158,14 +172,13 @@ impl Store {
         device: &str,
         epoch: u64,
         checked: &mut HashMap<u64, Option<Damage>>,
-        progress: &mut dyn FnMut(u64),
     ) -> Result<Arc<Manifest>, Error> {
         let chain = hold(&self.catalog).chain(device, epoch)?;
         // Start with the oldest, because damage there affects several checkpoints.
         for manifest in chain.iter().rev() {
             let damage = match checked.entry(manifest.set) {
                 Entry::Occupied(damage) => damage.into_mut(),
-                Entry::Vacant(unknown) => unknown.insert(match self.check(manifest, progress) {
+                Entry::Vacant(unknown) => unknown.insert(match self.check(manifest, &mut |_| ()) {
                     Ok(()) => None,
                     Err(Error::Damaged(damage)) => Some(damage),
                     Err(error) => return Err(error),

@@ -78,6 +78,26 @@ fn check(store: &Checkpoints, damaged: u64, contents: &[Content]) {
 }
 
 #[test]
+fn a_second_search_reads_only_what_the_first_has_not_verified() {
+    let disk = Arc::new(InMemory::default());
+    filled(&disk);
+    let store = open(&disk).unwrap();
+    let again = || store.latest_again("cpu0").unwrap().checkpoint.unwrap().epoch;
+    let chunks = || keys(&disk).into_iter().filter(|key| key[0] == b'c');
+    let verified: Vec<_> = chunks().collect();
+    store.latest("cpu0").unwrap();
+
+    let mut draft = store.begin("cpu0", 5, None).unwrap();
+    Device::default().write(&mut draft, true, &mut Random::new(6)).unwrap();
+    draft.finish(about(5)).unwrap().commit().unwrap();
+    for key in chunks().filter(|key| !verified.contains(key) || epoch_of(key) == Some(3)) {
+        disk.put(&key, b"damaged").unwrap();
+    }
+    assert_eq!(again(), 4, "checkpoint 5 is read, and checkpoint 3 is not");
+    assert!(store.latest_again("cpu0").unwrap().passed_over.iter().any(|damage| damage.epoch == 4));
+}
+
+#[test]
 fn a_damaged_byte_anywhere_is_found_and_named() {
     let disk = Arc::new(InMemory::default());
     let contents = filled(&disk);

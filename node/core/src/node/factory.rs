@@ -143,9 +143,10 @@ impl DeviceFactory {
         number: u16,
         store: &Checkpoints,
     ) -> Result<(checkpointer::Options, Retention), Error> {
-        let found = store.latest(device)?;
-        // Any damage found when the replicas were compared has been repaired, so this damage is new. The next attempt
-        // compares the replicas again.
+        // The comparison of the replicas has verified the chain, so this reads only the checkpoints that it then fetched.
+        // Restoring the gateway reads the others, and fails on later damage.
+        let found = store.latest_again(device)?;
+        // The next attempt compares the replicas again.
         if let Some(damage) = found.passed_over.first() {
             return Err(Error::Checkpoints(damage.clone().into()));
         }
