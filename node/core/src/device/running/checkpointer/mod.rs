@@ -189,9 +189,16 @@ impl Checkpointer {
         let mut job = self.options.jobs.run(Box::new(move || *to.lock() = Some(job())));
         // The job cannot be cancelled: its writes may still happen. So the delay is reported, and the device starts no
         // other job meanwhile.
-        let began = Instant::now();
+        let mut since = Instant::now();
+        let mut restored = self.restored.load(SeqCst);
         while timeout(DISK_TIMEOUT, &mut job).await.is_err() {
-            let why = format!("the disk has not answered for {} s", began.elapsed().as_secs());
+            // A restore is one job, however large its checkpoint is.
+            if restored != self.restored.load(SeqCst) {
+                since = Instant::now();
+                restored = self.restored.load(SeqCst);
+                continue;
+            }
+            let why = format!("the disk has not answered for {} s", since.elapsed().as_secs());
             tracing::error!("no checkpoint: {why}");
             self.figures.lock().failed = Some(why);
         }

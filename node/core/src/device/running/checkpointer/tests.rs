@@ -1,10 +1,10 @@
 use ringhold_storage::blocks::InMemory;
-
 use ringhold_wire::network::BoxFuture;
+use tokio::task::JoinHandle;
 
 use super::*;
 
-/// A disk that takes a minute for each job.
+/// A disk that takes 100 s for each job.
 struct Slow;
 
 impl Jobs for Slow {
@@ -12,14 +12,14 @@ impl Jobs for Slow {
 
     fn run(&self, job: Box<dyn FnOnce() + Send>) -> BoxFuture<'static, ()> {
         Box::pin(async move {
-            sleep(Duration::from_secs(60)).await;
+            sleep(Duration::from_secs(100)).await;
             job();
         })
     }
 }
 
-#[tokio::test(start_paused = true)]
-async fn a_disk_that_does_not_answer_is_told_of_and_waited_for() {
+/// Starts a job on a slow disk.
+fn slow_job() -> (Arc<Checkpointer>, JoinHandle<u32>) {
     let store = Checkpoints::open(Arc::new(InMemory::default()), Default::default()).unwrap();
     let options = Options { store, jobs: Arc::new(Slow), interval: Duration::from_secs(1), newest: 0, copies: None };
     let checkpointer = Arc::new(Checkpointer::new(options, "x".into(), false));
@@ -27,11 +27,30 @@ async fn a_disk_that_does_not_answer_is_told_of_and_waited_for() {
         let checkpointer = checkpointer.clone();
         async move { checkpointer.run(|| 7).await }
     });
+    (checkpointer, running)
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_disk_that_does_not_answer_is_told_of_and_waited_for() {
+    let (checkpointer, running) = slow_job();
     sleep(Duration::from_secs(29)).await;
     assert_eq!(checkpointer.figures.lock().failed, None);
     sleep(Duration::from_secs(2)).await;
     assert_eq!(checkpointer.figures.lock().failed.as_deref(), Some("the disk has not answered for 30 s"));
     assert_eq!(running.await.unwrap(), 7);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_long_restore_is_reported_only_once_it_stops_progressing() {
+    let (checkpointer, _running) = slow_job();
+    for _ in 0..2 {
+        sleep(Duration::from_secs(25)).await;
+        checkpointer.restored.fetch_add(1, SeqCst);
+    }
+    sleep(Duration::from_secs(39)).await;
+    assert_eq!(checkpointer.figures.lock().failed, None);
+    sleep(Duration::from_secs(2)).await;
+    assert_eq!(checkpointer.figures.lock().failed.as_deref(), Some("the disk has not answered for 30 s"));
 }
 
 #[test]
