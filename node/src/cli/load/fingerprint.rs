@@ -97,10 +97,10 @@ impl Hashes {
         let mut done = 0;
         loader.encode(&mut |row| {
             of_bytes.update(&row.key.0.to_le_bytes());
-            of_bytes.update(&row.bytes);
+            of_bytes.update(row.bytes);
             meaning.clear();
             meaning.extend(row.key.0.to_le_bytes());
-            schema.write_meaning(&row.bytes, &mut meaning);
+            schema.write_meaning(row.bytes, &mut meaning);
             of_meanings.update(&meaning);
             done += 1;
             if wanted.binary_search(&done).is_ok() {

@@ -40,12 +40,13 @@ pub struct Loader {
 }
 
 /// A row as a message or a state.
-pub struct Encoded {
+#[derive(Clone, Copy)]
+pub struct Encoded<'a> {
     pub place: Place,
     pub key: Key,
     pub handled: u64,
     pub faults: u32,
-    pub bytes: Vec<u8>,
+    pub bytes: &'a [u8],
 }
 
 /// The result of checking a file.
@@ -159,7 +160,7 @@ impl Loader {
     }
 
     /// Encodes the rows of a file that has been checked.
-    pub fn encode(&self, visit: &mut dyn FnMut(Encoded) -> ControlFlow<()>) -> Result<(), Failure> {
+    pub fn encode(&self, visit: &mut dyn FnMut(Encoded<'_>) -> ControlFlow<()>) -> Result<(), Failure> {
         self.each(&mut |row| visit(row.expect("the rows have been checked"))).map(drop)
     }
 
@@ -183,10 +184,15 @@ impl Loader {
     }
 
     /// Visits each row or its first mistake. Returns the notes.
-    fn each(&self, visit: &mut dyn FnMut(Result<Encoded, Problem>) -> ControlFlow<()>) -> Result<Vec<String>, Failure> {
+    fn each(
+        &self,
+        visit: &mut dyn FnMut(Result<Encoded<'_>, Problem>) -> ControlFlow<()>,
+    ) -> Result<Vec<String>, Failure> {
         let (mut reading, mut notes) = (Reading::new(self), self.formats.notes.clone());
-        let repeated =
-            self.records(&mut |record| visit(reading.encode(record))).map_err(|problem| self.failure(&[problem], 1))?;
+        let mut bytes = vec![0; self.target.ty.size()];
+        let repeated = self
+            .records(&mut |record| visit(reading.encode(record, &mut bytes)))
+            .map_err(|problem| self.failure(&[problem], 1))?;
         if let Some(Table { place, dialect, .. }) = &self.table {
             if !self.input.text[self.start..place.offset].trim().is_empty() {
                 notes.push(format!("skipped the lines above the header in {}", self.input.describe(*place)));
@@ -279,31 +285,34 @@ impl<'a> Reading<'a> {
         Ok((binding, cells))
     }
 
-    fn encode(&mut self, record: Record<'_>) -> Result<Encoded, Problem> {
+    /// Encodes a record into `bytes`, which has the target's size.
+    fn encode<'b>(&mut self, record: Record<'_>, bytes: &'b mut [u8]) -> Result<Encoded<'b>, Problem> {
         let Loader { target, style, formats, .. } = self.loader;
         let Record { place, columns, .. } = record;
         let (binding, cells) = self.cells(record)?;
         let style_of = |slot: Slot| formats.styles.get(&slot).unwrap_or(style);
         let wrong = |column: usize, why: String| Problem { place, column: Some(excerpt(&columns[column]).into()), why };
-        let bytes_of = |column: usize, ty: &Type, style: &Style| {
+        let write = |column: usize, ty: &Type, style: &Style, zeros: &mut [u8]| {
             let value = style.value(&cells[column], ty).map_err(|why| wrong(column, why))?;
-            json::to_bytes(ty, &value, &target.names).map_err(|error| wrong(column, error.to_string()))
+            json::write_bytes(ty, &value, &target.names, zeros).map_err(|error| wrong(column, error.to_string()))
         };
 
         let key = keys::read(&cells[binding.key], &columns[binding.key], target.key_type, style_of(None));
         let key = key.map_err(|why| wrong(binding.key, why))?;
-        let mut bytes = vec![0; target.ty.size()];
+        bytes.fill(0);
         if let Some(tag) = target.tag {
             bytes[..4].copy_from_slice(&tag.to_le_bytes());
         }
         for bound in &binding.fields {
-            let field = bytes_of(bound.column, &bound.ty, style_of(Some(bound.offset)))?;
-            bytes[bound.offset..][..field.len()].copy_from_slice(&field);
+            let field = &mut bytes[bound.offset..][..bound.ty.size()];
+            write(bound.column, &bound.ty, style_of(Some(bound.offset)), field)?;
         }
-        key.write(&target.ty, &mut bytes);
+        key.write(&target.ty, bytes);
         let count = |column: Option<usize>| -> Result<u64, Problem> {
             let Some(column) = column else { return Ok(0) };
-            Ok(u64::from_le_bytes(bytes_of(column, &Type::U64, style)?.try_into().expect("a u64 has eight bytes")))
+            let mut word = [0; 8];
+            write(column, &Type::U64, style, &mut word)?;
+            Ok(u64::from_le_bytes(word))
         };
         let (handled, faults) = (count(binding.handled)?, count(binding.faults)?);
         Ok(Encoded { place, key: key.key, handled, faults: u32::try_from(faults).unwrap_or(u32::MAX), bytes })

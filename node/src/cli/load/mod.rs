@@ -5,6 +5,7 @@
 //! thread, which keeps the connection alive.
 
 pub mod args;
+mod batch;
 mod columns;
 mod decimal;
 pub mod fingerprint;
@@ -24,7 +25,6 @@ mod time;
 mod value;
 
 use std::convert::Infallible;
-use std::ops::ControlFlow;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
@@ -33,7 +33,6 @@ use ringhold_kernels::id::{ActorId, TypeId};
 use ringhold_kernels::schema::Schema;
 use ringhold_table::Row;
 use serde_json::json;
-use tokio::sync::mpsc;
 use tokio::time::{sleep, timeout};
 
 use super::exit::{self, Failure};
@@ -51,15 +50,13 @@ use crate::client::dynamic::{find_type, type_names};
 use crate::client::{Code, Edited, Existing, Import, ImportOptions, Options, Producer};
 use crate::progress::Unit;
 use args::{FileArgs, TellArgs};
+use batch::{Batch, each_batch};
 use columns::Target;
 use input::Input;
 use loader::{Checked, Encoded, Loader};
 use report::Refused;
 use resume::Resume;
 
-/// The most rows and bytes that the encoding thread hands over at a time.
-const BATCH_ROWS_MAX: usize = 8_192;
-const BATCH_BYTES_MAX: usize = 1 << 20;
 /// The messages for one node that may wait to become durable. This bounds the memory, and the uncertain rows after a failure.
 const RETAINED_BYTES_MAX: usize = 4 << 20;
 const DELAY_POLL_INTERVAL: Duration = Duration::from_millis(500);
@@ -179,15 +176,15 @@ async fn send(
     };
     let sending = async {
         let (mut progress, mut seen) = (progress("messages sent"), 0);
-        let tell = async |rows: Vec<Encoded>| {
-            for row in rows.iter().skip(skipped.saturating_sub(seen) as usize) {
+        let tell = async |batch: Batch| {
+            for row in batch.rows().skip(skipped.saturating_sub(seen) as usize) {
                 let to = ActorId::new(type_id, row.key);
                 match &mut producer {
-                    Some(producer) => delivery.produce(producer, to, &row.bytes).await?,
-                    None => delivery.tell(to, &row.bytes).await?,
+                    Some(producer) => delivery.produce(producer, to, row.bytes).await?,
+                    None => delivery.tell(to, row.bytes).await?,
                 }
             }
-            seen += rows.len() as u64;
+            seen += batch.rows().len() as u64;
             progress(total, seen);
             Ok(())
         };
@@ -283,10 +280,10 @@ async fn set_states(mut import: Import, loader: &Arc<Loader>, total: u64, stop: 
     let (mut durable, mut sent) = (0, 0);
     let importing = async {
         let mut progress = progress("actors sent");
-        let push = async |batch: Vec<Encoded>| {
-            for Encoded { key, handled, faults, bytes, .. } in batch {
+        let push = async |batch: Batch| {
+            for Encoded { key, handled, faults, bytes, .. } in batch.rows() {
                 sent += 1;
-                import.push(Row { key, handled, faults, state: &bytes }).await?;
+                import.push(Row { key, handled, faults, state: bytes }).await?;
                 durable = sent - import.pending();
             }
             progress(total, sent);
@@ -357,35 +354,6 @@ fn report_check(loader: &Loader, rows: u64, skipped: Option<u64>, output: Output
     }
     output.result(value, || text);
     exit::OK
-}
-
-/// Encodes the rows on a thread, and passes them to `take` in their order.
-async fn each_batch(
-    loader: &Arc<Loader>,
-    mut take: impl AsyncFnMut(Vec<Encoded>) -> Result<(), Failure>,
-) -> Result<(), Failure> {
-    let (loader, (to, mut batches)) = (loader.clone(), mpsc::channel::<Vec<Encoded>>(1));
-    let encoding = on_thread(move || {
-        let mut batch = Vec::new();
-        loader.encode(&mut |row| {
-            let is_full = batch.len() + 1 == BATCH_ROWS_MAX || (batch.len() + 1) * row.bytes.len() >= BATCH_BYTES_MAX;
-            batch.push(row);
-            if is_full && to.blocking_send(std::mem::take(&mut batch)).is_err() {
-                return ControlFlow::Break(());
-            }
-            ControlFlow::Continue(())
-        })?;
-        // If the receiver is gone, it has reported its own failure.
-        let _ = to.blocking_send(batch);
-        Ok(())
-    });
-    let taking = async {
-        while let Some(batch) = batches.recv().await {
-            take(batch).await?;
-        }
-        Ok::<(), Failure>(())
-    };
-    tokio::try_join!(encoding, taking).map(drop)
 }
 
 fn progress(what: &'static str) -> impl FnMut(u64, u64) {

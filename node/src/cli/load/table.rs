@@ -100,7 +100,12 @@ impl Table {
         let Some(Repeats { key, is_invalid_row }) = &self.repeats else { return Ok(false) };
         let names =
             || record.iter().map(|cell| cell.trim_matches(|c| matches!(c, '\u{feff}' | '\u{a0}' | ' ' | '\t' | '"')));
-        if !names().any(|name| name.eq_ignore_ascii_case(key)) {
+        // Trimming the cells of every row would be a large part of a load's time.
+        let may_have_key = key
+            .bytes()
+            .next()
+            .is_none_or(|first| record.as_slice().bytes().any(|byte| byte.eq_ignore_ascii_case(&first)));
+        if !may_have_key || !names().any(|name| name.eq_ignore_ascii_case(key)) {
             return Ok(false);
         }
         let (names, known): (Vec<_>, Vec<_>) =

@@ -223,8 +223,14 @@ impl<'de> Visitor<'de> for UniqueVisitor {
 /// Encodes the value that the JSON describes. Padding is zero.
 pub fn to_bytes(ty: &Type, value: &Value, names: &TypeNames) -> Result<Vec<u8>, Error> {
     let mut bytes = vec![0; ty.size()];
-    Encoder { names, path: Vec::new() }.value(ty, value, &mut bytes)?;
+    write_bytes(ty, value, names, &mut bytes)?;
     Ok(bytes)
+}
+
+/// Like [`to_bytes`], but writes into `zeros`, which has the type's size.
+#[doc(hidden)]
+pub fn write_bytes(ty: &Type, value: &Value, names: &TypeNames, zeros: &mut [u8]) -> Result<(), Error> {
+    Encoder { names, path: Vec::new() }.value(ty, value, zeros)
 }
 
 /// Decodes a value to JSON. Returns `None` if the bytes are not a value of the type (see [`Type::accepts`]).

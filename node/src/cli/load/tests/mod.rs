@@ -84,12 +84,9 @@ fn load(schema: &Schema, message: Option<&str>, name: &str, file: &[u8], args: F
     let loader = Loader::new(input, target, args, &mut |_| ()).map_err(|failure| failure.message)?;
     let (checked, mut rows) = (loader.check(&mut |_| ()).map_err(|failure| failure.message)?, Vec::new());
     let encoded = loader.encode(&mut |row| {
-        let key = if message.is_some() {
-            row.key.0.to_string()
-        } else {
-            schema.key_in_state(row.key, &row.bytes).to_string()
-        };
-        rows.push((key, json::from_bytes(&ty, &row.bytes, &TypeNames::default()).unwrap()));
+        let key =
+            if message.is_some() { row.key.0.to_string() } else { schema.key_in_state(row.key, row.bytes).to_string() };
+        rows.push((key, json::from_bytes(&ty, row.bytes, &TypeNames::default()).unwrap()));
         ControlFlow::Continue(())
     });
     assert!(encoded.is_ok() && checked.rows == rows.len() as u64);

@@ -1,0 +1,68 @@
+//! Encodes the rows of a checked file on a thread, and hands them over in batches.
+
+use std::ops::ControlFlow;
+use std::sync::Arc;
+
+use tokio::sync::mpsc;
+
+use super::loader::{Encoded, Loader};
+use crate::cli::exit::Failure;
+use crate::cli::tables::waiting::on_thread;
+
+/// The most rows and bytes in a batch.
+const ROWS_MAX: usize = 8_192;
+const BYTES_MAX: usize = 1 << 20;
+
+/// Consecutive rows. They share one buffer, because it is slow to free many allocations of another thread.
+#[derive(Default)]
+pub struct Batch {
+    /// The rows without their bytes.
+    rows: Vec<Encoded<'static>>,
+    /// The bytes of all rows, each of which has the same number.
+    bytes: Vec<u8>,
+}
+
+impl Batch {
+    fn push(&mut self, row: Encoded<'_>) {
+        let Encoded { place, key, handled, faults, bytes } = row;
+        self.rows.push(Encoded { place, key, handled, faults, bytes: &[] });
+        self.bytes.extend_from_slice(bytes);
+    }
+
+    fn is_full(&self) -> bool {
+        self.rows.len() == ROWS_MAX || self.bytes.len() >= BYTES_MAX
+    }
+
+    pub fn rows(&self) -> impl ExactSizeIterator<Item = Encoded<'_>> {
+        let size = self.bytes.len() / self.rows.len().max(1);
+        self.rows.iter().enumerate().map(move |(at, row)| Encoded { bytes: &self.bytes[at * size..][..size], ..*row })
+    }
+}
+
+/// Passes all rows to `take`, in their order.
+pub async fn each_batch(
+    loader: &Arc<Loader>,
+    mut take: impl AsyncFnMut(Batch) -> Result<(), Failure>,
+) -> Result<(), Failure> {
+    let (loader, (to, mut batches)) = (loader.clone(), mpsc::channel(1));
+    let encoding = on_thread(move || {
+        let mut batch = Batch::default();
+        loader.encode(&mut |row| {
+            batch.push(row);
+            if batch.is_full() && to.blocking_send(std::mem::take(&mut batch)).is_err() {
+                return ControlFlow::Break(());
+            }
+            ControlFlow::Continue(())
+        })?;
+        // If the receiver is gone, it has reported its own failure.
+        let _ = to.blocking_send(batch);
+        Ok(())
+    });
+    let taking = async {
+        while let Some(batch) = batches.recv().await {
+            take(batch).await?;
+        }
+        Ok::<(), Failure>(())
+    };
+    tokio::try_join!(encoding, taking).map(drop)
+}
