@@ -224,7 +224,7 @@ impl Link {
     }
 
     /// Works like [`Link::push`], for a caller that knows the [ring pair](Link::ring_pair_of).
-    #[inline]
+    #[inline(always)]
     pub fn push_to(&mut self, ring_pair: usize, header: &Header, payload: &[u8]) -> Result<(), Refused> {
         if !self.holds(payload) {
             return Err(Refused::TooLarge);
@@ -266,6 +266,7 @@ impl Link {
     }
 
     /// Returns how many messages were ever pushed into a ring pair's ingress ring.
+    #[inline]
     pub fn pushed(&self, ring_pair: usize) -> u64 {
         self.ingress[ring_pair].pushed()
     }
@@ -285,8 +286,8 @@ impl Link {
         }
     }
 
-    /// Asks for the node's bell to be rung once a worker has made room for about this many messages, or has emptied its ring.
-    /// After this, try to push once more before waiting.
+    /// Asks for the node's bell to be rung once a worker has made room for about this many messages, has emptied its ring, or
+    /// parks. After this, try to push once more before waiting.
     pub fn want_room(&self, messages: u32) {
         self.segment.node().wants_room.store(messages.max(1), Relaxed);
         fence(SeqCst);

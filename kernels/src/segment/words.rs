@@ -19,8 +19,8 @@ pub struct NodeLine {
     pub stop: AtomicU32,
     /// Non-zero while the node waits for its bell: the number of messages from one worker that it waits for.
     pub parked: AtomicU32,
-    /// Non-zero while the node waits for room in an ingress ring: roughly how much room justifies ringing the bell. The worker
-    /// that rings clears it.
+    /// Non-zero while the node waits for room in an ingress ring: roughly how much room justifies ringing the bell. A CPU
+    /// worker also rings when it parks, so the node can wait for an idle device. The worker that rings clears the word.
     pub wants_room: AtomicU32,
     _zero: AtomicU32,
     /// How many hosts have served this segment, including the current one.

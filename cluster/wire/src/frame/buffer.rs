@@ -29,6 +29,7 @@ pub struct FrameBuffer {
 const _: () = assert!(HEAD_BYTES_MAX <= HEADER_BYTES);
 
 impl FrameBuffer {
+    #[inline]
     pub fn is_empty(&self) -> bool {
         self.bytes.is_empty()
     }

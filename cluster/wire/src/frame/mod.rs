@@ -210,6 +210,7 @@ pub fn numbers_of(messages: &[u8], mut last: u64) -> impl Iterator<Item = u64> {
 
 /// Returns the actor id that stands for a client's message: it identifies the client by its session number, and the message by
 /// the low 32 bits of its number. Answers are sent to this id.
+#[inline]
 pub const fn client_id(session: u32, number: u32) -> ActorId {
     ActorId::new(TypeId::CLIENT, Key((session as u64) << 32 | number as u64))
 }

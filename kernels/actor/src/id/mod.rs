@@ -201,6 +201,7 @@ impl Key {
     /// Returns the receiver of a broadcast's message to this shard. Only the message's kind makes it a broadcast. The key is merely
     /// unusual, so that reports can show it as a shard.
     #[doc(hidden)]
+    #[inline]
     pub const fn of_broadcast(shard: usize) -> Key {
         Key::unmix((shard as u64) << (64 - SHARDS.trailing_zeros()) | 0x0005_d1c3_9b6f_27e1)
     }

@@ -483,6 +483,7 @@ impl Header {
 
     /// Returns a copy with a different sender.
     #[must_use]
+    #[inline]
     pub fn with_from(self, from: ActorId) -> Header {
         Header { from_key: from.key.0, from_type: from.type_id.0, ..self }
     }

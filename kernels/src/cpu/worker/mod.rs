@@ -229,6 +229,8 @@ impl Worker {
         let parked = &self.segment.worker(self.index).parked.0;
         park(parked, 1);
         if self.inbox.is_empty() && self.ingress.is_empty() && !self.cuts.are_due(&self.segment) {
+            // The node may be waiting for the device to become idle.
+            wake(&self.segment.node().wants_room, &*self.bells.node);
             return true;
         }
         parked.store(0, Relaxed);

@@ -251,28 +251,34 @@ impl Client {
 impl Outbox {
     /// Returns the links to the nodes that own shards.
     fn owners(&self) -> BTreeSet<usize> {
-        (0..self.links.len())
-            .filter(|link| (0..SHARDS as u16).any(|shard| self.routes.of_shard(shard) == *link))
-            .collect()
+        self.first_shards().map(|(link, _)| link).collect()
+    }
+
+    /// Returns each link to a node that owns shards, with the first of those shards.
+    fn first_shards(&self) -> impl Iterator<Item = (usize, u16)> {
+        let first_shard = |link| (0..SHARDS as u16).find(|shard| self.routes.of_shard(*shard) == link);
+        (0..self.links.len()).filter_map(move |link| Some((link, first_shard(link)?)))
     }
 }
 
 impl Shared {
     /// Pushes all messages of a broadcast, which may exceed [`OUTBOX_BYTES_MAX`]. Returns `None` if a link is already full.
     fn push_broadcast(&self, of: TypeId, payload: &[u8]) -> Result<Option<Sent>, Error> {
-        let receivers = (0..SHARDS).map(|shard| ActorId::new(of, Key::of_broadcast(shard)));
+        let receiver = |shard: u16| ActorId::new(of, Key::of_broadcast(shard.into()));
         let mut outbox = self.outbox.lock();
-        if let Some(to) = receivers.clone().find(|to| !outbox.has_room(outbox.routes.of(to.key), *to, payload.len())) {
-            return outbox.check(to, payload.len()).map(|()| None);
+        for (link, shard) in outbox.first_shards() {
+            if !outbox.has_room(link, receiver(shard), payload.len()) {
+                return outbox.check(receiver(shard), payload.len()).map(|()| None);
+            }
         }
         let sent =
             Sent { first: outbox.pushed + 1, at: Instant::now(), links: outbox.owners(), reported: Arc::default() };
         outbox.broadcasts.running.retain(|_, reported| reported.strong_count() > 0);
         outbox.broadcasts.running.insert(sent.first, Arc::downgrade(&sent.reported));
         let heard = Hlc(self.heard.load(Relaxed));
-        for to in receivers {
-            let link = outbox.routes.of(to.key);
-            outbox.push(link, (to, payload.len()), Kind::Every, heard, CallerTrace::Nothing, |room| {
+        for shard in 0..SHARDS as u16 {
+            let link = outbox.routes.of_shard(shard);
+            outbox.push(link, (receiver(shard), payload.len()), Kind::Every, heard, CallerTrace::Nothing, |room| {
                 room.copy_from_slice(payload)
             });
         }

@@ -84,7 +84,7 @@ impl Ingress for Router {
             loop {
                 if shed == Level::Nothing {
                     rest = gateway.admit_run(rest, &new, began, now, |header| {
-                        (has_asked || header.is(Kind::Tell)) && is_plain(header)
+                        (has_asked || !header.is(Kind::Ask)) && is_plain(header)
                     });
                 }
                 // Even the first message may not be for this device, if its shard has just moved.

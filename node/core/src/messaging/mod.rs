@@ -82,6 +82,8 @@ pub struct Router {
     pub(crate) shedder: Arc<LoadShedder>,
     /// Wakes the sessions that wait for room in a gateway or a lane.
     room: Notify,
+    /// Wakes the tasks that wait for the devices to become idle.
+    idle: Notify,
     /// The node's own asks to actors.
     pub(crate) own_asks: OwnAsks,
     pub draining: AtomicBool,
@@ -150,6 +152,7 @@ impl Router {
             network,
             shedder: Arc::default(),
             room: Notify::new(),
+            idle: Notify::new(),
             draining: AtomicBool::new(false),
         })
     }
@@ -280,6 +283,11 @@ impl Router {
     pub(crate) async fn settle(&self, timeout: Duration, gives_up: impl Fn() -> bool) -> Settled {
         let started = Instant::now();
         loop {
+            // A timer alone would add one or two milliseconds to each tick of `step_every`.
+            let idle = self.idle.notified();
+            if !timeout.is_zero() {
+                self.devices().iter().for_each(|device| device.want_idle());
+            }
             // If the node is idle twice with nothing handled in between, no message was in flight between two gateways.
             let first = self.quiet();
             let settled = first.is_some() && first == self.quiet();
@@ -288,7 +296,7 @@ impl Router {
                 let queued = self.devices().iter().map(|d| d.gateway.lock().queued()).sum();
                 return Settled { settled, queued, waited_ms: waited.as_millis() as u64 };
             }
-            tokio::time::sleep(SETTLE_INTERVAL).await;
+            let _ = tokio::time::timeout(SETTLE_INTERVAL, idle).await;
         }
     }
 
@@ -359,5 +367,6 @@ impl Outlet for Router {
         self.room.notify_waiters();
         // Leave a permit for a session that was refused room and is about to wait.
         self.room.notify_one();
+        self.idle.notify_waiters();
     }
 }

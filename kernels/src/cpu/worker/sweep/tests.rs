@@ -223,3 +223,14 @@ fn a_sweep_waits_for_a_slow_sibling_even_while_a_cut_is_due() {
     }
     assert!(device.siblings[0].table.len() > 800 && device.letters.is_empty());
 }
+
+#[test]
+fn a_worker_that_parks_wakes_a_node_that_waits_for_it() {
+    let mut device = Device::with_cells(10);
+    let segment = device.worker.segment.clone();
+    segment.node().wants_room.store(u32::MAX, Relaxed);
+    assert!(device.step());
+    assert_eq!(segment.node().wants_room.load(Relaxed), u32::MAX);
+    assert!(device.worker.park());
+    assert_eq!(segment.node().wants_room.load(Relaxed), 0);
+}

@@ -11,12 +11,12 @@ use ringhold_cluster::failpoint;
 use ringhold_kernels::hlc::Hlc;
 use ringhold_kernels::id::{SHARDS, TypeId, shard_of};
 use ringhold_kernels::link::{Link, TypeFigures};
-use ringhold_kernels::message::{Header, Reason};
+use ringhold_kernels::message::{Header, Kind, Reason, split_first};
 use ringhold_kernels::registry::Registry;
 use ringhold_kernels::ring_kernel::THREADS_MIN;
-use ringhold_wire::frame::{client_id, session_and_number};
+use ringhold_wire::frame::{client_id, session_and_number, whole_number};
 
-use super::{Admitted, DeviceGateway, Sender};
+use super::{Admitted, DeviceGateway, NewMessages, Sender};
 use crate::runtime::failpoint::Failpoint;
 
 /// How long a slice should take.
@@ -140,10 +140,9 @@ impl DeviceGateway {
         if !self.link.holds(payload) {
             return self.refuse(Reason::TooLarge);
         }
-        // The messages are numbered in the order of their shards. From here on, all have the number of the first.
-        let (client, number) = session_and_number(header.from());
-        let mut header = header.with_from(client_id(client, number.wrapping_sub(shard_of(header.to().key) as u32)));
+        let mut header = numbered_as_first(header);
         let broadcast = header.from().key.0;
+        let (client, _) = session_and_number(header.from());
         let has_begun = self.broadcasts.slice.as_ref().is_some_and(|slice| slice.broadcast == broadcast);
         // Under the drop-oldest policy, other clients may keep their queue filled forever.
         let overtakes = self.queues.has_transit() || (!has_begun && self.queues.has_waiting_from(client));
@@ -161,6 +160,45 @@ impl DeviceGateway {
         (slice.shards, slice.ends[ring]) = (slice.shards + 1, self.link.pushed(ring));
         Admitted::Taken
     }
+
+    /// The part of [`DeviceGateway::admit_run`] for messages that continue the current slice.
+    pub(super) fn continue_slice<'a>(
+        &mut self,
+        batch: &'a [u8],
+        new: &NewMessages,
+        now: Hlc,
+        is_plain: impl Fn(&Header) -> bool,
+    ) -> &'a [u8] {
+        let DeviceGateway { link, journal, pending, queues, broadcasts, .. } = self;
+        let Some(slice @ &mut Slice { stamp: Some(stamp), .. }) = broadcasts.slice.as_mut() else { return batch };
+        let Some(mut lane) = pending.clients.in_order(new.client, new.connection) else { return batch };
+        let mut rest = batch;
+        while slice.shards < slice.shards_max
+            && let Some((sent, payload, after)) = split_first(rest)
+            && sent.is(Kind::Every)
+            && is_plain(&sent)
+            && let Some(ring) = link.ring_pair_of(sent.to().key)
+        {
+            let number = whole_number(new.near, session_and_number(sent.from()).1);
+            let mut header = numbered_as_first(&sent);
+            header.hlc = stamp.0;
+            let continues = header.from().key.0 == slice.broadcast && number > new.after && lane.is_new(number);
+            if !continues || queues.push(link, journal, &header, payload).is_err() {
+                break;
+            }
+            (slice.shards, slice.ends[ring]) = (slice.shards + 1, link.pushed(ring));
+            lane.take(number, now.us());
+            rest = after;
+        }
+        rest
+    }
+}
+
+/// A client numbers the messages of a broadcast in the order of their shards. In the device, all have the number of the first.
+#[inline]
+fn numbered_as_first(header: &Header) -> Header {
+    let (client, number) = session_and_number(header.from());
+    header.with_from(client_id(client, number.wrapping_sub(shard_of(header.to().key) as u32)))
 }
 
 #[cfg(test)]

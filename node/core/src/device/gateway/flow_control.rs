@@ -146,7 +146,7 @@ impl FlowControl {
 
     /// Counts a broadcast's message, which takes no part of the window. A broadcast is admitted only once the previous slice has
     /// run, so the queue is moving, however full other clients find it.
-    #[cold]
+    #[inline]
     pub(super) fn count_broadcast(&mut self, ring_pair: usize) {
         self.ring_pairs[ring_pair].backlog.add(0);
         self.ring_pairs[ring_pair].full = None;

@@ -239,7 +239,7 @@ impl AdmissionQueues {
 }
 
 /// Pushes a message into its ring through the journal, and counts it for flow control.
-#[inline]
+#[inline(always)]
 fn push(
     link: &mut Link,
     journal: &mut Journal,

@@ -1,4 +1,4 @@
-//! The fast path for runs of plain tells and asks, which make up most of the traffic.
+//! The fast path for runs of plain tells, asks and broadcasts, which make up most of the traffic.
 
 use ringhold_kernels::hlc::Hlc;
 use ringhold_kernels::id::shard_of;
@@ -24,7 +24,7 @@ pub struct NewMessages {
 }
 
 impl DeviceGateway {
-    /// Admits messages from the front of a batch while they are new tells or asks, there is room, and none needs the slow
+    /// Admits messages from the front of a batch while they are new, there is room, and none needs the slow
     /// path of [`DeviceGateway::admit`]. The effect is the same as admitting each message. Returns the rest of the batch.
     #[inline]
     pub fn admit_run<'a>(
@@ -38,6 +38,9 @@ impl DeviceGateway {
         let waits = !self.queues.is_clear() || self.moving.is_some() || self.pending.records.letters.is_any_full();
         if waits || self.closed.is_some() || self.refuses_actors || self.journal.is_full(self.lanes.bytes(), Some(at)) {
             return batch;
+        }
+        if split_first(batch).is_some_and(|(first, ..)| first.is(Kind::Every)) {
+            return self.continue_slice(batch, new, now, is_plain);
         }
         self.queues.follow_throttle(&self.link);
         let asks_max = self.pending_asks_max();

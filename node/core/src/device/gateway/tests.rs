@@ -318,6 +318,32 @@ fn a_batch_at_the_limit_leaves_room_for_a_client_with_few_asks() {
     }
 }
 
+#[test]
+fn the_fast_path_continues_only_its_own_broadcast_and_admits_nothing_twice() {
+    let (_segment, mut gateway) = gateway(Overflow::Block);
+    gateway.clients().detach(Client { number: 3, id: [3; 16], born: 1, seen_us: 0 }, 1);
+    let to = |shard: u32| ActorId::new(TypeId(1), Key::of_broadcast(shard as usize));
+    let every = |first: u32, shard| Header::new(Kind::Every, to(shard), client_id(3, first + shard), 0, Hlc(0));
+    let run = |gateway: &mut DeviceGateway, headers: &[Header]| {
+        let mut batch = Vec::new();
+        for header in headers {
+            append(&mut batch, header, &[]);
+        }
+        let new = NewMessages { client: 3, connection: 1, near: 0, after: 0, producer: None };
+        headers.len() - gateway.admit_run(&batch, &new, Instant::now(), Hlc(9), |_| true).len() / size_of::<Header>()
+    };
+    assert_eq!(run(&mut gateway, &[every(1, 0)]), 0, "the slow path begins a slice");
+    let sender = Sender { client: 3, connection: 1, number: 1, at: Instant::now(), again: false, asks: 0 };
+    assert_eq!(gateway.admit(&every(1, 0), &[], Some(sender), Hlc(1), &mut Vec::new()), Admitted::Taken);
+    assert_eq!(run(&mut gateway, &[every(1, 1), every(5_000, 2)]), 1);
+    assert_eq!(run(&mut gateway, &[every(1, 1)]), 0);
+    assert_eq!(run(&mut gateway, &[2, 3, 4].map(|shard| every(1, shard))), 2, "the ring is full");
+
+    let mut admitted = Vec::new();
+    gateway.link().for_each_waiting(|header, _| admitted.push((header.to(), header.from(), header.hlc)));
+    assert_eq!(admitted, [0, 1, 2, 3].map(|shard| (to(shard), client_id(3, 1), admitted[0].2)));
+}
+
 /// Offers a keyed message of client 3.
 fn admit_keyed(gateway: &mut DeviceGateway, kind: Kind, number: u32) -> Admitted {
     let header = message(kind, number);

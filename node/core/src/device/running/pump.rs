@@ -66,6 +66,15 @@ impl Device {
         self.pump.restored.lock().numbered.is_empty()
     }
 
+    /// Asks for a call of [`Outlet::room`] when a worker on a CPU next runs out of work. The call may come earlier, and
+    /// does not come for a worker that has already parked.
+    pub(crate) fn want_idle(&self) {
+        self.pump.want_room();
+        let mut gateway = self.gateway.lock();
+        gateway.want_room();
+        gateway.link().ring();
+    }
+
     /// Delivers the device's output to `outlet`, for as long as the node runs.
     pub async fn pump(self: Arc<Device>, outlet: Arc<dyn Outlet>) {
         let mut out = Outcome::default();
