@@ -91,6 +91,7 @@ pub(super) async fn connect_again(
     before: Option<Connected>,
     addresses: &[String],
     lane: &Lane,
+    is_outdated: &(dyn Fn() -> bool + Sync),
 ) -> Result<Connected, ConnectFailure> {
     // Keep the old streams until the node has started the new session: closing them earlier would end the connection.
     if let Some(Connected { connection, endpoint, address, _control, lane: _lane, .. }) = before {
@@ -100,7 +101,7 @@ pub(super) async fn connect_again(
             Err(error) => tracing::debug!("cannot reuse the connection: {error}"),
         }
     }
-    connect_any(options, addresses, lane).await
+    connect_any(options, addresses, lane, is_outdated).await
 }
 
 /// How long to wait for one address, or one greeting, before starting the next in parallel (RFC 8305 §5).
@@ -125,11 +126,12 @@ struct Reached<'a> {
 ///
 /// All sockets of a name are tried at once, so that `localhost` does not wait for the address that the node does not
 /// listen on. Several sockets may reach the same node, which keeps only the client's last hello. Each node therefore
-/// gets one greeting at a time.
+/// gets one greeting at a time. No further greeting begins once `is_outdated` returns true.
 pub(super) async fn connect_any(
     options: &Options,
     addresses: &[String],
     lane: &Lane,
+    is_outdated: &(dyn Fn() -> bool + Sync),
 ) -> Result<Connected, ConnectFailure> {
     let mut none = ConnectFailure { error: Error::NoAddress, hopeless: true, silent: Vec::new() };
     let deadline = Instant::now() + options.connect_deadline;
@@ -143,6 +145,14 @@ pub(super) async fn connect_any(
         let another = reached.iter().position(|reached| !greeted.contains(&tls::shown(&reached.connection)));
         if let Some(another) = another.filter(|_| greetings.is_empty() || Instant::now() >= greet_at) {
             let Reached { address, endpoint, connection } = reached.remove(another);
+            if is_outdated() {
+                none.hopeless = false;
+                // A node may have acted on a greeting that has begun, so its answer must be read.
+                if greetings.is_empty() {
+                    return Err(none);
+                }
+                continue;
+            }
             greeted.push(tls::shown(&connection));
             greetings.push(Box::pin(enter(options, deadline, lane, address, endpoint, connection)));
             greet_at = Instant::now() + NEXT_AFTER;

@@ -170,13 +170,13 @@ pub(super) async fn connect_first(options: Options) -> Result<(Arc<Shared>, Sess
     let mut client = [0; 16];
     options.network.random(&mut client);
     let lane = Lane { client, first: 1, ..Lane::default() };
-    let mut connected = connect_any(&options, &options.addresses, &lane).await;
+    let mut connected = connect_any(&options, &options.addresses, &lane, &|| false).await;
     for _ in 0..RIGHTS_RETRIES_MAX {
         match &connected {
             Err(none) if none.has_changed() => {}
             _ => break,
         }
-        connected = connect_any(&options, &options.addresses, &lane).await;
+        connected = connect_any(&options, &options.addresses, &lane, &|| false).await;
     }
     let connected = connected.map_err(|none| none.error)?;
     let welcome = &connected.welcome;
@@ -413,7 +413,11 @@ async fn reach(
                 sleep(wait).await;
             }
             let (lane, generation, addresses) = hello(shared, link);
-            (connect_again(&shared.options, open.take(), &addresses, &lane).await, lane, generation)
+            // Another link may reach a different cluster meanwhile. A node there would take this hello for that of a new client,
+            // and would forget the session that the other link has begun.
+            let home = |who: &Option<Before>| who.as_ref().map(|who| who.home.clone());
+            let is_outdated = || home(&shared.known.lock().who) != home(&lane.before);
+            (connect_again(&shared.options, open.take(), &addresses, &lane, &is_outdated).await, lane, generation)
         };
         let (attempt, lane, generation) = tokio::select! {
             biased;
