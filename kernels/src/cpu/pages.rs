@@ -66,7 +66,7 @@ impl Blocks {
 impl Drop for Blocks {
     fn drop(&mut self) {
         for block in &self.spare {
-            // SAFETY: nobody has taken the block.
+            // SAFETY: a spare block is unused.
             unsafe { self.give_back(*block) };
         }
     }
