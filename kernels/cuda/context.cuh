@@ -19,7 +19,7 @@
 //                                 as `send`; the reply of the handler of M answers this ask
 //     ActorId asker();            takes that right
 //     void answer(ActorId asker, const R&);
-//                                 R is the Reply of the module that was asked first
+//                                 R is the Reply of the module that was asked first; R::actor_type is its type
 //
 // None of them blocks or fails. A handler that returns a fault has had no effect: it has restored the state, and its caller drops
 // the effects that these calls recorded. For the undo, the caller gives it `Actor::spare_bytes` of memory, aligned to eight.

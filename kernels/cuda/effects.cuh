@@ -140,7 +140,9 @@ struct RunContext {
         }
         serve(to);
         if constexpr (R::size + behind_bytes <= payload_bytes_max) {
-            if (Message* message = worker.answer_asker(to, self(), rh::answer, (Reason)0, R::size)) store(message->payload(), value);
+            constexpr u32 other = R::actor_type == A::type ? 0 : R::actor_type;
+            Message* message = worker.answer_asker(to, self(), rh::answer, (Reason)0, R::size, other);
+            if (message != nullptr) store(message->payload(), value);
         } else {
             worker.answer_asker(to, self(), error, too_large, 0);
         }

@@ -61,9 +61,9 @@ RH_FN ActorId read_behind(const u8* from) {
     for (u32 i = 0; i < 4; i++) asker.type |= (u32)from[8 + i] << 8 * i;
     return asker;
 }
-// `Key::of_shard` of `kernels/actor/src/id/mod.rs`.
-RH_FN u64 key_of_shard(u32 shard) {
-    u64 x = ((u64)shard << 52) * 0x96de1b173f119089ull;
+// `key_with_type` of `kernels/actor/src/handler/asker.rs`.
+RH_FN u64 key_with_type(u32 shard, u32 type) {
+    u64 x = ((u64)shard << 52 | type) * 0x96de1b173f119089ull;
     x = (x ^ x >> 29 ^ x >> 58) * 0xf1de83e19937733dull;
     return x ^ x >> 32;
 }

@@ -337,9 +337,10 @@ struct Worker {
         return owner == owner_away ? to_away : owner;
     }
 
-    // Answers an asker through the gateway that knows it. The reply is zeroed, and the caller writes it.
-    RH_MEMBER Message* answer_asker(ActorId asker, ActorId from, Kind kind, Reason reason, u32 len) {
-        Message* message = send(to_away, tell, (Reason)0, make_id(answers_type, key_of_shard(asker.type - 1u)), from,
+    // Answers an asker through the gateway that knows it. The reply is zeroed, and the caller writes it. `other` is the type
+    // that was asked, if the reply comes from an actor of another type.
+    RH_MEMBER Message* answer_asker(ActorId asker, ActorId from, Kind kind, Reason reason, u32 len, u32 other = 0) {
+        Message* message = send(to_away, tell, (Reason)0, make_id(answers_type, key_with_type(asker.type - 1u, other)), from,
                                 len + behind_bytes, 0);
         // As `answer` in `kernels/actor/src/handler/asker.rs`.
         const bool lacks_room = reason == overloaded || reason == over_quota || reason == device_out_of_memory;

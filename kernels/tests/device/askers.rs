@@ -124,6 +124,7 @@ fn told(bench: &mut Bench) -> Vec<(u64, Result<clerk::Reply, Reason>)> {
             true => read_answer(&header, &payload).map(|(header, reply)| (header, reply.to_vec())).unwrap(),
             false => (header, payload),
         };
+        assert!(!header.is(Kind::Reply) || header.reply_type() == clerk::id(0u64).type_id, "only clerks are asked");
         (!header.is_handed_on()).then(|| match header.kind() {
             Some(Kind::Reply) => (header.to().key.0, Ok(Plain::from_bytes(&payload).unwrap())),
             _ => (header.to().key.0, Err(header.reason().unwrap())),

@@ -6,7 +6,7 @@ use crate::former::Former;
 use crate::handler::random::Dice;
 use crate::id::{ActorId, KeyType, Receiver, TypeId};
 use crate::log_line::LogLine;
-use crate::message::{Header, Kind};
+use crate::message::Header;
 use crate::outbox::{Encoded, Outbox};
 use crate::plain::Plain;
 use crate::queue::Streak;
@@ -213,7 +213,7 @@ impl<'a> Context<'a> {
 
     /// Answers an asker, whichever actor it asked. Only the first answer counts.
     pub fn answer<A: Actor>(&mut self, asker: Asker<A>, reply: A::Reply) {
-        self.outbox.serve(self.header.to(), asker.id(), (Kind::Reply, None), &reply.to_bytes());
+        self.outbox.serve(self.header.to(), asker.id(), A::TYPE, &reply.to_bytes());
     }
 
     /// Sends a message. This call never fails: an undeliverable message goes to the dead-letter queue.

@@ -4,6 +4,10 @@
 //! actor that was asked first, because the client waits there. The answer is a tell to the type [`ANSWERS`], which has no actors,
 //! in that actor's shard. A trailer after the reply holds the kind of answer and its recipient. So both travel like any other
 //! message between actors, with the same ordering and the same behaviour on failures.
+//!
+//! A reply has the layout of the type that was asked first, and nodes need that type to convert it. If an actor of another type
+//! answers, the low 32 bits of the receiver's [mixed key](Key::mix) are the asked type. Otherwise they are zero. Releases before
+//! 0.3.0 always write zero, and read only the key's shard.
 
 use std::marker::PhantomData;
 
@@ -114,7 +118,7 @@ pub(crate) fn settle(header: &Header, mut had: Vec<ActorId>, mut kept: Vec<Actor
     }
     for asker in had {
         if !kept.contains(&asker) && !outbox.served.contains(&asker) {
-            outbox.serve(header.to(), asker, (Kind::Error, Some(Reason::NoReply)), &[]);
+            outbox.serve_error(header.to(), asker, Reason::NoReply);
         }
     }
     outbox.served.clear();
@@ -157,6 +161,21 @@ pub fn answer(
     (Header::new(Kind::Tell, to, from, payload.len(), stamp), payload)
 }
 
+/// Names the type that was asked in the header of an answer from an actor of another type.
+#[doc(hidden)]
+pub fn on_behalf_of(asked: TypeId, answer: Header) -> Header {
+    answer.with_to(ActorId::new(ANSWERS, key_with_type(answer.to().key, asked)))
+}
+
+/// Returns a key in the same shard that carries a type.
+fn key_with_type(key: Key, of: TypeId) -> Key {
+    Key::unmix(Key::of_shard(shard_of(key) as u32).mix() | u64::from(of.0))
+}
+
+fn type_in_key(key: Key) -> Option<TypeId> {
+    Some(TypeId(key.mix() as u32)).filter(|of| of.0 != 0)
+}
+
 /// Marks the reply in an answer message as [`Header::of_version`] does; `None` removes the mark. Returns false if the message
 /// holds no reply.
 pub fn mark_answer(payload: &mut [u8], version: Option<u32>) -> bool {
@@ -177,14 +196,17 @@ pub fn fail_answer(payload: &[u8], why: Reason) -> Vec<u8> {
     behind
 }
 
-/// Decodes an answer message into the client's answer. Except for its type, the sender appears to be the actor that was asked
-/// first.
+/// Decodes an answer message into the client's answer. Its sender is in the shard of the actor that was asked first, and the
+/// sender of a reply also has that actor's type. [`Header::answered_by`] returns the true sender's type.
 pub fn read_answer<'a>(header: &Header, payload: &'a [u8]) -> Option<(Header, &'a [u8])> {
     let (reply, behind) = payload.split_last_chunk::<TRAILER_BYTES>()?;
     let [.., kind, reason, actual_reason, _] = *behind;
     let kind = Kind::from_u8(kind).filter(|kind| matches!(kind, Kind::Reply | Kind::Error))?;
     let to = ActorId::new(TypeId::CLIENT, decode_trailer(behind).key);
-    let from = ActorId::new(header.from().type_id, header.to().key);
+    let from = match type_in_key(header.to().key) {
+        Some(asked) => ActorId::new(asked, key_with_type(header.to().key, header.from().type_id)),
+        None => ActorId::new(header.from().type_id, header.to().key),
+    };
     let answer = Header::new(kind, to, from, reply.len(), Hlc(header.hlc));
     let answer = match Reason::from_u8(actual_reason).or(Reason::from_u8(reason)) {
         Some(reason) => answer.with_reason(reason),
@@ -197,6 +219,19 @@ impl Header {
     /// Returns whether this is for the gateway of the device that owns the shard, rather than for an actor: see [`read_answer`].
     pub fn is_for_gateway(&self) -> bool {
         self.to().type_id == ANSWERS
+    }
+
+    /// Returns the actor type whose `Reply` this reply or answer message contains.
+    #[doc(hidden)]
+    pub fn reply_type(&self) -> TypeId {
+        type_in_key(self.to().key).filter(|_| self.is_for_gateway()).unwrap_or(self.from().type_id)
+    }
+
+    /// Returns the type of the actor that has made this answer to a client, which has asked the actor `asked`.
+    #[doc(hidden)]
+    pub fn answered_by(&self, asked: ActorId) -> TypeId {
+        let is_deferred = self.is(Kind::Reply) && self.from().key != asked.key;
+        type_in_key(self.from().key).filter(|_| is_deferred).unwrap_or(self.from().type_id)
     }
 
     /// Builds the notice that tells the gateway that the answer to a client's ask may come later, and from any actor.
@@ -220,6 +255,24 @@ mod tests {
         let (header, payload) = answer(actor, actor, (Kind::Error, Some(Reason::OverQuota)), &[], Hlc(1));
         assert_eq!(payload[8..10], [Kind::Error as u8, Reason::NoReply as u8]);
         assert_eq!(read_answer(&header, &payload).unwrap().0.reason(), Some(Reason::OverQuota));
+    }
+
+    #[test]
+    fn a_reply_has_the_asked_type_whichever_actor_makes_it() {
+        let asked = ActorId::new(TypeId(7), Key(3));
+        let other = ActorId::new(TypeId(9), Key(4));
+        let client = ActorId::new(TypeId::CLIENT, Key(5));
+        let direct = Header::new(Kind::Reply, client, asked, 0, Hlc(2));
+        assert_eq!((direct.reply_type(), direct.answered_by(asked)), (asked.type_id, asked.type_id));
+
+        let asker = of_client(&Header::new(Kind::Ask, asked, client, 0, Hlc(1)));
+        let (own, payload) = answer(asked, asker, (Kind::Reply, None), b"text", Hlc(2));
+        for header in [own, on_behalf_of(asked.type_id, own.with_from(other))] {
+            let (reply, _) = read_answer(&header, &payload).unwrap();
+            assert_eq!([header.reply_type(), reply.reply_type()], [asked.type_id; 2]);
+            assert_eq!([header.to().key, reply.from().key].map(shard_of), [shard_of(asked.key); 2]);
+            assert_eq!(reply.answered_by(asked), header.from().type_id);
+        }
     }
 
     #[test]

@@ -420,22 +420,43 @@ impl Outbox {
     /// Answers an asker through the gateway that knows it.
     #[cold]
     pub fn answer(&mut self, from: ActorId, asker: ActorId, what: (Kind, Option<Reason>), reply: &[u8]) {
+        self.answer_for(None, from, asker, what, reply);
+    }
+
+    /// `other` is the type that was asked, unless that is the sender's own.
+    #[cold]
+    fn answer_for(
+        &mut self,
+        other: Option<TypeId>,
+        from: ActorId,
+        asker: ActorId,
+        what: (Kind, Option<Reason>),
+        reply: &[u8],
+    ) {
         if !asker::is_waiting(asker) {
             self.replies_unasked += 1;
             return;
         }
         let stamp = self.next_stamp();
-        let (header, payload) = match reply.len() + TRAILER_BYTES <= self.payload_bytes_max {
-            true => asker::answer(from, asker, what, reply, stamp),
-            false => asker::answer(from, asker, (Kind::Error, Some(Reason::TooLarge)), &[], stamp),
-        };
-        self.away.push(&header, &payload);
+        if reply.len() + TRAILER_BYTES > self.payload_bytes_max {
+            let (header, payload) = asker::answer(from, asker, (Kind::Error, Some(Reason::TooLarge)), &[], stamp);
+            return self.away.push(&header, &payload);
+        }
+        let (header, payload) = asker::answer(from, asker, what, reply, stamp);
+        self.away.push(&other.map_or(header, |asked| asker::on_behalf_of(asked, header)), &payload);
     }
 
-    /// Answers an asker that the handler holds, and records it as served.
-    pub(crate) fn serve(&mut self, from: ActorId, asker: ActorId, what: (Kind, Option<Reason>), reply: &[u8]) {
+    /// Answers an asker that the handler holds with a reply of the type `asked`, and records the asker as served.
+    pub(crate) fn serve(&mut self, from: ActorId, asker: ActorId, asked: TypeId, reply: &[u8]) {
         self.served.extend(Some(asker).filter(|asker| asker::is_waiting(*asker)));
-        self.answer(from, asker, what, reply);
+        let other = (asked != self.without_mark(from).type_id).then_some(asked);
+        self.answer_for(other, from, asker, (Kind::Reply, None), reply);
+    }
+
+    /// Like [`Outbox::serve`], but answers with an error.
+    pub(crate) fn serve_error(&mut self, from: ActorId, asker: ActorId, reason: Reason) {
+        self.served.extend(Some(asker).filter(|asker| asker::is_waiting(*asker)));
+        self.answer(from, asker, (Kind::Error, Some(reason)), &[]);
     }
 
     /// Returns the asker of the running message. It is waiting, unless the message is not an ask or already has a reply.

@@ -17,7 +17,7 @@ use super::random::Dice;
 use crate::asker::{self, is_waiting};
 use crate::id::{ActorId, Key, TypeId, claim_key};
 use crate::log_line::LogLine;
-use crate::message::{Header, Kind};
+use crate::message::Header;
 use crate::outbox::{Outbox, RunFlags};
 use crate::plain::Plain;
 use crate::queue::Streak;
@@ -322,10 +322,10 @@ unsafe extern "C" fn take_asker(header: &Header, outbox: &mut Outbox, asker: &mu
     asker.write(outbox.take_asker(header));
 }
 
-unsafe extern "C" fn answer(frame: &mut Frame, key: u64, type_id: u64, reply: *const u8, bytes: usize) {
+unsafe extern "C" fn answer(frame: &mut Frame, key: u64, type_id: u64, asked: u64, reply: *const u8, bytes: usize) {
     // SAFETY: see the module.
     let ((header, outbox), reply) = unsafe { (frame.parts(), from_raw_parts(reply, bytes)) };
-    outbox.serve(header.to(), id(key, type_id), (Kind::Reply, None), reply);
+    outbox.serve(header.to(), id(key, type_id), TypeId(asked as u32), reply);
 }
 
 extern "C" fn own_type(header: &Header, outbox: &Outbox) -> u64 {

@@ -120,9 +120,11 @@ fn enumeration(text: &mut String, module: &Module, id: usize) {
         line(text, format!("    static constexpr rh::u32 {} = {tag}u;", names::tag(&variant.ident)));
     }
     line(text, format!("    static constexpr rh::u32 size = {};", layout.size));
+    if id == module.message || id == module.reply {
+        line(text, "    static constexpr rh::u32 actor_type = type_id;".into());
+    }
     if id == module.message {
         line(text, format!("    static constexpr rh::u32 key_bytes = {}u;", module.key.bytes()));
-        line(text, "    static constexpr rh::u32 actor_type = type_id;".into());
         let has_askers = layout::has_askers(module, &Ty::Enum(id));
         line(text, format!("    static constexpr bool has_askers = {has_askers};"));
     }

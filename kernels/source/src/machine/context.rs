@@ -211,12 +211,14 @@ impl<'m> Builder<'_, 'm> {
     }
 
     pub fn answer(&mut self, asker: &'m Expr, reply: &'m Expr) -> Option<Val> {
+        let asked = if let Ty::Asker(Some(foreign)) = asker.ty { self.foreign(foreign) } else { self.actor };
         let ([asker, value], shape) = (self.operands([asker, reply])?, self.shape_of(reply));
         let (key, type_id) = self.key_and_type(&asker);
         self.encode_outgoing((&value, &shape, shape.bytes as usize), None, |this, buffer| {
             let (frame, type_id) = (this.frame_pointer(), this.b.ins().uextend(I64, type_id));
             let bytes = this.word(shape.bytes as usize);
-            this.call(Service::Answer, &[frame, key, type_id, buffer, bytes]);
+            let asked = this.word(asked.layout.type_id.0 as usize);
+            this.call(Service::Answer, &[frame, key, type_id, asked, buffer, bytes]);
         })
     }
 

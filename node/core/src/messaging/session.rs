@@ -376,7 +376,7 @@ impl Session {
             held: came.held,
             stamp: Hlc(answer.hlc),
             actor: came.to,
-            answered_by: answer.from().type_id,
+            answered_by: answer.answered_by(came.to),
             client: self.client.chars().take(CLIENT_CHARS_MAX).collect(),
             failed: answer.is(Kind::Error),
             is_resent: self.comes_again(self.whole_number(session_and_number(answer.to()).1)),

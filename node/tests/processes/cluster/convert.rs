@@ -118,6 +118,48 @@ fn a_load_that_overlaps_a_deploy_keeps_the_meaning_of_its_rows() {
     assert_eq!(pay(&a, 0), ROWS);
 }
 
+/// A clerk answers the asks to a counter.
+const OFFICE: &str = "
+#[ringhold::actor]
+pub mod counter {
+    use super::clerk;
+    pub struct State {}
+    pub enum Message { Apply }
+    pub enum Reply { Granted, Denied }
+    pub fn handle(_state: &mut State, _message: Message, ctx: &mut Context) {
+        ctx.send(clerk::id(1), clerk::Message::Take { asker: ctx.asker() });
+    }
+}
+
+#[ringhold::actor]
+pub mod clerk {
+    use super::counter;
+    pub struct State { pub asker: counter::Asker }
+    pub enum Message { Take { asker: counter::Asker }, Look, Grant }
+    pub enum Reply { Is { busy: bool } }
+    pub fn handle(state: &mut State, message: Message, ctx: &mut Context) {
+        match message {
+            Message::Take { asker } => state.asker = asker,
+            Message::Look => ctx.reply(Reply::Is { busy: state.asker.is_waiting() }),
+            Message::Grant => ctx.answer(state.asker.take(), counter::Reply::Granted),
+        }
+    }
+}";
+
+#[test]
+#[ignore = "slow"]
+fn an_ask_that_another_type_answers_after_a_deploy_keeps_the_meaning_of_its_reply() {
+    let place = Place::new();
+    let a = place.start_from("a", OFFICE, &[]);
+    std::thread::scope(|scope| {
+        let asking = scope.spawn(|| a.json(&["actor", "ask", "counter", "1", "Apply", "--deadline", "2m"]));
+        a.until("the clerk has the ask", |_| a.json(&["actor", "ask", "clerk", "1", "Look"])["Is"]["busy"] == true);
+        a.json(&["deploy", &place.source(&OFFICE.replace("Granted, Denied", "Denied, Granted"))]);
+        a.json(&["actor", "tell", "clerk", "1", "Grant"]);
+        assert_eq!(asking.join().unwrap(), "Granted");
+    });
+}
+
 #[test]
 #[ignore = "slow"]
 fn a_node_and_a_backup_that_have_missed_deploys_catch_up() {

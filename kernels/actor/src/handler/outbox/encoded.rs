@@ -120,7 +120,7 @@ impl Outbox {
         if let Some(reason) = refused {
             let stamp = self.next_stamp();
             self.refuse(asked.to(), to, &message.payload, reason, stamp);
-            return self.serve(asked.to(), asker, (Kind::Error, refused), &[]);
+            return self.serve_error(asked.to(), asker, reason);
         }
         self.served.extend(message.askers);
         self.served.push(asker);

@@ -32,7 +32,7 @@ pub struct FormerTypes {
     /// The types that such a node lacks. Messages to them are labelled, because it could not record their layout.
     missing: HashSet<TypeId>,
     /// The actor type that each of the client's asks was sent to, by ask number. An actor of another type may send the
-    /// answer.
+    /// answer, in which a node of an earlier release does not name the asked type.
     asked: Mutex<HashMap<u32, TypeId>>,
 }
 
@@ -106,7 +106,7 @@ impl FormerTypes {
     /// refuses a message that cannot be converted.
     pub fn message(&self, header: &Header, payload: &[u8]) -> Option<Vec<u8>> {
         if header.is_for_gateway() {
-            let version = self.version(header.from().type_id)?;
+            let version = self.version(header.reply_type())?;
             let mut payload = payload.to_vec();
             let is_plain = read_answer(header, &payload).is_some_and(|(answer, _)| answer.version().is_none());
             return (is_plain && mark_answer(&mut payload, Some(version.version))).then_some(payload);
@@ -143,13 +143,11 @@ impl FormerTypes {
     }
 
     fn answer_for_then(&self, header: &Header, payload: &[u8]) -> Option<Vec<u8>> {
-        let version = self.version(header.from().type_id)?;
+        let version = self.version(header.reply_type())?;
         let (answer, _) = read_answer(header, payload).filter(|(answer, _)| answer.is(Kind::Reply))?;
         match answer.version() {
             Some(mark)
-                if self
-                    .marked(header.from().type_id, mark)
-                    .is_some_and(|(_, then)| then.version == version.version) =>
+                if self.marked(header.reply_type(), mark).is_some_and(|(_, then)| then.version == version.version) =>
             {
                 let mut payload = payload.to_vec();
                 mark_answer(&mut payload, None).then_some(payload)
@@ -165,7 +163,7 @@ impl FormerTypes {
         if !header.is(Kind::Reply) {
             return None;
         }
-        let of = asked.unwrap_or(header.from().type_id);
+        let of = asked.unwrap_or(header.reply_type());
         let client = self.version(of);
         // A rollback makes a former layout the present one again.
         let mark = header.version().filter(|mark| !self.registry.get(of).is_some_and(|now| is_present(now, *mark)));

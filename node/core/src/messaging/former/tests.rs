@@ -1,5 +1,6 @@
 use ringhold_cluster::state::former_type;
 use ringhold_kernels::actor::Actor;
+use ringhold_kernels::asker;
 use ringhold_kernels::id::Key;
 use ringhold_kernels::plain::Plain;
 use ringhold_kernels::schema::lineage::{Edits, Lineage};
@@ -89,6 +90,23 @@ fn a_client_gets_replies_as_it_knows_them_whoever_answers_and_whichever_version_
     client.update(&mut asked);
     assert_eq!(told(&client, reply(clerk, &cents), &cents), (Kind::Reply, dollars));
     assert_eq!(client.reply(&reply(clerk, &cents), &cents), None, "its own reply");
+}
+
+#[test]
+fn an_answer_from_another_type_is_converted_between_nodes_as_a_reply_of_the_asked_type() {
+    let registry = Node::of::<price::Actor>().registry;
+    let then = registry.types()[0].formers.iter().find(|former| former.version == 2).unwrap();
+    let old = FormerTypes::of([("price", then.layout_hash)].into_iter(), &registry);
+    let answer = |reply: &[u8]| {
+        let waiting = ActorId::new(TypeId(1), client_id(7, 1).key);
+        let (header, payload) = asker::answer(clerk::id(1u64), waiting, (Kind::Reply, None), reply, Hlc(1));
+        (asker::on_behalf_of(price::Actor::TYPE, header), payload)
+    };
+    let (header, cents) = answer(&price::Reply::Is { cents: 1_250 }.to_bytes());
+    let (_, dimes) = answer(&price::v2::Reply::Is { dimes: 125 }.to_bytes());
+    assert_eq!(old.message_for_then(&header, &cents), Some(Ok(dimes.clone())));
+    let received = old.message(&header, &dimes).unwrap();
+    assert_eq!(read_answer(&header, &received).unwrap().0.version(), Some(2));
 }
 
 #[ringhold::actor(name = "wallet", version = 2)]

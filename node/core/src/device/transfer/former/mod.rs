@@ -246,8 +246,8 @@ impl Conversion {
     /// A reply is not converted, only marked with the version that produced it, because the client that asked may know
     /// only that version.
     fn reply(&self, header: &Header, payload: &[u8]) -> Option<(Header, Vec<u8>)> {
-        let version = self.version(header.from().type_id)?;
-        if version.schema.reply == self.registry.get(header.from().type_id)?.schema.reply {
+        let version = self.version(header.reply_type())?;
+        if version.schema.reply == self.registry.get(header.reply_type())?.schema.reply {
             return None;
         }
         let mut payload = payload.to_vec();

@@ -1,4 +1,5 @@
 use ringhold_kernels::actor::Actor;
+use ringhold_kernels::asker;
 use ringhold_kernels::hlc::Hlc;
 use ringhold_kernels::id::{ActorId, Key};
 use ringhold_kernels::plain::Plain;
@@ -250,6 +251,23 @@ fn every_kind_of_record_of_a_former_version_becomes_one_of_the_present() {
         })
         .unwrap();
     assert_eq!(seen, 9);
+}
+
+#[test]
+fn an_answer_from_another_type_is_marked_with_the_version_of_the_asked_type() {
+    let former = from_before(&registry::<meter::Actor>());
+    let reply = before::Reply::Is { watts: 700 }.to_bytes();
+    let waiting = ActorId::new(TypeId(1), Key(5));
+    let (meter, other) = (before::Actor::TYPE, TypeId::of("other"));
+    for (asked, sender, version) in [(meter, other, Some(1)), (other, meter, None)] {
+        let (header, payload) =
+            asker::answer(ActorId::new(sender, Key(3)), waiting, (Kind::Reply, None), &reply, Hlc(1));
+        let header = asker::on_behalf_of(asked, header);
+        let on_its_way = former.reply(&header, &payload);
+        assert_eq!(on_its_way.and_then(|(header, payload)| read_answer(&header, &payload)?.0.version()), version);
+        let retained = former.reply(&read_answer(&header, &payload).unwrap().0, &reply);
+        assert_eq!(retained.and_then(|(header, _)| header.version()), version);
+    }
 }
 
 /// Its messages contain the key, and are the same in both versions.
