@@ -65,6 +65,11 @@ impl DeviceGateway {
     }
 
     fn admit_first(&mut self, header: &Header, payload: &[u8], keyed: &Keyed, sender: &Sender, now: Hlc) -> Admitted {
+        // The key stays free for a revision that can read the message. A resent tell may have its receipt, so it needs a dead letter.
+        let may_have_receipt = sender.again && header.is(Kind::Tell);
+        if !may_have_receipt && self.pending.records.keys.is_unconverted(keyed, header) {
+            return self.refuse(Reason::Malformed);
+        }
         // A message that is dropped later would leave its key behind.
         let overflow = match self.overflow(Some(sender)) {
             Overflow::DropOldest => Overflow::Reject,

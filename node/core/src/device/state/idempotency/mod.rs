@@ -30,7 +30,7 @@ use super::lanes::Payload;
 use super::shard_records::{Changes, Serial, Serials, TenantBytes};
 pub use ages::Clocks;
 use ages::Restart;
-use requests::{Layout, Request, former, layout_of};
+use requests::{Layout, Request, former, is_unconverted, layout_of};
 
 /// The memory of a key in both B-trees, at their usual fill. It includes a reply that needs no allocation.
 const KEY_BYTES: u64 = 192;
@@ -238,6 +238,11 @@ impl IdempotencyKeys {
                 Verdict::Waits
             }
         }
+    }
+
+    /// Whether the message has no counterpart in the present layout of its type.
+    pub(in crate::device) fn is_unconverted(&self, keyed: &Keyed, header: &Header) -> bool {
+        is_unconverted(&self.registry, header, keyed.payload)
     }
 
     /// Remembers the key of a message that has just been admitted.

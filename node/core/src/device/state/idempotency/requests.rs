@@ -5,6 +5,7 @@ use ringhold_kernels::id::TypeId;
 use ringhold_kernels::message::Header;
 use ringhold_kernels::registry::{ActorType, Registry};
 use ringhold_wire::idempotency::{CLAIM, message_hash};
+use ringhold_wire::labelled;
 
 /// The low half of an actor type's layout hash. A key can outlive the layouts of its message and its reply.
 pub(super) type Layout = u32;
@@ -20,7 +21,8 @@ pub(super) struct Request {
 
 impl Request {
     pub(super) fn new(registry: &Registry, header: &Header, payload: &[u8], may_use_meaning: bool) -> Request {
-        let of = registry.get(header.to().type_id);
+        // Without a layout, no repeat is compared with the message.
+        let of = registry.get(header.to().type_id).filter(|_| !is_unconverted(registry, header, payload));
         let layout = of.map_or(0, |of| of.layout_hash as Layout);
         if header.is(CLAIM) {
             return Request { hash: claimed_hash(payload), layout, is_by_meaning: true };
@@ -41,6 +43,9 @@ impl Request {
             let compared = if is_same_layout { u64::MAX } else { u32::MAX.into() };
             return (self.hash ^ claimed_hash(payload)) & compared != 0;
         }
+        if is_unconverted(registry, header, payload) {
+            return false;
+        }
         let Some(now) = registry.get(header.to().type_id) else { return self.hash != message_hash(payload) };
         let then = if self.layout == now.layout_hash as Layout {
             &now.schema
@@ -57,6 +62,12 @@ impl Request {
         now.schema.write_meaning_as_in(then, payload, &mut meaning);
         self.hash != message_hash(&meaning)
     }
+}
+
+/// Whether a client's message has no counterpart in the present layout. Its session empties such an ask, and labels such a tell.
+pub(super) fn is_unconverted(registry: &Registry, header: &Header, payload: &[u8]) -> bool {
+    let is_marked = payload.is_empty() || labelled::split(payload).is_some();
+    is_marked && !header.is(CLAIM) && registry.get(header.to().type_id).is_some()
 }
 
 /// Reads the [hash](ringhold_wire::idempotency::BatchHash) in a claim.
