@@ -6,6 +6,7 @@ import sys
 from pathlib import Path
 
 from . import _binary, _deploy_command, _source_file
+from ._translate import Edits
 from .errors import Error
 
 # The binary's global options that take a value.
@@ -22,17 +23,24 @@ def _command_position(arguments: list[str]) -> int:
 
 
 def _deploy_python(arguments: list[str]) -> None:
-    """Exits after deploying, if the arguments name a Python file."""
+    """Exits after deploying, if the arguments beside `deploy` name a Python file."""
+    edits = Edits()
     connection, file_at, at = [], None, 0
     while at < len(arguments):
         length = 2 if arguments[at] in (*_WITH_VALUE, *_OF_DEPLOY_WITH_VALUE) else 1
-        if arguments[at].partition("=")[0] in _WITH_VALUE:
+        option, _, value = "=".join(arguments[at : at + length]).partition("=")
+        if option in _WITH_VALUE:
             connection += arguments[at : at + length]
+        elif option == "--drop":
+            edits.drop.append(value)
+        elif option == "--rename":
+            path, _, name = value.partition("=")
+            edits.rename[path] = name
         elif arguments[at].endswith(".py") and not arguments[at].startswith("-"):
             file_at = at
         at += length
     if file_at is not None:
-        sys.exit(_deploy_command.main(arguments, file_at, connection))
+        sys.exit(_deploy_command.main(arguments, file_at, connection, edits))
 
 
 def main() -> None:
@@ -45,7 +53,7 @@ def main() -> None:
     if arguments[at : at + 1] == ["translate"]:
         sys.exit(_source_file.main(arguments[:at] + arguments[at + 1 :]))
     if arguments[at : at + 1] == ["deploy"]:
-        _deploy_python(arguments)
+        _deploy_python(arguments[:at] + arguments[at + 1 :])
     try:
         binary = _binary.find()
         if binary.resolve() == Path(sys.argv[0]).resolve():

@@ -136,7 +136,11 @@ class Codec:
         for site in self._sites.get(name, ()):
             if (site.location.line, site.code) == (error.source_line, error.code):
                 causes[site.location, site.function].append(site.cause)
+        exception = (error.cause or "").partition(":")[0]
         for (at, function), possible in causes.items():
+            # The fault is from another revision of the class, in which this line was different.
+            if exception[:1].isupper() and all(each.partition(":")[0] != exception for each in possible):
+                continue
             # An earlier release's node or translation does not know the exception.
             shown = error.cause if error.cause in possible else ", or\n".join(possible)
             text += f'\n  File "{at.file}", line {at.line}, in {function}\n    {at.text}\n{shown}'

@@ -15,7 +15,7 @@ from . import _binary, _native, _source_file
 from ._processes import Processes
 from ._schema.classes import is_actor_class, type_name
 from ._tells import FailedTells
-from ._translate import Translation, translate
+from ._translate import Edits, Translation, translate
 from .errors import Deadline, Error, SourceError
 
 _log = logging.getLogger("ringhold")
@@ -41,18 +41,19 @@ class BaseCluster:
         for cls in classes:
             if not is_actor_class(cls):
                 raise TypeError(f"cannot deploy {cls!r}: give subclasses of ringhold.Actor")
+        edits = Edits([drop] if isinstance(drop, str) else list(drop), dict(rename or {}))
         with self._deploy_lock:
             sha256, running = self._running()
             # After another client's deploy, the known classes are outdated.
             own = [each for each in (self._last, self._attempted) if each and _sha256(each) == sha256]
-            translation = _translate(classes, list(own[0].sites) if own else [], running)
+            translation = _translate(classes, list(own[0].sites) if own else [], running, edits)
             if missing := sorted(set(running) - set(map(type_name, translation.sites))):
                 raise Error(f"cannot deploy: the cluster also runs the type `{missing[0]}`. Pass its class too")
             # The old classes handle the messages that were sent for them, unless they never come to rest.
             self._connection.flush().wait()
             with contextlib.suppress(Deadline):
                 self._connection.settle(None).wait()
-            self._apply(translation, sha256, [drop] if isinstance(drop, str) else list(drop), rename or {})
+            self._apply(translation, sha256, edits)
 
     def _deploy_pending(self) -> None:
         """Replaces the program of a data directory by the actor types that `start` was given."""
@@ -62,21 +63,22 @@ class BaseCluster:
             self._renew()
         elif pending:
             sha256, running = self._running()
-            self._apply(translate(pending, running=running), sha256, [], {})
+            self._apply(translate(pending, running=running), sha256, Edits())
 
     def _running(self) -> tuple[str | None, dict[str, list[str]]]:
         """Returns the hash of the cluster's source file, and the messages of its types."""
         sha256, schemas = self._connection.source_schemas().wait()
         return sha256, _source_file.message_names(map(json.loads, schemas))
 
-    def _apply(self, translation: Translation, running: str | None, drop: list[str], rename: Mapping[str, str]) -> None:
+    def _apply(self, translation: Translation, running: str | None, edits: Edits) -> None:
         if _sha256(translation) != running:
             if self._local:
                 self._local.prepare_deploy(translation)
             else:
                 _check(translation)
             self._attempted = translation
-            self._send("actors.rs", translation.text, drop, rename)
+            implied = translation.implied
+            self._send("actors.rs", translation.text, edits.drop + implied.drop, edits.rename | implied.rename)
         self._last = translation
         self._renew()
 
@@ -113,9 +115,11 @@ def _sha256(translation: Translation) -> str:
     return hashlib.sha256(translation.text.encode()).hexdigest()
 
 
-def _translate(classes: Sequence[type], others: list[type], running: Mapping[str, list[str]]) -> Translation:
+def _translate(
+    classes: Sequence[type], others: list[type], running: Mapping[str, list[str]], edits: Edits
+) -> Translation:
     try:
-        return translate(classes, others, running)
+        return translate(classes, others, running, edits=edits)
     except SourceError as error:
         names = set(map(type_name, classes))
         for cls in others:

@@ -280,6 +280,48 @@ def test_any_connection_renames_drops_and_reports_a_removed_method(load, caplog)
             cluster.deploy(load(COUNTER.format(1)).Counter)
 
 
+def test_pending_timers_follow_the_edits_of_their_method_and_attribute(load, caplog):
+    first = load(FIRST).Account
+    second = FIRST.replace("bonus", "reward").replace("closing", "ending")
+    rename = {"account.Bonus": "Reward", "account.closing": "ending"}
+    third = second.partition("    def promise")[0] + "    def gift(self, n: int) -> None:\n        self.balance += 1\n"
+    with ringhold.start(actors=first, timeout=120) as cluster:
+        cluster.actors(first)["ada"].promise(timedelta(days=1))
+        cluster.deploy(load(second).Account, rename=rename)
+        assert revision(cluster) == 2 and "could not convert" not in caplog.text
+        for text, options in [
+            (third, ["--rename", "account.Reward=Gift", "--rename=account.Reward.cents=n"]),
+            (third.replace(", n: int", "") + "print('no JSON')\n", ["--drop", "account.Gift.n"]),
+        ]:
+            deployed = command(cluster, "deploy", load(text).__file__, *options)
+            assert deployed["unconverted"] == []
+
+
+def test_keys_outlast_a_revision_that_cannot_read_their_messages(load):
+    old = load(COUNTER.format(1).replace("-> int:", "-> int:\n        assert n > 0")).Counter
+    new = load(COUNTER.format(1).replace("n: int", "n: int, fee: int = 0")).Counter
+    with ringhold.start(actors=old, timeout=120) as cluster:
+        assert cluster.actors(old)[1].idempotent("used").ask(old.add, 7) == 7
+        with pytest.raises(ringhold.Fault, match="assert n > 0"):
+            cluster.actors(old)[1].idempotent("fault").ask(old.add, 0)
+        counter = cluster.deploy(new)[1]
+        with pytest.raises(ringhold.Fault, match="AssertionError") as repeated:
+            counter.idempotent("fault").ask(new.add, 0)
+        assert "OverflowError" not in str(repeated.value)
+
+        assert command(cluster, "deploy", "--rollback")["revision"] == 3
+        assert counter.idempotent("used").ask(new.add, 7) == 7
+        sends = [counter.idempotent("ask").ask, counter.idempotent("tell").tell]
+        for send in sends:
+            with pytest.raises(ringhold.Error) as refused:
+                send(new.add, 1)
+            assert refused.value.code == "malformed"
+        assert command(cluster, "deploy", "--rollback", "2")["revision"] == 4
+        for send in sends * 2:
+            send(new.add, 1)
+        assert counter.add(0) == 9
+
+
 def test_a_pending_timer_outlives_the_code_that_has_set_it(load, caplog):
     first = load(FIRST).Account
     with ringhold.start(actors=first, timeout=120) as cluster:

@@ -16,6 +16,7 @@ from .._schema.source import Location, Unsupported, blamed, blamed_on, location_
 from ..errors import SourceError
 from . import declarations, effects, layouts_file, numbers, required, sequences, statements
 from .code import NOTHING, Code, Names, Site, Value, plain
+from .edits import Edits
 from .layouts_file import Layout
 from .statements import Function
 from .values import OVERFLOW, literal
@@ -47,6 +48,8 @@ class Translation:
     """The places where each class can fault. It includes the classes that the given ones send to."""
     defers: bool
     """Whether a message or a reply may travel with an asker."""
+    implied: Edits
+    """The drops and renames that a deploy needs beside the given ones."""
 
 
 @dataclass(frozen=True)
@@ -60,8 +63,15 @@ class Variant:
 
     @property
     def name(self) -> str:
-        suffix = f"By{t.camel_case(self.timer)}" if self.timer else ""
-        return self.message.variant + (f"For{t.camel_case(self.asked.actor.name)}" if self.asked else suffix)
+        return self._name(self.message.variant, self.timer)
+
+    def name_before(self, edits: Edits, actor: str) -> str:
+        """Returns the name from before its method or its timer was renamed."""
+        return self._name(edits.former(actor, self.message.variant), self.timer and edits.former(actor, self.timer))
+
+    def _name(self, method: str, timer: str) -> str:
+        suffix = f"By{t.camel_case(timer)}" if timer else ""
+        return method + (f"For{t.camel_case(self.asked.actor.name)}" if self.asked else suffix)
 
     @property
     def fields(self) -> t.Fields:
@@ -79,6 +89,7 @@ def translate(
     others: Iterable[type] = (),
     running: Mapping[str, Collection[str]] | None = None,
     imported: Mapping[str, list[Layout]] | None = None,
+    edits: Edits | None = None,
 ) -> Translation:
     """Translates classes of actors, and all that they send to. Raises `SourceError`.
 
@@ -86,13 +97,14 @@ def translate(
         others: Classes to add, unless the translation has an actor type of their name by then.
         running: The names of the messages that each type has in the cluster now.
         imported: Layouts to declare as former versions.
+        edits: The options of the deploy.
     """
     program = _Program()
     try:
         program.add(classes)
         for cls in others:
             program.add([] if describe(cls).name in program.modules else [cls])
-        return program.finish(running or {}, imported or {})
+        return program.finish(running or {}, imported or {}, edits or Edits())
     except SourceError as error:
         # The frames of the translator would only hide the user's line.
         raise error.with_traceback(None) from None
@@ -129,10 +141,14 @@ class _Program:
                     f"two different types are named `{part}`: rename one, or run the cells that use it again"
                 )
 
-    def finish(self, running: Mapping[str, Collection[str]], imported: Mapping[str, list[Layout]]) -> Translation:
+    def finish(
+        self, running: Mapping[str, Collection[str]], imported: Mapping[str, list[Layout]], edits: Edits
+    ) -> Translation:
         modules = [self.modules[name] for name in sorted(self.modules)]
+        implied = Edits()
         for name, module in self.modules.items():
-            module.keep_timers(imported[name][-1]["messages"] if name in imported else running.get(name, ()))
+            module.keep_timers(imported[name][-1]["messages"] if name in imported else running.get(name, ()), edits)
+            implied.add_implied(edits, module, running.get(name, ()))
         actors = [line for module in modules for line in module.lines(imported.get(module.actor.name, []))]
         shared = [line for name in sorted(self._types) for line in declarations.value_type(self._types[name])]
         code = "\n".join(text for text, _ in actors)
@@ -149,7 +165,7 @@ class _Program:
             text = "".join(re.sub(r"^(//@ line \d+).*", r"\1", line) + "\n" for line, _ in lines)
         sites = {each.cls: list(each.sites) for each in modules}
         defers = any(function and function.defers for each in modules for function in each.functions.values())
-        return Translation(text, [origin for _, origin in lines], sites, defers)
+        return Translation(text, [origin for _, origin in lines], sites, defers, implied)
 
 
 class Module:
@@ -203,12 +219,12 @@ class Module:
         plain_count, variants = len(self.actor.messages), list(self._variants.values())
         return variants[:plain_count] + sorted(variants[plain_count:], key=lambda each: each.name)
 
-    def keep_timers(self, running: Collection[str]) -> None:
+    def keep_timers(self, running: Collection[str], edits: Edits) -> None:
         """Keeps the running variants for timers that the class no longer sets, because some may be pending."""
         for timer in (name for name, of in self.actor.state if of == t.TIMER):
             for message in self.actor.messages.values():
                 variant = Variant(message, timer, None)
-                if variant.name in running:
+                if variant.name in running or variant.name_before(edits, self.actor.name) in running:
                     self._variants.setdefault(variant.name, variant)
 
     def function(self, function: FunctionType, is_method: bool, receiver: t.Type | None) -> Function:
