@@ -52,6 +52,7 @@ pub struct Plan {
 
 struct DiskState {
     plan: Plan,
+    threshold_divisor: usize,
     random: Random,
     trace: Trace,
     synced: BTreeMap<Vec<u8>, Vec<u8>>,
@@ -97,6 +98,8 @@ impl SimDisk {
     pub fn new(seed: u64, plan: Plan, trace: Trace, off: Box<dyn Fn() + Send>) -> SimDisk {
         let inner = DiskState {
             plan,
+            // On a third of the disks, ten actors are enough for a checkpoint with runs.
+            threshold_divisor: if seed.is_multiple_of(3) { 2_048 } else { 1 },
             random: Random::new(seed, Stream::Disk, 0),
             trace,
             synced: BTreeMap::new(),
@@ -376,6 +379,10 @@ impl Folder {
 }
 
 impl Blocks for Folder {
+    fn threshold_divisor(&self) -> usize {
+        self.disk.threshold_divisor()
+    }
+
     fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, Error> {
         self.disk.get(&self.key(key))
     }
@@ -411,6 +418,10 @@ impl Blocks for Folder {
 }
 
 impl Blocks for Handle {
+    fn threshold_divisor(&self) -> usize {
+        self.disk.inner.lock().threshold_divisor
+    }
+
     fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, Error> {
         self.with("read", |inner| {
             if let Some((name, delay)) = &inner.slow_read

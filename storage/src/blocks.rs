@@ -56,6 +56,12 @@ pub trait Blocks: Send + Sync {
 
     fn bytes_on_disk(&self) -> u64;
 
+    /// Returns the divisor of the sizes from which checkpoints are packed and grouped. A simulated disk raises it, so that a few
+    /// actors take the paths of millions.
+    fn threshold_divisor(&self) -> usize {
+        1
+    }
+
     /// Returns the number of recent syncs that were lost to disk damage: 0 for a healthy disk.
     fn lost_syncs(&self) -> u64 {
         0

@@ -16,6 +16,8 @@ use super::{Outcome, Refused, Settings, State};
 pub const COPIES_SINCE: u16 = 4;
 /// The first version whose nodes read checkpoints that contain only the changed timers and deferred asks.
 pub const AMENDS_PENDING_SINCE: u16 = 5;
+/// The first version whose nodes read packed checkpoints.
+pub const PACKS_SINCE: u16 = 6;
 
 const SETTING_KEY: [u8; 2] = [FACT, 1];
 const REACHED_KEY: [u8; 2] = [FACT, 2];

@@ -47,7 +47,7 @@ pub use access::RECORDS_TOKENS_SINCE;
 pub use admission::{DEVICES_MAX, NAME_BYTES_MAX, NODES_MAX, TYPES_MAX};
 pub use backups::{BACKUP_CLAIM_US, SCHEDULES_BACKUPS_SINCE};
 pub use command::{Admission, Command, Outcome};
-pub use copies::{AMENDS_PENDING_SINCE, COPIES_SINCE};
+pub use copies::{AMENDS_PENDING_SINCE, COPIES_SINCE, PACKS_SINCE};
 pub use devices::{AboutDevice, Device, REPLICAS_MAX};
 pub use idempotency::{IDEMPOTENCY_SINCE, WHOLE_REQUESTS_SINCE};
 pub use letters::DURABLE_LETTERS_SINCE;

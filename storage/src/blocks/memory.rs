@@ -15,9 +15,16 @@ struct Memory {
     synced: BTreeMap<Vec<u8>, Vec<u8>>,
     /// The writes to each key since the last sync, oldest first. `None` is a removal.
     unsynced: BTreeMap<Vec<u8>, Vec<Option<Vec<u8>>>>,
+    threshold_divisor: Option<usize>,
 }
 
 impl InMemory {
+    /// Creates an empty store with this [`Blocks::threshold_divisor`].
+    pub fn with_threshold_divisor(divisor: usize) -> InMemory {
+        assert!(divisor > 0, "cannot divide by zero");
+        InMemory(Mutex::new(Memory { threshold_divisor: Some(divisor), ..Memory::default() }))
+    }
+
     /// Simulates a power failure: each key keeps its synced value or any one of the later writes. `pick` makes each
     /// choice by returning a number below its argument.
     pub fn crash(&self, mut pick: impl FnMut(usize) -> usize) {
@@ -52,6 +59,10 @@ impl Memory {
 }
 
 impl Blocks for InMemory {
+    fn threshold_divisor(&self) -> usize {
+        hold(&self.0).threshold_divisor.unwrap_or(1)
+    }
+
     fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, Error> {
         Ok(hold(&self.0).get(key).cloned())
     }

@@ -59,6 +59,7 @@ struct Link {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct ChainSize {
     pub(super) full_bytes: u64,
+    pub(super) is_full_packed: bool,
     /// The number of incremental checkpoints. The next two fields are their total size and the size of the newest.
     pub(super) increments: usize,
     pub(super) increments_bytes: u64,
@@ -70,7 +71,7 @@ impl ChainSize {
     fn with(self, manifest: &Manifest) -> ChainSize {
         let bytes = manifest.bytes();
         if manifest.base.is_none() {
-            return ChainSize { full_bytes: bytes, ..ChainSize::default() };
+            return ChainSize { full_bytes: bytes, is_full_packed: manifest.is_packed(), ..ChainSize::default() };
         }
         let (increments, increments_bytes) = (self.increments + 1, self.increments_bytes + bytes);
         ChainSize { increments, increments_bytes, newest_bytes: bytes, ..self }

@@ -1,6 +1,7 @@
 //! Reclaims space: compacts chains, prunes manifests that are no longer kept, and sweeps their chunks.
 
-use super::layout::{self, chunk_key};
+use super::layout::{self, PACKED_FORMAT, chunk_key};
+use super::packing::GROUPED_FROM_BYTES;
 use super::{Checkpoints, Draft, Error, Manifest, Store, draft};
 use crate::blocks::hold;
 
@@ -35,9 +36,12 @@ pub struct Compacted {
 }
 
 impl Checkpoints {
-    /// Returns whether the increments in the chain of a device's newest checkpoint are about as large as its snapshot.
+    /// Returns whether the increments in the chain of a device's newest checkpoint are about as large as its snapshot,
+    /// or whether a large snapshot dates from before an upgrade, so that readers cannot merge it by group.
     pub fn is_due(&self, device: &str) -> bool {
-        self.exceeds(device, 1)
+        let chain = hold(&self.0.catalog).chain_size(device).unwrap_or_default();
+        let is_ungrouped = !chain.is_full_packed && chain.full_bytes > GROUPED_FROM_BYTES as u64;
+        self.exceeds(device, 1) || is_ungrouped && chain.increments > 0 && self.format() >= PACKED_FORMAT
     }
 
     /// Returns whether the chain is so long that its compaction must not be postponed any more.

@@ -5,8 +5,12 @@ use std::sync::Arc;
 
 use ringhold_kernels::checkpoint::{self, Splitter};
 
-use super::layout::{ABOUT, CHUNK_BYTES, PartInfo, Place, chunk_key, chunk_name, manifest_key, pack};
+use super::layout::{
+    ABOUT, CHUNK_BYTES, PACKED_FORMAT, PartInfo, Place, UNGROUPED, chunk_key, chunk_name, encode_chunk, manifest_key,
+};
+use super::merge::Wanted;
 use super::mismatch::TypeCounts;
+use super::packing::{PACKED_FROM_BYTES, Packer};
 use super::{About, Error, LOG_FORMAT, Manifest, Mark, PARTS_MAX, Part, Store, logged};
 use crate::blocks::hold;
 
@@ -24,6 +28,13 @@ pub struct Draft {
     in_memory: Option<usize>,
     parts: BTreeMap<u32, Writing>,
     counts: TypeCounts,
+    /// The size of everything that has been appended.
+    unpacked_bytes: u64,
+    /// The size from which the draft is packed, if the store's format allows that.
+    packed_from_bytes: Option<u64>,
+    /// Exists from that size on, until the draft is finished.
+    packer: Option<Box<Packer>>,
+    is_packed: bool,
 }
 
 /// A checkpoint that is completely written, but may not be durable. Dropping it without a commit discards its data.
@@ -56,8 +67,10 @@ struct Writing {
     bytes: u64,
 }
 
-/// A larger increment is stored in blocks, like a snapshot, so that it need not be held in memory.
+/// A larger increment is stored in blocks, like a snapshot, so that it need not be held in memory. For a packed one, the
+/// log sets the limit.
 pub(super) const LOGGED_BYTES_MAX: usize = 16 << 20;
+const _: () = assert!(PACKED_FROM_BYTES < CHUNK_BYTES, "no chunk is stored before packing begins");
 /// Processing this many bytes in memory takes about as long as handing the work to another thread and back.
 const QUICK_BYTES_MAX: usize = 128 << 10;
 
@@ -74,12 +87,29 @@ impl Draft {
         let (parts, counts) = Default::default();
         let reopened = store.blocks.reopened();
         let in_memory = base.filter(|_| store.format() >= LOG_FORMAT || matches!(place, Placement::Nowhere)).map(|_| 0);
-        Draft { store, place, device: device.into(), epoch, base, set, reopened, in_memory, parts, counts }
+        let packed_from_bytes =
+            (store.format() >= PACKED_FORMAT).then(|| (PACKED_FROM_BYTES / store.blocks.threshold_divisor()) as u64);
+        Draft {
+            store,
+            place,
+            device: device.into(),
+            epoch,
+            base,
+            set,
+            reopened,
+            in_memory,
+            parts,
+            counts,
+            unpacked_bytes: 0,
+            packed_from_bytes,
+            packer: None,
+            is_packed: false,
+        }
     }
 
     /// Returns whether appending this many bytes and finishing the draft are quick, and do not wait for the disk.
     pub fn is_quick(&self, bytes: usize) -> bool {
-        bytes <= QUICK_BYTES_MAX && self.in_memory.is_some_and(|held| held <= 4 * QUICK_BYTES_MAX)
+        bytes <= QUICK_BYTES_MAX && self.in_memory.is_some() && self.unpacked_bytes <= 4 * QUICK_BYTES_MAX as u64
     }
 
     /// Appends bytes of records to a part; a record may come in several pieces.
@@ -90,24 +120,60 @@ impl Draft {
         if bytes.is_empty() {
             return Ok(());
         }
-        if self.parts.len() + 1 == PARTS_MAX && !self.parts.contains_key(&part.number()) {
-            return Err(Error::Parts { device: self.device.clone(), epoch: self.epoch });
+        if part.number() >= UNGROUPED {
+            return Err(self.too_many_parts());
         }
-        let counts = &mut self.counts;
-        let splitter = &mut self.parts.entry(part.number()).or_default().splitter;
-        let counted = splitter.feed(bytes, |record, _| {
+        self.unpacked_bytes += bytes.len() as u64;
+        if !self.is_packed && self.packed_from_bytes.is_some_and(|from| self.unpacked_bytes >= from) {
+            self.begin_to_pack()?;
+        }
+        bytes.chunks(QUICK_BYTES_MAX).try_for_each(|bytes| self.add_records(part, bytes))
+    }
+
+    /// Starts over with a packer, and passes it the bytes so far.
+    fn begin_to_pack(&mut self) -> Result<(), Error> {
+        self.packer = Some(Box::new(Packer::new(self.store.blocks.threshold_divisor())));
+        self.is_packed = true;
+        self.counts = TypeCounts::default();
+        self.in_memory = self.in_memory.map(|_| 0);
+        for (number, part) in std::mem::take(&mut self.parts) {
+            self.add_records(Part::of(number).expect("only records were appended"), &part.unstored)?;
+        }
+        Ok(())
+    }
+
+    fn add_records(&mut self, part: Part, bytes: &[u8]) -> Result<(), Error> {
+        self.check_room(part.number())?;
+        let Draft { parts, counts, packer, .. } = self;
+        let counted = parts.entry(part.number()).or_default().splitter.feed(bytes, |record, bytes| {
             counts.add(&record);
+            if let Some(packer) = packer {
+                packer.push(part, &record, bytes);
+            }
             Ok::<_, checkpoint::Error>(())
         });
         counted.map_err(|source| self.no_records(part, source))?;
-        self.write(part.number(), bytes)
+        match self.packer.as_mut().map(|packer| packer.take_output()) {
+            Some(output) => output.into_iter().try_for_each(|(number, blocks)| self.write(number, &blocks)),
+            None => self.write(part.number(), bytes),
+        }
+    }
+
+    /// Fails if this part would leave no room in the manifest for the metadata.
+    fn check_room(&self, number: u32) -> Result<(), Error> {
+        let is_full = self.parts.len() + 1 >= PARTS_MAX && number != ABOUT && !self.parts.contains_key(&number);
+        if is_full { Err(self.too_many_parts()) } else { Ok(()) }
+    }
+
+    fn too_many_parts(&self) -> Error {
+        Error::Parts { device: self.device.clone(), epoch: self.epoch }
     }
 
     /// Appends the contents of a chain, with each actor once. `progress` receives the number of bytes processed, out of
     /// the chain's total.
     pub(super) fn append_chain(&mut self, chain: &[Arc<Manifest>], progress: &mut dyn FnMut(u64)) -> Result<(), Error> {
         let (store, mut gathered, mut of) = (self.store.clone(), Vec::new(), Part::Node);
-        store.visit(chain, progress, &mut |part, _, record| {
+        store.visit(chain, Wanted::All, progress, &mut |part, _, record| {
             if part != of || gathered.len() >= CHUNK_BYTES {
                 self.append(std::mem::replace(&mut of, part), &gathered)?;
                 gathered.clear();
@@ -135,7 +201,12 @@ impl Draft {
             part.splitter.finish().map_err(|source| self.no_records(part_of, source))?;
         }
         self.counts.fill_in(&mut about.types);
-        self.write(ABOUT, &about.to_bytes())?;
+        for (number, blocks) in self.packer.take().map(|packer| packer.finish()).unwrap_or_default() {
+            self.write(number, &blocks)?;
+        }
+        let metadata = about.to_bytes();
+        self.unpacked_bytes += metadata.len() as u64;
+        self.write(ABOUT, &metadata)?;
         let manifest = Arc::new(match self.in_memory {
             Some(_) => self.finish_in_memory(&about),
             None => {
@@ -158,22 +229,25 @@ impl Draft {
             self.base.and_then(|base| catalog.manifest(&self.device, base).ok()).map_or(0, |base| base.at_us)
         };
         let parts = std::mem::take(&mut self.parts);
-        let content = logged::encode(&manifest, base_at_us, parts.values().map(|part| &part.unstored[..]));
+        let content = logged::encode(&manifest, base_at_us, parts.into_values().map(|part| part.unstored));
         Manifest { place: Place::Memory(Arc::new(content)), ..manifest }
     }
 
     fn write(&mut self, number: u32, bytes: &[u8]) -> Result<(), Error> {
+        self.check_room(number)?;
+        let logged_bytes_max = if self.is_packed { self.store.log_files.content_bytes_max() } else { LOGGED_BYTES_MAX };
         let part = self.parts.entry(number).or_default();
         part.bytes += bytes.len() as u64;
         part.unstored.extend_from_slice(bytes);
         let has_chunk = part.unstored.len() >= CHUNK_BYTES;
-        self.in_memory = self.in_memory.map(|held| held + bytes.len()).filter(|held| *held <= LOGGED_BYTES_MAX);
+        self.in_memory = self.in_memory.map(|held| held + bytes.len()).filter(|held| *held <= logged_bytes_max);
         if self.in_memory.is_none() && has_chunk { self.store_chunks(false) } else { Ok(()) }
     }
 
     /// Stores the full chunks of all parts. If `is_end` is set, also stores the final, partial chunks.
     fn store_chunks(&mut self, is_end: bool) -> Result<(), Error> {
-        let (blocks, compresses) = (&*self.store.blocks, self.store.format() >= LOG_FORMAT);
+        let blocks = &*self.store.blocks;
+        let compresses = self.store.format() >= LOG_FORMAT && !self.is_packed;
         for (number, part) in &mut self.parts {
             let ready = part.unstored.len() - if is_end { 0 } else { part.unstored.len() % CHUNK_BYTES };
             for chunk in part.unstored[..ready].chunks(CHUNK_BYTES) {
@@ -184,9 +258,11 @@ impl Draft {
                 }
                 let key = chunk_key(self.set, *number, part.chunks);
                 part.chunks += 1;
-                blocks.put(&key, &pack(&chunk_name(&self.device, self.epoch, &key), chunk, compresses))?;
+                blocks.put(&key, &encode_chunk(&chunk_name(&self.device, self.epoch, &key), chunk, compresses))?;
             }
-            part.unstored.drain(..ready);
+            if ready > 0 {
+                part.unstored = part.unstored[ready..].to_vec();
+            }
             if is_end {
                 (part.chunks..part.keys).try_for_each(|ahead| blocks.remove(&chunk_key(self.set, *number, ahead)))?;
                 part.keys = part.chunks;
@@ -209,6 +285,7 @@ impl Draft {
             ring_pairs,
             set: self.set,
             parts: self.parts.iter().map(info).collect(),
+            unpacked_bytes: self.is_packed.then_some(self.unpacked_bytes),
             place: Place::Blocks,
         }
     }

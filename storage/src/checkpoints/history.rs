@@ -9,7 +9,7 @@ use std::sync::{Arc, Mutex};
 
 use ringhold_kernels::id::{Key, TypeId};
 
-use super::scan::{ALL_KEYS, KEYS_MAX, Keys, Records, halve};
+use super::merge::{ALL_KEYS, KEYS_MAX, Keys, halve};
 use super::{Chain, Checkpoints, Error, Manifest, Mark, Scan, Seen, Store};
 use crate::blocks::hold;
 
@@ -119,7 +119,7 @@ impl History {
         let (since, until) = (find(since)?, find(until)?);
         let chain = |manifests| Chain { store: self.store.clone(), manifests };
         let of = |at: usize| match &entries.list[at].increment {
-            Some(increment) => Changes(Kind::Increment(Records::new(chain([increment.clone()].into()), type_id))),
+            Some(increment) => Changes(Kind::Increment(chain([increment.clone()].into()).scan(type_id))),
             None => {
                 let (before, after) = (chain(entries.chain(at - 1)), chain(entries.chain(at)));
                 Changes(Kind::Difference(Box::new(Difference::new(before, after, type_id))))
@@ -163,7 +163,7 @@ impl Past {
 pub struct Changes(Kind);
 
 enum Kind {
-    Increment(Records),
+    Increment(Scan),
     Difference(Box<Difference>),
 }
 
@@ -172,9 +172,9 @@ impl Changes {
     ///
     /// # Errors
     /// If a checkpoint is damaged, or the disk fails.
-    pub fn step(&mut self, mut each: impl FnMut(Seen<'_>)) -> Result<bool, Error> {
+    pub fn step(&mut self, each: impl FnMut(Seen<'_>)) -> Result<bool, Error> {
         match &mut self.0 {
-            Kind::Increment(records) => records.step(|seen, _| each(seen)),
+            Kind::Increment(scan) => scan.step(each),
             Kind::Difference(difference) => difference.step(each),
         }
     }

@@ -10,15 +10,21 @@ use std::sync::Arc;
 use ringhold_kernels::id::TypeId;
 use ringhold_kernels::registry::ActorType;
 
+use super::Damage;
 use crate::blocks::VALUE_BYTES_MAX;
 use crate::commit_log::Location;
 
-/// The format of a new store. In earlier formats, every checkpoint contains all timers and deferred asks.
-pub const FORMAT: u32 = 3;
+/// The format of a new store.
+pub const FORMAT: u32 = PACKED_FORMAT;
+/// The first format with [packed](super::packing) checkpoints.
+pub(super) const PACKED_FORMAT: u32 = 4;
+/// The first format in which an increment need not contain all timers and deferred asks.
+pub const PENDING_FORMAT: u32 = 3;
 /// The first format with a commit log and compressed chunks.
 pub const LOG_FORMAT: u32 = 2;
-/// The layout of a manifest is the same in all formats.
 const MANIFEST_FORMAT: u32 = 1;
+/// The manifest of a packed checkpoint ends with the checkpoint's unpacked size.
+const PACKED_MANIFEST_FORMAT: u32 = 2;
 
 pub(super) const FORMAT_KEY: &[u8] = b"f";
 pub(super) const CRC_BYTES: usize = 4;
@@ -28,7 +34,9 @@ pub(super) const CHUNK_BYTES: usize = VALUE_BYTES_MAX - CRC_BYTES;
 pub const PARTS_MAX: usize = 2_000;
 const MANIFEST_BYTES: usize = 36;
 const PART_BYTES: usize = 16;
-const _: () = assert!(CRC_BYTES + MANIFEST_BYTES + PARTS_MAX * PART_BYTES <= VALUE_BYTES_MAX);
+const _: () = assert!(CRC_BYTES + MANIFEST_BYTES + PARTS_MAX * PART_BYTES + size_of::<u64>() <= VALUE_BYTES_MAX);
+/// More than any device holds, and so little that the sizes of a chain can be added.
+const UNPACKED_BYTES_MAX: u64 = 1 << 44;
 pub const DEVICE_NAME_BYTES_MAX: usize = 255;
 /// Sets of chunks are numbered from 1, so no store reaches this number.
 pub(super) const SET_MAX: u64 = u64::MAX / 2;
@@ -44,6 +52,10 @@ pub enum Part {
 
 /// The number of the part that holds an [`About`].
 pub(crate) const ABOUT: u32 = 0;
+/// In a packed checkpoint, the number of the part that holds the actors if there are too few for runs.
+pub(super) const UNGROUPED: u32 = 1 << 31;
+/// The runs of a packed checkpoint are numbered from here.
+pub(super) const FIRST_RUN: u32 = UNGROUPED + 1;
 
 impl Part {
     /// Returns the number under which the part is stored.
@@ -86,6 +98,8 @@ pub struct Manifest {
     /// A number that no other manifest has. In [`Place::Blocks`], the chunks are stored under it.
     pub(super) set: u64,
     pub(super) parts: Vec<PartInfo>,
+    /// Set if the checkpoint is packed: the size of its records and metadata.
+    pub(super) unpacked_bytes: Option<u64>,
     pub(super) place: Place,
 }
 
@@ -102,7 +116,31 @@ pub(super) enum Place {
 pub(super) struct PartInfo {
     pub number: u32,
     pub chunks: u32,
+    /// The total size of the chunks.
     pub bytes: u64,
+}
+
+impl PartInfo {
+    pub fn is_run(self) -> bool {
+        self.number >= FIRST_RUN
+    }
+
+    /// Returns the part in which readers see these records, or `None` for the metadata. Packed actors appear in the first ring
+    /// pair, which does not matter, because a restore routes each actor by its key.
+    pub fn records(self) -> Option<Part> {
+        if self.number >= UNGROUPED { Some(Part::RingPair(0)) } else { Part::of(self.number) }
+    }
+}
+
+impl fmt::Display for PartInfo {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match Part::of(self.number) {
+            None => f.write_str("its metadata"),
+            Some(_) if self.is_run() => write!(f, "run {} of its actors", self.number - FIRST_RUN),
+            Some(_) if self.number == UNGROUPED => f.write_str("its actors"),
+            Some(part) => part.fmt(f),
+        }
+    }
 }
 
 /// The metadata of a checkpoint.
@@ -145,9 +183,35 @@ impl From<&ActorType> for Type {
 }
 
 impl Manifest {
-    /// Returns the size of the checkpoint's records and metadata, in bytes.
+    /// Returns the size of the checkpoint's records and metadata, in bytes, as readers see them.
     pub fn bytes(&self) -> u64 {
+        self.unpacked_bytes.unwrap_or_else(|| self.packed_bytes())
+    }
+
+    /// Returns the total size of the checkpoint's chunks.
+    pub fn packed_bytes(&self) -> u64 {
         self.parts.iter().map(|part| part.bytes).sum()
+    }
+
+    pub(super) fn is_packed(&self) -> bool {
+        self.unpacked_bytes.is_some()
+    }
+
+    /// Returns whether the checkpoint's actors are ordered by group.
+    pub fn has_runs(&self) -> bool {
+        self.parts.last().is_some_and(|part| part.is_run())
+    }
+
+    pub(super) fn damage(&self, what: String) -> Damage {
+        Damage { device: self.device.clone(), epoch: self.epoch, what }
+    }
+
+    /// Returns whether a store can have written this list of parts.
+    pub(super) fn has_valid_parts(&self) -> bool {
+        // The removal of a checkpoint visits every chunk that its manifest lists.
+        let is_chunked = |part: &PartInfo| u64::from(part.chunks) == part.bytes.div_ceil(CHUNK_BYTES as u64);
+        let is_valid = |part: &PartInfo| is_chunked(part) && (self.is_packed() || part.number < UNGROUPED);
+        self.parts.iter().all(is_valid) && self.unpacked_bytes.is_none_or(|bytes| bytes <= UNPACKED_BYTES_MAX)
     }
 
     pub fn chunks(&self) -> u64 {
@@ -156,7 +220,7 @@ impl Manifest {
 
     /// Returns the parts that hold records.
     pub fn parts(&self) -> impl Iterator<Item = (Part, u64)> + '_ {
-        self.parts.iter().filter_map(|part| Some((Part::of(part.number)?, part.bytes)))
+        self.parts.iter().filter_map(|part| Some((part.records()?, part.bytes)))
     }
 
     /// Returns whether the checkpoint is stored in blocks, like a snapshot, rather than in the commit log.
@@ -170,7 +234,8 @@ impl Manifest {
 
     pub(super) fn to_value(&self) -> Vec<u8> {
         let mut value = vec![0; CRC_BYTES];
-        value.extend(MANIFEST_FORMAT.to_le_bytes());
+        let format = if self.is_packed() { PACKED_MANIFEST_FORMAT } else { MANIFEST_FORMAT };
+        value.extend(format.to_le_bytes());
         let base = self.base.unwrap_or(u64::MAX);
         [self.set, base, self.at_us].iter().for_each(|word| value.extend(word.to_le_bytes()));
         [self.ring_pairs, self.parts.len() as u32].iter().for_each(|word| value.extend(word.to_le_bytes()));
@@ -178,6 +243,7 @@ impl Manifest {
             [part.number, part.chunks].iter().for_each(|word| value.extend(word.to_le_bytes()));
             value.extend(part.bytes.to_le_bytes());
         }
+        value.extend(self.unpacked_bytes.into_iter().flat_map(u64::to_le_bytes));
         seal(&self.key(), &mut value);
         value
     }
@@ -186,8 +252,10 @@ impl Manifest {
     pub(super) fn is_truncated(value: &[u8]) -> bool {
         const HEAD_BYTES: usize = CRC_BYTES + MANIFEST_BYTES;
         let parts = value.get(HEAD_BYTES - size_of::<u32>()..).and_then(|rest| Reader(rest).u32());
-        parts
-            .is_none_or(|parts| (parts as usize) <= PARTS_MAX && value.len() < HEAD_BYTES + parts as usize * PART_BYTES)
+        let Some(parts) = parts.map(|parts| parts as usize) else { return true };
+        let is_packed = Reader(&value[CRC_BYTES..]).u32() == Some(PACKED_MANIFEST_FORMAT);
+        let tail_bytes = if is_packed { size_of::<u64>() } else { 0 };
+        parts <= PARTS_MAX && value.len() < HEAD_BYTES + parts * PART_BYTES + tail_bytes
     }
 
     pub(super) fn from_value(device: &str, epoch: u64, value: &[u8]) -> Result<Manifest, String> {
@@ -195,9 +263,9 @@ impl Manifest {
         let mut from = Reader(held);
         let short = || "its manifest is cut short".to_string();
         let format = from.u32().ok_or_else(short)?;
-        if format != MANIFEST_FORMAT {
+        if ![MANIFEST_FORMAT, PACKED_MANIFEST_FORMAT].contains(&format) {
             return Err(format!(
-                "its manifest has format {format}, and this build of Ringhold reads {MANIFEST_FORMAT}"
+                "its manifest has format {format}, and this build of Ringhold reads {PACKED_MANIFEST_FORMAT}"
             ));
         }
         let mut read = || {
@@ -206,14 +274,23 @@ impl Manifest {
             let part =
                 |from: &mut Reader<'_>| Some(PartInfo { number: from.u32()?, chunks: from.u32()?, bytes: from.u64()? });
             let parts = (0..count).map(|_| part(&mut from)).collect::<Option<_>>()?;
+            let unpacked_bytes = if format == PACKED_MANIFEST_FORMAT { Some(from.u64()?) } else { None };
             let base = (base != u64::MAX).then_some(base);
             let (device, place) = (device.into(), Place::Blocks);
-            from.0.is_empty().then_some(Manifest { device, epoch, base, at_us, ring_pairs, set, parts, place })
+            from.0.is_empty().then_some(Manifest {
+                device,
+                epoch,
+                base,
+                at_us,
+                ring_pairs,
+                set,
+                parts,
+                unpacked_bytes,
+                place,
+            })
         };
         let manifest = read().ok_or_else(short)?;
-        // The removal of a checkpoint visits every chunk that its manifest lists.
-        let is_chunked = |part: &PartInfo| u64::from(part.chunks) == part.bytes.div_ceil(CHUNK_BYTES as u64);
-        if manifest.set > SET_MAX || !manifest.parts.iter().all(is_chunked) {
+        if manifest.set > SET_MAX || !manifest.has_valid_parts() {
             return Err("its manifest lists chunks that cannot exist".into());
         }
         Ok(manifest)
@@ -290,7 +367,7 @@ pub(super) fn empty_chunk() -> Vec<u8> {
 
 /// Encodes a chunk as the value to store under `name`. If `compresses` is set, uses LZ4's block format when that saves
 /// space.
-pub(super) fn pack(name: &[u8], chunk: &[u8], compresses: bool) -> Vec<u8> {
+pub(super) fn encode_chunk(name: &[u8], chunk: &[u8], compresses: bool) -> Vec<u8> {
     let compressed = compresses.then(|| lz4_flex::block::compress(chunk)).filter(|bytes| bytes.len() < chunk.len());
     let mut value = [&[0; CRC_BYTES][..], compressed.as_deref().unwrap_or(chunk)].concat();
     seal(name, &mut value);
@@ -298,7 +375,7 @@ pub(super) fn pack(name: &[u8], chunk: &[u8], compresses: bool) -> Vec<u8> {
 }
 
 /// Verifies and decodes a stored chunk of `length` bytes. Returns the bytes, or a description of the damage.
-pub(super) fn unpack(name: &[u8], mut value: Vec<u8>, length: usize) -> Result<Vec<u8>, String> {
+pub(super) fn decode_chunk(name: &[u8], mut value: Vec<u8>, length: usize) -> Result<Vec<u8>, String> {
     let stored = unseal(name, &value)?;
     if stored.len() == length {
         value.drain(..CRC_BYTES);

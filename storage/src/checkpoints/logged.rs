@@ -13,6 +13,8 @@ use crate::commit_log::{CommitLog, Replayed};
 
 const CHECKPOINT: u32 = 1;
 const FORGET: u32 = 2;
+/// Like [`CHECKPOINT`], with the unpacked size after the list of parts.
+const PACKED_CHECKPOINT: u32 = 3;
 /// The kind, the epoch, the time, the epoch and the time of the base, and the numbers of ring pairs and of parts.
 const HEAD_BYTES: u64 = 44;
 const PART_BYTES: u64 = 12;
@@ -30,13 +32,15 @@ pub(super) fn chunk_offset(manifest: &Manifest, part: u32, number: u32) -> u64 {
     let stored_bytes = |info: &PartInfo| info.bytes + u64::from(info.chunks) * CRC_BYTES as u64;
     let before: u64 = manifest.parts.iter().take_while(|info| info.number != part).map(stored_bytes).sum();
     let head = HEAD_BYTES + PART_BYTES * manifest.parts.len() as u64;
-    head + before + u64::from(number) * (CRC_BYTES + CHUNK_BYTES) as u64
+    let size = if manifest.is_packed() { size_of::<u64>() as u64 } else { 0 };
+    head + size + before + u64::from(number) * (CRC_BYTES + CHUNK_BYTES) as u64
 }
 
 /// Returns the content of the record for a checkpoint. `parts` are the bytes of the manifest's parts.
-pub(super) fn encode<'a>(manifest: &Manifest, base_at_us: u64, parts: impl Iterator<Item = &'a [u8]>) -> Vec<u8> {
+pub(super) fn encode(manifest: &Manifest, base_at_us: u64, parts: impl Iterator<Item = Vec<u8>>) -> Vec<u8> {
     let mut out = Vec::with_capacity(chunk_offset(manifest, u32::MAX, 0) as usize);
-    out.extend(CHECKPOINT.to_le_bytes());
+    let kind = if manifest.is_packed() { PACKED_CHECKPOINT } else { CHECKPOINT };
+    out.extend(kind.to_le_bytes());
     let base = manifest.base.expect("only increments are logged");
     [manifest.epoch, manifest.at_us, base, base_at_us].iter().for_each(|word| out.extend(word.to_le_bytes()));
     [manifest.ring_pairs, manifest.parts.len() as u32].iter().for_each(|word| out.extend(word.to_le_bytes()));
@@ -44,6 +48,7 @@ pub(super) fn encode<'a>(manifest: &Manifest, base_at_us: u64, parts: impl Itera
         out.extend(part.number.to_le_bytes());
         out.extend(part.bytes.to_le_bytes());
     }
+    out.extend(manifest.unpacked_bytes.into_iter().flat_map(u64::to_le_bytes));
     for (part, bytes) in manifest.parts.iter().zip(parts) {
         for (number, chunk) in (0..).zip(bytes.chunks(CHUNK_BYTES)) {
             let at = out.len();
@@ -72,9 +77,8 @@ pub(super) fn replay(logged: &mut Logged, device: &str, replayed: Replayed<'_>) 
                 return;
             }
             let Some(epoch) = from.u64() else { return };
-            let found = decode(device, epoch, from, Place::Log(location)).filter(|(manifest, _)| {
-                kind == Some(CHECKPOINT) && chunk_offset(manifest, u32::MAX, 0) == content.len() as u64
-            });
+            let found = kind.and_then(|kind| decode(kind, device, epoch, from, Place::Log(location)));
+            let found = found.filter(|(manifest, _)| chunk_offset(manifest, u32::MAX, 0) == content.len() as u64);
             (epoch, found)
         }
     };
@@ -85,7 +89,7 @@ pub(super) fn replay(logged: &mut Logged, device: &str, replayed: Replayed<'_>) 
     logged.insert(epoch, found);
 }
 
-fn decode(device: &str, epoch: u64, mut from: Reader<'_>, place: Place) -> Option<(Manifest, u64)> {
+fn decode(kind: u32, device: &str, epoch: u64, mut from: Reader<'_>, place: Place) -> Option<(Manifest, u64)> {
     let (at_us, base, base_at_us) = (from.u64()?, from.u64()?, from.u64()?);
     let (ring_pairs, count) = (from.u32()?, from.u32()?);
     let mut part = || {
@@ -93,8 +97,15 @@ fn decode(device: &str, epoch: u64, mut from: Reader<'_>, place: Place) -> Optio
         Some(PartInfo { number, chunks: bytes.div_ceil(CHUNK_BYTES as u32), bytes: bytes.into() })
     };
     let parts = (0..count).map(|_| part()).collect::<Option<_>>()?;
-    let manifest = Manifest { device: device.into(), epoch, base: Some(base), at_us, ring_pairs, set: 0, parts, place };
-    (base < epoch).then_some((manifest, base_at_us))
+    let unpacked_bytes = match kind {
+        CHECKPOINT => None,
+        PACKED_CHECKPOINT => Some(from.u64()?),
+        _ => return None,
+    };
+    let device = device.into();
+    let manifest =
+        Manifest { device, epoch, base: Some(base), at_us, ring_pairs, set: 0, parts, unpacked_bytes, place };
+    (base < epoch && manifest.has_valid_parts()).then_some((manifest, base_at_us))
 }
 
 impl Store {

@@ -6,6 +6,9 @@
 //! manifest is written and synced. So if a manifest exists, all its chunks exist too. Chunks without a manifest belong
 //! to an unfinished draft, and are removed when the store is opened.
 //!
+//! All but the smallest checkpoints are *packed* (`packing/`). Readers see the records as they were appended, except for
+//! the order and the part of actors.
+//!
 //! An incremental checkpoint has a *base*, which may have a base too. Together they form a *chain*, which ends in a
 //! full checkpoint. A checkpoint is *whole* if every byte of its chain exists and matches its checksum.
 //! [`Checkpoints::compact`] turns a chain into one full checkpoint of the same epoch, while commits continue.
@@ -18,15 +21,18 @@ mod aside;
 mod catalog;
 pub mod clients;
 mod compact;
+mod cursor;
 mod draft;
 mod error;
 mod forget;
 mod history;
 mod layout;
 mod logged;
+mod merge;
 mod mismatch;
 mod moves;
 mod open;
+mod packing;
 pub mod pending;
 mod pinned;
 mod read;
@@ -43,19 +49,21 @@ use std::sync::atomic::AtomicU32;
 use std::sync::{Arc, Mutex};
 
 use ringhold_kernels::checkpoint::Record;
+use ringhold_kernels::id::{SHARDS, shard_of};
 
 use crate::blocks::{Blocks, hold, keys};
 use crate::commit_log::{CommitLog, LogFiles};
 use catalog::Catalog;
 pub use compact::Compacted;
+use cursor::Cursor;
 pub use draft::{Draft, Written};
 pub use error::{Damage, Error};
 pub use history::{Changes, History, Past};
 pub(crate) use layout::{ABOUT, Reader};
-pub use layout::{About, DEVICE_NAME_BYTES_MAX, FORMAT, LOG_FORMAT, Manifest, PARTS_MAX, Part, Type};
+pub use layout::{About, DEVICE_NAME_BYTES_MAX, FORMAT, LOG_FORMAT, Manifest, PARTS_MAX, PENDING_FORMAT, Part, Type};
+use merge::Wanted;
 pub use mismatch::{Mismatch, mismatches};
 pub use pinned::{Following, Item, Pinned};
-pub use read::States;
 pub use replica::{Mark, Piece, Replica, Sending, Taken, replica_name, replica_of};
 pub use scan::{Chain, Scan, Seen};
 pub use verify::{Found, Looked};
@@ -138,25 +146,41 @@ impl Checkpoints {
     /// checkpoint itself, part by part, in the order in which they were appended. The records of [`clients`] come first
     /// in their part.
     ///
-    /// The visit keeps the ids of the actors in the chain's increments in memory: about 20 bytes for each.
+    /// The visit keeps the ids of the actors in the chain's small increments in memory: about 30 bytes for each.
     pub fn visit<E: From<Error>>(
         &self,
         device: &str,
         epoch: u64,
         mut each: impl FnMut(Part, Record<'_>, &[u8]) -> Result<(), E>,
     ) -> Result<(), E> {
-        self.0.visit(&self.chain(device, epoch)?, &mut |_| (), &mut each)
+        self.0.visit(&self.chain(device, epoch)?, Wanted::All, &mut |_| (), &mut each)
     }
 
-    /// Like [`Checkpoints::visit`], but `states` selects whether outdated states are included.
-    pub fn visit_states<E: From<Error>>(
+    /// Like [`Checkpoints::visit`], but leaves out the actors, most of which it need not read. Shard records are included.
+    /// Returns the shards in which any checkpoint of the chain has an actor, even a removed one.
+    pub fn visit_without_actors<E: From<Error>>(
         &self,
         device: &str,
         epoch: u64,
-        states: States,
         mut each: impl FnMut(Part, Record<'_>, &[u8]) -> Result<(), E>,
-    ) -> Result<(), E> {
-        self.0.visit_states(&self.chain(device, epoch)?, states, &mut |_| (), &mut each)
+    ) -> Result<Vec<usize>, E> {
+        let chain = self.chain(device, epoch)?;
+        let mut has_actors = [false; SHARDS];
+        self.0.visit(&chain, Wanted::Ungrouped, &mut |_| (), &mut |part, record, bytes| match record {
+            Record::Actor { id, .. } if !record.is_gateway_state() => {
+                has_actors[shard_of(id.key)] = true;
+                Ok(())
+            }
+            _ => each(part, record, bytes),
+        })?;
+        for manifest in &chain {
+            if let Some(last_run) = manifest.parts.last().filter(|part| part.is_run()) {
+                for shard in Cursor::new(*last_run).read_index(&self.0, manifest)?.shards() {
+                    has_actors[shard] = true;
+                }
+            }
+        }
+        Ok((0..SHARDS).filter(|shard| has_actors[*shard]).collect())
     }
 
     /// Returns how many syncs the disk has lost: see [`Blocks::lost_syncs`].

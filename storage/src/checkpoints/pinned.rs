@@ -209,7 +209,7 @@ impl Following {
                 self.adopting = !last;
                 return Ok(());
             }
-            Item::Piece(piece) if !self.adopting => piece,
+            Item::Piece(piece) if !self.adopting && !piece.is_packed => piece,
             _ => return Err(other()),
         };
         let follows = piece.after == self.newest && piece.base.is_none_or(|base| Some(base) == self.newest);

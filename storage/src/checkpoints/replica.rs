@@ -16,8 +16,10 @@
 
 use std::sync::Arc;
 
+use super::cursor::{Buffers, Cursor};
 use super::draft::{LOGGED_BYTES_MAX, Placement};
-use super::layout::{PartInfo, Place, Reader, empty_chunk, seal, unseal};
+use super::layout::{ABOUT, Place, Reader, UNGROUPED, empty_chunk, seal, unseal};
+use super::packing::block;
 use super::{About, Checkpoints, Draft, Error, Manifest, Part};
 use crate::blocks::hold;
 
@@ -67,11 +69,16 @@ pub struct Piece {
     /// The piece's sequence number, starting at 0.
     pub(super) number: u32,
     pub(super) last: bool,
+    /// Whether the records are in whole blocks, as a packed checkpoint stores them.
+    pub(super) is_packed: bool,
     /// The bytes of parts, with their part numbers, in order.
     pub(super) parts: Vec<(u32, Vec<u8>)>,
 }
 
 const PIECE_KEY: &[u8] = b"piece";
+/// The flags of a piece.
+const LAST: u32 = 1;
+const PACKED: u32 = 2;
 
 impl Piece {
     pub fn to_bytes(&self) -> Vec<u8> {
@@ -84,7 +91,8 @@ impl Piece {
         };
         [Some(self.mark), self.base, self.after].into_iter().for_each(|found| mark(&mut out, found));
         out.extend(self.bytes.to_le_bytes());
-        [self.ring_pairs, self.number, u32::from(self.last)].iter().for_each(|word| out.extend(word.to_le_bytes()));
+        let flags = if self.last { LAST } else { 0 } | if self.is_packed { PACKED } else { 0 };
+        [self.ring_pairs, self.number, flags].iter().for_each(|word| out.extend(word.to_le_bytes()));
         for (part, bytes) in &self.parts {
             [*part, bytes.len() as u32].iter().for_each(|word| out.extend(word.to_le_bytes()));
             out.extend(bytes);
@@ -103,7 +111,7 @@ impl Piece {
         let mut read = || {
             let mut mark = || Some(Mark { epoch: from.u64()?, at_us: from.u64()? });
             let (own, base, after) = (mark()?, mark()?, mark()?);
-            let (bytes, ring_pairs, number, last) = (from.u64()?, from.u32()?, from.u32()?, from.u32()?);
+            let (bytes, ring_pairs, number, flags) = (from.u64()?, from.u32()?, from.u32()?, from.u32()?);
             let some = |mark: Mark| (mark != NO_MARK).then_some(mark);
             let mut parts = Vec::new();
             while !from.0.is_empty() {
@@ -111,7 +119,17 @@ impl Piece {
                 parts.push((part, from.take(length)?.to_vec()));
             }
             let (base, after) = (some(base), some(after));
-            Some(Piece { mark: own, base, after, ring_pairs, bytes, number, last: last == 1, parts })
+            Some(Piece {
+                mark: own,
+                base,
+                after,
+                ring_pairs,
+                bytes,
+                number,
+                last: flags & LAST != 0,
+                is_packed: flags & PACKED != 0,
+                parts,
+            })
         };
         read().ok_or_else(|| bad("is cut short"))
     }
@@ -132,9 +150,9 @@ pub struct Sending {
     manifests: Vec<Arc<Manifest>>,
     base: Option<Mark>,
     after: Option<Mark>,
-    /// The index of the part that comes next, and the next chunk in it.
-    part: usize,
-    chunk: u32,
+    /// The parts that have not been sent completely, in reverse order. Filled for the first piece.
+    unsent: Vec<Cursor>,
+    sends_blocks: bool,
     number: u32,
     ended: bool,
 }
@@ -142,6 +160,11 @@ pub struct Sending {
 impl Sending {
     pub fn mark(&self) -> Mark {
         Mark::of(&self.manifests[0])
+    }
+
+    /// Leaves the records of a packed checkpoint in their blocks. Releases before store format 4 cannot read such pieces.
+    pub fn keep_packed(&mut self) {
+        self.sends_blocks = true;
     }
 
     /// Returns the size in bytes. Merging may reduce it.
@@ -164,7 +187,7 @@ impl Sending {
         Ok(())
     }
 
-    /// Returns the next piece, of about `bytes` bytes, or `None` after the last.
+    /// Returns the next piece, with about `bytes` bytes of records, or `None` after the last.
     ///
     /// # Errors
     /// If the checkpoint is damaged, or the disk fails.
@@ -173,18 +196,35 @@ impl Sending {
             return Ok(None);
         }
         self.merge()?;
-        let (manifest, mut parts, mut held) = (&self.manifests[0], Vec::new(), 0);
-        while let Some(info) = manifest.parts.get(self.part).copied().filter(|_| held < bytes) {
-            if self.chunk == info.chunks {
-                (self.part, self.chunk) = (self.part + 1, 0);
+        let manifest = &self.manifests[0];
+        if self.number == 0 {
+            self.unsent = manifest.parts.iter().rev().copied().map(Cursor::new).collect();
+            // The actors go first, because a cut must end the part in which they arrive.
+            self.unsent.sort_by_key(|cursor| cursor.part().number >= UNGROUPED);
+        }
+        let is_packed = self.sends_blocks && manifest.is_packed();
+        let mut parts: Vec<(u32, Vec<u8>)> = Vec::new();
+        let mut buffers = Buffers::default();
+        let mut held = 0;
+        while let Some(cursor) = self.unsent.last_mut().filter(|_| held < bytes) {
+            if cursor.is_at_end() {
+                self.unsent.pop();
                 continue;
             }
-            let chunk = self.store.0.chunk(manifest, info, self.chunk)?;
-            self.chunk += 1;
-            held += chunk.len();
-            push(&mut parts, info, chunk);
+            let number = cursor.part().records().map_or(ABOUT, Part::number);
+            if parts.last().is_none_or(|(last, _)| *last != number) {
+                parts.push((number, Vec::new()));
+            }
+            let (_, out) = parts.last_mut().expect("a part has just been added");
+            if is_packed && number != ABOUT {
+                held += cursor.read_block(&self.store.0, manifest, out)?;
+            } else {
+                cursor.read(&self.store.0, manifest, &mut buffers)?;
+                held += buffers.records.len();
+                out.extend_from_slice(&buffers.records);
+            }
         }
-        self.ended = self.part == manifest.parts.len();
+        self.ended = self.unsent.is_empty();
         self.number += 1;
         Ok(Some(Piece {
             mark: self.mark(),
@@ -194,15 +234,9 @@ impl Sending {
             bytes: manifest.bytes(),
             number: self.number - 1,
             last: self.ended,
+            is_packed,
             parts,
         }))
-    }
-}
-
-fn push(parts: &mut Vec<(u32, Vec<u8>)>, info: PartInfo, chunk: Vec<u8>) {
-    match parts.last_mut() {
-        Some((part, bytes)) if *part == info.number => bytes.extend(chunk),
-        _ => parts.push((info.number, chunk)),
     }
 }
 
@@ -267,8 +301,16 @@ impl Checkpoints {
             let (newer, manifests) = rest.split_at(rest.len() - fitting.count().max(1));
             let (mark, base_of) = (Mark::of(&manifests[0]), base.filter(|_| oldest.base.is_some()));
             let (store, manifests) = (self.clone(), manifests.to_vec());
-            let (part, chunk, number, ended) = Default::default();
-            sendings.push(Sending { store, manifests, base: base_of, after, part, chunk, number, ended });
+            sendings.push(Sending {
+                store,
+                manifests,
+                base: base_of,
+                after,
+                unsent: Vec::new(),
+                sends_blocks: false,
+                number: 0,
+                ended: false,
+            });
             rest = newer;
             (base, after) = (Some(mark), Some(mark));
         }
@@ -350,6 +392,32 @@ struct Arriving {
     bytes: u64,
 }
 
+impl Arriving {
+    /// Adds the contents of a piece. Blocks are unpacked, so that the draft checks their records and stores them in this
+    /// node's format.
+    fn append(&mut self, piece: &Piece) -> Result<(), Error> {
+        let mut records = Vec::new();
+        for (number, bytes) in &piece.parts {
+            match Part::of(*number) {
+                Some(part) if piece.is_packed => {
+                    let mut blocks = &bytes[..];
+                    while !blocks.is_empty() {
+                        blocks = block::unpack(blocks, &mut records)
+                            .map_err(|_| Error::Piece("contain an invalid block".into()))?;
+                        self.bytes += records.len() as u64;
+                        self.draft.append(part, &records)?;
+                    }
+                    continue;
+                }
+                Some(part) => self.draft.append(part, bytes)?,
+                None => self.about.extend(bytes),
+            }
+            self.bytes += bytes.len() as u64;
+        }
+        Ok(())
+    }
+}
+
 /// The outcome of receiving a piece.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Taken {
@@ -426,13 +494,7 @@ impl Replica {
                 return Ok(not);
             }
         };
-        for (part, bytes) in &piece.parts {
-            arriving.bytes += bytes.len() as u64;
-            match Part::of(*part) {
-                Some(part) => arriving.draft.append(part, bytes)?,
-                None => arriving.about.extend(bytes),
-            }
-        }
+        arriving.append(&piece)?;
         arriving.next += 1;
         if !piece.last {
             self.arriving = Some(arriving);

@@ -1,22 +1,14 @@
 //! Reads the actors of one type from a checkpoint, a chunk at a time and in bounded memory, while the device keeps
 //! running.
-//!
-//! A chain is read from its newest checkpoint to its oldest, and the first record of each actor wins. A scan therefore
-//! has to remember the keys that it has seen in increments. If there are too many, the scan continues with half of the
-//! key space, and then reads the chain again for the other half.
 
-use std::collections::HashSet;
-use std::ops::RangeInclusive;
 use std::sync::Arc;
 
-use ringhold_kernels::checkpoint::{self, Record, Splitter};
+use ringhold_kernels::checkpoint::Record;
 use ringhold_kernels::id::{Key, TypeId};
 
-use super::{Checkpoints, Damage, Error, Manifest, Mark, Part, Store};
+use super::merge::{ALL_KEYS, Keys, Merge, Origin, Wanted};
+use super::{Checkpoints, Error, Manifest, Mark, Store, Type};
 use crate::blocks::hold;
-
-/// The maximum number of keys that a scan remembers: the capacity of a hash table with 2²⁰ slots, which takes 9 MiB.
-pub(super) const KEYS_MAX: usize = if cfg!(test) { 20 } else { 900_000 };
 
 /// A checkpoint and all its bases. Their data is retained until this value is dropped.
 #[derive(Clone)]
@@ -71,139 +63,63 @@ impl Chain {
     }
 
     pub(super) fn scan_of(&self, type_id: TypeId, keys: Keys) -> Scan {
-        let pass = Pass { keys, reported: 0 };
-        Scan { records: Records::new(self.clone(), type_id), pass, later: Vec::new(), read: 0, met: HashSet::new() }
+        Scan { chain: self.clone(), type_id, keys, merge: None, layout_hashes: Vec::new() }
     }
-}
 
-/// A part of the key space, by [`Key::mix`].
-pub(super) type Keys = RangeInclusive<u64>;
-pub(super) const ALL_KEYS: Keys = 0..=u64::MAX;
-
-/// Keeps the lower half of a part of the key space, and returns the upper one.
-pub(super) fn halve(keys: &mut Keys) -> Keys {
-    let (first, last) = (*keys.start(), *keys.end());
-    let middle = first.midpoint(last);
-    *keys = first..=middle;
-    middle + 1..=last
+    /// Reads the metadata of a type in one of the checkpoints.
+    fn type_at(&self, age: usize, type_id: TypeId) -> Result<Option<Type>, Error> {
+        Ok(self.store.about(&self.manifests[age])?.types.into_iter().find(|of| of.type_id.is_type_of(type_id)))
+    }
 }
 
 /// An incremental reader of the actors of one type in a checkpoint. Reports each actor once.
 pub struct Scan {
-    records: Records,
-    pass: Pass,
-    later: Vec<Pass>,
-    /// Records read in this pass.
-    read: u64,
-    met: HashSet<Key>,
-}
-
-/// One pass over the chain.
-struct Pass {
+    chain: Chain,
+    type_id: TypeId,
     keys: Keys,
-    /// The number of records that had been read when these keys were deferred. Those records have already been
-    /// reported.
-    reported: u64,
+    /// Created by the first step.
+    merge: Option<Box<Merge>>,
+    /// The type's layout hash in each checkpoint, once it has been looked up.
+    layout_hashes: Vec<Option<u64>>,
 }
 
 impl Scan {
-    /// Reads one more chunk, and calls `each` with every actor in the chunk. Returns `false` if no chunk was left.
+    /// Reads about one more chunk, and calls `each` with every actor in it. Returns `false` if nothing was left.
     ///
     /// # Errors
     /// If the checkpoint is damaged, or the disk fails.
     pub fn step(&mut self, mut each: impl FnMut(Seen<'_>)) -> Result<bool, Error> {
-        let Scan { records, pass, later, read, met } = self;
-        let is_more = records.step(|seen, is_increment| {
-            let key = seen.key();
-            *read += 1;
-            if !pass.keys.contains(&key.mix()) {
-                return;
-            }
-            let is_first = if is_increment { met.insert(key) } else { !met.contains(&key) };
-            if is_first && *read > pass.reported && matches!(seen, Seen::Actor { .. }) {
-                each(seen);
-            }
-            while met.len() > KEYS_MAX {
-                later.push(Pass { keys: halve(&mut pass.keys), reported: pass.reported.max(*read) });
-                // Draining keeps the table's size: after `retain`, its tombstones would make it grow.
-                let kept: Vec<Key> = met.drain().filter(|key| pass.keys.contains(&key.mix())).collect();
-                met.extend(kept);
-            }
-        })?;
-        if !is_more && let Some(next) = later.pop() {
-            (*records, *pass, *read) = (Records::new(records.chain.clone(), records.type_id), next, 0);
-            met.clear();
-            return Ok(true);
-        }
-        Ok(is_more)
-    }
-}
-
-/// Reads all records of one type's actors from the checkpoints of a chain, newest checkpoint first.
-pub(super) struct Records {
-    chain: Chain,
-    type_id: TypeId,
-    /// The next chunk: indexes of its manifest and its part, and its number.
-    manifest: usize,
-    part: usize,
-    chunk: u32,
-    splitter: Splitter,
-    /// The type's layout hash in the current manifest, once it has been looked up.
-    layout_hash: Option<u64>,
-}
-
-impl Records {
-    pub(super) fn new(chain: Chain, type_id: TypeId) -> Records {
-        let splitter = Splitter::default();
-        Records { chain, type_id, manifest: 0, part: 0, chunk: 0, splitter, layout_hash: None }
-    }
-
-    /// Like [`Scan::step`], but also tells `each` whether the record belongs to an increment.
-    pub(super) fn step(&mut self, mut each: impl FnMut(Seen<'_>, bool)) -> Result<bool, Error> {
-        let store = &self.chain.store;
-        loop {
-            let Some(manifest) = self.chain.manifests.get(self.manifest) else { return Ok(false) };
-            let damage = |what| Error::from(Damage { device: manifest.device.clone(), epoch: manifest.epoch, what });
-            let is_increment = manifest.base.is_some();
-            let layout_hash = match self.layout_hash {
-                Some(known) => known,
-                None => {
-                    let types = store.about(manifest)?.types;
-                    let of = types.iter().find(|of| of.type_id.is_type_of(self.type_id));
-                    // Skip a full checkpoint without actors of the type. An increment may still contain removals, which
-                    // are not counted.
-                    if !is_increment && of.is_none_or(|of| of.actors == 0) {
-                        self.part = manifest.parts.len();
-                    }
-                    *self.layout_hash.insert(of.map_or(0, |of| of.layout_hash))
+        let Scan { chain, type_id, keys, merge, layout_hashes } = self;
+        let has_snapshot = chain.manifests.last().is_some_and(|oldest| oldest.base.is_none());
+        let merge = match merge {
+            Some(merge) => merge,
+            None => {
+                // Skip a snapshot without actors of the type. An increment may still contain removals, which are not counted.
+                let mut count = chain.manifests.len();
+                if has_snapshot && chain.type_at(count - 1, *type_id)?.is_none_or(|of| of.actors == 0) {
+                    count -= 1;
                 }
-            };
-            let Some(&part) = manifest.parts.get(self.part) else {
-                (self.manifest, self.part, self.layout_hash) = (self.manifest + 1, 0, None);
-                continue;
-            };
-            if !matches!(Part::of(part.number), Some(Part::RingPair(_))) {
-                self.part += 1;
-                continue;
+                layout_hashes.resize(count, None);
+                merge.insert(Box::new(Merge::new(
+                    chain.manifests[..count].into(),
+                    Wanted::Type(*type_id),
+                    keys.clone(),
+                )))
             }
-            if self.chunk == part.chunks {
-                std::mem::take(&mut self.splitter).finish().map_err(|error| damage(error.to_string()))?;
-                (self.part, self.chunk) = (self.part + 1, 0);
-                continue;
-            }
-            let chunk = store.chunk(manifest, part, self.chunk)?;
-            self.chunk += 1;
-            let fed = self.splitter.feed(&chunk, |record, _| {
-                match record {
-                    Record::Actor { id, handled, faults, state } if id.type_id == self.type_id => {
-                        each(Seen::Actor { key: id.key, handled, faults, state, layout_hash }, is_increment);
-                    }
-                    Record::Removed { id } if id.type_id == self.type_id => each(Seen::Removed(id.key), is_increment),
-                    _ => {}
+        };
+        merge.step(&chain.store, |Origin { age, .. }, record, _| {
+            match record {
+                Record::Actor { id, handled, faults, state } => {
+                    let layout_hash = match &mut layout_hashes[age] {
+                        Some(known) => *known,
+                        unknown => *unknown.insert(chain.type_at(age, *type_id)?.map_or(0, |of| of.layout_hash)),
+                    };
+                    each(Seen::Actor { key: id.key, handled, faults, state, layout_hash });
                 }
-                Ok::<(), checkpoint::Error>(())
-            });
-            return fed.map(|()| true).map_err(|error| damage(error.to_string()));
-        }
+                Record::Removed { id } if !has_snapshot => each(Seen::Removed(id.key)),
+                _ => {}
+            }
+            Ok(())
+        })
     }
 }

@@ -103,7 +103,7 @@ impl ChainCheck {
                 self.findings.checkpoints.push((Some(manifest.set), Damage { device, epoch, what }));
             }
             self.remaining.pop();
-            return Ok(manifest.bytes());
+            return Ok(manifest.packed_bytes());
         }
         while manifest.parts.get(self.part).is_some_and(|part| self.chunk == part.chunks) {
             (self.part, self.chunk) = (self.part + 1, 0);

@@ -196,6 +196,11 @@ impl Store {
 
     fn check(&self, manifest: &Manifest, progress: &mut dyn FnMut(u64)) -> Result<(), Error> {
         self.about(manifest)?;
+        let mut found_bytes = 0;
+        let mut progress = |bytes| {
+            found_bytes += bytes;
+            progress(bytes);
+        };
         for part in &manifest.parts {
             if part.number != ABOUT {
                 self.records(manifest, *part, |_, record| {
@@ -205,6 +210,9 @@ impl Store {
             } else {
                 progress(part.bytes);
             }
+        }
+        if found_bytes != manifest.bytes() {
+            return Err(manifest.damage(format!("it has {found_bytes} bytes instead of {}", manifest.bytes())).into());
         }
         Ok(())
     }

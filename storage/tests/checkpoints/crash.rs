@@ -8,7 +8,7 @@ use ringhold_storage::blocks::{self, Blocks, InMemory};
 use ringhold_storage::checkpoints::{Checkpoints, Error, Options};
 use ringhold_storage::commit_log::PAGE_KEY_PREFIX;
 
-use crate::model::{Content, Device, Random, about, keys, read};
+use crate::model::{Content, DIVISORS, Device, Random, about, keys, read};
 
 /// A disk that fails permanently after a number of calls.
 struct Failing {
@@ -23,6 +23,10 @@ impl Failing {
 }
 
 impl Blocks for Failing {
+    fn threshold_divisor(&self) -> usize {
+        self.disk.threshold_divisor()
+    }
+
     fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, blocks::Error> {
         self.call()?;
         self.disk.get(key)
@@ -147,7 +151,7 @@ fn what_was_committed_survives_a_power_failure_at_any_point() {
     let mut crashes = 0;
     for seed in 0..1_500 {
         let random = &mut Random::new(seed);
-        let disk = Arc::new(InMemory::default());
+        let disk = Arc::new(InMemory::with_threshold_divisor(DIVISORS[seed as usize % DIVISORS.len()]));
         let mut tracked = [Tracked::default(), Tracked::default()];
         for _ in 0..6 {
             // Half of the failures come right after successful work.

@@ -8,7 +8,7 @@ use ringhold_storage::checkpoints::{Checkpoints, Error, Options};
 use ringhold_storage::commit_log::PAGE_KEY_PREFIX;
 
 use crate::crash::assert_no_garbage;
-use crate::model::{Content, Device, Random, about, keys, read};
+use crate::model::{Content, DIVISORS, Device, Random, about, keys, read};
 
 /// Writes two restore points of two checkpoints each, 1 ← 2 and 3 ← 4, and returns their contents.
 fn filled(disk: &Arc<InMemory>) -> Vec<Content> {
@@ -99,7 +99,16 @@ fn a_second_search_reads_only_what_the_first_has_not_verified() {
 
 #[test]
 fn a_damaged_byte_anywhere_is_found_and_named() {
-    let disk = Arc::new(InMemory::default());
+    damage_each_byte(Arc::default());
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_damaged_byte_in_a_packed_checkpoint_is_found_and_named() {
+    damage_each_byte(Arc::new(InMemory::with_threshold_divisor(DIVISORS[2])));
+}
+
+fn damage_each_byte(disk: Arc<InMemory>) {
     let contents = filled(&disk);
     let mut bytes = 0;
     for key in keys_of(&disk, false) {
@@ -155,7 +164,12 @@ fn check_whole(disk: &Arc<InMemory>, contents: &[Content]) {
 
 #[test]
 fn a_chunk_that_is_missing_or_another_ones_is_found_and_named() {
-    let disk = Arc::new(InMemory::default());
+    for divisor in DIVISORS {
+        replace_each_chunk(Arc::new(InMemory::with_threshold_divisor(divisor)));
+    }
+}
+
+fn replace_each_chunk(disk: Arc<InMemory>) {
     let contents = filled(&disk);
     let chunks: Vec<Vec<u8>> = keys(&disk).into_iter().filter(|key| key[0] == b'c').collect();
     for key in &chunks {
@@ -197,14 +211,14 @@ fn another_format_and_a_foreign_folder_are_refused_untouched() {
     let key = keys(&disk).pop().unwrap();
     // Write the format number as a future release would.
     let mut value = disk.get(&key).unwrap().unwrap();
-    value[4..].copy_from_slice(&4u32.to_le_bytes());
+    value[4..].copy_from_slice(&5u32.to_le_bytes());
     let mut hasher = crc32fast::Hasher::new();
     hasher.update(&key);
     hasher.update(&value[4..]);
     value[..4].copy_from_slice(&hasher.finalize().to_le_bytes());
     disk.put(&key, &value).unwrap();
     let text = open(&disk).err().unwrap().to_string();
-    assert!(text.contains("have format 4") && text.contains("reads 3"), "{text}");
+    assert!(text.contains("have format 5") && text.contains("reads 4"), "{text}");
     assert_eq!(disk.get(&key).unwrap().unwrap(), value);
 
     let foreign = Arc::new(InMemory::default());

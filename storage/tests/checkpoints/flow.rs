@@ -158,7 +158,7 @@ fn a_large_part_leaves_no_key_that_is_not_its_own() {
     let (disk, store) = store();
     let mut states = Vec::new();
     for key in 0..40 {
-        checkpoint::push_actor(&mut states, ActorId::new(TypeId(1), Key(key)), 1, 0, 100_000).fill(key as u8);
+        Random::new(key).fill(checkpoint::push_actor(&mut states, ActorId::new(TypeId(1), Key(key)), 1, 0, 100_000));
     }
     let mut draft = store.begin("cpu0", 1, None).unwrap();
     draft.append(Part::RingPair(0), &states).unwrap();
@@ -182,10 +182,12 @@ fn a_large_part_leaves_no_key_that_is_not_its_own() {
     };
     store.visit("cpu0", 1, collect).unwrap();
     // The actors of the second ring pair duplicate actors of the first, and are skipped.
-    assert!(bytes == states && actors == 40);
+    let mut by_key: Vec<&[u8]> = bytes.chunks(100_032).collect();
+    by_key.sort();
+    assert!(by_key.concat() == states && actors == 40);
     // An abandoned draft leaves no keys at all.
     let mut draft = store.begin("cpu0", 2, None).unwrap();
-    draft.append(Part::RingPair(0), &states).unwrap();
+    draft.append(Part::RingPair(0), &states.repeat(5)).unwrap();
     assert!(keys(&disk) > manifest.chunks() + 100);
     drop(draft);
     store.compact("cpu0", &mut |_| ()).unwrap();

@@ -2,15 +2,16 @@
 
 use std::sync::Arc;
 
-use ringhold_kernels::id::TypeId;
+use ringhold_kernels::checkpoint::push_actor;
+use ringhold_kernels::id::{ActorId, Key, TypeId};
 use ringhold_storage::blocks::{Blocks, InMemory, VALUE_BYTES_MAX};
-use ringhold_storage::checkpoints::{Checkpoints, Error, Options, Piece, Replica, Taken, replica_name};
+use ringhold_storage::checkpoints::{Checkpoints, Error, Options, Part, Piece, Replica, Taken, replica_name};
 use ringhold_storage::commit_log::PAGE_KEY_PREFIX;
 use ringhold_storage::{backup, export};
 use uuid::Uuid;
 
 use crate::fuzzer::{self, Mutator};
-use crate::model::{Device, NAME, Random, about, keys, read};
+use crate::model::{DIVISORS, Device, NAME, Random, about, keys, read};
 
 const DEVICE: &str = "cpu0";
 const NUMBER: u16 = 7;
@@ -26,12 +27,24 @@ fn empty() -> Checkpoints {
 
 /// Creates a store with two chains, an adoption and the term of a replica.
 fn filled() -> (Arc<InMemory>, Checkpoints) {
-    let disk = Arc::new(InMemory::default());
+    filled_with(1)
+}
+
+fn filled_with(threshold_divisor: usize) -> (Arc<InMemory>, Checkpoints) {
+    let disk = Arc::new(InMemory::with_threshold_divisor(threshold_divisor));
     let store = Checkpoints::open(disk.clone(), Options::default()).unwrap();
     let (random, mut device) = (&mut Random::new(2), Device::default());
     for base in [None, Some(1), None, Some(3), Some(4)] {
         device.step(random, 6, 60);
         let mut draft = store.begin(DEVICE, device.epoch, base).unwrap();
+        if threshold_divisor > 1 {
+            // Equal records in one group are stored as columns.
+            let mut records = Vec::new();
+            for number in 0..12 {
+                push_actor(&mut records, ActorId::new(TypeId::of(NAME), Key::near(1, number)), number.into(), 0, 8);
+            }
+            draft.append(Part::RingPair(0), &records).unwrap();
+        }
         device.write(&mut draft, base.is_none(), random).unwrap();
         draft.commit(about(device.epoch)).unwrap();
     }
@@ -58,6 +71,7 @@ fn read_all(store: &Checkpoints, device: &str) -> Result<(), Error> {
         store
             .visit(device, manifest.epoch, |_, _, _| Ok::<_, Error>(()))
             .expect("a checkpoint that passed the check is readable");
+        store.visit_without_actors(device, manifest.epoch, |_, _, _| Ok::<_, Error>(()))?;
         let mut scan = store.chain_of(device, manifest.epoch)?.scan(TypeId::of(NAME));
         while scan.step(|_| ())? {}
     }
@@ -92,8 +106,18 @@ fn is_read_and_written_again<'a>(entries: impl Iterator<Item = &'a Entry>) -> bo
 
 #[test]
 fn a_damaged_store_is_refused_or_read_and_can_be_written_again() {
-    let (disk, _) = filled();
-    let (log, entries) = log_and_values(&disk);
+    fuzz_values(&filled().0);
+}
+
+#[test]
+#[ignore = "slow"]
+fn damaged_blocks_and_runs_are_refused_or_read_and_can_be_written_again() {
+    fuzz_values(&filled_with(DIVISORS[1]).0);
+    fuzz_values(&filled_with(DIVISORS[2]).0);
+}
+
+fn fuzz_values(disk: &InMemory) {
+    let (log, entries) = log_and_values(disk);
     // The checksum of a chunk also covers the key of its manifest.
     let prefix_of = |(key, value): &Entry| {
         let mut prefixes = entries.iter().map(|(key, _)| key.as_slice()).chain([&[][..]]);
@@ -117,8 +141,13 @@ fn a_damaged_store_is_refused_or_read_and_can_be_written_again() {
 #[test]
 #[ignore = "slow"]
 fn a_commit_log_with_any_records_is_refused_or_read_and_can_be_written_again() {
+    fuzz_log(&filled().0);
+    fuzz_log(&filled_with(DIVISORS[1]).0);
+}
+
+fn fuzz_log(disk: &InMemory) {
     const PAGE_BYTES: usize = 1_024;
-    let (log, values) = log_and_values(&filled().0);
+    let (log, values) = log_and_values(disk);
     let (witness, pages) = log.split_first().unwrap();
     // The key of a page ends with the numbers of its log, its file and the page.
     let (file_key, _) = pages[0].0.split_last_chunk::<2>().unwrap();
@@ -156,8 +185,14 @@ fn a_commit_log_with_any_records_is_refused_or_read_and_can_be_written_again() {
 
 #[test]
 fn a_replica_stores_only_whole_checkpoints_whatever_its_pieces_contain() {
+    fuzz_pieces(&filled().1);
+    fuzz_pieces(&filled_with(DIVISORS[1]).1);
+}
+
+fn fuzz_pieces(source: &Checkpoints) {
     let mut pieces = Vec::new();
-    for mut sending in filled().1.lacks(DEVICE, None).unwrap() {
+    for mut sending in source.lacks(DEVICE, None).unwrap() {
+        sending.keep_packed();
         while let Some(piece) = sending.next(200).unwrap() {
             pieces.push(piece.to_bytes());
         }

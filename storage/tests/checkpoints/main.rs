@@ -12,6 +12,7 @@ mod fuzz;
 mod fuzzer;
 mod model;
 mod moves;
+mod packed;
 mod pending;
 mod replicas;
 mod scrub;

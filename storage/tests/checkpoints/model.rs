@@ -15,12 +15,20 @@ pub const RING_PAIRS: u32 = 2;
 pub const NAME: &str = "storage.test";
 const TYPE: TypeId = TypeId::of(NAME);
 
+/// With these divisors, the model's checkpoints are mostly plain, always packed, and nearly always in runs.
+pub const DIVISORS: [usize; 3] = [1, 64, 1 << 15];
+
 /// A seeded random number generator.
 pub struct Random(ChaCha8Rng);
 
 impl Random {
     pub fn new(seed: u64) -> Random {
         Random(ChaCha8Rng::seed_from_u64(seed))
+    }
+
+    /// Overwrites bytes with some that cannot be compressed.
+    pub fn fill(&mut self, bytes: &mut [u8]) {
+        self.0.fill_bytes(bytes);
     }
 
     pub fn below(&mut self, bound: usize) -> usize {
@@ -52,7 +60,11 @@ impl Device {
         self.changed.clear();
         for _ in 0..random.below(4) {
             let key = random.below(actors) as u64;
-            let state = vec![self.epoch as u8; random.below(state_bytes)];
+            let mut state = vec![self.epoch as u8; random.below(state_bytes)];
+            // A large state must still span several chunks when it is packed.
+            if state.len() > 500 && !self.epoch.is_multiple_of(4) {
+                Random::new(self.epoch).fill(&mut state);
+            }
             let gone = random.below(4) == 0;
             // An actor that does not exist is not removed.
             if gone && !self.content.actors.contains_key(&key) {

@@ -114,7 +114,8 @@ fn a_chain_continues_through_each_upgrade_of_the_format() {
     for (format, written, replaced_us, asks_kind, all) in [
         (1, of(&[1, 2, 9]), u64::MAX, LATER, of(&[1, 2, 9])),
         (2, of(&[2, 3]), u64::MAX, LATER, of(&[2, 3])),
-        (FORMAT, of(&[4]), 0, LATER_CHANGES, of(&[2, 3, 4])),
+        (3, of(&[4]), 0, LATER_CHANGES, of(&[2, 3, 4])),
+        (FORMAT, of(&Vec::from_iter(5..500)), 0, LATER_CHANGES, of(&Vec::from_iter(2..500))),
     ] {
         open(disk.clone()).upgrade_format_to(format).unwrap();
         commit(&open(disk.clone()), format.into(), &written, replaced_us, asks_kind);

@@ -56,9 +56,11 @@ fn read(mut step: impl FnMut(&mut dyn FnMut(Seen<'_>)) -> Result<bool, Error>) -
 #[ignore = "slow"]
 fn tables_and_changes_are_exact_through_compactions_and_full_checkpoints() {
     let (mut exact, mut too_old) = (0, 0);
-    for seed in 0..8 {
+    for seed in 0..16 {
         let mut random = ChaCha8Rng::seed_from_u64(seed);
-        let store = Checkpoints::open(Arc::new(InMemory::default()), Options { kept: 1 }).unwrap();
+        // No checkpoint has runs, about half have one, or nearly all have several.
+        let disk = InMemory::with_threshold_divisor([1, 64, 64, 1 << 16][seed as usize % 4]);
+        let store = Checkpoints::open(Arc::new(disk), Options { kept: 1 }).unwrap();
         let history = store.history(DEVICE, Mark::EMPTY).unwrap();
         let (mut actors, mut changed, mut pinned) = (Actors::new(), Vec::new(), Vec::new());
         for epoch in 1..=40 {
@@ -100,5 +102,5 @@ fn tables_and_changes_are_exact_through_compactions_and_full_checkpoints() {
             assert_eq!(read(|each| scan.step(each)), actors, "seed {seed}, {:?}", chain.mark());
         }
     }
-    assert!(exact > 200 && too_old > 0, "{exact} and {too_old}");
+    assert!(exact > 400 && too_old > 0, "{exact} and {too_old}");
 }

@@ -37,14 +37,22 @@ impl DeviceGateway {
         self.link.ring_pair_of(key).is_none().then_some(key)
     }
 
+    /// Returns whether the shard of a stored key belongs to another device now.
+    ///
+    /// # Errors
+    /// If it does, although it has never moved. Its records must not be dropped silently.
+    pub fn has_left(&self, key: Key) -> Result<bool, &'static str> {
+        let is_foreign = self.link.ring_pair_of(key).is_none();
+        if is_foreign && !self.shards.has_moved(key) { Err(ELSEWHERE) } else { Ok(is_foreign) }
+    }
+
     /// Restores one record of a checkpoint in this gateway. Call it before the first host starts.
     ///
     /// # Errors
     /// If the record is not valid, or belongs to another device.
     pub fn restore(&mut self, record: &Record<'_>, out: &mut Outcome) -> Result<(), &'static str> {
         if let Some(key) = self.foreign_key(record) {
-            // Unless the shard has moved, report an error rather than silently dropping the record.
-            return if self.shards.has_moved(key) { Ok(()) } else { Err(ELSEWHERE) };
+            return self.has_left(key).map(drop);
         }
         self.keep_if_oversized(record, 0);
         let DeviceGateway { link, journal, shards, pending, lanes, oversized, .. } = self;

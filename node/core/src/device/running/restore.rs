@@ -2,15 +2,17 @@
 
 use std::collections::VecDeque;
 use std::sync::Arc;
+use std::sync::atomic::AtomicUsize;
 use std::sync::atomic::Ordering::SeqCst;
 use std::time::Duration;
 
 use ringhold_cluster::failpoint;
 use ringhold_kernels::checkpoint::{self, Cut, Kind as RecordKind, Record};
 use ringhold_kernels::hlc::Hlc;
+use ringhold_kernels::id::Key;
 use ringhold_kernels::message::Kind as MessageKind;
 use ringhold_kernels::registry::Registry;
-use ringhold_storage::checkpoints::{self, Checkpoints, States};
+use ringhold_storage::checkpoints::{self, Checkpoints, Part};
 use ringhold_wire::network::Network;
 use tokio::sync::mpsc;
 use tokio::time::sleep;
@@ -29,6 +31,11 @@ use crate::runtime::failpoint::Failpoint;
 
 /// How many bytes of a ring pair's initial state are passed on at a time.
 const CHUNK_BYTES: usize = 256 << 10;
+/// The reader of a checkpoint pauses while it is this far ahead of the host.
+const UNSENT_BYTES_MAX: usize = 16 << 20;
+/// The reader's pause, and the most pauses for one chunk. The limit matters if jobs run on the thread that would send the chunks.
+const UNSENT_PAUSE: Duration = Duration::from_millis(1);
+const UNSENT_PAUSES_MAX: usize = 100;
 
 /// A host's number of ring pairs, and its maximum payload size.
 struct HostLimits {
@@ -199,9 +206,7 @@ pub(super) fn restore_gateway(
     store.check_types(device, epoch, registry)?;
     gateway.adoptions.restore(adopted(&store.about(&*store.manifest(device, epoch)?)?));
     let former = Conversion::of(store, device, epoch, registry, now_us)?;
-    // The gateway looks only at the keys of actors, but an outdated state must not fail a conversion.
-    let states = if former.is_needed() { States::Newest } else { States::All };
-    store.visit_states(device, epoch, states, |_, record, bytes| {
+    let restore = |_: Part, record: Record<'_>, bytes: &[u8]| {
         if let Record::Cut(cut) = &record {
             latest = latest.max(Hlc(cut.hlc));
         }
@@ -210,7 +215,16 @@ pub(super) fn restore_gateway(
             let taken = gateway.restore(record, &mut out);
             taken.map_err(|why| Error::Part { device: device.into(), why })
         })
-    })?;
+    };
+    if former.is_needed() {
+        // A state that cannot be converted must be found before the device starts.
+        store.visit(device, epoch, restore)?;
+    } else {
+        for shard in store.visit_without_actors(device, epoch, restore)? {
+            let has_left = gateway.has_left(Key::of_shard(shard as u32));
+            stale |= has_left.map_err(|why| Error::Part { device: device.into(), why })?;
+        }
+    }
     let ahead_s = latest.us().saturating_sub(now_us) / 1_000_000;
     if ahead_s > APART_MAX.as_secs() {
         tracing::warn!(
@@ -259,7 +273,16 @@ impl Device {
         failpoint!(Failpoint::BeginsOlder => epoch = older(&store, &name, epoch));
         failpoint!(Failpoint::ForgetsAdoptions => lacks_after = None);
         let (to, mut chunks) = mpsc::unbounded_channel();
-        let pass_on = move |ring_pair, bytes| to.send((ring_pair, bytes)).map_err(|_| Error::HostEnded);
+        let unsent_bytes = Arc::new(AtomicUsize::new(0));
+        let ahead_bytes = unsent_bytes.clone();
+        let jobs = checkpointer.options.jobs.clone();
+        let pass_on = move |ring_pair, bytes: Vec<u8>| {
+            for _ in (0..UNSENT_PAUSES_MAX).take_while(|_| ahead_bytes.load(SeqCst) > UNSENT_BYTES_MAX) {
+                jobs.rest(UNSENT_PAUSE);
+            }
+            ahead_bytes.fetch_add(bytes.len(), SeqCst);
+            to.send((ring_pair, bytes)).map_err(|_| Error::HostEnded)
+        };
         let (now_us, present_us) = (self.network.steady_us(), present_us(&*self.network));
         let adoptions = match lacks_after {
             Some(number) => {
@@ -320,6 +343,7 @@ impl Device {
                 // Messages that are queued behind the initial state may follow immediately.
                 gateway.let_in();
             }
+            unsent_bytes.fetch_sub(moved, SeqCst);
             checkpointer.restored.fetch_add(moved as u64, SeqCst);
             if unsent.iter().all(|(bytes, _)| bytes.is_empty()) {
                 let Some((ring_pair, bytes)) = chunks.recv().await else { break };
@@ -346,11 +370,11 @@ fn older(store: &Checkpoints, device: &str, epoch: u64) -> u64 {
 #[cfg(test)]
 mod tests {
     use parking_lot::Mutex;
-    use ringhold_kernels::id::{ActorId, Key, TypeId};
+    use ringhold_kernels::id::{ActorId, TypeId};
     use ringhold_kernels::message::{Header, Reason};
     use ringhold_kernels::outbox::shard_of;
     use ringhold_storage::blocks::InMemory;
-    use ringhold_storage::checkpoints::{About, Part};
+    use ringhold_storage::checkpoints::About;
 
     use super::*;
     use crate::device::gateway::Left;

@@ -19,7 +19,7 @@ use super::lanes::record::AWAY;
 pub fn sends_to(store: &Checkpoints, device: &str) -> Result<BTreeSet<u16>, Error> {
     let mut to = BTreeSet::new();
     if let Some(newest) = store.latest(device)?.checkpoint {
-        store.visit::<Error>(device, newest.epoch, |_, record, _| {
+        store.visit_without_actors::<Error>(device, newest.epoch, |_, record, _| {
             if let Record::Node { kind: AWAY, body: [low, high, ..] } = record {
                 to.insert(u16::from_le_bytes([*low, *high]));
             }

@@ -11,7 +11,7 @@ use parking_lot::Mutex;
 use ringhold_cluster::failpoint;
 use ringhold_cluster::jobs::Jobs;
 use ringhold_cluster::state::{AMENDS_PENDING_SINCE, COPIES_SINCE, Command, Device, DeviceNumber, NodeNumber, State};
-use ringhold_storage::checkpoints::{Checkpoints, Mark};
+use ringhold_storage::checkpoints::{Checkpoints, Mark, PENDING_FORMAT};
 use ringhold_wire::backoff::Backoff;
 use tokio::sync::Notify;
 use tokio::task::JoinSet;
@@ -91,7 +91,7 @@ impl Replicator {
 
     /// The same for timers and deferred asks.
     pub(crate) fn all_read_pending_changes(&self) -> bool {
-        self.cluster.state().version() >= Some(AMENDS_PENDING_SINCE) && !self.store.has_old_format()
+        self.cluster.state().version() >= Some(AMENDS_PENDING_SINCE) && self.store.format() >= PENDING_FORMAT
     }
 
     /// Resolves once every in-sync replica stores the device's newest checkpoint, which must already be durable here.

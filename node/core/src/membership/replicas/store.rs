@@ -12,9 +12,11 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use ringhold_cluster::control::Control;
 use ringhold_cluster::jobs::{Jobs, on};
-use ringhold_cluster::state::{AMENDS_PENDING_SINCE, AcceptedLoss, COPIES_SINCE, DeviceNumber, NodeNumber, State};
+use ringhold_cluster::state::{
+    AMENDS_PENDING_SINCE, AcceptedLoss, COPIES_SINCE, DeviceNumber, NodeNumber, PACKS_SINCE, State,
+};
 use ringhold_storage::checkpoints::{
-    Checkpoints, Error, FORMAT, LOG_FORMAT, Mark, Piece, Pinned, Replica, Taken, replica_name,
+    Checkpoints, Error, FORMAT, LOG_FORMAT, Mark, PENDING_FORMAT, Piece, Pinned, Replica, Taken, replica_name,
 };
 use tokio::time::sleep;
 
@@ -228,7 +230,8 @@ impl ReplicaStore {
         while self.store.has_old_format() {
             let seen = control.changes();
             let format = match control.state().version() {
-                Some(AMENDS_PENDING_SINCE..) => FORMAT,
+                Some(PACKS_SINCE..) => FORMAT,
+                Some(AMENDS_PENDING_SINCE..) => PENDING_FORMAT,
                 Some(COPIES_SINCE..) => LOG_FORMAT,
                 _ => 0,
             };

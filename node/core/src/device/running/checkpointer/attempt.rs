@@ -6,7 +6,7 @@ use std::sync::atomic::Ordering::SeqCst;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use ringhold_kernels::checkpoint::{self, Cut, Record, Splitter};
+use ringhold_kernels::checkpoint::{self, CUT_BYTES, Cut, Record, Splitter};
 use ringhold_storage::checkpoints::pending::push_timers_replaced;
 use ringhold_storage::checkpoints::{self, About, Draft, Manifest, Part, Type};
 use ringhold_wire::network::BoxFuture;
@@ -47,6 +47,11 @@ impl Checkpointer {
             Ok(()) => self.make(device, outlet, switch, at_cut).await,
             ended => ended,
         };
+        // Invalid records are the host's fault, and say nothing about the disk.
+        let made = made.map_err(|error| match error {
+            Error::Store(checkpoints::Error::Records { source, .. }) => Error::Record(source),
+            error => error,
+        });
         if let Err(Error::Store(_)) = made {
             self.refused.lock().get_or_insert_with(Instant::now);
         }
@@ -382,7 +387,8 @@ impl Attempt {
         opened: bool,
         out: &mut Outcome,
     ) -> Result<GatewayRecords, Error> {
-        let cuts: Vec<Cut> = self.parts.iter().map(|part| part.cut.expect("a whole part ends with its cut")).collect();
+        let cuts: Vec<Cut> =
+            self.parts.iter().map(|part| part.cut().expect("a whole part ends with its cut")).collect();
         let mut part = Vec::new();
         let among_actors;
         {
@@ -442,7 +448,8 @@ impl Drop for Awaiting<'_> {
 struct Collecting {
     bytes: Vec<u8>,
     splitter: Splitter,
-    cut: Option<Cut>,
+    /// The last bytes so far. A whole part ends with its cut.
+    tail: Vec<u8>,
     whole: bool,
     /// The records that belong to leaving shards.
     left: LeavingPart,
@@ -450,15 +457,17 @@ struct Collecting {
 
 impl Collecting {
     fn scan(&mut self, leaving: Option<&ShardSet>) -> Result<(), checkpoint::Error> {
-        let Collecting { cut, left, .. } = self;
+        self.tail.extend_from_slice(&self.bytes[self.bytes.len().saturating_sub(CUT_BYTES)..]);
+        self.tail.drain(..self.tail.len().saturating_sub(CUT_BYTES));
+        let Some(leaving) = leaving else { return Ok(()) };
         self.splitter.feed(&self.bytes, |record, bytes| {
-            if let Record::Cut(found) = record {
-                *cut = Some(found);
-            }
-            if let Some(leaving) = leaving {
-                left.extract(leaving, &record, bytes);
-            }
+            self.left.extract(leaving, &record, bytes);
             Ok(())
         })
+    }
+
+    fn cut(&self) -> Option<Cut> {
+        let Record::Cut(cut) = checkpoint::records(&self.tail).next()?.ok()? else { return None };
+        Some(cut)
     }
 }

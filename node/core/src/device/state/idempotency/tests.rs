@@ -1,7 +1,7 @@
 use ringhold_kernels::checkpoint::{self, Cut, Record};
 use ringhold_kernels::id::{ActorId, Key};
 use ringhold_storage::blocks::InMemory;
-use ringhold_storage::checkpoints::{self, About, Checkpoints, Part, States};
+use ringhold_storage::checkpoints::{self, About, Checkpoints, Part};
 use ringhold_wire::frame::client_id;
 use ringhold_wire::idempotency::message_hash;
 
@@ -91,7 +91,7 @@ impl Disk {
             }
             Ok::<_, checkpoints::Error>(())
         };
-        self.0.visit_states("cpu0", self.1, States::All, restore).unwrap();
+        self.0.visit_without_actors("cpu0", self.1, restore).unwrap();
         keys
     }
 }

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use ringhold_cluster::jobs::on;
 use ringhold_cluster::peers::CallError;
-use ringhold_cluster::state::{COPIES_SINCE, NodeNumber};
+use ringhold_cluster::state::{COPIES_SINCE, NodeNumber, PACKS_SINCE};
 use ringhold_storage::checkpoints::{self, Checkpoints, Mark, Sending};
 use tokio::time::Instant;
 
@@ -127,6 +127,9 @@ impl Replicator {
         }
         for mut sending in lacks {
             let mark = sending.mark();
+            if self.cluster.state().version() >= Some(PACKS_SINCE) {
+                sending.keep_packed();
+            }
             loop {
                 let next =
                     |sending: &mut Sending| sending.next(PIECE_BYTES).map(|piece| piece.map(|piece| piece.to_bytes()));
