@@ -124,7 +124,7 @@ fn run(mut worker: Worker, bell: &EventBell, clock: &dyn Clock) {
         let has_cut = worker.cuts_made() != forecast.cuts;
         forecast.observe(worker.cuts_made(), step.ran > 0, now_us);
         // The next step streams the cut.
-        if step.ran > 0 || has_cut {
+        if step.ran > 0 || has_cut || worker.has_progressed {
             idle_steps = 0;
             continue;
         }

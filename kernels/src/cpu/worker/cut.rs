@@ -1,9 +1,9 @@
 //! A worker's part in checkpoints: the restore in a new host, and the cut.
 //!
 //! The node asks for a cut by a number, its *epoch*. Each worker that sees the request stops between two messages. When all have
-//! stopped, each notes where its inbox ends. When all have done that, each copies its changes since the last cut and resumes at
-//! once. It streams the copy through its ring pair's staging ring while it runs. Messages that a worker sends after it has resumed
-//! lie beyond the ends that the others noted, so the copies describe a single moment.
+//! stopped, each notes where its inbox ends. When all have done that, each copies its queues and timers, and resumes at once.
+//! While it runs, it [captures its actors](super::changes) and streams the records through its ring pair's staging ring. Messages
+//! that a worker sends after it has resumed lie beyond the ends that the others noted, so the copies describe a single moment.
 
 use std::ptr::NonNull;
 use std::sync::Arc;
@@ -11,7 +11,7 @@ use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::{AcqRel, Acquire, Relaxed, Release};
 
 use ringhold_actor::hlc::Hlc;
-use ringhold_actor::id::{ActorId, TypeId};
+use ringhold_actor::id::ActorId;
 use ringhold_actor::message::{Header, Kind, Reason};
 use ringhold_actor::queue::{Queue, parts};
 
@@ -19,7 +19,7 @@ use super::switch::{HandedOver, Switch};
 use super::timers::Due;
 use super::{Step, Worker};
 use crate::checkpoint::{self, Cut, Kind as RecordKind, Record, Splitter};
-use crate::cpu::table::{Slot, Table, prefetch_slot, state_of};
+use crate::cpu::table::{Slot, Table, state_of};
 use crate::segment::Segment;
 use crate::segment::bell::wake;
 use crate::segment::staging::{self, Reader, Writer};
@@ -28,11 +28,11 @@ use crate::segment::telemetry::Pulse;
 /// How many bytes a worker streams in one step, or reads in one step of a restore. It is limited because a message may arrive
 /// meanwhile.
 pub(super) const STREAM_BYTES: usize = 64 * 1024;
-/// How many slots are prefetched ahead of the one being copied.
-const PREFETCHED: usize = 12;
-/// The memory that is kept for the next cut's copy, unless the last copy was larger. Copying to fresh memory from the system
-/// takes several times as long, and the device is paused meanwhile.
-const STAGED_BYTES_KEPT: usize = 4 << 20;
+/// A sweep waits while this many bytes have not been streamed, because it would otherwise copy all actors into memory. This much
+/// memory is also kept for the next cut.
+const UNSTREAMED_BYTES_MAX: usize = 4 << 20;
+/// A sweep does not wait for a node that has taken nothing for this long, as when its disk hangs.
+const STREAM_PATIENCE_US: u64 = 2_000_000;
 const FITS_AGAIN: &str = "there is memory for the actors that were there before";
 
 /// The barriers at which the workers of a device meet. The counters accumulate over all cuts since the host's start.
@@ -61,16 +61,6 @@ impl Barriers {
     }
 }
 
-/// The actors that have changed since the last cut.
-#[derive(Default)]
-pub(super) struct Changes {
-    /// Counts cuts from 1. Slots that were touched since the last cut carry this number. Without checkpoints it is 0, as in every
-    /// slot.
-    pub generation: u32,
-    touched: Vec<NonNull<Slot>>,
-    removed: Vec<ActorId>,
-}
-
 pub(super) struct Cuts {
     pub(super) meeting: Arc<Barriers>,
     /// The newest cut that this worker took part in, and how many cuts it has taken part in.
@@ -80,8 +70,12 @@ pub(super) struct Cuts {
     departures: u64,
     pub(super) switch: Option<Switch>,
     stage: Stage,
-    staged: Vec<u8>,
+    is_streaming: bool,
+    /// The cut's records that follow the actors.
+    tail: Vec<u8>,
+    /// How many bytes of the captured records have been streamed, and when the last of them were.
     streamed: usize,
+    streamed_us: u64,
     up: Writer,
     pub(super) down: Reader,
     /// When the worker stopped for the cut. It is kept until the length of the pause is known.
@@ -126,8 +120,10 @@ impl Cuts {
             departures: 0,
             switch: None,
             stage: Stage::Running,
-            staged: Vec::new(),
+            is_streaming: false,
+            tail: Vec::new(),
             streamed: 0,
+            streamed_us: 0,
             up,
             down,
             stood_us: None,
@@ -152,28 +148,7 @@ impl Cuts {
     /// Returns whether a step has any checkpoint work to do.
     #[inline(always)]
     pub(super) fn are_due(&self, segment: &Segment) -> bool {
-        !self.up_yet || segment.node().epoch.load(Acquire) != self.epoch || !self.staged.is_empty()
-    }
-}
-
-impl Changes {
-    pub(super) fn new(segment: &Segment) -> Changes {
-        Changes { generation: u32::from(segment.node().restores.load(Acquire) != 0), ..Changes::default() }
-    }
-
-    /// Marks a slot as changed since the last cut.
-    #[cold]
-    #[inline(never)]
-    pub(super) fn touch(&mut self, mut slot: NonNull<Slot>) {
-        // SAFETY: the caller got the slot from its table.
-        unsafe { slot.as_mut() }.touched = self.generation;
-        self.touched.push(slot);
-    }
-
-    pub(super) fn remove(&mut self, id: ActorId) {
-        if self.generation != 0 {
-            self.removed.push(id);
-        }
+        !self.up_yet || segment.node().epoch.load(Acquire) != self.epoch || self.is_streaming
     }
 }
 
@@ -227,6 +202,11 @@ impl Worker {
             }
             let leaving = if switches { self.prepare_to_leave() } else { Vec::new() };
             self.capture(wanted, inbox_end);
+            self.cuts.streamed_us = now_us;
+            // Leaving actors are about to be freed, and arriving ones must not be part of this cut.
+            while switches && self.changes.is_capturing() {
+                self.changes.capture(&self.table, STREAM_BYTES);
+            }
             if switches && self.leave(leaving) {
                 self.cuts.departures += 1;
                 self.cuts.stage = Stage::HandedOver;
@@ -236,9 +216,10 @@ impl Worker {
         if self.cuts.stage == Stage::HandedOver && !self.all_have_handed_over(self.cuts.departures) {
             return Some(self.paused_step());
         }
-        // The cut has captured all changes, so nothing refers to a slot now.
         if self.table.needs_tidying() {
-            self.table.tidy();
+            // Finishing a small capture first saves a walk over all slots.
+            self.changes.capture(&self.table, UNSTREAMED_BYTES_MAX);
+            self.changes.tidy(&mut self.table);
         }
         if switches {
             self.enter();
@@ -265,46 +246,11 @@ impl Worker {
         }
     }
 
-    /// Copies this worker's part of the cut.
+    /// Copies this worker's part of the cut, except for the actors.
     fn capture(&mut self, epoch: u64, inbox_end: u64) {
-        let out = &mut self.cuts.staged;
-        debug_assert!(out.is_empty(), "the node asks for no cut before it has the last one");
-        let whole = self.segment.node().whole.load(Relaxed) != 0;
-        if whole {
-            self.changes.touched.clear();
-            self.changes.removed.clear();
-            self.changes.touched.extend(self.table.sweep());
-        }
-        let touched = std::mem::take(&mut self.changes.touched);
-        // The size of the last state is the guess for the next ones.
-        let mut state_bytes = 0;
-        for (number, slot) in touched.iter().enumerate() {
-            // Slots are scattered in memory. Without a prefetch, the processor would wait for each in turn.
-            if let Some(ahead) = touched.get(number + PREFETCHED) {
-                prefetch_slot(*ahead, state_bytes);
-            }
-            // SAFETY: slots go back to the system only in `tidy`, which runs after the capture. A free slot has a type that no
-            // actor has.
-            let held = unsafe { &mut *slot.as_ptr() };
-            // A slot is listed twice if it was freed and then given to another actor.
-            if !whole && (held.type_id == TypeId::default() || held.touched != self.changes.generation) {
-                continue;
-            }
-            held.touched = 0;
-            let actor = &self.registry.types()[held.type_index as usize];
-            state_bytes = actor.state_bytes;
-            let to = checkpoint::push_actor(out, held.id(), held.handled, held.faults, state_bytes);
-            // SAFETY: the state is this slot's, of this type, and the record has room for its bytes.
-            unsafe { (actor.store)(state_of(*slot), to.as_mut_ptr()) };
-        }
-        self.changes.touched = touched;
-        self.changes.touched.clear();
-        for id in self.changes.removed.drain(..) {
-            if self.table.find(id).is_none() {
-                checkpoint::push_removed(out, id);
-            }
-        }
-        self.changes.generation = self.changes.generation.checked_add(1).unwrap_or(1);
+        self.cuts.is_streaming = true;
+        let out = &mut self.cuts.tail;
+        self.changes.cut(&self.table, self.segment.node().whole.load(Relaxed) != 0, out);
 
         let mut queued = |phase, header: &Header, payload: &[u8]| {
             checkpoint::push_message(out, RecordKind::Queued, phase, header, payload);
@@ -331,28 +277,53 @@ impl Worker {
         checkpoint::push_cut(out, &Cut { epoch, ring_pair: self.index as u32, ingress, egress, hlc });
     }
 
-    /// Streams the captured records, as far as the node has made room.
+    /// Captures and streams more records, as far as the node has made room.
     fn stream(&mut self, now_us: u64) {
         let cuts = &mut self.cuts;
-        if cuts.staged.is_empty() || cuts.stage != Stage::Running {
+        if !cuts.is_streaming || cuts.stage != Stage::Running {
             return;
         }
         let words = &self.segment.staging(self.index).host.0;
         if let Some(since) = cuts.stood_us.take() {
             words.pause_ns.store(now_us.saturating_sub(since) * 1_000, Relaxed);
         }
-        let end = cuts.staged.len().min(cuts.streamed + STREAM_BYTES);
-        cuts.streamed += cuts.up.write(&cuts.staged[cuts.streamed..end]);
-        if cuts.streamed == cuts.staged.len() {
+        if self.changes.records.len() - cuts.streamed < STREAM_BYTES && self.changes.is_capturing() {
+            self.changes.capture(&self.table, STREAM_BYTES);
+            self.has_progressed = true;
+        }
+        let has_actors = !self.changes.is_capturing();
+        let records = &mut self.changes.records;
+        if has_actors {
+            records.append(&mut cuts.tail);
+        }
+        let written = cuts.up.write(&records[cuts.streamed..records.len().min(cuts.streamed + STREAM_BYTES)]);
+        if written > 0 {
+            cuts.streamed += written;
+            cuts.streamed_us = now_us;
+            self.has_progressed = true;
+        }
+        if cuts.streamed >= records.len() / 4 * 3 {
+            // Further records must begin at whole words.
+            let dropped = cuts.streamed - cuts.streamed % size_of::<u64>();
+            records.drain(..dropped);
+            cuts.streamed -= dropped;
+        }
+        if has_actors && records.is_empty() {
             words.end.store(cuts.up.position(), Relaxed);
             // Release: a reader that sees the epoch also sees where it ends.
             words.epoch.store(cuts.epoch, Release);
-            cuts.streamed = 0;
-            let kept = cuts.staged.len().max(STAGED_BYTES_KEPT);
-            cuts.staged.clear();
-            cuts.staged.shrink_to(kept);
+            cuts.is_streaming = false;
+            records.shrink_to(UNSTREAMED_BYTES_MAX);
+            cuts.tail.shrink_to(UNSTREAMED_BYTES_MAX);
         }
         wake(&self.segment.node().parked, &*self.bells.node);
+    }
+
+    /// Returns whether a sweep must wait for the stream.
+    pub(super) fn is_ahead_of_stream(&self, now_us: u64) -> bool {
+        self.changes.is_capturing()
+            && self.changes.records.len() - self.cuts.streamed > UNSTREAMED_BYTES_MAX
+            && now_us.abs_diff(self.cuts.streamed_us) < STREAM_PATIENCE_US
     }
 
     /// Loads more of the device's initial state. Returns true once it is complete.
@@ -360,6 +331,7 @@ impl Worker {
         let mut loading = self.cuts.loading.take().expect("the caller has looked");
         loading.bytes.clear();
         self.cuts.down.read(&mut loading.bytes, STREAM_BYTES);
+        self.has_progressed = !loading.bytes.is_empty();
         let mut whole = false;
         let bytes = std::mem::take(&mut loading.bytes);
         let taken = loading.splitter.feed::<checkpoint::Error>(&bytes, |record, _| {
@@ -391,6 +363,7 @@ impl Worker {
                     self.registry.index_of(id.type_id).expect("the node restores types that are registered");
                 let actor = &self.registry.types()[type_index];
                 let slot = create(&mut self.table, id, type_index).expect(FITS_AGAIN);
+                self.changes.create(slot);
                 assert_eq!(state.len(), actor.state_bytes, "the node restores states of the registered layout");
                 // SAFETY: the slot is fresh and its type's; the state has the type's size.
                 let loaded = unsafe { (actor.load)(state.as_ptr(), state_of(slot)) };
@@ -432,6 +405,3 @@ impl Worker {
         None
     }
 }
-
-// SAFETY: the slots belong to the worker that holds the list.
-unsafe impl Send for Changes {}

@@ -143,10 +143,7 @@ impl Worker {
     /// Counts a message for its actor, which the next checkpoint must then include.
     #[inline(always)]
     pub(super) fn count_message(&mut self, mut slot: NonNull<Slot>) {
-        // SAFETY: as for `run_on`.
-        if unsafe { slot.as_ref() }.touched != self.changes.generation {
-            self.changes.touch(slot);
-        }
+        self.changes.touch(slot);
         // SAFETY: as for `run_on`.
         unsafe { slot.as_mut() }.handled += 1;
     }
@@ -221,6 +218,7 @@ impl Worker {
         let (id, type_index) = unsafe { (slot.as_ref().id(), slot.as_ref().type_index as usize) };
         self.hot[type_index].actors -= 1;
         self.counts.stopped += 1;
+        self.changes.touch(slot);
         self.changes.remove(id);
         self.count_for_tenant(id.type_id, type_index, false);
         self.table.remove(slot);
@@ -242,6 +240,7 @@ impl Worker {
         }
         match self.table.create(id, type_index) {
             Some(slot) => {
+                self.changes.create(slot);
                 self.count_for_tenant(id.type_id, type_index, true);
                 self.counts.created += 1;
                 self.hot[type_index].actors += 1;

@@ -7,6 +7,7 @@
 //! queue, then messages from other workers, and then messages from outside, unless the queue is past its high-water mark. Finally
 //! it delivers the handlers' output. `dispatch.rs` runs each message, and `sweep.rs` a broadcast.
 
+mod changes;
 mod cut;
 mod dispatch;
 mod inspect;
@@ -36,7 +37,8 @@ use crate::segment::ring::{Consumer, Inbox, InboxEnd, Producer};
 use crate::segment::suspects::{self, Suspect};
 use crate::segment::telemetry::{Pulse, Telemetry};
 use crate::segment::{LocalRing, STOP_AT_ONCE, Segment, SegmentRing};
-use cut::{Barriers, Changes, Cuts};
+use changes::Changes;
+use cut::{Barriers, Cuts};
 use inspect::Inspection;
 use report::Counts;
 use sweep::Sweep;
@@ -70,6 +72,8 @@ pub struct Worker {
     /// Messages taken from the ingress ring since the node was last told of room.
     room_made: u64,
     changes: Changes,
+    /// Whether the last step has advanced a cut, a restore or the growth of the index.
+    pub(super) has_progressed: bool,
     cuts: Cuts,
     suspects: Vec<Suspect>,
     inspection: Option<Inspection>,
@@ -163,7 +167,8 @@ pub fn workers(segment: &Arc<Segment>, registry: &Arc<Registry>, bells: &Bells) 
         throttled: false,
         room_made: 0,
         suspects: suspects::read(segment),
-        changes: Changes::new(segment),
+        changes: Changes::new(registry, segment.node().restores.load(Acquire) != 0),
+        has_progressed: false,
         cuts: Cuts::new(meeting.clone(), segment, index),
         inspection: None,
         sweep: None,
@@ -189,6 +194,7 @@ impl Worker {
         telemetry.pulse.store(Pulse::Busy as u32, Relaxed);
         telemetry.beat_us.store(now_us, Relaxed);
         self.watch.begin_step(now_us);
+        self.has_progressed = false;
 
         if self.cuts.are_due(&self.segment)
             && let Some(still) = self.step_for_cuts(now_us)
@@ -212,14 +218,18 @@ impl Worker {
             self.admits();
         }
         // If cuts are made, the slots that they list must not move until the next cut.
-        if self.table.needs_tidying() && self.changes.generation == 0 && self.sweep.is_none() {
+        if self.table.needs_tidying() && !self.changes.makes_checkpoints() && self.sweep.is_none() {
             self.table.tidy();
+        }
+        if self.table.is_growing() {
+            self.table.grow();
+            self.has_progressed = true;
         }
         self.watch.worked = ran > 0;
 
         let idle = self.nothing_queued() && self.inbox.is_empty() && self.ingress.is_empty() && self.sweep.is_none();
         self.report(idle);
-        let idle = idle && !self.cuts.are_due(&self.segment);
+        let idle = idle && !self.cuts.are_due(&self.segment) && !self.table.is_growing();
         Step { ran, idle, next_timer_us: self.timers.peek().map(|due| due.at_us) }
     }
 
@@ -252,7 +262,7 @@ impl Worker {
             _ if !idle => return false,
             _ => {}
         }
-        if self.changes.generation != 0 {
+        if self.changes.makes_checkpoints() {
             return true;
         }
         let waited = !self.timers.is_empty();

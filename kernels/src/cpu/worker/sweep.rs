@@ -149,7 +149,7 @@ impl Worker {
             return 0;
         }
         let is_crowded = self.queued() > self.segment.shape().waiting_max as usize / CROWDED_PARTS;
-        if is_crowded && now_us.abs_diff(sweep.batch_us) < CROWDED_INTERVAL_US {
+        if is_crowded && now_us.abs_diff(sweep.batch_us) < CROWDED_INTERVAL_US || self.is_ahead_of_stream(now_us) {
             self.sweep = Some(sweep);
             return self.run_between_batches(0);
         }
@@ -280,4 +280,4 @@ impl Worker {
 }
 
 #[cfg(test)]
-mod tests;
+pub(super) mod tests;

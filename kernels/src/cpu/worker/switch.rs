@@ -93,10 +93,7 @@ impl Worker {
         let leaves = |slot: &NonNull<Slot>| leaves[shard_of(unsafe { slot.as_ref() }.key)];
         let leaving: Vec<NonNull<Slot>> = self.table.sweep().filter(leaves).collect();
         for slot in &leaving {
-            // SAFETY: as above.
-            if unsafe { slot.as_ref() }.touched != self.changes.generation {
-                self.changes.touch(*slot);
-            }
+            self.changes.touch(*slot);
         }
         leaving
     }
