@@ -24,7 +24,7 @@ struct Table {
         return (u32)(reinterpret_cast<const u64*>(slot) - memory.at<u64>(arena::pages)) + 1;
     }
 
-    // Like `hash` of `kernels/src/cpu/table.rs`. The high bits give the position, and the entry stores the low half.
+    // Like `hash` of `kernels/src/cpu/table/`. The high bits give the position, and the entry stores the low half.
     RH_FN_MEMBER u64 hash(u64 key, u32 type) { return (key ^ (u64)type << 32) * 0x9e3779b97f4a7c15ull; }
     RH_FN_MEMBER u32 home(u64 hash) { return (u32)(hash >> 32) & (shape::index_slots - 1); }
     RH_FN_MEMBER u64 entry(u64 hash, u32 reference) { return hash << 32 | reference; }

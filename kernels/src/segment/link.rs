@@ -260,9 +260,12 @@ impl Link {
         self.owners = owners;
     }
 
-    /// Returns how many messages of a ring pair's ingress ring the device has consumed since the ring's beginning.
+    /// Returns how many messages of a ring pair's ingress ring the device has consumed since the ring's beginning. The count
+    /// stops before a broadcast that a CPU worker is running, even if later messages have passed it.
     pub fn done(&self, ring_pair: usize) -> u64 {
-        self.ingress[ring_pair].consumed()
+        let consumed = self.ingress[ring_pair].consumed();
+        let sweeping = self.segment.worker(ring_pair).ingress.0.sweeping.load(Acquire);
+        sweeping.checked_sub(1).map_or(consumed, |before| before.min(consumed))
     }
 
     /// Returns how many messages were ever pushed into a ring pair's ingress ring.

@@ -598,6 +598,7 @@ impl Segment {
             unsafe { clear(counts) };
         }
         for worker in 0..self.shape.workers as usize {
+            self.worker(worker).ingress.0.sweeping.store(0, Ordering::Relaxed);
             // SAFETY: integers, all of which may be stored to as atomics.
             unsafe {
                 clear(&self.worker(worker).telemetry);

@@ -226,4 +226,6 @@ pub struct IngressWords {
     /// Messages begun, each counted before it is run. The next host starts here and not at `consumed`, so a message that killed
     /// its host is lost with it, and cannot kill another.
     pub begun: AtomicU64,
+    /// While a CPU worker runs a broadcast, the count up to and including its first message. Otherwise 0.
+    pub sweeping: AtomicU64,
 }

@@ -7,6 +7,7 @@
 mod index;
 mod slab;
 
+use std::collections::BTreeSet;
 use std::ptr::NonNull;
 
 use ringhold_actor::id::{ActorId, Key, TypeId};
@@ -73,6 +74,8 @@ pub struct Cursor {
     slot: usize,
     /// The address of the newest chunk at the start, and its used slots. All earlier chunks are used completely.
     newest: (usize, usize),
+    /// The slots ahead that the pass leaves out, as the numbers of a chunk and of a slot.
+    skipped: BTreeSet<(usize, usize)>,
 }
 
 impl Cursor {
@@ -357,7 +360,7 @@ impl Table {
         let slab = &self.slabs[type_index];
         // SAFETY: a slab's chunks are initialised.
         let newest = slab.newest.map_or((0, 0), |chunk| (chunk.addr().get(), unsafe { chunk.as_ref() }.used));
-        Cursor { type_index, chunks: 0..slab.chunks.len(), slot: 0, newest }
+        Cursor { type_index, chunks: 0..slab.chunks.len(), slot: 0, newest, skipped: BTreeSet::new() }
     }
 
     /// Advances a cursor that is not at its end by at most `most` slots, and returns them. Free slots are included.
@@ -372,14 +375,32 @@ impl Table {
         // SAFETY: a slab's chunks are initialised.
         let (used, first, bytes) = (unsafe { chunk.as_ref() }.used, slab.slot(chunk, 0), slab.slot_bytes);
         let used = if chunk.addr().get() == cursor.newest.0 { cursor.newest.1 } else { used };
-        let numbers = cursor.slot..used.min(cursor.slot + most);
+        let mut numbers = cursor.slot..used.min(cursor.slot + most);
         cursor.slot = numbers.end;
+        if let Some(&(_, skipped)) = cursor.skipped.first().filter(|next| **next < (cursor.chunks.start, numbers.end)) {
+            cursor.skipped.pop_first();
+            numbers.end = skipped;
+            cursor.slot = skipped + 1;
+        }
         if cursor.slot == used {
             (cursor.chunks.start, cursor.slot) = (cursor.chunks.start + 1, 0);
         }
         // SAFETY: the chunk has `used` slots.
         let slots = numbers.map(move |number| unsafe { first.byte_add(number * bytes) });
         slots.inspect(move |slot| prefetch(slot.as_ptr().wrapping_byte_add(SLOTS_AHEAD * bytes).cast()))
+    }
+
+    /// Makes a cursor leave out the slot of an actor of its type. Returns whether the cursor would still have returned it.
+    pub(super) fn skip(&self, cursor: &mut Cursor, slot: NonNull<Slot>) -> bool {
+        // SAFETY: the caller got the slot from this table.
+        assert_eq!(unsafe { slot.as_ref() }.type_index as usize, cursor.type_index);
+        let slab = &self.slabs[cursor.type_index];
+        let chunk = slab.chunk_of(slot);
+        let number = (slot.addr().get() - slab.slot(chunk, 0).addr().get()) / slab.slot_bytes;
+        // SAFETY: a slab's chunks are initialised.
+        let place = (unsafe { chunk.as_ref() }.number, number);
+        let is_new = place.0 >= cursor.chunks.end || chunk.addr().get() == cursor.newest.0 && number >= cursor.newest.1;
+        !is_new && place >= (cursor.chunks.start, cursor.slot) && cursor.skipped.insert(place)
     }
 
     /// Like [`Table::advance`], for a walk. Returns `None` at its end.

@@ -35,6 +35,8 @@ pub struct Slab {
 /// A chunk's header, which its slots follow. Chunks are aligned to their size, so a slot's address gives its chunk.
 #[repr(C, align(64))]
 pub struct Chunk {
+    /// The index in [`Slab::chunks`].
+    pub number: usize,
     /// The number of slots that were ever allocated, and the number that hold an actor.
     pub used: usize,
     live: usize,
@@ -71,7 +73,9 @@ impl Slab {
         let mut chunk = memory?.cast::<Chunk>();
         assert!(chunk.as_ptr() as u64 + (self.layout().size() as u64) <= POINTER, "pointers have 48 bits");
         // SAFETY: the memory is ours alone, and zeros are a valid header.
-        unsafe { chunk.as_mut() }.is_huge = is_huge;
+        let header = unsafe { chunk.as_mut() };
+        header.is_huge = is_huge;
+        header.number = self.chunks.len();
         Some(chunk)
     }
 
@@ -148,7 +152,7 @@ impl Slab {
         Some(self.slot(newest, number))
     }
 
-    fn chunk_of(&self, slot: NonNull<Slot>) -> NonNull<Chunk> {
+    pub fn chunk_of(&self, slot: NonNull<Slot>) -> NonNull<Chunk> {
         // Never null: a slot lies after its chunk's header.
         let chunk = slot.as_ptr().map_addr(|at| at & !(self.layout().size() - 1));
         NonNull::new(chunk.cast()).expect("a chunk is not at address zero")
@@ -199,13 +203,14 @@ impl Slab {
     }
 
     /// Rebuilds the list of chunks with free slots from the chunks at `first` and after, in reverse order. Earlier chunks do not
-    /// join the list when one of their slots is freed.
+    /// join the list when one of their slots is freed. Also numbers the chunks again.
     fn open_all_from(&mut self, first: usize) {
         self.open = None;
         for (number, chunk) in self.chunks.iter_mut().enumerate() {
             let at = *chunk;
             // SAFETY: chunks are the slab's own.
             let chunk = unsafe { chunk.as_mut() };
+            chunk.number = number;
             let has_room = number >= first && chunk.free.is_some();
             (chunk.next, chunk.is_open) = (None, has_room || number < first);
             if has_room {

@@ -205,7 +205,7 @@ impl Worker {
         let ran = if self.sweep.is_some() {
             self.step_sweep(now_us)
         } else if self.cuts.is_deferred {
-            self.run_between_batches(0)
+            self.run_between_batches(0) + self.pass_other_sweeps()
         } else if self.is_backlog_full() {
             self.shed_queued()
         } else {

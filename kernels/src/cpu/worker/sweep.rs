@@ -4,8 +4,10 @@
 //! worker gathers consecutive ones that differ only in their shard, and then passes once over the type's slots in memory order. Each
 //! actor in those shards runs an ordinary tell, so faults, dead letters and poison strikes name that actor.
 //!
-//! A sweep takes many steps. Cuts and later messages from outside wait for its end. Messages between actors run meanwhile, so that
-//! they do not pile up.
+//! A sweep takes many steps. Cuts and later broadcasts wait for its end. Messages between actors run meanwhile, so that they do not
+//! pile up, and so do [other messages from outside](passing).
+
+mod passing;
 
 use std::ptr::NonNull;
 use std::sync::atomic::Ordering::{Relaxed, Release};
@@ -22,9 +24,13 @@ use crate::segment::bell::wake;
 
 /// How often a step takes a batch of slots at most, if few of their actors are wanted.
 const ROUNDS_MAX: usize = 64;
-/// A worker waits for further shards for about as long as another pass would take, up to a limit.
+/// A worker waits for further shards for about as long as another pass would take. Beyond a millisecond, it waits for only a
+/// part of that time, because each slice of a slow broadcast waits in vain.
 const SLOTS_PER_US: u64 = 256;
-const GATHER_MAX_US: u64 = 1_000;
+const GATHER_LONG_US: u64 = 1_000;
+const GATHER_LONG_PARTS: u64 = 4;
+/// The time that other messages may take before a sweep has run.
+const SPARE_NS: i64 = 1_000_000;
 /// While the backlog exceeds this part of its limit, a sweep runs one batch per interval. It must not stop, because the backlog may
 /// be waiting for a cut.
 const CROWDED_PARTS: usize = 16;
@@ -34,6 +40,8 @@ const CROWDED_INTERVAL_US: u64 = 1_000;
 pub(super) struct Sweep {
     /// The first message's header, as that of a tell.
     header: Header,
+    /// The payload as it was sent, without the key of a receiver.
+    payload: Vec<u8>,
     /// The running tell: a header and the payload, aligned to words.
     message: Vec<u64>,
     wanted: [bool; SHARDS],
@@ -43,6 +51,11 @@ pub(super) struct Sweep {
     gathered_us: Option<u64>,
     /// When the last batch began.
     batch_us: u64,
+    /// How much longer the sweep has run than other work. Messages from outside wait while this is negative, because cuts wait for
+    /// the sweep.
+    spare_ns: i64,
+    /// Whether those messages have sent others.
+    has_passed_senders: bool,
     /// `None` if the type is not registered, and so has no actors.
     pass: Option<Pass>,
 }
@@ -61,13 +74,30 @@ struct KeyText {
     bytes: usize,
 }
 
-impl Sweep {
-    fn payload(&mut self) -> &mut [u8] {
-        // SAFETY: `message` was sized for the header and the payload.
-        unsafe {
-            let payload = self.message.as_mut_ptr().cast::<u8>().add(HEADER_BYTES);
-            std::slice::from_raw_parts_mut(payload, self.header.len.into())
+/// Addresses a sweep's tell to an actor.
+///
+/// # Safety
+/// `at` came from [`Sweep::tell`], and the slot holds an actor of the type whose schema gave the offsets.
+#[inline(always)]
+unsafe fn address(mut at: NonNull<Header>, slot: NonNull<Slot>, key_text: Option<KeyText>) {
+    // SAFETY: the caller's promise.
+    unsafe {
+        let header = at.as_mut();
+        *header = header.with_to(ActorId { key: slot.as_ref().key, ..header.to() });
+        if let Some(KeyText { in_state, in_message, bytes }) = key_text {
+            let text = at.add(1).cast::<u8>().add(in_message);
+            text.as_ptr().copy_from_nonoverlapping(state_of(slot).add(in_state), bytes);
         }
+    }
+}
+
+impl Sweep {
+    /// Returns the tell that each actor runs, once it is [addressed](address).
+    fn tell(&mut self) -> NonNull<Header> {
+        let at = NonNull::from(&mut self.message[..]).cast::<Header>();
+        // SAFETY: `message` has room for a header.
+        unsafe { at.write(self.header) };
+        at
     }
 
     /// Adds the shard of the message at `at`, if the message continues this broadcast. Returns whether it does.
@@ -77,7 +107,7 @@ impl Sweep {
         let shard = shard_of(header.to().key);
         let common = |header: &Header| (header.to().type_id, header.from(), header.hlc);
         let is_alike = header.is(Kind::Every) && common(header) == common(&self.header);
-        let continues = is_alike && !self.wanted[shard] && payload == self.payload();
+        let continues = is_alike && !self.wanted[shard] && payload == self.payload;
         if continues {
             self.wanted[shard] = true;
             self.missing = self.missing.saturating_sub(1);
@@ -93,6 +123,8 @@ impl Worker {
     pub(super) fn begin_sweep(&mut self, first: NonNull<Header>) {
         let mut sweep = self.new_sweep(first);
         sweep.add(first);
+        // Relaxed: the node reads it after the count of consumed messages, which is published later.
+        self.segment.worker(self.index).ingress.0.sweeping.store(self.ingress.taken(), Relaxed);
         sweep.gathered_us = Some(self.watch.step_us);
         self.sweep = Some(sweep);
     }
@@ -109,6 +141,8 @@ impl Worker {
             self.outbox.here.pop(front);
             self.counts.moved += 1;
         }
+        // The broadcast precedes everything that is still in the ring. Relaxed: as in `begin_sweep`.
+        self.segment.worker(self.index).ingress.0.sweeping.store(self.ingress.taken() + 1, Relaxed);
         self.sweep = Some(sweep);
         true
     }
@@ -129,13 +163,17 @@ impl Worker {
         let mut sweep = Box::new(Sweep {
             header: Header::new(Kind::Tell, header.to(), header.from(), payload.len(), Hlc(header.hlc)),
             message: vec![0; (HEADER_BYTES + header.padded_len()) / size_of::<u64>()],
+            payload: payload.to_vec(),
             wanted: [false; SHARDS],
             missing: self.outbox.owners().iter().filter(|owner| usize::from(*owner) == self.index).count(),
             gathered_us: None,
             batch_us: 0,
+            spare_ns: SPARE_NS,
+            has_passed_senders: false,
             pass,
         });
-        sweep.payload().copy_from_slice(payload);
+        // SAFETY: `message` was sized for the header and the payload.
+        unsafe { sweep.tell().add(1).cast::<u8>().as_ptr().copy_from_nonoverlapping(payload.as_ptr(), payload.len()) };
         self.cuts.meeting.sweeping.fetch_add(1, Relaxed);
         sweep
     }
@@ -144,47 +182,68 @@ impl Worker {
     #[inline(never)]
     pub(super) fn step_sweep(&mut self, now_us: u64) -> usize {
         let mut sweep = self.sweep.take().expect("the caller has checked");
-        if self.gather(&mut sweep, now_us) {
+        if let Some(passed) = self.gather(&mut sweep, now_us) {
             self.sweep = Some(sweep);
-            return 0;
+            return passed;
         }
         let is_crowded = self.queued() > self.segment.shape().waiting_max as usize / CROWDED_PARTS;
-        if is_crowded && now_us.abs_diff(sweep.batch_us) < CROWDED_INTERVAL_US || self.is_ahead_of_stream(now_us) {
+        let is_ahead = self.is_ahead_of_stream(now_us);
+        if is_ahead {
+            // Other messages do not delay a sweep that waits anyway.
+            sweep.spare_ns = sweep.spare_ns.max(SPARE_NS);
+        }
+        if is_ahead || is_crowded && now_us.abs_diff(sweep.batch_us) < CROWDED_INTERVAL_US {
+            let passed = self.let_pass(&mut sweep);
             self.sweep = Some(sweep);
-            return self.run_between_batches(0);
+            return passed + self.run_between_batches(0);
         }
         sweep.batch_us = now_us;
         let queued = self.outbox.here.len();
+        let sent = self.outbox.sent();
         let mut ran = self.sweep_batch(&mut sweep);
         if sweep.pass.as_ref().is_none_or(|pass| pass.cursor.is_at_end()) {
             self.cuts.meeting.sweeping.fetch_sub(1, Relaxed);
-            // The gateway waits for these slots, and then reads the sweep's cost from the counters.
+            // The gateway waits for the end, and then reads the sweep's cost from the counters.
             self.report(false);
             self.ingress.publish();
+            self.segment.worker(self.index).ingress.0.sweeping.store(0, Release);
             wake(&self.segment.node().wants_room, &*self.bells.node);
         } else {
-            self.sweep = Some(sweep);
+            // If the batch has sent nothing, messages between actors may be the effects of those that have passed.
+            let is_other_work = sweep.has_passed_senders && self.outbox.sent() == sent;
+            let begun_ns = is_other_work.then(|| self.watch.now_ns());
             ran += self.run_between_batches(self.outbox.here.len() - queued);
+            sweep.spare_ns -= begun_ns.map_or(0, |begun_ns| self.watch.now_ns().saturating_sub(begun_ns) as i64);
+            ran += self.let_pass(&mut sweep);
+            self.sweep = Some(sweep);
         }
         ran.max(1)
     }
 
-    /// Takes the broadcast's further messages from the ingress ring. Returns whether to wait for more.
-    fn gather(&mut self, sweep: &mut Sweep, now_us: u64) -> bool {
-        let Some(mut last_us) = sweep.gathered_us else { return false };
+    /// Takes the broadcast's further messages from the ingress ring. If the sweep waits for more, returns how many other messages
+    /// have run.
+    fn gather(&mut self, sweep: &mut Sweep, now_us: u64) -> Option<usize> {
+        let mut last_us = sweep.gathered_us?;
+        let mut passed = 0;
         let may_continue = loop {
             match self.ingress.ahead(0, |at| sweep.add(at)) {
                 Some(true) => self.ingress.next(|_| last_us = now_us),
-                Some(false) => break false,
+                Some(false) => {
+                    // Another client's message must not divide the broadcast, because each part costs a pass.
+                    passed = self.let_pass(sweep);
+                    break passed > 0 && sweep.missing > 0;
+                }
                 None => break sweep.missing > 0,
             };
         };
         // Release: as in `run_ingress`.
         self.segment.worker(self.index).ingress.0.begun.store(self.ingress.taken(), Release);
         let actors = sweep.pass.as_ref().map_or(0, |pass| self.hot[pass.type_index].actors);
-        let waits = may_continue && now_us.abs_diff(last_us) < GATHER_MAX_US.min(actors / SLOTS_PER_US);
+        let pass_us = actors / SLOTS_PER_US;
+        let waits =
+            may_continue && now_us.abs_diff(last_us) < pass_us.min(GATHER_LONG_US).max(pass_us / GATHER_LONG_PARTS);
         sweep.gathered_us = waits.then_some(last_us);
-        waits
+        waits.then_some(passed)
     }
 
     /// Runs about a batch of the sweep's actors, and returns how many.
@@ -214,6 +273,7 @@ impl Worker {
         telemetry.accepted.store(self.counts.accepted, Relaxed);
         let took_ns = self.watch.now_ns().saturating_sub(begun_ns);
         self.hot[pass.type_index].busy_ns += took_ns;
+        sweep.spare_ns += took_ns as i64;
         if ran > 0 && took_ns > 0 {
             self.segment.worker(self.index).timings.handlers.record_alone(took_ns / ran as u64, ran as u64);
         }
@@ -231,12 +291,10 @@ impl Worker {
     ) {
         let (batch, type_id, key_text) =
             (self.segment.shape().batch as usize, sweep.header.to().type_id, pass.key_text);
-        let (mut at, wants_all) = (NonNull::from(&mut sweep.message[..]).cast::<Header>(), sweep.missing == 0);
-        // SAFETY: `message` has room for a header. The telemetry is as in `sweep_batch`.
-        let telemetry = unsafe {
-            at.write(sweep.header);
-            self.telemetry.as_ref()
-        };
+        let at = sweep.tell();
+        let wants_all = sweep.missing == 0;
+        // SAFETY: as in `sweep_batch`.
+        let telemetry = unsafe { self.telemetry.as_ref() };
         let mut finished = self.counts.finished;
         for _ in 0..ROUNDS_MAX {
             if pass.cursor.is_at_end() || finished - self.counts.finished >= batch as u64 {
@@ -248,15 +306,8 @@ impl Worker {
                 if id.type_id != type_id || !(wants_all || sweep.wanted[shard_of(id.key)]) {
                     continue;
                 }
-                // SAFETY: the slot holds an actor of the type whose schema gave the offsets, and a payload of that type follows `at`.
-                unsafe {
-                    let header = at.as_mut();
-                    *header = header.with_to(ActorId { key: id.key, ..header.to() });
-                    if let Some(KeyText { in_state, in_message, bytes }) = key_text {
-                        let text = at.add(1).cast::<u8>().add(in_message);
-                        text.as_ptr().copy_from_nonoverlapping(state_of(slot).add(in_state), bytes);
-                    }
-                }
+                // SAFETY: the slot holds an actor of the sweep's type.
+                unsafe { address(at, slot, key_text) };
                 run(self, slot, at);
                 finished += 1;
                 telemetry.finished.store(finished, Relaxed);

@@ -169,6 +169,51 @@ fn a_broadcast_equals_a_tell_to_each_actor_of_its_tenant() {
 }
 
 #[test]
+fn a_later_message_passes_a_sweep_but_not_its_own_actors_broadcast() {
+    let mut device = Device::with_cells(20_000);
+    let handled = |device: &Device, key| unsafe { device.worker.table.find(cell::id(key)).unwrap().as_ref() }.handled;
+    // The next new actor gets this slot, which lies ahead of the sweep.
+    device.worker.free(device.worker.table.find(cell::id(15_000)).unwrap());
+    device.broadcast(CELL, NOTE);
+    for key in [19_999, 19_999, 30_000] {
+        device.send(Kind::Tell, cell::id(key), NOTE);
+    }
+    device.step();
+    device.step();
+    assert_eq!([19_998, 19_999, 30_000].map(|key| handled(&device, key)), [1, 4, 1]);
+    let segment = device.worker.segment.clone();
+    let words = &segment.worker(0).ingress.0;
+    assert_eq!((words.sweeping.load(Relaxed), words.consumed.load(Relaxed)), (20_001, device.ingress.pushed()));
+    device.actors();
+    assert_eq!([19_998, 19_999, 30_000].map(|key| handled(&device, key)), [2, 4, 1]);
+    assert_eq!(words.sweeping.load(Relaxed), 0);
+}
+
+#[test]
+fn tells_between_the_messages_of_a_broadcast_keep_their_order_in_each_shard() {
+    let mut random = ChaCha8Rng::seed_from_u64(1);
+    let mut swept = Device::with_cells(12_000);
+    let mut told = Device::with_cells(12_000);
+    let message = cell::Message::Note { number: 1 };
+    for _ in 0..12 {
+        for first in (0..SHARDS).step_by(512) {
+            for shard in first..first + 512 {
+                swept.send(Kind::Every, ActorId::new(CELL, Key::of_broadcast(shard)), message);
+            }
+            for id in told.actors().into_keys().filter(|id| (first..first + 512).contains(&shard_of(id.key))) {
+                told.send(Kind::Tell, id, message);
+            }
+            for _ in 0..random.next_u32() % 8 {
+                let to = cell::id(random.next_u64() % 12_500);
+                swept.send(Kind::Tell, to, NOTE);
+                told.send(Kind::Tell, to, NOTE);
+            }
+        }
+    }
+    assert!(swept.actors() == told.actors());
+}
+
+#[test]
 fn a_cut_waits_for_the_end_of_a_sweep() {
     let mut device = Device::with_cells(1_000);
     device.broadcast(CELL, NOTE);

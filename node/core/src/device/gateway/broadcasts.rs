@@ -1,9 +1,9 @@
 //! Admits the messages of broadcasts, one for each shard.
 //!
 //! They wait for room under every overflow policy, and bypass the windows of flow control. A worker passes over all actors of the
-//! type for each group of shards that it receives, so the groups must be large. But other messages and cuts wait for such a sweep,
-//! so it must be short. The gateway therefore admits one *slice* of a broadcast at a time, and sizes it by the time that the same
-//! kind of message took before.
+//! type for each group of shards that it receives, so the groups must be large. But cuts wait for such a sweep, as do other
+//! messages on a GPU, so it must be short. The gateway therefore admits one *slice* of a broadcast at a time, and sizes it by the
+//! time that the same kind of message took before.
 
 use std::collections::BTreeMap;
 
