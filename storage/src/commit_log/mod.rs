@@ -67,11 +67,6 @@ pub trait LogFiles: Send + Sync {
 
     /// Returns the size from which a log continues in a new file.
     fn file_bytes_max(&self) -> u64;
-
-    /// Returns the approximate size of the largest record. A record is held in memory while it is written or replayed.
-    fn content_bytes_max(&self) -> usize {
-        128 << 20
-    }
 }
 
 /// The log of one device or replica.

@@ -131,8 +131,4 @@ impl LogFiles for Pages {
     fn file_bytes_max(&self) -> u64 {
         FILE_BYTES_MAX
     }
-
-    fn content_bytes_max(&self) -> usize {
-        PAGE_BYTES * usize::from(u16::MAX / 4)
-    }
 }

@@ -1,6 +1,6 @@
 //! Tracks the actors that have changed since the last cut, and captures them while the worker keeps running.
 //!
-//! A cut copies no state. It only declares the changed actors *owed*, or all actors if it is a full cut. The worker then copies
+//! A cut does not copy the states. It declares the changed actors *owed*, or all actors if it is a full cut. The worker then copies
 //! a few of them in each step. An actor that is still owed when it gets a message, or is freed, is copied first. Every record
 //! therefore shows its actor as it was at the cut.
 //!
@@ -113,6 +113,12 @@ impl Changes {
         }
     }
 
+    /// Adapts the length of the list to the table. No actor may have been touched since the last cut.
+    pub fn size_list(&mut self, table: &Table) {
+        assert!(self.listed.is_empty(), "an incomplete list must stay longer than its limit");
+        self.listed_max = table.len() / LISTED_PARTS;
+    }
+
     /// Begins the capture of a cut, and appends the cut's removals to `out`.
     pub fn cut(&mut self, table: &Table, is_full: bool, out: &mut Vec<u8>) {
         assert!(!self.is_capturing() && self.records.is_empty(), "the node asks for no cut before it has the last one");
@@ -123,14 +129,24 @@ impl Changes {
         self.owed = Some(if is_listed { Owed::Listed(0) } else { Owed::Walked(Walk::default()) });
         std::mem::swap(&mut self.listed, &mut self.owed_list);
         self.listed.clear();
-        self.listed_max = table.len() / LISTED_PARTS;
+        self.size_list(table);
         self.changed ^= u32::from(self.makes_checkpoints());
         self.unchanged ^= u32::from(is_full);
+        // The node learns of a cut from its first record, and a walk may take long to find one.
+        for index in 0..self.owed_list.len() {
+            if self.capture_if_owed(self.owed_list[index]).is_some() {
+                break;
+            }
+        }
     }
 
-    /// Tidies the table. No actor may have been touched since the cut, because slots move.
-    pub fn tidy(&mut self, table: &mut Table) {
+    /// Tidies the table. No actor may have been touched since the cut, because slots move. Up to `bytes` of listed actors are
+    /// captured first, which may save a walk over all slots.
+    pub fn tidy(&mut self, table: &mut Table, bytes: usize) {
         assert!(self.listed.is_empty(), "a listed slot must not move");
+        while matches!(self.owed, Some(Owed::Listed(_))) && self.records.len() < bytes {
+            self.capture(table, bytes - self.records.len());
+        }
         table.tidy();
         if self.is_capturing() {
             // The marks have moved with their actors.
@@ -241,10 +257,9 @@ mod tests {
             let is_full = round % 3 == 1;
             let mut records = Vec::new();
             actors.changes.cut(&actors.table, is_full, &mut records);
-            assert!(actors.changes.records.is_empty(), "a cut copies no state");
+            assert!(actors.changes.records.len() <= 40, "a cut copies one state at most");
             if actors.table.needs_tidying() {
-                actors.changes.capture(&actors.table, 400);
-                actors.changes.tidy(&mut actors.table);
+                actors.changes.tidy(&mut actors.table, 400);
             }
             while actors.changes.is_capturing() {
                 actors.run(random.next_u64() % [500, KEYS][random.next_u32() as usize % 2], random.next_u32() % 3 == 0);

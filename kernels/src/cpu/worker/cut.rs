@@ -217,9 +217,7 @@ impl Worker {
             return Some(self.paused_step());
         }
         if self.table.needs_tidying() {
-            // Finishing a small capture first saves a walk over all slots.
-            self.changes.capture(&self.table, UNSTREAMED_BYTES_MAX);
-            self.changes.tidy(&mut self.table);
+            self.changes.tidy(&mut self.table, UNSTREAMED_BYTES_MAX);
         }
         if switches {
             self.enter();
@@ -344,6 +342,7 @@ impl Worker {
         loading.bytes = bytes;
         if whole {
             self.table.index_appended().expect(FITS_AGAIN);
+            self.changes.size_list(&self.table);
             return true;
         }
         self.cuts.loading = Some(loading);
