@@ -73,7 +73,7 @@ impl ImportedActors {
             self.states.extend_from_slice(state);
             return Ok(());
         }
-        self.check_same_key(key, state)?;
+        self.check_same_key(key, place, state)?;
         self.repeated += 1;
         if self.existing == Existing::Replace {
             self.heads[place] = (key, handled, faults);
@@ -82,9 +82,12 @@ impl ImportedActors {
         Ok(())
     }
 
-    /// Checks that the row with this hash has the same key as another state with that hash.
-    fn check_same_key(&self, key: Key, other: &[u8]) -> Result<(), String> {
-        let row = &self.states[self.places[&key] * self.state_bytes..][..self.state_bytes];
+    /// Checks that the row at `place` has the same key as another state with the same hash.
+    fn check_same_key(&self, key: Key, place: usize, other: &[u8]) -> Result<(), String> {
+        if self.schema.state.key_at(self.schema.key_type()).is_none() {
+            return Ok(());
+        }
+        let row = &self.states[place * self.state_bytes..][..self.state_bytes];
         let [row, other] = [row, other].map(|state| self.schema.key_in_state(key, state));
         if row.text().is_some() && other.text().is_some() && row != other {
             let name = &self.schema.name;
@@ -151,8 +154,12 @@ impl Edit {
     ) -> Result<EditPlan, EditError> {
         let (edited, changed, rest, cuts) = Default::default();
         let mut plan = EditPlan { edited, base, changed, rest, cuts };
-        // The checkpoint's actors that the edit applies to.
-        let mut found = HashSet::new();
+        // The checkpoint's actors that the edit applies to. An import marks its rows, which saves a lookup while the device is paused.
+        let mut deleted = HashSet::new();
+        let mut exists = match &self.action {
+            EditAction::Delete(_) => Vec::new(),
+            EditAction::Import(actors) => vec![false; actors.heads.len()],
+        };
         // The asks that those actors can no longer answer: each actor with an asker.
         let mut dropped = Vec::new();
         let mut messages = 0;
@@ -161,7 +168,11 @@ impl Edit {
             // Actors are visited before all other records.
             let is_ended = |header: &Header| {
                 let to = header.to();
-                ends_found && header.from() == to && to.type_id == self.type_id && found.contains(&to.key)
+                let is_found = || match &self.action {
+                    EditAction::Delete(_) => deleted.contains(&to.key),
+                    EditAction::Import(actors) => actors.places.get(&to.key).is_some_and(|place| exists[*place]),
+                };
+                ends_found && header.from() == to && to.type_id == self.type_id && is_found()
             };
             if matches!(record, Record::Queued { .. } | Record::Timer { .. } | Record::Out { .. }) {
                 messages += 1;
@@ -169,14 +180,25 @@ impl Edit {
             match record {
                 Record::Actor { id, handled, faults, state } => {
                     room.count(id);
-                    if id.type_id == self.type_id && self.is_about(&Row { key: id.key, handled, faults, state }) {
-                        if let EditAction::Import(actors) = &self.action {
-                            actors.check_same_key(id.key, state).map_err(EditError::KeyCollision)?;
+                    if id.type_id != self.type_id || !self.shards.has(id.key) {
+                        return Ok(());
+                    }
+                    match &self.action {
+                        EditAction::Delete(filter) => {
+                            let row = Row { key: id.key, handled, faults, state };
+                            if filter.as_ref().is_some_and(|filter| !filter.matches(&row)) {
+                                return Ok(());
+                            }
+                            deleted.insert(id.key);
                         }
-                        found.insert(id.key);
-                        if ends_found {
-                            dropped.extend((of.askers_in_state)(state).into_iter().map(|asker| (id, asker)));
+                        EditAction::Import(actors) => {
+                            let Some(&place) = actors.places.get(&id.key) else { return Ok(()) };
+                            actors.check_same_key(id.key, place, state).map_err(EditError::KeyCollision)?;
+                            exists[place] = true;
                         }
+                    }
+                    if ends_found {
+                        dropped.extend((of.askers_in_state)(state).into_iter().map(|asker| (id, asker)));
                     }
                 }
                 // Drop the actor's messages to itself: they would revive a deleted actor, or act on a state that they
@@ -199,14 +221,14 @@ impl Edit {
         plan.fail_asks(&dropped);
         match &self.action {
             EditAction::Delete(_) => {
-                plan.edited.deleted = found.len() as u64;
-                plan.changed.extend(found);
+                plan.edited.deleted = deleted.len() as u64;
+                plan.changed.extend(deleted);
                 // A set has no order, and a run must be reproducible.
                 plan.changed.sort_unstable_by_key(|key| key.0);
             }
             EditAction::Import(actors) => {
-                for &(key, ..) in &actors.heads {
-                    let is_new = !found.contains(&key);
+                for (&(key, ..), exists) in actors.heads.iter().zip(exists) {
+                    let is_new = !exists;
                     if is_new {
                         plan.edited.created += 1;
                         room.count(ActorId::new(self.type_id, key));
@@ -215,7 +237,7 @@ impl Edit {
                         plan.changed.push(key);
                     }
                 }
-                let existing = found.len() as u64 + actors.repeated;
+                let existing = actors.heads.len() as u64 - plan.edited.created + actors.repeated;
                 match actors.existing {
                     Existing::Keep => plan.edited.kept = existing,
                     Existing::Replace => plan.edited.replaced = existing,
@@ -224,14 +246,6 @@ impl Edit {
             }
         }
         Ok(plan)
-    }
-
-    fn is_about(&self, row: &Row<'_>) -> bool {
-        self.shards.has(row.key)
-            && match &self.action {
-                EditAction::Delete(filter) => filter.as_ref().is_none_or(|filter| filter.matches(row)),
-                EditAction::Import(actors) => actors.places.contains_key(&row.key),
-            }
     }
 
     /// Commits the amendment, as the checkpoint with this epoch. It names each actor at most once.
@@ -248,13 +262,15 @@ impl Edit {
         // Keep the cut's time, because the checkpoint's timers count from it.
         let about = store.about(&*store.manifest(device, plan.base)?)?;
         let (mut draft, mut records) = (store.begin(device, epoch, Some(plan.base))?, Vec::new());
+        let mut place = 0;
         for key in &plan.changed {
             let id = ActorId::new(self.type_id, *key);
             match &self.action {
                 EditAction::Delete(_) => checkpoint::push_removed(&mut records, id),
                 EditAction::Import(actors) => {
-                    let ImportedActors { state_bytes, heads, states, places, .. } = &**actors;
-                    let place = places[key];
+                    let ImportedActors { state_bytes, heads, states, .. } = &**actors;
+                    place +=
+                        heads[place..].iter().position(|head| head.0 == *key).expect("the plan keeps the rows' order");
                     let (_, handled, faults) = heads[place];
                     checkpoint::push_actor(&mut records, id, handled, faults, *state_bytes)
                         .copy_from_slice(&states[place * state_bytes..][..*state_bytes]);
