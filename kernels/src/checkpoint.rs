@@ -337,9 +337,26 @@ impl Splitter {
             }
         }
         while let Some((record, whole)) = split_first(bytes).map_err(|problem| self.error(problem))? {
+            let head = u64_at(bytes, 0);
+            let state_bytes = if let Record::Actor { state, .. } = record { Some(state.len()) } else { None };
             each(record, &bytes[..whole])?;
             self.passed += whole as u64;
             bytes = &bytes[whole..];
+            // Further actors of this length need few checks. The general path takes several times as long.
+            let Some(state_bytes) = state_bytes else { continue };
+            while let Some((next, rest)) = bytes.split_at_checked(whole)
+                && let Some((fixed, padded)) = next.split_first_chunk::<ACTOR_BYTES>()
+                && u64_at(fixed, 0) == head
+            {
+                let (state, padding) = padded.split_at(state_bytes);
+                let id = ActorId::new(TypeId(u32_at(fixed, 16)), Key(u64_at(fixed, 8)));
+                if id.is_client() || padding.iter().any(|byte| *byte != 0) {
+                    break;
+                }
+                each(Record::Actor { id, faults: u32_at(fixed, 20), handled: u64_at(fixed, 24), state }, next)?;
+                self.passed += whole as u64;
+                bytes = rest;
+            }
         }
         self.begun.extend(bytes);
         Ok(())
@@ -601,6 +618,25 @@ mod tests {
             assert_eq!(split(random, &bytes).map(|(read, _)| read), whole, "seed {seed}");
         }
         assert!(refused > 1_500, "{refused}");
+    }
+
+    #[test]
+    fn both_readers_agree_on_actors_of_one_length_whichever_bit_is_flipped() {
+        let mut good = Vec::new();
+        for key in 0..3 {
+            push_actor(&mut good, ActorId::new(TypeId(4), Key(key)), 7, 9, 5).fill(1);
+        }
+        for bit in 0..good.len() * 8 {
+            let mut bytes = good.clone();
+            bytes[bit / 8] ^= 1 << (bit % 8);
+            let mut expected = records(&bytes);
+            let mut splitter = Splitter::default();
+            let fed = splitter.feed(&bytes, |record, _| {
+                assert_eq!(Some(Ok(record)), expected.next(), "bit {bit}");
+                Ok(())
+            });
+            assert_eq!(fed.and(splitter.finish()).err().map(Err), expected.next(), "bit {bit}");
+        }
     }
 
     #[test]

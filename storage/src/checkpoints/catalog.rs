@@ -8,6 +8,7 @@ use rustc_hash::FxHashSet;
 
 use super::history::Entries;
 use super::layout::PartInfo;
+use super::packing::GROUPED_FROM_BYTES;
 use super::{Damage, Error, Manifest, Mark};
 use crate::blocks::hold;
 
@@ -59,7 +60,8 @@ struct Link {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct ChainSize {
     pub(super) full_bytes: u64,
-    pub(super) is_full_packed: bool,
+    /// Whether the snapshot is large, and dates from a format without packing.
+    pub(super) lacks_groups: bool,
     /// The number of incremental checkpoints. The next two fields are their total size and the size of the newest.
     pub(super) increments: usize,
     pub(super) increments_bytes: u64,
@@ -71,7 +73,8 @@ impl ChainSize {
     fn with(self, manifest: &Manifest) -> ChainSize {
         let bytes = manifest.bytes();
         if manifest.base.is_none() {
-            return ChainSize { full_bytes: bytes, is_full_packed: manifest.is_packed(), ..ChainSize::default() };
+            let lacks_groups = !manifest.is_packed() && bytes > GROUPED_FROM_BYTES as u64;
+            return ChainSize { full_bytes: bytes, lacks_groups, ..ChainSize::default() };
         }
         let (increments, increments_bytes) = (self.increments + 1, self.increments_bytes + bytes);
         ChainSize { increments, increments_bytes, newest_bytes: bytes, ..self }

@@ -142,7 +142,7 @@ impl Store {
         for (index, manifest) in chain.iter().enumerate() {
             let mut part = Reading { index, ..Reading::default() };
             if let Some(info) = manifest.parts.iter().find(|info| info.number == Part::Node.number()) {
-                self.records(manifest, *info, |record, bytes| {
+                self.records(manifest, *info, |&record, bytes| {
                     if !pending.take(record) && amends {
                         merging.take(&mut part, record, bytes);
                     }

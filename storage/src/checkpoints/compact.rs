@@ -1,7 +1,6 @@
 //! Reclaims space: compacts chains, prunes manifests that are no longer kept, and sweeps their chunks.
 
 use super::layout::{self, PACKED_FORMAT, chunk_key};
-use super::packing::GROUPED_FROM_BYTES;
 use super::{Checkpoints, Draft, Error, Manifest, Store, draft};
 use crate::blocks::hold;
 
@@ -9,6 +8,8 @@ use crate::blocks::hold;
 const CHAIN_MAX: usize = 1 << 18;
 /// A chain whose increments are smaller than this is not yet due for compaction.
 const INCREMENTS_BYTES_MIN: u64 = 1 << 20;
+/// An increment is large if it exceeds this part of its snapshot.
+const LARGE_INCREMENT_PARTS: u64 = 16;
 /// The fixed cost of reading an increment, expressed as the bytes of a snapshot that can be read in the same time.
 const CHECKPOINT_BYTES: u64 = 2_048;
 /// A postponed compaction is overdue once the increments reach this multiple of the size at which it became due.
@@ -40,8 +41,7 @@ impl Checkpoints {
     /// or whether a large snapshot dates from before an upgrade, so that readers cannot merge it by group.
     pub fn is_due(&self, device: &str) -> bool {
         let chain = hold(&self.0.catalog).chain_size(device).unwrap_or_default();
-        let is_ungrouped = !chain.is_full_packed && chain.full_bytes > GROUPED_FROM_BYTES as u64;
-        self.exceeds(device, 1) || is_ungrouped && chain.increments > 0 && self.format() >= PACKED_FORMAT
+        self.exceeds(device, 1) || chain.lacks_groups && chain.increments > 0 && self.format() >= PACKED_FORMAT
     }
 
     /// Returns whether the chain is so long that its compaction must not be postponed any more.
@@ -67,6 +67,14 @@ impl Checkpoints {
     pub fn changes_most(&self, device: &str) -> bool {
         let chain = hold(&self.0.catalog).chain_size(device);
         chain.is_some_and(|chain| chain.newest_bytes >= (chain.full_bytes / 2).max(INCREMENTS_BYTES_MIN))
+    }
+
+    /// Returns whether a few large increments have made the chain due. A full checkpoint then costs less than a compaction, which
+    /// would also fall behind, and not many times as much as the next increment.
+    pub fn grows_quickly(&self, device: &str) -> bool {
+        let chain = hold(&self.0.catalog).chain_size(device).unwrap_or_default();
+        chain.newest_bytes >= (chain.full_bytes / LARGE_INCREMENT_PARTS).max(INCREMENTS_BYTES_MIN)
+            && self.is_due(device)
     }
 
     /// Replaces the chain of a device's newest checkpoint with one full checkpoint, and prunes obsolete checkpoints.

@@ -103,10 +103,10 @@ impl Cursor {
         store: &Store,
         manifest: &Manifest,
         buffers: &mut Buffers,
-        mut each: impl FnMut(Record<'_>, &[u8]) -> Result<(), E>,
+        mut each: impl FnMut(&Record<'_>, &[u8]) -> Result<(), E>,
     ) -> Result<(), E> {
         self.read(store, manifest, buffers)?;
-        let mut fed = self.splitter.feed(&buffers.records, |record, bytes| each(record, bytes).map_err(Stop::Caller));
+        let mut fed = self.splitter.feed(&buffers.records, |record, bytes| each(&record, bytes).map_err(Stop::Caller));
         if fed.is_ok() && self.is_at_end() {
             fed = self.splitter.finish().map_err(Stop::Invalid);
         }

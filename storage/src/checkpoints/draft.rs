@@ -67,9 +67,9 @@ struct Writing {
     bytes: u64,
 }
 
-/// A larger increment is stored in blocks, like a snapshot, so that it need not be held in memory. For a packed one, the
-/// log sets the limit.
-pub(super) const LOGGED_BYTES_MAX: usize = 16 << 20;
+/// A larger increment is stored in blocks, like a snapshot. A log record is held in memory, and a replica writes it within one
+/// request.
+pub(super) const LOGGED_BYTES_MAX: usize = 32 << 20;
 const _: () = assert!(PACKED_FROM_BYTES < CHUNK_BYTES, "no chunk is stored before packing begins");
 /// Processing this many bytes in memory takes about as long as handing the work to another thread and back.
 const QUICK_BYTES_MAX: usize = 128 << 10;
@@ -87,8 +87,11 @@ impl Draft {
         let (parts, counts) = Default::default();
         let reopened = store.blocks.reopened();
         let in_memory = base.filter(|_| store.format() >= LOG_FORMAT || matches!(place, Placement::Nowhere)).map(|_| 0);
-        let packed_from_bytes =
-            (store.format() >= PACKED_FORMAT).then(|| (PACKED_FROM_BYTES / store.blocks.threshold_divisor()) as u64);
+        // A run on top of a large snapshot without groups would make readers remember all actors of that snapshot.
+        let awaits_compaction =
+            base.is_some() && hold(&store.catalog).chain_size(device).is_some_and(|chain| chain.lacks_groups);
+        let packed_from_bytes = (store.format() >= PACKED_FORMAT && !awaits_compaction)
+            .then(|| (PACKED_FROM_BYTES / store.blocks.threshold_divisor()) as u64);
         Draft {
             store,
             place,
@@ -235,12 +238,11 @@ impl Draft {
 
     fn write(&mut self, number: u32, bytes: &[u8]) -> Result<(), Error> {
         self.check_room(number)?;
-        let logged_bytes_max = if self.is_packed { self.store.log_files.content_bytes_max() } else { LOGGED_BYTES_MAX };
         let part = self.parts.entry(number).or_default();
         part.bytes += bytes.len() as u64;
         part.unstored.extend_from_slice(bytes);
         let has_chunk = part.unstored.len() >= CHUNK_BYTES;
-        self.in_memory = self.in_memory.map(|held| held + bytes.len()).filter(|held| *held <= logged_bytes_max);
+        self.in_memory = self.in_memory.map(|held| held + bytes.len()).filter(|held| *held <= LOGGED_BYTES_MAX);
         if self.in_memory.is_none() && has_chunk { self.store_chunks(false) } else { Ok(()) }
     }
 

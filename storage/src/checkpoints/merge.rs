@@ -163,7 +163,7 @@ impl Merge {
     pub fn step<E: From<Error>>(
         &mut self,
         store: &Store,
-        mut each: impl FnMut(Origin, Record<'_>, &[u8]) -> Result<(), E>,
+        mut each: impl FnMut(Origin, &Record<'_>, &[u8]) -> Result<(), E>,
     ) -> Result<bool, E> {
         let mut cost = 0;
         while cost < STEP_BYTES && self.position.stage != Stage::Done {
@@ -259,7 +259,7 @@ impl Merge {
     fn read<E: From<Error>>(
         &mut self,
         store: &Store,
-        each: &mut impl FnMut(Origin, Record<'_>, &[u8]) -> Result<(), E>,
+        each: &mut impl FnMut(Origin, &Record<'_>, &[u8]) -> Result<(), E>,
     ) -> Result<(), E> {
         let Position { stage, source, .. } = self.position;
         let age = if let Stage::Group(_) = stage { self.runs[source].age } else { self.ungrouped[source].0 };
@@ -277,7 +277,7 @@ impl Merge {
         let keeps_removals = chain.last().is_some_and(|oldest| oldest.base.is_some());
         cursor.step(store, &chain[age], buffers, |record, bytes| {
             *read_bytes += if stage == Stage::Noted { 0 } else { bytes.len() as u64 };
-            let counts = match (id_of(&record), *wanted) {
+            let counts = match (id_of(record), *wanted) {
                 (None, Wanted::Type(_)) => false,
                 (None, _) => stage == Stage::Ungrouped,
                 (Some(id), Wanted::Type(of)) if id.type_id != of || !pass.keys.contains(&id.key.mix()) => false,

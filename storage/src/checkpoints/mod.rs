@@ -153,7 +153,9 @@ impl Checkpoints {
         epoch: u64,
         mut each: impl FnMut(Part, Record<'_>, &[u8]) -> Result<(), E>,
     ) -> Result<(), E> {
-        self.0.visit(&self.chain(device, epoch)?, Wanted::All, &mut |_| (), &mut each)
+        self.0.visit(&self.chain(device, epoch)?, Wanted::All, &mut |_| (), &mut |part, record, bytes| {
+            each(part, *record, bytes)
+        })
     }
 
     /// Like [`Checkpoints::visit`], but leaves out the actors, most of which it need not read. Shard records are included.
@@ -171,7 +173,7 @@ impl Checkpoints {
                 has_actors[shard_of(id.key)] = true;
                 Ok(())
             }
-            _ => each(part, record, bytes),
+            _ => each(part, *record, bytes),
         })?;
         for manifest in &chain {
             if let Some(last_run) = manifest.parts.last().filter(|part| part.is_run()) {

@@ -59,7 +59,7 @@ impl Store {
         &self,
         manifest: &Manifest,
         part: PartInfo,
-        mut each: impl FnMut(Record<'_>, &[u8]) -> Result<(), E>,
+        mut each: impl FnMut(&Record<'_>, &[u8]) -> Result<(), E>,
     ) -> Result<(), E> {
         let mut cursor = Cursor::new(part);
         let mut buffers = Buffers::default();
@@ -98,14 +98,14 @@ impl Store {
         chain: &[Arc<Manifest>],
         wanted: Wanted,
         progress: &mut dyn FnMut(u64),
-        each: &mut impl FnMut(Part, Record<'_>, &[u8]) -> Result<(), E>,
+        each: &mut impl FnMut(Part, &Record<'_>, &[u8]) -> Result<(), E>,
     ) -> Result<(), E> {
         let (node_records, pending) = self.node_records(chain)?;
         let mut others: Vec<(usize, Part, Vec<u8>)> = Vec::new();
         let mut merge = Merge::new(chain.into(), wanted, ALL_KEYS);
         while merge.step(self, |Origin { age, part, read_bytes }, record, bytes| {
             progress(read_bytes);
-            let is_current = match record {
+            let is_current = match *record {
                 Record::Actor { .. } | Record::Removed { .. } => return each(part, record, bytes),
                 Record::Timer { due_us, .. } => pending.has_timer(age, due_us),
                 _ => age == 0,
@@ -126,7 +126,7 @@ impl Store {
         others.sort_by_key(|(age, ..)| Reverse(*age));
         for (_, part, records) in [(0, Part::Node, node_records)].into_iter().chain(others) {
             for (record, bytes) in checkpoint::records(&records).zip(block::split(&records)) {
-                each(part, record.expect("these records have just been decoded"), bytes)?;
+                each(part, &record.expect("these records have just been decoded"), bytes)?;
             }
         }
         Ok(())

@@ -25,7 +25,7 @@ use crate::blocks::hold;
 
 const PREFIX: &str = "replica/";
 /// Increments are merged up to this size. The result is held in memory, and becomes one record in the replica's log.
-const MERGED_BYTES_MAX: u64 = LOGGED_BYTES_MAX as u64 / 4;
+const MERGED_BYTES_MAX: u64 = LOGGED_BYTES_MAX as u64 / 8;
 
 /// Returns the name under which a device's replica is stored, given the device's number in the cluster.
 pub fn replica_name(device: u16) -> String {

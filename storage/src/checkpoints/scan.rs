@@ -108,7 +108,7 @@ impl Scan {
             }
         };
         merge.step(&chain.store, |Origin { age, .. }, record, _| {
-            match record {
+            match *record {
                 Record::Actor { id, handled, faults, state } => {
                     let layout_hash = match &mut layout_hashes[age] {
                         Some(known) => *known,

@@ -36,7 +36,7 @@ impl Chain {
         let (store, mut window) = (&*self.store, Window::cached());
         let (mut total, mut unyielded) = (0, 0);
         let fits = |manifest: &&Arc<Manifest>| {
-            total += manifest.bytes();
+            total += manifest.packed_bytes();
             total <= bytes_max
         };
         let count = self.manifests.iter().take_while(fits).count();
@@ -52,7 +52,7 @@ impl Chain {
             if let Place::Log(location) = &manifest.place
                 && commit_log::check(&*store.log_files, location, &mut window).unwrap_or(false)
             {
-                pace(manifest.bytes());
+                pace(manifest.packed_bytes());
                 continue;
             }
             for part in &manifest.parts {

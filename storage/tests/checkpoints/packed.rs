@@ -177,10 +177,20 @@ fn nothing_is_packed_before_the_upgrade_and_a_large_snapshot_is_compacted_once_a
     assert!(snapshot.packed_bytes() == snapshot.bytes() && !store.is_due(DEVICE));
     store.upgrade_format().unwrap();
     assert!(store.is_due(DEVICE));
+    assert!(!commit(&store, 3, &accounts(25_000)).has_runs(), "no run is based on the old snapshot");
     store.compact(DEVICE, &mut |_| ()).unwrap();
-    commit(&store, 3, &accounts(1));
-    assert!(store.manifest(DEVICE, 2).unwrap().has_runs() && !store.is_due(DEVICE));
-    assert!(visit(&store, DEVICE, 3) == accounts(30_000));
+    assert!(commit(&store, 4, &accounts(25_000)).has_runs());
+    assert!(store.manifest(DEVICE, 3).unwrap().has_runs() && !store.is_due(DEVICE));
+    assert!(visit(&store, DEVICE, 4) == accounts(30_000));
+}
+
+#[test]
+fn a_chain_grows_quickly_only_if_it_is_due_and_its_last_increment_is_large() {
+    let (_, store) = open(InMemory::default());
+    for (epoch, (count, is_quick)) in (1..).zip([(40_000, false), (25_000, false), (25_000, true), (10, false)]) {
+        commit(&store, epoch, &accounts(count));
+        assert_eq!(store.grows_quickly(DEVICE), is_quick, "epoch {epoch}");
+    }
 }
 
 #[test]

@@ -327,6 +327,7 @@ impl Header {
     }
 
     /// Returns whether the payload is a message of the receiver's type, on its way to a handler.
+    #[inline]
     pub fn is_for_handlers(&self) -> bool {
         matches!(self.kind(), Some(Kind::Tell | Kind::Ask | Kind::Every))
     }
@@ -338,6 +339,7 @@ impl Header {
 
     /// Returns a copy with a different kind.
     #[must_use]
+    #[inline]
     pub fn with_kind(self, kind: Kind) -> Header {
         Header { kind: kind as u8, ..self }
     }
@@ -368,12 +370,14 @@ impl Header {
     }
 
     /// Returns whether the message is [restricted to an existing actor](Header::creating_nothing).
+    #[inline]
     pub fn creates_nothing(&self) -> bool {
         self.reason == Reason::Overloaded as u8
     }
 
     /// Returns, for a traced message, how many others led to it since the trace began. The count is in `reason`, which a tell or
     /// an ask otherwise uses only for the marks above.
+    #[inline]
     pub fn hops(&self) -> Option<u8> {
         (self.reason & TRACED != 0).then_some(self.reason & HOPS_MAX)
     }
@@ -417,6 +421,7 @@ impl Header {
 
     /// Returns a copy without a reason or any other mark.
     #[must_use]
+    #[inline]
     pub fn without_reason(self) -> Header {
         Header { reason: 0, ..self }
     }
@@ -447,6 +452,7 @@ impl Header {
     }
 
     /// Returns whether this is a poison message that is being [resent](Header::sent_again).
+    #[inline]
     pub fn is_sent_again(&self) -> bool {
         self.is(Kind::Tell) && self.reason == Reason::Poison as u8
     }
@@ -477,6 +483,7 @@ impl Header {
 
     /// Returns a copy with a different receiver.
     #[must_use]
+    #[inline]
     pub fn with_to(self, to: ActorId) -> Header {
         Header { to_key: to.key.0, to_type: to.type_id.0, ..self }
     }
@@ -495,6 +502,7 @@ impl Header {
     }
 
     /// Returns the encoded header.
+    #[inline]
     pub fn as_bytes(&self) -> &[u8; HEADER_BYTES] {
         // SAFETY: repr(C) with no padding (asserted by the offsets above), so all 40 bytes are initialised.
         unsafe { &*std::ptr::from_ref(self).cast() }

@@ -53,6 +53,11 @@ impl Compactor {
         self.postponements.load(SeqCst) == 0 && self.store.outruns_compaction(&self.name)
     }
 
+    /// Returns whether the chain [grows quickly](Checkpoints::grows_quickly) while compaction is not postponed.
+    pub(crate) fn falls_behind(&self) -> bool {
+        self.postponements.load(SeqCst) == 0 && self.store.grows_quickly(&self.name)
+    }
+
     /// Starts a compaction if one is due and none is running.
     pub fn compact_if_due(self: &Arc<Compactor>) {
         let is_postponed = self.postponements.load(SeqCst) > 0;

@@ -322,6 +322,10 @@ impl Journal {
         holds
     }
 
+    pub(crate) fn has_committed_types(&self) -> bool {
+        !self.retention.committed.is_empty()
+    }
+
     /// Whether a type has the grade `committed`.
     pub(crate) fn commits(&self, type_id: TypeId) -> bool {
         // Few types are committed, so this is faster than hashing.

@@ -88,7 +88,7 @@ impl Device {
         });
         let checkpointer = self.checkpointing.required();
         let ((), made) = tokio::join!(biased; release, checkpointer.checkpoint_with(self, outlet, None, Some(at_cut)));
-        made.inspect(|()| checkpointer.shorten_chain())
+        made.inspect(|()| checkpointer.shorten_chain(self))
     }
 
     /// Returns the reason why the device currently cannot commit, if one is known.

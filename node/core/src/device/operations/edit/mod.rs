@@ -148,7 +148,7 @@ impl Device {
             drop(holding);
             self.start_next_host().await;
         }
-        checkpointer.shorten_chain();
+        checkpointer.shorten_chain(self);
         outlet.committed(self);
         outlet.room();
         Ok(plan)

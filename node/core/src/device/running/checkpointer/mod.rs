@@ -168,8 +168,16 @@ impl Checkpointer {
 
     /// Keeps the chain short after a commit, either by making the next checkpoint a full one or by compacting if that
     /// is due.
-    pub(in crate::device) fn shorten_chain(&self) {
-        if self.options.store.changes_most(&self.stored_as) || self.compactor.is_outrun() {
+    pub(in crate::device) fn shorten_chain(&self, device: &Device) {
+        // A ring kernel pauses to copy its actors, and `committed` replies wait for the next checkpoint.
+        let delays_nothing = || {
+            let is_on_cpu = device.serving.lock().switches;
+            is_on_cpu && !device.gateway.lock().journal.has_committed_types()
+        };
+        if self.options.store.changes_most(&self.stored_as)
+            || self.compactor.is_outrun()
+            || self.compactor.falls_behind() && delays_nothing()
+        {
             *self.whole_next.lock() = true;
         } else {
             self.compactor.compact_if_due();
@@ -245,7 +253,7 @@ impl Device {
             match self.checkpoint(&*outlet).await {
                 Ok(()) => {
                     (last, took) = (Some(now), began.elapsed());
-                    checkpointer.shorten_chain();
+                    checkpointer.shorten_chain(&self);
                 }
                 Err(Error::HostEnded) => {}
                 Err(e) => {
