@@ -195,7 +195,7 @@ pub enum Problem {
 ///
 /// # Panics
 /// If the state is larger than [`BODY_BYTES_MAX`] allows.
-#[inline]
+#[inline(always)]
 pub fn push_actor(out: &mut Vec<u8>, id: ActorId, handled: u64, faults: u32, state_bytes: usize) -> &mut [u8] {
     let at = out.len() + ACTOR_BYTES;
     let len = ACTOR_BYTES - HEAD_BYTES + state_bytes;

@@ -45,15 +45,31 @@ impl fmt::Display for Mismatch {
 
 /// For each type id, the number of actors and the number of messages to them.
 #[derive(Default)]
-pub(super) struct TypeCounts(FxHashMap<TypeId, (u64, u64)>);
+pub(super) struct TypeCounts {
+    by_type: FxHashMap<TypeId, (u64, u64)>,
+    /// The type of the last actor, and how many consecutive actors have had that type. They are not in `by_type` yet.
+    streak: (TypeId, u64),
+}
 
 impl TypeCounts {
-    #[inline]
+    #[inline(always)]
     pub fn add(&mut self, record: &Record<'_>) {
         match record {
-            Record::Actor { id, .. } => self.0.entry(id.type_id).or_default().0 += 1,
+            Record::Actor { id, .. } if id.type_id == self.streak.0 => self.streak.1 += 1,
+            _ => self.add_other(record),
+        }
+    }
+
+    fn add_other(&mut self, record: &Record<'_>) {
+        match record {
+            Record::Actor { id, .. } => {
+                let (type_id, actors) = std::mem::replace(&mut self.streak, (id.type_id, 1));
+                if actors > 0 {
+                    self.by_type.entry(type_id).or_default().0 += actors;
+                }
+            }
             Record::Queued { header, .. } | Record::Timer { header, .. } | Record::Out { header, .. } => {
-                self.0.entry(header.to().type_id).or_default().1 += 1;
+                self.by_type.entry(header.to().type_id).or_default().1 += 1;
             }
             Record::Removed { .. } | Record::Cut(_) | Record::Node { .. } => {}
         }
@@ -62,9 +78,12 @@ impl TypeCounts {
     /// Sets the counts of these types, summed over all tenants.
     pub fn fill_in(&self, types: &mut [Type]) {
         for found in types {
-            let counts = self.0.iter().filter(|(id, _)| found.type_id.is_type_of(**id));
+            let counts = self.by_type.iter().filter(|(id, _)| found.type_id.is_type_of(**id));
             (found.actors, found.messages) =
                 counts.fold((0, 0), |(a, m), (_, (actors, messages))| (a + actors, m + messages));
+            if found.type_id.is_type_of(self.streak.0) {
+                found.actors += self.streak.1;
+            }
         }
     }
 }

@@ -344,6 +344,7 @@ impl ActorId {
     }
 
     /// Returns whether this id stands for a client and not for an actor.
+    #[inline]
     pub const fn is_client(self) -> bool {
         self.type_id.0 == 0
     }

@@ -7,11 +7,14 @@ use std::ops::Range;
 
 use ringhold_kernels::checkpoint::Kind;
 use ringhold_kernels::id::{Key, SHARDS, shard_of};
+use ringhold_kernels::queue::prefetch;
 
 use super::{BLOCK_BYTES, block, pack_actors};
 
 /// A group consists of neighbouring shards.
 pub const GROUPS: usize = 256;
+const CACHE_LINE_BYTES: usize = 64;
+const PREFETCHED_BYTES: usize = 256;
 const SHARD_BITMAP_BYTES: usize = SHARDS / 8;
 /// A bit for each shard that has actors in this run or an earlier one, then where each group ends.
 pub const INDEX_BYTES: usize = SHARD_BITMAP_BYTES + GROUPS * size_of::<u32>();
@@ -69,7 +72,7 @@ impl RunWriter {
     }
 
     /// Adds the record of an actor or of its removal.
-    #[inline]
+    #[inline(always)]
     pub fn push(&mut self, key: Key, record: &[u8]) {
         if record[0] == Kind::Actor as u8 {
             let shard = shard_of(key);
@@ -85,7 +88,13 @@ impl RunWriter {
         if self.open[group].len() + record.len() > BLOCK_BYTES {
             self.close(group);
         }
-        self.open[group].extend_from_slice(record);
+        let open = &mut self.open[group];
+        open.extend_from_slice(record);
+        // The buffers together exceed the cache, and are too many for the processor to foresee their next writes.
+        for ahead in (CACHE_LINE_BYTES..record.len().min(PREFETCHED_BYTES) + CACHE_LINE_BYTES).step_by(CACHE_LINE_BYTES)
+        {
+            prefetch(open.as_ptr().wrapping_add(open.len() + ahead).cast());
+        }
     }
 
     /// Packs the remaining records of all groups.
