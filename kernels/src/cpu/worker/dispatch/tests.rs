@@ -12,6 +12,7 @@ use ringhold_actor::queue::Queue;
 use ringhold_actor::registry::Registry;
 
 use super::*;
+use crate::cpu::worker::changes::Changes;
 use crate::cpu::worker::{Bells, workers};
 use crate::segment::bell::Bell;
 use crate::segment::{Segment, Shape};
@@ -61,7 +62,7 @@ fn worker(registry: &Arc<Registry>) -> Worker {
     let segment = Segment::create(shape, registry.layout_hash(), &Owners::all_here(1)).unwrap();
     let bells = Bells { workers: Arc::new(vec![Arc::new(NoBell)]), node: Arc::new(NoBell) };
     let mut worker = workers(&segment, registry, &bells).remove(0);
-    worker.changes.generation = 1;
+    worker.changes = Changes::new(&worker.registry, true);
     worker
 }
 
@@ -95,6 +96,17 @@ fn outcome(worker: &Worker) -> impl PartialEq + use<> {
     )
 }
 
+/// Cuts the worker's actors, and returns the records of the increment.
+fn changed_actors(worker: &mut Worker) -> Vec<u8> {
+    let mut records = Vec::new();
+    worker.changes.cut(&worker.table, false, &mut records);
+    while worker.changes.is_capturing() {
+        worker.changes.capture(&worker.table, 4_096);
+    }
+    records.append(&mut worker.changes.records);
+    records
+}
+
 #[test]
 fn a_burst_has_the_effects_of_its_messages() {
     let mut registry = Registry::new();
@@ -125,9 +137,7 @@ fn a_burst_has_the_effects_of_its_messages() {
                 (0..ran).for_each(|_| run_whole(whole));
                 assert!(outcome(bursts) == outcome(whole), "seed {seed}");
                 ended_in_a_burst += u32::from(bursts.outbox.here.front().is_some_and(|front| front.has_followers()));
-                // As after a cut.
-                bursts.changes.generation += 1;
-                whole.changes.generation += 1;
+                assert!(changed_actors(bursts) == changed_actors(whole));
             }
         }
     }
