@@ -117,9 +117,13 @@ const SMALL: usize = 512;
 const INDEX_MIN: usize = 64;
 /// An index with this many entries is replaced gradually.
 const GRADUAL_FROM: usize = 1 << 17;
-/// How many entries are cleared, or slots indexed, at a time. Each takes less than a millisecond.
-const CLEARED_MAX: usize = 1 << 18;
+/// How many slots are added to the next index at a time. That takes less than a millisecond.
 const INDEXED_MAX: usize = 8_192;
+/// A busy worker adds only this many for each message, so that its queue is not much slower than flow control expects. If each
+/// message creates an actor, the next index is ready when the current one is about two thirds full.
+const INDEXED_PER_MESSAGE: usize = 4;
+/// Clearing this many entries takes about as long as indexing a slot.
+const CLEARED_PER_INDEXED: usize = 32;
 /// How many actors are moved at a time in order to empty chunks. That takes less than a millisecond.
 const MOVED_MAX: usize = 4_096;
 /// How far ahead a pass over the slots prefetches.
@@ -212,7 +216,7 @@ impl Table {
             self.growth = Some(Growth::Clearing(Reserved::new(2 * entries)?));
         }
         while (self.len + 1) * 4 > self.index.len() * 3 {
-            self.grow();
+            self.grow(0);
         }
         Some(())
     }
@@ -223,12 +227,14 @@ impl Table {
         self.growth.is_some()
     }
 
-    /// Does a bounded part of the work for the next index, and switches to that index once it is complete.
+    /// Does a bounded part of the work for the next index, and switches to that index once it is complete. `ran` is the number of
+    /// messages since the last call, and 0 if the worker has time to spare.
     #[cold]
-    pub(super) fn grow(&mut self) {
+    pub(super) fn grow(&mut self, ran: usize) {
+        let count = if ran == 0 { INDEXED_MAX } else { INDEXED_MAX.min(ran * INDEXED_PER_MESSAGE) };
         match self.growth.take().expect("the index is growing") {
             Growth::Clearing(mut reserved) => {
-                let is_clear = reserved.clear(CLEARED_MAX);
+                let is_clear = reserved.clear(count * CLEARED_PER_INDEXED);
                 self.growth = Some(if is_clear {
                     Growth::Filling(reserved.into_index(), Walk::default())
                 } else {
@@ -237,8 +243,8 @@ impl Table {
             }
             Growth::Filling(mut next, mut walk) => {
                 let mut passed = 0;
-                while passed < INDEXED_MAX {
-                    let Some(slots) = self.walk(&mut walk, INDEXED_MAX - passed) else {
+                while passed < count {
+                    let Some(slots) = self.walk(&mut walk, count - passed) else {
                         self.index = next;
                         return;
                     };
@@ -298,7 +304,7 @@ impl Table {
     /// actors. Nothing may hold a slot or a [guess](Table::guess) meanwhile.
     pub fn tidy(&mut self) {
         while self.is_growing() {
-            self.grow();
+            self.grow(0);
         }
         self.removed = 0;
         for number in 0..self.slabs.len() {

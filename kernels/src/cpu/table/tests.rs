@@ -133,7 +133,7 @@ fn actors_come_and_go_while_the_next_index_is_filled() {
             table.remove(slot);
         }
         if key % 256 == 0 && table.is_growing() {
-            table.grow();
+            table.grow(256);
             steps += 1;
         }
     }

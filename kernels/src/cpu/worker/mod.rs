@@ -222,7 +222,7 @@ impl Worker {
             self.table.tidy();
         }
         if self.table.is_growing() {
-            self.table.grow();
+            self.table.grow(ran);
             self.has_progressed = true;
         }
         self.watch.worked = ran > 0;
