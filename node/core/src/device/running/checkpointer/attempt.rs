@@ -1,12 +1,14 @@
 //! One attempt at a checkpoint: cuts the device, collects and stores the cut, and releases the output held for it.
 
 use std::collections::VecDeque;
+use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::SeqCst;
 use std::time::Duration;
 
 use parking_lot::Mutex;
 use ringhold_kernels::checkpoint::{self, CUT_BYTES, Cut, Record, Splitter};
+use ringhold_kernels::link::Link;
 use ringhold_storage::checkpoints::pending::push_timers_replaced;
 use ringhold_storage::checkpoints::{self, About, Draft, Manifest, Part, Type};
 use ringhold_wire::network::BoxFuture;
@@ -20,6 +22,8 @@ use crate::membership::shards::ShardSet;
 
 /// The number of bytes of a cut that are collected at a time from each ring pair.
 const COLLECT_BYTES: usize = 1 << 20;
+/// While the store is busy with a cut's bytes, about this many more are collected.
+const AHEAD_BYTES_MAX: usize = 4 << 20;
 /// The interval at which a cut is polled even without a notification, because a doorbell may be missed.
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
@@ -235,7 +239,8 @@ impl Checkpointer {
         let Attempt { leaving, down, parts, bytes, noted, .. } = attempt;
         let mut draft = self.options.store.begin(&self.stored_as, epoch, base);
         let awaiting = Awaiting(&self.awaited);
-        while parts.iter().any(|part| !part.whole) {
+        let mut taken = vec![Vec::new(); parts.len()];
+        while parts.iter().any(|part| !part.whole || !part.bytes.is_empty()) {
             {
                 let mut gateway = device.gateway.lock();
                 if !gateway.has_host() {
@@ -246,15 +251,13 @@ impl Checkpointer {
                     let sent = gateway.link().send_down(ring_pair, down);
                     down.drain(..sent);
                 }
-                for (ring_pair, part) in parts.iter_mut().enumerate().filter(|(_, part)| !part.whole) {
-                    part.whole = gateway.link().collect_cut(ring_pair, epoch, &mut part.bytes, COLLECT_BYTES);
-                }
+                collect(gateway.link(), epoch, parts);
                 // Do not note the cut early when shards move: messages that arrive for them meanwhile must move too.
                 if noted.is_none() && !is_switching && parts.iter().any(|part| !part.bytes.is_empty()) {
                     *noted = Some(gateway.note_cut());
                 }
             }
-            let collected: usize = parts.iter().map(|part| part.bytes.len()).sum();
+            let collected = collected_bytes(parts);
             if collected == 0 {
                 awaiting.more_than(*bytes);
                 let interval = if down.iter().all(Vec::is_empty) { POLL_INTERVAL } else { Duration::from_millis(1) };
@@ -270,20 +273,26 @@ impl Checkpointer {
                 at_cut.await;
             }
             *bytes += collected as u64;
-            for part in parts.iter_mut() {
+            for (part, taken) in parts.iter_mut().zip(&mut taken) {
                 part.scan(leaving.as_ref().map(|leaving| &leaving.shards))?;
+                taken.clear();
+                std::mem::swap(&mut part.bytes, taken);
             }
-            let mut taken: Vec<Vec<u8>> = parts.iter_mut().map(|part| std::mem::take(&mut part.bytes)).collect();
             draft = match draft {
                 Ok(mut draft) => {
                     let is_quick = draft.is_quick(collected);
                     let append = move || {
-                        for (ring_pair, bytes) in taken.drain(..).enumerate().filter(|(_, bytes)| !bytes.is_empty()) {
-                            draft.append(Part::RingPair(ring_pair as u32), &bytes)?;
-                        }
-                        Ok::<Draft, checkpoints::Error>(draft)
+                        let mut ring_pairs = (0..).map(Part::RingPair).zip(&taken);
+                        let appended = ring_pairs.try_for_each(|(part, bytes)| draft.append(part, bytes));
+                        (appended.map(|()| draft), taken)
                     };
-                    if is_quick { append() } else { self.run(append).await }
+                    let appended;
+                    (appended, taken) = if is_quick {
+                        append()
+                    } else {
+                        self.collect_during(self.run(append), device, epoch, parts).await
+                    };
+                    appended
                 }
                 // The state of the leaving shards exists nowhere else, so collect the whole cut even though its
                 // checkpoint has failed.
@@ -295,6 +304,31 @@ impl Checkpointer {
         drop(awaiting);
         *self.open.lock() = None;
         Ok(draft)
+    }
+
+    /// Collects more of a cut until a job has finished. On busy cores, passing work to another thread and back takes as long as
+    /// packing a staging ring, so the next job should get several times that much.
+    async fn collect_during<T>(
+        &self,
+        job: impl Future<Output = T>,
+        device: &Device,
+        epoch: u64,
+        parts: &mut [Collecting],
+    ) -> T {
+        let mut job = pin!(job);
+        while parts.iter().any(|part| !part.whole) && collected_bytes(parts) < AHEAD_BYTES_MAX {
+            tokio::select! {
+                biased;
+                done = &mut job => return done,
+                () = self.staged.notified() => {}
+            }
+            let mut gateway = device.gateway.lock();
+            if !gateway.has_host() {
+                break;
+            }
+            collect(gateway.link(), epoch, parts);
+        }
+        job.await
     }
 
     /// Appends the gateway's records to the draft, and makes the checkpoint durable on this node.
@@ -346,6 +380,17 @@ impl Checkpointer {
         (figures.epoch, figures.bytes, figures.pause) = (epoch, bytes, pause);
         (figures.at, figures.took, figures.failed) = (Some(Instant::now()), took, None);
     }
+}
+
+/// Moves a cut's bytes from the staging rings to their parts.
+fn collect(link: &mut Link, epoch: u64, parts: &mut [Collecting]) {
+    for (ring_pair, part) in parts.iter_mut().enumerate().filter(|(_, part)| !part.whole) {
+        part.whole = link.collect_cut(ring_pair, epoch, &mut part.bytes, COLLECT_BYTES);
+    }
+}
+
+fn collected_bytes(parts: &[Collecting]) -> usize {
+    parts.iter().map(|part| part.bytes.len()).sum()
 }
 
 /// The records that the gateway adds to a cut.
