@@ -279,7 +279,7 @@ struct List {
     u32 tail;
 };
 
-// The header before an actor's state: `Slot` of `kernels/src/cpu/table.rs`.
+// The header before an actor's state: `Slot` of `kernels/src/cpu/table/`.
 //
 // A slot whose `type_id` is 0 has no actor. If its former actor is in the last cut, the slot is *gone* until the next cut, and
 // `handled` holds `slot_gone` and the actor's type. Otherwise it is free.
