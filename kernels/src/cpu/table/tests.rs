@@ -94,6 +94,10 @@ fn memory_stays_flat_while_one_type_takes_the_place_of_another() {
             let slot = table.find(id).or_else(|| table.create(id, type_index)).unwrap();
             unsafe { *state_of(slot).cast::<u64>() = key };
         }
+        // A worker does this in each step.
+        while table.is_growing() {
+            table.grow(0);
+        }
         most.push(table.memory_bytes());
         // Remove nine in ten, from all over the chunks.
         for key in (0..ACTORS).filter(|key| key % 10 != 3) {
@@ -123,7 +127,7 @@ fn actors_come_and_go_while_the_next_index_is_filled() {
     let id = |key: u64| ActorId::new(TypeId(key as u32 % 2 + 1), Key(key));
     let mut slots = HashMap::new();
     let mut steps = 0;
-    for key in 0..400_000 {
+    for key in 0..500_000 {
         let entries = table.index.len();
         slots.insert(key, table.create(id(key), key as usize % 2).unwrap());
         assert!(entries < GRADUAL_FROM || table.index.len() == entries, "a large index was rebuilt at once");
@@ -138,7 +142,7 @@ fn actors_come_and_go_while_the_next_index_is_filled() {
         }
     }
     assert!(steps > 20 && table.index.len() >= 2 * table.len(), "{steps}");
-    assert!((0..400_000).all(|key| table.find(id(key)) == slots.get(&key).copied()));
+    assert!((0..500_000).all(|key| table.find(id(key)) == slots.get(&key).copied()));
     assert_eq!(table.index.occupied(), slots.len());
 }
 

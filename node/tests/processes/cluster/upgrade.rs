@@ -138,8 +138,7 @@ fn a_cluster_of_the_last_release_is_upgraded_node_by_node_while_it_works() {
         let folder = a.folder.clone();
         a.stop();
         let (code, _, stderr) = testkit::run(Command::new(&old).args(["storage", "verify", "--data-dir"]).arg(folder));
-        let cause = if has_state_5 { "version 6 of the cluster's state" } else { "have format 3" };
-        assert!(code != 0 && stderr.contains(cause), "{stderr}");
+        assert!(code != 0 && stderr.contains("have format 4"), "{stderr}");
         testkit::until("its revocation by name", || {
             b.run(&["http", "token", "revoke", "early"]);
             runtime.block_on(admin.revoked()).ok()?.pop()
