@@ -2,7 +2,7 @@
 //!
 //! An open-addressed index of 8-byte entries (a pointer and 16 bits of the hash) leads to slots in slabs, with one slab list per
 //! type. A slot is a 32-byte header followed by the state. Growing the index never moves a slot, so a handler may run on the
-//! state in place meanwhile. A large index keeps serving while [`Table::grow`] fills its successor.
+//! state in place meanwhile. A large index keeps serving while its successor is filled.
 
 mod index;
 mod slab;
