@@ -1,9 +1,10 @@
 //! How long a device pauses for a checkpoint, compared with a memcpy of the changed state.
 //!
 //! The cells have 256 bytes each, and a fraction of them has changed since the last checkpoint. The device is idle before each
-//! checkpoint, so that only states are copied. The memcpy runs in this process just before each checkpoint, between two
-//! contiguous buffers. It runs once into resident memory, and once into memory that the system must first provide, like the
-//! device's first large copy.
+//! checkpoint, so it has no queues to copy. A CPU worker copies the states after the pause, which counts in the time until the
+//! checkpoint is durable. The memcpy shows what copying them during the pause would cost at least. It runs in this process just
+//! before each checkpoint, between two contiguous buffers: once into resident memory, and once into memory that the system must
+//! first provide.
 
 use std::hint::black_box;
 use std::ptr::null_mut;
@@ -21,7 +22,7 @@ const STATE_BYTES: u64 = 256;
 pub async fn run(quick: bool, report: &mut Report) -> Result<(), Failure> {
     report.section(
         "The pause for a checkpoint",
-        "Times are in µs, and ratios are of medians. Budget: 3 × a warm memcpy.",
+        "Times are in µs, and ratios are of medians. The states are copied after the pause. Budget: 10 ms at any size.",
     );
     let (mut rows, mut raw) = (Vec::new(), Vec::new());
     let sizes: &[u64] = if quick { &[1_000] } else { &[100_000, 1_000_000] };
@@ -59,7 +60,7 @@ pub async fn run(quick: bool, report: &mut Report) -> Result<(), Failure> {
             let times_us = [(&pauses, 0.5), (&pauses, 0.99), (&pauses, 1.0), (&warm, 0.5), (&fresh, 0.5), (&took, 0.5)];
             let mut row = vec![thousands(*cells), format!("{percent} %"), times.to_string(), thousands(bytes)];
             row.extend(times_us.map(|(samples, part)| format!("{:.0}", percentile(samples, part))));
-            row.extend([&warm, &fresh].map(|copies| format!("{:.1}", median(&pauses) / median(copies))));
+            row.extend([&warm, &fresh].map(|copies| format!("{:.3}", median(&pauses) / median(copies))));
             rows.push(row);
             raw.push(json!({
                 "cells": cells, "changed_percent": percent, "bytes": bytes, "pauses_us": pauses, "warm_us": warm,
