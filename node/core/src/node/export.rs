@@ -16,7 +16,7 @@ pub(super) type Exporter = std::convert::Infallible;
 /// the node then serves its clients without the export.
 #[cfg(feature = "otlp")]
 pub(super) fn start(config: &Config, router: &Arc<Router>, read: Read) -> Option<Exporter> {
-    use super::start::ids_of;
+    use super::types::ids_of;
     use crate::telemetry::otlp::settings::Settings;
 
     let crate::config::Telemetry { otlp, traced_one_in } = &config.telemetry;

@@ -5,6 +5,8 @@
 //! | the node's environment and storage | `environment.rs` |
 //! | opening the data directory, which may be damaged | `data_directory.rs` |
 //! | startup | `start.rs` |
+//! | checking the actor types | `types.rs` |
+//! | joining the cluster | `join.rs` |
 //! | finding the source file of a node that starts without one | `program.rs` |
 //! | keeping the same devices when GPUs are added or removed | `returning_devices.rs` |
 //! | creating devices and their tasks | `factory.rs` |
@@ -27,11 +29,13 @@ mod environment;
 pub mod export;
 mod factory;
 mod inlet;
+mod join;
 #[doc(hidden)]
 pub mod preflight;
 mod program;
 mod returning_devices;
 mod start;
+mod types;
 mod unfit;
 
 use std::sync::Arc;

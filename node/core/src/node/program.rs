@@ -6,7 +6,8 @@ use ringhold_cluster::jobs::on;
 use ringhold_kernels::registry::Registry;
 use ringhold_wire::wire::program::RevisionSource;
 
-use super::start::{listen, member};
+use super::join::member;
+use super::start::listen;
 use super::{Environment, Error};
 use crate::config::Config;
 use crate::membership::{self, LastView, StoredProgram};

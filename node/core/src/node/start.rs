@@ -1,33 +1,26 @@
 //! Starts a node from its configuration.
 
-use std::collections::BTreeSet;
 use std::io::ErrorKind;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
 use ringhold_cluster::jobs::on;
-use ringhold_cluster::state::{AboutDevice, NodeTypes, Refused, former_type, from_source, handler_code, source_text};
-use ringhold_kernels::id::TypeId;
-use ringhold_kernels::message::payload_bytes_max;
-use ringhold_kernels::outbox::SHARDS;
-use ringhold_kernels::registry::{ActorType, Registry};
-use ringhold_kernels::tenant::Tenant;
-use ringhold_storage::checkpoints::{self, Checkpoints, Mismatch, replica_name};
+use ringhold_cluster::state::Refused;
+use ringhold_kernels::registry::Registry;
 use ringhold_wire::network::{BoxFuture, Network};
-use ringhold_wire::wire::NodeName;
 use serde_json::json;
 use tokio::time::Instant;
 
 use crate::admin::Admin;
 use crate::admin::audit::{Audit, By, Change};
 use crate::config::{self, Config, NodeSettings};
-use crate::device::host::{Devices, Planned, workers};
+use crate::device::Outlet;
+use crate::device::host::{Devices, Planned};
 use crate::device::scrub::Scrubber;
 use crate::device::sharing::Sharing;
-use crate::device::{Outlet, emptied};
 use crate::membership::shards::Shards;
-use crate::membership::{self, Cluster, Inlet, LeftOut, ReplicaStore, Requests};
+use crate::membership::{self, Cluster, Inlet, Requests};
 use crate::messaging::session::Sessions;
 use crate::messaging::{Parts, Router, lanes, load_shedder, traces};
 use crate::migration::Migrator;
@@ -42,10 +35,12 @@ use crate::telemetry::health::report::Reporter;
 use crate::telemetry::{health, metrics};
 
 use super::adopt::DeviceAdopter;
-use super::deploy::{Deployer, Preparer, id_of};
-use super::factory::{self, ByType, DeviceFactory, NewDevice, start_timeout};
+use super::deploy::{Deployer, Preparer};
+use super::factory::{self, DeviceFactory, NewDevice, start_timeout};
 use super::inlet::PeerInlet;
+use super::join::{check_checkpoints, join_cluster, member, name, record_program, spawn_membership_tasks};
 use super::returning_devices::as_they_were;
+use super::types::{by_type, check_actor_types, check_own_types, check_stored_types};
 use super::{ControlGuard, Environment, Error, Node, Storage, export};
 
 impl Node {
@@ -303,21 +298,6 @@ impl Node {
     }
 }
 
-/// Checks that the node can run the registered actor types with this configuration.
-pub(super) fn check_actor_types(config: &Config, registry: &Registry) -> Result<(), Error> {
-    if registry.types().is_empty() {
-        return Err(Error::NoActorTypes);
-    }
-    let most = config.actors.threads_per_actor;
-    if let Some(wide) = registry.types().iter().find(|t| t.schema.threads_per_actor > most) {
-        let threads = wide.schema.threads_per_actor;
-        return Err(Error::TooManyThreads(wide.schema.name.clone(), threads, most));
-    }
-    registry.check_slots(config.queues.slot_bytes)?;
-    warn_of_large_replies(registry, config.queues.slot_bytes);
-    Ok(())
-}
-
 /// Decides which devices the node runs.
 fn plan_devices(
     config: &Config,
@@ -332,65 +312,6 @@ fn plan_devices(
         planned = makers.plan_with(&devices, sharing)?;
     }
     Ok(planned)
-}
-
-/// Checks the stored checkpoints against the configured devices. Returns the stored devices that
-/// the configuration leaves out and, if there are any, the devices to which the remaining ones send messages.
-fn check_checkpoints(config: &Config, storage: &Storage) -> Result<(Vec<LeftOut>, BTreeSet<u16>), Error> {
-    let (mut left_out, mut sends_to) = (Vec::new(), BTreeSet::new());
-    if let Some(store) = &storage.checkpoints {
-        let keeps = |name: &String| (0..config.devices.0.len()).any(|index| config.device_name(index) == *name);
-        let (kept, gone): (Vec<_>, Vec<_>) = store.devices().into_iter().partition(keeps);
-        for name in gone {
-            if !membership::has_run(&storage.control, &name)? {
-                return Err(Error::LeftOut(name));
-            }
-            left_out.push(LeftOut { sends_to: emptied::sends_to(store, &name)?, name });
-        }
-        for name in kept.iter().filter(|_| !left_out.is_empty()) {
-            sends_to.extend(emptied::sends_to(store, name)?);
-        }
-    }
-    Ok((left_out, sends_to))
-}
-
-/// Checks that these types can load the newest checkpoint of a device.
-pub(super) fn check_device_types(
-    store: &Checkpoints,
-    device: &str,
-    registry: &Registry,
-) -> Result<(), checkpoints::Error> {
-    let readable = store.manifests().into_iter().filter(|manifest| manifest.device == device);
-    readable.map(|manifest| manifest.epoch).max().map_or(Ok(()), |epoch| store.check_types(device, epoch, registry))
-}
-
-/// Checks that the node can load the actors of its configured devices.
-fn check_own_types(store: &Checkpoints, registry: &Registry) -> Result<(), Error> {
-    for device in store.devices() {
-        if let Err(why @ checkpoints::Error::Types { .. }) = check_device_types(store, &device, registry) {
-            return Err(why.into());
-        }
-    }
-    Ok(())
-}
-
-/// Checks that the node can load the actors of its configured and its adopted devices.
-fn check_stored_types(registry: &Registry, storage: &Storage) -> Result<(), Error> {
-    let Some(store) = &storage.checkpoints else { return Ok(()) };
-    check_own_types(store, registry)?;
-    let (adopted, before) = membership::adopted_devices(&storage.control, storage.folder.as_ref())?;
-    // A device that could not run here before either must not keep the node from running its others.
-    let could_load = |Mismatch { name, kept, .. }: &Mismatch| {
-        before.as_ref().is_none_or(|node| node.types.get(name) == Some(kept) || node.converts_from(name, *kept))
-    };
-    for number in adopted {
-        if let Err(why) = check_device_types(store, &replica_name(number), registry)
-            && matches!(&why, checkpoints::Error::Types { mismatches, .. } if mismatches.iter().all(could_load))
-        {
-            return Err(why.into());
-        }
-    }
-    Ok(())
 }
 
 /// Binds the node's port, and opens the audit log. Clients are not served before [`open_server`].
@@ -424,92 +345,6 @@ pub(super) async fn listen(
         });
     }
     Ok(server)
-}
-
-/// Founds or joins the cluster, and deletes the checkpoints of devices that the node no longer has, including the
-/// `gone` ones that the configuration leaves out. Returns the numbers of the node's devices.
-async fn join_cluster(
-    config: &Config,
-    storage: &Storage,
-    cluster: &Arc<Cluster>,
-    server: &Server,
-    reporter: &Reporter,
-    gone: Vec<String>,
-) -> Result<Vec<u16>, Error> {
-    let (listens, waits_for) = (server.address(), &reporter.reports().waits_for);
-    let numbers = cluster.start(address(config, listens), listens.port(), waits_for).await?;
-    // The clocks must agree before any device creates a timestamp.
-    cluster.agree_on_time(waits_for).await?;
-    for device in cluster.devices_lost()? {
-        tracing::warn!(device, "this device's actors now belong to another device: it starts empty");
-        if let Some(store) = &storage.checkpoints {
-            store.forget_device(&device)?;
-        }
-    }
-    for device in gone {
-        tracing::info!(device, "removed an empty device that is no longer in the configuration");
-        if let Some(store) = &storage.checkpoints {
-            store.forget_device(&device)?;
-        }
-    }
-    // A node with checkpoints turned off still has its old ones, and must know which devices they belong to
-    // when it uses them again. So it leaves the record unchanged.
-    if storage.checkpoints.is_some() {
-        cluster.keep_devices()?;
-    }
-    if storage.folder.is_some() {
-        // A full disk must not keep the node from serving. The write is retried later.
-        cluster.store_view().await;
-    }
-    Ok(numbers)
-}
-
-/// Spawns the tasks that keep the node in its cluster.
-fn spawn_membership_tasks(
-    config: &Config,
-    storage: &Storage,
-    cluster: &Arc<Cluster>,
-    sessions: &Arc<Sessions>,
-    tasks: &CriticalTasks,
-) {
-    tasks.spawn("maintains the cluster membership", cluster.clone().run());
-    if storage.folder.is_some() {
-        tasks.spawn("stores the node's view of its cluster", cluster.clone().keep_view());
-    }
-    tasks.spawn("compares the clocks of the nodes", cluster.clone().follow_clocks());
-    if config.tls.certificate_file.is_none() && storage.identity.is_followed() {
-        tasks.spawn("renews the node's certificate", cluster.clone().renew_certificate());
-    }
-    tasks.spawn("closes the sessions of clients that may no longer have them", {
-        let sessions = sessions.clone();
-        cluster.clone().end_changed(move |state| {
-            sessions.end_changed(|serial| state.has_revoked(serial), |name| state.tenant_number(name))
-        })
-    });
-}
-
-/// Records the node's source file before a device stores data in its layouts. During an upgrade from a release that keeps no
-/// program, a task records it later.
-async fn record_program(
-    cluster: &Arc<Cluster>,
-    registry: &Arc<Registry>,
-    reporter: &Reporter,
-    tasks: &CriticalTasks,
-) -> Result<(), Error> {
-    if !cluster.keeps_program() {
-        let cluster = cluster.clone();
-        let registry = registry.clone();
-        tasks.spawn("records the node's source file", async move { cluster.record_program(&registry).await });
-        return Ok(());
-    }
-    let waits_for = &reporter.reports().waits_for;
-    waits_for.set("it waits for the cluster to record its source file");
-    tokio::select! {
-        biased;
-        () = cluster.record_program(registry) => waits_for.set(""),
-        why = cluster.dismissed() => return Err(why.into()),
-    }
-    Ok(())
 }
 
 /// Creates the configured devices, without starting them.
@@ -606,114 +441,10 @@ fn reader(router: &Arc<Router>, admin: &Arc<Admin>, pulse: &Arc<Pulse>) -> metri
     Arc::new(move || metrics::read(&router, admin.status(), health::node::report(&router, &pulse)))
 }
 
-/// Warns about types whose replies do not fit in a slot. Such actors accept tells, but every ask that they answer
-/// fails.
-fn warn_of_large_replies(registry: &Registry, slot_bytes: u32) {
-    let room = payload_bytes_max(slot_bytes as usize);
-    for actor in registry.types().iter().filter(|actor| actor.reply_bytes > room) {
-        tracing::warn!(
-            "the replies of actor type `{}` take {} bytes, and a slot of {slot_bytes} bytes holds {room}: every ask fails \
-             until queues.slot_bytes is raised",
-            actor.schema.name,
-            actor.reply_bytes,
-        );
-    }
-}
-
 /// Starts to report the health of a node that is about to start.
 pub fn reporter(config: &Config) -> Result<Reporter, Error> {
     let listen = config.health.listen;
     Reporter::start(listen).map_err(|source| Error::Health { listen: listen.expect("only listening can fail"), source })
-}
-
-/// Returns a type's id for every possible tenant.
-pub(super) fn ids_of(type_id: TypeId) -> impl Iterator<Item = TypeId> {
-    Tenant::all().map(move |tenant| type_id.of_tenant(tenant))
-}
-
-/// Resolves the actor types that the configuration names.
-pub(super) fn by_type(config: &Config, registry: &Registry) -> Result<ByType, Error> {
-    let mut unknown = Vec::new();
-    let mut id = |field: &str, name: &String| {
-        let found = registry.by_name(name).map(|actor| actor.type_id);
-        if found.is_none() {
-            unknown.push(format!("actors.{field} names `{name}`"));
-        }
-        found
-    };
-    let actors = &config.actors;
-    let committed = actors.committed.iter().filter_map(|name| id("committed", name)).flat_map(ids_of).collect();
-    let deadlines = actors.deadlines.iter().filter_map(|(name, span)| Some((id("deadlines", name)?, *span)));
-    let deadlines = deadlines.flat_map(|(id, span)| ids_of(id).map(move |id| (id, span))).collect();
-    let shared = actors.shared.iter().filter_map(|name| id("shared", name)).collect();
-    if unknown.is_empty() {
-        return Ok(ByType { committed, deadlines, shared });
-    }
-    let known: Vec<&str> = registry.types().iter().map(|t| t.schema.name.as_str()).collect();
-    Err(Error::NoSuchType { unknown, known: known.join(", ") })
-}
-
-/// Returns a type's current and former layouts, and the hash of its handler code.
-fn layouts(of: &ActorType) -> impl Iterator<Item = (String, u64)> {
-    let former = of.formers.iter().map(|former| former_type(&of.schema.name, former.layout_hash));
-    former.chain([(of.schema.name.clone(), of.layout_hash), handler_code(&of.schema.name, of.code_hash())])
-}
-
-/// Returns the types with which a node asks for admission.
-pub(super) fn node_types(config: &Config, registry: &Registry) -> NodeTypes {
-    let of_source = registry.source_types().iter().map(|of| from_source(&of.schema.name));
-    let text = registry.source_text().map(|source| source_text(&id_of(source)));
-    NodeTypes {
-        types: registry.types().iter().flat_map(layouts).chain(of_source).chain(text).collect(),
-        committed: config.actors.committed.iter().cloned().collect(),
-    }
-}
-
-/// Creates the node's cluster membership, before it founds or joins a cluster.
-pub(super) fn member(
-    config: &Config,
-    planned: &[Planned],
-    registry: &Registry,
-    storage: &Storage,
-    network: &Arc<dyn Network>,
-    (left_out, sends_to): (Vec<LeftOut>, BTreeSet<u16>),
-) -> Arc<Cluster> {
-    let devices = planned.iter().enumerate().map(|(index, Planned { device, place, .. })| AboutDevice {
-        name: config.device_name(index),
-        kind: device.kind.word().into(),
-        workers: workers(device.workers) as u32,
-        memory_bytes: factory::actors_bytes(config, registry, device),
-        place: place.clone(),
-    });
-    let NodeTypes { types, committed } = node_types(config, registry);
-    Cluster::new(membership::Options {
-        id: storage.node_id.parse::<uuid::Uuid>().map(uuid::Uuid::into_bytes).unwrap_or_default(),
-        node: name(config, &storage.node_id),
-        named: config.node.name.is_some(),
-        zone: config.node.zone.clone().unwrap_or_default(),
-        join: config.node.join.clone(),
-        identity: storage.identity.clone(),
-        network: network.clone(),
-        log: storage.control.clone(),
-        jobs: storage.jobs.clone(),
-        disk: membership::DiskProbe::new(
-            storage.folder.as_ref().map(|folder| folder.path().into()),
-            storage.jobs.clone(),
-        ),
-        types,
-        committed,
-        devices: devices.collect(),
-        left_out,
-        sends_to,
-        fresh: storage.checkpoints.as_ref().is_none_or(|store| store.devices().is_empty()),
-        lease: config.node.lease,
-        shards: SHARDS as u32,
-        data_dir: storage.folder.as_ref().map(|folder| folder.path().into()),
-        held: storage
-            .checkpoints
-            .clone()
-            .map(|store| ReplicaStore::new(store, storage.jobs.clone()).within(storage.folder.as_ref())),
-    })
 }
 
 /// Waits briefly for a port that is in use. A node that has just stopped, in this program or another, frees its port
@@ -725,27 +456,5 @@ async fn until_free(network: &dyn Network, listen: SocketAddr) {
     let in_use = || network.bind(listen).is_err_and(|error| error.kind() == ErrorKind::AddrInUse);
     while listen.port() != 0 && Instant::now() < deadline && in_use() {
         tokio::time::sleep(PAUSE).await;
-    }
-}
-
-/// Returns the address at which other nodes reach this one.
-pub(super) fn address(config: &Config, listens: SocketAddr) -> String {
-    match (&config.node.advertise, listens.ip().is_unspecified()) {
-        (Some(advertised), _) => advertised.clone(),
-        (None, true) => format!("{}:{}", host_name(), listens.port()),
-        (None, false) => listens.to_string(),
-    }
-}
-
-fn host_name() -> String {
-    rustix::system::uname().nodename().to_string_lossy().into_owned()
-}
-
-fn name(config: &Config, node_id: &str) -> NodeName {
-    NodeName {
-        id: node_id.into(),
-        name: config.node.name.clone().unwrap_or_else(host_name),
-        cluster: config.node.cluster.clone(),
-        version: env!("CARGO_PKG_VERSION").into(),
     }
 }
