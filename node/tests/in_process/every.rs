@@ -9,6 +9,7 @@ use ringhold::config::{Config, DeviceKind, Overflow};
 use ringhold::node::Node;
 use ringhold_cluster::state::{Command, Quota};
 use ringhold_wire::tls::{Authority, Permission, Role};
+use ringhold_wire::wire::LETTERS_MAX;
 
 use crate::many::{values, worker};
 use crate::ring::RingDevices;
@@ -99,6 +100,16 @@ async fn check_faults(adjust: fn(&mut Config)) {
     client.tell("the second of two", named::Message::Set { divisor: 0 }).await.unwrap();
     let text = client.step_every(named::Message::Divide, 1, PATIENCE).await.unwrap_err().to_string();
     assert!(text.contains("the second of two") && !text.contains("other"), "{text}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_error_has_the_source_line_even_if_more_actors_fault_than_a_list_of_letters_holds() {
+    let (_node, _, client) = start(|config| config.devices = setup::in_process(&[DeviceKind::Cpu], 1)).await;
+    client.tell_all(0..2 * u64::from(LETTERS_MAX), |_| worker::Message::Set { value: 0 }).await.unwrap();
+    let error = client.step_every(worker::Message::Divide, 1, PATIENCE).await.unwrap_err();
+    let text = error.to_string();
+    assert!(text.starts_with(&format!("`worker` {} did not", error.key().unwrap().0)), "{text}");
+    assert!(text.contains("of the actor's source") && text.contains("at least 1,999 others"), "{text}");
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -222,7 +222,9 @@ impl Client {
 
     /// Returns the key of the failed actor, unless a whole shard has failed, and the error that names it.
     async fn describe(&self, of: &Schema, failures: BroadcastFailures) -> (Option<Key>, Error) {
-        let (key, reason) = (Key::from(failures.key), Reason::from_u8(failures.reason).unwrap_or(Reason::Malformed));
+        let reason = Reason::from_u8(failures.reason).unwrap_or(Reason::Malformed);
+        let fault = self.newest_fault(of.type_id(), &failures, reason).await;
+        let (key, detail) = fault.unwrap_or_else(|| (failures.key.into(), Detail::default()));
         let (key, who) = match key.broadcast_shard() {
             Some(shard) => (None, format!("the `{}` actors in shard {shard}", of.name)),
             None => (Some(key), format!("`{}` {}", of.name, look_up_key(&self.admin(), of, key, None).await)),
@@ -231,20 +233,23 @@ impl Client {
             0 => String::new(),
             others => format!("; at least {} failed too", counted(others, "other")),
         };
-        let why = letter_text(failures.reason, &self.newest_fault(of.type_id(), key, reason).await.unwrap_or_default());
+        let why = letter_text(failures.reason, &detail);
         let text =
             format!("{who} did not handle the message: {why}{others}. `ringhold deadletter list` shows the failures");
         (key, refusal(reason.into(), text))
     }
 
-    /// Looks up an actor's last fault among the newest dead letters, if this client may read them.
-    async fn newest_fault(&self, of: TypeId, key: Option<Key>, reason: Reason) -> Option<Detail> {
-        let actor = ActorId::new(of, key.filter(|_| reason.is_fault())?);
+    /// Looks up the failed actor's last fault among the newest dead letters, if this client may read them. If the tick's other
+    /// faults have displaced it, returns one of those.
+    async fn newest_fault(&self, of: TypeId, failures: &BroadcastFailures, reason: Reason) -> Option<(Key, Detail)> {
+        let actor = reason.is_fault().then(|| ActorId::new(of, failures.key.into()))?;
         let filter = LetterFilter { to_type: Some(of), reason: Some(reason as u8), ..LetterFilter::default() };
         let list = self.admin().within(REPORT_TIMEOUT).dead_letters(&filter, LETTERS_MAX).await.ok()?;
         let own = self.welcome();
-        let found = list.letters.iter().find(|each| each.letter.to() == actor && each.is_from(&own))?;
-        Some(list.detail(found))
+        let mut letters = list.letters.iter().filter(|each| each.is_from(&own));
+        let substitute = letters.clone().next().filter(|_| failures.count > u64::from(LETTERS_MAX));
+        let found = letters.find(|each| each.letter.to() == actor).or(substitute)?;
+        Some((found.letter.to().key, list.detail(found)))
     }
 }
 
