@@ -239,7 +239,9 @@ fn csv_cells<'a>(record: &'a StringRecord, mut raw: &str) -> Result<Cells<'a>, S
             let (end, doubled) = closing_quote(inside).ok_or_else(unbalanced)?;
             let (text, after) = cell.split_at_checked(end - doubled).ok_or_else(unbalanced)?;
             if !after.trim().is_empty() {
-                return Err(unbalanced());
+                return Err(format!(
+                    "cell {number} has text after its closing quote: close the cell with a quote, and write a quote within it as \"\""
+                ));
             }
             (Cow::Borrowed(text), true, end + 2 + after.len())
         } else if let Some(inside) = cell.trim().strip_prefix('"') {

@@ -233,6 +233,7 @@ fn a_mistake_is_named_with_its_line_and_column() {
         ("ann@example.com", "4.91512E+12", "column `id`: `4.91512E+12` has lost digits"),
         ("ann@example.com", "an-address-that-is-much-too-long@example.com", "line 2, column `id`"),
         ("ann@", "\"ann@", "line 2: cell 1 has a quote that is not closed"),
+        ("1250", "\"12\"50", "cell 2 has text after its closing quote"),
         ("1250", " \"1,250\"", "cell 2 has a space before its opening quote"),
         ("ann@", "ann\0@", "line 2 contains a NUL"),
         ("rate\n", "rate\nname,ct,%\n", "line 2, column `cents`: `ct` is not a number"),
