@@ -123,7 +123,9 @@ mod long {
     #[test]
     #[ignore = "long"]
     fn a_fixed_set_of_seeds_passes_and_exercises_everything() {
-        assert_exercised((0..12).flat_map(|seed| assert_passes(plain(seed)).named()));
+        // Only this bias deploys.
+        let deploying = run(2, Options { bias: Some(Bias::Deploys), ..Options::default() });
+        assert_exercised((0..12).map(plain).chain([deploying]).flat_map(|report| assert_passes(report).named()));
     }
 
     /// Seeds that once failed:
