@@ -11,6 +11,8 @@
 //     void log(u32 which, u64 a, u64 b, u64 c);
 //                                 logs a line, if there is room; needed only if the handler uses it, like `timer`
 //     ActorId timer();            makes a timer
+//     template <u32 N = 0> void emit(const R&, const u8* key = nullptr);
+//                                 emits an event; the stored text of the actor's key has N bytes
 //     u64 random();               draws a number: see `random.cuh`
 //
 // and, if the handler uses them, these calls, in which an `ActorId` stands for the right to answer an ask

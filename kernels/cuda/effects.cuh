@@ -148,6 +148,21 @@ struct RunContext {
         }
     }
 
+    // As in `kernels/actor/src/handler/event.rs`.
+    template <u32 N = 0, class R>
+    RH_MEMBER void emit(const R& value, const u8* key = nullptr) {
+        constexpr u32 len = R::size + N + behind_bytes;
+        static_assert(len <= payload_bytes_max, "an event is larger than the slots of the device allow");
+        const ActorId to = make_id(answers_type, key_with_type(Memory::shard_of(header.to_key), 0));
+        Message* message = worker.send(to_away, tell, (Reason)0, to, self(), len, 0);
+        if (message == nullptr) return;
+        store(message->payload(), value);
+        if constexpr (N > 0) {
+            for (u32 i = 0; i < N; i++) message->payload()[R::size + i] = key[i];
+        }
+        write_behind(message->payload() + R::size + N, 0, (u32)tell | N << 24);
+    }
+
     template <class M>
     RH_MEMBER void forward(ActorId to, const M& value) {
         const ActorId who = asker();

@@ -47,8 +47,8 @@ enum Reason : u8 {
     key_collision = 24,
 };
 
-// As in `kernels/actor/src/handler/asker.rs`: the type that answers go to, and the size of the trailer that follows the message of a forwarded
-// ask or the reply in an answer.
+// As in `kernels/actor/src/handler/asker.rs`: the type that answers and events go to, and the size of the trailer that ends
+// a forwarded ask, an answer or an event.
 static constexpr u32 answers_type = ~0u;
 static constexpr u32 behind_bytes = 12;
 RH_FN void write_behind(u8* to, u64 key, u32 word) {

@@ -85,6 +85,10 @@ struct KeyedContext {
         inner.reply(value);
     }
     template <class R>
+    RH_MEMBER void emit(const R& value) {
+        inner.template emit<N>(value, key.v);
+    }
+    template <class R>
     RH_MEMBER void answer(ActorId to, const R& value) {
         inner.answer(to, value);
     }

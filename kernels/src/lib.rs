@@ -32,8 +32,8 @@ pub use cpu::{table, worker};
 pub use ring_kernel::{clock_host, clock_map, cuda, emulated, pump};
 #[doc(hidden)]
 pub use ringhold_actor::{
-    actor, arith, asker, carry, cause, clock, collections, former, histogram, hlc, id, json, log_line, message, outbox,
-    plain, queue, registry, rt, schema, shared, suggest, tenant, text, time, timer, trial, uuid,
+    actor, arith, asker, carry, cause, clock, collections, event, former, histogram, hlc, id, json, log_line, message,
+    outbox, plain, queue, registry, rt, schema, shared, suggest, tenant, text, time, timer, trial, uuid,
 };
 #[doc(hidden)]
 pub use segment::{bell, link, ring, staging, suspects, telemetry, trace};

@@ -19,7 +19,7 @@ pub mod schema;
 mod util;
 mod value;
 
-pub use handler::{actor, asker, cause, log_line, timer, trial};
+pub use handler::{actor, asker, cause, event, log_line, timer, trial};
 pub use id::tenant;
 pub use message::hlc;
 pub use ringhold_macros::{actor, shared};

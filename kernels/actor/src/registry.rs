@@ -1,5 +1,6 @@
 //! The actor types a binary can run.
 
+use std::cmp::Reverse;
 use std::collections::HashMap;
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::panic::{RefUnwindSafe, UnwindSafe};
@@ -11,6 +12,7 @@ use serde::{Deserialize, Serialize};
 use crate::actor::{Actor, Context, Fault, FaultKind, MessageOf};
 use crate::asker::{self, waiting_in};
 use crate::cause::Causes;
+use crate::event;
 use crate::former::Version;
 use crate::handler::random::Dice;
 use crate::id::{ActorId, TypeId, claim_key, fnv1a, reserved};
@@ -42,6 +44,8 @@ pub struct ActorType {
     pub message_bytes: usize,
     /// The size of every reply.
     pub reply_bytes: usize,
+    /// The size of every [event](crate::event), if the type emits any.
+    pub event_bytes: Option<usize>,
     /// See [`Actor::CAN_FAULT`].
     pub can_fault: bool,
     /// See [`Actor::STACK_BYTES`].
@@ -160,6 +164,7 @@ impl ActorType {
             state_bytes: A::State::SIZE + A::KEY.room(A::State::ALIGN),
             message_bytes: A::Message::PAYLOAD_BYTES,
             reply_bytes: A::Reply::SIZE,
+            event_bytes: A::EMITS.then_some(event::payload_bytes(A::Reply::SIZE, A::KEY.bytes())),
             can_fault: A::CAN_FAULT,
             stack_bytes: A::STACK_BYTES,
             cuda_spare_bytes: A::CUDA_SPARE_BYTES,
@@ -337,13 +342,15 @@ pub enum Error {
     StateTooLarge { name: String, bytes: usize },
 }
 
-/// An actor type whose messages are too large for a device's slots, so that none of them could be delivered.
+/// An actor type whose messages or events are too large for a device's slots, so that none of them could be delivered.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("the messages of actor type `{name}` take {bytes} bytes, and a slot of {slot_bytes} bytes holds {room}: {remedy}", remedy = remedy(*bytes))]
+#[error("the {what} of actor type `{name}` take {bytes} bytes, and a slot of {slot_bytes} bytes holds {room}: {remedy}", remedy = remedy(*bytes))]
 pub struct TooLarge {
     /// The type's name.
     pub name: String,
-    /// The size of its messages.
+    /// Either `messages` or `events`.
+    pub what: &'static str,
+    /// The size of each of them.
     pub bytes: usize,
     /// The size of a slot.
     pub slot_bytes: u32,
@@ -508,12 +515,16 @@ impl Registry {
         self.types.iter().map(|t| t.stack_bytes).max().unwrap_or(0)
     }
 
-    /// Checks that the messages of every type fit into slots of this size. All messages of a type have one size.
+    /// Checks that the messages and events of every type fit into slots of this size. The error names the largest.
     pub fn check_slots(&self, slot_bytes: u32) -> Result<(), TooLarge> {
         let room = payload_bytes_max(slot_bytes as usize);
-        match self.types.iter().find(|t| t.message_bytes > room) {
-            Some(t) => Err(TooLarge { name: t.schema.name.clone(), bytes: t.message_bytes, slot_bytes, room }),
-            None => Ok(()),
+        let messages = self.types.iter().map(|of| (of, "messages", of.message_bytes));
+        let events = self.types.iter().filter_map(|of| Some((of, "events", of.event_bytes?)));
+        match messages.chain(events).min_by_key(|(.., bytes)| Reverse(*bytes)) {
+            Some((of, what, bytes)) if bytes > room => {
+                Err(TooLarge { name: of.schema.name.clone(), what, bytes, slot_bytes, room })
+            }
+            _ => Ok(()),
         }
     }
 

@@ -30,7 +30,7 @@ pub fn parts(expr: &Expr) -> Vec<Part<'_>> {
         Repeat(only, _) | MakeId { key: only, .. } | BorrowTemporary(only, _) | Unary(_, only) | Cast(only) => {
             all([&**only])
         }
-        CtxReply(only) | IsSet(only) | IsWaiting(only) | IdKey(only) | IdType(only) => all([&**only]),
+        CtxReply(only) | CtxEmit(only) | IsSet(only) | IsWaiting(only) | IdKey(only) | IdType(only) => all([&**only]),
         Binary(_, a, b) | And(a, b) | Or(a, b) | CtxAnswer { asker: a, reply: b } => all([&**a, b]),
         CtxSend { to, message } | CtxForward { to, message } => all([&**to, message]),
         CtxSendAfter { delay_us, to, message } => all([&**delay_us, to, message]),

@@ -2,6 +2,7 @@
 
 use std::collections::HashMap;
 
+use ringhold_actor::event;
 use ringhold_actor::message::{payload_bytes_max, slot_bytes_for};
 use ringhold_actor::registry::{self, Error, STATE_BYTES_MAX, TYPES_MAX};
 use ringhold_actor::schema::Schema;
@@ -24,6 +25,8 @@ pub struct Declared {
     pub version: u32,
     /// The number and the layout hash of each former version, the newest first.
     pub formers: Vec<(u32, u64)>,
+    /// The size of every event, if it emits any.
+    pub event_bytes: Option<usize>,
 }
 
 pub(crate) fn all(actors: &[Module], problems: &mut Problems) -> Vec<Declared> {
@@ -59,6 +62,12 @@ fn one(actor: &Module, problems: &mut Problems) -> Declared {
             format!("the messages take {bytes} bytes, and the limit is {most}: make the largest variant smaller");
         problems.at(actor.enums[actor.message].ident.span(), message);
     }
+    let event_bytes = actor.emits().then(|| event::payload_bytes(schema.reply.size(), actor.key.bytes() as usize));
+    if let Some(bytes) = event_bytes.filter(|bytes| slot_bytes_for(*bytes).is_none()) {
+        let most = payload_bytes_max(SLOT_BYTES_MAX);
+        let message = format!("the events take {bytes} bytes, and the limit is {most}: make the largest reply smaller");
+        problems.at(actor.enums[actor.reply].ident.span(), message);
+    }
     let before = problems.count();
     let formers = formers::versions(&schema, formers::describe_all(actor, problems));
     if problems.count() == before
@@ -67,5 +76,5 @@ fn one(actor: &Module, problems: &mut Problems) -> Declared {
         formers::report(actor, error, problems);
     }
     let formers = formers.iter().map(|former| (former.version, former.layout_hash)).collect();
-    Declared { schema, version: actor.version, formers }
+    Declared { schema, version: actor.version, formers, event_bytes }
 }

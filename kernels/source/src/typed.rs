@@ -175,7 +175,7 @@ impl Typing<'_> {
                 fits(&type_of(value), loops.iter().rfind(|(of, _)| of == label).map_or(&Ty::Unit, |(_, result)| result))
             }
             Kind::Return(value) => fits(&type_of(value), &self.function.result),
-            Kind::CtxReply(reply) => reply.ty == Ty::Enum(module.reply),
+            Kind::CtxReply(reply) | Kind::CtxEmit(reply) => reply.ty == Ty::Enum(module.reply),
             Kind::CtxSend { to, message }
             | Kind::CtxSendAfter { to, message, .. }
             | Kind::CtxForward { to, message } => to.ty == Ty::ActorId && is_message(message),

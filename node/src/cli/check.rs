@@ -19,7 +19,7 @@ pub fn run(path: &Path, output: Output) -> Result<u8, Failure> {
 }
 
 /// Uses the names of `actor types`.
-fn actor_json(Declared { schema, version, formers }: &Declared) -> Value {
+fn actor_json(Declared { schema, version, formers, event_bytes }: &Declared) -> Value {
     let former = |(version, hash): &(u32, u64)| json!({"version": version, "layout_hash": format!("{hash:016x}")});
     json!({
         "name": schema.name,
@@ -32,13 +32,16 @@ fn actor_json(Declared { schema, version, formers }: &Declared) -> Value {
         "state_bytes": schema.state.size(),
         "message_bytes": schema.message.size(),
         "reply_bytes": schema.reply.size(),
+        "event_bytes": event_bytes,
         "threads_per_actor": schema.threads_per_actor,
     })
 }
 
-/// Returns the smallest `queues.slot_bytes` that holds all messages and replies.
+/// Returns the smallest `queues.slot_bytes` that holds all messages, replies and events.
 fn slot_bytes(actors: &[Declared]) -> Option<usize> {
-    let sizes = actors.iter().map(|actor| actor.schema.message.size().max(actor.schema.reply.size()));
+    let sizes = actors.iter().flat_map(|Declared { schema, event_bytes, .. }| {
+        [schema.message.size(), schema.reply.size(), event_bytes.unwrap_or(0)]
+    });
     slot_bytes_for(sizes.max().unwrap_or(0))
 }
 

@@ -2,7 +2,6 @@
 //! do not fit, tasks that panic, and handlers that do not return.
 
 use std::collections::BTreeSet;
-use std::io::Write;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -15,7 +14,7 @@ use ringhold_wire::tls::{Authority, Role};
 use ringhold_wire::wire::{DeviceState, LetterFilter, Request, Response};
 use tokio::time::timeout;
 
-use crate::setup::{Setup, authority, options, types};
+use crate::setup::{Setup, authority, metrics, options, types};
 use crate::testkit::log::Log;
 use crate::testkit::{self, PATIENCE, eventually};
 
@@ -171,13 +170,7 @@ async fn metrics_count_what_a_client_has_just_done() {
     for key in 0..5 {
         ours.ask(Key(key), counter::Message::Add { amount: 1 }).await.unwrap();
     }
-    let address = node.health_address().unwrap();
-    let text = tokio::task::spawn_blocking(move || {
-        let mut stream = std::net::TcpStream::connect(address).unwrap();
-        stream.write_all(b"GET /metrics HTTP/1.1\r\nhost: here\r\n\r\n").unwrap();
-        std::io::read_to_string(stream).unwrap()
-    });
-    let text = text.await.unwrap();
+    let text = metrics(&node).await;
     assert!(text.starts_with("HTTP/1.1 200 OK\r\ncontent-type: text/plain; version=0.0.4"), "{text}");
     for line in [
         "ringhold_messages_handled_total{device=\"cpu0\"} 5\n",

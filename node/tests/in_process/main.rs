@@ -5,6 +5,7 @@ mod busy;
 mod delivery;
 mod edits;
 mod embedded;
+mod events;
 mod every;
 mod fuzz;
 mod idempotency;

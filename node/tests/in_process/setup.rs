@@ -1,5 +1,6 @@
 //! Starts nodes in this process, and connects to them.
 
+use std::io::Write;
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::SeqCst};
@@ -146,6 +147,17 @@ pub fn options_of(node: &Node, authority: &Authority, tenant: &str, role: Permis
     let issued = Issued { certificate: authority.sign_request(&request, &RealNetwork).unwrap(), key };
     let identity = identity_under(authority.certificate(), Path::new("in memory"), &issued, Role::Client, &RealNetwork);
     Options { ask_deadline: PATIENCE, ..Options::new(node.address().to_string(), identity.unwrap()) }
+}
+
+/// Returns the HTTP response to a request for the node's metrics.
+pub async fn metrics(node: &Node) -> String {
+    let address = node.health_address().unwrap();
+    let text = tokio::task::spawn_blocking(move || {
+        let mut stream = std::net::TcpStream::connect(address).unwrap();
+        stream.write_all(b"GET /metrics HTTP/1.1\r\nhost: here\r\n\r\n").unwrap();
+        std::io::read_to_string(stream).unwrap()
+    });
+    text.await.unwrap()
 }
 
 /// An in-memory store that the test can make full.

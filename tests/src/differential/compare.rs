@@ -28,6 +28,7 @@ pub struct Tally {
     pub faults: u64,
     pub replies: u64,
     pub sends: u64,
+    pub events: u64,
     pub stops: u64,
 }
 
@@ -37,7 +38,20 @@ impl Tally {
         self.faults += other.faults;
         self.replies += other.replies;
         self.sends += other.sends;
+        self.events += other.events;
         self.stops += other.stops;
+    }
+
+    /// Counts one message with this outcome.
+    pub(super) fn count(&mut self, outcome: &Outcome) {
+        self.add(Tally {
+            messages: 1,
+            faults: outcome.fault.is_some().into(),
+            replies: outcome.reply.is_some().into(),
+            sends: outcome.sends.len() as u64,
+            events: outcome.events.len() as u64,
+            stops: outcome.stopped.into(),
+        });
     }
 }
 
@@ -88,7 +102,7 @@ pub fn compare(subject: &Subject, library: &mut Library, index: usize, plan: Pla
             let before = native.clone();
             let native_did = (subject.run)(&mut native, &message, delivery);
             let cpp_did = library.run(index, &mut cpp, &message, delivery);
-            let is_undone = native_did.fault.is_none() || native == before;
+            let is_undone = native_did.fault.is_none() || is_undone(&schema, &before, &native);
             if native_did != cpp_did || native != cpp || !is_undone {
                 let names = TypeNames::of(std::slice::from_ref(&schema));
                 let mut differences = differences(&schema, (&native_did, &native), (&cpp_did, &cpp), &names);
@@ -106,17 +120,17 @@ pub fn compare(subject: &Subject, library: &mut Library, index: usize, plan: Pla
                     differences,
                 }));
             }
-            tally.add(Tally {
-                messages: 1,
-                faults: native_did.fault.is_some().into(),
-                replies: native_did.reply.is_some().into(),
-                sends: native_did.sends.len() as u64,
-                stops: native_did.stopped.into(),
-            });
+            tally.count(&native_did);
             agree_on_what_is_a_message(subject, &schema, library, index, message, &mut random);
         }
     }
     Ok(tally)
+}
+
+/// Returns whether a fault has left the state unchanged. Only an actor without a key's text still takes that of its message.
+pub(super) fn is_undone(schema: &Schema, before: &[u8], after: &[u8]) -> bool {
+    let (fields, key) = before.split_at(schema.state.key_at(schema.key_type()).unwrap_or(before.len()));
+    after == before || key.first() == Some(&0) && after.starts_with(fields)
 }
 
 /// Changes a byte of a message, and checks that both readers accept the result or both reject it.
@@ -161,6 +175,10 @@ pub(super) fn differences(
     note("sends", native.sends.len().to_string(), cpp.sends.len().to_string());
     for (at, (native, cpp)) in native.sends.iter().zip(&cpp.sends).enumerate() {
         note(&format!("send {at}"), sent(native), sent(cpp));
+    }
+    note("events", native.events.len().to_string(), cpp.events.len().to_string());
+    for (at, (native, cpp)) in native.events.iter().zip(&cpp.events).enumerate() {
+        note(&format!("event {at}"), hex(native), hex(cpp));
     }
     values_differ("reply", &reply(native), &reply(cpp), &mut found);
     let state = |bytes: &[u8]| json(&schema.state, bytes, names);

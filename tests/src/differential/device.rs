@@ -11,6 +11,7 @@ use std::time::{Duration, Instant};
 use ringhold_kernels::bell::Bell;
 use ringhold_kernels::cause::Site;
 use ringhold_kernels::emulated::{self, Program};
+use ringhold_kernels::event::Event;
 use ringhold_kernels::hlc::Hlc;
 use ringhold_kernels::id::{ActorId, Key, TypeId};
 use ringhold_kernels::json::TypeNames;
@@ -25,7 +26,7 @@ use ringhold_kernels::segment::{Framing, Segment, SegmentRing, Shape};
 use ringhold_kernels::trial::{Delivery, Outcome, Sent};
 use ringhold_ptx::Module;
 
-use super::compare::{Mismatch, Plan, Tally, differences, hex, json};
+use super::compare::{Mismatch, Plan, Tally, differences, hex, is_undone, json};
 use super::nvrtc::Nvrtc;
 use super::random::Random;
 use super::{Subject, values};
@@ -157,12 +158,14 @@ struct Sequence {
     steps: Vec<(Vec<u8>, Vec<u8>, Option<Outcome>)>,
     /// The final state; `None` if the last message stopped the actor.
     state: Option<Vec<u8>>,
-    /// The expected numbers of answers (including answers to inspects) and of immediate sends.
+    /// The expected numbers of answers (including answers to inspects), of immediate sends and of events.
     answers_due: usize,
     sends_due: usize,
+    events_due: usize,
     /// The answers that arrived, in order.
     answers: Vec<Answer>,
     sends: Vec<(ExitPath, Sent)>,
+    events: Vec<Vec<u8>>,
 }
 
 /// The answer to an ask or an inspect.
@@ -224,17 +227,12 @@ impl Sequence {
             let mut after = before.clone();
             let did = (subject.accepts)(&message).then(|| (subject.run)(&mut after, &message, delivery));
             let has_faulted = did.as_ref().is_some_and(|did| did.fault.is_some());
-            assert!(!has_faulted || after == before, "`{}`: the fault of {} is not undone", schema.name, hex(&message));
+            let is_undone = !has_faulted || is_undone(schema, &before, &after);
+            assert!(is_undone, "`{}`: the fault of {} is not undone", schema.name, hex(&message));
             state = (!did.as_ref().is_some_and(|did| did.stopped)).then(|| (subject.tidy)(&after));
             messages.push((Header::new(Kind::Ask, id, sender, message.len(), Hlc(stamp)), message.clone()));
             if let Some(did) = &did {
-                tally.add(Tally {
-                    messages: 1,
-                    faults: did.fault.is_some().into(),
-                    replies: did.reply.is_some().into(),
-                    sends: did.sends.len() as u64,
-                    stops: did.stopped.into(),
-                });
+                tally.count(did);
             }
             steps.push((before, message, did));
         }
@@ -242,22 +240,26 @@ impl Sequence {
             let payload = (offset as u32).to_le_bytes().to_vec();
             messages.push((Header::new(Kind::Inspect, id, id, payload.len(), Hlc(stamp)), payload));
         }
-        let all = steps.iter().filter_map(|(.., did)| did.as_ref()).flat_map(|did| &did.sends);
+        let outcomes = || steps.iter().filter_map(|(.., did)| did.as_ref());
         Sequence {
             number,
             id,
             state,
             answers_due: messages.len(),
-            sends_due: all.filter(|sent| sent.delay_us == 0).count(),
+            sends_due: outcomes().flat_map(|did| &did.sends).filter(|sent| sent.delay_us == 0).count(),
+            events_due: outcomes().map(|did| did.events.len()).sum(),
             messages,
             steps,
             answers: Vec::new(),
             sends: Vec::new(),
+            events: Vec::new(),
         }
     }
 
     fn waits(&self) -> bool {
-        self.answers.len() < self.answers_due || self.sends.len() < self.sends_due
+        self.answers.len() < self.answers_due
+            || self.sends.len() < self.sends_due
+            || self.events.len() < self.events_due
     }
 
     /// Checks that the device behaved like the native handler.
@@ -265,6 +267,7 @@ impl Sequence {
         let names = TypeNames::of(std::slice::from_ref(schema));
         let mut sends: VecDeque<_> = std::mem::take(&mut self.sends).into();
         let mut answers: VecDeque<_> = std::mem::take(&mut self.answers).into();
+        let mut events = std::mem::take(&mut self.events).into_iter();
         let mismatch = |step: usize, differences: Vec<String>| {
             let (before, message, _) = &self.steps[step];
             Box::new(Mismatch {
@@ -309,6 +312,7 @@ impl Sequence {
                     }
                 }
             }
+            device.events = events.by_ref().take(native.events.len()).collect();
             // These effects are not observable from outside the device.
             (device.stopped, device.replies_extra) = (native.stopped, native.replies_extra);
             device.logged = native.logged.clone();
@@ -317,6 +321,9 @@ impl Sequence {
             }
         }
         let last = self.steps.len() - 1;
+        if let Some(event) = events.next() {
+            return Err(mismatch(last, vec![format!("an event that no handler emits: {}", hex(&event))]));
+        }
         for (came, sent) in sends {
             take(&mut delayed, came, &sent).map_err(|why| mismatch(last, vec![why]))?;
         }
@@ -450,6 +457,9 @@ impl Device {
         let taken = self.link.drain(RING_SLOTS as usize, |header, payload| {
             let at = by_key.get(&header.from().key);
             let sequence = &mut sequences[*at.unwrap_or_else(|| panic!("nobody has sent {header:?}"))];
+            if let Some(Event { value, key }) = Event::read(header, payload) {
+                return sequence.events.push([value, key].concat());
+            }
             let (kind, reason) = (header.kind(), header.reason());
             if !matches!(kind, Some(Kind::Tell | Kind::DeadLetter)) {
                 return sequence.answers.push(Answer { kind, reason, payload: payload.to_vec() });

@@ -19,6 +19,7 @@ const MALFORMED: u32 = u32::MAX;
 const OVERRUN: u32 = u32::MAX - 1;
 const WRONG_TYPE: u32 = u32::MAX;
 const LINE: u32 = u32::MAX - 2;
+const EVENT: u32 = u32::MAX - 3;
 
 /// As in `recorder.cpp`.
 #[repr(C)]
@@ -157,6 +158,7 @@ fn read_effects(mut bytes: &[u8], replies: u32, stopped: bool) -> Outcome {
         let rest = &bytes[(RECORD_HEAD_BYTES + size).next_multiple_of(8)..];
         match message_type {
             0 => outcome.reply = Some(payload),
+            EVENT => outcome.events.push(payload),
             LINE => {
                 let word = |at: usize| u64::from_le_bytes(payload[at..at + 8].try_into().expect("eight bytes"));
                 if outcome.logged.len() < LINES_PER_RUN {

@@ -5,6 +5,7 @@
 
 use std::ptr::NonNull;
 
+use ringhold_kernels::event::Event;
 use ringhold_kernels::hlc::Hlc;
 use ringhold_kernels::id::{ActorId, Key, TypeId};
 use ringhold_kernels::json::TypeNames;
@@ -59,7 +60,7 @@ fn description(of: &ActorType) -> impl PartialEq + std::fmt::Debug {
     let formers: Vec<_> = of.formers.iter().map(|former| (former.version, former.layout_hash)).collect();
     let sizes = [of.state_bytes, of.message_bytes, of.reply_bytes, of.cuda_spare_bytes];
     let texts = (of.module, of.log_lines, &of.causes, of.cuda_types, of.cuda_functions);
-    (&of.schema, of.layout_hash, of.version, formers, sizes, of.can_fault, texts)
+    (&of.schema, of.layout_hash, of.version, formers, sizes, of.event_bytes, of.can_fault, texts)
 }
 
 struct Pair<'a> {
@@ -142,7 +143,10 @@ impl Pair<'_> {
             }
             let count = |kind| native.messages.iter().filter(|(.., header, _)| header.is(kind)).count() as u64;
             let (faults, stops) = (RunResult(native.result).as_fault().is_some().into(), native.flags[1].into());
-            tally.add(Tally { messages: 1, faults, replies: count(Kind::Reply), sends: count(Kind::Tell), stops });
+            let events = native.messages.iter().filter_map(|(.., header, payload)| Event::read(header, payload));
+            let events = events.count() as u64;
+            let sends = count(Kind::Tell) - events;
+            tally.add(Tally { messages: 1, faults, replies: count(Kind::Reply), sends, events, stops });
             let is_own =
                 |header: &Header| header.to().type_id == schema.type_id() && usize::from(header.len) == message.len();
             sent.extend(
@@ -159,6 +163,7 @@ impl Pair<'_> {
         let from_type = if random.chance(40) { TypeId::CLIENT } else { *random.pick(&self.types) };
         let from = ActorId::new(from_type, Key(random.bits() >> random.below(64)));
         let kind = if random.chance(70) { Kind::Ask } else { Kind::Tell };
+        let payload_bytes_max = if random.chance(5) { random.below(40) } else { 4_000 };
         Circumstances {
             header: Header::new(kind, to, from, self.native.message_bytes, Hlc(random.bits() >> 2)),
             number: step as u64 + 1,
@@ -166,7 +171,8 @@ impl Pair<'_> {
             mark,
             hops: random.chance(10).then_some(1),
             is_alone: random.chance(50),
-            payload_bytes_max: if random.chance(5) { random.below(40) } else { 4_000 },
+            // Events always fit, unlike messages and replies.
+            payload_bytes_max: payload_bytes_max.max(self.native.event_bytes.unwrap_or(0)),
         }
     }
 }

@@ -66,7 +66,18 @@ struct Recorder {
     RECORDER_FN void stop() { stopped = 1; }
     RECORDER_FN rh::ActorId timer() { return rh::make_timer(stamp, timers++); }
 
-    // Lines are records of a type of their own.
+    // Events are records of a type of their own. The key follows the value.
+    template <rh::u32 N = 0, class R>
+    RECORDER_FN void emit(const R& value, const rh::u8* key = nullptr) {
+        if (rh::u8* at = take(32 + R::size + N)) {
+            rh::put<rh::u32>(at, R::size + N);
+            rh::put<rh::u32>(at + 4, 0xfffffffcu);
+            store(at + 32, value);
+            for (rh::u32 i = 0; i != N; i++) at[32 + R::size + i] = key[i];
+        }
+    }
+
+    // So are lines.
     RECORDER_FN void log(rh::u32 which, rh::u64 a, rh::u64 b, rh::u64 c) {
         if (rh::u8* at = take(64)) {
             rh::put<rh::u32>(at, 32);

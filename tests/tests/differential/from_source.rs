@@ -34,6 +34,12 @@ fn askers_timers_logs_and_calls_are_the_same() {
 }
 
 #[test]
+fn events_are_the_same() {
+    let tally = compare(include_str!("events.rs"), &super::emitters(), 1_000);
+    assert!(tally.faults > 300 && tally.events > 3_000, "{tally:?}");
+}
+
+#[test]
 fn mathematical_functions_are_the_same() {
     let tally = compare(include_str!("formulas.rs"), &[Subject::of::<formulas::formulas::Actor>()], 4_000);
     assert!(tally.faults == 0 && tally.replies > 5_000, "{tally:?}");

@@ -1,4 +1,5 @@
-//! An actor behaves the same natively, as C++ and from a source file: state, replies, sends and faults are identical to the byte.
+//! An actor behaves the same natively, as C++ and from a source file: state, replies, sends, events and faults are identical to the
+//! byte.
 //!
 //! To run more programs, or to repeat one:
 //! `RINGHOLD_PROGRAMS=1000 RINGHOLD_PROGRAM_SEED=7 cargo test --workspace --test differential random_programs -- --include-ignored`.
@@ -10,6 +11,8 @@ mod checks;
 mod corners;
 #[allow(clippy::all, unused)]
 mod effects;
+#[allow(clippy::all, unused)]
+mod events;
 #[allow(clippy::all, unused)]
 mod formulas;
 mod from_source;
@@ -166,6 +169,21 @@ fn text_keys_are_the_same_in_cpp() {
     assert!(tally.faults > 300 && tally.sends > 1_000 && tally.stops > 100, "{tally:?}");
 }
 
+fn emitters() -> [Subject; 3] {
+    [Subject::of::<events::plane::Actor>(), Subject::of::<events::order::Actor>(), Subject::of::<events::grid::Actor>()]
+}
+
+#[test]
+fn events_are_the_same_in_cpp() {
+    let subjects = emitters();
+    let mut library = Library::compile(&subjects.each_ref(), &[], "-O2").unwrap_or_else(|error| panic!("{error}"));
+    for (index, subject) in subjects.iter().enumerate() {
+        let plan = Plan { sequences: 1_000, messages_max: 8, seed: 1 };
+        let tally = compare(subject, &mut library, index, plan).unwrap_or_else(|mismatch| panic!("{mismatch}"));
+        assert!(tally.faults > 100 && tally.events > 1_000, "{tally:?}");
+    }
+}
+
 #[test]
 fn mathematical_functions_are_the_same_in_cpp() {
     let formulas = Subject::of::<formulas::formulas::Actor>();
@@ -224,6 +242,7 @@ fn the_code_for_a_gpu_does_the_same() {
     let own: Vec<Subject> = own
         .into_iter()
         .chain(undone())
+        .chain(emitters())
         .chain([Subject::of::<items::items::Actor>(), Subject::of::<times::times::Actor>()])
         .chain([Subject::of::<keyed::keyed::Actor>(), Subject::of::<checks::checks::Actor>()])
         .collect();
@@ -275,6 +294,7 @@ fn every_actor_written_by_hand_is_the_same_in_a_ring_kernel() {
     subjects.push(Subject::of::<corners::corners::Actor>());
     subjects.push(Subject::of::<wide::wide::Actor>());
     subjects.extend(undone());
+    subjects.extend(emitters());
     subjects.push(Subject::of::<items::items::Actor>());
     subjects.push(Subject::of::<keyed::keyed::Actor>());
     let subjects: Vec<&Subject> = subjects.iter().collect();

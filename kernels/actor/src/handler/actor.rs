@@ -39,6 +39,8 @@ pub trait Actor: Send + Sync + 'static {
     const CUDA_SPARE_BYTES: usize = 0;
     /// The version of the layout. Increase it when the state, messages or replies change.
     const VERSION: u32 = 1;
+    /// Whether its code emits events. A slot must then hold its replies as events.
+    const EMITS: bool = false;
     /// The texts of the lines that its handler logs.
     const LOG_LINES: &'static [&'static str] = &[];
     /// Its handler's explicit checks.
@@ -101,7 +103,7 @@ pub enum FaultKind {
     KeyCollision = 4,
 }
 
-/// A handler's interface for replying, sending and logging. No method blocks or fails.
+/// A handler's interface for replying, sending, emitting and logging. No method blocks or fails.
 pub struct Context<'a> {
     /// The header of the running message. Its receiver is this actor.
     header: &'a Header,
@@ -214,6 +216,14 @@ impl<'a> Context<'a> {
     /// Answers an asker, whichever actor it asked. Only the first answer counts.
     pub fn answer<A: Actor>(&mut self, asker: Asker<A>, reply: A::Reply) {
         self.outbox.serve(self.header.to(), asker.id(), A::TYPE, &reply.to_bytes());
+    }
+
+    /// Emits an [event](crate::event), which is a value of this actor's `Reply`. The event answers no ask.
+    #[inline(always)]
+    pub fn emit<R: Plain>(&mut self, event: R) {
+        let room = self.outbox.reserve_event(self.header.to(), R::SIZE, self.key);
+        // SAFETY: the room has the size of the value.
+        unsafe { event.write(room.as_mut_ptr()) };
     }
 
     /// Sends a message. This call never fails: an undeliverable message goes to the dead-letter queue.

@@ -216,7 +216,8 @@ pub fn read_answer<'a>(header: &Header, payload: &'a [u8]) -> Option<(Header, &'
 }
 
 impl Header {
-    /// Returns whether this is for the gateway of the device that owns the shard, rather than for an actor: see [`read_answer`].
+    /// Returns whether this is for the gateway of the device that owns the shard, rather than for an actor: see [`read_answer`]
+    /// and [`crate::event`].
     pub fn is_for_gateway(&self) -> bool {
         self.to().type_id == ANSWERS
     }

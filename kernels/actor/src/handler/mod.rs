@@ -7,6 +7,7 @@ pub mod actor;
 pub mod arith;
 pub mod asker;
 pub mod cause;
+pub mod event;
 pub(crate) mod journal;
 pub mod log_line;
 #[doc(hidden)]

@@ -140,7 +140,7 @@ pub struct Outbox {
     pub others: Vec<Queue>,
     /// Answers, for the node.
     pub replies: Queue,
-    /// Messages to actors on other devices, and dead letters. The node takes them.
+    /// Messages to actors on other devices, events and dead letters. The node takes them.
     pub away: Queue,
     /// Messages to actors of shards that are moving.
     pub parked: Queue,

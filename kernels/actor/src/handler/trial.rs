@@ -8,6 +8,7 @@ use std::sync::LazyLock;
 
 use crate::actor::{Actor, Context, Fault, MessageOf};
 use crate::asker::read_answer;
+use crate::event::Event;
 use crate::handler::random::Dice;
 use crate::hlc::Hlc;
 use crate::id::{ActorId, TypeId, claim_key};
@@ -56,6 +57,8 @@ pub struct Outcome {
     pub stopped: bool,
     /// Replies to asks of other actors or earlier messages, made with `ctx.answer`.
     pub answers: Vec<Vec<u8>>,
+    /// The emitted events, in order. Each is a reply, followed by the stored text of the actor's key.
+    pub events: Vec<Vec<u8>>,
     /// The logged lines, even if the run ended in a fault.
     pub logged: Vec<LogLine>,
 }
@@ -178,8 +181,13 @@ pub fn skipped(why: impl Display) {
 fn record(mut outbox: Outbox) -> Outcome {
     let mut sends: Vec<(u64, Sent)> = Vec::new();
     let (mut reply, mut answers) = (None, Vec::new());
+    let mut events = Vec::new();
     for (queue, dead) in [(&mut outbox.here, false), (&mut outbox.away, true)] {
         queue.drain(|header, payload| {
+            if let Some(Event { value, key }) = Event::read(header, payload) {
+                events.push([value, key].concat());
+                return true;
+            }
             if let Some((answer, reply)) = read_answer(header, payload).filter(|_| header.is_for_gateway()) {
                 answers.extend(answer.is(Kind::Reply).then(|| reply.to_vec()));
                 return true;
@@ -207,6 +215,7 @@ fn record(mut outbox: Outbox) -> Outcome {
         sends: sends.into_iter().map(|(_, sent)| sent).collect(),
         reply,
         answers,
+        events,
         replies_extra: outbox.replies_unasked as u32,
         stopped: outbox.done.any(RunFlags::STOPPED),
         logged: outbox.logged,

@@ -185,6 +185,7 @@ services! {
     Reply => reply,
     TakeAsker => take_asker,
     Answer => answer,
+    Emit => emit,
     OwnType => own_type,
     SenderType => sender_type,
     Random => random,
@@ -326,6 +327,14 @@ unsafe extern "C" fn answer(frame: &mut Frame, key: u64, type_id: u64, asked: u6
     // SAFETY: see the module.
     let ((header, outbox), reply) = unsafe { (frame.parts(), from_raw_parts(reply, bytes)) };
     outbox.serve(header.to(), id(key, type_id), TypeId(asked as u32), reply);
+}
+
+unsafe extern "C" fn emit(frame: &mut Frame, own: &Layout, value: *const u8, bytes: usize) {
+    // SAFETY: see the module. A state is followed by its key.
+    let ((header, outbox), value, key) = unsafe {
+        (frame.parts(), from_raw_parts(value, bytes), from_raw_parts(frame.state.add(own.state_bytes), own.key_bytes))
+    };
+    outbox.reserve_event(header.to(), bytes, key).copy_from_slice(value);
 }
 
 extern "C" fn own_type(header: &Header, outbox: &Outbox) -> u64 {

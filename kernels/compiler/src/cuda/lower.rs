@@ -404,6 +404,11 @@ impl<'a> Lower<'a> {
                 self.put(format!("{}->reply({});", self.the_context(), reply.text));
                 Value::unit()
             }
+            ExprKind::CtxEmit(event) => {
+                let event = self.expr(event)?;
+                self.put(format!("{}->emit({});", self.the_context(), event.text));
+                Value::unit()
+            }
             ExprKind::CtxSend { to, message } => self.send("send(0ull, ", None, to, message)?,
             ExprKind::CtxSendAfter { delay_us, to, message } => self.send("send(", Some(&**delay_us), to, message)?,
             ExprKind::CtxForward { to, message } => self.send("forward(", None, to, message)?,

@@ -18,7 +18,7 @@ const LINES_MAX: usize = 4096;
 /// The number of counter bits in a stamp: `LOGICAL_BITS` in `kernels/actor/src/message/hlc.rs`.
 const LOGICAL_BITS: i128 = 12;
 
-const CONTEXT_OFFERS: &str = "`id()`, `key()`, `sender()`, `time()`, `now_us()`, `now()`, `random()`, `random_uniform()`, `random_normal()`, `reply(reply)`, `send(id, message)`, `send_after(delay_us, id, message)`, `forward(id, message)`, `asker()`, `answer(asker, reply)`, `timer()`, `log(text, values)`, `stop()`, and `threads(range)` for a wide actor's loops";
+const CONTEXT_OFFERS: &str = "`id()`, `key()`, `sender()`, `time()`, `now_us()`, `now()`, `random()`, `random_uniform()`, `random_normal()`, `reply(reply)`, `send(id, message)`, `send_after(delay_us, id, message)`, `forward(id, message)`, `asker()`, `answer(asker, reply)`, `emit(event)`, `timer()`, `log(text, values)`, `stop()`, and `threads(range)` for a wide actor's loops";
 
 impl Checker<'_, '_> {
     /// The context parameter, where `e` is its name.
@@ -49,12 +49,8 @@ impl Checker<'_, '_> {
                 times::from_micros(BuiltinType::Timestamp, micros, at)
             }
             "stop" => self.context_value(call, Type::Unit, at, || ExprKind::CtxStop),
-            "reply" => {
-                let reply = self.world.types.get("Reply").copied().map_or(Type::Error, Type::from);
-                let mut arguments = self.fixed_arguments(args, &[("reply", reply)], name);
-                let Some(reply) = arguments.pop() else { return Node::error(at) };
-                Node::new(Type::Unit, at, move |f| ExprKind::CtxReply(reply.boxed(f)))
-            }
+            "reply" => self.with_reply(call, "reply", at, ExprKind::CtxReply),
+            "emit" => self.with_reply(call, "event", at, ExprKind::CtxEmit),
             "send" if self.has_count(args, &["id", "message"], name) => {
                 let to = self.addressee(&args[0]);
                 let message = self.message(&args[1]);
@@ -95,6 +91,20 @@ impl Checker<'_, '_> {
                 Node::error(at)
             }
         }
+    }
+
+    /// Checks a method whose only argument is this module's `Reply`.
+    fn with_reply(
+        &mut self,
+        call: &ExprMethodCall,
+        parameter: &str,
+        at: At,
+        kind: fn(Box<ir::Expr>) -> ExprKind,
+    ) -> Node {
+        let reply = self.world.types.get("Reply").copied().map_or(Type::Error, Type::from);
+        let mut arguments = self.fixed_arguments(&call.args, &[(parameter, reply)], &call.method);
+        let Some(reply) = arguments.pop() else { return Node::error(at) };
+        Node::new(Type::Unit, at, move |f| kind(reply.boxed(f)))
     }
 
     fn now_us(&mut self, call: &ExprMethodCall, at: At) -> Node {

@@ -305,7 +305,7 @@ impl<'b, 'f, 'w, 'a> Rules<'b, 'f, 'w, 'a> {
                     "cannot draw random numbers in a parallel loop: call `ctx.random()` before the loop, and mix the index into it",
                 );
             }
-            ExprKind::CtxReply(reply) => {
+            ExprKind::CtxReply(reply) | ExprKind::CtxEmit(reply) => {
                 self.expr(reply);
                 self.acts(at);
             }

@@ -364,6 +364,7 @@ impl Emitter<'_> {
             }
             ExprKind::CtxNow => self.context_method("now", [], span),
             ExprKind::CtxReply(reply) => self.context_method("reply", [&**reply], span),
+            ExprKind::CtxEmit(event) => self.context_method("emit", [&**event], span),
             ExprKind::CtxSend { to, message } => self.context_method("send", [&**to, message], span),
             ExprKind::CtxSendAfter { delay_us, to, message } => {
                 self.context_method("send_after", [&**delay_us, to, message], span)

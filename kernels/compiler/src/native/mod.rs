@@ -175,6 +175,11 @@ fn actor(module: &Module, plan: &Plan) -> TokenStream {
     let (cuda_types, cuda_functions) = (source.types, source.functions);
     let (stack_bytes, slot_spare_bytes) = (large::stack_bytes(module) as usize, source.slot_spare_bytes as usize);
     let number = Literal::u32_suffixed(type_number(name));
+    let emits = module.emits().then(|| {
+        quote!(
+            const EMITS: bool = true;
+        )
+    });
     let log_lines = (!module.log_lines.is_empty()).then(|| {
         let lines = &module.log_lines;
         quote!(const LOG_LINES: &'static [&'static str] = &[#(#lines),*];)
@@ -213,6 +218,7 @@ fn actor(module: &Module, plan: &Plan) -> TokenStream {
             const THREADS_PER_ACTOR: u32 = #threads_per_actor;
             const STACK_BYTES: usize = #stack_bytes;
             const CUDA_SPARE_BYTES: usize = #slot_spare_bytes;
+            #emits
             #log_lines
             const CHECKS: &'static [::ringhold::rt::Check] = &[#(#checks),*];
             #version

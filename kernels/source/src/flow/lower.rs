@@ -297,6 +297,7 @@ impl Lowering<'_> {
                 None
             }
             Kind::CtxReply(_)
+            | Kind::CtxEmit(_)
             | Kind::CtxSend { .. }
             | Kind::CtxSendAfter { .. }
             | Kind::CtxForward { .. }

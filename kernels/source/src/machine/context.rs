@@ -222,6 +222,15 @@ impl<'m> Builder<'_, 'm> {
         })
     }
 
+    pub fn emit_event(&mut self, event: &'m Expr) -> Option<Val> {
+        let (value, shape) = (self.expr(event)?, self.shape(&event.ty));
+        self.encode_outgoing((&value, &shape, shape.bytes as usize), None, |this, buffer| {
+            let own = this.symbol(Symbol::Layout(this.actor.index));
+            let arguments = [this.frame_pointer(), own, buffer, this.word(shape.bytes as usize)];
+            this.call(Service::Emit, &arguments);
+        })
+    }
+
     pub fn send(
         &mut self,
         sending: Sending,

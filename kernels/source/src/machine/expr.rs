@@ -123,6 +123,7 @@ impl<'m> Builder<'_, 'm> {
             K::CtxNow => self.now(),
             K::CtxRandom => self.random(),
             K::CtxReply(reply) => return self.reply(reply),
+            K::CtxEmit(event) => return self.emit_event(event),
             K::CtxSend { to, message } => return self.send(Sending::Now, None, to, message),
             K::CtxSendAfter { delay_us, to, message } => return self.send(Sending::Later, Some(delay_us), to, message),
             K::CtxForward { to, message } => return self.send(Sending::Forward, None, to, message),

@@ -94,6 +94,7 @@ pub fn compile(
             version: module.version,
             formers: formers::describe_all(module, problems),
             module: plain_name(&module.ident),
+            event_bytes: declared.event_bytes,
             can_fault: module.functions[module.handle].can_fault,
             stack_bytes: stack_bytes as usize,
             cuda_spare_bytes: source.slot_spare_bytes as usize,

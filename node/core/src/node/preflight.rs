@@ -145,7 +145,7 @@ fn threads(config: &Config, registry: &Registry) -> Option<Problem> {
 fn slots(config: &Config, registry: &Registry) -> Option<Problem> {
     let slot_bytes = config.queues.slot_bytes;
     let error = registry.check_slots(slot_bytes).err()?;
-    let rule = "slots that hold the messages of every actor type";
+    let rule = "slots that hold the messages and events of every actor type";
     Some(problem("queues.slot_bytes", slot_bytes, rule, error.to_string()))
 }
 

@@ -45,6 +45,25 @@ fn a_valid_file_is_summarised_with_the_layouts_of_the_macro() {
 }
 
 #[test]
+fn a_slot_must_hold_an_event_with_its_key_and_trailer() {
+    let source = |items: usize, statement: &str| {
+        let reply = format!("pub enum Reply {{ Read {{ amounts: [u32; {items}] }} }}\n    pub fn handle");
+        let source = METERS.replace("actor]", "actor(key = Text<9>)]").replace("pub fn handle", &reply);
+        source.replace("state.total += 1", &format!("_ctx.{statement}(Reply::Read {{ amounts: [1; {items}] }})"))
+    };
+    let sizes = |source| {
+        let found = check(source, &["--json"]).ends(0).json();
+        let meter = &found["actors"][0];
+        (meter["event_bytes"].as_u64(), found["slot_bytes"].as_u64(), meter["layout_hash"].clone())
+    };
+    let (event_bytes, slot_bytes, layout) = sizes(source(9, "reply"));
+    assert_eq!((event_bytes, slot_bytes), (None, Some(128)));
+    assert_eq!(sizes(source(9, "emit")), (Some(40 + 9 + 12), Some(256), layout));
+    assert_eq!(sizes(source(8, "emit")).1, Some(128));
+    assert_refused(source(753, "emit"), "invalid_source", "the events take 3037 bytes, and the limit is 3036");
+}
+
+#[test]
 fn a_problem_is_shown_with_its_line_a_caret_and_the_remedy() {
     let source = METERS.replace("state.total += 1;", "let sum: u64; state.total = sum; // \x1b[2J");
     let expected = "error: meters.rs has 1 problem

@@ -132,6 +132,7 @@ pub fn all_features() -> Vec<String> {
             "send",
             "send other",
             "reply",
+            "emit",
             "stop",
             "threads",
         ]

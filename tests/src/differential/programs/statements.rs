@@ -222,7 +222,11 @@ impl Generator {
             return self.assignment(depth);
         }
         match self.random.below(10) {
-            0..=2 => self.reply(),
+            0 | 1 => self.reply(),
+            2 => {
+                self.note("emit");
+                self.in_context_argument(|this| format!("ctx.emit({});", this.expr(&Type::Enum(3), 3)))
+            }
             3..=5 => self.send(depth),
             6 | 7 => {
                 self.note("send other");

@@ -5,6 +5,7 @@ use std::borrow::Cow;
 use super::{LATER_ONE_IN, Outbox, RunFlags, TRACED_PER_MS, Timer};
 use crate::actor::{Actor, MessageOf};
 use crate::asker::{self, TRAILER_BYTES};
+use crate::event;
 use crate::hlc::Hlc;
 use crate::id::{ActorId, TypeId};
 use crate::message::{HEADER_BYTES, Header, Kind, Reason};
@@ -66,6 +67,23 @@ impl Outbox {
         self.done = self.done | RunFlags::REPLIED;
         let stamp = self.next_stamp();
         Some(payload_of(put_header(&mut self.replies, Kind::Reply, asked.from(), asked.to(), bytes, stamp)))
+    }
+
+    /// Begins an event, and returns the zeroed room for its value. `key` is the stored text of the emitter's key.
+    #[inline(always)]
+    pub(crate) fn reserve_event(&mut self, from: ActorId, value_bytes: usize, key: &[u8]) -> &mut [u8] {
+        let bytes = event::payload_bytes(value_bytes, key.len());
+        assert!(bytes <= self.payload_bytes_max, "a node refuses a type whose events exceed its slots");
+        let stamp = self.next_stamp();
+        let at = payload_of(put_header(&mut self.away, Kind::Tell, event::receiver(from), from, bytes, stamp));
+        // SAFETY: there is room for the padded payload, and all of it is written before the slice is made.
+        let payload = unsafe {
+            at.write_bytes(0, bytes.next_multiple_of(8));
+            std::slice::from_raw_parts_mut(at, bytes)
+        };
+        let (value, suffix) = payload.split_at_mut(value_bytes);
+        event::write_suffix(suffix, key);
+        value
     }
 
     /// Handles a reply that is unasked, too large, or for a forwarded ask.

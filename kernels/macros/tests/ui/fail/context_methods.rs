@@ -17,6 +17,7 @@ pub mod probe {
         ctx.send(ctx.id());
         ctx.send(ctx.id(), 5);
         ctx.send_after(1i64, ctx.id(), Message::Read);
+        ctx.emit(Message::Read);
     }
 }
 

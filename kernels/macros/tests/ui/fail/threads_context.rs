@@ -23,6 +23,7 @@ pub mod probe {
     pub fn handle(state: &mut State, message: Message, ctx: &mut Context) {
         for i in ctx.threads(0..8) {
             ctx.reply(Reply::Total { total: 0 });
+            ctx.emit(Reply::Total { total: 0 });
             ctx.send(ctx.id(), Message::Read);
             ctx.send_after(5, ctx.sender(), Message::Read);
             ctx.stop();

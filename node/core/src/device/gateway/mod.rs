@@ -33,6 +33,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use ringhold_kernels::event::Event;
 use ringhold_kernels::hlc::Hlc;
 use ringhold_kernels::link::{Link, Reading, Refused};
 use ringhold_kernels::message::{Header, Kind, Reason, split_first};
@@ -93,6 +94,8 @@ pub struct DeviceGateway {
     pending: PendingAsks,
     dropped: DroppedAsks,
     sorter: LetterSorter,
+    /// The number of events that had no consumer. It includes events that a new host has emitted again.
+    events_discarded: u64,
     oversized: oversized::Oversized,
     /// The limit on asks in the device: as many as the part of an egress ring that is reserved for answers.
     asks_max: usize,
@@ -145,6 +148,7 @@ impl DeviceGateway {
             pending: PendingAsks { records, failures: Failures::new(registry.clone()), ..PendingAsks::default() },
             dropped: DroppedAsks::default(),
             sorter: LetterSorter::new(registry.clone()),
+            events_discarded: 0,
             oversized: Default::default(),
             lanes: DeviceLanes::default(),
             asks_max: (shape.egress_slots / 2) as usize,
@@ -426,9 +430,13 @@ impl DeviceGateway {
     /// Collects the device's output. Returns how many messages there were.
     pub fn collect(&mut self, out: &mut Outcome) -> usize {
         let first = out.letters.len();
-        let DeviceGateway { link, journal, pending, moving, sorter, poison, .. } = self;
+        let DeviceGateway { link, journal, pending, moving, sorter, poison, events_discarded, .. } = self;
         let moving = moving.as_ref();
         let collected = link.drain_ring_pairs(COLLECT_MAX, |ring, in_ring, header, payload| {
+            if Event::read(header, payload).is_some() {
+                *events_discarded += 1;
+                return;
+            }
             if header.is(Kind::Error) || header.is(Kind::DeadLetter) {
                 let explained = pending.failures.explain(header, payload).map(|error| vec![error]);
                 let sorting = Sorting { journal, pending, poison, ring, in_ring };
@@ -570,6 +578,10 @@ impl DeviceGateway {
 
     pub fn readings(&self) -> Vec<Reading> {
         self.link.read()
+    }
+
+    pub fn events_discarded(&self) -> u64 {
+        self.events_discarded
     }
 
     pub fn unhandled(&self) -> &BTreeMap<Reason, u64> {

@@ -407,6 +407,9 @@ const FIGURES: &[Metric<DeviceFigures>] = &[
     worst("dead_letter_quota_ratio", None, "The largest share of `dead_letter_bytes` that a tenant uses", |d| {
         Some(d.durable_letters.1)
     }),
+    counter("events_discarded", "Events that handlers emitted while their type had no consumer", |d| {
+        count(d.events_discarded)
+    }),
     worst("message_age", Some(Unit::Seconds), "Age of the oldest message that a worker is handling", |d| {
         Some(d.oldest_us as f64 / 1e6)
     }),

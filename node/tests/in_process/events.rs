@@ -1,0 +1,86 @@
+//! Actors that emit events, on a node.
+
+use ringhold::Key;
+use ringhold::client::{Client, Code};
+use ringhold::config::DeviceKind;
+use ringhold_wire::tls::Role;
+
+use crate::setup::{Setup, authority, in_process, metrics, options, types};
+
+#[ringhold::actor]
+pub mod plane {
+    pub struct State {
+        pub flights: u32,
+    }
+
+    pub enum Message {
+        /// Faults without seats.
+        Departed { delay: u32, seats: u32 },
+    }
+
+    pub enum Reply {
+        Flights { count: u32 },
+        Late { minutes: u32 },
+    }
+
+    pub fn handle(state: &mut State, message: Message, ctx: &mut Context) {
+        let Message::Departed { delay, seats } = message;
+        ctx.emit(Reply::Late { minutes: delay });
+        ctx.emit(Reply::Late { minutes: delay / seats });
+        state.flights += 1;
+        let asker = ctx.asker();
+        ctx.answer(asker, Reply::Flights { count: state.flights });
+    }
+}
+
+/// Its messages and replies fit into a slot of the default size.
+#[ringhold::actor(key = Text<40>)]
+pub mod beacon {
+    pub struct State {}
+
+    pub enum Message {
+        Flash,
+    }
+
+    pub enum Reply {
+        Flashed { at: u64 },
+    }
+
+    pub fn handle(_state: &mut State, _message: Message, ctx: &mut Context) {
+        ctx.emit(Reply::Flashed { at: ctx.now_us() });
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn events_without_a_consumer_are_counted_and_answer_no_ask() {
+    for committed in [vec![], vec!["plane".to_owned()]] {
+        let authority = authority();
+        let mut setup = Setup::new(1, &authority, types![plane::Actor]);
+        setup.config.devices = in_process(&[DeviceKind::Cpu], 2);
+        setup.config.actors.committed = committed;
+        setup.config.health.listen = Some("127.0.0.1:0".parse().unwrap());
+        let node = setup.start().await;
+        let client = Client::connect(options(&node, &authority, Role::Client).with::<plane::Actor>()).await.unwrap();
+        for key in 0..10 {
+            let fault = client.ask(Key(key), plane::Message::Departed { delay: 7, seats: 0 }).await.unwrap_err();
+            assert_eq!(fault.code(), Code::FaultDivisionByZero);
+            let reply = client.ask(Key(key), plane::Message::Departed { delay: 7, seats: 1 }).await;
+            assert_eq!(reply.unwrap(), plane::Reply::Flights { count: 1 });
+        }
+        // Each answer has left the device after its handler's events.
+        let text = metrics(&node).await;
+        assert!(text.contains("ringhold_events_discarded_total{device=\"cpu0\"} 20\n"), "{text}");
+    }
+}
+
+#[tokio::test]
+async fn a_type_whose_events_fit_no_slot_is_refused_at_the_start() {
+    let mut setup = Setup::new(1, &authority(), types![plane::Actor, beacon::Actor]);
+    assert_eq!(
+        setup.try_start().await.err().expect("it does not start").to_string(),
+        "the events of actor type `beacon` take 68 bytes, and a slot of 128 bytes holds 60: set queues.slot_bytes to 256, or make \
+         them smaller"
+    );
+    setup.config.queues.slot_bytes = 256;
+    setup.start().await;
+}
