@@ -1,5 +1,5 @@
-//! Runs handlers without a node, for unit tests of actors. The test controls state and time, and inspects replies and
-//! sent messages.
+//! Runs handlers without a node, for unit tests of actors. The test controls state and time, and inspects replies,
+//! events and sent messages.
 //!
 //! ```
 //! #[ringhold::actor]
@@ -78,6 +78,7 @@ struct Environment {
     logged: Vec<String>,
     cause: Option<String>,
     answers: Vec<Vec<u8>>,
+    events: Vec<Vec<u8>>,
 }
 
 /// Makes an actor that has had no message: its state is zero.
@@ -105,6 +106,7 @@ pub fn actor<A: Actor>(key: impl AsKey) -> Tested<A> {
             logged,
             cause: None,
             answers,
+            events: Vec::new(),
         });
         tested.assume_init()
     }
@@ -129,7 +131,7 @@ impl<A: Actor> TestedActor<A> {
         self.try_ask(message).unwrap_or_else(|fault| self.fail(fault))
     }
 
-    /// Like [`TestedActor::ask`], for tests that expect a fault. A handler that faults changes and sends nothing.
+    /// Like [`TestedActor::ask`], for tests that expect a fault. A handler that faults changes, sends and emits nothing.
     ///
     /// # Errors
     /// If the handler faults.
@@ -152,6 +154,14 @@ impl<A: Actor> TestedActor<A> {
     pub fn answers(&mut self) -> Vec<A::Reply> {
         let answers = std::mem::take(&mut self.around.answers);
         answers.iter().map(|bytes| A::Reply::from_bytes(bytes).expect("a handler answers with its type")).collect()
+    }
+
+    /// Takes out the events that the actor has emitted so far.
+    pub fn emitted(&mut self) -> Vec<A::Reply> {
+        let events = std::mem::take(&mut self.around.events);
+        // An event is followed by its actor's key.
+        let value = |bytes: &Vec<u8>| A::Reply::from_bytes(&bytes[..A::Reply::SIZE]).expect("a handler emits replies");
+        events.iter().map(value).collect()
     }
 
     /// Takes out the lines that the actor has logged so far.
@@ -200,8 +210,9 @@ impl<A: Actor> TestedActor<A> {
             Delivery { kind, id: self.around.id, sender: ActorId::default(), now, number: self.around.handled };
         let payload = [&message.to_bytes()[..], &self.around.key].concat();
         let ran = trial::deliver_to::<A>(&mut self.state, &mut self.around.key, &payload, delivery);
-        let Outcome { fault, check, sends, reply, stopped, logged, answers, .. } = ran;
+        let Outcome { fault, check, sends, reply, stopped, logged, answers, events, .. } = ran;
         self.around.answers.extend(answers);
+        self.around.events.extend(events);
         self.around.logged.extend(logged.iter().map(|line| line.text(A::LOG_LINES)));
         self.around.cause = fault.and_then(|Fault { kind, line }| {
             Causes::of(A::CHECKS).get(kind.into(), Site { line, check }).map(String::from)
@@ -303,6 +314,49 @@ mod tests {
         pub fn handle(state: &mut State, _message: Message, ctx: &mut Context) {
             state.last = ctx.random();
         }
+    }
+
+    #[ringhold::actor(key = Text<8>)]
+    mod plane {
+        pub struct State {
+            pub flights: u32,
+        }
+
+        pub enum Message {
+            Departed { delay: u32, seats: u32 },
+            Landed,
+        }
+
+        pub enum Reply {
+            Flights { count: u32 },
+            Late { minutes: u32 },
+            Landed,
+        }
+
+        pub fn handle(state: &mut State, message: Message, ctx: &mut Context) {
+            match message {
+                Message::Departed { delay, seats } => {
+                    ctx.emit(Reply::Late { minutes: delay });
+                    ctx.emit(Reply::Late { minutes: delay / seats });
+                    state.flights += 1;
+                    ctx.send_after(1_000_000, ctx.id(), Message::Landed);
+                    ctx.reply(Reply::Flights { count: state.flights });
+                }
+                Message::Landed => ctx.emit(Reply::Landed),
+            }
+        }
+    }
+
+    #[test]
+    fn events_are_seen_in_order_and_a_fault_emits_none() {
+        use plane::{Message, Reply};
+        let mut plane = actor::<plane::Actor>("N14228");
+        assert_eq!(plane.ask(Message::Departed { delay: 130, seats: 2 }), Some(Reply::Flights { count: 1 }));
+        assert!(plane.try_ask(Message::Departed { delay: 7, seats: 0 }).is_err());
+        plane.pass(Duration::from_secs(1));
+        assert_eq!(plane.emitted(), [Reply::Late { minutes: 130 }, Reply::Late { minutes: 65 }, Reply::Landed]);
+        assert_eq!(plane.ask(Message::Landed), None, "an event is no reply");
+        assert_eq!((plane.emitted(), plane.answers(), plane.sent::<Message>()), (vec![Reply::Landed], vec![], vec![]));
     }
 
     #[test]
