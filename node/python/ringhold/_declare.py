@@ -101,6 +101,10 @@ class Behaviour:
         """Lets another actor reply to the current message: `return self.forward(Account, 7).deposit(500)`."""
         return cast(_T, effects_of(self).address(to, key, forwards=True))
 
+    def emit(self, event: object, /) -> None:
+        """Emits a record as an event: `self.emit(Late(minutes=5))`. A handler that raises emits nothing."""
+        effects_of(self).emit(event)
+
     def stop(self) -> None:
         """Deletes this actor when the handler has ended."""
         effects_of(self).stops = True

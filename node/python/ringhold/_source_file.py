@@ -81,8 +81,10 @@ def _check(path: Path, binary: Path) -> Any:
 def _slot_bytes(actors: list[Any], defers: bool) -> int | None:
     sizes = [(each[f"{part}_bytes"], part, each["name"]) for each in actors for part in ("message", "reply")]
     size, part, name = max(sizes)
+    # The size of an event includes its key and its trailer. The checker has refused events that no slot holds.
+    needed = max(size + _ASKER_BYTES * defers, *(each.get("event_bytes") or 0 for each in actors))
     for slot_bytes, payload in _PAYLOADS.items():
-        if size + _ASKER_BYTES * defers <= payload:
+        if needed <= payload:
             return slot_bytes if slot_bytes > _DEFAULT_SLOT_BYTES else None
     raise SourceError(
         f"a {part} of `{name}` has {size:,} bytes, which no message can hold: "

@@ -18,7 +18,7 @@ import random
 import uuid
 from collections.abc import Callable, Iterable, Iterator
 from concurrent.futures import Future
-from dataclasses import dataclass, make_dataclass, replace
+from dataclasses import dataclass, is_dataclass, make_dataclass, replace
 from functools import partial
 from types import SimpleNamespace
 from typing import Any, Generic, cast
@@ -26,6 +26,7 @@ from typing import Any, Generic, cast
 from ._actors import A, Key, Message, Method, P, R, forwarder
 from ._codec import advising_text_keys, bound, find_message, member_of
 from ._declare import LATER, Asker, Timer
+from ._schema import hints
 from ._schema import types as t
 from ._schema.classes import describe, own_members
 from ._translate import translate
@@ -117,6 +118,8 @@ class Actors(Generic[A]):
 
     def __init__(self, cluster: Cluster, cls: type[A]) -> None:
         self._cluster, self._cls, self._actor = cluster, cls, describe(cls)
+        self.emitted: list[tuple[Any, Any]] = []
+        """The events of `self.emit` in their order, each as its actor's key and the record."""
         self._states: dict[Any, dict[str, Any]] = {}
         self._state_class = make_dataclass("State", list(dict(self._actor.state)), frozen=True)
         members: dict[str, Any] = {"ask": self._ask, "tell": self._tell, "state": self._state}
@@ -207,7 +210,7 @@ class Actors(Generic[A]):
         return _Delivery(self, key, found.name, values)
 
     def _handle(self, delivery: _Delivery) -> None:
-        """Runs a handler on a copy of the state, and keeps the copy and the sent messages if it succeeds."""
+        """Runs a handler on a copy of the state, and keeps the copy and the effects if it succeeds."""
         # As on a node, any message creates its actor, even one that faults or whose timer is cancelled.
         if delivery.key not in self._states:
             self._states[delivery.key] = self._new_state()
@@ -239,6 +242,7 @@ class Actors(Generic[A]):
         self._states[delivery.key] = state
         if effects.stops:
             del self._states[delivery.key]
+        self.emitted += [(delivery.key, event) for event in effects.events]
         for delay_us, sent in effects.sent:
             if delay_us > 0:
                 heapq.heappush(cluster._delayed, (cluster._now_us + delay_us, next(cluster._numbers), sent))
@@ -288,6 +292,12 @@ class _Effects:
         self.sent: list[tuple[int, _Delivery]] = []
         """Each with its delay in microseconds."""
         self.answers: list[tuple[Future[Any] | None, Any]] = []
+        self.events: list[Any] = []
+
+    def emit(self, event: Any) -> None:
+        if not is_dataclass(type(event)):
+            raise TypeError(f"an event must be a record, found {event!r}")
+        self.events.append(_conformed(hints.read(type(event)), event))
 
     def asker(self) -> Asker[Any]:
         def answer(value: Any) -> None:

@@ -34,7 +34,7 @@ class Edits:
                 self.rename[path] = variant.name
             method = given.former(actor, variant.message.variant)
             # Such a path may name a field of the reply, which the variant lacks.
-            if method in module.actor.replies:
+            if method in module.replies:
                 continue
             prefix = f"{actor}.{method}."
             self.drop += [f"{path}.{each.removeprefix(prefix)}" for each in given.drop if each.startswith(prefix)]

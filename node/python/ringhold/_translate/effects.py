@@ -1,4 +1,4 @@
-"""The methods of `self` that the runtime provides: sends, replies, timers, logs and random numbers."""
+"""The methods of `self` that the runtime provides: sends, replies, events, timers, logs and random numbers."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from .._schema.classes import TEXT_KEYS, Message, describe, is_actor_class, own_
 from .._schema.source import Unsupported, tree_of
 from . import times
 from .arguments import arguments, bind
-from .code import NOTHING, Code, Value, Write, quoted
+from .code import NOTHING, Code, Mismatch, Value, Write, quoted
 from .scope import Scope
 from .values import by_case, convert, integer, literal, number, variant
 
@@ -44,6 +44,8 @@ def method(s: Scope, name: str, call: ast.Call) -> Value | None:
     if name == "asker":
         bind(lambda: None, call)
         return _asker(s)
+    if name == "emit":
+        return by_case(s, s.expr(bind(lambda event, /: None, call)["event"]), partial(_emit_event, s), t.NONE)
     if name == "log":
         return _log(s, bind(lambda text, /: None, call)["text"])
     if name == "stop" or name in _DRAWN:
@@ -99,6 +101,14 @@ def answer(s: Scope, asker: Value, value: Value) -> Value:
     for member in set(asker.type.reply.members) - set(s.module.actor.replies.values()):
         raise Unsupported(f"no public method returns `{member}`: give the asker the result of the method that defers")
     reply(s, convert(s, value, asker.type.reply), s.typed(asker))
+    return NOTHING
+
+
+def _emit_event(s: Scope, event: Value) -> Value:
+    if not isinstance(event.type, t.Record):
+        raise Mismatch(f"an event cannot be `{event.type}`: put it into a class with `@ringhold.record`, and emit that")
+    s.module.add_event(event.type)
+    s.emit(f"ctx.emit({variant(s, 'Reply', event)});")
     return NOTHING
 
 

@@ -175,6 +175,8 @@ class Module:
         self.cls, self.actor = cls, describe(cls)
         is_taken = self.actor.name in _TAKEN_MODULES or re.fullmatch(r"[iuf]\d+", self.actor.name)
         self.name = f"{self.actor.name}_actor" if is_taken else self.actor.name
+        self.replies = dict(self.actor.replies)
+        """The variants of `Reply`, sorted by label: the results of the methods, and the events."""
         self.sites: dict[Site, None] = {}
         self.functions: dict[tuple[FunctionType, t.Type | bool], Function | None] = {}
         """`None` marks a function that is being translated."""
@@ -194,6 +196,11 @@ class Module:
     def declare(self, of: _T) -> _T:
         self._program.declare(of)
         return of
+
+    def add_event(self, of: t.Record) -> None:
+        if self.replies.setdefault(self.declare(of).label, of) != of:
+            raise Unsupported(f"a reply and an event are both named `{of.label}`: rename the record")
+        self.replies = dict(sorted(self.replies.items()))
 
     def send_to(self, cls: type) -> Module:
         receiver = self._program.module(cls)
@@ -253,7 +260,7 @@ class Module:
         for each in variants:
             head += [] if each.timer or each.asked else _about(each.message.signature.function)
             head.append(declarations.variant(each.name, each.fields))
-        head += ["}", "", *declarations.enum("Reply", actor.replies.values()), ""]
+        head += ["}", "", *declarations.enum("Reply", self.replies.values()), ""]
         head += ["pub fn handle(state: &mut State, message: Message, ctx: &mut Context) {", "match message {"]
         head += [*(line for each in variants for line in self._arm(each)), "}", "}"]
         functions = [line for function in self.functions.values() if function for line in _marked(function)]
