@@ -73,6 +73,15 @@ def test_a_test_cluster_faults_on_an_event_that_a_node_could_not_store(load):
     assert not planes.emitted
 
 
+@pytest.fixture
+def port():
+    """A port that a node can listen on, and that no other process gets meanwhile."""
+    with socket.socket() as reservation:
+        reservation.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+        reservation.bind(("127.0.0.1", 0))
+        yield reservation.getsockname()[1]
+
+
 def emitted_on(port):
     connection = http.client.HTTPConnection("127.0.0.1", port, timeout=60)
     connection.request("GET", "/metrics")
@@ -81,10 +90,8 @@ def emitted_on(port):
     return sum(map(int, re.findall(r"^ringhold_events_discarded_total\S* (\d+)$", text, re.MULTILINE)))
 
 
-def test_a_node_emits_as_many_events_and_gets_slots_for_their_keys(load):
+def test_a_node_emits_as_many_events_and_gets_slots_for_their_keys(load, port):
     module = load(PLANE)
-    with socket.create_server(("127.0.0.1", 0)) as probe:
-        port = probe.getsockname()[1]
     config = {"health": {"listen": f"127.0.0.1:{port}"}}
     with ringhold.start(actors=module.Plane, config=config, timeout=120) as cluster:
         planes = cluster.actors(module.Plane)
