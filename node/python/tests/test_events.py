@@ -87,7 +87,7 @@ def emitted_on(port):
     connection.request("GET", "/metrics")
     text = connection.getresponse().read().decode()
     connection.close()
-    return sum(map(int, re.findall(r"^ringhold_events_discarded_total\S* (\d+)$", text, re.MULTILINE)))
+    return int(re.search(r"^ringhold_events_discarded_total (\d+)$", text, re.MULTILINE)[1])
 
 
 def test_a_node_emits_as_many_events_and_gets_slots_for_their_keys(load, port):

@@ -69,7 +69,7 @@ async fn events_without_a_consumer_are_counted_and_answer_no_ask() {
         }
         // Each answer has left the device after its handler's events.
         let text = metrics(&node).await;
-        assert!(text.contains("ringhold_events_discarded_total{device=\"cpu0\"} 20\n"), "{text}");
+        assert!(text.contains("ringhold_events_discarded_total 20\n"), "{text}");
     }
 }
 

@@ -61,7 +61,6 @@ pub struct DeviceFigures {
     pub idempotency_keys: (usize, f64),
     /// The same for durable dead letters.
     pub durable_letters: (u64, f64),
-    pub events_discarded: u64,
     /// The memory that actors use, and the memory available to them. The latter is 0 for a device without dedicated
     /// memory.
     pub memory: (u64, u64),
@@ -150,7 +149,6 @@ impl Device {
         let (window, slowed) = (gateway.queues.flow().window(), gateway.queues.flow().slowed());
         let idempotency_keys = gateway.idempotency_keys().usage();
         let durable_letters = (gateway.letters().count(), gateway.letters().quota_ratio());
-        let events_discarded = gateway.events_discarded();
         drop(gateway);
         let report = self.report.lock();
         let in_hand = readings.iter().filter(|r| r.pulse == Pulse::Busy && r.hand_hlc != 0);
@@ -168,7 +166,6 @@ impl Device {
             slowed,
             idempotency_keys,
             durable_letters,
-            events_discarded,
             memory: (readings.iter().map(|r| r.table_bytes).sum(), segment.kernel().table_bytes_max.load(Relaxed)),
             free_bytes: readings.iter().map(|r| r.free_bytes).sum(),
             clock: segment.clock().read().map(|clock| (clock.samples, Duration::from_nanos(clock.paused_ns))),

@@ -42,6 +42,7 @@ pub struct Snapshot {
     pub unhandled: BTreeMap<Reason, u64>,
     pub starts: BTreeMap<&'static str, u64>,
     pub letters_overflowed: u64,
+    pub events_discarded: u64,
     pub types: Vec<TypeSnapshot>,
     pub health: Report,
     pub cluster: ClusterFigures,
@@ -156,6 +157,7 @@ pub fn read(router: &Router, status: Status, health: Report) -> Snapshot {
         unhandled,
         starts,
         letters_overflowed: router.letters.store().totals().overflowed,
+        events_discarded: router.devices().into_iter().map(|device| device.gateway.lock().events_discarded()).sum(),
         types: types.collect(),
         times: router.sessions.observed().read(),
         cluster: figures,
@@ -267,6 +269,9 @@ const NODE: &[Metric<Snapshot>] = &[
     }),
     counter("dead_letters_overflowed", "Dead letters that were not made durable because their quota was full", |s| {
         count(s.letters_overflowed)
+    }),
+    counter("events_discarded", "Events that handlers emitted while their type had no consumer", |s| {
+        count(s.events_discarded)
     }),
     gauge(
         "load_shedding_level",
@@ -406,9 +411,6 @@ const FIGURES: &[Metric<DeviceFigures>] = &[
     gauge("dead_letters_durable", None, "Dead letters that are kept in checkpoints", |d| count(d.durable_letters.0)),
     worst("dead_letter_quota_ratio", None, "The largest share of `dead_letter_bytes` that a tenant uses", |d| {
         Some(d.durable_letters.1)
-    }),
-    counter("events_discarded", "Events that handlers emitted while their type had no consumer", |d| {
-        count(d.events_discarded)
     }),
     worst("message_age", Some(Unit::Seconds), "Age of the oldest message that a worker is handling", |d| {
         Some(d.oldest_us as f64 / 1e6)

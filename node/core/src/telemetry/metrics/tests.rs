@@ -46,6 +46,7 @@ pub fn full(devices: usize, types: usize) -> Snapshot {
         devices: (0..devices).map(figures).collect(),
         unhandled: Reason::ALL.iter().map(|reason| (*reason, 256)).collect(),
         letters_overflowed: 0,
+        events_discarded: 0,
         starts: START_REASONS.iter().map(|reason| (*reason, 512)).collect(),
         types: (0..types).map(actor).collect(),
         health: Report { health: Health::default(), serving: verdict },
