@@ -44,7 +44,7 @@ pub struct ActorType {
     pub message_bytes: usize,
     /// The size of every reply.
     pub reply_bytes: usize,
-    /// The size of every [event](crate::event), if the type emits any.
+    /// The size of every [event], if the type emits any.
     pub event_bytes: Option<usize>,
     /// See [`Actor::CAN_FAULT`].
     pub can_fault: bool,
