@@ -55,25 +55,36 @@ fn any_engine(random: &mut Random) -> Engine {
     }
 }
 
-#[test]
-#[ignore = "slow"]
-fn devices_of_any_kind_go_on_from_each_others_checkpoints() {
-    let mut all = Lived::default();
-    let life = Life { rounds: 1_500, walks: 80, crash_one_in: 200, cuts: 20 };
-    for seed in 0..if sanitizer().is_empty() { 12 } else { 4 } {
-        all += live(seed, true, any_engine, life);
-    }
+/// Counts the crashes by the kinds of device before and after: CPU to CPU, CPU to kernel, kernel to CPU, kernel to kernel.
+fn transitions(all: &Lived) -> [u32; 4] {
     let is_kernel = |engine: &Engine| matches!(engine, Engine::Kernel { .. });
     let mut kinds = [0; 4];
     for (before, after) in &all.crashes {
         kinds[2 * usize::from(is_kernel(before)) + usize::from(is_kernel(after))] += 1;
     }
+    kinds
+}
+
+#[test]
+#[ignore = "slow"]
+fn devices_of_any_kind_go_on_from_each_others_checkpoints() {
+    let mut all = Lived::default();
+    let life = Life { rounds: 1_500, walks: 80, crash_one_in: 200, cuts: 20 };
     // With a sanitizer, the test runs fewer seeds, so one of the transitions may not occur, and fewer cuts complete.
-    let (of_all_kinds, cuts) = match sanitizer().is_empty() {
-        true => (kinds.iter().all(|count| *count >= 3), 100),
-        false => (kinds[1] + kinds[2] > 0 && kinds[3] > 0, 20),
-    };
-    assert!(of_all_kinds, "one kind to another, and to itself: {kinds:?}");
+    let (seeds_min, cuts) = if sanitizer().is_empty() { (12, 100) } else { (4, 20) };
+    // A kernel runs in real time, so a seed does not fix the transitions. Further seeds run until enough have occurred.
+    for seed in 0.. {
+        all += live(seed, true, any_engine, life);
+        let kinds = transitions(&all);
+        let of_all_kinds = match sanitizer().is_empty() {
+            true => kinds.iter().all(|count| *count >= 3),
+            false => kinds[1] + kinds[2] > 0 && kinds[3] > 0,
+        };
+        if of_all_kinds && seed + 1 >= seeds_min {
+            break;
+        }
+        assert!(seed < 100, "one kind to another, and to itself: {kinds:?}");
+    }
     assert!(all.commits > cuts && all.queued > 100 && all.pauses > 0, "{all:?}");
 }
 
