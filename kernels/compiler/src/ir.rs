@@ -14,8 +14,6 @@
 
 use proc_macro2::{Ident, Span, TokenStream};
 
-use crate::walk::Part;
-
 /// One actor type: the module under `#[ringhold::actor]`.
 pub struct Module {
     /// The module's name; also the actor type's name unless the attribute gives another.
@@ -57,16 +55,6 @@ pub struct Module {
 }
 
 impl Module {
-    /// Returns whether any function emits events.
-    pub fn emits(&self) -> bool {
-        let mut emits = false;
-        for function in &self.functions {
-            Part::Block(&function.body)
-                .each(&mut |part| emits |= matches!(part, Part::Expr(Expr { kind: ExprKind::CtxEmit(_), .. })));
-        }
-        emits
-    }
-
     /// Returns the line that a fault in this line reports.
     pub fn reported_line(&self, line: u32) -> u32 {
         let before = self.origins.partition_point(|(start, _)| *start <= line);

@@ -1,6 +1,6 @@
 //! The direct parts of an expression, for analyses that treat most kinds of expression alike.
 
-use crate::ir::{Argument, Block, Expr, ExprKind, Place, Projection, Statement};
+use crate::ir::{Argument, Block, Expr, ExprKind, Module, Place, Projection, Statement};
 
 /// A direct part of an expression.
 #[derive(Clone, Copy)]
@@ -84,6 +84,18 @@ impl<'a> Part<'a> {
     pub fn each(self, see: &mut impl FnMut(Part<'a>)) {
         see(self);
         self.parts().into_iter().for_each(|part| part.each(see));
+    }
+}
+
+impl Module {
+    /// Returns whether any function emits events.
+    pub fn emits(&self) -> bool {
+        let mut emits = false;
+        for function in &self.functions {
+            Part::Block(&function.body)
+                .each(&mut |part| emits |= matches!(part, Part::Expr(Expr { kind: ExprKind::CtxEmit(_), .. })));
+        }
+        emits
     }
 }
 
