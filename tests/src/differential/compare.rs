@@ -102,7 +102,7 @@ pub fn compare(subject: &Subject, library: &mut Library, index: usize, plan: Pla
             let before = native.clone();
             let native_did = (subject.run)(&mut native, &message, delivery);
             let cpp_did = library.run(index, &mut cpp, &message, delivery);
-            let is_undone = native_did.fault.is_none() || is_undone(&schema, &before, &native);
+            let is_undone = native_did.fault.is_none() || is_undone(&schema, &message, &before, &native);
             if native_did != cpp_did || native != cpp || !is_undone {
                 let names = TypeNames::of(std::slice::from_ref(&schema));
                 let mut differences = differences(&schema, (&native_did, &native), (&cpp_did, &cpp), &names);
@@ -128,9 +128,15 @@ pub fn compare(subject: &Subject, library: &mut Library, index: usize, plan: Pla
 }
 
 /// Returns whether a fault has left the state unchanged. Only an actor without a key's text still takes that of its message.
-pub(super) fn is_undone(schema: &Schema, before: &[u8], after: &[u8]) -> bool {
-    let (fields, key) = before.split_at(schema.state.key_at(schema.key_type()).unwrap_or(before.len()));
-    after == before || key.first() == Some(&0) && after.starts_with(fields)
+pub(super) fn is_undone(schema: &Schema, message: &[u8], before: &[u8], after: &[u8]) -> bool {
+    let (key, mut expected) = (schema.key_type(), before.to_vec());
+    if let (Some(own), Some(given)) = (schema.state.key_at(key), schema.message.key_at(key))
+        && before[own] == 0
+        && message[given] != 0
+    {
+        expected[own..][..key.bytes()].copy_from_slice(&message[given..][..key.bytes()]);
+    }
+    after == expected
 }
 
 /// Changes a byte of a message, and checks that both readers accept the result or both reject it.

@@ -227,7 +227,7 @@ impl Sequence {
             let mut after = before.clone();
             let did = (subject.accepts)(&message).then(|| (subject.run)(&mut after, &message, delivery));
             let has_faulted = did.as_ref().is_some_and(|did| did.fault.is_some());
-            let is_undone = !has_faulted || is_undone(schema, &before, &after);
+            let is_undone = !has_faulted || is_undone(schema, &message, &before, &after);
             assert!(is_undone, "`{}`: the fault of {} is not undone", schema.name, hex(&message));
             state = (!did.as_ref().is_some_and(|did| did.stopped)).then(|| (subject.tidy)(&after));
             messages.push((Header::new(Kind::Ask, id, sender, message.len(), Hlc(stamp)), message.clone()));
