@@ -30,8 +30,9 @@
 
 use std::ops::RangeInclusive;
 
+use ringhold_actor::event::{self, Event};
 use ringhold_actor::hlc::Hlc;
-pub use ringhold_actor::id::reserved::{DEAD_LETTERS, IDEMPOTENCY_KEYS, PRODUCERS};
+pub use ringhold_actor::id::reserved::{DEAD_LETTERS, EVENTS, IDEMPOTENCY_KEYS, PRODUCERS};
 use ringhold_actor::id::{ActorId, Key, TypeId, reserved};
 use ringhold_actor::message::{HEADER_BYTES, Header, Kind as MessageKind, Reason};
 
@@ -117,8 +118,8 @@ impl<'a> Record<'a> {
     }
 
     /// Returns the replacement for a message whose payload exceeds `payload_bytes_max` and so does not fit its slots. That is an
-    /// error for the asker if there is one, and otherwise a dead letter with as much of the payload as fits. Returns `None` for
-    /// every other record.
+    /// error for the asker if there is one, a [lost](event::LOST) event for an event, and otherwise a dead letter with as much of the
+    /// payload as fits. Returns `None` for every other record.
     pub fn too_large(&self, payload_bytes_max: usize) -> Option<(Header, &'a [u8])> {
         let (Record::Queued { header, payload, .. }
         | Record::Timer { header, payload, .. }
@@ -128,6 +129,11 @@ impl<'a> Record<'a> {
         };
         if payload.len() <= payload_bytes_max {
             return None;
+        }
+        if Event::read(&header, payload).is_some() {
+            let mut lost = header;
+            lost.len = event::LOST.len() as u16;
+            return Some((lost, &event::LOST));
         }
         let (instead, payload) = match header.kind() {
             Some(MessageKind::Ask | MessageKind::Inspect) => {

@@ -7,7 +7,8 @@ use ringhold_wire::wire::admin::TokenRecord;
 use serde::{Deserialize, Serialize};
 
 use super::{
-    AboutDevice, Activation, Cluster, DeviceNumber, Member, NewRevision, NodeNumber, Quota, State, SwitchStep,
+    AboutDevice, Activation, Cluster, ConsumerChange, DeviceNumber, Member, NewRevision, NodeNumber, Quota, State,
+    SwitchStep,
 };
 
 /// A change of the state.
@@ -75,6 +76,8 @@ pub enum Command {
     Activate(Box<Activation>),
     /// Records that incarnation `run` of a node has reached a step of its switch to this revision.
     Switch { node: NodeNumber, run: u64, revision: u32, step: SwitchStep },
+    /// Opens, completes or deletes a consumer of events.
+    Consumer(ConsumerChange),
 }
 
 /// A node's request for admission.

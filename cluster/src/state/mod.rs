@@ -14,11 +14,13 @@
 //! | settings | [`ringhold_wire::settings`], `rebalance.rs`, `copies.rs` |
 //! | join tokens and revoked certificates; access tokens; tenants | `tokens.rs`, `access.rs`, `tenants.rs` |
 //! | the revisions of the source file, and deploys | `program/` |
+//! | the consumers of events | `consumers.rs` |
 //! | scheduled backups; accepted losses | `backups.rs`, `losses.rs` |
 //! | founding a cluster from the state of another | `restored.rs` |
 
 use std::collections::BTreeMap;
 
+use ringhold_wire::settings::events::BYTES as EVENT_BYTES;
 use ringhold_wire::settings::idempotency::{BYTES, RETENTION};
 use ringhold_wire::settings::letters::BYTES as LETTER_BYTES;
 use ringhold_wire::settings::{DEPLOY, MIN_COPIES, REBALANCE};
@@ -29,8 +31,10 @@ mod access;
 mod admission;
 mod backups;
 mod command;
+mod consumers;
 mod copies;
 mod devices;
+mod entries;
 mod idempotency;
 mod letters;
 mod losses;
@@ -47,6 +51,7 @@ pub use access::RECORDS_TOKENS_SINCE;
 pub use admission::{DEVICES_MAX, NAME_BYTES_MAX, NODES_MAX, TYPES_MAX};
 pub use backups::{BACKUP_CLAIM_US, SCHEDULES_BACKUPS_SINCE};
 pub use command::{Admission, Command, Outcome};
+pub use consumers::{Consumer, ConsumerChange, EVENTS_SINCE, Opening};
 pub use copies::{AMENDS_PENDING_SINCE, COPIES_SINCE, PACKS_SINCE};
 pub use devices::{AboutDevice, Device, REPLICAS_MAX};
 pub use idempotency::{IDEMPOTENCY_SINCE, WHOLE_REQUESTS_SINCE};
@@ -86,8 +91,8 @@ pub use tokens::{REVOKED_MAX, REVOKES_SINCE, TOKENS_MAX};
 /// keys, named producers and the messages of broadcasts.
 ///
 /// Version 6 lets an idempotency key identify a batch, and lets checkpoints store the hash of a message's meaning with
-/// its key. It also adds [`Command::RunProgram`], [`Command::Activate`], [`Command::Switch`] and the settings `deploy` and
-/// `dead_letter_bytes`, and lets checkpoints contain dead letters.
+/// its key. It also adds [`Command::RunProgram`], [`Command::Activate`], [`Command::Switch`], [`Command::Consumer`] and
+/// the settings `deploy`, `dead_letter_bytes` and `event_bytes`, and lets checkpoints contain dead letters and events.
 pub const VERSION: u16 = 6;
 /// The oldest version that this build still reads. Logs and snapshots contain entries in old versions long after all
 /// nodes read a newer one, so a build reads every version before its own.
@@ -156,6 +161,7 @@ impl State {
                 self.set_idempotency(&name, &value)
             }
             Command::Set { name, value } if name == LETTER_BYTES.name => self.set_dead_letter_bytes(&value),
+            Command::Set { name, value } if name == EVENT_BYTES.name => self.set_event_bytes(&value),
             Command::Set { name, value } if name == DEPLOY.name => self.set_deploy(&value),
             Command::Set { name, value } => Ok(self.settings.set(&name, &value).map(|()| Outcome::Done)?),
             Command::Replicate { device, replicas } => self.replicate(device, replicas),
@@ -189,6 +195,7 @@ impl State {
                 }
                 Ok(Outcome::Done)
             }
+            Command::Consumer(change) => self.change_consumer(change),
             Command::Activate(activation) => self.activate(*activation),
             Command::Switch { node, run, revision, step } => {
                 self.is_last_start(node, run)?;
@@ -208,6 +215,7 @@ impl State {
             _ if name == RETENTION.name => Some(span_text(self.idempotency_retention_ms())),
             _ if name == BYTES.name => Some(self.idempotency_bytes().to_string()),
             _ if name == LETTER_BYTES.name => Some(self.dead_letter_bytes().to_string()),
+            _ if name == EVENT_BYTES.name => Some(self.event_bytes().to_string()),
             _ if name == DEPLOY.name => Some(if self.allows_deploys() { "on" } else { "off" }.into()),
             _ => self.settings.get(name),
         }

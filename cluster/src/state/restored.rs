@@ -88,6 +88,7 @@ impl State {
         self.pass_program_to(founder, self.current_revision());
         (self.nodes, self.given_up) = Default::default();
         self.forget_backups();
+        self.forget_unlisted_consumers();
         for (number, device) in &mut self.devices {
             if !device.adopted {
                 // There may be a device of the same name.

@@ -129,6 +129,7 @@ impl State {
             let why = format!("the quota of tenant `{name}` was changed while it was being removed: try again");
             return Err(Refused::BadTenant(why));
         }
+        self.remove_consumers(|consumer| consumer.opening.tenant == number);
         self.tokens.retain(|key, _| !key.starts_with(&[TENANT, number]));
         self.tokens.insert([&[TENANT, number, REMOVED], name.as_bytes()].concat(), 0);
         Ok(Outcome::Done)

@@ -13,8 +13,8 @@ pub const REVOKED_MAX: usize = 16_384;
 pub(super) const REVOKED: u8 = 0xff;
 /// The prefix of the extension values that version 3 and later versions add to [`State::tokens`]. The next byte
 /// identifies the value: 0 is the setting `rebalance`, 1 and 2 belong to `min_copies`, 3 and 4 to idempotency keys,
-/// 5 to dead letters, 6 is the setting `deploy`, 16 to 18 belong to scheduled backups, 32 to access tokens, and 48 to 53 to the
-/// program.
+/// 5 to dead letters, 6 is the setting `deploy`, 16 to 18 belong to scheduled backups, 32 to access tokens, 48 to 54 to the
+/// program, and 64 to 66 to events.
 pub(super) const FACT: u8 = 0xfd;
 /// The length that precedes an encoded value. A value in a key is stored without it.
 pub(super) const LENGTH_BYTES: usize = 4;

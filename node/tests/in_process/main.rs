@@ -2,6 +2,7 @@
 
 mod backup;
 mod busy;
+mod consumers;
 mod delivery;
 mod edits;
 mod embedded;

@@ -28,6 +28,7 @@ use ringhold_wire::wire::program::{Program, Revision, RevisionSource, RevisionTy
 use ringhold_wire::wire::{self, Code, Failed};
 use serde::{Deserialize, Serialize};
 
+use super::entries::Prefix;
 use super::tokens::{FACT, LENGTH_BYTES};
 use super::{Member, NodeNumber, State};
 pub use deploy::{Activation, Deployment, NodeTypes, SwitchStep};
@@ -42,7 +43,6 @@ const COMPRESSED_BYTES_MAX: usize = 1 << 20;
 /// A damaged length must not exhaust the memory.
 const DECOMPRESSED_BYTES_MAX: usize = 16 << 20;
 
-type Prefix = [u8; 2];
 const REVISION: Prefix = [FACT, 48];
 const SOURCE: Prefix = [FACT, 49];
 const SCHEMA: Prefix = [FACT, 50];
@@ -109,13 +109,6 @@ impl NewRevision {
         }
         NewRevision { revision, source: compress(text.as_bytes()), schemas, lineage: lineage.clone() }
     }
-}
-
-/// An entry of the token map, without its prefix.
-struct Entry<'a> {
-    number: u64,
-    content: &'a [u8],
-    value: u64,
 }
 
 impl State {
@@ -310,38 +303,6 @@ impl State {
     fn bytes_of(&self, prefix: Prefix) -> usize {
         self.entries(prefix).map(|entry| entry.content.len()).sum()
     }
-
-    fn entries(&self, prefix: Prefix) -> impl Iterator<Item = Entry<'_>> {
-        self.entries_from(prefix, 0)
-    }
-
-    fn entry(&self, prefix: Prefix, number: u64) -> Option<Entry<'_>> {
-        self.entries_from(prefix, number).next().filter(|entry| entry.number == number)
-    }
-
-    fn entries_from(&self, prefix: Prefix, first: u64) -> impl Iterator<Item = Entry<'_>> {
-        self.tokens.range(key(prefix, first, &[])..).map_while(move |(key, value)| {
-            let (number, content) = key.strip_prefix(&prefix)?.split_first_chunk()?;
-            Some(Entry { number: u64::from_be_bytes(*number), content, value: *value })
-        })
-    }
-
-    fn insert_entry(&mut self, prefix: Prefix, number: u64, content: &[u8], value: u64) {
-        self.tokens.insert(key(prefix, number, content), value);
-    }
-
-    fn remove_entries(&mut self, prefix: Prefix) {
-        self.tokens.retain(|key, _| !key.starts_with(&prefix));
-    }
-
-    fn remove_entry(&mut self, prefix: Prefix, number: u64) {
-        let start = key(prefix, number, &[]);
-        self.tokens.retain(|key, _| !key.starts_with(&start));
-    }
-}
-
-fn key(prefix: Prefix, number: u64, content: &[u8]) -> Vec<u8> {
-    [&prefix[..], &number.to_be_bytes(), content].concat()
 }
 
 /// Returns the length as a little-endian `u32`, followed by an LZ4 block.

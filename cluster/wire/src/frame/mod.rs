@@ -88,7 +88,9 @@ pub const PACKED_SINCE: u16 = 7;
 pub const REFUSALS_SINCE: u16 = 9;
 /// Takes the place of the reason in such a report if the tell has not failed, but waits because dead letters exceed their quota.
 pub const FULL_LETTERS: u8 = u8::MAX;
-/// The first protocol version with [`FULL_LETTERS`].
+/// Likewise for a tell or an ask that waits because events exceed their quota. The payload is text that names the slowest consumer.
+pub const FULL_EVENTS: u8 = u8::MAX - 1;
+/// The first protocol version with [`FULL_LETTERS`] and [`FULL_EVENTS`].
 pub const FULL_LETTERS_SINCE: u16 = 10;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

@@ -1,5 +1,6 @@
 //! The settings of a cluster, and the values that each accepts. Nodes apply these rules, and clients check them first.
 
+pub mod events;
 pub mod idempotency;
 pub mod letters;
 pub mod placement;
@@ -81,6 +82,7 @@ pub const SETTINGS: &[Setting] = &[
     idempotency::RETENTION,
     idempotency::BYTES,
     letters::BYTES,
+    events::BYTES,
     DEPLOY,
     REBALANCE,
     placement::PLACEMENT,
@@ -108,7 +110,7 @@ impl Settings {
             "deploy" if ["on", "off"].contains(&value) => Ok(()),
             "min_copies" if copies(value).is_some() => Ok(()),
             _ if idempotency::parse(name, value).is_some() => Ok(()),
-            _ if name == letters::BYTES.name && value.parse::<u64>().is_ok() => Ok(()),
+            _ if [letters::BYTES.name, events::BYTES.name].contains(&name) && value.parse::<u64>().is_ok() => Ok(()),
             _ => Settings::default().set(name, value),
         }
     }

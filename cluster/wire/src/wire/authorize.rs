@@ -4,7 +4,7 @@ use ringhold_actor::id::TypeId;
 use ringhold_actor::tenant::Tenant;
 
 use super::compat::ONLY_TENANT;
-use super::{Code, EditRequest, Failed, OTHER_TENANTS, Reach, Request, table};
+use super::{Code, EditRequest, Failed, OTHER_TENANTS, Reach, Request, events, table};
 use crate::tls::{DEFAULT_TENANT, Principal};
 
 /// A node's view of tenants and actor types.
@@ -86,6 +86,10 @@ impl Request {
             | Request::Edit(EditRequest { type_id, .. }) => (Some(type_id), None),
             Request::Table(table::Request::Read { query, tenant, .. }) => (Some(&mut query.type_id), Some(tenant)),
             Request::Table(table::Request::Snapshot { tenant, .. }) => (None, Some(tenant)),
+            Request::Table(table::Request::Events(events::Request { action, tenant })) => match action {
+                events::Action::Open { type_id, .. } => (Some(type_id), Some(tenant)),
+                _ => (None, Some(tenant)),
+            },
             Request::Recent(request) => (None, Some(&mut request.tenant)),
             _ => (None, None),
         }
@@ -156,6 +160,7 @@ mod tests {
                 (bytes[0], bytes[at]) = (variant, value);
                 requests.extend(decode_beginning::<Request>(&bytes).ok());
                 requests.extend(decode_beginning::<query::Request>(&bytes).ok().map(Request::from));
+                requests.extend(decode_beginning::<events::Action>(&bytes).ok().map(Request::from));
             }
         }
         let reached: BTreeSet<&str> = requests.iter().map(|request| request.rule().what).collect();
@@ -182,7 +187,9 @@ mod tests {
             let mut numbers =
                 text.split("tenant: ").skip(1).filter(|rest| rest.starts_with(|c: char| c.is_ascii_digit()));
             assert!(numbers.all(|number| number.starts_with("200")), "{text}");
-            assert!(request.rule().needs == Permission::Observe || own_ids == 1, "it may change anything: {text}");
+            // A consumer is looked up among those of the request's tenant.
+            let is_confined = own_ids == 1 || text.starts_with("Table(Events(") && text.ends_with("tenant: 200 }))");
+            assert!(request.rule().needs == Permission::Observe || is_confined, "it may change anything: {text}");
             assert!(!text.contains("DeadLetters") && !text.starts_with("Busy"), "{text}");
             if let Request::Cluster(request) = request {
                 assert!(matches!(request, admin::Request::Query(_)), "{text}");
@@ -212,6 +219,11 @@ mod tests {
         let allowed = allowed(Type::Shared);
         assert!(allowed.iter().any(|request| matches!(request, Request::Inspect { .. })));
         for request in allowed {
+            if let Request::Table(table::Request::Events(events::Request { action, tenant: 200 })) = &request {
+                // The other actions reach only the consumers that the tenant has opened.
+                assert!(!matches!(action, events::Action::Open { .. }), "{request:?}");
+                continue;
+            }
             assert_eq!(request.rule().needs, Permission::Observe, "{request:?}");
         }
     }

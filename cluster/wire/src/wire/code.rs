@@ -120,7 +120,7 @@ codes! {
     65 Denied "denied" => Denied, 403 denied, 1, Useless;
     /// The node rejected a value in the request.
     66 InvalidRequest "invalid_request" => Error, 409 conflict, 1, Useless;
-    /// The node, device, tenant, setting, backup, producer or revision does not exist.
+    /// The node, device, tenant, setting, backup, producer, consumer or revision does not exist.
     67 NotFound "not_found" => Error, 409 conflict, 1, Useless;
     /// The state or configuration of the cluster does not allow the request.
     68 Conflict "conflict" => Error, 409 conflict, 1, Useless;
@@ -154,6 +154,10 @@ codes! {
     82 ProducerFenced "producer_fenced" => Error, 409 conflict, 1, Useless;
     /// The tenant has the maximum number of producers.
     83 TooManyProducers "too_many_producers" => Error, 409 conflict, 1, Useless;
+    /// The consumer was opened again or deleted, so this instance may read and acknowledge nothing more.
+    84 ConsumerFenced "consumer_fenced" => Error, 409 conflict, 1, Useless;
+    /// The tenant has the maximum number of consumers.
+    85 TooManyConsumers "too_many_consumers" => Error, 409 conflict, 1, Useless;
 
     /// The client rejected a key, message, filter, cursor or other argument.
     128 InvalidArgument "invalid_argument" => MessageError, 400 invalid, 2, Useless;

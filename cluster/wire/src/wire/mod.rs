@@ -61,6 +61,7 @@ pub mod compat;
 mod control;
 mod detail;
 mod edit;
+pub mod events;
 mod failed;
 mod hello;
 mod letters;

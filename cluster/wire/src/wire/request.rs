@@ -107,6 +107,7 @@ impl Request {
     pub const fn since(&self) -> u16 {
         match self {
             Request::Cluster(admin::Request::Query(_)) => super::query::SINCE,
+            Request::Table(super::table::Request::Events(_)) => 10,
             Request::Cluster(admin::Request::AccessTokens) => 9,
             Request::Table(super::table::Request::MayBroadcast | super::table::Request::BroadcastFailures { .. }) => 9,
             Request::Table(super::table::Request::MayUseIdempotencyKeys | super::table::Request::MayUseProducers) => 9,

@@ -7,8 +7,10 @@
 use std::fmt;
 
 use super::compat::NEEDS_ROLE;
+use super::events::Action;
 use super::{
-    ActorRequest, Code, EditRequest, EditScope, EditStep, Failed, LetterRequest, Request, admin, query, recent, table,
+    ActorRequest, Code, EditRequest, EditScope, EditStep, Failed, LetterRequest, Request, admin, events, query, recent,
+    table,
 };
 use crate::tls::{Permission, Principal};
 
@@ -155,6 +157,11 @@ rules! {
             | table::Request::Read { .. }
             | table::Request::More { .. }
         ) => Rule::observe("read tables of actors, and their changes").reaching(Reach::OwnAndShared),
+        Request::Table(table::Request::Events(events::Request { action: Action::List, .. })) => Rule::observe("list the consumers of events").reaching(Reach::Own),
+        Request::Table(table::Request::Events(events::Request { action: Action::Open { .. }, .. })) => Rule::edit("open a consumer of events", true),
+        Request::Table(table::Request::Events(events::Request { action: Action::Ready(_) | Action::Read { .. } | Action::Ack { .. }, .. }))
+            => Rule::edit("read and acknowledge events", false),
+        Request::Table(table::Request::Events(events::Request { action: Action::Delete { .. }, .. })) => Rule::edit("delete a consumer of events", true),
         Request::Edit(EditRequest { scope: EditScope::Node { .. }, .. }) => Rule::edit("ask for one node's part of an import or a deletion", false).reaching(Reach::Nodes),
         Request::Edit(EditRequest { step: EditStep::Check | EditStep::Stage { .. }, .. }) => Rule::edit("send rows to import", false),
         Request::Edit(EditRequest { step: EditStep::Import { .. }, .. }) => Rule::edit("import actors", true),
@@ -261,6 +268,7 @@ mod tests {
         let missing = [
             missing::<Request>("Request", Request::PATTERNS),
             missing::<table::Request>("table::Request", Request::PATTERNS),
+            missing::<Action>("Action", Request::PATTERNS),
             missing::<EditStep>("EditStep", Request::PATTERNS),
             missing::<recent::Query>("recent::Query", Request::PATTERNS),
             missing::<LetterRequest>("LetterRequest", Request::PATTERNS),

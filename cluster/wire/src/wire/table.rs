@@ -41,6 +41,8 @@ pub enum Request {
     MayUseIdempotencyKeys,
     /// Whether every node can store named producers.
     MayUseProducers,
+    /// A request about the consumers of events. It is never forwarded.
+    Events(super::events::Request),
 }
 
 /// The answer to a [`Request`].
@@ -54,6 +56,7 @@ pub enum Response {
     /// The device cannot be read now, for this reason. Unlike after a refusal, it is worth trying again.
     Unavailable(String),
     BroadcastFailures(Option<super::BroadcastFailures>),
+    Events(super::events::Response),
 }
 
 /// A device, and the node that runs it.

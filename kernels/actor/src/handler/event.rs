@@ -5,7 +5,7 @@
 //!
 //! The payload is the value, then the stored text of the emitter's key, then a trailer of [`TRAILER_BYTES`]. Where the trailer of
 //! an answer has its kind, that of an event has [`Kind::Tell`], which no release accepts as an answer. The last byte is the size
-//! of the key's text. The other bytes are zero.
+//! of the key's text. The first eight bytes are zero, unless the event has outlived its type's layout: see [`mark_layout`].
 
 use crate::asker::{ANSWERS, TRAILER_BYTES};
 use crate::id::{ActorId, Key, shard_of};
@@ -30,6 +30,28 @@ impl<'a> Event<'a> {
         let (body, &[.., kind, _, _, key_bytes]) = payload.split_last_chunk::<TRAILER_BYTES>()?;
         let (value, key) = body.split_at(body.len().checked_sub(key_bytes.into())?);
         (kind == Kind::Tell as u8).then_some(Event { value, key })
+    }
+}
+
+/// The layout of an event whose value is lost. No actor type has this hash.
+pub const LOST_LAYOUT: u64 = u64::MAX;
+
+/// The payload that replaces an event which no longer fits into a slot. Consumers receive it as a gap.
+pub const LOST: [u8; TRAILER_BYTES] = [255, 255, 255, 255, 255, 255, 255, 255, Kind::Tell as u8, 0, 0, 0];
+
+/// Returns the layout hash in an event's payload, or `None` if the event has its type's current layout.
+#[inline]
+pub fn layout_of(payload: &[u8]) -> Option<u64> {
+    let hash = payload.last_chunk::<TRAILER_BYTES>()?.first_chunk()?;
+    Some(u64::from_le_bytes(*hash)).filter(|hash| *hash != 0)
+}
+
+/// Records the layout in which an event was emitted, unless its payload already has one.
+pub fn mark_layout(payload: &mut [u8], layout_hash: u64) {
+    if layout_of(payload).is_none()
+        && let Some(trailer) = payload.last_chunk_mut::<TRAILER_BYTES>()
+    {
+        trailer[..8].copy_from_slice(&layout_hash.to_le_bytes());
     }
 }
 
@@ -76,6 +98,18 @@ mod tests {
             assert_eq!(Event::read(&header, &payload), Some(Event { value: b"late", key }));
             assert_eq!((shard_of(header.to().key), header.reply_type()), (shard_of(EMITTER.key), EMITTER.type_id));
         }
+    }
+
+    #[test]
+    fn an_event_keeps_the_first_layout_that_it_is_marked_with() {
+        let (header, mut payload) = message(b"late", b"key");
+        assert_eq!(layout_of(&payload), None);
+        mark_layout(&mut payload, 5);
+        mark_layout(&mut payload, 6);
+        assert_eq!(layout_of(&payload), Some(5));
+        assert_eq!(Event::read(&header, &payload), Some(Event { value: b"late", key: b"key" }));
+        assert_eq!(Event::read(&header, &LOST), Some(Event { value: b"", key: b"" }));
+        assert_eq!(layout_of(&LOST), Some(LOST_LAYOUT));
     }
 
     #[test]

@@ -7,8 +7,10 @@ mod typed;
 use std::fmt;
 
 use crate::suggest::excerpt;
+pub(crate) use typed::claim_key;
+#[doc(hidden)]
+pub use typed::unpadded;
 pub use typed::{Address, AsKey, FullKey, KeyType, Receiver};
-pub(crate) use typed::{claim_key, unpadded};
 
 /// Identifies an actor within its type: 64 bits, chosen by the user.
 ///

@@ -22,12 +22,16 @@ pub const PRODUCERS: TypeId = TypeId(u32::MAX - 2);
 /// The type of the checkpoint records that store durable dead letters.
 pub const DEAD_LETTERS: TypeId = TypeId(u32::MAX - 3);
 
+/// The type of the checkpoint records that store events, and the positions of their consumers.
+pub const EVENTS: TypeId = TypeId(u32::MAX - 4);
+
 /// Every reserved id with its purpose, in descending order.
-pub const ALL: [(TypeId, &str); 5] = [
+pub const ALL: [(TypeId, &str); 6] = [
     (ANSWERS, "answers"),
     (IDEMPOTENCY_KEYS, "timers and idempotency keys"),
     (PRODUCERS, "producers"),
     (DEAD_LETTERS, "dead letters"),
+    (EVENTS, "events"),
     (TypeId::CLIENT, "clients"),
 ];
 
@@ -45,7 +49,7 @@ const _: () = {
 /// Such records change like actors, so increments, compaction, replicas and backups treat them alike. They are never sent to a device.
 #[inline]
 pub const fn is_shard_record(id: TypeId) -> bool {
-    matches!(id, IDEMPOTENCY_KEYS | PRODUCERS | DEAD_LETTERS)
+    matches!(id, IDEMPOTENCY_KEYS | PRODUCERS | DEAD_LETTERS | EVENTS)
 }
 
 /// Returns the purpose of the reserved id that an actor type with this id would have for some tenant.

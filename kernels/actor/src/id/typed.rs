@@ -343,7 +343,7 @@ pub(crate) fn claim_key(own: &mut [u8], given: &[u8]) -> Handled {
 }
 
 /// Returns stored text without its padding.
-pub(crate) fn unpadded(stored: &[u8]) -> &[u8] {
+pub fn unpadded(stored: &[u8]) -> &[u8] {
     &stored[..stored.iter().position(|byte| *byte == 0).unwrap_or(stored.len())]
 }
 

@@ -14,6 +14,13 @@ pub fn carry(from: &Type, to: &Type, bytes: &[u8]) -> Option<Vec<u8>> {
     Direction::Forward.convert(from, to, bytes)
 }
 
+/// Like [`carry`], but also for a reader whose layout `to` is the earlier one. That reader does not get the added fields. Returns
+/// `None` if each layout has a field that the other lacks, because the field may have been renamed.
+pub fn carry_either_way(from: &Type, to: &Type, bytes: &[u8]) -> Option<Vec<u8>> {
+    carry(from, to, bytes)
+        .or_else(|| Direction::Back.convert(from, to, bytes).filter(|value| carry(to, from, value).is_some()))
+}
+
 /// Which of the two layouts decides whether a conversion is complete.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Direction {
@@ -455,6 +462,14 @@ mod tests {
             assert!(lost(&from, &to, false).is_some(), "{from:?} as {to:?}");
             assert_eq!(carry(&from, &to, &[1; 8]), None);
         }
+    }
+
+    #[test]
+    fn either_layout_may_have_more_fields_but_not_both() {
+        let bytes = |names: &[&str]| structure(names.iter().map(|name| (name.to_string(), Type::U8)).collect());
+        assert_eq!(carry_either_way(&bytes(&["a"]), &bytes(&["b", "a"]), &[1]), Some(vec![0, 1]));
+        assert_eq!(carry_either_way(&bytes(&["b", "a"]), &bytes(&["a"]), &[2, 1]), Some(vec![1]));
+        assert_eq!(carry_either_way(&bytes(&["b", "a"]), &bytes(&["c", "a"]), &[2, 1]), None);
     }
 
     #[test]

@@ -14,6 +14,7 @@
 //! For many actors at once there are [`Client::tell_all`], [`Client::ask_all`], [`Client::step`] and [`Client::wait_until`].
 //! [`Client::tell_every`] and [`Client::step_every`] reach all actors of a type without their keys.
 //! [`Client::idempotent`] makes a message safe to repeat, and [`Client::producer`] a whole load.
+//! [`Client::consumer`] receives the events that actors emit.
 //! [`Client::snapshot`] and [`Client::changes`] read the states of all actors of a type. [`Client::admin`] manages the cluster.
 //!
 //! A [`Client`] keeps one connection to each node whose actors it sends to, and its clones share them. It first
@@ -34,6 +35,7 @@ mod asked;
 mod asks;
 mod batch;
 mod connect;
+mod consumer;
 #[doc(hidden)]
 pub mod delivery;
 mod durable;
@@ -78,6 +80,7 @@ use tokio::time::{Instant, timeout, timeout_at};
 
 use asked::Asked;
 pub use batch::{BatchError, Messages};
+pub use consumer::{Consumer, Event, EventBatch, Gap};
 pub use edit::{EditError, Edited, Existing, Import, ImportOptions};
 #[doc(hidden)]
 pub use error::each;
@@ -91,6 +94,7 @@ use retry::retry;
 pub use ringhold_actor::message::Reason;
 pub use ringhold_table::{ArrowArray, ArrowSchema, Column, Columns, DataType, Primitive, Row, Rows, Selection};
 pub use ringhold_wire::producer::ProducerInfo;
+pub use ringhold_wire::wire::events::ConsumerInfo;
 pub use ringhold_wire::wire::{Code, Detail, Failed, Retry, Settled};
 use shared::{Pushed, Shared};
 pub use streams::{Asks, Tells};
@@ -275,6 +279,15 @@ impl Client {
     /// Returns the address of that node.
     pub fn address(&self) -> String {
         self.first_link().address()
+    }
+
+    /// Returns the options for another client that connects like this one, but first to the nodes that this one is connected to.
+    fn options_for_sibling(&self) -> Options {
+        let mut options = self.shared().options.clone();
+        let connected: Vec<String> = self.shared().outbox.lock().connected().map(|link| link.address()).collect();
+        options.addresses.retain(|address| !connected.contains(address));
+        options.addresses.splice(..0, connected);
+        options
     }
 
     fn first_link(&self) -> Arc<link::Link> {

@@ -76,6 +76,15 @@ impl Routes {
         usize::from(self.links[usize::from(shard)])
     }
 
+    /// Returns the links that lead to any shard, in order.
+    pub fn owners(&self) -> impl Iterator<Item = usize> + use<> {
+        let mut owns = vec![false; self.nodes.len()];
+        for link in self.links.iter() {
+            owns[usize::from(*link)] = true;
+        }
+        (0..).zip(owns).filter_map(|(link, owns)| owns.then_some(link))
+    }
+
     pub fn nodes(&self) -> &[Node] {
         &self.nodes
     }

@@ -1,25 +1,63 @@
 //! How long callers wait for a node that takes nothing.
 
 use std::collections::BTreeMap;
+use std::fmt;
 use std::time::Duration;
 
+use ringhold_actor::message::Header;
+use ringhold_wire::frame::{FULL_EVENTS, FULL_LETTERS};
 use tokio::time::{Instant, timeout};
 
 use super::outbox::Outbox;
-use super::{Client, Error, Shared};
+use super::{Client, Code, Error, Shared, refusal};
 
 /// How many times the progress of a node is checked within the limit.
 const CHECKS: u32 = 8;
 
-pub(super) const FULL_LETTERS: &str = "Tells wait because dead letters exceed their quota: retry or drop those with `ringhold \
-                                       deadletter`, or raise `dead_letter_bytes` with `ringhold cluster settings`";
+/// The quota because of which a node holds back a message.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) enum Delay {
+    Letters,
+    /// With the node's description of the slowest consumer.
+    Events(String),
+}
+
+impl Delay {
+    /// Decodes a node's report about a message. Returns `None` if the message has failed instead.
+    pub fn of(report: &Header, payload: &[u8]) -> Option<Delay> {
+        match report.code() {
+            FULL_LETTERS => Some(Delay::Letters),
+            FULL_EVENTS => Some(Delay::Events(String::from_utf8_lossy(payload).into())),
+            _ => None,
+        }
+    }
+}
+
+impl fmt::Display for Delay {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Delay::Letters => f.write_str(
+                "Tells wait because dead letters exceed their quota: retry or drop those with `ringhold deadletter`, or raise \
+                 `dead_letter_bytes` with `ringhold cluster settings`",
+            ),
+            Delay::Events(consumer) => write!(
+                f,
+                "Messages wait because events exceed their quota: {consumer} lags. Run or delete that consumer, or raise \
+                 `event_bytes` with `ringhold cluster settings`"
+            ),
+        }
+    }
+}
 
 impl Client {
-    /// Returns the reason why a node holds back this client's messages, if it has reported one.
-    #[doc(hidden)]
-    pub fn cause_of_delay(&self) -> Option<&'static str> {
-        let outbox = self.shared().outbox.lock();
-        outbox.links.iter().any(|out| out.link.is_held_by_letters()).then_some(FULL_LETTERS)
+    /// Returns the reason why a node holds back this client's messages, if it has reported one: dead letters or events exceed their
+    /// quota. The text is for people. It explains an ask that has reached its deadline.
+    pub fn cause_of_delay(&self) -> Option<String> {
+        self.delay().map(|delay| delay.to_string())
+    }
+
+    fn delay(&self) -> Option<Delay> {
+        self.shared().outbox.lock().links.iter().find_map(|out| out.link.delay())
     }
 
     /// Adds the cause to the description of a timeout, if a node has reported one.
@@ -33,7 +71,11 @@ impl Client {
     pub fn timeout_of_messages(&self, doing: &'static str, waited: Duration) -> Error {
         let room =
             "room among the dead letters, which exceed their quota: retry or drop them with `ringhold deadletter`";
-        Error::Timeout { doing: if self.cause_of_delay().is_some() { room } else { doing }, waited }
+        match self.delay() {
+            None => Error::Timeout { doing, waited },
+            Some(Delay::Letters) => Error::Timeout { doing: room, waited },
+            Some(delay) => refusal(Code::DeadlineExceeded, format!("{}. {delay}", Error::Timeout { doing, waited })),
+        }
     }
 }
 

@@ -6,7 +6,7 @@ use std::time::Duration;
 use ringhold_cluster::control::{self, Members};
 use ringhold_cluster::placement::settings::{Groups, Weights};
 use ringhold_cluster::state::{
-    Command, DURABLE_LETTERS_SINCE, IDEMPOTENCY_SINCE, NodeNumber, PROGRAM_SINCE, REBALANCES_SINCE,
+    Command, DURABLE_LETTERS_SINCE, EVENTS_SINCE, IDEMPOTENCY_SINCE, NodeNumber, PROGRAM_SINCE, REBALANCES_SINCE,
     RECORDS_TOKENS_SINCE, REVOKES_SINCE, Refused, SETTINGS, State, TENANTS_SINCE, id_text, ranges,
 };
 use ringhold_wire::tls::{SigningRequest, hex, unhex};
@@ -22,7 +22,7 @@ use crate::membership::issue::{Issue, Issued};
 use crate::membership::protocol::{Message, Reply};
 
 /// How long it may take to agree on a change.
-const CHANGE_TIMEOUT: Duration = Duration::from_secs(3);
+pub(super) const CHANGE_TIMEOUT: Duration = Duration::from_secs(3);
 /// How long it may take until other nodes take over the devices of a node that is permanently lost.
 const ABANDON_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long the leader may take to report which nodes it has heard from.
@@ -52,6 +52,7 @@ impl ClusterAdmin<'_> {
                     "rebalance" => Some(REBALANCES_SINCE),
                     "idempotency_retention" | "idempotency_bytes" => Some(IDEMPOTENCY_SINCE),
                     "dead_letter_bytes" => Some(DURABLE_LETTERS_SINCE),
+                    "event_bytes" => Some(EVENTS_SINCE),
                     "deploy" => Some(PROGRAM_SINCE),
                     _ => None,
                 };

@@ -5,6 +5,7 @@
 //! | the health of the node and its devices | `status.rs` |
 //! | the state of actors, the busiest actors, and stopping actors | `actors.rs` |
 //! | dead letters | `letters.rs` |
+//! | the consumers of events | `consumers.rs` |
 //! | members, certificates, settings | `cluster.rs` |
 //! | damage, repairs and missing replicas | `disks.rs` |
 //! | shard placement and migration | `placing.rs` |
@@ -23,6 +24,7 @@ mod actors;
 pub mod audit;
 mod balancing;
 mod cluster;
+mod consumers;
 mod deploy;
 mod disks;
 mod layouts;
@@ -46,7 +48,7 @@ use ringhold_kernels::id::ActorId;
 use ringhold_kernels::link::TypeFigures;
 use ringhold_kernels::tenant::Tenant;
 use ringhold_wire::network::BoxFuture;
-use ringhold_wire::wire::{BusyActors, BusyOfTenants, Code, Failed, Health, LetterRequest, Request, Response};
+use ringhold_wire::wire::{BusyActors, BusyOfTenants, Code, Failed, Health, LetterRequest, Request, Response, table};
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
@@ -171,6 +173,10 @@ impl Requests for Admin {
                 Request::Settle { timeout_ms } => {
                     Response::Settled(self.settle(Duration::from_millis(timeout_ms)).await)
                 }
+                Request::Table(table::Request::Events(request)) => match self.about_events(request).await {
+                    Ok(response) => Response::Table(table::Response::Events(response)),
+                    Err(failed) => Response::Failed(failed),
+                },
                 Request::Table(request) => {
                     self.tables.request(request).await.map_or_else(Response::Failed, Response::Table)
                 }

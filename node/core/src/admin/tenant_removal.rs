@@ -201,7 +201,7 @@ impl Admin {
         count
     }
 
-    async fn agreed(&self) -> Result<Arc<State>, Failed> {
+    pub(super) async fn agreed(&self) -> Result<Arc<State>, Failed> {
         self.router
             .cluster
             .control()

@@ -34,6 +34,10 @@ impl ShardSet {
         self.0[shard / 64] |= 1 << (shard % 64);
     }
 
+    pub fn remove(&mut self, shard: usize) {
+        self.0[shard / 64] &= !(1 << (shard % 64));
+    }
+
     pub fn contains(&self, shard: usize) -> bool {
         self.0[shard / 64] >> (shard % 64) & 1 != 0
     }

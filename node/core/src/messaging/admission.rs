@@ -6,7 +6,7 @@ use std::sync::atomic::Ordering::SeqCst;
 use ringhold_kernels::clock::{MonotonicClock, SteadyClock};
 use ringhold_kernels::id::ActorId;
 use ringhold_kernels::message::{Header, Kind, Reason, payload_bytes_max, split_first};
-use ringhold_wire::frame::session_and_number;
+use ringhold_wire::frame::{FULL_EVENTS, FULL_LETTERS, session_and_number};
 use ringhold_wire::idempotency::without_key;
 use ringhold_wire::network::BoxFuture;
 use ringhold_wire::producer::offset_of;
@@ -42,6 +42,16 @@ fn sender(session: &Session, header: &Header, at: Instant) -> Sender {
 /// Returns the header under which a message is refused. A keyed message is answered like an ask, even if it is a tell.
 fn as_refused(header: Header) -> Header {
     if header.is(Kind::Keyed) { header.with_kind(Kind::Ask) } else { header }
+}
+
+/// Describes the consumer because of which a message waits.
+fn slowest_consumer(gateway: &DeviceGateway, header: &Header, session: &Session) -> Option<String> {
+    let consumer = gateway.events().slowest_consumer(header.to().type_id)?;
+    if consumer.tenant == session.tenant().0 {
+        Some(format!("the consumer `{}` of `{}`", consumer.name, consumer.type_name))
+    } else {
+        Some("a consumer of the tenant that owns the shared actors".into())
+    }
 }
 
 impl Ingress for Router {
@@ -177,7 +187,9 @@ impl Ingress for Router {
                     }
                     Admitted::Full => {
                         if gateway.waits_for_letters(&header) {
-                            session.report_full_letters(&header);
+                            session.report_delay(&header, FULL_LETTERS, || Some(String::new()));
+                        } else if gateway.waits_for_events(&header) {
+                            session.report_delay(&header, FULL_EVENTS, || slowest_consumer(&gateway, &header, session));
                         }
                         full = true;
                         break;

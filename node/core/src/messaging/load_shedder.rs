@@ -126,6 +126,7 @@ pub(crate) async fn run(router: Arc<Router>, memory_max: Option<Limit>, looked: 
         router.maintain_idempotency_keys(&state);
         router.forget_removed_tenants(&state);
         router.maintain_letters(&state);
+        router.follow_consumers(&state);
         let devices = router.routes.present().map(|device| device.signals()).collect();
         let (level, pressure) = shed.step(origin.elapsed(), &Signals { memory, devices });
         if level != before {

@@ -84,6 +84,8 @@ pub struct Router {
     room: Notify,
     /// Wakes the tasks that wait for the devices to become idle.
     idle: Notify,
+    /// Wakes the consumers' requests that wait for a checkpoint.
+    pub(crate) commits: Notify,
     /// The node's own asks to actors.
     pub(crate) own_asks: OwnAsks,
     pub draining: AtomicBool,
@@ -153,6 +155,7 @@ impl Router {
             shedder: Arc::default(),
             room: Notify::new(),
             idle: Notify::new(),
+            commits: Notify::new(),
             draining: AtomicBool::new(false),
         })
     }
@@ -187,6 +190,14 @@ impl Router {
         }
         if !out.answers.is_empty() {
             self.deliver(&out.answers);
+        }
+    }
+
+    /// Applies the cluster's list of consumers to all devices.
+    pub(crate) fn follow_consumers(&self, state: &State) {
+        let now_us = self.network.wall_us();
+        for device in self.routes.present() {
+            device.gateway.lock().follow_consumers(state, now_us);
         }
     }
 
@@ -353,6 +364,7 @@ impl Outlet for Router {
     }
 
     fn committed(&self, device: &Device) {
+        self.commits.notify_waiters();
         self.letters.publish(device);
         for other in self.devices() {
             self.release_covered(device, other);

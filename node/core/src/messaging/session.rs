@@ -22,9 +22,7 @@ use ringhold_kernels::hlc::Hlc;
 use ringhold_kernels::message::{Header, Kind, Reason};
 use ringhold_kernels::tenant::Tenant;
 use ringhold_wire::counters::{Counters, bump};
-use ringhold_wire::frame::{
-    FULL_LETTERS, FULL_LETTERS_SINCE, FrameBuffer, REFUSALS_SINCE, session_and_number, whole_number,
-};
+use ringhold_wire::frame::{FULL_LETTERS_SINCE, FrameBuffer, REFUSALS_SINCE, session_and_number, whole_number};
 use ringhold_wire::tls::Principal;
 use ringhold_wire::wire::{ANSWER_BYTES_MAX, Close, Code, Hello, SessionStatus, Welcome};
 use tokio::sync::Notify;
@@ -68,8 +66,8 @@ pub struct Session {
     pub(crate) moved: AtomicBool,
     /// Whether the client has sent a producer's tell or a request about producers. Its messages then wait instead of being refused.
     pub(crate) is_producer: AtomicBool,
-    /// The sender's key in the last message that has waited for room among the dead letters.
-    waits_for_letters: AtomicU64,
+    /// The sender's key in the last message that has waited because of a quota.
+    delayed: AtomicU64,
     /// The last message that counts as covered only because its device has stopped, or zero.
     pub(crate) stranded: AtomicU64,
     address: SocketAddr,
@@ -145,7 +143,7 @@ impl Session {
             clock: ClientClock::default(),
             moved: AtomicBool::new(false),
             is_producer: AtomicBool::new(false),
-            waits_for_letters: AtomicU64::new(0),
+            delayed: AtomicU64::new(0),
             stranded: AtomicU64::new(0),
             address,
             client: hello.client.clone(),
@@ -257,14 +255,17 @@ impl Session {
         }
     }
 
-    /// Tells the client that this message waits for room among the dead letters.
-    pub(crate) fn report_full_letters(&self, tell: &Header) {
+    /// Tells the client once that this message waits because of a quota. `text` returns `None` if there is nothing to report yet.
+    pub(crate) fn report_delay(&self, message: &Header, code: u8, text: impl FnOnce() -> Option<String>) {
         // The message is offered again and again.
-        let sender = tell.from().key.0;
-        if self.version >= FULL_LETTERS_SINCE && self.waits_for_letters.swap(sender, SeqCst) != sender {
-            self.report_refusal(
-                &Header::new(Kind::DeadLetter, tell.from(), tell.to(), 0, Hlc(0)).with_code(FULL_LETTERS),
-            );
+        let sender = message.from().key.0;
+        if self.version >= FULL_LETTERS_SINCE
+            && self.delayed.load(SeqCst) != sender
+            && let Some(text) = text()
+        {
+            self.delayed.store(sender, SeqCst);
+            let report = Header::new(Kind::DeadLetter, message.from(), message.to(), text.len(), Hlc(0));
+            self.report(&report.with_code(code), text.as_bytes());
         }
     }
 
@@ -455,9 +456,13 @@ impl Session {
     }
 
     fn report_refusal(&self, report: &Header) {
+        self.report(report, &[]);
+    }
+
+    fn report(&self, report: &Header, payload: &[u8]) {
         let mut outgoing = self.outgoing.lock();
         if self.version >= REFUSALS_SINCE && !outgoing.closed {
-            outgoing.frames.push(report, &[]);
+            outgoing.frames.push(report, payload);
             outgoing.reports += 1;
             self.writer.notify_one();
         }

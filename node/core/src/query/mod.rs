@@ -83,8 +83,8 @@ impl Tables {
             Request::MayBroadcast => return features::check_broadcasts(&state).map(|()| Response::Done),
             Request::MayUseIdempotencyKeys => return features::check_idempotency_keys(&state).map(|()| Response::Done),
             Request::MayUseProducers => return features::check_producers(&state).map(|()| Response::Done),
-            // The server answers it: it knows the client.
-            Request::BroadcastFailures { .. } => {
+            // The server and the node's admin answer these.
+            Request::BroadcastFailures { .. } | Request::Events(_) => {
                 return Err(Failed::new(Code::InvalidRequest, "only clients may send this request"));
             }
             Request::Devices => {
@@ -166,6 +166,7 @@ impl Tables {
             | Request::MayBroadcast
             | Request::MayUseIdempotencyKeys
             | Request::MayUseProducers
+            | Request::Events(_)
             | Request::BroadcastFailures { .. } => {
                 return Err(NoPage::refused(Code::InvalidRequest, "only the client's own node answers this request"));
             }

@@ -56,6 +56,10 @@ ringhold_cluster::failpoints! {
         ForgetsLetters,
         /// A dead letter stays after its retry.
         KeepsRetriedLetters,
+        /// Consumers see events before their checkpoint is durable.
+        ShowsEventsEarly,
+        /// Shards move away without the events of their last cut.
+        LeavesEvents,
         /// In a deploy, a node stops without waiting for the messages of other nodes.
         SwitchesAlone,
         /// In a deploy, a node reports that it has stopped while its devices still run.

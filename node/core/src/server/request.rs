@@ -11,6 +11,7 @@ use ringhold_wire::counters::bump;
 use ringhold_wire::network::joined;
 use ringhold_wire::tls::{Permission, Token, expiry_of_pem, hex, serial_of_pem};
 use ringhold_wire::wire::admin;
+use ringhold_wire::wire::events::{self, Action};
 use ringhold_wire::wire::{self, Code, ControlError, Request, Response};
 use serde_json::{Value, json};
 use tokio::sync::Semaphore;
@@ -104,6 +105,11 @@ pub(super) async fn request(
             | wire::table::Request::Keep { .. }
             | wire::table::Request::Close { .. },
         ) => shared.services().requests.request(request).await,
+        // Consumers wait all the time, and must not take each other's turns. The streams of a connection limit these requests.
+        Request::Table(wire::table::Request::Events(events::Request {
+            action: Action::Read { .. } | Action::Ack { .. },
+            ..
+        })) => shared.services().requests.request(request).await,
         request => match timeout(REQUEST_TURN_TIMEOUT, turns(&request, session, shared).acquire()).await {
             Ok(_turn) => shared.services().requests.request(request).await,
             Err(_) => Response::Failed(wire::Failed::new(
@@ -224,12 +230,13 @@ async fn answer(send: &mut SendStream, response: &Response) -> bool {
     is_written
 }
 
-/// Writes a response, and a table's page in slices.
+/// Writes a response, and a page of a table or of events in slices.
 ///
 /// QUIC encrypts and sends on the threads that carry asks, and the runtime rarely polls its sockets while a connection has more to
 /// send. Yielding after each slice lets the runtime poll them, so an ask waits for one slice instead of whole pages.
 async fn send_response(send: &mut SendStream, response: &Response) -> Result<(), ControlError> {
-    if !matches!(response, Response::Table(wire::table::Response::Page(_))) {
+    use wire::table::Response::{Events, Page};
+    if !matches!(response, Response::Table(Page(_) | Events(events::Response::Page(_)))) {
         return wire::send(send, response).await;
     }
     let bytes = wire::encode(response)?;

@@ -148,7 +148,7 @@ async fn report_delay(client: &Client) -> Infallible {
     loop {
         sleep(DELAY_POLL_INTERVAL).await;
         if let Some(cause) = client.cause_of_delay() {
-            note(cause);
+            note(&cause);
             return std::future::pending().await;
         }
     }

@@ -27,12 +27,12 @@ use super::connect::{ConnectFailure, Connected, connect_again, connect_any};
 use super::outbox::Outbox;
 use super::retained::Retained;
 use super::shared::ClientState;
-use super::stuck::FULL_LETTERS;
+use super::stuck::Delay;
 use super::visited::Visited;
 use super::{BACKOFF, CLOSE_DEADLINE, Code, Error, Options, Shared, refusal};
 pub(super) use give_up::end;
 use give_up::{give_up_unsent, give_up_written};
-pub(super) use owners::{Refreshed, refresh_owners};
+pub(super) use owners::{Refreshed, poll_owners, refresh_owners};
 use owners::{ask_others, ask_while_connecting, learn};
 pub(super) use request::{request, request_at, request_name};
 use session::{SessionEnd, run};
@@ -62,8 +62,8 @@ pub(super) struct Link {
     wanted: AtomicBool,
     /// Whether the node's last frame allowed batches to widen their window.
     pub is_wide: AtomicBool,
-    /// The number of the last tell that has waited at the node for room among the dead letters.
-    pub waits_for_letters: AtomicU64,
+    /// The number of the last message that the node has held back because of a quota, and the cause.
+    delay: Mutex<Option<(u64, Delay)>>,
     state: Mutex<State>,
 }
 
@@ -88,15 +88,24 @@ impl Link {
             restart: Notify::new(),
             wanted: AtomicBool::new(false),
             is_wide: AtomicBool::new(false),
-            waits_for_letters: AtomicU64::new(0),
+            delay: Mutex::default(),
             state: Mutex::default(),
         }
     }
 
-    /// Whether the node holds back a tell because dead letters exceed their quota.
-    pub fn is_held_by_letters(&self) -> bool {
+    /// Returns why the node holds back a message, if it has reported that.
+    pub fn delay(&self) -> Option<Delay> {
+        let (number, delay) = self.delay.lock().clone()?;
         let confirmed = self.retained.lock().confirmed();
-        self.waits_for_letters.load(SeqCst) > confirmed && self.connection().is_some()
+        (number > confirmed && self.connection().is_some()).then_some(delay)
+    }
+
+    /// Records that the node holds back the message with this number. Logs each new cause.
+    fn report_delay(&self, number: u64, delay: Delay) {
+        let before = self.delay.lock().replace((number, delay.clone()));
+        if before.is_none_or(|(_, before)| before != delay) {
+            tracing::warn!("{delay}");
+        }
     }
 
     /// Makes the link connect, or start a new session if the messages to carry have changed.
@@ -104,6 +113,11 @@ impl Link {
         self.wanted.store(true, SeqCst);
         self.writer.notify_one();
         self.restart.notify_one();
+    }
+
+    /// Lets the link stop connecting, unless it has messages to carry.
+    pub fn cancel_want(&self) {
+        self.wanted.store(false, SeqCst);
     }
 
     pub fn welcome(&self) -> Option<Welcome> {
@@ -145,8 +159,8 @@ impl Link {
 
     /// Explains why nothing reaches the node, as far as the client knows.
     pub fn why_not(&self) -> String {
-        if self.is_held_by_letters() {
-            return FULL_LETTERS.into();
+        if let Some(delay) = self.delay() {
+            return delay.to_string();
         }
         let state = self.state.lock();
         match (&state.connection, &state.failed) {

@@ -16,10 +16,19 @@ use super::{Link, start};
 /// Fetches a newer table of shard owners when this link's node is unreachable. Asks up to `count` connected nodes
 /// concurrently, or connects to another node if none is connected.
 pub(super) async fn ask_others(shared: &Arc<Shared>, link: &Link, round: usize, count: usize) {
+    ask_nodes(shared, Some(link.index), round, count).await;
+}
+
+/// Fetches a newer table of shard owners for a client that sends no messages. Successive rounds ask different nodes.
+pub(in crate::client) async fn poll_owners(shared: &Arc<Shared>, round: usize) {
+    ask_nodes(shared, None, round, ASKED_AT_ONCE).await;
+}
+
+async fn ask_nodes(shared: &Arc<Shared>, except: Option<usize>, round: usize, count: usize) {
     let (live, others, before) = {
         let outbox = shared.outbox.lock();
         let others = outbox.links.iter().zip(outbox.routes.nodes());
-        let others = others.filter(|(out, node)| out.link.index != link.index && node.address.is_some());
+        let others = others.filter(|(out, node)| Some(out.link.index) != except && node.address.is_some());
         let others: Vec<Arc<Link>> = others.map(|(out, _)| out.link.clone()).collect();
         let live: Vec<(Connection, u16)> = others.iter().filter_map(|link| link.spoken()).collect();
         (live, others, outbox.routes.version())

@@ -39,6 +39,7 @@ pub(in crate::client) fn request_name(request: &Request) -> &'static str {
         }
         Request::Table(table::Request::MayUseIdempotencyKeys) => "idempotency keys",
         Request::Table(table::Request::MayUseProducers) => "producers",
+        Request::Table(table::Request::Events(_)) => "consumers of events",
         Request::Tenancy | Request::Table(_) => "tables of actors",
         Request::Recent(_) => "recent metrics, slow asks and traces",
         Request::Audit { .. } => "its audit log",

@@ -21,6 +21,7 @@ use crate::client::asked::invites_retry;
 use crate::client::asks::Ticket;
 use crate::client::connect::Connected;
 use crate::client::retained::Written;
+use crate::client::stuck::Delay;
 use crate::client::{CLOSE_DEADLINE, OUTBOX_BYTES_MAX, Shared};
 
 /// How a session ended.
@@ -320,7 +321,7 @@ async fn read(
                     Some(Kind::Reply | Kind::Error | Kind::Inspected) => {}
                     Some(Kind::DeadLetter) if header.code() == Code::ProducerFenced as u8 => return Ok(Read::Fenced),
                     Some(Kind::DeadLetter) => {
-                        refused.push(header);
+                        refused.push((header, Delay::of(&header, payload)));
                         continue;
                     }
                     kind => return Err(FrameError::Kind(kind.map_or(0, |k| k as u8)).into()),
@@ -335,13 +336,11 @@ async fn read(
             // Set this before the lock is released: a task that takes an answer then sends with a later timestamp.
             shared.heard.fetch_max(heard, Relaxed);
         }
-        for report in refused.drain(..) {
+        for (report, delay) in refused.drain(..) {
             let mut outbox = shared.outbox.lock();
             let number = whole_number(outbox.pushed, ticket_of(&report));
-            if report.code() == ringhold_wire::frame::FULL_LETTERS {
-                if link.waits_for_letters.swap(number, SeqCst) == 0 {
-                    tracing::warn!("{}", super::super::stuck::FULL_LETTERS);
-                }
+            if let Some(delay) = delay {
+                link.report_delay(number, delay);
                 continue;
             }
             let reason = report.reason().unwrap_or(Reason::Malformed);

@@ -25,14 +25,10 @@ pub(super) struct Instance {
 impl Instance {
     /// Connects like `parent`, but first to the nodes that it is connected to.
     pub async fn connect(parent: &Client) -> Result<Instance, Error> {
-        let mut options = parent.shared().options.clone();
         // A node of an earlier release would close the connection after every resend.
         let request = |left| parent.request(wire::Request::Table(table::Request::MayUseProducers), left);
-        retry(options.ask_deadline, |_| false, request).await?;
-        let connected: Vec<String> = parent.shared().outbox.lock().connected().map(|link| link.address()).collect();
-        options.addresses.retain(|address| !connected.contains(address));
-        options.addresses.splice(..0, connected);
-        let client = Client::connect(options).await?;
+        retry(parent.shared().options.ask_deadline, |_| false, request).await?;
+        let client = Client::connect(parent.options_for_sibling()).await?;
         client.shared().is_producer.store(true, SeqCst);
         Ok(Instance { client })
     }

@@ -185,9 +185,10 @@ impl DeviceGateway {
     }
 
     /// Returns the shard records for the checkpoint of the cut that has just been closed. New dead letters get the
-    /// `device`'s name and the wall time.
+    /// `device`'s name and the wall time, from which the numbers of new events are derived too.
     pub(crate) fn write_shard_records(&mut self, device: &str, wall_us: u64) -> Vec<u8> {
         self.stage_letters(device, wall_us);
+        self.stage_events(wall_us);
         self.pending.records.write()
     }
 
@@ -207,6 +208,7 @@ impl DeviceGateway {
         self.pending.clients.commit(self.journal.epoch());
         self.pending.records.commit();
         self.recount_held_letters();
+        self.recount_held_events();
         out.letters.extend(self.dropped.commit());
         out.letters.extend(self.oversized.commit());
         self.lanes.commit(numbered.iter());

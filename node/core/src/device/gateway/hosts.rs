@@ -21,6 +21,7 @@ impl DeviceGateway {
         self.journal.lose_host();
         self.sorter.lose_host();
         self.recount_held_letters();
+        self.recount_held_events();
         // Do not use `finished`, which runs ahead during a batch. The results of that batch are lost with the host.
         let begun: u64 = readings.iter().map(|r| r.accepted + r.sent + r.away_waiting).sum();
         let finished: u64 = readings.iter().map(|r| r.finished_published + r.moved).sum();

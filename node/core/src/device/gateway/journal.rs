@@ -16,6 +16,7 @@ use ringhold_kernels::message::{Header, Kind};
 use ringhold_kernels::outbox::{SHARDS, shard_of};
 use tokio::time::Instant;
 
+use super::held_events::HeldEvents;
 use super::moves::ShardMove;
 use super::pace::Pace;
 use super::pending_asks::AskSet;
@@ -87,6 +88,7 @@ struct RingLog {
     held: VecDeque<Held>,
     /// The durable dead letters among that output, each with its number in the egress ring.
     letters: VecDeque<(u64, Undelivered)>,
+    events: HeldEvents,
 }
 
 /// An output message, and its number in the egress ring.
@@ -304,6 +306,16 @@ impl Journal {
         self.logs[ring].letters.push_back((in_ring, letter));
     }
 
+    /// Holds an event for the checkpoint that covers it, which will store it.
+    #[inline]
+    pub(super) fn hold_event(&mut self, ring: usize, in_ring: u64, header: &Header, payload: &[u8]) {
+        self.logs[ring].events.push(in_ring, header, payload);
+    }
+
+    pub(super) fn held_events(&self) -> impl Iterator<Item = (Header, &[u8])> {
+        self.logs.iter().flat_map(|log| log.events.all())
+    }
+
     /// Whether any durable dead letter waits for its checkpoint.
     pub(crate) fn holds_letters(&self) -> bool {
         self.held_letters().next().is_some()
@@ -386,6 +398,7 @@ impl Journal {
             for log in &mut self.logs {
                 log.held.clear();
                 log.letters.clear();
+                log.events = HeldEvents::default();
             }
             self.answers = 0;
         }
@@ -404,12 +417,12 @@ impl Journal {
 
     /// Whether any output waits for the next checkpoint. Durable letters do not count, because no sender waits for them.
     pub fn holds_output(&self) -> bool {
-        self.logs.iter().any(|log| !log.held.is_empty()) || self.unnumbered.has_decided()
+        self.logs.iter().any(|log| !log.held.is_empty() || log.events.has_open()) || self.unnumbered.has_decided()
     }
 
     /// Whether no output is held or waits for a number, and no checkpoint is being made durable.
     pub(super) fn is_settled(&self) -> bool {
-        self.held().next().is_none() && !self.holds_letters() && self.unnumbered.is_empty() && self.closing.is_none()
+        !self.holds_output() && !self.holds_letters() && self.unnumbered.is_empty() && self.closing.is_none()
     }
 
     /// Records that the checkpoint of this epoch begins, and how long the previous one took.
@@ -462,6 +475,7 @@ impl Journal {
                 record(node_record::ADMITTED, header, payload);
             });
             closing.marks.push((ring, mark));
+            log.events.close(cut.egress);
             while let Some((in_ring, letter)) = log.letters.pop_front_if(|(in_ring, _)| *in_ring < cut.egress) {
                 closing.letters.push((ring, in_ring, letter));
             }
@@ -508,6 +522,11 @@ impl Journal {
         self.closing.iter().flat_map(|cut| &cut.letters).map(|(_, _, letter)| letter)
     }
 
+    /// Returns the events of the closed cut.
+    pub(super) fn closing_events(&self) -> impl Iterator<Item = (Header, &[u8])> {
+        self.logs.iter().flat_map(|log| log.events.closing())
+    }
+
     /// Returns the last adoption that the closed cut contains.
     pub fn closing_adopted(&self) -> u64 {
         self.closing.as_ref().map_or(0, |closing| closing.adopted)
@@ -515,9 +534,10 @@ impl Journal {
 
     /// Whether any output waits for the checkpoint that is being made durable.
     pub fn closes_output(&self) -> bool {
-        self.closing.as_ref().is_some_and(|cut| {
+        let has_messages = |cut: &Closing| {
             cut.outputs.len() + cut.away.len() + cut.again.len() + cut.leaving.len() + cut.undecided.len() > 0
-        })
+        };
+        self.closing.as_ref().is_some_and(has_messages) || self.logs.iter().any(|log| log.events.has_closed())
     }
 
     /// Drops the input that the closed cut's checkpoint covers, and returns the output that was held for it. Returns
@@ -533,6 +553,7 @@ impl Journal {
             self.last_outputs.extend(messages(std::mem::take(&mut outputs)));
         }
         for (ring, mut mark) in marks {
+            self.logs[ring].events.commit();
             let log = &mut self.logs[ring].input;
             failpoint!(Failpoint::CoversLess => mark = mark.saturating_sub(2));
             failpoint!(Failpoint::CoversMore => mark = log.next().min(mark + 2));
@@ -550,6 +571,9 @@ impl Journal {
         else {
             return false;
         };
+        for log in &mut self.logs {
+            log.events.reopen();
+        }
         self.unnumbered.put_back(again.into_iter().map(|Away { header, payload, .. }| (header, payload)));
         if has_host {
             self.answers += answers;

@@ -11,7 +11,9 @@ mod broadcasts;
 mod costs;
 mod cuts;
 mod dropped;
+mod events;
 pub mod flow_control;
+mod held_events;
 mod hosts;
 mod journal;
 mod keyed;
@@ -41,6 +43,7 @@ use ringhold_kernels::registry::Registry;
 use ringhold_kernels::tenant::Tenant;
 
 use crate::config::Overflow;
+use crate::device::state::events::Fate;
 use crate::device::state::idempotency::is_refusal;
 use crate::device::state::lanes::{ClientLanes, DeviceLanes, Seen};
 use crate::device::state::poison::Poison;
@@ -82,6 +85,7 @@ pub struct DeviceGateway {
     pub lanes: DeviceLanes,
     pub adoptions: Adoptions,
     link: Link,
+    registry: Arc<Registry>,
     /// Which device owns each shard.
     shards: Arc<Shards>,
     /// When to retry, if the last message was refused for lack of room.
@@ -138,6 +142,7 @@ impl DeviceGateway {
             queues: AdmissionQueues::new(&link, policy, registry.types().iter().map(|of| of.type_id)),
             journal: Journal::new(retention, link.ring_pairs()),
             adoptions: Adoptions::default(),
+            registry: registry.clone(),
             shards,
             poison: Poison::default(),
             has_host: false,
@@ -255,7 +260,9 @@ impl DeviceGateway {
         if let Some(reason) = self.closed {
             return self.refuse(reason);
         }
-        if self.is_shard_closed(header) || sender.is_some() && self.waits_for_letters(header) {
+        if self.is_shard_closed(header)
+            || sender.is_some() && (self.waits_for_letters(header) || self.waits_for_events(header))
+        {
             return Admitted::Full;
         }
         if header.is(Kind::Every) {
@@ -432,9 +439,15 @@ impl DeviceGateway {
         let first = out.letters.len();
         let DeviceGateway { link, journal, pending, moving, sorter, poison, events_discarded, .. } = self;
         let moving = moving.as_ref();
+        let mut has_events = false;
         let collected = link.drain_ring_pairs(COLLECT_MAX, |ring, in_ring, header, payload| {
             if Event::read(header, payload).is_some() {
-                *events_discarded += 1;
+                has_events = true;
+                match pending.records.events.sort(header.from(), payload.len()) {
+                    Fate::Held => journal.hold_event(ring, in_ring, header, payload),
+                    Fate::Discarded => *events_discarded += 1,
+                    Fate::Lost => {}
+                }
                 return;
             }
             if header.is(Kind::Error) || header.is(Kind::DeadLetter) {
@@ -449,6 +462,9 @@ impl DeviceGateway {
             }
             hold_or_release(journal, pending, moving, (ring, in_ring), header, payload, out);
         });
+        if has_events {
+            self.pending.records.events.check_quota();
+        }
         self.annotate_poison(out, first);
         collected
     }
@@ -536,14 +552,15 @@ impl DeviceGateway {
         self.pending.clients.uncovered(client).and(self.pending.clients.newest(client))
     }
 
-    /// Returns a counter that increases with each adoption, each change of a durable letter, and each message accepted from a client
-    /// or another device. A message whose actor has moved to another local device changes nothing else here, but its sender still
-    /// waits for a checkpoint.
+    /// Returns a counter that increases with each adoption, each change of a durable letter or of stored events, and each message
+    /// accepted from a client or another device. A message whose actor has moved to another local device changes nothing else here,
+    /// but its sender still waits for a checkpoint.
     pub fn moved(&self) -> u64 {
         self.pending.clients.moved()
             + self.lanes.taken_from_all()
             + self.adoptions.taken()
             + self.pending.records.letters.changes()
+            + self.pending.records.events.changes()
     }
 
     /// Whether there will be checkpoints to wait for.

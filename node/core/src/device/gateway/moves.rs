@@ -170,6 +170,7 @@ impl DeviceGateway {
         to.pending.clients.take_over(&self.pending.clients, &shards);
         self.pending.clients.let_go_of(&shards);
         self.pending.records.let_go_of(&shards);
+        to.pending.records.events.expect_shards();
         to.pending.records.keys.inherit_restart(&self.pending.records.keys);
         for record in checkpoint::records(arriving) {
             match record {
@@ -229,6 +230,7 @@ impl DeviceGateway {
     ) {
         self.link.set_owners(arrived);
         self.pending.clients.begin_apart(shards);
+        self.pending.records.events.expect_shards();
         for record in checkpoint::records(arriving) {
             let record = record.expect("what arrives was written as records");
             if let Record::Cut(cut) = &record {

@@ -35,7 +35,8 @@ impl DeviceGateway {
         now: Hlc,
         is_plain: impl Fn(&Header) -> bool,
     ) -> &'a [u8] {
-        let waits = !self.queues.is_clear() || self.moving.is_some() || self.pending.records.letters.is_any_full();
+        let is_over_quota = self.pending.records.letters.is_any_full() || self.pending.records.events.is_any_full();
+        let waits = !self.queues.is_clear() || self.moving.is_some() || is_over_quota;
         if waits || self.closed.is_some() || self.refuses_actors || self.journal.is_full(self.lanes.bytes(), Some(at)) {
             return batch;
         }

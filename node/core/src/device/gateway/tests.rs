@@ -2,6 +2,7 @@ use std::collections::HashSet;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
+use ringhold_cluster::state::{Command, ConsumerChange, Opening, State};
 use ringhold_kernels::bell::Bell;
 use ringhold_kernels::checkpoint::{self, Cut, Record};
 use ringhold_kernels::id::{ActorId, Key, TypeId};
@@ -11,6 +12,7 @@ use ringhold_kernels::segment::{Segment, Shape};
 use ringhold_kernels::tenant::Tenant;
 use ringhold_wire::frame::client_id;
 use ringhold_wire::producer::{Claim, Request};
+use ringhold_wire::wire::events::Position;
 use ringhold_wire::wire::{Code, Detail};
 
 use tokio::time::Instant;
@@ -504,4 +506,25 @@ fn a_dropped_ask_fails_only_once_no_restart_would_run_it() {
     gateway.commit(&mut out);
     let [Undelivered { header, reason: Reason::DroppedOldest, .. }] = &out.letters[..] else { panic!("no error") };
     assert!(header.is(Kind::Ask) && !gateway.wants_checkpoint());
+}
+
+#[test]
+fn shards_that_were_moving_when_the_first_consumer_was_created_get_a_position_on_arrival() {
+    let mut state = State::default();
+    let opening =
+        Opening { tenant: 0, type_id: TypeId(1), type_name: "a".into(), name: "b".into(), instance: 1, at_us: 0 };
+    state.apply(Command::Consumer(ConsumerChange::Open(opening))).unwrap();
+    let instance = (state.consumers().next().unwrap().claim, Tenant::DEFAULT);
+    let shards = Arc::new(Shards::of_devices(2));
+    let (_, mut gateway) = gateway_with(Overflow::Block, Some(Retention::default()), shards.clone());
+    gateway.link().set_owners(shards.deal(0, 1));
+    let acked = |gateway: &mut DeviceGateway| {
+        gateway.follow_consumers(&state, 1);
+        gateway.ack_events(instance, &[0, 1].map(|shard| Position { shard, number: 0 })).unwrap().0
+    };
+    assert_eq!(acked(&mut gateway), [0]);
+    gateway.take_over(&[1].into_iter().collect(), 0, |_| 2, 1, &[], Owners::all_here(1));
+    assert_eq!(acked(&mut gateway), [0], "the shard is still closed");
+    gateway.open_shards();
+    assert_eq!(acked(&mut gateway), [0, 1]);
 }

@@ -1,6 +1,7 @@
 //! The data that a gateway keeps about its shards and its senders. This layer uses no clock, socket or disk.
 
 pub mod emptied;
+pub(super) mod events;
 pub mod idempotency;
 pub mod lanes;
 pub mod letters;

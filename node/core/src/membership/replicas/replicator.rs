@@ -206,10 +206,11 @@ impl Replicator {
             })
     }
 
-    /// Returns the number of in-sync copies that a commit needs. Without `committed` types, no reply depends on a disk,
-    /// so checkpoints continue with the available copies.
+    /// Returns the number of in-sync copies that a commit needs. Without `committed` types and consumers, neither a reply nor an
+    /// event depends on a disk, so checkpoints continue with the available copies.
     fn min_copies(&self, state: &State) -> usize {
-        let mut copies = if self.cluster.options.committed.is_empty() { 1 } else { state.min_copies() };
+        let is_needed = !self.cluster.options.committed.is_empty() || state.has_consumers();
+        let mut copies = if is_needed { state.min_copies() } else { 1 };
         failpoint!(Failpoint::IgnoresMinCopies => copies = 1);
         copies
     }

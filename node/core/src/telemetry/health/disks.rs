@@ -6,7 +6,7 @@ use ringhold_cluster::state::{Device, NodeNumber, State};
 /// Returns a warning for each way in which replies of `committed` types depend on a single disk, for `node` or for all
 /// nodes. A single-node cluster has no other disk to use, so it gets no warnings.
 pub fn warnings(state: &State, node: Option<NodeNumber>) -> Vec<String> {
-    let has_committed = state.nodes.values().any(|member| !member.committed.is_empty());
+    let has_committed = state.has_consumers() || state.nodes.values().any(|member| !member.committed.is_empty());
     if state.nodes.len() < 2 || !has_committed || state.min_copies() > 1 {
         return Vec::new();
     }

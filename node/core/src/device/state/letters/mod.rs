@@ -16,7 +16,7 @@ use ringhold_kernels::message::Reason;
 use ringhold_kernels::tenant::Tenant;
 use ringhold_storage::dead_letters::{DeadLetter, DeadLetters, Filter};
 
-use super::shard_records::{Queue, Serial, TenantBytes};
+use super::shard_records::{Barriers, Queue, Serial, TenantBytes};
 
 /// The memory of a letter beside its encoding: two entries in B-trees at their usual fill, and an allocation.
 const LETTER_BYTES: u64 = 240;
@@ -38,14 +38,6 @@ pub struct Letters {
     /// The quota of each tenant. `None` while the cluster has nodes that cannot read these records.
     bytes_max: Option<u64>,
     barriers: Barriers,
-}
-
-/// The last [barrier](Letters::barrier) that has reached each step of a checkpoint.
-#[derive(Default)]
-struct Barriers {
-    set: u64,
-    noted: u64,
-    durable: u64,
 }
 
 struct Letter {
@@ -200,17 +192,16 @@ impl Letters {
 
     /// Marks this moment. Once the barrier [is durable](Letters::is_durable), so are all earlier removals and admitted messages.
     pub(crate) fn barrier(&mut self) -> u64 {
-        self.barriers.set += 1;
-        self.barriers.set
+        self.barriers.set()
     }
 
     pub(crate) fn is_durable(&self, barrier: u64) -> bool {
-        self.barriers.durable >= barrier
+        self.barriers.is_durable(barrier)
     }
 
     /// Returns a counter that increases whenever a checkpoint has something new to store.
     pub(in crate::device) fn changes(&self) -> u64 {
-        self.barriers.set
+        self.barriers.last()
     }
 
     /// Accounts for a letter that has joined the queue.

@@ -39,7 +39,7 @@ impl Records for Letters {
 
     fn note(&mut self, _: bool) {
         self.queue.note();
-        self.barriers.noted = self.barriers.set;
+        self.barriers.capture();
     }
 
     fn write(&mut self, is_full: bool, out: &mut Vec<u8>) {
@@ -47,7 +47,7 @@ impl Records for Letters {
     }
 
     fn commit(&mut self) {
-        self.barriers.durable = self.barriers.noted;
+        self.barriers.commit();
         for serial in self.queue.commit() {
             self.add(serial);
             self.new_reasons.extend(self.queue.get(serial).map(|letter| letter.reason));

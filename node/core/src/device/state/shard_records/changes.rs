@@ -64,6 +64,10 @@ impl<Id: Copy + Ord> Changes<Id> {
         [&self.unnoted, &self.changed, &self.written].iter().any(|ids| ids.contains(&id))
     }
 
+    pub fn is_empty(&self) -> bool {
+        self.unnoted.is_empty() && self.changed.is_empty() && self.written.is_empty()
+    }
+
     pub fn unnoted(&self) -> impl Iterator<Item = Id> {
         self.unnoted.iter().copied()
     }

@@ -8,6 +8,7 @@
 //! before its last note, so it must contain the records that go with those messages and no others. A checkpoint may fail at any
 //! step. The next one then contains its changes too.
 
+mod barriers;
 mod changes;
 mod queue;
 mod serial;
@@ -24,10 +25,12 @@ use ringhold_kernels::message::Header;
 use ringhold_kernels::registry::Registry;
 use ringhold_kernels::tenant::Tenant;
 
+use super::events::Events;
 use super::idempotency::IdempotencyKeys;
 use super::letters::Letters;
 use super::producers::Producers;
 use crate::membership::shards::ShardSet;
+pub(super) use barriers::Barriers;
 pub(super) use changes::Changes;
 pub(super) use queue::{Item, Queue};
 pub(super) use serial::{Serial, Serials};
@@ -73,6 +76,7 @@ pub struct ShardRecords {
     pub keys: IdempotencyKeys,
     pub producers: Producers,
     pub letters: Letters,
+    pub events: Events,
     step: Step,
     is_full: bool,
 }
@@ -82,8 +86,8 @@ impl ShardRecords {
         ShardRecords { keys: IdempotencyKeys::new(registry.clone(), makes_checkpoints), ..ShardRecords::default() }
     }
 
-    fn kinds(&mut self) -> [&mut dyn Records; 3] {
-        [&mut self.keys, &mut self.producers, &mut self.letters]
+    fn kinds(&mut self) -> [&mut dyn Records; 4] {
+        [&mut self.keys, &mut self.producers, &mut self.letters, &mut self.events]
     }
 
     /// Begins a checkpoint, which contains either all records or only the changed ones.

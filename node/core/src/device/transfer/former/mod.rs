@@ -12,6 +12,7 @@ use parking_lot::Mutex;
 use ringhold_cluster::state::Member;
 use ringhold_kernels::asker::{mark_answer, read_answer};
 use ringhold_kernels::checkpoint::{self, Kind as RecordKind, Record};
+use ringhold_kernels::event::{Event, mark_layout};
 use ringhold_kernels::former::{NotConverted, Version};
 use ringhold_kernels::id::TypeId;
 use ringhold_kernels::message::{Header, Kind, Reason, append, split_first};
@@ -197,6 +198,9 @@ impl Conversion {
 
     /// Converts a message to the current version. Returns `None` if it is unchanged.
     fn message(&self, header: &Header, payload: &[u8], is_timer: bool) -> Result<Option<(Header, Vec<u8>)>, Error> {
+        if Event::read(header, payload).is_some() {
+            return Ok(self.event(header, payload));
+        }
         if header.is(Kind::Reply) || header.is_for_gateway() {
             return Ok(self.reply(header, payload));
         }
@@ -241,6 +245,14 @@ impl Conversion {
         let payload =
             converted.unwrap_or_else(|| if header.is(Kind::Ask) { Vec::new() } else { label(layout, payload) });
         Ok(Some(resized(payload)))
+    }
+
+    /// An event is not converted, only marked with the layout that it was emitted in. Its consumers convert it.
+    fn event(&self, header: &Header, payload: &[u8]) -> Option<(Header, Vec<u8>)> {
+        let layout = self.layout(header.from().type_id)?;
+        let mut payload = payload.to_vec();
+        mark_layout(&mut payload, layout);
+        Some((*header, payload))
     }
 
     /// A reply is not converted, only marked with the version that produced it, because the client that asked may know

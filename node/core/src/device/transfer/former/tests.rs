@@ -1,10 +1,10 @@
 use ringhold_kernels::actor::Actor;
-use ringhold_kernels::asker;
 use ringhold_kernels::hlc::Hlc;
 use ringhold_kernels::id::{ActorId, Key};
 use ringhold_kernels::plain::Plain;
 use ringhold_kernels::registry::ActorType;
 use ringhold_kernels::tenant::Tenant;
+use ringhold_kernels::{asker, event};
 use ringhold_storage::blocks::InMemory;
 use ringhold_storage::checkpoints::{About, Part, Type};
 
@@ -146,6 +146,26 @@ fn a_message_without_a_counterpart_keeps_its_bytes_and_its_layout() {
         let again = Carried(records.clone()).converted(&former).unwrap();
         assert_eq!(contents(&from_before(&self::registry::<meter::Actor>()), again.0), [&labelled[..]; 4]);
     }
+}
+
+#[test]
+fn an_event_inside_a_worker_keeps_its_bytes_and_its_first_layout_or_becomes_a_gap() {
+    let value = before::Reply::Is { watts: 700 }.to_bytes();
+    let payload = [&value[..], &[0; 8], &[Kind::Tell as u8, 0, 0, 0]].concat();
+    let emitter = ActorId::new(before::Actor::TYPE.of_tenant(Tenant(3)), Key(3));
+    let header = Header::new(Kind::Tell, ActorId::new(asker::ANSWERS, Key(0)), emitter, payload.len(), Hlc(1));
+    let mut records = Vec::new();
+    checkpoint::push_message(&mut records, RecordKind::Out, 0, &header, &payload);
+    let new = registry::<meter::Actor>();
+    let converted = Carried(records).converted(&from_before(&new)).unwrap();
+    let layouts = new.types().iter().map(|of| (of.type_id, of.layout_hash));
+    let marked = contents(&Conversion::new(layouts, &registry::<unrelated::Actor>(), u64::MAX), converted.0).remove(0);
+    assert_eq!(Event::read(&header, &marked).unwrap().value, value);
+    assert_eq!(event::layout_of(&marked), Some(ActorType::of::<before::Actor>().layout_hash));
+
+    let (header, lost) = Record::Out { header, payload: &marked }.too_large(marked.len() - 1).unwrap();
+    assert!(Event::read(&header, lost).is_some() && header.from() == emitter && usize::from(header.len) == lost.len());
+    assert_eq!(event::layout_of(lost), Some(event::LOST_LAYOUT));
 }
 
 #[test]

@@ -1,0 +1,145 @@
+//! The events that a consumer receives together.
+
+use std::fmt;
+use std::marker::PhantomData;
+use std::sync::Arc;
+
+use ringhold_actor::actor::Actor;
+use ringhold_actor::carry::carry_either_way;
+use ringhold_actor::id::FullKey;
+use ringhold_actor::plain::Plain;
+use ringhold_actor::schema::Type;
+use ringhold_actor::time::Timestamp;
+use ringhold_wire::network::BoxFuture;
+use ringhold_wire::wire::events::{Packed, Position};
+
+use super::instance::Instance;
+use crate::client::{Code, Error, refusal};
+
+/// Events of actors of the type `A`, from [`Consumer::next`](super::Consumer::next). A batch without events has a gap.
+pub struct EventBatch<A> {
+    received: Received,
+    actor: PhantomData<fn() -> A>,
+}
+
+/// The content of a batch.
+pub(super) struct Received {
+    pub instance: Arc<Instance>,
+    /// The positions after this batch and all earlier ones.
+    pub positions: Vec<Position>,
+    pub bytes: Vec<u8>,
+    pub entries: Vec<Entry>,
+    pub gap: Option<Gap>,
+    /// This program's `Reply`.
+    pub reply: Arc<Type>,
+}
+
+/// An event among the bytes of a batch.
+pub(super) struct Entry {
+    pub id: u64,
+    pub offset: usize,
+    /// The `Reply` of the layout in which it was emitted, if that is not this program's.
+    pub reply: Option<Arc<Type>>,
+}
+
+/// An event that an actor of the type `A` has emitted.
+pub struct Event<'a, A> {
+    id: u64,
+    packed: Packed<'a>,
+    /// The type of the value and this program's, if their layouts differ.
+    conversion: Option<(&'a Type, &'a Type)>,
+    actor: PhantomData<fn() -> A>,
+}
+
+/// Reports events that the consumer will never receive.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Gap {
+    /// How many events are missing. The count may include events that the consumer has received but not acknowledged, and earlier
+    /// gaps that it has not acknowledged. `None` if a device has lost its data.
+    pub events_max: Option<u64>,
+}
+
+impl fmt::Display for Gap {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self.events_max {
+            Some(count) => write!(f, "up to {count} events were dropped before the consumer received them"),
+            None => f.write_str("events may be missing, because a device has lost its data"),
+        }
+    }
+}
+
+impl<A> EventBatch<A> {
+    pub(super) fn new(received: Received) -> EventBatch<A> {
+        EventBatch { received, actor: PhantomData }
+    }
+
+    /// Returns the events. Those of each actor are in order.
+    pub fn events(&self) -> impl ExactSizeIterator<Item = Event<'_, A>> {
+        let Received { bytes, entries, reply, .. } = &self.received;
+        entries.iter().map(move |entry| Event {
+            id: entry.id,
+            packed: Packed::split_first(&bytes[entry.offset..]).expect("the page was checked").0,
+            conversion: entry.reply.as_deref().map(|emitted| (emitted, &**reply)),
+            actor: PhantomData,
+        })
+    }
+
+    /// Returns the gap, if events are missing since the previous batch.
+    pub fn gap(&self) -> Option<Gap> {
+        self.received.gap
+    }
+
+    /// Acknowledges this batch and all earlier ones, with their gaps, and waits until that is durable. No instance of the consumer
+    /// receives their events again.
+    ///
+    /// # Errors
+    /// [`Code::ConsumerFenced`], or [`Code::DeadlineExceeded`] if a shard is unavailable for
+    /// [`Options::stuck_after`](crate::client::Options::stuck_after). Some of the events may then count as acknowledged. The call
+    /// may be repeated.
+    pub fn ack(&self) -> BoxFuture<'_, Result<(), Error>> {
+        Box::pin(self.received.instance.ack(&self.received.positions))
+    }
+}
+
+impl<A: Actor> Event<'_, A> {
+    /// Returns a number that no other event of the cluster has, and that stays the same if the event is delivered again. The ids of
+    /// one actor's events increase. An id also fits into an `i64`.
+    pub fn id(&self) -> u64 {
+        self.id
+    }
+
+    /// Returns the key of the actor that has emitted the event.
+    pub fn key(&self) -> FullKey {
+        let Packed { key, key_text, .. } = self.packed;
+        let text = str::from_utf8(key_text).ok().filter(|text| !text.is_empty());
+        let parsed = text.and_then(|text| A::KEY.parse(text).ok()).filter(|full| full.key == key);
+        parsed.unwrap_or_else(|| A::KEY.without_text(key))
+    }
+
+    /// Returns when the handler emitted the event.
+    pub fn time(&self) -> Timestamp {
+        Timestamp::from_micros(self.packed.at_us as i64)
+    }
+
+    /// Returns the emitted value. If another version of the type has emitted it, variants and fields are matched by name. Fields that
+    /// were added in either version are zero or left out.
+    ///
+    /// # Errors
+    /// [`Code::ClientLayout`] if this program's `Reply` lacks the variant, or a field was renamed or has another type.
+    pub fn value(&self) -> Result<A::Reply, Error> {
+        let bytes = self.packed.value;
+        let value = match self.conversion {
+            None => A::Reply::from_bytes(bytes),
+            Some((from, to)) if from.accepts(bytes) => {
+                carry_either_way(from, to, bytes).and_then(|bytes| A::Reply::from_bytes(&bytes))
+            }
+            Some(_) => None,
+        };
+        value.ok_or_else(|| {
+            let why = "another version of the type has emitted it, and this program's `Reply` has no counterpart";
+            let remedy = "Read it with a program that has that version, or acknowledge it to skip it";
+            refusal(Code::ClientLayout, format!("cannot decode event {} of `{}`: {why}. {remedy}", self.id, A::NAME))
+        })
+    }
+}

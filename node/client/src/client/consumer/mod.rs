@@ -1,0 +1,136 @@
+//! Named consumers: readers of the events that actors emit, whose positions the cluster stores.
+//!
+//! [`ringhold_wire::wire::events`] describes the protocol. A task reads the pages of all nodes and hands them over through a short
+//! queue. So memory is bounded, and a `next` that is cancelled loses nothing.
+
+mod batch;
+mod follower;
+mod instance;
+
+use std::marker::PhantomData;
+
+use ringhold_actor::actor::Actor;
+use ringhold_actor::schema::Schema;
+use ringhold_wire::network::BoxFuture;
+use ringhold_wire::wire::events::{Action, ConsumerInfo, Response, check_name};
+use ringhold_wire::wire::{self, table};
+use tokio::sync::mpsc;
+use tokio::task::JoinSet;
+
+use super::{Client, Error, invalid, retry};
+use batch::Received;
+pub use batch::{Event, EventBatch, Gap};
+use follower::Follower;
+use instance::Instance;
+
+/// Receives the committed events of the actors of the type `A`. From [`Client::consumer`].
+///
+/// The events of each actor arrive in order. The next instance of the consumer receives those that were not
+/// [acknowledged](EventBatch::ack) again, with the same ids. Dropping the consumer ends only this instance: the cluster keeps storing
+/// events for it until it is [deleted](Client::delete_consumer).
+pub struct Consumer<A> {
+    queue: mpsc::Receiver<Result<Received, Error>>,
+    failed: Option<Error>,
+    actor: PhantomData<fn() -> A>,
+    _tasks: JoinSet<()>,
+}
+
+impl Client {
+    /// Opens the consumer of this name for an actor type of this client's tenant, and creates it if necessary. A name is 1 to 64
+    /// bytes of text. A new consumer receives every event that is emitted after this call has returned.
+    ///
+    /// This fences the consumer's previous instance, whose calls then fail with [`Code::ConsumerFenced`]. The consumer has dedicated
+    /// connections, and stays usable if this client is closed.
+    ///
+    /// # Errors
+    /// The same as for [`Client::connect`] and [`EventBatch::ack`]: it waits for all shards. Also [`Code::TooManyConsumers`],
+    /// [`Code::NoCheckpoints`] and [`Code::UpgradeRequired`].
+    ///
+    /// [`Code::ConsumerFenced`]: super::Code::ConsumerFenced
+    /// [`Code::TooManyConsumers`]: super::Code::TooManyConsumers
+    /// [`Code::NoCheckpoints`]: super::Code::NoCheckpoints
+    /// [`Code::UpgradeRequired`]: super::Code::UpgradeRequired
+    pub async fn consumer<A: Actor>(&self, name: &str) -> Result<Consumer<A>, Error> {
+        let (to, queue) = mpsc::channel(1);
+        let tasks = self.start_consumer(A::schema(), name, to).await?;
+        Ok(Consumer { queue, failed: None, actor: PhantomData, _tasks: tasks })
+    }
+
+    fn start_consumer<'a>(
+        &'a self,
+        schema: Schema,
+        name: &'a str,
+        to: mpsc::Sender<Result<Received, Error>>,
+    ) -> BoxFuture<'a, Result<JoinSet<()>, Error>> {
+        Box::pin(async move {
+            check_name(name).map_err(invalid)?;
+            let instance = Instance::open(self, schema.type_id(), name).await?;
+            let mut tasks = JoinSet::new();
+            tasks.spawn(instance.clone().watch_owners());
+            tasks.spawn(Follower::new(instance, schema, name.into()).run(to));
+            Ok(tasks)
+        })
+    }
+
+    /// Lists the consumers of this client's tenant, by actor type and name.
+    pub fn consumers(&self) -> BoxFuture<'_, Result<Vec<ConsumerInfo>, Error>> {
+        Box::pin(async move {
+            match self.ask_about_consumers(Action::List).await? {
+                Response::Listed(consumers) => Ok(consumers),
+                _ => Err(unexpected(self)),
+            }
+        })
+    }
+
+    /// Deletes a consumer of the actor type with this name, and fences its instance. The events that only this consumer has not
+    /// acknowledged are dropped.
+    ///
+    /// # Errors
+    /// [`Code::NotFound`](super::Code::NotFound), or the reason why the cluster cannot agree on the change.
+    pub fn delete_consumer<'a>(&'a self, type_name: &'a str, name: &'a str) -> BoxFuture<'a, Result<(), Error>> {
+        Box::pin(async move {
+            check_name(name).map_err(invalid)?;
+            let delete = Action::Delete { type_name: type_name.into(), name: name.into() };
+            self.request(delete.into(), self.shared().options.ask_deadline).await.map(drop)
+        })
+    }
+
+    /// Sends an idempotent request to any node, and repeats it while the cluster cannot answer.
+    async fn ask_about_consumers(&self, action: Action) -> Result<Response, Error> {
+        let request = |left| self.request(action.clone().into(), left);
+        let response = retry(self.shared().options.ask_deadline, is_transient, request).await?;
+        events_response(self, response)
+    }
+}
+
+impl<A> Consumer<A> {
+    /// Waits for the next events, or for a gap. The consumer continues automatically after a node or a connection fails. Cancelling
+    /// the call loses nothing.
+    ///
+    /// # Errors
+    /// [`Code::ConsumerFenced`](super::Code::ConsumerFenced), or the reason why the client cannot reconnect. Every later call fails
+    /// too.
+    pub async fn next(&mut self) -> Result<EventBatch<A>, Error> {
+        if let Some(error) = &self.failed {
+            return Err(error.clone());
+        }
+        let received = self.queue.recv().await.unwrap_or(Err(Error::Closed));
+        received.map(EventBatch::new).inspect_err(|error| self.failed = Some(error.clone()))
+    }
+}
+
+/// Whether an idempotent request may succeed later.
+fn is_transient(error: &Error) -> bool {
+    !error.is_final() || error.code().is_retry_safe() || error.code() == wire::Code::OutcomeUnknown
+}
+
+fn events_response(client: &Client, response: wire::Response) -> Result<Response, Error> {
+    match response {
+        wire::Response::Table(table::Response::Events(response)) => Ok(response),
+        other => Err(client.unexpected(&other)),
+    }
+}
+
+fn unexpected(client: &Client) -> Error {
+    Error::Protocol { address: client.address(), detail: "unexpected answer about a consumer".into() }
+}

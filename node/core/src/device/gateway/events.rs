@@ -1,0 +1,94 @@
+//! Holds the events in a device's output for their checkpoint, and serves their consumers: see [`Events`].
+
+use ringhold_cluster::state::State;
+use ringhold_kernels::event::{Event, LOST_LAYOUT, layout_of};
+use ringhold_kernels::hlc::Hlc;
+use ringhold_kernels::id::{Key, SHARDS, unpadded};
+use ringhold_kernels::link::Link;
+use ringhold_kernels::message::Header;
+use ringhold_kernels::tenant::Tenant;
+use ringhold_wire::wire::Failed;
+use ringhold_wire::wire::events::{Claim, Packed, Page, Position};
+
+use super::DeviceGateway;
+use super::moves::ShardMove;
+use crate::device::state::events::Events;
+
+impl DeviceGateway {
+    pub(crate) fn events(&self) -> &Events {
+        &self.pending.records.events
+    }
+
+    /// Applies the cluster's list of consumers and its quota.
+    pub(crate) fn follow_consumers(&mut self, state: &State, now_us: u64) {
+        if !self.journal.is_on() {
+            return;
+        }
+        let events = &mut self.pending.records.events;
+        events.set_quota(state.event_bytes());
+        events.learn(state.consumers_version(), || state.consumers().collect());
+        let is_open = open_shards(&self.link, self.moving.as_ref());
+        events.follow_consumers(is_open, self.moving.is_none(), now_us);
+    }
+
+    /// Adds about `bytes_max` of an instance's next events to a page. `after` has the instance's position in every shard.
+    pub(crate) fn read_events(
+        &self,
+        instance: (Claim, Tenant),
+        after: &[u64; SHARDS],
+        bytes_max: usize,
+        page: &mut Page,
+    ) -> Result<(), Failed> {
+        let is_open = open_shards(&self.link, self.moving.as_ref());
+        self.events().read(instance, |shard| is_open(shard).then_some(after[shard]), bytes_max, page)
+    }
+
+    /// Raises those of an instance's positions that are in the device's shards. Returns these shards, and the barrier after which
+    /// they [are durable](Events::is_durable).
+    pub(crate) fn ack_events(
+        &mut self,
+        instance: (Claim, Tenant),
+        positions: &[Position],
+    ) -> Result<(Vec<u16>, u64), Failed> {
+        let is_open = open_shards(&self.link, self.moving.as_ref());
+        let own = positions.iter().copied().filter(|position| is_open(position.shard.into()));
+        self.pending.records.events.ack(instance, own)
+    }
+
+    /// Whether a client's message must wait, because it could cause events and those have exceeded their quota.
+    pub(crate) fn waits_for_events(&self, header: &Header) -> bool {
+        self.events().blocks(header.to().type_id) && header.is_for_handlers()
+    }
+
+    /// Adds the events of the closed cut to its checkpoint.
+    pub(super) fn stage_events(&mut self, now_us: u64) {
+        let events = &mut self.pending.records.events;
+        for (header, payload) in self.journal.closing_events() {
+            let emitter = header.from();
+            let Event { value, key } = Event::read(&header, payload).expect("only events are held as such");
+            let current = || self.registry.get(emitter.type_id).map(|of| of.layout_hash);
+            let layout_hash = layout_of(payload).or_else(current).unwrap_or(LOST_LAYOUT);
+            let event = Packed { key: emitter.key, at_us: Hlc(header.hlc).us(), value, key_text: unpadded(key) };
+            events.stage(emitter, layout_hash, &event);
+        }
+        events.number_staged(now_us);
+    }
+
+    /// Counts the held events again, after some were committed or lost.
+    pub(super) fn recount_held_events(&mut self) {
+        let events = &mut self.pending.records.events;
+        events.forget_held();
+        for (header, payload) in self.journal.held_events() {
+            events.count_held(header.from(), payload.len());
+        }
+        events.check_quota();
+    }
+}
+
+/// Returns whether a shard belongs to the device, and is neither leaving nor arriving.
+fn open_shards<'a>(link: &'a Link, moving: Option<&'a ShardMove>) -> impl Fn(usize) -> bool + 'a {
+    move |shard| {
+        let key = Key::of_shard(shard as u32);
+        link.ring_pair_of(key).is_some() && !moving.is_some_and(|moving| moving.is_closed(key))
+    }
+}

@@ -1,0 +1,225 @@
+//! The stored events of a device's shards, and the positions of their consumers. [`ringhold_wire::wire::events`] describes the protocol.
+//!
+//! An event is *staged* in the checkpoint that first covers the change which caused it, and gets its number there. Consumers see it
+//! only once that checkpoint is durable. A new host may emit an event again only if no consumer can have seen it.
+//!
+//! A shard stores a type's events while it has a position for any of the type's consumers. The positions follow the cluster's list of
+//! consumers, and move with the shard.
+
+mod log;
+mod quota;
+mod records;
+#[cfg(test)]
+mod tests;
+
+use std::collections::BTreeMap;
+
+use ringhold_cluster::state::Consumer;
+use ringhold_kernels::event::LOST_LAYOUT;
+use ringhold_kernels::id::{ActorId, SHARDS, TypeId, shard_of};
+use ringhold_kernels::tenant::Tenant;
+use ringhold_wire::wire::events::{Claim, Packed, Page, Position, UNKNOWN, fenced};
+use ringhold_wire::wire::{Code, Failed};
+use rustc_hash::FxHashMap;
+
+use super::shard_records::{Barriers, Serial};
+use log::{Batch, Log, Reader};
+pub(in crate::device) use quota::Fate;
+use quota::Quota;
+
+/// A batch takes no more events once it has this size, so that pages stay small.
+const BATCH_BYTES_MAX: usize = 64 << 10;
+/// Numbers follow the clock, so that a restored shard reuses none. They count µs from 2020, which keeps ids below 2^63 until 2091.
+const FIRST_US: u64 = 1_577_836_800_000_000;
+/// Lower numbers identify the records of positions.
+const NUMBER_MIN: u64 = 1 << 32;
+
+/// The events of one device: see the module's documentation.
+#[derive(Default)]
+pub struct Events {
+    /// By the id of a tenant's actors of a type.
+    logs: BTreeMap<TypeId, Log>,
+    /// The lowest unused number of each shard. Empty until there is a log.
+    next: Vec<u64>,
+    /// The batches of the current checkpoint, and the index of the last one of each queue.
+    staged: Vec<(TypeId, Serial, Batch)>,
+    last_staged: FxHashMap<(TypeId, usize), usize>,
+    /// How many events of each queue were too many to hold, and have no committed gap yet. Then the part of them that is staged.
+    unheld: BTreeMap<(TypeId, usize), u64>,
+    staged_unheld: Vec<((TypeId, usize), u32)>,
+    /// The cluster's list of consumers by id, and its version.
+    consumers: Vec<Consumer>,
+    version: u64,
+    /// Whether some shard's positions may not match that list.
+    is_outdated: bool,
+    quota: Quota,
+    barriers: Barriers,
+}
+
+impl Events {
+    /// Adopts the cluster's list of consumers if its version is newer.
+    pub(in crate::device) fn learn(&mut self, version: u64, consumers: impl FnOnce() -> Vec<Consumer>) {
+        if version > self.version {
+            self.consumers = consumers();
+            self.version = version;
+            self.is_outdated = true;
+        }
+    }
+
+    /// Records that shards arrive, which may lack the positions of a new consumer.
+    pub(in crate::device) fn expect_shards(&mut self) {
+        self.is_outdated = true;
+    }
+
+    /// Gives the open shards a position for each consumer, and removes the positions of deleted consumers. `is_all` is false if other
+    /// shards may open later.
+    pub(in crate::device) fn follow_consumers(&mut self, is_open: impl Fn(usize) -> bool, is_all: bool, now_us: u64) {
+        if !self.is_outdated {
+            return;
+        }
+        self.is_outdated = !is_all;
+        let open: Vec<usize> = (0..SHARDS).filter(|shard| is_open(*shard)).collect();
+        for index in 0..self.consumers.len() {
+            self.add_consumer(index, &open, now_us);
+        }
+        let Events { logs, consumers, version, .. } = self;
+        let stays = |id: u64| id > *version || consumers.binary_search_by_key(&id, |of| of.claim.consumer).is_ok();
+        for log in logs.values_mut() {
+            for shard in &open {
+                log.retain_readers(*shard, stays);
+            }
+        }
+        self.changed();
+    }
+
+    fn add_consumer(&mut self, index: usize, shards: &[usize], now_us: u64) {
+        let Consumer { claim: Claim { consumer, .. }, is_ready, ref opening } = self.consumers[index];
+        let type_id = opening.type_id;
+        self.add_log(type_id, Tenant(opening.tenant));
+        let log = self.logs.get_mut(&type_id).expect("it was just added");
+        // Every shard once had a position for a consumer that is ready, so this one has lost its data.
+        let lost = if is_ready { UNKNOWN } else { 0 };
+        for &shard in shards {
+            if log.queue(shard).is_none_or(|queue| queue.reader(consumer).is_none()) {
+                let position = take_numbers(&mut self.next[shard], 0, now_us);
+                log.insert_reader(shard, Reader { consumer, position, lost });
+                log.change_positions(shard);
+            }
+        }
+    }
+
+    fn add_log(&mut self, type_id: TypeId, tenant: Tenant) -> &mut Log {
+        self.next.resize(SHARDS, NUMBER_MIN);
+        self.logs.entry(type_id).or_insert_with(|| Log::new(tenant))
+    }
+
+    /// Adds an event to the checkpoint that is about to be written.
+    pub(in crate::device) fn stage(&mut self, emitter: ActorId, layout_hash: u64, event: &Packed<'_>) {
+        let shard = shard_of(emitter.key);
+        let index = self.last_staged.entry((emitter.type_id, shard)).or_insert(usize::MAX);
+        let has_room = |batch: &Batch| batch.layout_hash == layout_hash && batch.events.len() < BATCH_BYTES_MAX;
+        if self.staged.get(*index).is_none_or(|(.., batch)| !has_room(batch)) {
+            *index = self.staged.len();
+            let batch = Batch { layout_hash, count: 0, events: Vec::new() };
+            self.staged.push((emitter.type_id, Serial::new(0, shard), batch));
+        }
+        let (.., batch) = &mut self.staged[*index];
+        batch.count += 1;
+        if layout_hash != LOST_LAYOUT {
+            event.push(&mut batch.events);
+        }
+    }
+
+    /// Numbers the staged events. Call it once, after the last of them.
+    pub(in crate::device) fn number_staged(&mut self, now_us: u64) {
+        self.last_staged.clear();
+        self.staged_unheld =
+            self.unheld.iter().map(|(queue, count)| (*queue, u32::try_from(*count).unwrap_or(u32::MAX))).collect();
+        for &((type_id, shard), count) in &self.staged_unheld {
+            let gap = Batch { layout_hash: LOST_LAYOUT, count, events: Vec::new() };
+            self.staged.push((type_id, Serial::new(0, shard), gap));
+        }
+        // Their consumers were deleted after the events had left the device.
+        self.staged
+            .retain(|(type_id, first, _)| self.logs.get(type_id).is_some_and(|log| log.queue(first.shard()).is_some()));
+        for (_, first, batch) in &mut self.staged {
+            let shard = first.shard();
+            *first = Serial::new(take_numbers(&mut self.next[shard], batch.count, now_us), shard);
+            batch.events.shrink_to_fit();
+        }
+    }
+
+    /// Returns the actor type of the consumer that a tenant's instance claims.
+    ///
+    /// # Errors
+    /// If the instance is fenced, or this node has not heard of it yet.
+    fn claimed(&self, claim: Claim, tenant: Tenant) -> Result<TypeId, Failed> {
+        if claim.epoch > self.version {
+            return Err(Failed::new(Code::Unavailable, "the node has not heard of the consumer yet: try again"));
+        }
+        let consumer = self.consumers.iter().find(|of| of.claim == claim && of.opening.tenant == tenant.0);
+        consumer.map(|consumer| consumer.opening.type_id).ok_or_else(fenced)
+    }
+
+    /// Adds about `bytes_max` of an instance's next events to a page. `after` has the instance's position in each shard, or `None` if
+    /// the shard is not open.
+    pub(in crate::device) fn read(
+        &self,
+        (claim, tenant): (Claim, Tenant),
+        after: impl Fn(usize) -> Option<u64>,
+        bytes_max: usize,
+        page: &mut Page,
+    ) -> Result<(), Failed> {
+        if let Some(log) = self.logs.get(&self.claimed(claim, tenant)?) {
+            log.read(claim.consumer, after, bytes_max, page);
+        }
+        Ok(())
+    }
+
+    /// Raises an instance's positions in open shards. Returns those shards, and the barrier after which they are durable.
+    pub(in crate::device) fn ack(
+        &mut self,
+        (claim, tenant): (Claim, Tenant),
+        positions: impl Iterator<Item = Position>,
+    ) -> Result<(Vec<u16>, u64), Failed> {
+        let type_id = self.claimed(claim, tenant)?;
+        let mut acked = Vec::new();
+        if let Some(log) = self.logs.get_mut(&type_id) {
+            for Position { shard, number } in positions {
+                // A position beyond the last event would skip later ones.
+                let number = number.min(self.next[usize::from(shard)]);
+                if log.ack(claim.consumer, shard.into(), number) {
+                    acked.push(shard);
+                }
+            }
+        }
+        if !acked.is_empty() {
+            self.changed();
+        }
+        Ok((acked, self.barriers.last()))
+    }
+
+    pub(crate) fn is_durable(&self, barrier: u64) -> bool {
+        self.barriers.is_durable(barrier)
+    }
+
+    /// Returns a counter that increases whenever a checkpoint has something new to store.
+    pub(in crate::device) fn changes(&self) -> u64 {
+        self.barriers.last()
+    }
+
+    /// Records that positions may have changed, and events may have been removed.
+    fn changed(&mut self) {
+        if self.logs.values().any(|log| !log.changes.is_empty()) {
+            self.barriers.set();
+        }
+        self.check_quota();
+    }
+}
+
+/// Returns the first of `count` unused numbers of a shard.
+fn take_numbers(next: &mut u64, count: u32, now_us: u64) -> u64 {
+    let first = now_us.saturating_sub(FIRST_US).max(*next);
+    *next = first + u64::from(count);
+    first
+}
