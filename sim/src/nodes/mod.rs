@@ -5,6 +5,7 @@ mod broadcasts;
 pub mod deploys;
 pub mod disks;
 mod ending;
+mod events;
 mod figures;
 mod late;
 mod layouts;
@@ -237,6 +238,7 @@ impl World {
         let retrying = if self.plan.retries { Some(retries::start(self.clone()).await) } else { None };
         let producing = if self.plan.producers { Some(producers::start(self.clone()).await) } else { None };
         let parcels = if self.plan.letters { Some(letters::Parcels::start(self.clone()).await) } else { None };
+        let beacons = if self.plan.events { Some(events::Beacons::start(self.clone()).await) } else { None };
         let mut happening = JoinSet::new();
         for (after, mishap) in self.plan.mishaps.clone() {
             sleep(after).await;
@@ -298,6 +300,11 @@ impl World {
             && let Err(error) = async { parcels?.finish().await }.await
         {
             self.violation(format!("a client of the lockers has failed: {error}"));
+        }
+        if let Some(beacons) = beacons
+            && let Err(error) = async { beacons?.finish().await }.await
+        {
+            self.violation(format!("a client of the beacons has failed: {error}"));
         }
         self.finish(&mut working).await;
         if let Some(node) = self.plan.failover {

@@ -73,6 +73,8 @@ pub struct Plan {
     pub producers: bool,
     /// Messages fail, and an operator retries their dead letters: see `letters.rs`.
     pub letters: bool,
+    /// Actors emit events, and consumers read them: see `events.rs`.
+    pub events: bool,
     /// The nodes take part in deploys, and actors pass balls meanwhile: see `deploys.rs`.
     pub deploys: bool,
     /// A client reads tables and follows changes: see `tables/`.
@@ -175,6 +177,8 @@ pub enum Bias {
     Letters,
     /// Revisions are deployed while shards move, and one that cannot start is rolled back. With odd seeds, a node fails at each step.
     Deploys,
+    /// Consumers of events are replaced again and again, under the faults of `Broadcasts`. Every third seed has a small quota.
+    Events,
 }
 
 impl Bias {
@@ -239,16 +243,19 @@ impl Bias {
             (plan.clients[0].operations, plan.newcomer.operations) = (20, 10);
             plan.moves = Some(Moves { pause_max: ms(r.pick(&[300, 2_000])), shards_per_mille: 300 });
         }
-        if matches!(self, Bias::Retries | Bias::Producers | Bias::Letters) {
+        if matches!(self, Bias::Retries | Bias::Producers | Bias::Letters | Bias::Events) {
             plan.retries = self == Bias::Retries;
             plan.producers = self == Bias::Producers;
             plan.letters = self == Bias::Letters;
+            plan.events = self == Bias::Events;
             let name = match self {
+                Bias::Events => "beacon",
                 Bias::Retries => "till",
                 Bias::Producers => "reel",
                 _ => "locker",
             };
             plan.config.actors.committed.extend(plan.letters.then(|| "courier".to_owned()));
+            plan.config.actors.committed.extend(plan.events.then(|| "keeper".to_owned()));
             plan.config.actors.committed.extend(r.per_mille(600).then(|| name.to_owned()));
             plan.unlucky_per_mille = 300;
             plan.clients.truncate(1);
@@ -288,18 +295,25 @@ impl Bias {
                 Bias::Deaths | Bias::Moves => Mishap::Crash { node, write: None, down: span },
                 Bias::Balance if r.per_mille(500) => Mishap::Stop { node, down: span },
                 Bias::Balance => Mishap::Crash { node, write: None, down: span },
+                // Consumers still reach the node, whose last checkpoint never commits.
+                Bias::Events if turn == 0 => Mishap::CutOff { node, deaf: true, mute: true, clients: false, span },
+                Bias::Events if turn == 1 => Mishap::Crash { node, write: None, down: span },
                 Bias::Broadcasts | Bias::Retries | Bias::Producers | Bias::Letters if turn == 0 => {
                     Mishap::Crash { node, write: None, down: span }
                 }
-                Bias::Settles | Bias::Tables | Bias::Broadcasts | Bias::Retries | Bias::Producers | Bias::Letters => {
-                    match r.below(5) {
-                        0 => Mishap::Crash { node, write: None, down: ms(50) },
-                        1 => Mishap::Crash { node, write: None, down: span },
-                        2 => Mishap::Stop { node, down: span },
-                        3 => Mishap::CutOff { node, deaf: true, mute: true, clients: false, span },
-                        _ => Mishap::Slow { node, by: ms(30), span },
-                    }
-                }
+                Bias::Settles
+                | Bias::Tables
+                | Bias::Broadcasts
+                | Bias::Retries
+                | Bias::Producers
+                | Bias::Letters
+                | Bias::Events => match r.below(5) {
+                    0 => Mishap::Crash { node, write: None, down: ms(50) },
+                    1 => Mishap::Crash { node, write: None, down: span },
+                    2 => Mishap::Stop { node, down: span },
+                    3 => Mishap::CutOff { node, deaf: true, mute: true, clients: false, span },
+                    _ => Mishap::Slow { node, by: ms(30), span },
+                },
                 Bias::Singles => Mishap::Slow { node, by: ms(5), span },
                 Bias::Cuts => Mishap::CutOff { node, deaf: true, mute: true, clients: false, span },
                 Bias::Late => Mishap::MissedFailover { key: node % SHARED },
@@ -412,6 +426,7 @@ impl Plan {
         let ms = Duration::from_millis;
         let is_disturbed = seed % 2 == 1;
         self.deploys = true;
+        self.events = seed % 4 >= 2;
         self.config.node.lease = ms(1_000);
         self.config.checkpoints.committed_interval = ms(r.pick(&[10, 30]));
         self.config.actors.committed.extend(is_disturbed.then(|| "player".to_owned()));
@@ -577,6 +592,7 @@ impl Plan {
             retries: false,
             producers: false,
             letters: false,
+            events: false,
             deploys: false,
             tables: None,
         }

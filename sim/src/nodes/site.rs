@@ -23,7 +23,7 @@ use ringhold_wire::tls::{Identity, Role};
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep};
 
-use super::{World, broadcasts, deploys, letters, mishaps, plan, producers, rally, retries, tables, upgrade};
+use super::{World, broadcasts, deploys, events, letters, mishaps, plan, producers, rally, retries, tables, upgrade};
 use crate::devices::SimDevices;
 use crate::disk::{self, Folder, Handle, SimDisk};
 use crate::network::Machine;
@@ -366,6 +366,9 @@ impl Site {
         }
         if world.plan.letters {
             letters::register(&mut registry);
+        }
+        if world.plan.events {
+            events::register(&mut registry);
         }
         if world.plan.rallies && !world.plan.deploys {
             rally::register(&mut registry);

@@ -93,6 +93,24 @@ fn a_letter_that_outlives_its_retry_is_noticed() {
 
 #[test]
 #[ignore = "slow"]
+fn consumers_get_each_committed_event_and_one_that_is_shown_early_or_left_behind_is_noticed() {
+    let of =
+        |seed, plant| run(seed, Options { plant, bias: Some(Bias::Events), stop_early: true, ..Options::default() });
+    // Seed 2 has a small quota.
+    for seed in [0, 2] {
+        assert_passes(of(seed, None));
+    }
+    for (failpoint, expected) in
+        [(Failpoint::ShowsEventsEarly, "has changed from"), (Failpoint::LeavesEvents, "instead of")]
+    {
+        // Each fault shows only if a cut-off or a move meets a checkpoint with events.
+        let mut wrong = (0..12).flat_map(|seed| of(seed, Some(Plant::Node(failpoint))).violations);
+        assert!(wrong.any(|why| why.contains(expected)), "{failpoint:?}");
+    }
+}
+
+#[test]
+#[ignore = "slow"]
 fn deploys_survive_a_failure_at_each_step_and_a_node_that_does_not_wait_for_the_others_is_noticed() {
     let of =
         |seed, plant| run(seed, Options { plant, bias: Some(Bias::Deploys), stop_early: true, ..Options::default() });
