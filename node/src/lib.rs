@@ -116,3 +116,7 @@ struct Idempotency;
 #[cfg(doctest)]
 #[doc = include_str!("../../docs/producers.md")]
 struct Producers;
+
+#[cfg(doctest)]
+#[doc = include_str!("../../docs/events.md")]
+struct Events;
