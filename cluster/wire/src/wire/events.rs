@@ -1,4 +1,4 @@
-//! The protocol of the consumers of events: see [`table::Request::Events`](super::table::Request::Events).
+//! The protocol of the consumers of events: see [`table::Request::Events`].
 //!
 //! The agreed state lists the consumers. Each shard stores its events, and a *position* for each consumer: the number of the first
 //! event that the consumer has not acknowledged. Numbers increase within a shard, and have holes.
