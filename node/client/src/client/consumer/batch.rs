@@ -74,7 +74,7 @@ impl<A> EventBatch<A> {
         EventBatch { received, actor: PhantomData }
     }
 
-    /// Returns the events. Those of each actor are in order.
+    /// Returns the events. Each actor's events are in the order in which it emitted them.
     pub fn events(&self) -> impl ExactSizeIterator<Item = Event<'_, A>> {
         let Received { bytes, entries, reply, .. } = &self.received;
         entries.iter().map(move |entry| Event {

@@ -19,7 +19,7 @@ const OVERFLOW_QUOTAS: u64 = 2;
 /// estimate is several times what a commit would leave of them.
 const HELD_QUOTAS: u64 = 8;
 
-/// What becomes of an event in a device's output.
+/// How the gateway handles an event in a device's output.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::device) enum Fate {
     /// It must be held for its checkpoint.
@@ -49,7 +49,7 @@ impl Events {
         }
     }
 
-    /// Decides what becomes of an event in the device's output. Call [`Events::check_quota`] after the last.
+    /// Decides whether to hold or drop an event in the device's output. Call [`Events::check_quota`] after the last event.
     #[inline]
     pub(in crate::device) fn sort(&mut self, emitter: ActorId, payload_bytes: usize) -> Fate {
         let shard = shard_of(emitter.key);
