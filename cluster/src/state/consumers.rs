@@ -1,10 +1,10 @@
-//! The consumers of events, and the setting `event_bytes`. The shards store the consumers' positions.
+//! The consumers of events, and the settings for events. The shards store the consumers' positions.
 //!
 //! Every change increases the list's version. A consumer's id is the version that created it, so a device can tell a deleted consumer
 //! from one that its node has not heard of yet.
 
 use ringhold_kernels::id::TypeId;
-use ringhold_wire::settings::events::{BYTES, BYTES_DEFAULT};
+use ringhold_wire::settings::events::{BYTES, BYTES_DEFAULT, UNLIMITED_MS, parse};
 use ringhold_wire::wire;
 use ringhold_wire::wire::events::{CONSUMERS_MAX, Claim};
 use serde::{Deserialize, Serialize};
@@ -20,6 +20,7 @@ const BYTES_KEY: Prefix = [FACT, 64];
 const VERSION_KEY: Prefix = [FACT, 65];
 /// The number of an entry is the consumer's id, and the content is an encoded [`Consumer`].
 const CONSUMER: Prefix = [FACT, 66];
+const RETENTION_KEY: Prefix = [FACT, 67];
 /// How many versions a restored or recovered cluster skips. Its checkpoints may be newer than its state.
 const SKIPPED_VERSIONS: u64 = 1 << 20;
 
@@ -82,13 +83,19 @@ impl State {
         self.tokens.get(&BYTES_KEY[..]).copied().unwrap_or(BYTES_DEFAULT)
     }
 
-    pub(super) fn set_event_bytes(&mut self, value: &str) -> Result<Outcome, Refused> {
+    /// Returns the setting `event_retention`, unless it is unlimited.
+    pub fn event_retention_ms(&self) -> Option<u64> {
+        self.tokens.get(&RETENTION_KEY[..]).copied().filter(|ms| *ms != UNLIMITED_MS)
+    }
+
+    pub(super) fn set_for_events(&mut self, name: &str, value: &str) -> Result<Outcome, Refused> {
         // Nodes of earlier releases return this error, and all nodes must apply a command identically.
         if self.version() < Some(EVENTS_SINCE) {
-            return Err(Refused::NoSuchSetting(BYTES.name.into()));
+            return Err(Refused::NoSuchSetting(name.into()));
         }
-        Settings::check(BYTES.name, value)?;
-        self.tokens.insert(BYTES_KEY.into(), value.parse().expect("the value was checked"));
+        Settings::check(name, value)?;
+        let key = if name == BYTES.name { BYTES_KEY } else { RETENTION_KEY };
+        self.tokens.insert(key.into(), parse(name, value).expect("the value was checked"));
         Ok(Outcome::Done)
     }
 

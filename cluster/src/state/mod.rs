@@ -20,7 +20,7 @@
 
 use std::collections::BTreeMap;
 
-use ringhold_wire::settings::events::BYTES as EVENT_BYTES;
+use ringhold_wire::settings::events::{BYTES as EVENT_BYTES, RETENTION as EVENT_RETENTION, UNLIMITED};
 use ringhold_wire::settings::idempotency::{BYTES, RETENTION};
 use ringhold_wire::settings::letters::BYTES as LETTER_BYTES;
 use ringhold_wire::settings::{DEPLOY, MIN_COPIES, REBALANCE};
@@ -92,7 +92,7 @@ pub use tokens::{REVOKED_MAX, REVOKES_SINCE, TOKENS_MAX};
 ///
 /// Version 6 lets an idempotency key identify a batch, and lets checkpoints store the hash of a message's meaning with
 /// its key. It also adds [`Command::RunProgram`], [`Command::Activate`], [`Command::Switch`], [`Command::Consumer`] and
-/// the settings `deploy`, `dead_letter_bytes` and `event_bytes`, and lets checkpoints contain dead letters and events.
+/// the settings `deploy`, `dead_letter_bytes`, `event_bytes` and `event_retention`, and lets checkpoints contain dead letters and events.
 pub const VERSION: u16 = 6;
 /// The oldest version that this build still reads. Logs and snapshots contain entries in old versions long after all
 /// nodes read a newer one, so a build reads every version before its own.
@@ -161,7 +161,9 @@ impl State {
                 self.set_idempotency(&name, &value)
             }
             Command::Set { name, value } if name == LETTER_BYTES.name => self.set_dead_letter_bytes(&value),
-            Command::Set { name, value } if name == EVENT_BYTES.name => self.set_event_bytes(&value),
+            Command::Set { name, value } if name == EVENT_BYTES.name || name == EVENT_RETENTION.name => {
+                self.set_for_events(&name, &value)
+            }
             Command::Set { name, value } if name == DEPLOY.name => self.set_deploy(&value),
             Command::Set { name, value } => Ok(self.settings.set(&name, &value).map(|()| Outcome::Done)?),
             Command::Replicate { device, replicas } => self.replicate(device, replicas),
@@ -216,6 +218,7 @@ impl State {
             _ if name == BYTES.name => Some(self.idempotency_bytes().to_string()),
             _ if name == LETTER_BYTES.name => Some(self.dead_letter_bytes().to_string()),
             _ if name == EVENT_BYTES.name => Some(self.event_bytes().to_string()),
+            _ if name == EVENT_RETENTION.name => Some(self.event_retention_ms().map_or(UNLIMITED.into(), span_text)),
             _ if name == DEPLOY.name => Some(if self.allows_deploys() { "on" } else { "off" }.into()),
             _ => self.settings.get(name),
         }

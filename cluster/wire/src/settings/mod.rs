@@ -83,6 +83,7 @@ pub const SETTINGS: &[Setting] = &[
     idempotency::BYTES,
     letters::BYTES,
     events::BYTES,
+    events::RETENTION,
     DEPLOY,
     REBALANCE,
     placement::PLACEMENT,
@@ -109,8 +110,8 @@ impl Settings {
             "rebalance" if ["auto", "manual"].contains(&value) => Ok(()),
             "deploy" if ["on", "off"].contains(&value) => Ok(()),
             "min_copies" if copies(value).is_some() => Ok(()),
-            _ if idempotency::parse(name, value).is_some() => Ok(()),
-            _ if [letters::BYTES.name, events::BYTES.name].contains(&name) && value.parse::<u64>().is_ok() => Ok(()),
+            _ if idempotency::parse(name, value).or(events::parse(name, value)).is_some() => Ok(()),
+            _ if name == letters::BYTES.name && value.parse::<u64>().is_ok() => Ok(()),
             _ => Settings::default().set(name, value),
         }
     }

@@ -55,6 +55,8 @@ pub enum Action {
         type_name: String,
         name: String,
     },
+    /// Asks another node for its part of the tenant's backlogs.
+    Backlogs,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -68,6 +70,16 @@ pub enum Response {
     /// The shards whose positions are durable.
     Acked(Vec<u16>),
     Listed(Vec<ConsumerInfo>),
+    Backlogs(Vec<Backlog>),
+}
+
+/// The stored events that a consumer has not acknowledged.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Backlog {
+    pub consumer: u64,
+    pub events: u64,
+    /// The time since the commit of the oldest, in µs.
+    pub lag_us: u64,
 }
 
 /// The right of one instance to read and acknowledge.
@@ -179,12 +191,20 @@ pub struct ConsumerInfo {
     pub name: String,
     /// When it was last opened, in µs since the Unix epoch.
     pub opened_us: u64,
+    /// False until it has been opened successfully. Some shards may not store events for it yet.
+    pub is_ready: bool,
+    /// How many stored events it has not acknowledged.
+    pub unacknowledged: u64,
+    /// The time since the oldest of them was committed, in µs.
+    pub lag_us: u64,
+    /// Whether a node has not answered, so that its events are missing from both figures.
+    pub is_partial: bool,
 }
 
 impl ConsumerInfo {
     #[doc(hidden)]
-    pub fn new(type_name: String, name: String, opened_us: u64) -> ConsumerInfo {
-        ConsumerInfo { type_name, name, opened_us }
+    pub fn new(type_name: String, name: String, opened_us: u64, is_ready: bool) -> ConsumerInfo {
+        ConsumerInfo { type_name, name, opened_us, is_ready, unacknowledged: 0, lag_us: 0, is_partial: false }
     }
 }
 

@@ -162,6 +162,8 @@ rules! {
         Request::Table(table::Request::Events(events::Request { action: Action::Ready(_) | Action::Read { .. } | Action::Ack { .. }, .. }))
             => Rule::edit("read and acknowledge events", false),
         Request::Table(table::Request::Events(events::Request { action: Action::Delete { .. }, .. })) => Rule::edit("delete a consumer of events", true),
+        Request::Table(table::Request::Events(events::Request { action: Action::Backlogs, .. }))
+            => Rule::observe("ask for one node's part of the consumers' backlogs").reaching(Reach::Nodes),
         Request::Edit(EditRequest { scope: EditScope::Node { .. }, .. }) => Rule::edit("ask for one node's part of an import or a deletion", false).reaching(Reach::Nodes),
         Request::Edit(EditRequest { step: EditStep::Check | EditStep::Stage { .. }, .. }) => Rule::edit("send rows to import", false),
         Request::Edit(EditRequest { step: EditStep::Import { .. }, .. }) => Rule::edit("import actors", true),

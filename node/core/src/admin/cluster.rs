@@ -52,7 +52,7 @@ impl ClusterAdmin<'_> {
                     "rebalance" => Some(REBALANCES_SINCE),
                     "idempotency_retention" | "idempotency_bytes" => Some(IDEMPOTENCY_SINCE),
                     "dead_letter_bytes" => Some(DURABLE_LETTERS_SINCE),
-                    "event_bytes" => Some(EVENTS_SINCE),
+                    "event_bytes" | "event_retention" => Some(EVENTS_SINCE),
                     "deploy" => Some(PROGRAM_SINCE),
                     _ => None,
                 };

@@ -5,17 +5,18 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::SeqCst;
 use std::time::Duration;
 
-use ringhold_cluster::state::{Command, Consumer, ConsumerChange, EVENTS_SINCE, Opening, Refused, State};
+use ringhold_cluster::state::{Command, Consumer, ConsumerChange, EVENTS_SINCE, Opening, Refused};
 use ringhold_kernels::id::{SHARDS, TypeId};
 use ringhold_kernels::tenant::Tenant;
 use ringhold_wire::wire::events::{
-    Action, CONSUMERS_MAX, Claim, ConsumerInfo, Page, Position, Request, Response, check_name, fenced,
+    Action, Backlog, CONSUMERS_MAX, Claim, ConsumerInfo, Page, Position, Request, Response, check_name, fenced,
 };
-use ringhold_wire::wire::{Code, Failed};
+use ringhold_wire::wire::{self, Code, Failed, table};
+use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout};
 
 use super::cluster::{CHANGE_TIMEOUT, ClusterAdmin};
-use super::{Admin, control_failure, refusal};
+use super::{Admin, control_failure, peers, refusal};
 use crate::device::Device;
 
 /// The usual limit for the events of a page.
@@ -26,6 +27,8 @@ const READ_TIMEOUT: Duration = Duration::from_secs(5);
 const ACK_TIMEOUT: Duration = Duration::from_secs(60);
 /// How often a waiting request checks whether the node still serves, and whether its instance is fenced.
 const CHECK_INTERVAL: Duration = Duration::from_millis(100);
+/// How long another node has to report its backlogs.
+const BACKLOG_TIMEOUT: Duration = Duration::from_secs(1);
 
 impl Admin {
     pub(super) async fn about_events(&self, Request { action, tenant }: Request) -> Result<Response, Failed> {
@@ -42,7 +45,8 @@ impl Admin {
             }
             Action::Read { claim, after } => self.read_events((claim, tenant), &after).await.map(Response::Page),
             Action::Ack { claim, positions } => self.ack_events((claim, tenant), &positions).await.map(Response::Acked),
-            Action::List => Ok(Response::Listed(list(&*self.agreed().await?, tenant))),
+            Action::List => self.list_consumers(tenant).await.map(Response::Listed),
+            Action::Backlogs => Ok(Response::Backlogs(self.backlogs(tenant))),
             Action::Delete { type_name, name } => {
                 let missing = || Failed::new(Code::NotFound, format!("`{type_name}` has no consumer `{name}`"));
                 let consumer = self.agreed().await?.consumer(tenant.0, &type_name, &name).ok_or_else(missing)?;
@@ -85,6 +89,49 @@ impl Admin {
             Ok(Err(refused)) => Err(refusal(&refused)),
             Err(why) => Err(control_failure(&why)),
         }
+    }
+
+    /// Lists a tenant's consumers, with their backlogs on all nodes.
+    async fn list_consumers(&self, tenant: Tenant) -> Result<Vec<ConsumerInfo>, Failed> {
+        let state = self.agreed().await?;
+        let mut consumers: Vec<Consumer> = state.consumers().filter(|of| of.opening.tenant == tenant.0).collect();
+        if consumers.is_empty() {
+            return Ok(Vec::new());
+        }
+        let mut asked = JoinSet::new();
+        for &node in state.nodes.keys().filter(|node| **node != self.router.cluster.number()) {
+            let cluster = self.router.cluster.clone();
+            let request = table::Request::Events(Request { action: Action::Backlogs, tenant: tenant.0 });
+            asked.spawn(
+                async move { peers::query(&cluster, node, wire::Request::Table(request), BACKLOG_TIMEOUT).await },
+            );
+        }
+        let mut backlogs = self.backlogs(tenant);
+        let mut is_partial = false;
+        for answer in asked.join_all().await {
+            match answer {
+                Ok(wire::Response::Table(table::Response::Events(Response::Backlogs(more)))) => backlogs.extend(more),
+                _ => is_partial = true,
+            }
+        }
+        consumers.sort_by_key(|of| (of.opening.type_name.clone(), of.opening.name.clone()));
+        let describe = |Consumer { claim, is_ready, opening }| {
+            let mut info = ConsumerInfo::new(opening.type_name, opening.name, opening.at_us, is_ready);
+            info.is_partial = is_partial;
+            for backlog in backlogs.iter().filter(|backlog| backlog.consumer == claim.consumer) {
+                info.unacknowledged += backlog.events;
+                info.lag_us = backlog.lag_us.max(info.lag_us);
+            }
+            info
+        };
+        Ok(consumers.into_iter().map(describe).collect())
+    }
+
+    /// Returns the backlogs of a tenant's consumers on each of the node's devices.
+    fn backlogs(&self, tenant: Tenant) -> Vec<Backlog> {
+        let now_us = self.router.network.wall_us();
+        let devices = self.router.routes.present();
+        devices.flat_map(|device| device.gateway.lock().events().backlogs(tenant, now_us)).collect()
     }
 
     /// Returns the next events of all devices, as soon as there are any.
@@ -161,13 +208,6 @@ impl Admin {
         }
         Ok(())
     }
-}
-
-fn list(state: &State, tenant: Tenant) -> Vec<ConsumerInfo> {
-    let own = state.consumers().map(|consumer| consumer.opening).filter(|of| of.tenant == tenant.0);
-    let mut listed: Vec<_> = own.map(|of| ConsumerInfo::new(of.type_name, of.name, of.at_us)).collect();
-    listed.sort_by(|a, b| (&a.type_name, &a.name).cmp(&(&b.type_name, &b.name)));
-    listed
 }
 
 fn check_shards(positions: &[Position]) -> Result<(), Failed> {

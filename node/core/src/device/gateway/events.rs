@@ -19,7 +19,7 @@ impl DeviceGateway {
         &self.pending.records.events
     }
 
-    /// Applies the cluster's list of consumers and its quota.
+    /// Applies the cluster's list of consumers, and its settings for events.
     pub(crate) fn follow_consumers(&mut self, state: &State, now_us: u64) {
         if !self.journal.is_on() {
             return;
@@ -29,6 +29,9 @@ impl DeviceGateway {
         events.learn(state.consumers_version(), || state.consumers().collect());
         let is_open = open_shards(&self.link, self.moving.as_ref());
         events.follow_consumers(is_open, self.moving.is_none(), now_us);
+        if let Some(retention_ms) = state.event_retention_ms() {
+            events.expire(retention_ms, now_us);
+        }
     }
 
     /// Adds about `bytes_max` of an instance's next events to a page. `after` has the instance's position in every shard.

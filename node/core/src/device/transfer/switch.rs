@@ -285,7 +285,7 @@ impl Carried {
 mod tests {
     use std::sync::Arc;
 
-    use ringhold_kernels::checkpoint::{DEAD_LETTERS, IDEMPOTENCY_KEYS, PRODUCERS};
+    use ringhold_kernels::checkpoint::{DEAD_LETTERS, EVENTS, IDEMPOTENCY_KEYS, PRODUCERS};
     use ringhold_kernels::hlc::Hlc;
     use ringhold_kernels::id::{ActorId, Key};
     use ringhold_kernels::message::{Header, Reason};
@@ -312,7 +312,7 @@ mod tests {
         crate::shipped::register(&mut registry).unwrap();
         let accounts = Tenant::all().map(|tenant| TypeId::of("account").of_tenant(tenant));
         let mut carried = Carried(Vec::new());
-        for type_id in accounts.chain([IDEMPOTENCY_KEYS, PRODUCERS, DEAD_LETTERS]) {
+        for type_id in accounts.chain([IDEMPOTENCY_KEYS, PRODUCERS, DEAD_LETTERS, EVENTS]) {
             checkpoint::push_actor(&mut carried.0, ActorId::new(type_id, Key(1)), 0, 0, 8);
         }
         let former = Conversion::new([].into_iter(), &Arc::new(registry), 0);

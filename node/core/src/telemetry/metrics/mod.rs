@@ -8,6 +8,7 @@
 pub mod accepted;
 mod backups;
 mod disks;
+mod events;
 pub mod native;
 pub mod prometheus;
 #[cfg(test)]
@@ -42,7 +43,7 @@ pub struct Snapshot {
     pub unhandled: BTreeMap<Reason, u64>,
     pub starts: BTreeMap<&'static str, u64>,
     pub letters_overflowed: u64,
-    pub events_discarded: u64,
+    pub events: events::EventMetrics,
     pub types: Vec<TypeSnapshot>,
     pub health: Report,
     pub cluster: ClusterFigures,
@@ -157,7 +158,7 @@ pub fn read(router: &Router, status: Status, health: Report) -> Snapshot {
         unhandled,
         starts,
         letters_overflowed: router.letters.store().totals().overflowed,
-        events_discarded: router.devices().into_iter().map(|device| device.gateway.lock().events_discarded()).sum(),
+        events: events::read(router, &state),
         types: types.collect(),
         times: router.sessions.observed().read(),
         cluster: figures,
@@ -269,9 +270,6 @@ const NODE: &[Metric<Snapshot>] = &[
     }),
     counter("dead_letters_overflowed", "Dead letters that were not made durable because their quota was full", |s| {
         count(s.letters_overflowed)
-    }),
-    counter("events_discarded", "Events that handlers emitted while their type had no consumer", |s| {
-        count(s.events_discarded)
     }),
     gauge(
         "load_shedding_level",
@@ -483,6 +481,7 @@ pub fn families(snapshot: &Snapshot) -> Vec<Family> {
     for metric in backups::METRICS {
         all.push(metric.family([(Labels::new(), snapshot.backups.as_ref().and_then(metric.read))]));
     }
+    all.extend(events::families(&snapshot.events));
     for metric in DEVICE {
         let values = status.devices.iter().map(|device| (device.name.as_str(), (metric.read)(device)));
         all.push(metric.family(bounded("device", values, DEVICES_MAX, metric.merge)));

@@ -39,6 +39,10 @@ pub fn full(devices: usize, types: usize) -> Snapshot {
         (about.schema.name, about.handled) = (format!("type{number}"), 3);
         TypeSnapshot { about, busy_ns: 1_500_000_000, memory_bytes: 9 }
     };
+    let lag = |number: usize| events::Lag {
+        names: ["default".into(), "plane".into(), format!("\"pager\\{number}")],
+        lag_us: number as u64 * 1_000,
+    };
     let transport = (0..60).map(|number| Counter { name: format!("event{number}"), value: 1 }).collect();
     let verdict = Verdict { ok: true, reasons: Vec::new() };
     Snapshot {
@@ -46,7 +50,7 @@ pub fn full(devices: usize, types: usize) -> Snapshot {
         devices: (0..devices).map(figures).collect(),
         unhandled: Reason::ALL.iter().map(|reason| (*reason, 256)).collect(),
         letters_overflowed: 0,
-        events_discarded: 0,
+        events: events::EventMetrics { lags: (0..types).map(lag).collect(), ..Default::default() },
         starts: START_REASONS.iter().map(|reason| (*reason, 512)).collect(),
         types: (0..types).map(actor).collect(),
         health: Report { health: Health::default(), serving: verdict },
@@ -91,6 +95,8 @@ fn a_node_has_fewer_than_2000_series_whatever_runs_on_it() {
         "ringhold_device_host_starts_total{reason=\"stalled\"} 512",
         "ringhold_message_wait_seconds_count{device=\"other\"} 250",
         "ringhold_cluster_nodes 3.0",
+        r#"ringhold_consumer_lag_seconds{tenant="default",actor_type="plane",consumer="\"pager\\2"} 0.002"#,
+        r#"ringhold_consumer_lag_seconds{tenant="other",actor_type="other",consumer="other"} 1.023"#,
         "ringhold_rebalance_planned_shards 7.0",
         "hw_power_watts{hw_id=\"GPU-00000000-0000-0000-0000-000000000001\",hw_type=\"gpu\"} 350.5",
     ] {

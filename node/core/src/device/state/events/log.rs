@@ -60,6 +60,10 @@ impl Batch {
     pub fn memory_bytes(&self) -> u64 {
         BATCH_BYTES + self.events.len() as u64
     }
+
+    fn stored_events(&self) -> u64 {
+        if self.events.is_empty() { 0 } else { self.count.into() }
+    }
 }
 
 impl Queue {
@@ -188,16 +192,21 @@ impl Log {
         }
     }
 
-    /// Drops the oldest events until this much memory is free, and records gaps for the consumers that still need them.
-    pub fn drop_oldest(&mut self, bytes: u64) {
-        let first_of = |(shard, queue): (usize, &Queue)| Some(Reverse((queue.batch_from(0)?, shard)));
+    /// Drops the oldest batches until this much memory is free, but only those whose numbers begin below `before`. Records gaps for the
+    /// consumers that still need them, and returns the count of their events.
+    pub fn drop_oldest(&mut self, bytes: u64, before: u64) -> u64 {
+        let first_of = |(shard, queue): (usize, &Queue)| {
+            Some(Reverse((queue.batch_from(0).filter(|first| *first < before)?, shard)))
+        };
         let mut oldest: BinaryHeap<_> = self.occupied_queues().filter_map(first_of).collect();
         let left = self.bytes.saturating_sub(bytes);
+        let mut dropped = 0;
         while self.bytes > left
             && let Some(Reverse((first, shard))) = oldest.pop()
         {
             let queue = self.queues[shard].as_mut().expect("the shard has a batch");
             let count = u64::from(queue.batches[&first].count);
+            dropped += queue.batches[&first].stored_events();
             for reader in queue.readers.iter_mut().filter(|reader| reader.position < first + count) {
                 reader.position = first + count;
                 reader.lost = reader.lost.saturating_add(count);
@@ -205,6 +214,29 @@ impl Log {
             self.change_positions(shard);
             self.trim(shard);
             oldest.extend(self.queue(shard).and_then(|queue| first_of((shard, queue))));
+        }
+        dropped
+    }
+
+    /// Returns the number of the oldest event that a consumer has not acknowledged.
+    pub fn oldest_for(&self, consumer: u64) -> Option<u64> {
+        self.occupied_queues().filter_map(|(_, queue)| queue.batch_from(queue.reader(consumer)?.position)).min()
+    }
+
+    /// Adds each consumer's unacknowledged events to its count. It visits every batch once, however many consumers need it.
+    pub fn count_unacknowledged(&self, counts: &mut BTreeMap<u64, u64>) {
+        let mut readers = Vec::new();
+        for (_, queue) in self.occupied_queues() {
+            readers.clone_from(&queue.readers);
+            readers.sort_by_key(|reader| Reverse(reader.position));
+            let mut end = u64::MAX;
+            let mut events = 0;
+            for reader in &readers {
+                events +=
+                    queue.batches.range(reader.position..end).map(|(_, batch)| batch.stored_events()).sum::<u64>();
+                end = reader.position;
+                *counts.entry(reader.consumer).or_default() += events;
+            }
         }
     }
 

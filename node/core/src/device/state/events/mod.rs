@@ -18,7 +18,7 @@ use ringhold_cluster::state::Consumer;
 use ringhold_kernels::event::LOST_LAYOUT;
 use ringhold_kernels::id::{ActorId, SHARDS, TypeId, shard_of};
 use ringhold_kernels::tenant::Tenant;
-use ringhold_wire::wire::events::{Claim, Packed, Page, Position, UNKNOWN, fenced};
+use ringhold_wire::wire::events::{Backlog, Claim, Packed, Page, Position, UNKNOWN, fenced};
 use ringhold_wire::wire::{Code, Failed};
 use rustc_hash::FxHashMap;
 
@@ -197,6 +197,25 @@ impl Events {
             self.changed();
         }
         Ok((acked, self.barriers.last()))
+    }
+
+    /// Returns the time since the commit of the oldest event that a consumer has not acknowledged, in µs.
+    pub(crate) fn lag_us(&self, of: &Consumer, now_us: u64) -> u64 {
+        let oldest = self.logs.get(&of.opening.type_id).and_then(|log| log.oldest_for(of.claim.consumer));
+        oldest.map_or(0, |number| now_us.saturating_sub(FIRST_US).saturating_sub(number))
+    }
+
+    /// Returns the backlog of each of a tenant's consumers.
+    pub(crate) fn backlogs(&self, tenant: Tenant, now_us: u64) -> Vec<Backlog> {
+        let mut counts = BTreeMap::new();
+        for log in self.logs.values().filter(|log| log.tenant == tenant) {
+            log.count_unacknowledged(&mut counts);
+        }
+        let backlog = |of: &Consumer| {
+            let consumer = of.claim.consumer;
+            Some(Backlog { consumer, events: *counts.get(&consumer)?, lag_us: self.lag_us(of, now_us) })
+        };
+        self.consumers.iter().filter_map(backlog).collect()
     }
 
     pub(crate) fn is_durable(&self, barrier: u64) -> bool {

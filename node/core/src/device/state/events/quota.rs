@@ -1,4 +1,4 @@
-//! Limits the memory of each tenant's events.
+//! Limits the memory of each tenant's events, and their age.
 //!
 //! Beyond the quota, clients' messages to the emitting types wait. Timers and other actors cannot be made to wait, so beyond twice the
 //! quota, new events displace the oldest.
@@ -10,14 +10,16 @@ use ringhold_kernels::id::{ActorId, TypeId, shard_of};
 use ringhold_kernels::tenant::Tenant;
 use ringhold_wire::settings::events::BYTES_DEFAULT;
 
-use super::Events;
 use super::log::Log;
+use super::{Events, FIRST_US};
 
 /// Beyond this many quotas, events are dropped.
 const OVERFLOW_QUOTAS: u64 = 2;
 /// While no checkpoint commits, a type's new events are dropped beyond this many quotas, or default quotas if those are larger. Their
 /// estimate is several times what a commit would leave of them.
 const HELD_QUOTAS: u64 = 8;
+/// How often the shards are searched for events that are too old.
+const EXPIRY_INTERVAL_US: u64 = 500_000;
 
 /// How the gateway handles an event in a device's output.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -34,11 +36,16 @@ pub(super) struct Quota {
     bytes_max: u64,
     /// The tenants that exceed it.
     full: Vec<Tenant>,
+    /// The largest memory of one tenant's events.
+    largest_bytes: u64,
+    /// How many events became gaps.
+    dropped: u64,
+    expired_us: u64,
 }
 
 impl Default for Quota {
     fn default() -> Quota {
-        Quota { bytes_max: u64::MAX, full: Vec::new() }
+        Quota { bytes_max: u64::MAX, full: Vec::new(), largest_bytes: 0, dropped: 0, expired_us: 0 }
     }
 }
 
@@ -58,6 +65,7 @@ impl Events {
         };
         if log.held_bytes > self.quota.bytes_max.max(BYTES_DEFAULT).saturating_mul(HELD_QUOTAS) {
             *self.unheld.entry((emitter.type_id, shard)).or_default() += 1;
+            self.quota.dropped += 1;
             return Fate::Lost;
         }
         log.count_held(payload_bytes);
@@ -84,6 +92,7 @@ impl Events {
         for log in self.logs.values() {
             *bytes.entry(log.tenant).or_default() += log.bytes + log.held_bytes;
         }
+        self.quota.largest_bytes = bytes.values().copied().max().unwrap_or(0);
         bytes.retain(|_, bytes| *bytes > self.quota.bytes_max);
         self.quota.full = bytes.into_keys().collect();
     }
@@ -107,6 +116,30 @@ impl Events {
         self.consumers.iter().find(|consumer| consumer.claim.consumer == id).map(|consumer| &consumer.opening)
     }
 
+    /// Returns the largest share of the quota that a tenant uses.
+    pub(crate) fn quota_ratio(&self) -> f64 {
+        self.quota.largest_bytes as f64 / self.quota.bytes_max.max(1) as f64
+    }
+
+    pub(crate) fn dropped(&self) -> u64 {
+        self.quota.dropped
+    }
+
+    /// Drops the events that were committed more than `retention_ms` ago.
+    pub(in crate::device) fn expire(&mut self, retention_ms: u64, now_us: u64) {
+        if now_us.abs_diff(self.quota.expired_us) < EXPIRY_INTERVAL_US {
+            return;
+        }
+        self.quota.expired_us = now_us;
+        let before = now_us.saturating_sub(FIRST_US).saturating_sub(retention_ms.saturating_mul(1_000));
+        let bytes = |events: &Events| events.logs.values().map(|log| log.bytes).sum::<u64>();
+        let stored_bytes = bytes(self);
+        self.quota.dropped += self.logs.values_mut().map(|log| log.drop_oldest(u64::MAX, before)).sum::<u64>();
+        if bytes(self) < stored_bytes {
+            self.changed();
+        }
+    }
+
     /// Makes room for the bytes that a checkpoint has added to a tenant's events. It drops no more than that, so that neither a lower
     /// quota nor arriving shards destroy a backlog.
     pub(super) fn displace(&mut self, tenant: Tenant, added_bytes: u64) {
@@ -118,7 +151,7 @@ impl Events {
             && let Some(largest) = logs.pop()
         {
             let before = largest.bytes;
-            largest.drop_oldest(excess);
+            self.quota.dropped += largest.drop_oldest(excess, u64::MAX);
             excess = excess.saturating_sub(before - largest.bytes);
         }
     }

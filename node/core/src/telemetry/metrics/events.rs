@@ -1,0 +1,73 @@
+//! The metrics of events and their consumers.
+
+use prometheus_client::registry::Unit;
+use ringhold_cluster::state::{Consumer, State};
+use ringhold_wire::tls::DEFAULT_TENANT;
+
+use super::{Family, Labels, Metric, OTHER, count, counter, gauge};
+use crate::messaging::Router;
+
+/// The maximum number of consumers with their own series.
+const CONSUMERS_MAX: usize = 10;
+const LABELS: [&str; 3] = ["tenant", "actor_type", "consumer"];
+
+#[derive(Clone, Debug, Default)]
+pub struct EventMetrics {
+    pub(super) discarded: u64,
+    pub(super) dropped: u64,
+    pub(super) quota_ratio: f64,
+    /// In the order in which the consumers were created.
+    pub(super) lags: Vec<Lag>,
+}
+
+#[derive(Clone, Debug)]
+pub(super) struct Lag {
+    /// The values of [`LABELS`].
+    pub names: [String; 3],
+    pub lag_us: u64,
+}
+
+pub(super) fn read(router: &Router, state: &State) -> EventMetrics {
+    let mut metrics = EventMetrics::default();
+    for device in router.devices() {
+        let gateway = device.gateway.lock();
+        metrics.discarded += gateway.events_discarded();
+        metrics.dropped += gateway.events().dropped();
+        metrics.quota_ratio = gateway.events().quota_ratio().max(metrics.quota_ratio);
+    }
+    let tenants = state.tenants();
+    let now_us = router.network.wall_us();
+    let lag = |of: Consumer| {
+        let lag_us = router.routes.present().map(|device| device.gateway.lock().events().lag_us(&of, now_us)).max();
+        let tenant = tenants.iter().find(|tenant| tenant.number == of.opening.tenant);
+        let tenant = tenant.map_or(DEFAULT_TENANT, |tenant| &tenant.name);
+        Lag { names: [tenant.into(), of.opening.type_name, of.opening.name], lag_us: lag_us.unwrap_or(0) }
+    };
+    EventMetrics { lags: state.consumers().map(lag).collect(), ..metrics }
+}
+
+const METRICS: &[Metric<EventMetrics>] = &[
+    counter("events_discarded", "Events that handlers emitted while their type had no consumer", |e| {
+        count(e.discarded)
+    }),
+    counter("events_dropped", "Events that were dropped before a consumer had acknowledged them", |e| count(e.dropped)),
+    gauge("event_quota_ratio", None, "The largest share of `event_bytes` that a tenant uses on a device", |e| {
+        Some(e.quota_ratio)
+    }),
+];
+
+const LAG: Metric<()> = gauge(
+    "consumer_lag",
+    Some(Unit::Seconds),
+    "Age of the node's oldest event that a consumer has not acknowledged",
+    |()| None,
+);
+
+pub(super) fn families(metrics: &EventMetrics) -> impl Iterator<Item = Family> {
+    let (named, others) = metrics.lags.split_at(metrics.lags.len().min(CONSUMERS_MAX));
+    let other =
+        others.iter().map(|lag| lag.lag_us).max().map(|lag_us| Lag { names: [OTHER; 3].map(String::from), lag_us });
+    let point = |Lag { names, lag_us }| (LABELS.into_iter().zip(names).collect(), Some(lag_us as f64 / 1e6));
+    let lags = LAG.family(named.iter().cloned().chain(other).map(point));
+    METRICS.iter().map(|metric| metric.family([(Labels::new(), (metric.read)(metrics))])).chain([lags])
+}
