@@ -70,6 +70,7 @@ pub mod plan;
 mod preamble;
 pub mod program;
 pub mod query;
+pub mod receipt;
 pub mod recent;
 mod request;
 mod rules;

@@ -1,14 +1,17 @@
 //! The events that a consumer receives together.
 
+use std::borrow::Cow;
+use std::collections::BTreeMap;
 use std::fmt;
 use std::marker::PhantomData;
+use std::ops::Range;
 use std::sync::Arc;
 
 use ringhold_actor::actor::Actor;
 use ringhold_actor::carry::carry_either_way;
-use ringhold_actor::id::FullKey;
+use ringhold_actor::id::{FullKey, KeyType};
 use ringhold_actor::plain::Plain;
-use ringhold_actor::schema::Type;
+use ringhold_actor::schema::{Schema, Type};
 use ringhold_actor::time::Timestamp;
 use ringhold_wire::network::BoxFuture;
 use ringhold_wire::wire::events::{Packed, Position};
@@ -29,9 +32,12 @@ pub(super) struct Received {
     pub positions: Vec<Position>,
     pub bytes: Vec<u8>,
     pub entries: Vec<Entry>,
+    /// The position after each gap and run of this batch, with the count of the entries before that position.
+    pub ends: Vec<(usize, Position)>,
     pub gap: Option<Gap>,
-    /// This program's `Reply`.
-    pub reply: Arc<Type>,
+    /// This program's version of the type.
+    pub schema: Arc<Schema>,
+    pub key_type: KeyType,
 }
 
 /// An event among the bytes of a batch.
@@ -46,8 +52,9 @@ pub(super) struct Entry {
 pub struct Event<'a, A> {
     id: u64,
     packed: Packed<'a>,
-    /// The type of the value and this program's, if their layouts differ.
-    conversion: Option<(&'a Type, &'a Type)>,
+    /// See [`Entry::reply`].
+    reply: Option<&'a Type>,
+    batch: &'a Received,
     actor: PhantomData<fn() -> A>,
 }
 
@@ -76,13 +83,17 @@ impl<A> EventBatch<A> {
 
     /// Returns the events. Each actor's events are in the order in which it emitted them.
     pub fn events(&self) -> impl ExactSizeIterator<Item = Event<'_, A>> {
-        let Received { bytes, entries, reply, .. } = &self.received;
-        entries.iter().map(move |entry| Event {
-            id: entry.id,
-            packed: Packed::split_first(&bytes[entry.offset..]).expect("the page was checked").0,
-            conversion: entry.reply.as_deref().map(|emitted| (emitted, &**reply)),
-            actor: PhantomData,
-        })
+        (0..self.received.entries.len()).map(|index| self.event(index))
+    }
+
+    /// Returns one of the [events](EventBatch::events).
+    ///
+    /// # Panics
+    /// If the batch has no event with this index.
+    pub fn event(&self, index: usize) -> Event<'_, A> {
+        let entry = &self.received.entries[index];
+        let (packed, _) = Packed::split_first(&self.received.bytes[entry.offset..]).expect("the page was checked");
+        Event { id: entry.id, packed, reply: entry.reply.as_deref(), batch: &self.received, actor: PhantomData }
     }
 
     /// Returns the gap, if events are missing since the previous batch.
@@ -100,9 +111,37 @@ impl<A> EventBatch<A> {
     pub fn ack(&self) -> BoxFuture<'_, Result<(), Error>> {
         Box::pin(self.received.instance.ack(&self.received.positions))
     }
+
+    /// Acknowledges the events with these indices, once all earlier ones are acknowledged. The first part covers the gap. A shard's
+    /// events of one commit are acknowledged only with the last of them.
+    #[doc(hidden)]
+    pub fn ack_part(&self, part: Range<usize>) -> BoxFuture<'_, Result<(), Error>> {
+        Box::pin(async move { self.received.instance.ack(&self.positions_after(part)).await })
+    }
+
+    /// Fails if the instance is fenced. It acknowledges nothing.
+    #[doc(hidden)]
+    pub fn check_claim(&self) -> BoxFuture<'_, Result<(), Error>> {
+        Box::pin(self.received.instance.store(vec![Position { shard: 0, number: 0 }]))
+    }
+
+    /// Returns the text for [`Client::acknowledge`](crate::client::Client::acknowledge). It covers earlier batches only in the shards
+    /// of this batch, which keeps it short.
+    #[doc(hidden)]
+    pub fn receipt(&self) -> String {
+        self.received.instance.receipt(self.positions_after(0..usize::MAX)).to_string()
+    }
+
+    fn positions_after(&self, part: Range<usize>) -> Vec<Position> {
+        let ends = &self.received.ends;
+        let ends = &ends[ends.partition_point(|(before, _)| *before < part.start)..];
+        let ends = ends.iter().take_while(|(before, _)| *before <= part.end);
+        let last: BTreeMap<u16, Position> = ends.map(|(_, end)| (end.shard, *end)).collect();
+        last.into_values().collect()
+    }
 }
 
-impl<A: Actor> Event<'_, A> {
+impl<'a, A> Event<'a, A> {
     /// Returns a number that no other event of the cluster has, and that stays the same if the event is delivered again. The ids of
     /// one actor's events increase. An id also fits into an `i64`.
     pub fn id(&self) -> u64 {
@@ -113,8 +152,8 @@ impl<A: Actor> Event<'_, A> {
     pub fn key(&self) -> FullKey {
         let Packed { key, key_text, .. } = self.packed;
         let text = str::from_utf8(key_text).ok().filter(|text| !text.is_empty());
-        let parsed = text.and_then(|text| A::KEY.parse(text).ok()).filter(|full| full.key == key);
-        parsed.unwrap_or_else(|| A::KEY.without_text(key))
+        let parsed = text.and_then(|text| self.batch.key_type.parse(text).ok()).filter(|full| full.key == key);
+        parsed.unwrap_or_else(|| self.batch.key_type.without_text(key))
     }
 
     /// Returns when the handler emitted the event.
@@ -122,19 +161,32 @@ impl<A: Actor> Event<'_, A> {
         Timestamp::from_micros(self.packed.at_us as i64)
     }
 
+    /// Returns the `Reply` of the version that has emitted the event, and the event's bytes in that layout.
+    pub fn as_emitted(&self) -> (&'a Type, &'a [u8]) {
+        (self.reply.unwrap_or(&self.batch.schema.reply), self.packed.value)
+    }
+
+    /// Returns the event's bytes in this program's `Reply`, or `None` if [`Event::value`] would fail.
+    pub fn converted(&self) -> Option<Cow<'a, [u8]>> {
+        let (emitted, bytes) = self.as_emitted();
+        match self.reply {
+            _ if !emitted.accepts(bytes) => None,
+            None => Some(bytes.into()),
+            Some(_) => carry_either_way(emitted, &self.batch.schema.reply, bytes).map(Cow::Owned),
+        }
+    }
+}
+
+impl<A: Actor> Event<'_, A> {
     /// Returns the emitted value. If another version of the type has emitted it, variants and fields are matched by name. Fields that
     /// were added in either version are zero or left out.
     ///
     /// # Errors
     /// [`Code::ClientLayout`] if this program's `Reply` lacks the variant, or a field was renamed or has another type.
     pub fn value(&self) -> Result<A::Reply, Error> {
-        let bytes = self.packed.value;
-        let value = match self.conversion {
-            None => A::Reply::from_bytes(bytes),
-            Some((from, to)) if from.accepts(bytes) => {
-                carry_either_way(from, to, bytes).and_then(|bytes| A::Reply::from_bytes(&bytes))
-            }
-            Some(_) => None,
+        let value = match self.reply {
+            None => A::Reply::from_bytes(self.packed.value),
+            Some(_) => self.converted().and_then(|bytes| A::Reply::from_bytes(&bytes)),
         };
         value.ok_or_else(|| {
             let why = "another version of the type has emitted it, and this program's `Reply` has no counterpart";

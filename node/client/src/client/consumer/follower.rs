@@ -27,9 +27,9 @@ pub(super) struct Follower {
     name: String,
     /// For each shard, the position after the last received event. Two nodes may send the same events of a shard that has moved.
     cursor: Vec<u64>,
-    /// This program's layout, and its `Reply`.
+    /// This program's version of the type.
+    schema: Arc<Schema>,
     layout_hash: u64,
-    reply: Arc<Type>,
     /// The `Reply` of each other layout that has occurred. `None` if the cluster does not know the layout.
     others: BTreeMap<u64, Option<Arc<Type>>>,
 }
@@ -38,7 +38,7 @@ impl Follower {
     pub fn new(instance: Arc<Instance>, schema: Schema, name: String) -> Follower {
         let layout_hash = schema.layout_hash();
         let others = [(LOST_LAYOUT, None)].into();
-        Follower { instance, name, cursor: vec![0; SHARDS], layout_hash, reply: Arc::new(schema.reply), others }
+        Follower { instance, name, cursor: vec![0; SHARDS], schema: Arc::new(schema), layout_hash, others }
     }
 
     pub async fn run(mut self, to: mpsc::Sender<Result<Received, Error>>) {
@@ -86,7 +86,8 @@ impl Follower {
                 self.others.insert(*layout_hash, schema.map(|schema| Arc::new(schema.reply)));
             }
         }
-        let (entries, gap) = self.unpack(&page).ok_or_else(|| unexpected(&self.instance.client))?;
+        let mut ends = Vec::new();
+        let (entries, gap) = self.unpack(&page, &mut ends).ok_or_else(|| unexpected(&self.instance.client))?;
         if entries.is_empty() && gap.is_none() {
             return Ok(None);
         }
@@ -98,17 +99,20 @@ impl Follower {
             positions: self.instance.unacknowledged(&self.cursor),
             bytes: page.events,
             entries,
+            ends,
             gap,
-            reply: self.reply.clone(),
+            key_type: self.schema.key_type(),
+            schema: self.schema.clone(),
         }))
     }
 
     /// Advances the cursor over a page, and returns the events and the gap that were beyond it. Returns `None` if the page is invalid.
-    fn unpack(&mut self, page: &Page) -> Option<(Vec<Entry>, Option<Gap>)> {
+    fn unpack(&mut self, page: &Page, ends: &mut Vec<(usize, Position)>) -> Option<(Vec<Entry>, Option<Gap>)> {
         let mut lost = 0u64;
         for gap in &page.gaps {
             if advance(&mut self.cursor, gap.end)? {
                 lost = lost.saturating_add(gap.events);
+                ends.push((0, gap.end));
             }
         }
         let mut entries = Vec::new();
@@ -118,6 +122,7 @@ impl Follower {
             let is_new = advance(&mut self.cursor, end)?;
             if layout_hash == LOST_LAYOUT {
                 lost = lost.saturating_add(if is_new { count.into() } else { 0 });
+                ends.extend(is_new.then_some((entries.len(), end)));
                 continue;
             }
             let other = self.others.get(&layout_hash);
@@ -133,6 +138,7 @@ impl Follower {
                     }
                 }
             }
+            ends.extend(is_new.then_some((entries.len(), end)));
         }
         Some((entries, (lost > 0).then_some(Gap { events_max: (lost != UNKNOWN).then_some(lost) })))
     }

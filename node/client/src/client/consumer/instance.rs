@@ -8,6 +8,7 @@ use parking_lot::Mutex;
 use ringhold_actor::id::{SHARDS, TypeId};
 use ringhold_actor::schema::Schema;
 use ringhold_wire::wire::events::{Action, Claim, Page, Position, Response};
+use ringhold_wire::wire::receipt::Receipt;
 use ringhold_wire::wire::{self, admin, query};
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
@@ -35,6 +36,10 @@ pub(super) struct Instance {
 }
 
 impl Instance {
+    pub fn new(client: Client, claim: Claim, home: String) -> Arc<Instance> {
+        Arc::new(Instance { client, claim, home, acked: Mutex::new(vec![0; SHARDS]) })
+    }
+
     /// Opens a consumer, and waits until every shard has fenced its earlier instances.
     pub async fn open(parent: &Client, type_id: TypeId, name: &str) -> Result<Arc<Instance>, Error> {
         let mut options = parent.options_for_sibling();
@@ -50,12 +55,16 @@ impl Instance {
         let Response::Opened { claim, is_ready } = client.ask_about_consumers(open).await? else {
             return Err(unexpected(&client));
         };
-        let instance = Arc::new(Instance { client, claim, home, acked: Mutex::new(vec![0; SHARDS]) });
+        let instance = Instance::new(client, claim, home);
         instance.store((0..SHARDS as u16).map(|shard| Position { shard, number: 0 }).collect()).await?;
         if !is_ready {
             instance.client.ask_about_consumers(Action::Ready(claim)).await?;
         }
         Ok(instance)
+    }
+
+    pub fn receipt(&self, positions: Vec<Position>) -> Receipt {
+        Receipt { home: self.home.clone(), claim: self.claim, positions }
     }
 
     /// Keeps the client's routes current.
@@ -129,7 +138,7 @@ impl Instance {
     }
 
     /// Sends positions to the owners of their shards until all are durable.
-    async fn store(self: &Arc<Instance>, mut open: Vec<Position>) -> Result<(), Error> {
+    pub async fn store(self: &Arc<Instance>, mut open: Vec<Position>) -> Result<(), Error> {
         let rounds = async {
             for round in 0.. {
                 self.try_store(&mut open).await?;

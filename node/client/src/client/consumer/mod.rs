@@ -13,11 +13,12 @@ use ringhold_actor::actor::Actor;
 use ringhold_actor::schema::Schema;
 use ringhold_wire::network::BoxFuture;
 use ringhold_wire::wire::events::{Action, ConsumerInfo, Response, check_name};
+use ringhold_wire::wire::receipt::Receipt;
 use ringhold_wire::wire::{self, table};
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 
-use super::{Client, Error, invalid, retry};
+use super::{Client, Error, Untyped, invalid, retry};
 use batch::Received;
 pub use batch::{Event, EventBatch, Gap};
 use follower::Follower;
@@ -56,6 +57,13 @@ impl Client {
         Ok(Consumer { queue, failed: None, actor: PhantomData, _tasks: tasks })
     }
 
+    /// Like [`Client::consumer`], for a type that is known only by its schema.
+    pub async fn consumer_of(&self, schema: &Schema, name: &str) -> Result<Consumer<Untyped>, Error> {
+        let (to, queue) = mpsc::channel(1);
+        let tasks = self.start_consumer(schema.clone(), name, to).await?;
+        Ok(Consumer { queue, failed: None, actor: PhantomData, _tasks: tasks })
+    }
+
     fn start_consumer<'a>(
         &'a self,
         schema: Schema,
@@ -72,7 +80,16 @@ impl Client {
         })
     }
 
-    /// Lists the consumers of this client's tenant, by actor type and name.
+    /// Acknowledges the batch with this [receipt](EventBatch::receipt), which another client may have received.
+    #[doc(hidden)]
+    pub fn acknowledge<'a>(&'a self, receipt: &'a str) -> BoxFuture<'a, Result<(), Error>> {
+        Box::pin(async move {
+            let Receipt { home, claim, positions } = receipt.parse().map_err(invalid)?;
+            Instance::new(self.clone(), claim, home).ack(&positions).await
+        })
+    }
+
+    /// Lists the consumers of this client's tenant with their lag, by actor type and name.
     pub fn consumers(&self) -> BoxFuture<'_, Result<Vec<ConsumerInfo>, Error>> {
         Box::pin(async move {
             match self.ask_about_consumers(Action::List).await? {

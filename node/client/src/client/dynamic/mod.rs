@@ -1,5 +1,6 @@
 //! Actors whose types are known only at run time, with keys as text and values as JSON. The front ends share this module.
 
+mod events;
 mod keys;
 mod letters;
 mod rows;
@@ -18,6 +19,7 @@ use serde_json::{Value, json};
 
 use super::admin::Admin;
 use super::{AskError, Code, Error, invalid, refusal};
+pub use events::{consumer_json, event_json, gap_json};
 pub use keys::{check_owner, check_target, inspect, key_from_json, look_up_key, parse_key};
 pub use letters::{DecodedLetter, letter_filter, parse_reason};
 pub use rows::{KEYS, KeyRows, lacking_json, ranges_json, with_keys};
