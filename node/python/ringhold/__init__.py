@@ -13,6 +13,7 @@ from ._build import build
 from ._changes import Change, Changes
 from ._cluster import Cluster, connect
 from ._declare import LATER, Asker, Timer, i8, i16, i32, record, u8, u16, u32, u64
+from ._events import Consumer, Event, EventBatch, Gap
 from ._frames import column
 from ._native import __version__
 from ._nodes import LocalCluster, start
@@ -46,10 +47,14 @@ __all__ = [
     "Changes",
     "ClassActors",
     "Cluster",
+    "Consumer",
     "Deadline",
     "Denied",
     "Error",
+    "Event",
+    "EventBatch",
     "Fault",
+    "Gap",
     "LocalCluster",
     "MessageError",
     "NoActor",

@@ -5,10 +5,11 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping
 from typing import Self, overload
 
-from . import _changes, _connect, _native, _tables
+from . import _changes, _connect, _events, _native, _tables
 from ._actors import A, Actor, Actors, ClassActors
 from ._changes import Changes
 from ._deploy import BaseCluster
+from ._events import Consumer
 from ._producers import Producer
 from ._schema.classes import type_name
 from ._tables import Snapshot
@@ -48,7 +49,7 @@ class Cluster(BaseCluster):
 
     @property
     def admin(self) -> Admin:
-        """Manages the cluster's nodes, shards, backups, settings, tenants, certificates and dead letters."""
+        """Manages the cluster's nodes, shards, backups, settings, tenants, consumers, certificates and dead letters."""
         return Admin(_native.Admin(self._connection))
 
     @overload
@@ -131,8 +132,23 @@ class Cluster(BaseCluster):
         call = _changes.follow(actor_type, where, columns, tenant, start, unmatched, timeout)
         return Changes(call.wait(), timeout)
 
+    def events(self, name: str | type[Actor], /, *, consumer: str, timeout: float | None = None) -> Consumer:
+        """Opens a named consumer of a type's events, which receives those that it has not acknowledged.
+
+        A new consumer receives the events that are emitted after this call. The consumer's previous instance is fenced,
+        and gets errors with the code `consumer_fenced`.
+
+        Args:
+            timeout: Seconds without a batch after which a loop over the consumer ends.
+        """
+        call, codec = _events.begin(self._connection, name, consumer, timeout)
+        opened = Consumer(call.wait(), codec, consumer, timeout)
+        self._consumers.add(opened)
+        return opened
+
     def close(self) -> None:
-        """Flushes all tells, and disconnects."""
+        """Flushes all tells, closes the consumers, and disconnects."""
+        self._close_consumers()
         if call := self._connection.close():
             call.wait()
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import collections
 import contextlib
+import dataclasses
 import enum
 import json
 import uuid
@@ -15,6 +16,7 @@ from . import _native
 from ._declare import Asker, Timer
 from ._schema import types as t
 from ._schema.classes import TEXT_KEYS, ActorClass, Message, describe
+from ._schema.source import Unsupported
 from ._translate import translate
 from .errors import Error, Fault, MessageError, SourceError
 
@@ -153,6 +155,46 @@ class Codec:
         except SourceError:
             # A client may have the class without its source.
             return {}
+
+
+class EventCodec:
+    """Converts events to the records that a class emits. Without a class, they stay as the native module reads them."""
+
+    def __init__(self, cls: type | None) -> None:
+        self._records = translate([cls]).events[cls] if cls else {}
+        self._has_uuid_keys = cls is not None and describe(cls).key == t.UUID
+        self.kinds = list(self._records) if cls else None
+
+    def keys(self, keys: list[Any]) -> list[Any]:
+        return [uuid.UUID(key) for key in keys] if self._has_uuid_keys else keys
+
+    def maker(self, emitted: Any) -> Callable[..., Any]:
+        """Returns the function that makes a value from the fields of this native class, in whichever version."""
+        _, label, *names = emitted.__ringhold_signature__.split("\n")
+        if (of := self._records.get(label)) is None:
+            return emitted  # type: ignore[no-any-return]
+        positional = [field.name for field in dataclasses.fields(of.cls) if not field.kw_only]
+        if names == positional == [name for name, _ in of.fields] and not any(_is_converted(ty) for _, ty in of.fields):
+            return of.cls
+
+        def make(*values: Any) -> Any:
+            given = dict(zip(names, values, strict=True))
+            try:
+                return of.cls(
+                    **{name: _read(ty, given[name]) if name in given else ty.zero() for name, ty in of.fields}
+                )
+            except (AttributeError, KeyError, TypeError, ValueError, Unsupported):
+                # The emitting version differs in a field's type or an enum's members, or lacks a field without a zero.
+                return emitted(*values)
+
+        return make
+
+
+def _is_converted(of: t.Type) -> bool:
+    """Returns whether `_read` changes values of this type."""
+    return any(
+        isinstance(part, t.Named | t.Union | t.Deque | t.Asker) or part in (t.UUID, t.TIMER) for part in of.walk()
+    )
 
 
 def _column(of: t.Type, value: Any) -> Any:

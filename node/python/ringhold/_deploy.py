@@ -7,11 +7,13 @@ import logging
 import sys
 import tempfile
 import threading
+import weakref
 from collections.abc import Iterable, Mapping, Sequence
 from pathlib import Path
 from typing import Any
 
 from . import _binary, _native, _source_file
+from ._events import BaseConsumer
 from ._processes import Processes
 from ._schema.classes import is_actor_class, type_name
 from ._tells import FailedTells
@@ -27,6 +29,7 @@ class BaseCluster:
     def __init__(self, connection: _native.Connection, local: Processes | None = None) -> None:
         self._connection = connection
         self._actors: dict[str | type, Any] = {}
+        self._consumers: weakref.WeakSet[BaseConsumer[Any]] = weakref.WeakSet()
         self._failed_tells = FailedTells(connection)
         self._local = local
         self._last = local.translation if local else None
@@ -35,6 +38,10 @@ class BaseCluster:
         """The classes of its last deploy, which the nodes may have completed after an interruption."""
         # The thread of a cancelled `aio` deploy may still be running.
         self._deploy_lock = threading.Lock()
+
+    def _close_consumers(self) -> None:
+        for consumer in list(self._consumers):
+            consumer.close()
 
     def _deploy(self, classes: Sequence[type], drop: Iterable[str], rename: Mapping[str, str] | None) -> None:
         """Adds classes to the program, or replaces those of their names."""

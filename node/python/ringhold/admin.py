@@ -11,6 +11,7 @@ from typing import Any, Literal, NotRequired, Protocol, TypedDict, TypeVar
 
 from . import _native
 from ._connect import Folder
+from ._schema.classes import type_name
 
 Role = Literal["observe", "use", "operate"]
 _T = TypeVar("_T")
@@ -22,6 +23,21 @@ class ProducerInfo(TypedDict):
     name: str
     position: int
     active_us: int
+
+
+class ConsumerInfo(TypedDict):
+    """A consumer of events. `lag_us` is the age of the oldest event that it has not acknowledged.
+
+    `partial` is true if a node has not answered, and `ready` is false until the consumer was opened successfully.
+    """
+
+    type: str
+    name: str
+    opened_us: int
+    ready: bool
+    unacknowledged: int
+    lag_us: int
+    partial: bool
 
 
 class Member(TypedDict):
@@ -216,6 +232,14 @@ class Admin:
         """Deletes a producer and fences its instance. Its name then starts at 0. This requires the role `use`."""
         self._native.delete_producer(name).wait()
 
+    def consumers(self) -> list[ConsumerInfo]:
+        """Lists the consumers of your tenant's events, with their lag."""
+        return self._native.consumers().wait()
+
+    def delete_consumer(self, actor_type: str | type, name: str) -> None:
+        """Deletes a consumer with its unacknowledged events, and fences its instance. This requires the role `use`."""
+        self._native.delete_consumer(type_name(actor_type), name).wait()
+
     def issue_certificate(
         self,
         directory: Folder,
@@ -332,6 +356,12 @@ class AsyncAdmin:
 
     async def delete_producer(self, name: str) -> None:
         await self._run(self._native.delete_producer(name))
+
+    async def consumers(self) -> list[ConsumerInfo]:
+        return await self._run(self._native.consumers())
+
+    async def delete_consumer(self, actor_type: str | type, name: str) -> None:
+        await self._run(self._native.delete_consumer(type_name(actor_type), name))
 
     async def issue_certificate(
         self,

@@ -13,12 +13,14 @@ import weakref
 from collections.abc import Callable, Iterable, Mapping
 from typing import TYPE_CHECKING, Any, Concatenate, Generic, Self, TypeVar, cast, overload
 
-from . import _backends, _batch, _changes, _connect, _native, _tables
+from . import _backends, _batch, _changes, _connect, _events, _native, _tables
 from ._actors import A, BaseActor, BaseActors, Key, Message, Method, P, R, batched, encoded, explaining, forwarder
 from ._backends import GPU_TIMEOUT, Backend
 from ._changes import AsyncChanges as Changes
 from ._codec import Codec
 from ._deploy import BaseCluster
+from ._events import AsyncConsumer as Consumer
+from ._events import AsyncEventBatch as EventBatch
 from ._processes import CLOSING_SETTLE_S, READY_TIMEOUT, ActorTypes, Local, Processes
 from ._producers import AsyncProducer as Producer
 from ._replies import Replies
@@ -37,6 +39,8 @@ __all__ = [
     "ClassActor",
     "ClassActors",
     "Cluster",
+    "Consumer",
+    "EventBatch",
     "LocalCluster",
     "Producer",
     "Snapshot",
@@ -272,8 +276,16 @@ class Cluster(BaseCluster):
         call = _changes.follow(actor_type, where, columns, tenant, start, unmatched, timeout)
         return Changes(await _run(call), timeout)
 
+    async def events(self, name: str | type, /, *, consumer: str, timeout: float | None = None) -> Consumer:
+        """Opens a consumer as `ringhold.Cluster.events` does, for `async for`."""
+        call, codec = _events.begin(self._connection, name, consumer, timeout)
+        opened = Consumer(await _run(call), codec, consumer, timeout)
+        self._consumers.add(opened)
+        return opened
+
     async def close(self) -> None:
-        """Flushes all tells, and disconnects."""
+        """Flushes all tells, closes the consumers, and disconnects."""
+        self._close_consumers()
         if call := self._connection.close():
             await _run(call)
 

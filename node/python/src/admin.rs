@@ -10,7 +10,7 @@ use pyo3::prelude::*;
 use ringhold_client::client::admin::{
     self, ActorType, CertificateRequest, DeadLetterList, Grant, MoveError, Permission, Quota, backup, letter_number,
 };
-use ringhold_client::client::dynamic::{DecodedLetter, letter_filter, parse_reason};
+use ringhold_client::client::dynamic::{DecodedLetter, consumer_json, letter_filter, parse_reason};
 use ringhold_client::client::{Client, Code, Error};
 use ringhold_wire::network::BoxFuture;
 use serde_json::{Value, json};
@@ -98,6 +98,16 @@ impl Admin {
 
     fn delete_producer(&self, name: String) -> PyResult<Call> {
         self.call(|admin| async move { Ok(admin.client().delete_producer(&name).await.map(|()| Value::Null)?) })
+    }
+
+    fn consumers(&self) -> PyResult<Call> {
+        self.call(|admin| async move { Ok(admin.client().consumers().await?.iter().map(consumer_json).collect()) })
+    }
+
+    fn delete_consumer(&self, type_name: String, name: String) -> PyResult<Call> {
+        self.call(
+            |admin| async move { Ok(admin.client().delete_consumer(&type_name, &name).await.map(|()| Value::Null)?) },
+        )
     }
 
     fn tenants(&self) -> PyResult<Call> {

@@ -6,6 +6,7 @@ mod admin;
 mod batch;
 mod call;
 mod client;
+mod consumer;
 mod deploy;
 mod errors;
 mod poller;
@@ -25,6 +26,8 @@ fn _native(module: &Bound<'_, PyModule>) -> PyResult<()> {
     module.add_class::<call::Call>()?;
     module.add_class::<client::ActorType>()?;
     module.add_class::<client::Connection>()?;
+    module.add_class::<consumer::Consumer>()?;
+    module.add_class::<consumer::EventBatch>()?;
     module.add_class::<poller::Poller>()?;
     module.add_class::<producer::Producer>()?;
     module.add_class::<values::keys::Key>()?;

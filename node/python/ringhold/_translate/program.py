@@ -50,6 +50,8 @@ class Translation:
     """Whether a message or a reply may travel with an asker."""
     implied: Edits
     """The drops and renames that a deploy needs beside the given ones."""
+    events: dict[type, dict[str, t.Record]]
+    """The records that each class emits, by label."""
 
 
 @dataclass(frozen=True)
@@ -164,8 +166,9 @@ class _Program:
             # Without indentation and quoted Python, the file may still be within a node's limit.
             text = "".join(re.sub(r"^(//@ line \d+).*", r"\1", line) + "\n" for line, _ in lines)
         sites = {each.cls: list(each.sites) for each in modules}
+        events = {each.cls: each.events for each in modules}
         defers = any(function and function.defers for each in modules for function in each.functions.values())
-        return Translation(text, [origin for _, origin in lines], sites, defers, implied)
+        return Translation(text, [origin for _, origin in lines], sites, defers, implied, events)
 
 
 class Module:
@@ -177,6 +180,7 @@ class Module:
         self.name = f"{self.actor.name}_actor" if is_taken else self.actor.name
         self.replies = dict(self.actor.replies)
         """The variants of `Reply`, sorted by label: the results of the methods, and the events."""
+        self.events: dict[str, t.Record] = {}
         self.sites: dict[Site, None] = {}
         self.functions: dict[tuple[FunctionType, t.Type | bool], Function | None] = {}
         """`None` marks a function that is being translated."""
@@ -201,6 +205,7 @@ class Module:
         if self.replies.setdefault(self.declare(of).label, of) != of:
             raise Unsupported(f"a reply and an event are both named `{of.label}`: rename the record")
         self.replies = dict(sorted(self.replies.items()))
+        self.events[of.label] = of
 
     def send_to(self, cls: type) -> Module:
         receiver = self._program.module(cls)

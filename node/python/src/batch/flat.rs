@@ -1,18 +1,24 @@
-//! Replies as the rows of a table: the column `_kind`, and a column for each field, which is null in replies without it.
+//! Replies or events as the rows of a table: the column `_kind`, and a column for each field, which is null in replies without it.
 
 use std::sync::Arc;
 
-use ringhold_actor::id::Key;
+use ringhold_actor::id::{Key, KeyType};
+use ringhold_actor::plain::Plain;
 use ringhold_actor::schema::{Enum, Field, HELD, Struct, Type, Variant};
-use ringhold_client::client::{Rows, Selection};
+use ringhold_actor::time::Timestamp;
+use ringhold_client::client::{Event, Rows, Selection, Untyped};
 use ringhold_table::Row;
 
 const TAG_BYTES: usize = size_of::<u32>();
+/// The offsets of an event's id and time in the state, and where they end.
+const ID_AT: usize = TAG_BYTES;
+const TIME_AT: usize = ID_AT + size_of::<i64>();
+const EVENT_BYTES: usize = TIME_AT + size_of::<i64>();
 
 /// Describes a table's state type that has these columns, and how to copy a reply into it.
 pub struct Flat {
     selection: Arc<Selection>,
-    state_bytes: usize,
+    state: Type,
     /// The fields of each variant.
     transfers: Vec<Vec<Transfer>>,
 }
@@ -27,12 +33,28 @@ struct Transfer {
 }
 
 impl Flat {
-    /// Variants share the column of a field with the same name and type. If the types differ, the columns are `Variant_field`.
     pub fn new(variants: &[Variant]) -> Result<Flat, ringhold_table::Error> {
+        Flat::with(Vec::new(), TAG_BYTES, variants, None)
+    }
+
+    /// Like [`Flat::new`], after the columns `_key`, `_name`, `_id` and `_time`.
+    pub fn of_events(variants: &[Variant], key: KeyType) -> Result<Flat, ringhold_table::Error> {
+        let id = Field { name: "_id".into(), offset: ID_AT as u32, ty: Type::I64 };
+        let time = Field { name: "_time".into(), offset: TIME_AT as u32, ty: Timestamp::describe() };
+        Flat::with(vec![id, time], EVENT_BYTES, variants, Some(key))
+    }
+
+    /// Variants share the column of a field with the same name and type. If the types differ, the columns are `Variant_field`.
+    fn with(
+        mut columns: Vec<Field>,
+        mut state_bytes: usize,
+        variants: &[Variant],
+        key: Option<KeyType>,
+    ) -> Result<Flat, ringhold_table::Error> {
         let bare = variants.iter().map(|variant| Variant { name: variant.name.clone(), fields: Vec::new() });
         let kind = Enum { name: "Kind".into(), size: TAG_BYTES as u32, align: 1, variants: bare.collect() };
-        let mut columns = vec![Field { name: "_kind".into(), offset: 0, ty: Type::Enum(kind) }];
-        let (mut state_bytes, mut transfers) = (TAG_BYTES, Vec::new());
+        columns.push(Field { name: "_kind".into(), offset: 0, ty: Type::Enum(kind) });
+        let mut transfers = Vec::new();
         for variant in variants {
             let mut of_variant = Vec::new();
             for field in &variant.fields {
@@ -58,26 +80,55 @@ impl Flat {
             }
             transfers.push(of_variant);
         }
-        let state = Type::Struct(Struct { name: "Reply".into(), size: state_bytes as u32, align: 1, fields: columns });
-        Ok(Flat { selection: Arc::new(Selection::parse(Some("*"), &state)?), state_bytes, transfers })
+        // A state's name declares the type of its key, whose text follows the fields.
+        let name = key.map_or("Reply".into(), |key| format!("State<{key}>"));
+        let size = (state_bytes + key.map_or(0, KeyType::bytes)) as u32;
+        let state = Type::Struct(Struct { name, size, align: 1, fields: columns });
+        let selection = Selection::parse(Some(if key.is_some() { "_key, _name, *" } else { "*" }), &state)?;
+        Ok(Flat { selection: Arc::new(selection), state, transfers })
     }
 
     /// Packs replies, each with its tag. A row without a reply is null in every column.
     pub fn rows<'a>(&self, replies: impl Iterator<Item = Option<(usize, &'a [u8])>>) -> Rows {
-        let (mut state, mut packed) = (vec![0; self.state_bytes], Vec::new());
-        for reply in replies {
-            state.fill(0);
-            state[..TAG_BYTES].copy_from_slice(&reply.map_or(u32::MAX, |(tag, _)| tag as u32).to_le_bytes());
-            if let Some((tag, reply)) = reply {
-                for &Transfer { from, to, size, is_wrapped } in &self.transfers[tag] {
-                    state[to] = u8::from(is_wrapped);
-                    let to = if is_wrapped { to + TAG_BYTES } else { to };
-                    state[to..][..size].copy_from_slice(&reply[from..][..size]);
-                }
+        self.pack(replies, |reply, state| {
+            match reply {
+                Some((tag, reply)) => self.copy(tag, reply, state),
+                None => state[..TAG_BYTES].fill(u8::MAX),
             }
-            self.selection.pack(&Row { key: Key(0), handled: 0, faults: 0, state: &state }, &mut packed);
+            Key(0)
+        })
+    }
+
+    /// Packs events, each with the tag and the bytes of its value.
+    pub fn event_rows<'a>(&self, events: impl Iterator<Item = (&'a Event<'a, Untyped>, usize, &'a [u8])>) -> Rows {
+        self.pack(events, |(event, tag, value), state| {
+            self.copy(tag, value, state);
+            state[ID_AT..TIME_AT].copy_from_slice(&event.id().to_le_bytes());
+            state[TIME_AT..EVENT_BYTES].copy_from_slice(&event.time().as_micros().to_le_bytes());
+            let key = event.key();
+            key.write(&self.state, state);
+            key.key
+        })
+    }
+
+    /// Packs a row for each item. `fill` writes the item into a state of zeros, and returns its key.
+    fn pack<T>(&self, items: impl Iterator<Item = T>, fill: impl Fn(T, &mut [u8]) -> Key) -> Rows {
+        let (mut state, mut packed) = (vec![0; self.state.size()], Vec::new());
+        for item in items {
+            state.fill(0);
+            let key = fill(item, &mut state);
+            self.selection.pack(&Row { key, handled: 0, faults: 0, state: &state }, &mut packed);
         }
         Rows::new(self.selection.clone(), packed).expect("whole rows were packed")
+    }
+
+    fn copy(&self, tag: usize, reply: &[u8], state: &mut [u8]) {
+        state[..TAG_BYTES].copy_from_slice(&(tag as u32).to_le_bytes());
+        for &Transfer { from, to, size, is_wrapped } in &self.transfers[tag] {
+            state[to] = u8::from(is_wrapped);
+            let to = if is_wrapped { to + TAG_BYTES } else { to };
+            state[to..][..size].copy_from_slice(&reply[from..][..size]);
+        }
     }
 }
 

@@ -5,7 +5,7 @@
 mod array;
 mod arrow;
 mod buffer;
-mod flat;
+pub mod flat;
 mod replies;
 mod source;
 mod target;
@@ -399,7 +399,7 @@ fn unsent(py: Python<'_>, BatchError { sent, error }: &BatchError) -> PyErr {
     noted.and_then(|()| error.value(py).setattr("sent", sent)).err().unwrap_or(error)
 }
 
-fn variants(ty: &Type) -> &[Variant] {
+pub fn variants(ty: &Type) -> &[Variant] {
     match ty {
         Type::Enum(messages) => &messages.variants,
         _ => &[],

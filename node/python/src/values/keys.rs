@@ -33,7 +33,7 @@ impl Key {
 
     /// The `int` or `str` that names the actor.
     #[getter]
-    fn value(&self, py: Python<'_>) -> PyResult<Py<PyAny>> {
+    pub fn value(&self, py: Python<'_>) -> PyResult<Py<PyAny>> {
         let name = match self.0.key_type() {
             KeyType::Untyped => key_name(self.0.key.0),
             _ => self.0.text().map(String::from),

@@ -10,7 +10,7 @@ use pyo3::prelude::*;
 use pyo3::types::{PyBool, PyBytes, PyDict, PyString};
 use ringhold_actor::id::Key;
 use ringhold_actor::json::{self, TypeNames};
-use ringhold_actor::schema::Type;
+use ringhold_actor::schema::{Type, Variant};
 
 use crate::errors;
 use write::{Mismatch, Writer};
@@ -73,6 +73,11 @@ pub fn read(py: Python<'_>, ty: &Type, bytes: &[u8], names: &TypeNames) -> PyRes
         return Err(errors::error(py, format!("cannot decode the node's {} bytes as `{}`", bytes.len(), ty.name())));
     }
     read::value(py, ty, bytes, names).map(Bound::unbind)
+}
+
+/// Returns the class of the values of an enum's variant.
+pub fn variant_class<'py>(py: Python<'py>, of: &Type, variant: &Variant) -> PyResult<Bound<'py, PyAny>> {
+    classes::record(py, &of.name(), &variant.name, &variant.fields)
 }
 
 /// Returns the number that a key stands for.
