@@ -218,6 +218,7 @@ def complete_scrape(port: int) -> str:
 def pages_of(binary: Path) -> dict[Path, str]:
     with node(binary) as (connect, port):
         run(binary, *connect, "actor", "ask", "account", "1", "Read")
+        run(binary, *connect, "events", "create", "account", "--consumer", "reader")
         settings = run(binary, *connect, "cluster", "settings")
         scrape = complete_scrape(port)
     return {

@@ -56,6 +56,7 @@ pub mod gpu_check;
 mod progress;
 mod s3;
 pub mod testing;
+mod web;
 
 #[doc(hidden)]
 pub use ringhold_client::rt;

@@ -11,7 +11,7 @@ use super::load::args::TellArgs;
 use super::tables::args::{ChangesArgs, CountArgs, DeleteArgs, ExportArgs, ImportArgs, ListArgs, RestoreArgs};
 use super::types::SourceArgs;
 use super::values::{location, path, time};
-use super::{certificate, cluster, exit, gpu_check, http, producer, top};
+use super::{certificate, cluster, events, exit, gpu_check, http, producer, top};
 use crate::config::{Location, rule};
 
 /// Actors that live on GPUs: runs nodes, and talks to them.
@@ -128,6 +128,10 @@ pub(super) enum Command {
     /// List and delete named producers, which remember how far their sources are loaded
     #[command(subcommand)]
     Producer(producer::Command),
+
+    /// Follow the events that actors emit, forward them to a webhook, and manage their consumers
+    #[command(subcommand)]
+    Events(events::Command),
 
     /// Serve actors, tables and the console over HTTP, until SIGTERM or SIGINT
     ///

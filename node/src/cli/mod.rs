@@ -19,6 +19,7 @@ mod deploy;
 #[cfg(test)]
 mod deployed;
 mod devices;
+mod events;
 mod every;
 mod exit;
 mod first_types;
@@ -211,6 +212,7 @@ fn run(cli: Cli, types: BuiltIn, output: Output) -> Result<u8, Failure> {
         Command::Deploy(options) => deploy::run(&options, globals, output),
         Command::Program(options) => program::run(&options, globals, output),
         Command::Producer(command) => producer::run(&command, globals, output),
+        Command::Events(command) => events::run(&command, globals, output),
         Command::Http(options) => http::run(&options, globals, described(types)?, output),
         // The package's `ringhold` script runs these two commands itself.
         Command::Translate { file, .. } => {

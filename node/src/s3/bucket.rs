@@ -11,13 +11,8 @@ use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use http_body_util::{BodyExt, Full, Limited};
 use hyper::{Request, Response, StatusCode};
-use hyper_rustls::{HttpsConnector, HttpsConnectorBuilder};
-use hyper_util::client::legacy::Client;
-use hyper_util::client::legacy::connect::HttpConnector;
-use hyper_util::rt::TokioExecutor;
 use md5::{Digest, Md5};
 use ringhold_wire::backoff::Backoff;
-use ringhold_wire::network::{Network, RealNetwork};
 use rusty_s3::S3Action;
 use rusty_s3::actions::{CompleteMultipartUploadResponse, CreateMultipartUpload, ListObjectsV2};
 use tokio::time::{sleep, timeout};
@@ -25,8 +20,8 @@ use tokio::time::{sleep, timeout};
 use super::settings::Settings;
 use super::{Error, PART_BYTES};
 use crate::config::S3Url;
+use crate::web;
 
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 /// The timeout of a request without data. It grows by a second for each `BYTES_PER_S_MIN` that are transferred.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 const BYTES_PER_S_MIN: u64 = 128 << 10;
@@ -48,7 +43,7 @@ type Headers = Vec<(&'static str, String)>;
 /// A bucket, with connections to its server. Use it on one runtime only.
 pub struct Bucket {
     settings: Settings,
-    client: Client<HttpsConnector<HttpConnector>, Full<Bytes>>,
+    client: web::Client,
 }
 
 /// The result of [`Bucket::list`]. The names are relative to the prefix.
@@ -158,13 +153,7 @@ impl Bucket {
     }
 
     fn new(settings: Settings) -> Result<Bucket, String> {
-        let mut tcp = HttpConnector::new();
-        tcp.enforce_http(false);
-        tcp.set_nodelay(true);
-        tcp.set_connect_timeout(Some(CONNECT_TIMEOUT));
-        let tls = HttpsConnectorBuilder::new().with_tls_config(settings.tls()?);
-        let client =
-            Client::builder(TokioExecutor::new()).build(tls.https_or_http().enable_http1().wrap_connector(tcp));
+        let client = web::client(settings.roots()?)?;
         Ok(Bucket { settings, client })
     }
 
@@ -353,9 +342,7 @@ impl Bucket {
         if failures + 1 >= self.settings.attempts {
             return Err(error);
         }
-        let mut chance = [0];
-        RealNetwork.random(&mut chance);
-        let pause = BACKOFF.after(failures, f64::from(chance[0]) / 255.0);
+        let pause = web::pause(BACKOFF, failures);
         tracing::warn!("{error}; retrying in {} ms", pause.as_millis());
         sleep(pause).await;
         Ok(())
@@ -410,9 +397,8 @@ fn header(response: &Response<Bytes>, name: &str) -> Option<String> {
     Some(response.headers().get(name)?.to_str().ok()?.into())
 }
 
-/// Reports the innermost error, because the outer ones only name layers of hyper.
 fn network(error: &(dyn std::error::Error + 'static)) -> Cause {
-    Cause::Network(error.source().map_or_else(|| error.to_string(), |source| network(source).to_string()))
+    Cause::Network(web::cause(error))
 }
 
 #[cfg(test)]
@@ -438,7 +424,8 @@ mod tests {
         // With a paused clock, either timeout may end an attempt.
         let attempts = bucket.settings.attempts;
         assert!(
-            (CONNECT_TIMEOUT * attempts..(REQUEST_TIMEOUT + BACKOFF.longest) * attempts).contains(&began.elapsed())
+            (web::CONNECT_TIMEOUT * attempts..(REQUEST_TIMEOUT + BACKOFF.longest) * attempts)
+                .contains(&began.elapsed())
         );
     }
 }

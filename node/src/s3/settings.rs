@@ -1,7 +1,5 @@
 //! Reads the standard `AWS_*` variables. They are the only source of settings: no profile is read, and no metadata service is asked.
 
-use std::sync::Arc;
-
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject;
 use rusty_s3::{Credentials, UrlStyle};
@@ -57,7 +55,7 @@ impl Settings {
         self.bucket.base_url().origin().ascii_serialization()
     }
 
-    pub fn tls(&self) -> Result<rustls::ClientConfig, String> {
+    pub fn roots(&self) -> Result<rustls::RootCertStore, String> {
         let mut roots = rustls::RootCertStore::empty();
         if self.bucket.base_url().scheme() == "https" {
             let certificates = match &self.ca_bundle {
@@ -73,9 +71,7 @@ impl Settings {
                     .into());
             }
         }
-        let provider = Arc::new(rustls::crypto::ring::default_provider());
-        let config = rustls::ClientConfig::builder_with_provider(provider).with_safe_default_protocol_versions();
-        Ok(config.map_err(|error| error.to_string())?.with_root_certificates(roots).with_no_client_auth())
+        Ok(roots)
     }
 }
 

@@ -96,7 +96,7 @@ impl CursorFile {
 }
 
 /// Returns an upper bound on the written bytes that the reader has not taken, or `None` if that cannot be known.
-fn unread(output: BorrowedFd<'_>) -> Option<u64> {
+pub fn unread(output: BorrowedFd<'_>) -> Option<u64> {
     match FileType::from_raw_mode(fstat(output).ok()?.st_mode) {
         // A pipe keeps its bytes after its reader has gone.
         FileType::Fifo => rustix::io::ioctl_fionread(output).ok(),

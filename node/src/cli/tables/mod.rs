@@ -7,7 +7,7 @@ mod ahead;
 pub mod args;
 mod cells;
 mod changes;
-mod cursor;
+pub(super) mod cursor;
 mod delete;
 mod export;
 pub(super) mod import;

@@ -146,8 +146,12 @@ fn a_cluster_of_the_last_release_is_upgraded_node_by_node_while_it_works() {
     }
 }
 
-/// Checks that a cluster with nodes of both releases accepts the messages of state version 5 only if the older release has them.
+/// Checks that a cluster with nodes of both releases accepts the messages of state version 5 only if the older release has them. No
+/// older release has consumers.
 fn check_newer_messages(node: &Node, are_known: bool) {
+    let (code, stdout, stderr) =
+        node.run(&["events", "create", "counter", "--consumer", "a", "--json", "--deadline", "60s"]);
+    assert!(code == 1 && stdout.contains("upgrade_required"), "{stdout}{stderr}");
     let commands = [
         &["actor", "tell-every", "counter", "Read"][..],
         &["actor", "ask", "counter", "1000", "Read", "--idempotency-key", "mixed"],
