@@ -16,7 +16,7 @@ use super::caller::Caller;
 use super::error::{Error, Kind};
 use super::query::Query;
 use super::sse::{self, Events};
-use super::{bearer, tables};
+use super::tables;
 
 /// How often a cursor is sent that has advanced without a change. One that is too old would begin with the whole table.
 const QUIET_PROGRESS_INTERVAL: Duration = Duration::from_secs(5);
@@ -56,10 +56,7 @@ pub async fn follow(caller: &Caller, request: Request, type_name: &str) -> Resul
     let (keys, mut changes) = (KeyRows::new(schema), feed.start(start).await?);
     Ok(sse::stream(caller, |events| async move {
         let Err(error) = forward(&mut changes, &keys, &names, &events).await;
-        let error = if has_token { bearer::reword(error) } else { error };
-        let id = (!error.is_temporary() && error.kind != Kind::Unauthorized)
-            .then(|| format!("{FAILED}{}", changes.cursor()));
-        events.send("failed", id.as_deref(), error.to_json().to_string()).await;
+        events.fail(error, has_token, &format!("{FAILED}{}", changes.cursor())).await;
     }))
 }
 

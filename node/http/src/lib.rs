@@ -18,6 +18,7 @@ mod callers;
 mod changes;
 mod console;
 mod error;
+mod events;
 mod every;
 mod https;
 mod idempotency;

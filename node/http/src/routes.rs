@@ -13,9 +13,9 @@ use super::caller::Caller;
 use super::error::{Error, Kind};
 use super::query::{self, Query};
 use super::server::Server;
-use super::{actors, batches, bearer, changes, console, every, idempotency, metrics, openapi, tables};
+use super::{actors, batches, bearer, changes, console, events, every, idempotency, metrics, openapi, tables};
 
-/// The first segments of all paths.
+/// The first segments that a prefix must avoid. They exclude `events`, which earlier releases have accepted as a prefix.
 pub const ROUTES: [&str; 7] = ["actors", "tables", "changes", "console", "openapi.json", "ready", "metrics"];
 
 const TRACEPARENT: HeaderName = HeaderName::from_static("traceparent");
@@ -29,6 +29,7 @@ pub fn name(path: &str) -> &'static str {
     match (segments.next(), segments.last()) {
         (Some("actors"), Some("ask")) => "ask",
         (Some("actors"), Some("tell" | "tell-every" | "step-every")) => "tell",
+        (Some("events"), _) => "events",
         (first, _) => ROUTES.into_iter().find(|route| Some(*route) == first).unwrap_or("other"),
     }
 }
@@ -69,7 +70,8 @@ async fn authenticate(server: &Server, request: Request) -> Result<Response, Err
     if !server.site.has_login {
         return route(server, &server.callers.own, request, &method, &path).await;
     }
-    let token = server.callers.token(&bearer::token_of(&request, path.first() == Some(&"changes"))?).await?;
+    let is_feed = matches!((&method, &path[..]), (_, ["changes", ..]) | (&Method::GET, ["events", _, _]));
+    let token = server.callers.token(&bearer::token_of(&request, is_feed)?).await?;
     match route(server, token.caller().await?, request, &method, &path).await {
         Ok(mut response) => {
             bearer::mark_private(&uri, &mut response);
@@ -90,6 +92,8 @@ async fn route(
 ) -> Result<Response, Error> {
     match (method, path) {
         (&Method::POST, ["actors", _, _, "ask" | "tell"] | ["actors", _, "ask" | "tell"]) => {}
+        // Repeating an acknowledgement changes nothing.
+        (&Method::POST, ["events", "ack"]) => {}
         (&Method::POST | &Method::DELETE, _) => idempotency::refuse(&request)?,
         // Reading has no effect to repeat.
         _ => {}
@@ -111,13 +115,18 @@ async fn route(
         (&Method::GET, ["tables", of]) => Box::pin(tables::rows(caller, request, of)).await,
         (&Method::GET, ["tables", of, "count"]) => Box::pin(tables::count(caller, request, of)).await,
         (&Method::GET, ["changes", of]) => Box::pin(changes::follow(caller, request, of)).await,
-        (_, ["actors", _, _, "ask" | "tell"]) => Err(Error::method(method, POST)),
+        (&Method::GET, ["events"]) => Box::pin(events::list(caller, request)).await,
+        (&Method::POST, ["events", "ack"]) => Box::pin(events::ack(caller, request)).await,
+        (&Method::GET, ["events", of, name]) => Box::pin(events::follow(caller, request, of, name)).await,
+        (&Method::DELETE, ["events", of, name]) => Box::pin(events::delete(caller, request, of, name)).await,
+        (_, ["events", _, _]) => Err(Error::method(method, "GET, DELETE")),
+        (_, ["actors", _, _, "ask" | "tell"] | ["events", "ack"]) => Err(Error::method(method, POST)),
         // An actor may have the name `ask`.
         (_, ["actors", _, "ask" | "tell" | "tell-every" | "step-every"]) => {
             Err(Error::method(method, "GET, HEAD, POST, DELETE"))
         }
         (_, ["actors", _, _]) => Err(Error::method(method, "GET, HEAD, DELETE")),
-        (_, ["openapi.json" | "actors"] | ["actors" | "tables" | "changes", _] | ["tables", _, "count"]) => {
+        (_, ["openapi.json" | "actors" | "events"] | ["actors" | "tables" | "changes", _] | ["tables", _, "count"]) => {
             Err(Error::method(method, GET))
         }
         _ => Err(Error::new(

@@ -163,7 +163,8 @@ impl Server {
     async fn answer(&self, request: Request, has_room: bool) -> Response {
         let path = self.site.local_path(request.uri().path());
         let (began, route) = (Instant::now(), routes::name(path));
-        let is_event_source = route == "changes" && accept::names(request.headers(), sse::EVENT_STREAM);
+        let is_event_source =
+            matches!(route, "changes" | "events") && accept::names(request.headers(), sse::EVENT_STREAM);
         let has_body = !request.body().is_end_stream();
         let (answered, origin) = match self.site.check(&request) {
             Err(refused) => (Err(refused), None),

@@ -9,9 +9,10 @@ use hyper::header::HeaderValue;
 use tokio::sync::mpsc;
 use tokio::time::timeout;
 
+use super::bearer;
 use super::body::{self, Response};
 use super::caller::Caller;
-use super::error::Error;
+use super::error::{Error, Kind};
 
 pub const EVENT_STREAM: &str = "text/event-stream";
 
@@ -28,6 +29,13 @@ impl Events {
     /// as `Last-Event-ID`.
     pub async fn send(&self, name: &str, id: Option<&str>, json: impl AsRef<[u8]>) {
         let _ = self.0.send(event(name, id, json.as_ref())).await;
+    }
+
+    /// Sends the event `failed`. It has the id only if reconnecting cannot help, not even with another token.
+    pub async fn fail(&self, error: Error, has_token: bool, id: &str) {
+        let error = if has_token { bearer::reword(error) } else { error };
+        let is_permanent = !error.is_temporary() && error.kind != Kind::Unauthorized;
+        self.send("failed", is_permanent.then_some(id), error.to_json().to_string()).await;
     }
 }
 

@@ -1,5 +1,6 @@
 //! `/openapi.json`: an OpenAPI 3.1 document with the paths and schemas of the cluster's actor types.
 
+mod events;
 mod schemas;
 mod shared;
 
@@ -50,8 +51,8 @@ struct Document {
     paths: Map<String, Value>,
     schemas: Schemas,
     errors: Map<String, Value>,
-    /// The path parameter for each type of keys.
-    keys: Map<String, Value>,
+    /// The path parameters: one for each type of keys, and a consumer's name.
+    in_paths: Map<String, Value>,
     /// The [`essence`] of each type's part of operation ids.
     ids: BTreeSet<String>,
 }
@@ -81,13 +82,14 @@ fn answer(about: &str, content_type: &str, schema: Value) -> Value {
 impl Document {
     fn new() -> Document {
         let (schemas, errors) = (shared::schemas(), shared::errors());
-        let mut document = Document { paths: Map::new(), schemas, errors, keys: Map::new(), ids: BTreeSet::new() };
+        let mut document = Document { paths: Map::new(), schemas, errors, in_paths: Map::new(), ids: BTreeSet::new() };
         let types = answer("The actor types.", JSON, array(reference("ActorType")));
         document.path(
             "cluster",
             "/actors".into(),
             Operation::get("list_types".into(), "List the actor types", &["timeout"], types),
         );
+        document.add_consumers();
         document
     }
 
@@ -103,6 +105,7 @@ impl Document {
         self.add_actors(of, &id, &segment);
         self.add_broadcasts(of, &id, &segment);
         self.add_tables(of, &id, &segment);
+        self.add_events(of, &id, &segment);
     }
 
     fn add_actors(&mut self, of: &Schema, id: &str, segment: &str) {
@@ -115,7 +118,7 @@ impl Document {
             KeyType::Text(_) | KeyType::Uuid => ("key", schema.clone()),
         };
         let described = json!({"name": "key", "in": "path", "required": true, "schema": schema});
-        self.keys.insert(in_path.clone(), described);
+        self.in_paths.insert(in_path.clone(), described);
         let of_actor = &[in_path.as_str(), "tenant", "timeout", "integers"];
         let line = define("Line", object([key.clone(), ("message", message.clone())]));
         let replied = define("Replied", object([key.clone(), ("reply", reply.clone())]));
@@ -243,7 +246,7 @@ impl Document {
     }
 
     fn finish(self, url: &str) -> Value {
-        let parameters: Map<String, Value> = self.keys.into_iter().chain(shared::parameters()).collect();
+        let parameters: Map<String, Value> = self.in_paths.into_iter().chain(shared::parameters()).collect();
         json!({
             "openapi": "3.1.0",
             "info": {"title": "Ringhold", "version": env!("CARGO_PKG_VERSION"), "description": ABOUT},

@@ -3,6 +3,7 @@
 mod actors;
 mod codes;
 mod console;
+mod events;
 mod limits;
 mod login;
 mod outages;
