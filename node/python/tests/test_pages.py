@@ -50,7 +50,8 @@ def cells_of(page):
 
 
 @pytest.mark.parametrize(
-    "page", ["README.md", "node/python/README.md", "docs/python-five-minutes.md", "docs/python-actors.md"]
+    "page",
+    ["README.md", "node/python/README.md", "docs/python-five-minutes.md", "docs/python-actors.md", "docs/consumers.md"],
 )
 def test_a_page_prints_what_it_shows(page, tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
