@@ -126,6 +126,8 @@ def observe():
     wait("the alert on dead letters", lambda: "RingholdDeadLetters" in alerts())
     print("a message that no actor handled made its alert fire")
 
+    # Without a consumer, the lag has no series.
+    command("events", "create", "account", "--consumer", "audit")
     queries = {f"{file}: {title}": query for file, title, query in [*panels(), *rules(server)]}
     # The demo makes no backups, so another node provides the data for this rule.
     backup_query = queries.pop("rules: RingholdBackupOverdue")

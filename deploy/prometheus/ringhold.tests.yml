@@ -40,6 +40,9 @@ tests:
       - {series: 'ringhold_scrub_unrepaired{instance="b"}', values: "0 0 1x30"}
       - {series: 'ringhold_scrub_damage_total{instance="b"}', values: "0 0 1x30"}
       - {series: 'ringhold_scrub_age_seconds{instance="b"}', values: "172620+60x30"}
+      - {series: 'ringhold_consumer_lag_seconds{instance="b", actor_type="plane", consumer="pager"}', values: "0+60x30"}
+      - {series: 'ringhold_event_quota_ratio{instance="b"}', values: "0 0 0 0.81x30"}
+      - {series: 'ringhold_events_dropped_total{instance="b"}', values: "0 0 0 0 0 1x30"}
     promql_expr_test:
       # The minute in which each alert begins to fire.
       - expr: min by (alertname) (min_over_time(timestamp(ALERTS{alertstate="firing"})[30m:1m])) / 60
@@ -72,6 +75,9 @@ tests:
           - {labels: '{alertname="RingholdDeadLetters"}', value: 2}
           - {labels: '{alertname="RingholdDeadLetterQuota"}', value: 3}
           - {labels: '{alertname="RingholdDeadLettersOverflow"}', value: 4}
+          - {labels: '{alertname="RingholdConsumerLags"}', value: 6}
+          - {labels: '{alertname="RingholdEventQuota"}', value: 4}
+          - {labels: '{alertname="RingholdEventsDropped"}', value: 5}
 
   - name: everything is only just well
     interval: 1m
@@ -122,6 +128,11 @@ tests:
       - {series: 'ringhold_scrub_unrepaired{instance="b"}', values: "1x3 0x87"}
       - {series: 'ringhold_scrub_damage_total{instance="b"}', values: "1x90"}
       - {series: 'ringhold_scrub_age_seconds{instance="b"}', values: "167400+60x90"}
+      - {series: 'ringhold_consumer_lag_seconds{instance="b", actor_type="plane", consumer="pager"}', values: "300x90"}
+      # One burst of events fills the quota.
+      - {series: 'ringhold_event_quota_ratio{instance="b"}', values: "0.8x10 1.1 0.8x80"}
+      - {series: 'ringhold_events_dropped_total{instance="b"}', values: "5x90"}
+      - {series: 'ringhold_events_discarded_total{instance="b"}', values: "0+10x90"}
     promql_expr_test:
       - expr: count by (alertname) (count_over_time(ALERTS{alertstate="firing"}[90m]))
         eval_time: 90m
@@ -144,6 +155,22 @@ tests:
         exp_samples:
           - {labels: '{instance="was a node"}', value: 1}
           - {labels: '{instance="on Kubernetes"}', value: 1}
+
+  - name: a consumer that lags on several nodes has one alert, with its largest lag
+    interval: 1m
+    input_series:
+      - {series: 'ringhold_consumer_lag_seconds{instance="a", tenant="shop", actor_type="plane", consumer="pager"}', values: "400"}
+      - {series: 'ringhold_consumer_lag_seconds{instance="b", tenant="shop", actor_type="plane", consumer="pager"}', values: "600"}
+      - {series: 'ringhold_consumer_lag_seconds{instance="b", tenant="lab", actor_type="plane", consumer="pager"}', values: "0"}
+    alert_rule_test:
+      - alertname: RingholdConsumerLags
+        eval_time: 1m
+        exp_alerts:
+          - exp_labels: {severity: warning, tenant: shop, actor_type: plane, consumer: pager}
+            exp_annotations:
+              summary: "The consumer pager of plane lags by 10m 0s"
+              description: "It is stopped, stuck or too slow. `ringhold events list` shows its unacknowledged events."
+              runbook: docs/runbooks/consumer-lags.md
 
   # Scrapes and evaluations seldom meet: `increase` then extrapolates.
   - name: one pause of a clock is no alert

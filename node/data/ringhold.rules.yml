@@ -298,3 +298,29 @@ groups:
           summary: "Dead letters of committed actors are no longer durable on {{ $labels.instance }}"
           description: "They take twice their quota, and newer ones may be evicted. Retry or drop them, or raise `dead_letter_bytes`."
           runbook: docs/dead-letters.md
+
+      # Raise the limit if a consumer runs on a schedule.
+      - alert: RingholdConsumerLags
+        expr: max by (job, tenant, actor_type, consumer) (ringhold_consumer_lag_seconds) > 300
+        labels: {severity: warning}
+        annotations:
+          summary: "The consumer {{ $labels.consumer }} of {{ $labels.actor_type }} lags by {{ $value | humanizeDuration }}"
+          description: "It is stopped, stuck or too slow. `ringhold events list` shows its unacknowledged events."
+          runbook: docs/runbooks/consumer-lags.md
+
+      - alert: RingholdEventQuota
+        expr: ringhold_event_quota_ratio > 0.8
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "Events use {{ $value | humanizePercentage }} of their quota on {{ $labels.instance }}"
+          description: "Once it is full, clients' messages wait. Run or delete the consumer that lags, or raise `event_bytes`."
+          runbook: docs/runbooks/consumer-lags.md
+
+      - alert: RingholdEventsDropped
+        expr: increase(ringhold_events_dropped_total[10m]) > 0
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} has dropped unacknowledged events"
+          description: "They exceeded twice `event_bytes`, or were older than `event_retention`. Consumers receive a gap instead."
+          runbook: docs/runbooks/consumer-lags.md#after-events-were-dropped
