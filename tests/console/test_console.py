@@ -5,6 +5,7 @@ import io
 import os
 import re
 import signal
+import subprocess
 from urllib.parse import quote
 
 from PIL import Image
@@ -202,6 +203,8 @@ def test_an_operator_deletes_an_actor_of_another_tenant_and_finds_that_in_the_lo
     confirm(page)
     expect(region(page, "State")).to_contain_text("does not exist")
 
+    page.get_by_role("link", name="Messages").click()
+    expect(region(page, "Event consumers")).to_contain_text("ringhold events list --tenant lab")
     page.get_by_role("link", name="Events").click()
     log = page.get_by_role("table", name="Audit log")
     expect(log.get_by_role("row", name="Delete actor").first).to_contain_text('"tenant": "lab"')
@@ -262,6 +265,57 @@ def test_the_hour_and_its_slowest_asks_are_shown(console, page):
     expect(slowest.get_by_role("listitem").first).to_have_text(re.compile(r": [\d.,]+\s[nµm]?s$"))
     expect(region(page, "Traces").get_by_role("table")).to_be_visible()
     console.review("messages")
+
+
+def test_a_consumer_is_listed_with_its_unacknowledged_events(console, page, console_of_source, pytestconfig, tmp_path):
+    text = """#[ringhold::actor]
+pub mod bell {
+    pub struct State { pub rings: u64 }
+    pub enum Message { Ring }
+    pub enum Reply { Rung { rings: u64 } }
+    pub fn handle(state: &mut State, _message: Message, ctx: &mut Context) {
+        state.rings += 1;
+        ctx.emit(Reply::Rung { rings: state.rings });
+    }
+}
+"""
+
+    def run(*arguments):
+        command = [pytestconfig.option.ringhold, *arguments, f"--address={address}", "--deadline=120s"]
+        subprocess.run(command, cwd=tmp_path, check=True)
+
+    console.url = console_of_source("bell.rs", text)
+    address = page.request.get(f"{console.url}/console/cluster").json()["nodes"][0]["address"]
+    console.open("messages")
+    consumers = region(page, "Event consumers")
+    expect(consumers).to_contain_text("None, so emitted events are discarded")
+
+    run("events", "create", "bell", f"--consumer={MARKUP}")
+    run("actor", "tell", "bell", "door", '"Ring"')
+    page.reload()
+    cells = [f"{MARKUP}of bell", re.compile(r"\d"), "1", re.compile(r"\d\d:\d\d:\d\d")]
+    expect(consumers.get_by_role("cell")).to_have_text(cells)
+    expect(consumers).not_to_contain_text("did not answer")
+    assert not console.has_markup()
+
+    run("events", "follow", "bell", f"--consumer={MARKUP}", "--until-empty")
+    page.reload()
+    expect(consumers.get_by_role("cell")).to_have_text([cells[0], "–", "0", cells[3]])
+
+
+def test_a_large_lag_stands_out_and_incomplete_data_is_explained(console, page):
+    usual = {"type": "account", "opened_us": 1, "ready": True, "unacknowledged": 1234, "partial": True}
+    listed = [
+        {**usual, "name": MARKUP, "lag_us": 301_000_000},
+        {**usual, "name": "mailer", "lag_us": 300_000_000},
+        {**usual, "name": "w" * 64, "lag_us": 0, "unacknowledged": 0, "ready": False},
+    ]
+    page.route(f"{console.url}/events", lambda route: route.fulfill(json=listed))
+    console.open("messages")
+    consumers = region(page, "Event consumers")
+    expect(consumers.locator(".badge")).to_have_text(["5 min 1 s behind", "incomplete: open it again"])
+    expect(consumers).to_contain_text("A node did not answer")
+    console.review("consumers")
 
 
 def test_the_page_says_when_nothing_answers_and_goes_on_by_itself(console, page, http):

@@ -76,6 +76,11 @@ def test_the_console_signs_in_below_a_path_until_its_token_is_revoked(console, p
     assert cli("actor", "inspect", "account", "maria", "--tenant=team")["state"]["balance"] == 42
     console.review("signed-in")
 
+    cli("events", "create", "account", "--consumer=ledger", "--tenant=team")
+    console.open("messages")
+    expect(page.get_by_role("table", name="Event consumers")).to_contain_text("ledger")
+
+    console.open("actors/account/maria")
     page.get_by_role("button", name="Sign out").click()
     sign_in(page, token)
     expect(page.get_by_role("row", name="balance")).to_contain_text("42")
