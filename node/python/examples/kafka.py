@@ -1,15 +1,21 @@
-"""Deposits the payments of a Kafka partition exactly once, however often this program is killed and started.
+"""Connects actors to Kafka, in either direction. This program can be killed and started at any time.
 
-Usage: python kafka.py SERVERS TOPIC PARTITION
-A record's key is an account's number, and its value is like {"cents": 5}.
+python kafka.py SERVERS TOPIC PARTITION
+    Deposits the payments of a partition exactly once. A record's key is an account's number, and its value is like
+    {"cents": 5}.
+
+python kafka.py SERVERS TOPIC --events TYPE
+    Writes the events of an actor type to a topic at least once. A record's key is the actor's key, and its value is
+    like {"_kind": "Late", "minutes": 135}. Readers skip repeats by the header `id`.
 """
 
+import dataclasses
 import itertools
 import json
 import logging
 import sys
 
-from confluent_kafka import Consumer, KafkaError, KafkaException, Message, TopicCollection, TopicPartition
+from confluent_kafka import Consumer, KafkaError, KafkaException, Message, Producer, TopicCollection, TopicPartition
 from confluent_kafka.admin import AdminClient
 
 import ringhold
@@ -112,6 +118,40 @@ def deposit(producer: ringhold.Producer, name: str, records: list[Message]) -> N
     producer.actors("account").at(offsets).tell_many(keys, "Deposit", cents=amounts)
 
 
+def publish(cluster: ringhold.Cluster, servers: str, topic: str, actor_type: str) -> None:
+    # No record may overtake a failed one: Kafka's producer retries in order for ever, and stops if it cannot retry.
+    ordered = {"enable.idempotence": True, "enable.gapless.guarantee": True, "message.timeout.ms": 0}
+    # The queue needs no limit, because it holds only one batch.
+    kafka = Producer({"bootstrap.servers": servers, "queue.buffering.max.messages": 0, **ordered})
+    errors: list[KafkaError] = []
+
+    def on_delivery(error: KafkaError | None, _: Message) -> None:
+        if error:
+            errors.append(error)
+
+    with cluster.events(actor_type, consumer=f"kafka-{topic}") as consumer:
+        for batch in consumer:
+            if batch.gap:
+                logging.error("the topic %s will lack events of %s: %s", topic, actor_type, batch.gap)
+            for event in batch:
+                value = json.dumps(event.value, default=to_json)
+                kafka.produce(topic, value, str(event.key), headers={"id": str(event.id)}, on_delivery=on_delivery)
+            # `flush` also returns after failed deliveries, which only the callback reports.
+            if kafka.flush() or errors:
+                raise KafkaException(*errors[:1])
+            batch.ack()
+
+
+def to_json(value: object) -> object:
+    if dataclasses.is_dataclass(value):
+        fields = {field.name: getattr(value, field.name) for field in dataclasses.fields(value)}
+        return {"_kind": type(value).__name__, **fields}
+    return str(value)
+
+
 if __name__ == "__main__":
     with ringhold.connect() as connection:
-        follow(connection, sys.argv[1], sys.argv[2], int(sys.argv[3]))
+        if sys.argv[3] == "--events":
+            publish(connection, sys.argv[1], sys.argv[2], sys.argv[4])
+        else:
+            follow(connection, sys.argv[1], sys.argv[2], int(sys.argv[3]))

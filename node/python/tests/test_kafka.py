@@ -21,6 +21,16 @@ import ringhold
 EXAMPLES = Path(__file__).parents[1] / "examples"
 KEYS = itertools.count(69_500_000)
 PAYMENT = json.dumps({"cents": 1})
+PRODUCE_REQUEST = 0
+PLANE = """
+@ringhold.record
+class Late:
+    minutes: int
+class Plane(ringhold.Actor):
+    key: Annotated[str, 8]
+    def departed(self, delay: int) -> None:
+        self.emit(Late(delay))
+"""
 
 spec = importlib.util.spec_from_file_location("kafka_example", EXAMPLES / "kafka.py")
 example = importlib.util.module_from_spec(spec)
@@ -78,6 +88,21 @@ class Broker:
     def recreate(self):
         self.control("topic_delete")
         self.control("topic_create", 1, 1)
+
+    def fail_next_write(self, code):
+        rdkafka.rd_kafka_mock_push_request_errors_array(
+            self.mock, PRODUCE_REQUEST, ctypes.c_size_t(1), ctypes.byref(ctypes.c_int(code))
+        )
+
+    def read(self):
+        """Returns the id, the key and the value of every record."""
+        settings = {"bootstrap.servers": self.servers, "group.id": "test", "enable.auto.commit": False}
+        with confluent_kafka.Consumer(settings) as consumer:
+            partition = confluent_kafka.TopicPartition(self.topic, 0, 0)
+            _, count = consumer.get_watermark_offsets(partition, timeout=60)
+            consumer.assign([partition])
+            records = consumer.consume(count, timeout=60) if count else []
+        return [(int(dict(each.headers())["id"]), each.key().decode(), json.loads(each.value())) for each in records]
 
 
 class Stopped(Exception):
@@ -308,3 +333,86 @@ def test_a_producer_without_a_fingerprint_continues_without_repeats(cluster, bro
     monkeypatch.setattr(ringhold.Producer, "reached", lambda _: 4)
     follow(cluster, broker, 6)
     assert (balance(cluster, broker), position(cluster, broker)) == (6, 6)
+
+
+@pytest.fixture
+def airline(load, broker):
+    """A node whose planes emit events. The example's consumer exists already, so they are stored."""
+    with ringhold.start(actors=load(PLANE).Plane, timeout=120) as cluster:
+        cluster.events("plane", consumer=f"kafka-{broker.topic}").close()
+        yield cluster
+
+
+def publish(cluster, broker, count):
+    """Runs the example until it has processed `count` events, and at least one batch."""
+
+    @contextlib.contextmanager
+    def events(*arguments, **options):
+        with cluster.events(*arguments, **options, timeout=120) as consumer:
+            yield batches(consumer)
+
+    def batches(consumer):
+        received = 0
+        for batch in consumer:
+            yield batch
+            received += len(batch)
+            if received >= count:
+                return
+
+    example.publish(SimpleNamespace(events=events), broker.servers, broker.topic, "plane")
+
+
+def depart(cluster, keys, delays):
+    assert not cluster.actors("plane").ask_many(keys, "Departed", delay=delays).errors
+
+
+def unacknowledged(cluster):
+    [consumer] = until(lambda: [each for each in cluster.admin.consumers() if not each["partial"]])
+    return consumer["unacknowledged"]
+
+
+def test_events_are_written_in_each_actors_order_despite_a_retry(airline, broker):
+    keys = ["N1", "N2", "N3"]
+    depart(airline, keys * 100, list(range(300)))
+    broker.fail_next_write(confluent_kafka.KafkaError.NOT_ENOUGH_REPLICAS)
+    publish(airline, broker, 300)
+    records = broker.read()
+    assert len({event_id for event_id, _, _ in records}) == len(records) == 300
+    for first, key in enumerate(keys):
+        expected = [{"_kind": "Late", "minutes": delay} for delay in range(first, 300, 3)]
+        assert [value for _, actor, value in records if actor == key] == expected
+    assert unacknowledged(airline) == 0
+
+
+@pytest.mark.parametrize("error", ["TOPIC_AUTHORIZATION_FAILED", "MSG_SIZE_TOO_LARGE"])
+def test_a_failed_delivery_leaves_the_events_unacknowledged(airline, broker, error):
+    depart(airline, ["N1"], [5])
+    broker.fail_next_write(getattr(confluent_kafka.KafkaError, error))
+    with pytest.raises(confluent_kafka.KafkaException):
+        publish(airline, broker, 1)
+    assert (broker.read(), unacknowledged(airline)) == ([], 1)
+    publish(airline, broker, 1)
+    assert ([value["minutes"] for _, _, value in broker.read()], unacknowledged(airline)) == ([5], 0)
+
+
+def test_an_event_that_is_written_again_has_the_same_id(airline, broker, monkeypatch):
+    def stop(_):
+        raise Stopped
+
+    depart(airline, ["N1"], [5])
+    with monkeypatch.context() as patch, pytest.raises(Stopped):
+        patch.setattr(ringhold.EventBatch, "ack", stop)
+        publish(airline, broker, 1)
+    [event] = next(airline.events("plane", consumer=f"kafka-{broker.topic}", timeout=120))
+    publish(airline, broker, 1)
+    assert broker.read() == [(event.id, "N1", {"_kind": "Late", "minutes": 5})] * 2
+
+
+def test_a_gap_is_logged_and_passed(airline, broker, caplog):
+    airline.admin.set_settings(event_retention="1s")
+    depart(airline, ["N1"], [5])
+    until(lambda: unacknowledged(airline) == 0)
+    airline.admin.set_settings(event_retention="unlimited")
+    publish(airline, broker, 0)
+    assert f"the topic {broker.topic} will lack events of plane: Gap(events_max=1)" in caplog.messages
+    assert broker.read() == []
