@@ -5,6 +5,7 @@ It needs the package `ringhold` and NumPy. A peer that is missing is skipped. Se
 """
 
 import argparse
+import importlib.util
 import json
 import math
 import os
@@ -14,6 +15,7 @@ import sys
 from pathlib import Path
 
 import class_sides
+import event_sides
 import peers
 import sides
 import web
@@ -111,8 +113,38 @@ def agents(_, options):
         yield compare("agent steps", 50, few, ours, class_sides.mesa_epidemic(model))
 
 
+def events(_, options):
+    """1,000 `committed` actors, written in Python, emit an event for each message. Emitting: batches of {rows:,} tells
+    until they are handled and durable, beside the same handler without `emit`. The events are stored within the default
+    `event_bytes`, and their consumer drains them between the timed batches. End to end: batches of a tenth as many,
+    from `tell_many` until the last `ack`. Both sides sum a field and acknowledge every batch that they read. Redis gets
+    XADD in pipelines, then XREADGROUP and XACK for 10,000 entries at a time, with hiredis and `appendfsync always`, and
+    without TLS. Its stream is trimmed and its log rewritten between the turns. Latency: the rates are 1 / p50. A client
+    cannot see the commit, so the time runs from one tell until the waiting consumer has its event, which is an upper
+    bound. The peer is an ask that changes an actor of the same type, and emits nothing."""
+    with event_sides.start(options.binary) as cluster:
+        tills = event_sides.Till, event_sides.QuietTill
+        ours, quiet = (event_sides.durable_tells(cluster, cls, options.rows) for cls in tills)
+        yield compare("durable tells", round(1 / 1.5, 3), options, ours, quiet)
+
+        rows = options.rows // 10
+        for name, side, read in [
+            ("events as records", "for event in batch", event_sides.sum_records),
+            ("events as Arrow tables", "pyarrow.table(batch)", event_sides.sum_table),
+        ]:
+            if read is event_sides.sum_table and not importlib.util.find_spec("pyarrow"):
+                yield Comparison(name, 3, skipped="PyArrow is missing: pip install pyarrow")
+                continue
+            ours = event_sides.end_to_end(cluster, rows, side, read)
+            yield compare(name, 3, options, ours, event_sides.redis_streams(options.redis_server, rows))
+
+        ours, asks = event_sides.event_latency(cluster), event_sides.ask_latency(cluster)
+        yield compare("one event at a time (1 / p50)", round(1 / 3, 3), options, ours, asks)
+
+
 SECTIONS = {
-    section.__name__: section for section in (tell, producer, every, ask_many, aio, ask, http, classes, deploy, agents)
+    section.__name__: section
+    for section in (tell, producer, every, ask_many, aio, ask, http, classes, deploy, agents, events)
 }
 
 
