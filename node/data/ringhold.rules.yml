@@ -322,5 +322,5 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.instance }} has dropped unacknowledged events"
-          description: "They exceeded twice `event_bytes`, or were older than `event_retention`. Consumers receive a gap instead."
+          description: "They exceeded twice `event_bytes`. Consumers receive a gap instead."
           runbook: docs/runbooks/consumer-lags.md#after-events-were-dropped

@@ -295,7 +295,7 @@ pub mod bell {
     page.reload()
     cells = [f"{MARKUP}of bell", re.compile(r"\d"), "1", re.compile(r"\d\d:\d\d:\d\d")]
     expect(consumers.get_by_role("cell")).to_have_text(cells)
-    expect(consumers).not_to_contain_text("did not answer")
+    expect(consumers).not_to_contain_text("are unavailable")
     assert not console.has_markup()
 
     run("events", "follow", "bell", f"--consumer={MARKUP}", "--until-empty")
@@ -314,7 +314,7 @@ def test_a_large_lag_stands_out_and_incomplete_data_is_explained(console, page):
     console.open("messages")
     consumers = region(page, "Event consumers")
     expect(consumers.locator(".badge")).to_have_text(["5 min 1 s behind", "incomplete: open it again"])
-    expect(consumers).to_contain_text("A node did not answer")
+    expect(consumers).to_contain_text("Some shards are unavailable")
     console.review("consumers")
 
 

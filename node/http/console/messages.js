@@ -141,7 +141,7 @@ function eventConsumers(signal) {
     const consumers = await get("/events", signal);
     const isPartial = consumers.some(({ partial }) => partial);
     return [
-      isPartial && el("p", { class: "notice warning" }, "A node did not answer, so its events are not counted."),
+      isPartial && el("p", { class: "notice warning" }, "Some shards are unavailable and are not counted."),
       consumerTable(consumers),
     ];
   });

@@ -142,8 +142,8 @@ class BaseConsumer(Generic[_Batch]):
         for native in self._taken[:1]:
             batch = self._batch_class(native, self._codec)
             if gap := batch.gap:
-                count = "an unknown number of" if gap.events_max is None else f"up to {gap.events_max}"
-                _log.warning("the consumer `%s` has missed %s events", self._name, count)
+                count = "an unknown number" if gap.events_max is None else f"at most {gap.events_max}"
+                _log.warning("the consumer `%s` has missed events: %s", self._name, count)
             # Another thread may have been faster. Python runs no signal handler and no other thread in these lines.
             if self._taken and self._taken[0] is native:
                 del self._taken[0]

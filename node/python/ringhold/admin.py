@@ -28,7 +28,7 @@ class ProducerInfo(TypedDict):
 class ConsumerInfo(TypedDict):
     """A consumer of events. `lag_us` is the age of the oldest event that it has not acknowledged.
 
-    `partial` is true if a node has not answered, and `ready` is false until the consumer was opened successfully.
+    `partial` is true if some shards could not be counted, and `ready` is false until it was opened successfully.
     """
 
     type: str

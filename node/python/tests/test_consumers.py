@@ -137,7 +137,7 @@ def test_events_beyond_the_retention_are_a_gap(flying, caplog):
     until(lambda: [(each["unacknowledged"], each["partial"]) for each in cluster.admin.consumers()] == [(0, False)])
     batch = next(cluster.events(module.Plane, consumer="pager", timeout=120))
     assert (batch.gap, list(batch), pa.table(batch).num_rows, bool(batch)) == (ringhold.Gap(1), [], 0, True)
-    assert "`pager` has missed up to 1 events" in caplog.text
+    assert "`pager` has missed events: at most 1" in caplog.text
 
 
 def test_asyncio_loses_no_batch_to_a_cancelled_wait_and_closing_ends_a_wait(flying):

@@ -74,9 +74,11 @@ pub enum Response {
 }
 
 /// The stored events that a consumer has not acknowledged.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Backlog {
     pub consumer: u64,
+    /// How many shards were counted.
+    pub shards: usize,
     pub events: u64,
     /// The time since the commit of the oldest, in µs.
     pub lag_us: u64,
@@ -197,7 +199,7 @@ pub struct ConsumerInfo {
     pub unacknowledged: u64,
     /// The time since the oldest of them was committed, in µs.
     pub lag_us: u64,
-    /// Whether a node has not answered, so that its events are missing from both figures.
+    /// Whether some shards are unavailable, so that their events are missing from both figures.
     pub is_partial: bool,
 }
 

@@ -1,6 +1,7 @@
 //! Answers the requests of [consumers](ringhold_wire::wire::events): it changes the cluster's list of them, and reads and acknowledges
 //! the events of this node's devices.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::SeqCst;
 use std::time::Duration;
@@ -99,7 +100,9 @@ impl Admin {
             return Ok(Vec::new());
         }
         let mut asked = JoinSet::new();
-        for &node in state.nodes.keys().filter(|node| **node != self.router.cluster.number()) {
+        let devices = state.shards.iter().filter_map(|shard| state.devices.get(&shard.owner?));
+        let owners: BTreeSet<_> = devices.map(|device| device.node).collect();
+        for node in owners.into_iter().filter(|node| *node != self.router.cluster.number()) {
             let cluster = self.router.cluster.clone();
             let request = table::Request::Events(Request { action: Action::Backlogs, tenant: tenant.0 });
             asked.spawn(
@@ -107,21 +110,21 @@ impl Admin {
             );
         }
         let mut backlogs = self.backlogs(tenant);
-        let mut is_partial = false;
         for answer in asked.join_all().await {
-            match answer {
-                Ok(wire::Response::Table(table::Response::Events(Response::Backlogs(more)))) => backlogs.extend(more),
-                _ => is_partial = true,
+            if let Ok(wire::Response::Table(table::Response::Events(Response::Backlogs(more)))) = answer {
+                backlogs.extend(more);
             }
         }
         consumers.sort_by_key(|of| (of.opening.type_name.clone(), of.opening.name.clone()));
         let describe = |Consumer { claim, is_ready, opening }| {
             let mut info = ConsumerInfo::new(opening.type_name, opening.name, opening.at_us, is_ready);
-            info.is_partial = is_partial;
+            let mut shards = 0;
             for backlog in backlogs.iter().filter(|backlog| backlog.consumer == claim.consumer) {
                 info.unacknowledged += backlog.events;
                 info.lag_us = backlog.lag_us.max(info.lag_us);
+                shards += backlog.shards;
             }
+            info.is_partial = shards < SHARDS;
             info
         };
         Ok(consumers.into_iter().map(describe).collect())

@@ -138,7 +138,7 @@ fn list_text(consumers: &[ConsumerInfo]) -> String {
         table.row([printable(&of.type_name), printable(&of.name), number(of.unacknowledged), lag, opened]);
     }
     let is_partial = consumers.iter().any(|of| of.is_partial);
-    table.text() + if is_partial { "a node did not answer, so its events are not counted\n" } else { "" }
+    table.text() + if is_partial { "some shards are unavailable, so their events are not counted\n" } else { "" }
 }
 
 fn create(globals: &Globals, named: &Named, output: Output) -> Result<u8, Failure> {

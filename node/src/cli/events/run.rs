@@ -84,7 +84,7 @@ pub fn run(globals: &Globals, running: &Running, sink: &Sink, output: Output) ->
     })
 }
 
-/// Returns whether all nodes report that the consumer has no backlog.
+/// Returns whether all shards report that the consumer has no backlog.
 async fn is_empty(client: &Client, named: &Named) -> bool {
     let consumers = client.consumers().await.unwrap_or_default();
     consumers.iter().any(|of| named.is(of) && of.unacknowledged == 0 && !of.is_partial)

@@ -32,6 +32,7 @@ impl DeviceGateway {
         if let Some(retention_ms) = state.event_retention_ms() {
             events.expire(retention_ms, now_us);
         }
+        events.warn_if_full(now_us);
     }
 
     /// Adds about `bytes_max` of an instance's next events to a page. `after` has the instance's position in every shard.

@@ -15,6 +15,7 @@ const LABELS: [&str; 3] = ["tenant", "actor_type", "consumer"];
 pub struct EventMetrics {
     pub(super) discarded: u64,
     pub(super) dropped: u64,
+    pub(super) expired: u64,
     pub(super) quota_ratio: f64,
     /// In the order in which the consumers were created.
     pub(super) lags: Vec<Lag>,
@@ -33,6 +34,7 @@ pub(super) fn read(router: &Router, state: &State) -> EventMetrics {
         let gateway = device.gateway.lock();
         metrics.discarded += gateway.events_discarded();
         metrics.dropped += gateway.events().dropped();
+        metrics.expired += gateway.events().expired();
         metrics.quota_ratio = gateway.events().quota_ratio().max(metrics.quota_ratio);
     }
     let tenants = state.tenants();
@@ -50,7 +52,8 @@ const METRICS: &[Metric<EventMetrics>] = &[
     counter("events_discarded", "Events that handlers emitted while their type had no consumer", |e| {
         count(e.discarded)
     }),
-    counter("events_dropped", "Events that were dropped before a consumer had acknowledged them", |e| count(e.dropped)),
+    counter("events_dropped", "Unacknowledged events that were dropped beyond their quota", |e| count(e.dropped)),
+    counter("events_expired", "Unacknowledged events that were dropped after `event_retention`", |e| count(e.expired)),
     gauge("event_quota_ratio", None, "The largest share of `event_bytes` that a tenant uses on a device", |e| {
         Some(e.quota_ratio)
     }),

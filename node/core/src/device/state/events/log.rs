@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BinaryHeap};
 
 use ringhold_kernels::id::SHARDS;
 use ringhold_kernels::tenant::Tenant;
-use ringhold_wire::wire::events::{Gap, Page, Position, Run};
+use ringhold_wire::wire::events::{Backlog, Gap, Page, Position, Run};
 
 use crate::device::state::shard_records::{Changes, Serial};
 use crate::membership::shards::ShardSet;
@@ -223,10 +223,10 @@ impl Log {
         self.occupied_queues().filter_map(|(_, queue)| queue.batch_from(queue.reader(consumer)?.position)).min()
     }
 
-    /// Adds each consumer's unacknowledged events to its count. It visits every batch once, however many consumers need it.
-    pub fn count_unacknowledged(&self, counts: &mut BTreeMap<u64, u64>) {
+    /// Adds each consumer's shards and unacknowledged events to its backlog. It visits every batch once, however many consumers need it.
+    pub fn count_unacknowledged(&self, backlogs: &mut BTreeMap<u64, Backlog>) {
         let mut readers = Vec::new();
-        for (_, queue) in self.occupied_queues() {
+        for (_, queue) in self.queues() {
             readers.clone_from(&queue.readers);
             readers.sort_by_key(|reader| Reverse(reader.position));
             let mut end = u64::MAX;
@@ -235,7 +235,9 @@ impl Log {
                 events +=
                     queue.batches.range(reader.position..end).map(|(_, batch)| batch.stored_events()).sum::<u64>();
                 end = reader.position;
-                *counts.entry(reader.consumer).or_default() += events;
+                let backlog = backlogs.entry(reader.consumer).or_default();
+                backlog.shards += 1;
+                backlog.events += events;
             }
         }
     }

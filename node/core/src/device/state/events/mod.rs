@@ -213,7 +213,7 @@ impl Events {
         }
         let backlog = |of: &Consumer| {
             let consumer = of.claim.consumer;
-            Some(Backlog { consumer, events: *counts.get(&consumer)?, lag_us: self.lag_us(of, now_us) })
+            Some(Backlog { consumer, lag_us: self.lag_us(of, now_us), ..*counts.get(&consumer)? })
         };
         self.consumers.iter().filter_map(backlog).collect()
     }

@@ -20,6 +20,7 @@ const OVERFLOW_QUOTAS: u64 = 2;
 const HELD_QUOTAS: u64 = 8;
 /// How often the shards are searched for events that are too old.
 const EXPIRY_INTERVAL_US: u64 = 500_000;
+const WARNING_INTERVAL_US: u64 = 60_000_000;
 
 /// How the gateway handles an event in a device's output.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -38,14 +39,25 @@ pub(super) struct Quota {
     full: Vec<Tenant>,
     /// The largest memory of one tenant's events.
     largest_bytes: u64,
-    /// How many events became gaps.
+    /// How many events became gaps for lack of room, and because of their age.
     dropped: u64,
+    expired: u64,
+    /// When old events were last searched for, and when a full quota was last logged.
     expired_us: u64,
+    warned_us: u64,
 }
 
 impl Default for Quota {
     fn default() -> Quota {
-        Quota { bytes_max: u64::MAX, full: Vec::new(), largest_bytes: 0, dropped: 0, expired_us: 0 }
+        Quota {
+            bytes_max: u64::MAX,
+            full: Vec::new(),
+            largest_bytes: 0,
+            dropped: 0,
+            expired: 0,
+            expired_us: 0,
+            warned_us: 0,
+        }
     }
 }
 
@@ -125,6 +137,28 @@ impl Events {
         self.quota.dropped
     }
 
+    pub(crate) fn expired(&self) -> u64 {
+        self.quota.expired
+    }
+
+    /// Logs which consumers make messages wait, at most once a minute.
+    pub(in crate::device) fn warn_if_full(&mut self, now_us: u64) {
+        if !self.is_any_full() || now_us.abs_diff(self.quota.warned_us) < WARNING_INTERVAL_US {
+            return;
+        }
+        self.quota.warned_us = now_us;
+        for tenant in &self.quota.full {
+            let any_type = self.logs.iter().find(|(_, log)| log.tenant == *tenant).map(|(type_id, _)| *type_id);
+            if let Some(Opening { type_name, name, .. }) = any_type.and_then(|type_id| self.slowest_consumer(type_id)) {
+                tracing::warn!(
+                    actor_type = type_name,
+                    consumer = name,
+                    "messages wait because events exceed their quota: run or delete the consumer, or raise `event_bytes`"
+                );
+            }
+        }
+    }
+
     /// Drops the events that were committed more than `retention_ms` ago.
     pub(in crate::device) fn expire(&mut self, retention_ms: u64, now_us: u64) {
         if now_us.abs_diff(self.quota.expired_us) < EXPIRY_INTERVAL_US {
@@ -134,7 +168,7 @@ impl Events {
         let before = now_us.saturating_sub(FIRST_US).saturating_sub(retention_ms.saturating_mul(1_000));
         let bytes = |events: &Events| events.logs.values().map(|log| log.bytes).sum::<u64>();
         let stored_bytes = bytes(self);
-        self.quota.dropped += self.logs.values_mut().map(|log| log.drop_oldest(u64::MAX, before)).sum::<u64>();
+        self.quota.expired += self.logs.values_mut().map(|log| log.drop_oldest(u64::MAX, before)).sum::<u64>();
         if bytes(self) < stored_bytes {
             self.changed();
         }

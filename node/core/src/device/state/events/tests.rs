@@ -367,6 +367,7 @@ fn a_backlog_counts_the_events_after_each_consumers_position() {
     let backlogs = device.events.backlogs(TENANT, NOW_US + 50);
     let figures: Vec<_> = backlogs.iter().map(|of| (of.consumer, of.events, of.lag_us)).collect();
     assert_eq!(figures, [(1, 3, 50), (2, 1, 48), (3, 0, 0)]);
+    assert!(backlogs.iter().all(|backlog| backlog.shards == 2));
     assert_eq!(device.events.backlogs(Tenant(0), NOW_US), []);
 }
 
@@ -376,11 +377,11 @@ fn events_beyond_the_retention_become_a_durable_gap() {
     device.commit(&[1, 2]);
     device.commit(&[3]);
     device.events.expire(1_000, NOW_US + 400_000);
-    assert_eq!((device.marks(1), device.events.dropped()), (vec![1, 2, 3], 0));
+    assert_eq!((device.marks(1), device.events.expired()), (vec![1, 2, 3], 0));
     let changes = device.events.changes();
     device.events.expire(1_000, NOW_US + 1_000_001);
     assert!(device.events.changes() > changes);
-    assert_eq!(device.events.dropped(), 2);
+    assert_eq!((device.events.expired(), device.events.dropped()), (2, 0));
     device.commit(&[]);
     let restarted = device.restarted(&[1]);
     assert_eq!(restarted.marks(1), [3]);
