@@ -162,12 +162,15 @@ const HEAD_BYTES: usize = 19;
 
 impl<'a> Packed<'a> {
     /// Appends the event, which must be the content of a message.
+    #[inline]
     pub fn push(&self, out: &mut Vec<u8>) {
-        out.reserve(HEAD_BYTES + self.value.len() + self.key_text.len());
-        out.extend_from_slice(&self.key.0.to_le_bytes());
-        out.extend_from_slice(&self.at_us.to_le_bytes());
-        out.extend_from_slice(&u16::try_from(self.value.len()).expect("a message has a u16 length").to_le_bytes());
-        out.push(u8::try_from(self.key_text.len()).expect("a trailer has a u8 length"));
+        let mut head = [0; HEAD_BYTES];
+        head[..8].copy_from_slice(&self.key.0.to_le_bytes());
+        head[8..16].copy_from_slice(&self.at_us.to_le_bytes());
+        head[16..18]
+            .copy_from_slice(&u16::try_from(self.value.len()).expect("a message has a u16 length").to_le_bytes());
+        head[18] = u8::try_from(self.key_text.len()).expect("a trailer has a u8 length");
+        out.extend_from_slice(&head);
         out.extend_from_slice(self.value);
         out.extend_from_slice(self.key_text);
     }

@@ -67,11 +67,16 @@ impl DeviceGateway {
     /// Adds the events of the closed cut to its checkpoint.
     pub(super) fn stage_events(&mut self, now_us: u64) {
         let events = &mut self.pending.records.events;
+        // Consecutive events usually have the same type.
+        let mut current = None;
         for (header, payload) in self.journal.closing_events() {
             let emitter = header.from();
+            let look_up =
+                || (emitter.type_id, self.registry.get(emitter.type_id).map_or(LOST_LAYOUT, |of| of.layout_hash));
+            let known = current.filter(|(type_id, _)| *type_id == emitter.type_id).unwrap_or_else(look_up);
+            current = Some(known);
             let Event { value, key } = Event::read(&header, payload).expect("only events are held as such");
-            let current = || self.registry.get(emitter.type_id).map(|of| of.layout_hash);
-            let layout_hash = layout_of(payload).or_else(current).unwrap_or(LOST_LAYOUT);
+            let layout_hash = layout_of(payload).unwrap_or(known.1);
             let event = Packed { key: emitter.key, at_us: Hlc(header.hlc).us(), value, key_text: unpadded(key) };
             events.stage(emitter, layout_hash, &event);
         }

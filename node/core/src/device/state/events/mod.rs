@@ -29,6 +29,8 @@ use quota::Quota;
 
 /// A batch takes no more events once it has this size, so that pages stay small.
 const BATCH_BYTES_MAX: usize = 64 << 10;
+/// How much memory the buffers for staging keep between checkpoints.
+const SPARE_BYTES_MAX: usize = 4 << 20;
 /// Numbers follow the clock, so that a restored shard reuses none. They count µs from 2020, which keeps ids below 2^63 until 2091.
 const FIRST_US: u64 = 1_577_836_800_000_000;
 /// Lower numbers identify the records of positions.
@@ -44,6 +46,8 @@ pub struct Events {
     /// The batches of the current checkpoint, and the index of the last one of each queue.
     staged: Vec<(TypeId, Serial, Batch)>,
     last_staged: FxHashMap<(TypeId, usize), usize>,
+    /// Empty buffers in which batches have grown. Growing a new one for each batch would cost more than copying the result.
+    spare: Vec<Vec<u8>>,
     /// How many events of each queue were too many to hold, and have no committed gap yet. Then the part of them that is staged.
     unheld: BTreeMap<(TypeId, usize), u64>,
     staged_unheld: Vec<((TypeId, usize), u32)>,
@@ -120,7 +124,7 @@ impl Events {
         let has_room = |batch: &Batch| batch.layout_hash == layout_hash && batch.events.len() < BATCH_BYTES_MAX;
         if self.staged.get(*index).is_none_or(|(.., batch)| !has_room(batch)) {
             *index = self.staged.len();
-            let batch = Batch { layout_hash, count: 0, events: Vec::new() };
+            let batch = Batch { layout_hash, count: 0, events: self.spare.pop().unwrap_or_default() };
             self.staged.push((emitter.type_id, Serial::new(0, shard), batch));
         }
         let (.., batch) = &mut self.staged[*index];
@@ -142,10 +146,17 @@ impl Events {
         // Their consumers were deleted after the events had left the device.
         self.staged
             .retain(|(type_id, first, _)| self.logs.get(type_id).is_some_and(|log| log.queue(first.shard()).is_some()));
+        let mut spare_bytes: usize = self.spare.iter().map(Vec::capacity).sum();
         for (_, first, batch) in &mut self.staged {
             let shard = first.shard();
             *first = Serial::new(take_numbers(&mut self.next[shard], batch.count, now_us), shard);
-            batch.events.shrink_to_fit();
+            let exact = batch.events.clone();
+            let mut buffer = std::mem::replace(&mut batch.events, exact);
+            spare_bytes += buffer.capacity();
+            if spare_bytes <= SPARE_BYTES_MAX && !buffer.is_empty() {
+                buffer.clear();
+                self.spare.push(buffer);
+            }
         }
     }
 
