@@ -59,23 +59,24 @@ pub fn run(globals: &Globals, running: &Running, sink: &Sink, output: Output) ->
             });
             loop {
                 let limit = if running.until_empty { QUIET_INTERVAL } else { Duration::MAX };
-                match timeout(limit, consumer.next()).await {
+                let goes_on = match timeout(limit, consumer.next()).await {
                     Ok(batch) => runner.deliver(&batch?, sink).await?,
-                    Err(_) if is_empty(admin.client(), named).await => return Ok(()),
-                    Err(_) => {}
-                }
-                if !output::is_open() {
+                    Err(_) => !is_empty(admin.client(), named).await,
+                };
+                if !goes_on {
                     return Ok(());
                 }
             }
         };
-        until_signal(async {
+        let ended = until_signal(async {
             tokio::select! {
                 () = output::reader_gone(), if matches!(sink, Sink::Stdout) => Ok(()),
                 ended = consuming => ended,
             }
-        })
-        .await?;
+        });
+        if ended.await?.is_none() && running.until_empty {
+            return Err(Failure::new(exit::FAILED, "interrupted: the unacknowledged events stay stored"));
+        }
         if let Sink::Webhook(_) = sink {
             let count = runner.delivered;
             output.result(json!({"forwarded": count}), || format!("forwarded {}\n", counted(count, "event")));
@@ -91,13 +92,15 @@ async fn is_empty(client: &Client, named: &Named) -> bool {
 }
 
 impl Runner<'_> {
-    async fn deliver(&mut self, batch: &Batch, sink: &Sink) -> Result<(), Failure> {
+    /// Returns false if stdout takes no more events.
+    async fn deliver(&mut self, batch: &Batch, sink: &Sink) -> Result<bool, Failure> {
         if let Some(gap) = batch.gap() {
             note(&format!("gap: {gap}"));
         }
         let count = batch.events().len();
         let Sink::Webhook(webhook) = sink else {
-            return if print_all(self.lines(batch)).await? { ack(batch, 0..count).await } else { Ok(()) };
+            let is_taken = print_all(self.lines(batch)).await?;
+            return if is_taken { ack(batch, 0..count).await.map(|()| true) } else { Ok(false) };
         };
         // A batch with only a gap needs a request too.
         for start in (0..count.max(1)).step_by(webhook.events_max) {
@@ -112,7 +115,7 @@ impl Runner<'_> {
             self.delivered += part.len() as u64;
             ack(batch, part).await?;
         }
-        Ok(())
+        Ok(true)
     }
 
     fn lines(&self, batch: &Batch) -> Vec<u8> {
@@ -148,13 +151,17 @@ async fn until_fenced(batch: &Batch) -> Failure {
 async fn print_all(lines: Vec<u8>) -> Result<bool, Failure> {
     print(lines).await?;
     let mut pause = Duration::from_millis(1);
-    while output::is_open() && unread(stdout().as_fd()) != Some(0) {
-        sleep(pause).await;
+    loop {
+        match unread(stdout().as_fd()).filter(|_| output::is_open()) {
+            None => return Ok(false),
+            Some(0) => break,
+            Some(_) => sleep(pause).await,
+        }
         pause = READER_INTERVAL_MAX.min(pause * 2);
     }
     if fstat(stdout()).is_ok_and(|stat| FileType::from_raw_mode(stat.st_mode) == FileType::RegularFile) {
         let failed = |error| Failure::new(exit::FAILED, format!("cannot write the events to disk: {error}"));
         on_thread(move || fdatasync(stdout()).map_err(failed)).await?;
     }
-    Ok(output::is_open())
+    Ok(true)
 }
