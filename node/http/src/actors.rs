@@ -6,7 +6,7 @@ use hyper::StatusCode;
 use ringhold_actor::id::{ActorId, FullKey, Key};
 use ringhold_actor::json::{TypeNames, from_bytes};
 use ringhold_client::client::dynamic::{self, parse_key, parse_message};
-use ringhold_client::client::{self, AskError, Client};
+use ringhold_client::client::{self, AskError, Client, Code};
 use ringhold_wire::wire::{ActorType, NamedActor};
 use serde_json::{Value, json};
 use tokio::time::timeout;
@@ -76,7 +76,13 @@ pub async fn ask(caller: &Caller, mut request: Request, type_name: &str, typed: 
         Some(sender) => sender.ask_raw(to, &payload).await,
         None => session.client.ask_raw(to, &payload, limit).await,
     };
-    Ok(body::json(&reply(&names, found, &key, answer.as_deref())?))
+    let reply = reply(&names, found, &key, answer.as_deref()).map_err(|mut error| {
+        if error.code == Some(Code::DeadlineExceeded) {
+            error.message = session.client.explain_delay(error.message);
+        }
+        error
+    });
+    Ok(body::json(&reply?))
 }
 
 pub async fn tell(caller: &Caller, mut request: Request, type_name: &str, typed: &str) -> Result<Response, Error> {
