@@ -5,8 +5,10 @@ from __future__ import annotations
 import collections
 import contextlib
 import dataclasses
+import datetime as dt
 import enum
 import json
+import operator
 import uuid
 from collections.abc import Callable, Iterator
 from functools import cached_property
@@ -168,24 +170,27 @@ class EventCodec:
     def keys(self, keys: list[Any]) -> list[Any]:
         return [uuid.UUID(key) for key in keys] if self._has_uuid_keys else keys
 
-    def maker(self, emitted: Any) -> Callable[..., Any]:
-        """Returns the function that makes a value from the fields of this native class, in whichever version."""
+    def maker(self, emitted: Any, type_names: list[str]) -> Callable[..., Any]:
+        """Returns the function that makes a value from the fields of this native class, whose types are given."""
         _, label, *names = emitted.__ringhold_signature__.split("\n")
         if (of := self._records.get(label)) is None:
             return emitted  # type: ignore[no-any-return]
-        positional = [field.name for field in dataclasses.fields(of.cls) if not field.kw_only]
-        if names == positional == [name for name, _ in of.fields] and not any(_is_converted(ty) for _, ty in of.fields):
+        is_same = list(zip(names, type_names, strict=True)) == [(name, ty.rust) for name, ty in of.fields]
+        is_positional = names == [field.name for field in dataclasses.fields(of.cls) if not field.kw_only]
+        if is_same and is_positional and not any(_is_converted(ty) for _, ty in of.fields):
             return of.cls
 
         def make(*values: Any) -> Any:
             given = dict(zip(names, values, strict=True))
             try:
-                return of.cls(
-                    **{name: _read(ty, given[name]) if name in given else ty.zero() for name, ty in of.fields}
-                )
-            except (AttributeError, KeyError, TypeError, ValueError, Unsupported):
-                # The emitting version differs in a field's type or an enum's members, or lacks a field without a zero.
+                fields = {
+                    name: conformed(ty, _read(ty, given[name])) if name in given else ty.zero()
+                    for name, ty in of.fields
+                }
+            except (AttributeError, KeyError, OverflowError, TypeError, ValueError, Unsupported):
+                # A value does not fit its field, or the event lacks a field that has no zero.
                 return emitted(*values)
+            return of.cls(**fields)
 
         return make
 
@@ -276,3 +281,45 @@ def _read(of: t.Type, native: Any) -> Any:
         case t.TIMER:
             return Timer(int(bool(native)))
     return native
+
+
+def is_sequence(value: Any) -> bool:
+    return isinstance(value, list | tuple | collections.deque) or getattr(value, "ndim", 0) > 0
+
+
+def conformed(of: t.Type, value: Any) -> Any:
+    """Returns a copy of a value as a node would store it. Raises if the type cannot hold it."""
+    match of:
+        case t.Option(inner):
+            return None if value is None else conformed(inner, value)
+        case t.Union(members) if member := member_of(members, value):
+            return conformed(member, value)
+        case t.Int() if hasattr(value, "__index__") and not isinstance(value, bool):
+            if (number := operator.index(value)) not in of.range:
+                raise OverflowError(f"{number} does not fit into `{of}`")
+            return number
+        case t.FLOAT if hasattr(value, "__float__") and not (isinstance(value, bool) or is_sequence(value)):
+            return float(value)
+        case t.Text(size) if isinstance(value, str) and len(value.encode()) <= size and "\0" not in value:
+            return value
+        case t.UUID if isinstance(value, str):
+            return uuid.UUID(value)
+        case t.TIME if isinstance(value, dt.datetime) and value.utcoffset() is not None:
+            return value.astimezone(dt.UTC)
+        case t.DELTA if isinstance(value, dt.timedelta):
+            return conformed(t.INT, value // dt.timedelta.resolution) * dt.timedelta.resolution
+        case t.TIMER if isinstance(value, Timer):
+            return dataclasses.replace(value)
+        case t.BOOL | t.NONE | t.UUID | t.Enum() | t.Asker() if isinstance(value, of.python):
+            return value
+        case t.Record(cls, fields) if isinstance(value, cls):
+            return cls(**{name: conformed(ty, getattr(value, name)) for name, ty in fields})
+        case t.Tuple(items) if is_sequence(value) and len(value) == len(items):
+            return tuple(map(conformed, items, value))
+        case t.List(item, size) if is_sequence(value) and len(value) == size:
+            return [conformed(item, each) for each in value]
+        case t.Deque(item, size) if is_sequence(value) and len(value) <= size:
+            return collections.deque((conformed(item, each) for each in value), size)
+        case t.Dict(item, size, key) if isinstance(value, dict) and len(value) <= size:
+            return {conformed(key, name): conformed(item, each) for name, each in value.items()}
+    raise TypeError(f"expected `{of}`, found {value!r}")

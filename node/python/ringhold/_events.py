@@ -129,7 +129,7 @@ class BaseConsumer(Generic[_Batch]):
 
     def _open(self) -> _native.Consumer:
         if self._native is None:
-            error = Error(f"the consumer `{self._name}` was closed: open it again")
+            error = Error(f"the consumer `{self._name}` was closed, or its cluster was: open it again")
             error.code = "client_closed"
             raise error
         return self._native

@@ -13,9 +13,7 @@ import datetime as dt
 import heapq
 import inspect
 import itertools
-import operator
 import random
-import uuid
 from collections.abc import Callable, Iterable, Iterator
 from concurrent.futures import Future
 from dataclasses import dataclass, is_dataclass, make_dataclass, replace
@@ -24,7 +22,7 @@ from types import SimpleNamespace
 from typing import Any, Generic, cast
 
 from ._actors import A, Key, Message, Method, P, R, forwarder
-from ._codec import advising_text_keys, bound, find_message, member_of
+from ._codec import advising_text_keys, bound, conformed, find_message, is_sequence
 from ._declare import LATER, Asker, Timer
 from ._schema import hints
 from ._schema import types as t
@@ -59,7 +57,7 @@ class Cluster:
     """
 
     def __init__(self, *, now: dt.datetime = _START, seed: int = 0) -> None:
-        self._now_us: int = (_conformed(t.TIME, now) - t.EPOCH) // _MICROSECOND
+        self._now_us: int = (conformed(t.TIME, now) - t.EPOCH) // _MICROSECOND
         self.logged: list[str] = []
         """The lines of `self.log`."""
         self._random = random.Random(seed)
@@ -191,7 +189,7 @@ class Actors(Generic[A]):
         return self._states[handle.key]
 
     def _get(self, name: str, handle: A) -> Any:
-        return _conformed(dict(self._actor.state)[name], self._existing(handle)[name])
+        return conformed(dict(self._actor.state)[name], self._existing(handle)[name])
 
     def _set(self, name: str, handle: A, value: Any) -> None:
         value = _argument(f"`{name}`", dict(self._actor.state)[name], value)
@@ -201,7 +199,7 @@ class Actors(Generic[A]):
         return {name: of.zero() for name, of in self._actor.state}
 
     def _copy(self, state: dict[str, Any]) -> dict[str, Any]:
-        return {name: _conformed(of, state[name]) for name, of in self._actor.state}
+        return {name: conformed(of, state[name]) for name, of in self._actor.state}
 
     def _delivery(self, key: Any, message: Any, arguments: tuple[Any, ...], fields: dict[str, Any]) -> _Delivery:
         found = find_message(self._actor, message)
@@ -229,7 +227,7 @@ class Actors(Generic[A]):
         cluster._running = effects
         try:
             if (result := signature.function(actor, *given.args, **given.kwargs)) is not LATER:
-                effects.answers.append((delivery.reply, _conformed(signature.result, result)))
+                effects.answers.append((delivery.reply, conformed(signature.result, result)))
             state = self._copy(vars(actor))
         except bdb.BdbQuit:
             raise
@@ -269,7 +267,7 @@ def _askers(fields: t.Fields, values: dict[str, Any]) -> Iterator[Asker[Any]]:
     while parts:
         if isinstance(part := parts.pop(), Asker):
             yield part
-        elif isinstance(part, dict) or _is_sequence(part):
+        elif isinstance(part, dict) or is_sequence(part):
             parts += part.values() if isinstance(part, dict) else part
 
 
@@ -297,13 +295,13 @@ class _Effects:
     def emit(self, event: Any) -> None:
         if not is_dataclass(type(event)):
             raise TypeError(f"an event must be a record, found {event!r}")
-        self.events.append(_conformed(hints.read(type(event)), event))
+        self.events.append(conformed(hints.read(type(event)), event))
 
     def asker(self) -> Asker[Any]:
         def answer(value: Any) -> None:
             if not self._cluster._running:
                 raise Error("only an actor's own methods can answer")
-            self._cluster._running.answers.append((self._reply, _conformed(self._result, value)))
+            self._cluster._running.answers.append((self._reply, conformed(self._result, value)))
 
         asker: Asker[Any] = Asker(answer)
         if self._reply:
@@ -339,56 +337,14 @@ class _Effects:
 
 def _argument(what: str, of: t.Type, value: Any) -> Any:
     try:
-        return _conformed(of, value)
+        return conformed(of, value)
     except (TypeError, ValueError, OverflowError) as error:
         raise MessageError(f"invalid value for {what}: {error}", expected=str(of)) from None
 
 
 def _is_column(of: t.Type, value: Any) -> bool:
     try:
-        _conformed(of, value)
+        conformed(of, value)
     except (TypeError, ValueError, OverflowError):
-        return _is_sequence(value) or isinstance(value, range)
+        return is_sequence(value) or isinstance(value, range)
     return False
-
-
-def _is_sequence(value: Any) -> bool:
-    return isinstance(value, list | tuple | collections.deque) or getattr(value, "ndim", 0) > 0
-
-
-def _conformed(of: t.Type, value: Any) -> Any:
-    """Returns a copy of a value as a node would store it. Raises if the type cannot hold it."""
-    match of:
-        case t.Option(inner):
-            return None if value is None else _conformed(inner, value)
-        case t.Union(members) if member := member_of(members, value):
-            return _conformed(member, value)
-        case t.Int() if hasattr(value, "__index__") and not isinstance(value, bool):
-            if (number := operator.index(value)) not in of.range:
-                raise OverflowError(f"{number} does not fit into `{of}`")
-            return number
-        case t.FLOAT if hasattr(value, "__float__") and not (isinstance(value, bool) or _is_sequence(value)):
-            return float(value)
-        case t.Text(size) if isinstance(value, str) and len(value.encode()) <= size and "\0" not in value:
-            return value
-        case t.UUID if isinstance(value, str):
-            return uuid.UUID(value)
-        case t.TIME if isinstance(value, dt.datetime) and value.utcoffset() is not None:
-            return value.astimezone(dt.UTC)
-        case t.DELTA if isinstance(value, dt.timedelta):
-            return _conformed(t.INT, value // _MICROSECOND) * _MICROSECOND
-        case t.TIMER if isinstance(value, Timer):
-            return replace(value)
-        case t.BOOL | t.NONE | t.UUID | t.Enum() | t.Asker() if isinstance(value, of.python):
-            return value
-        case t.Record(cls, fields) if isinstance(value, cls):
-            return cls(**{name: _conformed(ty, getattr(value, name)) for name, ty in fields})
-        case t.Tuple(items) if _is_sequence(value) and len(value) == len(items):
-            return tuple(map(_conformed, items, value))
-        case t.List(item, size) if _is_sequence(value) and len(value) == size:
-            return [_conformed(item, each) for each in value]
-        case t.Deque(item, size) if _is_sequence(value) and len(value) <= size:
-            return collections.deque((_conformed(item, each) for each in value), size)
-        case t.Dict(item, size, key) if isinstance(value, dict) and len(value) <= size:
-            return {_conformed(key, name): _conformed(item, each) for name, each in value.items()}
-    raise TypeError(f"expected `{of}`, found {value!r}")

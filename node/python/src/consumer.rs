@@ -155,7 +155,8 @@ impl EventBatch {
         self.batch.get()?.events().map(time).collect()
     }
 
-    /// Returns the values, as they were emitted. `maker` gets each variant's class, and returns the function that takes its fields.
+    /// Returns the values, as they were emitted. `maker` gets each variant's class and the types of its fields, and returns the
+    /// function that takes those fields.
     fn values<'py>(&self, maker: &Bound<'py, PyAny>) -> PyResult<Vec<Bound<'py, PyAny>>> {
         let py = maker.py();
         let mut makers: Vec<(&Variant, Bound<'py, PyAny>)> = Vec::new();
@@ -165,7 +166,8 @@ impl EventBatch {
             let variant = variant_of(py, reply, bytes)?;
             let index = makers.iter().position(|(known, _)| std::ptr::eq(*known, variant)).unwrap_or(makers.len());
             if index == makers.len() {
-                makers.push((variant, maker.call1((values::variant_class(py, reply, variant)?,))?));
+                let types: Vec<_> = variant.fields.iter().map(|field| field.ty.name()).collect();
+                makers.push((variant, maker.call1((values::variant_class(py, reply, variant)?, types))?));
             }
             let fields = variant
                 .fields
@@ -182,6 +184,7 @@ impl EventBatch {
         let reply = &self.of.schema.reply;
         let is_chosen = |variant: &&Variant| kinds.as_ref().is_none_or(|kinds| kinds.contains(&variant.name));
         let mut shown: Vec<&Variant> = variants(reply).iter().filter(is_chosen).collect();
+        let own = shown.len();
         let mut events: Vec<(Event<'_>, usize, Cow<'_, [u8]>)> = Vec::new();
         for event in self.batch.get()?.events() {
             let (emitted, bytes) = event.as_emitted();
@@ -193,10 +196,21 @@ impl EventBatch {
             }
             events.push((event, tag, bytes));
         }
-        let shown: Vec<Variant> = shown.into_iter().cloned().collect();
+        let mut shown: Vec<Variant> = shown.into_iter().cloned().collect();
+        let (own, others) = shown.split_at_mut(own);
+        others.iter_mut().for_each(|other| rename_conflicts(other, own));
         let flat = Flat::of_events(&shown, self.of.schema.key_type())
             .map_err(|error| errors::error(py, format!("cannot make a table of the events: {error}")))?;
         Ok(Rows(flat.event_rows(events.iter().map(|(event, tag, bytes)| (event, *tag, &**bytes)))))
+    }
+}
+
+/// Renames the fields that have other types among the `own` variants, whose columns must keep their names in every batch.
+fn rename_conflicts(other: &mut Variant, own: &[Variant]) {
+    for field in &mut other.fields {
+        if own.iter().flat_map(|own| &own.fields).any(|own| own.name == field.name && own.ty != field.ty) {
+            field.name = format!("{}_{}", other.name, field.name);
+        }
     }
 }
 

@@ -128,6 +128,37 @@ def test_events_stay_readable_through_a_deploy_that_changes_and_removes_them(fly
     rows = [row for batch in batches for row in pa.table(batch).to_pylist()]
     assert [(row["_kind"], row["gate"]) for row in rows] == [("Late", 0), ("Grounded", None), ("Late", 9)]
 
+    retyped = load(text.replace("gate: int = 9", 'gate: Annotated[str, 4] = "B2"'))
+    cluster.deploy(retyped.Plane, retyped.Parcel)["N1"].departed(7)
+    batches = receive(cluster.events(retyped.Plane, consumer="later", timeout=120), 4)
+    *_, unfit, last = (each.value for each in events_of(batches))
+    assert (isinstance(unfit, retyped.Late), unfit.gate, last) == (False, 9, retyped.Late(7, "B2"))
+    rows = [row for batch in batches for row in pa.table(batch).to_pylist()]
+    assert [(row["gate"], row.get("Late_gate")) for row in rows[2:]] == [(None, 9), ("B2", None)]
+
+
+def test_an_ask_at_the_quota_names_the_consumer_that_lags(flying):
+    module, cluster = flying
+    cluster.events(module.Plane, consumer="pager").close()
+    cluster.actors(module.Plane)["N1"].departed(5)
+    cluster.admin.set_settings(event_bytes=100)
+    # Opening a consumer applies the setting on all nodes.
+    cluster.events(module.Parcel, consumer="claims").close()
+
+    def is_explained():
+        try:
+            with ringhold.connect(cluster.address, data_dir=cluster.data_dir, timeout=1) as impatient:
+                impatient.actors(module.Plane)["N1"].departed(6)
+        except ringhold.Error as error:
+            # Closing fails too, with the ask's error as its context.
+            return any(
+                "did not reply" in str(each) and "`pager` of `plane` lags" in str(each)
+                for each in (error, error.__context__)
+            )
+
+    until(is_explained)
+    cluster.admin.delete_consumer(module.Plane, "pager")
+
 
 def test_events_beyond_the_retention_are_a_gap(flying, caplog):
     module, cluster = flying
