@@ -86,6 +86,6 @@ fn batch_json(batch: &EventBatch<Untyped>, names: &TypeNames) -> Value {
 }
 
 async fn within<T>(limit: Duration, work: impl Future<Output = Result<T, client::Error>>) -> Result<T, Error> {
-    let late = client::Error::Timeout { doing: "the cluster's answer about a consumer", waited: limit };
+    let late = client::Error::Timeout { doing: "a consumer", waited: limit };
     Ok(timeout(limit, work).await.unwrap_or(Err(late))?)
 }

@@ -77,6 +77,7 @@ pub fn run(globals: &Globals, running: &Running, sink: &Sink, output: Output) ->
         if ended.await?.is_none() && running.until_empty {
             return Err(Failure::new(exit::FAILED, "interrupted: the unacknowledged events stay stored"));
         }
+        output::written().map_err(|failure| failure.and("the events that were not written stay stored"))?;
         if let Sink::Webhook(_) = sink {
             let count = runner.delivered;
             output.result(json!({"forwarded": count}), || format!("forwarded {}\n", counted(count, "event")));

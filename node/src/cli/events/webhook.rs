@@ -5,14 +5,13 @@
 use std::fmt;
 use std::fs::File;
 use std::io::Read;
-use std::num::{NonZeroU16, NonZeroU32};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
-use clap::Args;
+use clap::{Args, value_parser};
 use http_body_util::{BodyExt, Full, Limited};
 use hyper::header::{CONTENT_TYPE, HeaderName, HeaderValue, RETRY_AFTER, USER_AGENT};
 use hyper::{HeaderMap, Request, Uri};
@@ -62,16 +61,16 @@ pub struct WebhookArgs {
     headers: Vec<String>,
 
     /// The most events in one request
-    #[arg(long, value_name = "COUNT", default_value = "100")]
-    batch: NonZeroU16,
+    #[arg(long, value_name = "COUNT", default_value = "100", value_parser = value_parser!(u16).range(1..))]
+    batch: u16,
 
     /// How long a request may take before it is repeated
     #[arg(long, value_name = "TIME", default_value = "30s", value_parser = time)]
     timeout: Duration,
 
     /// Exit with 1 once a request has failed this often; its events stay stored [default: no limit]
-    #[arg(long, value_name = "COUNT")]
-    attempts: Option<NonZeroU32>,
+    #[arg(long, value_name = "COUNT", value_parser = value_parser!(u32).range(1..))]
+    attempts: Option<u32>,
 }
 
 pub struct Webhook {
@@ -80,7 +79,7 @@ pub struct Webhook {
     headers: HeaderMap,
     secret: Option<hmac::Key>,
     timeout: Duration,
-    attempts: Option<NonZeroU32>,
+    attempts: Option<u32>,
     client: web::Client,
 }
 
@@ -97,7 +96,9 @@ impl Webhook {
         let secret = secret.map_err(|why| Failure::usage(format!("invalid --secret-file: {why}")))?;
         let mut roots = RootCertStore::empty();
         if url.scheme_str() == Some("https") {
-            roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
+            let loaded = rustls_native_certs::load_native_certs();
+            loaded.errors.iter().for_each(|error| note(&format!("cannot load some certificate authorities: {error}")));
+            roots.add_parsable_certificates(loaded.certs);
             if roots.is_empty() {
                 let remedy = "Install the package ca-certificates, or name a PEM file in SSL_CERT_FILE";
                 return Err(Failure::usage(format!("cannot use HTTPS: no certificate authority is trusted. {remedy}")));
@@ -105,7 +106,7 @@ impl Webhook {
         }
         let client = web::client(roots).map_err(|why| Failure::new(exit::FAILED, why))?;
         let WebhookArgs { batch, timeout, attempts, .. } = *args;
-        Ok(Webhook { events_max: batch.get().into(), url, headers, secret, timeout, attempts, client })
+        Ok(Webhook { events_max: batch.into(), url, headers, secret, timeout, attempts, client })
     }
 
     /// Posts a body until the server accepts it. Its idempotency key is a hash of the body and the salt. `obstacle` runs during each
@@ -117,7 +118,7 @@ impl Webhook {
             let pause = web::pause(BACKOFF, failures).max(asked.unwrap_or_default());
             failures = failures.saturating_add(1);
             let failed = format!("cannot post to {}: {why}", self.origin());
-            if self.attempts.is_some_and(|attempts| failures >= attempts.get()) {
+            if self.attempts.is_some_and(|attempts| failures >= attempts) {
                 let attempts = counted(failures.into(), "attempt");
                 return Err(Failure::new(exit::FAILED, format!("{failed}. The events stay stored after {attempts}")));
             }
@@ -144,7 +145,7 @@ impl Webhook {
         request.headers_mut().extend(self.headers.clone());
         let late = |_| Refusal(format!("no response within {}", span(self.timeout.as_millis() as u64)), None);
         let response = timeout(self.timeout, self.client.request(request)).await.map_err(late)?;
-        let (head, body) = response.map_err(|error| Refusal(web::cause(&error), None))?.into_parts();
+        let (head, body) = response.map_err(|error| Refusal(explain(web::cause(&error)), None))?.into_parts();
         let _ = timeout(RESPONSE_TIMEOUT, Limited::new(body, RESPONSE_BYTES_MAX).collect()).await;
         if head.status.is_success() {
             return Ok(());
@@ -165,6 +166,11 @@ impl fmt::Display for Webhook {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}{}", self.origin(), if self.secret.is_some() { "" } else { " without a signature" })
     }
+}
+
+fn explain(cause: String) -> String {
+    let remedy = "The server's certificate must be issued by a separate authority, which SSL_CERT_FILE can name";
+    if cause.contains("peer certificate") { format!("{cause}. {remedy}") } else { cause }
 }
 
 fn signature(secret: &hmac::Key, id: &str, now_s: u64, body: &[u8]) -> String {
