@@ -11,7 +11,7 @@ use ringhold_actor::id::SHARDS;
 use super::events::{Claim, Position};
 use super::{decode, encode};
 
-/// A damaged receipt could acknowledge events that nobody has received, so it begins with this many bytes of its hash.
+/// The size of the checksum at the start of a receipt. A damaged receipt could otherwise acknowledge undelivered events.
 const CHECK_BYTES: usize = 6;
 const LENGTH_BYTES: usize = 4;
 
