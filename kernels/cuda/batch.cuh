@@ -15,12 +15,18 @@ RH_FN bool any_of_run(u32 from, u32 to, const Holds& holds) {
     return false;
 }
 
-// Returns whether a run has a message that creates its actor if necessary. A tell or an ask does, unless it has the reason
-// `overloaded`, or will not run because its actor was stopped.
-RH_OUTLINE bool makes_actor(u32 from, u32 to) {
-    return any_of_run(from, to, [](const Header& header) {
-        return (header.kind == tell || header.kind == ask) && header.reason != overloaded && header.reason != actor_stopped;
-    });
+// Returns the position of a run's first message that creates its actor if necessary, or else `to`. A tell or an ask does, unless it
+// has the reason `overloaded`, contains a timer, or will not run because its actor was stopped.
+RH_OUTLINE u32 first_creator(u32 from, u32 to) {
+    const u32 type_index = worker_shared.meta[from] >> 16;
+#pragma unroll 1
+    for (u32 at = from; at < to; at++) {
+        const u32 place = worker_shared.meta[at] & 0xffffu;
+        const Header& header = staged.place[place].header;
+        const bool runs = (header.kind == tell || header.kind == ask) && header.reason != overloaded && header.reason != actor_stopped;
+        if (runs && !has_timer(place, type_index)) return at;
+    }
+    return to;
 }
 
 RH_FN bool is_wide(u32 type_index) {
@@ -87,6 +93,20 @@ RH_OUTLINE void run_in_turn(u32 count) {
     }
 }
 
+// Timers that precede the message that creates an actor must not find it. So it waits for that message as if it had stopped.
+RH_OUTLINE void hide_from_timers(u32 from, u32 creator) {
+    Worker worker;
+    WorkerShared& shared = worker.shared;
+    for (u32 at = from; at < creator && !shared.stopped[from]; at++) {
+        shared.stopped[from] = has_timer(shared.meta[at] & 0xffffu, shared.meta[from] >> 16);
+    }
+    if (!shared.stopped[from]) return;
+    worker.count_actor(*shared.slot[from], ~(u64)0);
+    // `begin_anew` counts it as created.
+    shared.created--;
+    shared.stopped_count--;
+}
+
 // Creates the actors that runs of one thread lack. Runs on the first thread.
 RH_OUTLINE void create_missing(u32 count) {
     Worker worker;
@@ -94,8 +114,11 @@ RH_OUTLINE void create_missing(u32 count) {
     for (u32 at = 0; at < count; at++) {
         if (!begins_run(shared, at) || shared.slot[at] != nullptr) continue;
         const u32 index = shared.meta[at] >> 16, until = end_of_run(shared, at, count);
-        if (index == no_type || class_of(at, until) != Class::narrow || !makes_actor(at, until)) continue;
+        if (index == no_type || class_of(at, until) != Class::narrow) continue;
+        const u32 creator = first_creator(at, until);
+        if (creator == until) continue;
         shared.slot[at] = worker.create_for_message(shared.key[at], type_id_of(index), index);
+        if (RH_RARELY(creator != at) && shared.slot[at] != nullptr) hide_from_timers(at, creator);
     }
 }
 
@@ -187,7 +210,7 @@ RH_FN void run_batch(Worker& worker, u32 count) {
     if (mine) {
         Slot* found = type_index == no_type ? nullptr : worker.table().find(shared.key[me], type_id_of(type_index));
         shared.slot[me] = found;
-        missing = found == nullptr && type_index != no_type && kind == Class::narrow && makes_actor(me, end);
+        missing = found == nullptr && type_index != no_type && kind == Class::narrow && first_creator(me, end) != end;
     }
     if (any<Group>(missing, &shared.word)) {
         if (me == 0) create_missing(count);

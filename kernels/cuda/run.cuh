@@ -31,14 +31,48 @@ RH_FN void begin_anew(Running& running) {
     Worker::count_actor(slot, 1);
 }
 
+// Calls `see` with the askers and timers of the tell or ask at a place. It skips a message that is not a value of its type.
+template <class See>
+RH_FN void each_asker_at(u32 place, u32 type_index, const See& see) {
+    with_type(type_index, [&](auto tag) {
+        typedef typename decltype(tag)::Actor A;
+        if constexpr (A::message_has_askers) {
+            Message message;
+            Worker::read(place, message);
+            typename A::Message value;
+            if (message.header.len >= A::Message::size && load(value, message.payload())) each_asker(value, see);
+        }
+    });
+}
+
+// Returns whether the tell or ask at a place contains a timer. An actor that does not exist has none, so the message creates none.
+RH_OUTLINE bool has_timer(u32 place, u32 type_index) {
+    bool found = false;
+    each_asker_at(place, type_index, [&](const ActorId& timer) { found = found || is_set(timer); });
+    return found;
+}
+
+// Drops such a message. The asks that it carries fail, as they do when an existing actor has cancelled the timer.
+RH_OUTLINE void drop_cancelled(const Message& message, u32 place, u32 type_index) {
+    Worker worker;
+    const Header& header = message.header;
+    const ActorId self = make_id(header.to_type, header.to_key);
+    each_asker_at(place, type_index, [&](const ActorId& asker) {
+        if (header.from_type != 0 && is_waiting(asker)) worker.answer_asker(asker, self, error, no_reply, 0);
+    });
+    const ActorId forwarded = Worker::forwarded_asker(message);
+    if (header.kind == ask || is_waiting(forwarded)) worker.answer_error(header, no_reply, 0, forwarded);
+}
+
 // Decides about the message at position `at` of a run that ends at `to`. Returns whether the handler is to run it; its actor then
 // exists. Otherwise the message is done with.
 RH_OUTLINE bool admit(Running& running, u32 type_index, u32 at, u32 to) {
     Worker worker;
     WorkerShared& shared = worker.shared;
     Hand& hand = worker.memory.hand(worker.number, thread_index());
+    const u32 place = shared.meta[at] & 0xffffu;
     Message message;
-    worker.read(shared.meta[at] & 0xffffu, message);
+    worker.read(place, message);
     const Header& header = message.header;
     const auto refuse = [&](Reason reason) {
         worker.not_handled(message, reason);
@@ -56,6 +90,10 @@ RH_OUTLINE bool admit(Running& running, u32 type_index, u32 at, u32 to) {
     if (header.kind != tell && header.kind != ask) return refuse(malformed);
     if (shared.suspects != 0 && is_condemned(worker.memory, shared.suspects, message, hand)) return refuse(poison);
     if (header.reason == actor_stopped) return refuse(actor_stopped);
+    if (running.actor() == nullptr && has_timer(place, type_index)) {
+        drop_cancelled(message, place, type_index);
+        return false;
+    }
     // Such a message creates nothing. An actor that has handled no message was created for a later one.
     if (header.reason == overloaded && (running.actor() == nullptr || running.slot->handled == 0)) return refuse(overloaded);
     if (shared.careful_until_ns != 0) say_hand(worker.memory, worker.number, hand);
@@ -115,7 +153,7 @@ RH_OUTLINE void run(u32 from, u32 to) {
     // Some message of the batch is ahead of the clock, so the clock must observe each one before it runs.
     const bool ahead = shared.latest > shared.hlc;
     const bool resumes = shape::returns && bookmark.resumes_batch != 0;
-    Running running{shared.slot[from], resumes && shared.stopped[from]};
+    Running running{shared.slot[from], shared.stopped[from]};
     Progress progress{resumes ? worker.memory.position(worker.number, from) : from, 0, 0};
     const u32 owed = resumes && progress.at < to && exchange_shared(&bookmark.owes_message, 0u) != 0 ? progress.at : to;
     for (Outcome outcome = Outcome::handled; progress.at < to && !(Deadline{}.has_passed() && progress.at != owed);) {

@@ -48,6 +48,7 @@ use ringhold_kernels::hlc::Hlc;
 use ringhold_kernels::id::{ActorId, AsKey, FullKey};
 use ringhold_kernels::message::Kind;
 use ringhold_kernels::plain::{Plain, write_zeros};
+use ringhold_kernels::rt::is_cancelled;
 use ringhold_kernels::trial::{self, Delivery, Outcome, Sent};
 
 /// When a test begins: 2026-01-01, in microseconds since the Unix epoch. As on a node, a time is never 0.
@@ -205,9 +206,12 @@ impl<A: Actor> TestedActor<A> {
 
     fn run(&mut self, kind: Kind, message: &A::Message) -> Result<Option<Vec<u8>>, Fault> {
         let now = Hlc::at_us(self.around.now_us);
-        self.around.handled += 1;
-        let delivery =
-            Delivery { kind, id: self.around.id, sender: ActorId::default(), now, number: self.around.handled };
+        let number = self.around.handled + 1;
+        // A cancelled timer creates no actor, so it must not change the random numbers of the next one.
+        if self.around.handled > 0 || !is_cancelled(&self.state, message) {
+            self.around.handled = number;
+        }
+        let delivery = Delivery { kind, id: self.around.id, sender: ActorId::default(), now, number };
         let payload = [&message.to_bytes()[..], &self.around.key].concat();
         let ran = trial::deliver_to::<A>(&mut self.state, &mut self.around.key, &payload, delivery);
         let Outcome { fault, check, sends, reply, stopped, logged, answers, events, .. } = ran;

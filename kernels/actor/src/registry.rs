@@ -22,6 +22,7 @@ use crate::plain::{Plain, write_zeros};
 use crate::schema::Schema;
 use crate::schema::lineage::Lineage;
 use crate::tenant::Tenant;
+use crate::timer;
 
 /// A registered actor type: its layout and its code, without the Rust type.
 #[derive(Clone)]
@@ -64,6 +65,9 @@ pub struct ActorType {
     pub askers_in: AskersIn,
     #[doc(hidden)]
     pub askers_in_state: AskersIn,
+    /// `None` if the messages cannot contain timers.
+    #[doc(hidden)]
+    pub has_timer: Option<HasTimer>,
     #[doc(hidden)]
     pub run: Run,
     #[doc(hidden)]
@@ -78,6 +82,10 @@ pub struct ActorType {
 /// Returns the waiting askers in the fields of an encoded message or state.
 #[doc(hidden)]
 pub type AskersIn = Arc<dyn Fn(&[u8]) -> Vec<ActorId> + Send + Sync + UnwindSafe + RefUnwindSafe>;
+
+/// Returns whether an encoded message contains a timer that is set.
+#[doc(hidden)]
+pub type HasTimer = Arc<dyn Fn(&[u8]) -> bool + Send + Sync + UnwindSafe + RefUnwindSafe>;
 
 /// Runs one message over the state at the pointer; on a fault the state is as before. `number` counts the actor's messages from 1.
 ///
@@ -174,6 +182,7 @@ impl ActorType {
             causes: Causes::of(A::CHECKS),
             askers_in: Arc::new(askers_in::<A::Message>),
             askers_in_state: Arc::new(askers_in::<A::State>),
+            has_timer: A::Message::HAS_ASKERS.then(|| Arc::new(timer::is_in::<A::Message>) as HasTimer),
             run: run::<A>,
             store: store::<A>,
             load: load::<A>,

@@ -10,7 +10,7 @@ use std::os::unix::fs::FileExt;
 use std::sync::Arc;
 
 use ringhold_actor::cause::Causes;
-use ringhold_actor::registry::{self, ActorType, Load, Registry, Run, Store};
+use ringhold_actor::registry::{self, ActorType, HasTimer, Load, Registry, Run, Store};
 use ringhold_actor::schema::Schema;
 use ringhold_actor::untyped::Layout;
 use rustix::fs::{MemfdFlags, SealFlags, fcntl_add_seals, memfd_create};
@@ -119,6 +119,9 @@ impl CompiledType {
             causes: self.causes,
             askers_in: Arc::new(|payload| layout.message_askers.waiting_in(payload)),
             askers_in_state: Arc::new(|state| layout.state_askers.waiting_in(state)),
+            has_timer: layout
+                .messages_have_timers
+                .then(|| Arc::new(|payload: &[u8]| layout.message_askers.has_timer_in(payload)) as HasTimer),
             // SAFETY: `machine::entries` generates these three with these signatures.
             run: unsafe { transmute::<*const u8, Run>(run) },
             store: unsafe { transmute::<*const u8, Store>(store) },

@@ -28,6 +28,7 @@ extern crate ringhold_kernels as ringhold;
 #[path = "../actors/mod.rs"]
 mod actors;
 mod askers;
+mod cancelled;
 mod events;
 mod full;
 mod hosts;

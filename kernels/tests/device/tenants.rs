@@ -7,7 +7,7 @@ use super::*;
 
 const ENGINES: [Engine; 2] = [Engine::Cpu, Engine::Emulated(32)];
 
-fn of(tenant: u8, id: ActorId) -> ActorId {
+pub fn of(tenant: u8, id: ActorId) -> ActorId {
     ActorId::new(id.type_id.of_tenant(Tenant(tenant)), id.key)
 }
 

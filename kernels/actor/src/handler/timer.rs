@@ -2,7 +2,8 @@
 //!
 //! A timer is a number that is unique among the actor's timers. The actor keeps it in its state, and sends it along with a
 //! delayed message. The handler runs only if the timer is still in the state when the message arrives. So cancelling is reliable
-//! wherever the message is by then, and nothing has to be found and removed.
+//! wherever the message is by then, and nothing has to be found and removed. An actor that does not exist has no timers, so such a
+//! message never creates one.
 
 use crate::actor::Context;
 use crate::hlc::Hlc;
@@ -73,6 +74,15 @@ impl Context<'_> {
 /// Returns the number of the timer that a run at `now` makes after `made` others.
 pub(crate) fn key_of(now: Hlc, made: u64) -> Key {
     Key(now.0.wrapping_mul(TIMERS_MAX) + made % TIMERS_MAX)
+}
+
+/// Returns whether an encoded message contains a timer that is set.
+pub(crate) fn is_in<M: Plain>(payload: &[u8]) -> bool {
+    let mut is_found = false;
+    if let Some(message) = payload.get(..M::SIZE).and_then(M::from_bytes) {
+        message.each_asker(&mut |id| is_found |= is_timer(id));
+    }
+    is_found
 }
 
 /// Returns whether a message contains a timer that the state does not.

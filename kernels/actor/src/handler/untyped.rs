@@ -94,20 +94,35 @@ impl Askers {
         }
     }
 
-    /// Returns the waiting askers in bytes that need not be aligned or valid.
-    pub fn waiting_in(&self, bytes: &[u8]) -> Vec<ActorId> {
+    /// Like [`Askers::each`], for bytes that need not be aligned or valid.
+    fn each_in(&self, bytes: &[u8], see: &mut impl FnMut(ActorId)) {
         let from = |offset: u32| bytes.get(offset as usize..).unwrap_or_default();
         match self {
-            Askers::Whole => ActorId::from_bytes(bytes).into_iter().filter(|asker| is_waiting(*asker)).collect(),
-            Askers::Fields(fields) => fields.iter().flat_map(|(at, of)| of.waiting_in(from(*at))).collect(),
+            Askers::Whole => ActorId::from_bytes(bytes).into_iter().for_each(see),
+            Askers::Fields(fields) => fields.iter().for_each(|(at, of)| of.each_in(from(*at), see)),
             Askers::Items { item, item_bytes, length } => {
-                (0..*length).flat_map(|index| item.waiting_in(from(index * item_bytes))).collect()
+                (0..*length).for_each(|index| item.each_in(from(index * item_bytes), see));
             }
             Askers::Variants(variants) => {
-                let variant = u32::from_bytes(bytes).and_then(|tag| variants.get(tag as usize));
-                variant.map_or(Vec::new(), |of| of.waiting_in(bytes))
+                if let Some(variant) = u32::from_bytes(bytes).and_then(|tag| variants.get(tag as usize)) {
+                    variant.each_in(bytes, see);
+                }
             }
         }
+    }
+
+    /// Returns the waiting askers in bytes that need not be aligned or valid.
+    pub fn waiting_in(&self, bytes: &[u8]) -> Vec<ActorId> {
+        let mut found = Vec::new();
+        self.each_in(bytes, &mut |asker| found.extend(Some(asker).filter(|asker| is_waiting(*asker))));
+        found
+    }
+
+    /// Returns whether such bytes contain a timer that is set.
+    pub fn has_timer_in(&self, bytes: &[u8]) -> bool {
+        let mut is_found = false;
+        self.each_in(bytes, &mut |id| is_found |= timer::is_timer(id));
+        is_found
     }
 
     unsafe fn waiting(&self, value: *const u8) -> Vec<ActorId> {

@@ -231,6 +231,9 @@ impl Worker {
         let Some(type_index) = self.registry.index_of(id.type_id) else {
             return self.not_handled(at, Reason::UnknownType, None);
         };
+        if self.drop_if_cancelled(at, type_index) {
+            return;
+        }
         // SAFETY: as for `run`.
         if unsafe { at.as_ref() }.creates_nothing() {
             return self.not_handled(at, Reason::Overloaded, None);

@@ -60,6 +60,28 @@ impl Worker {
         }
     }
 
+    /// Drops a message for a missing actor if it contains a timer, which that actor cannot have. Returns whether it did. The asks
+    /// that the message carries fail, as they do when an existing actor has cancelled the timer.
+    pub(super) fn drop_if_cancelled(&mut self, at: NonNull<Header>, type_index: usize) -> bool {
+        // SAFETY: as for `run` in `dispatch.rs`.
+        let (header, payload) = unsafe { parts(at) };
+        let of = &self.registry.types()[type_index];
+        if !of.has_timer.as_ref().is_some_and(|has_timer| payload.len() >= of.message_bytes && has_timer(payload)) {
+            return false;
+        }
+        // A right to answer is only valid if it comes from an actor.
+        if !header.from().is_client() {
+            for asker in (of.askers_in)(payload) {
+                self.outbox.answer(header.to(), asker, (Kind::Error, Some(Reason::NoReply)), &[]);
+            }
+        }
+        if header.is(Kind::Ask) || self.forwarded_asker(at).is_some() {
+            self.counts.replies += 1;
+            self.answer_error(at, Reason::NoReply, &[]);
+        }
+        true
+    }
+
     pub(super) fn dead_letter(&mut self, header: &Header, payload: &[u8], reason: Reason) {
         self.outbox.dead += 1;
         self.outbox.away.push(&header.with_kind(Kind::DeadLetter).with_reason(reason), payload);

@@ -1,0 +1,93 @@
+//! On every engine, a message with a timer creates no actor.
+
+use ringhold_kernels::asker::read_answer;
+use ringhold_kernels::id::reserved::TIMERS;
+use ringhold_kernels::rt::Timer;
+use ringhold_kernels::tenant::Tenant;
+
+use super::*;
+
+#[ringhold::actor]
+pub mod lease {
+    pub struct State {
+        pub expiry: Timer,
+    }
+
+    pub enum Message {
+        /// Sends itself a timer and the asker, and stops before they arrive.
+        Abandon,
+        Expire {
+            timer: Timer,
+            asker: Asker,
+        },
+        Draw,
+    }
+
+    pub enum Reply {
+        Drawn { number: u64 },
+    }
+
+    pub fn handle(state: &mut State, message: Message, ctx: &mut Context) {
+        match message {
+            Message::Abandon => {
+                state.expiry = ctx.timer();
+                ctx.send(ctx.id(), Message::Expire { timer: state.expiry, asker: ctx.asker() });
+                ctx.stop();
+            }
+            Message::Expire { asker, .. } => ctx.answer(asker, Reply::Drawn { number: 0 }),
+            Message::Draw => ctx.reply(Reply::Drawn { number: ctx.random() }),
+        }
+    }
+}
+
+fn bench(engine: Engine) -> Bench {
+    let mut registry = Registry::new();
+    registry.register::<lease::Actor>().unwrap();
+    Bench::of(engine, small(2), registry, &Owners::all_here(2))
+}
+
+fn expire() -> lease::Message {
+    let timer = Timer::from_bytes(&ActorId::new(TIMERS, Key(5)).to_bytes()).unwrap();
+    lease::Message::Expire { timer, asker: Default::default() }
+}
+
+fn actors(bench: &mut Bench) -> u64 {
+    bench.run_until_quiet();
+    while bench.collect() > 0 {}
+    bench.link.read().iter().map(|reading| reading.actors).sum()
+}
+
+#[test]
+fn a_cancelled_timer_creates_no_actor() {
+    let mut drawn = Vec::new();
+    for engine in ENGINES {
+        let mut bench = bench(engine);
+        for key in 0..40u64 {
+            bench.push(Kind::Ask, lease::id(key), key, lease::Message::Abandon);
+        }
+        assert_eq!(actors(&mut bench), 0, "{engine:?}");
+        let answers = bench.answers.iter().filter(|(header, _)| header.is_for_gateway());
+        let reasons: Vec<_> =
+            answers.map(|(header, payload)| read_answer(header, payload).unwrap().0.reason()).collect();
+        assert_eq!(reasons, [Some(Reason::NoReply); 40], "{engine:?}");
+        assert_eq!(bench.ask(lease::id(1u64), expire()), Err(Reason::NoReply), "{engine:?}");
+
+        // A full quota makes no dead letter of it.
+        bench.answers.clear();
+        bench.segment.limit_tenant(Tenant(1), 0, u64::MAX);
+        bench.push(Kind::Tell, tenants::of(1, lease::id(1u64)), 0, expire());
+        assert_eq!((actors(&mut bench), bench.answers.len()), (0, 0), "{engine:?}");
+
+        // The random numbers of a new actor show that it has not counted the timer.
+        for key in 0..40u64 {
+            bench.push(Kind::Tell, lease::id(key), 0, expire());
+            bench.push(Kind::Ask, lease::id(key), key, lease::Message::Draw);
+        }
+        assert_eq!(actors(&mut bench), 40, "{engine:?}");
+        bench.answers.sort_by_key(|(header, _)| header.to().key);
+        drawn.push(bench.answers.iter().map(|(_, reply)| lease::Reply::from_bytes(reply).unwrap()).collect::<Vec<_>>());
+    }
+    let mut bench = bench(Engine::Cpu);
+    let expected: Vec<_> = (0..40u64).map(|key| bench.ask(lease::id(key), lease::Message::Draw).unwrap()).collect();
+    assert_eq!(drawn, vec![expected; ENGINES.len()]);
+}
