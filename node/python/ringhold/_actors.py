@@ -15,6 +15,7 @@ from typing import TYPE_CHECKING, Any, ClassVar, Concatenate, Generic, ParamSpec
 from . import _batch, _native
 from ._codec import Codec, advising_text_keys
 from ._declare import Behaviour, effects_of
+from ._handles import guarded_members
 from ._replies import Replies
 from ._schema.classes import type_name
 from ._values import ActorId, Record, attributes_of
@@ -182,11 +183,35 @@ class Actor(BaseActor, Behaviour):
         return self._codec.state(state) if self._codec else state
 
 
+if TYPE_CHECKING:
+
+    class PlainActor(Actor):
+        """An actor whose type was given by name. Type checkers reject the members that only a class has."""
+
+        def ask(self, message: Message, /, **fields: Any) -> Any: ...  # type: ignore[override]
+        def tell(self, message: Message, /, **fields: Any) -> None: ...  # type: ignore[override]
+
+        # No handle is a `_Handler`.
+        @property
+        def key(self: _Handler) -> Any: ...  # type: ignore[misc]
+        @property
+        def now(self: _Handler) -> Any: ...  # type: ignore[misc, override]
+        @property
+        def now_us(self: _Handler) -> Any: ...  # type: ignore[misc, override]
+
+        after = asker = emit = forward = log = random = random_normal = stop = None  # type: ignore[assignment]
+
+    class _Handler: ...
+
+else:
+    PlainActor = Actor
+
+
 class Actors(BaseActors):
     """The actors of one type. `actors[key]` is one of them, and the classes of its replies are attributes."""
 
-    def __getitem__(self, key: Key) -> Actor:
-        return Actor(self._type, key)
+    def __getitem__(self, key: Key) -> PlainActor:
+        return PlainActor(self._type, key)
 
     def tell_many(self, keys: Any, message: Message | Method, frame: Any = None, /, **fields: Any) -> None:
         """Sends a message for each key: `tell_many(keys, "Deposit", cents=amounts)`.
@@ -221,13 +246,14 @@ class ClassActors(Actors, Generic[A]):
 
     def __init__(self, actor_type: _native.ActorType, cls: type[A]) -> None:
         super().__init__(actor_type, codec := Codec(cls))
-        members: dict[str, Any] = {"_codec": codec, "key": property(lambda handle: codec.key(handle._key))}
+        members = guarded_members(cls, codec.actor, _state)
+        members |= {"_codec": codec, "key": property(lambda handle: codec.key(handle._key))}
         members |= {name: property(partial(_attribute, name)) for name, _ in codec.actor.state}
         members |= {name: forwarder(name, Actor.ask) for name in codec.actor.messages}
         self._actor = codec.actor
         self._handle = cast(type[A], type(cls.__name__, (cls,), members))
 
-    def __getitem__(self, key: Key) -> A:
+    def __getitem__(self, key: Key) -> A:  # type: ignore[override]
         if type(key) is int:
             return self._handle(self._type, key)
         with advising_text_keys(self._actor, key):
@@ -235,11 +261,15 @@ class ClassActors(Actors, Generic[A]):
 
 
 def _attribute(name: str, handle: Actor) -> Any:
-    """Like a method, an attribute outlasts the failover of its actor."""
+    return getattr(_state(handle), name)
+
+
+def _state(handle: Actor) -> Any:
+    """Like a method, reading an attribute outlasts the failover of its actor."""
     deadline = time.monotonic() + _FAILOVER_MAX_S
     while True:
         try:
-            return getattr(Actor.state(handle), name)
+            return Actor.state(handle)
         except Error as error:
             if error.code not in ("interrupted", "unavailable") or time.monotonic() > deadline:
                 raise

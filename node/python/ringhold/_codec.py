@@ -17,7 +17,7 @@ from typing import Any
 from . import _native
 from ._declare import Asker, Timer
 from ._schema import types as t
-from ._schema.classes import TEXT_KEYS, ActorClass, Message, describe
+from ._schema.classes import TEXT_KEYS, ActorClass, Message, describe, type_name
 from ._schema.source import Unsupported
 from ._translate import translate
 from .errors import Error, Fault, MessageError, SourceError
@@ -133,8 +133,10 @@ class Codec:
 
     def explain(self, error: Exception) -> None:
         """Adds the file, the source and the cause to the line that a fault names."""
-        if not isinstance(error, Fault) or error.source_line is None or "\n" in (text := str(error)):
+        if not isinstance(error, Fault) or error.source_line is None or error._is_explained:
             return
+        error._is_explained = True
+        text = str(error)
         name = error.failed_actor.partition(" ")[0] if error.failed_actor else self.actor.name
         causes = collections.defaultdict(list)
         for site in self._sites.get(name, ()):
@@ -153,7 +155,7 @@ class Codec:
     @cached_property
     def _sites(self) -> dict[str, list[Any]]:
         try:
-            return {describe(cls).name: sites for cls, sites in translate([self.cls]).sites.items()}
+            return {type_name(cls): sites for cls, sites in translate([self.cls]).sites.items()}
         except SourceError:
             # A client may have the class without its source.
             return {}
@@ -222,6 +224,8 @@ def _written(of: t.Type, value: Any) -> Any:
     """Leaves a value of the wrong type alone, so that the native module reports it."""
     match of:
         case t.Record(cls, fields) if isinstance(value, cls):
+            if type(value) is not cls and (lost := _lost_member(cls, value)):
+                raise MessageError(lost, expected=str(of))
             return {name: _written(ty, getattr(value, name)) for name, ty in fields} if fields else of.label
         case t.Enum(cls) if isinstance(value, cls):
             return value.name
@@ -237,6 +241,19 @@ def _written(of: t.Type, value: Any) -> Any:
         case t.Container(item) if isinstance(value, list | tuple | collections.deque):
             return [_written(item, each) for each in value]
     return value
+
+
+def _lost_member(cls: type, value: Any) -> str | None:
+    """Describes what an instance of a subclass would lose if it were stored as the record `cls`."""
+    own = {field.name for field in dataclasses.fields(cls)}
+    lost = [field.name for field in dataclasses.fields(value) if field.name not in own]
+    for base in type(value).__mro__:
+        if base not in cls.__mro__:
+            lost += [name for name in vars(base) if hasattr(cls, name) and name not in own and name[:2] != "__"]
+    if not lost:
+        return None
+    name = type(value).__name__
+    return f"a `{name}` would lose its `{lost[0]}` as a `{cls.__name__}`: declare the type `{cls.__name__} | {name}`"
 
 
 def member_of(members: tuple[t.Type, ...], value: Any) -> t.Type | None:
@@ -279,7 +296,7 @@ def _read(of: t.Type, native: Any) -> Any:
         case t.UUID:
             return uuid.UUID(native)
         case t.TIMER:
-            return Timer(int(bool(native)))
+            return Timer(int(bool(native)), _is_copy=True)
     return native
 
 
@@ -296,11 +313,13 @@ def conformed(of: t.Type, value: Any) -> Any:
             return conformed(member, value)
         case t.Int() if hasattr(value, "__index__") and not isinstance(value, bool):
             if (number := operator.index(value)) not in of.range:
-                raise OverflowError(f"{number} does not fit into `{of}`")
+                raise OverflowError(f"the number does not fit into {'64 bits' if of == t.INT else f'`{of}`'}")
             return number
         case t.FLOAT if hasattr(value, "__float__") and not (isinstance(value, bool) or is_sequence(value)):
             return float(value)
-        case t.Text(size) if isinstance(value, str) and len(value.encode()) <= size and "\0" not in value:
+        case t.Text(size) if isinstance(value, str) and "\0" not in value:
+            if len(value.encode()) > size:
+                raise ValueError(f"the text is longer than {size} bytes")
             return value
         case t.UUID if isinstance(value, str):
             return uuid.UUID(value)
@@ -309,10 +328,12 @@ def conformed(of: t.Type, value: Any) -> Any:
         case t.DELTA if isinstance(value, dt.timedelta):
             return conformed(t.INT, value // dt.timedelta.resolution) * dt.timedelta.resolution
         case t.TIMER if isinstance(value, Timer):
-            return dataclasses.replace(value)
+            return Timer(value._number)
         case t.BOOL | t.NONE | t.UUID | t.Enum() | t.Asker() if isinstance(value, of.python):
             return value
         case t.Record(cls, fields) if isinstance(value, cls):
+            if type(value) is not cls and (lost := _lost_member(cls, value)):
+                raise TypeError(lost)
             return cls(**{name: conformed(ty, getattr(value, name)) for name, ty in fields})
         case t.Tuple(items) if is_sequence(value) and len(value) == len(items):
             return tuple(map(conformed, items, value))
@@ -320,6 +341,8 @@ def conformed(of: t.Type, value: Any) -> Any:
             return [conformed(item, each) for each in value]
         case t.Deque(item, size) if is_sequence(value) and len(value) <= size:
             return collections.deque((conformed(item, each) for each in value), size)
-        case t.Dict(item, size, key) if isinstance(value, dict) and len(value) <= size:
+        case t.Dict(item, size, key) if isinstance(value, dict):
+            if len(value) > size:
+                raise OverflowError(f"the dict is full, with {size} entries")
             return {conformed(key, name): conformed(item, each) for name, each in value.items()}
     raise TypeError(f"expected `{of}`, found {value!r}")

@@ -43,6 +43,7 @@ class Timer:
     """An attribute that holds one delayed message, which can be cancelled or replaced: see `Actor.after`."""
 
     _number: int = 0
+    _is_copy: bool = dataclasses.field(default=False, repr=False, compare=False)
 
     def is_set(self) -> bool:
         """Returns whether its message is still to come."""
@@ -50,6 +51,8 @@ class Timer:
 
     def cancel(self) -> None:
         """Drops its message, if there is one."""
+        if self._is_copy:
+            raise Error("only an actor's own methods can cancel a timer")
         self._number = 0
 
 

@@ -81,9 +81,14 @@ class Denied(Error):
 class Fault(Error):
     """The actor's handler faulted, or returned without a reply."""
 
+    _is_explained = False
+    """Whether the message already shows the line of Python."""
+
 
 class NoActor(Error, LookupError):
     """The actor has no state: it has had no message yet, or has stopped."""
+
+    code: str | None = "no_actor"
 
 
 class Overloaded(Error):

@@ -13,6 +13,7 @@ import datetime as dt
 import heapq
 import inspect
 import itertools
+import operator
 import random
 from collections.abc import Callable, Iterable, Iterator
 from concurrent.futures import Future
@@ -24,11 +25,13 @@ from typing import Any, Generic, cast
 from ._actors import A, Key, Message, Method, P, R, forwarder
 from ._codec import advising_text_keys, bound, conformed, find_message, is_sequence
 from ._declare import LATER, Asker, Timer
+from ._faults import fault_of
+from ._handles import as_method, guarded_members
 from ._schema import hints
 from ._schema import types as t
-from ._schema.classes import describe, own_members
-from ._translate import translate
-from .errors import Deadline, Error, Fault, MessageError, NoActor
+from ._schema.classes import describe, own_members, parts
+from ._translate import Site, translate
+from .errors import Deadline, Error, Fault, MessageError, NoActor, SourceError
 
 __all__ = ["Actors", "Cluster"]
 
@@ -47,6 +50,7 @@ class _Delivery:
     timer: int = 0
     reply: Future[Any] | None = None
     """Where the answer goes, if this is an ask."""
+    is_forwarded: bool = False
 
 
 class Cluster:
@@ -77,8 +81,7 @@ class Cluster:
     def actors(self, cls: type[A], /) -> Actors[A]:
         """Returns the actors of a class. Raises `SourceError` if a node could not run it."""
         if cls not in self._types:
-            translate([cls])
-            self._types[cls] = Actors(self, cls)
+            self._types[cls] = Actors(self, cls, translate([cls]).sites[cls])
         return self._types[cls]
 
     def begin(self, method: Callable[P, R], /, *arguments: P.args, **fields: P.kwargs) -> Future[R]:
@@ -114,14 +117,15 @@ class Cluster:
 class Actors(Generic[A]):
     """The actors of one class. A method of `actors[key]` is a message, and its attributes can be read and set."""
 
-    def __init__(self, cluster: Cluster, cls: type[A]) -> None:
+    def __init__(self, cluster: Cluster, cls: type[A], sites: list[Site]) -> None:
         self._cluster, self._cls, self._actor = cluster, cls, describe(cls)
+        self._sites = sites
         self.emitted: list[tuple[Any, Any]] = []
         """The events of `self.emit` in their order, each as its actor's key and the record."""
         self._states: dict[Any, dict[str, Any]] = {}
         self._state_class = make_dataclass("State", list(dict(self._actor.state)), frozen=True)
-        members: dict[str, Any] = {"ask": self._ask, "tell": self._tell, "state": self._state}
-        members = {name: _as_method(function) for name, function in members.items()}
+        members = guarded_members(cls, self._actor, self._state)
+        members |= {"ask": as_method(self._ask), "tell": as_method(self._tell), "state": as_method(self._state)}
         members |= dict.fromkeys(("id", "idempotent"), property(_needs_nodes))
         members["__repr__"] = lambda handle: f"<test actor {self._actor.name}[{handle.key!r}]>"
         members |= {name: property(partial(self._get, name), partial(self._set, name)) for name, _ in self._actor.state}
@@ -181,7 +185,7 @@ class Actors(Generic[A]):
         self._cluster.settle()
 
     def _state(self, handle: A) -> Any:
-        return self._state_class(**self._copy(self._existing(handle)))
+        return self._state_class(**{name: self._get(name, handle) for name in self._existing(handle)})
 
     def _existing(self, handle: A) -> dict[str, Any]:
         if handle.key not in self._states:
@@ -189,7 +193,8 @@ class Actors(Generic[A]):
         return self._states[handle.key]
 
     def _get(self, name: str, handle: A) -> Any:
-        return conformed(dict(self._actor.state)[name], self._existing(handle)[name])
+        value = conformed(dict(self._actor.state)[name], self._existing(handle)[name])
+        return replace(value, _is_copy=True) if isinstance(value, Timer) else value
 
     def _set(self, name: str, handle: A, value: Any) -> None:
         value = _argument(f"`{name}`", dict(self._actor.state)[name], value)
@@ -203,20 +208,25 @@ class Actors(Generic[A]):
 
     def _delivery(self, key: Any, message: Any, arguments: tuple[Any, ...], fields: dict[str, Any]) -> _Delivery:
         found = find_message(self._actor, message)
+        if any(map(operator.is_not, found.signature.read_from, parts(getattr(self._cls, found.name, None)))):
+            raise SourceError(f"`{found.name}` has been edited since this test cluster began: create a new cluster")
         given = bound(found, arguments, fields)
         values = {name: _argument(f"`{name}`", of, given[name]) for name, of in found.signature.parameters}
         return _Delivery(self, key, found.name, values)
 
     def _handle(self, delivery: _Delivery) -> None:
         """Runs a handler on a copy of the state, and keeps the copy and the effects if it succeeds."""
-        # As on a node, any message creates its actor, even one that faults or whose timer is cancelled.
-        if delivery.key not in self._states:
+        cluster = self._cluster
+        # As on a node, a message creates its actor even if it faults. A timer does not.
+        if delivery.key not in self._states and not delivery.timer:
             self._states[delivery.key] = self._new_state()
-        cluster, state = self._cluster, self._copy(self._states[delivery.key])
+        if delivery.timer and Timer(delivery.timer) not in self._states.get(delivery.key, {}).values():
+            signature = self._actor.messages[delivery.method].signature
+            self._drop_asks(delivery, map(cluster._asks.get, _askers(signature.parameters, delivery.arguments)))
+            return
+        state = self._copy(self._states[delivery.key])
         if delivery.timer:
-            if not (timers := [each for each in state.values() if each == Timer(delivery.timer)]):
-                return
-            timers[0].cancel()
+            next(each for each in state.values() if each == Timer(delivery.timer)).cancel()
         signature = self._actor.messages[delivery.method].signature
         actor, effects = object.__new__(self._cls), _Effects(cluster, delivery.reply, signature.result)
         had = [*_askers(self._actor.state, state), *_askers(signature.parameters, delivery.arguments)]
@@ -227,12 +237,17 @@ class Actors(Generic[A]):
         cluster._running = effects
         try:
             if (result := signature.function(actor, *given.args, **given.kwargs)) is not LATER:
+                if result is None and t.NONE not in signature.result.members:
+                    raise TypeError(f"the function ended without returning `{signature.result}`")
                 effects.answers.append((delivery.reply, conformed(signature.result, result)))
             state = self._copy(vars(actor))
         except bdb.BdbQuit:
             raise
         except Exception as error:
-            fault = Fault(f"`{self._actor.name}` {delivery.key} faulted in `{delivery.method}`: {error!r}")
+            text = f"`{self._actor.name}` {delivery.key} faulted in `{delivery.method}`: {error!r}"
+            fault = fault_of(text, error, self._sites)
+            if delivery.is_forwarded:
+                fault.failed_actor, fault.failed_code = f"{self._actor.name} {delivery.key}", fault.code
             _finish(delivery.reply, fault)
             raise fault.with_traceback(error.__traceback__) from error
         finally:
@@ -252,8 +267,13 @@ class Actors(Generic[A]):
         for _, sent in effects.sent:
             kept += _askers(sent.to._actor.messages[sent.method].signature.parameters, sent.arguments)
         still_open = [*map(cluster._asks.get, kept), *(sent.reply for _, sent in effects.sent)]
-        for reply in {delivery.reply, *map(cluster._asks.get, had)}.difference(still_open):
-            _finish(reply, Fault(f"`{self._actor.name}` {delivery.key} dropped an ask without a reply"))
+        self._drop_asks(delivery, {delivery.reply, *map(cluster._asks.get, had)}.difference(still_open))
+
+    def _drop_asks(self, delivery: _Delivery, replies: Iterable[Future[Any] | None]) -> None:
+        for reply in replies:
+            fault = Fault(f"`{self._actor.name}` {delivery.key} dropped an ask without a reply")
+            fault.code = "no_reply"
+            _finish(reply, fault)
 
 
 def _finish(reply: Future[Any] | None, outcome: Any) -> None:
@@ -263,20 +283,16 @@ def _finish(reply: Future[Any] | None, outcome: Any) -> None:
 
 
 def _askers(fields: t.Fields, values: dict[str, Any]) -> Iterator[Asker[Any]]:
-    parts = [values[name] for name, of in fields if of.has_askers]
-    while parts:
-        if isinstance(part := parts.pop(), Asker):
+    waiting = [values[name] for name, of in fields if of.has_askers]
+    while waiting:
+        if isinstance(part := waiting.pop(), Asker):
             yield part
         elif isinstance(part, dict) or is_sequence(part):
-            parts += part.values() if isinstance(part, dict) else part
+            waiting += part.values() if isinstance(part, dict) else part
 
 
 def _needs_nodes(handle: object) -> None:
     raise AttributeError("a test cluster has no ids or idempotency keys: use `ringhold.start`")
-
-
-def _as_method(function: Any) -> Any:
-    return lambda handle, /, *arguments, **fields: function(handle, *arguments, **fields)
 
 
 class _Effects:
@@ -324,7 +340,7 @@ class _Effects:
         def send(name: str, /, *arguments: Any, **fields: Any) -> Any:
             delivery = to._delivery(to[key].key, name, arguments, fields)
             if forwards:
-                self.sent.append((0, replace(delivery, reply=self._reply)))
+                self.sent.append((0, replace(delivery, reply=self._reply, is_forwarded=True)))
                 return LATER
             delay_us = after // _MICROSECOND if isinstance(after, dt.timedelta) else after or 0
             if timer:

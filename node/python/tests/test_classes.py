@@ -315,6 +315,13 @@ async def use(cluster: ringhold.Cluster, other: ringhold.aio.Cluster) -> None:
     ada = cluster.actors(Account)["ada"]
     print(ada.deposit(5) + ada.balance + ada.idempotent("a").ask(Account.deposit, 5), cluster.actors("a")[1].ask("B"))
     ada.tell(Account.deposit, cents=5)
+    plain = cluster.actors("a")[1].idempotent("a")
+    accepted: ringhold.Actor = plain
+    plain.stop()  # wrong
+    print(plain.key)  # wrong
+    print(plain.now)  # wrong
+    plain.ask(Account.deposit, 5)  # wrong
+    plain.tell(Account, "bob")  # wrong
     ada.deposit(5.5)  # wrong
     print(ada.pay("bob", 5) + 1)  # wrong
     ada.tell(Account.deposit, "5")  # wrong

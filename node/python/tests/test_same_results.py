@@ -246,6 +246,9 @@ def test_random_messages_agree(cls, stateful):
                 assert "OverflowError" in str(got), about
                 tally["beyond"] += 1
                 break
+            if isinstance(got, ringhold.Fault) and not got.cause.startswith("OverflowError"):
+                assert (got.code, got.cause) == (expected.code, expected.cause), about
+                assert expected.source_line in (got.source_line, None), about
             assert isinstance(got, ringhold.Fault) or repr(got) == repr(expected), about
             tally[message.name if not isinstance(got, ringhold.Fault) else "faults"] += 1
             if any(actor.key == key for actor in plain):

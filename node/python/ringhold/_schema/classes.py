@@ -6,7 +6,6 @@ import builtins
 import contextlib
 import inspect
 import re
-import weakref
 from collections import ChainMap
 from collections.abc import Mapping
 from dataclasses import dataclass
@@ -18,6 +17,7 @@ from ..errors import SourceError
 from . import hints
 from . import types as t
 from .source import Unsupported, blamed, blamed_on, location_of
+from .trees import reloaded_annotations
 
 TEXT_KEYS = "For text, declare `key: Annotated[str, 32]` in the class"
 
@@ -35,6 +35,13 @@ class Signature:
     """The parameters without `self`."""
     parameters: t.Fields
     result: t.Type
+    read_from: tuple[object, ...]
+    """The `parts` of the function at the time of reading."""
+
+
+def parts(function: object) -> tuple[object, ...]:
+    """Returns the objects that an edit of a function replaces."""
+    return function, *(getattr(function, name, None) for name in ("__code__", "__defaults__", "__kwdefaults__"))
 
 
 @dataclass(frozen=True)
@@ -74,15 +81,17 @@ def read_signature(function: FunctionType, owner: type | None) -> Signature:
         parameters = list(whole.parameters.values())
         if owner and not (parameters and parameters.pop(0).kind <= inspect.Parameter.POSITIONAL_OR_KEYWORD):
             raise Unsupported("a method needs `self` as its first parameter")
+        annotations = inspect.get_annotations(function) | reloaded_annotations(function)
         typed = []
         for each in parameters:
             if each.kind in (each.VAR_POSITIONAL, each.VAR_KEYWORD):
                 raise Unsupported("`*` and `**` parameters are not supported: name each parameter")
-            if each.annotation is each.empty:
+            if each.name not in annotations:
                 raise Unsupported(f"`{each.name}` needs a type: write it as `{each.name}: int`")
-            typed.append((each.name, hints.read_value(hints.evaluate(each.annotation, names))))
-        returned = None if whole.return_annotation is whole.empty else hints.evaluate(whole.return_annotation, names)
-        return Signature(function, whole.replace(parameters=parameters), tuple(typed), hints.read(returned))
+            typed.append((each.name, hints.read_value(hints.evaluate(annotations[each.name], names))))
+        returned = hints.evaluate(annotations.get("return"), names)
+        bindable = whole.replace(parameters=parameters)
+        return Signature(function, bindable, tuple(typed), hints.read(returned), parts(function))
 
 
 def is_actor_class(value: object) -> bool:
@@ -108,16 +117,12 @@ def type_name(named: str | type) -> str:
     return re.sub(r"(?<=[a-z0-9])(?=[A-Z])|(?<=[A-Z])(?=[A-Z][a-z])", "_", named.__name__).lower().strip("_")
 
 
-_described: weakref.WeakKeyDictionary[type, ActorClass] = weakref.WeakKeyDictionary()
-
-
 def describe(cls: type) -> ActorClass:
-    if cls not in _described:
-        try:
-            _described[cls] = _describe(cls)
-        except Unsupported as error:
-            raise SourceError(str(error)) from None
-    return _described[cls]
+    """Reads a class as it is now. The result is not cached, because a class can be edited in place."""
+    try:
+        return _describe(cls)
+    except Unsupported as error:
+        raise SourceError(str(error)) from None
 
 
 def _describe(cls: type) -> ActorClass:

@@ -41,13 +41,25 @@ def evaluate(annotation: object, names: Mapping[str, Any]) -> Any:
         raise Unsupported(f"cannot evaluate the annotation: {error}. Define it at the top level") from None
 
 
+def qualifier(annotation: object, names: Mapping[str, Any]) -> object:
+    """Returns the part of an annotation before its brackets, without evaluating the rest."""
+    if not isinstance(annotation, str):
+        return typing.get_origin(annotation) or annotation
+    first, *others = annotation.partition("[")[0].strip().split(".")
+    # The name may have been imported only for type checkers.
+    found = names.get(first, typing if first == "typing" else getattr(typing, first, None))
+    for name in others:
+        found = getattr(found, name, None)
+    return found
+
+
 def attribute_hints(cls: type, ignored: tuple[type, ...] = ()) -> dict[str, Any]:
     """Returns the annotations of a class and its bases, without those of constants."""
     found = {}
     for base in reversed([base for base in cls.__mro__ if base not in ignored]):
         names = {**getattr(sys.modules.get(base.__module__), "__dict__", {}), base.__name__: base}
         for name, annotation in inspect.get_annotations(base).items():
-            if not str(annotation).removeprefix("typing.").startswith(("ClassVar", "Final")):
+            if qualifier(annotation, names) not in (typing.ClassVar, typing.Final):
                 with blamed_on(base, name):
                     found[name] = evaluate(annotation, names)
     return found

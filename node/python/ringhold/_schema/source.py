@@ -1,4 +1,4 @@
-"""Finds the source of functions and classes, and reports errors at their lines."""
+"""Reports errors at the lines of functions and classes."""
 
 from __future__ import annotations
 
@@ -7,10 +7,9 @@ import contextlib
 import inspect
 import linecache
 import sys
-import weakref
 from collections.abc import Iterator
 from dataclasses import dataclass
-from types import CodeType, FunctionType
+from types import FunctionType
 
 from ..errors import SourceError
 
@@ -46,38 +45,6 @@ def blamed(location: Location | None) -> Iterator[None]:
 
 def location_of(function: FunctionType) -> Location:
     return Location(function.__code__.co_filename, function.__code__.co_firstlineno)
-
-
-# A deployed function keeps its source when its file is edited.
-_trees: weakref.WeakKeyDictionary[FunctionType, tuple[CodeType, ast.FunctionDef]] = weakref.WeakKeyDictionary()
-
-
-def tree_of(function: FunctionType) -> ast.FunctionDef:
-    """Parses one function, because a notebook cannot supply the source of a class."""
-    # IPython's autoreload replaces the code of a function.
-    if function not in _trees or _trees[function][0] is not function.__code__:
-        _trees[function] = function.__code__, _parsed(function)
-    return _trees[function][1]
-
-
-def _parsed(function: FunctionType) -> ast.FunctionDef:
-    code = function.__code__
-    if code.co_name == "<lambda>":
-        raise Unsupported("a lambda is not supported here: write a function with annotations")
-    if code.co_flags & (inspect.CO_COROUTINE | inspect.CO_ASYNC_GENERATOR | inspect.CO_GENERATOR):
-        raise Unsupported("a handler cannot wait or yield: write a plain `def`, and continue in another message")
-    try:
-        lines, first = inspect.getsourcelines(code)
-        # The `if` makes an indented function valid without changing its strings.
-        is_indented = lines[0][0].isspace()
-        tree = ast.parse("if True:\n" * is_indented + "".join(lines)).body[0]
-    except (OSError, SyntaxError, IndexError):
-        raise Unsupported(f"cannot read the source of `{code.co_name}`: define it in a file or a notebook") from None
-    ast.increment_lineno(tree, first - 1 - is_indented)
-    tree = tree.body[0] if isinstance(tree, ast.If) else tree
-    if not isinstance(tree, ast.FunctionDef) or tree.name != code.co_name:
-        raise Unsupported(f"the file has changed since `{code.co_name}` was defined: import it again")
-    return tree
 
 
 def find_member(cls: type, name: str | None = None) -> Location | None:

@@ -7,7 +7,8 @@ Every expression becomes statements, which do all that can fault or has an effec
 Read `code` first, then `values`, `expressions` and `statements`. `program` assembles the file.
 """
 
+from .code import Site
 from .edits import Edits
 from .program import HEADER, SOURCE_BYTES_MAX, Translation, translate
 
-__all__ = ["HEADER", "SOURCE_BYTES_MAX", "Edits", "Translation", "translate"]
+__all__ = ["HEADER", "SOURCE_BYTES_MAX", "Edits", "Site", "Translation", "translate"]

@@ -9,8 +9,9 @@ from types import FunctionType
 from typing import TYPE_CHECKING, Any
 
 from .._schema import types as t
-from .._schema.classes import TEXT_KEYS, Message, describe, is_actor_class, own_members
-from .._schema.source import Unsupported, tree_of
+from .._schema.classes import TEXT_KEYS, Message, is_actor_class, own_members
+from .._schema.source import Unsupported
+from .._schema.trees import tree_of
 from . import times
 from .arguments import arguments, bind
 from .code import NOTHING, Code, Mismatch, Value, Write, quoted
@@ -59,14 +60,14 @@ def method(s: Scope, name: str, call: ast.Call) -> Value | None:
     return None
 
 
-def deferrals(cls: type, function: FunctionType) -> set[str]:
+def deferrals(module: Module, function: FunctionType) -> set[str]:
     """Returns which of `self.asker` and `self.forward` a method uses. With either, it replies instead of returning."""
     actor = function.__code__.co_varnames[:1]
     used: set[str] = set()
     for node in ast.walk(tree_of(function)):
         match node:
             case ast.Attribute(value=ast.Name(id=name), attr="asker" | "forward" as attribute) if (name,) == actor:
-                used |= {attribute} - {*own_members(cls), *dict(describe(cls).state)}
+                used |= {attribute} - {*own_members(module.cls), *dict(module.actor.state)}
             case ast.Attribute(value=ast.Call(func=ast.Name(id="super")), attr="asker" | "forward" as attribute):
                 used.add(attribute)
     return used
@@ -193,7 +194,7 @@ def send(s: Scope, call: ast.Call, how: str) -> Value:
 def _check_forward(s: Scope, receiver: Module, message: Message) -> None:
     if not set(message.signature.result.members) <= set(s.signature.result.members):
         raise Unsupported(f"`{message.name}` returns `{message.signature.result}`: give this method that result too")
-    if receiver is not s.module and deferrals(receiver.cls, message.signature.function):
+    if receiver is not s.module and deferrals(receiver, message.signature.function):
         raise Unsupported(
             f"`{message.name}` replies later, which only its own class can forward to: let clients ask it"
         )

@@ -11,7 +11,7 @@ from types import FunctionType
 from typing import TypeVar
 
 from .._schema import types as t
-from .._schema.classes import Message, describe, read_signature
+from .._schema.classes import Message, describe, read_signature, type_name
 from .._schema.source import Location, Unsupported, blamed, blamed_on, location_of
 from ..errors import SourceError
 from . import declarations, effects, layouts_file, numbers, required, sequences, statements
@@ -105,7 +105,7 @@ def translate(
     try:
         program.add(classes)
         for cls in others:
-            program.add([] if describe(cls).name in program.modules else [cls])
+            program.add([] if type_name(cls) in program.modules else [cls])
         return program.finish(running or {}, imported or {}, edits or Edits())
     except SourceError as error:
         # The frames of the translator would only hide the user's line.
@@ -128,7 +128,7 @@ class _Program:
             waiting[0].translate()
 
     def module(self, cls: type) -> Module:
-        name = describe(cls).name
+        name = type_name(cls)
         if name not in self.modules:
             self.modules[name] = Module(self, cls)
         if self.modules[name].cls is not cls:

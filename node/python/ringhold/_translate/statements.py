@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import ast
 import contextlib
+import typing
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 from functools import partial
@@ -13,7 +14,8 @@ from .._declare import LATER
 from .._schema import hints
 from .._schema import types as t
 from .._schema.classes import Signature
-from .._schema.source import Unsupported, tree_of
+from .._schema.source import Unsupported
+from .._schema.trees import tree_of
 from . import calls, dicts, effects, expressions, loops, patterns, sequences
 from .code import NOTHING, Line, Value, Write
 from .scope import Scope, stored_names
@@ -160,7 +162,7 @@ class Body(Scope):
         text = (
             annotation.value if isinstance(annotation, ast.Constant) and annotation.value else ast.unparse(annotation)
         )
-        if str(text).endswith("Final"):
+        if hints.qualifier(text, self.outer) is typing.Final and "[" not in str(text):
             return
         of = self.module.declare(hints.read_value(hints.evaluate(text, self.outer)))
         if (self.variables.get(target.id) or self.declare(target.id, of)).type != of:
@@ -365,7 +367,7 @@ def translate(module: Module, name: str, signature: Signature, is_method: bool, 
     first = next((each.arg for each in (*tree.args.posonlyargs, *tree.args.args)), "")
     body.self_name = first if is_method else None
     with body.at(tree):
-        deferrals = effects.deferrals(module.cls, signature.function) if is_method else set()
+        deferrals = effects.deferrals(module, signature.function) if is_method else set()
         body.defers = bool(deferrals)
         if "asker" in deferrals:
             body.taken_asker = body.let("None", t.Option(t.Asker(signature.result)), mutable=True)
