@@ -54,6 +54,8 @@ pub mod items {
             n += (price - first.price) as u32;
         }
         n += state.names.padded_bytes()[at.rem_euclid(9)] as u32;
+        n += state.by_name.key_at(at).map_or(0, |key| key.len())
+            + state.by_name.value_at(at).map_or(0, |it| it.0 as u32);
         match state.by_name.iter().enumerate().max_by_key(|(_, (_, weights))| weights.1) {
             Some((0, (_, (1 | 2, _)))) => n += 1,
             Some(found) if *found.1.0 == name => n += found.0,
@@ -97,6 +99,13 @@ pub mod items {
                     *last += 1;
                 }
                 state.history.iter_mut().step_by(7).for_each(|past| *past += by as u64);
+                if let Some(weights) = state.by_name.value_at_mut(id % 4) {
+                    weights.0 += by;
+                }
+                state.n += state.history.pop_last().unwrap_or(0) as u32;
+                let mut bytes = state.names.padded_bytes();
+                bytes[id % 9] = by;
+                state.n += state.names.set_bytes(bytes) as u32;
                 state.by_name.retain(|_, (first, _)| *first > id);
                 while state.orders.first().is_some_and(|order| order.price <= 3) {
                     state.orders.pop();

@@ -48,12 +48,12 @@ impl Sequence {
                  `reverse()`, `rotate_left(n)`, `rotate_right(n)`, `sort()` and `sort_by_key(..)`"
             }
             Sequence::Ring(_) => {
-                "`push(item)`, `pop()`, `first()`, `last()`, `get(i)`, `contains(&item)`, `len()`, `is_empty()`, `is_full()`, \
-                 `clear()`, `iter()` and `iter_mut()`"
+                "`push(item)`, `pop()`, `pop_last()`, `first()`, `last()`, `get(i)`, `contains(&item)`, `len()`, `is_empty()`, \
+                 `is_full()`, `clear()`, `iter()` and `iter_mut()`"
             }
             Sequence::Map(_) => {
-                "`insert(key, value)`, `get(&key)`, `get_mut(&key)`, `remove(&key)`, `contains_key(&key)`, `retain(..)`, `len()`, \
-                 `is_empty()`, `is_full()`, `clear()`, `iter()`, `keys()` and `values()`"
+                "`insert(key, value)`, `get(&key)`, `get_mut(&key)`, `remove(&key)`, `contains_key(&key)`, `retain(..)`, \
+                 `key_at(i)`, `value_at(i)`, `len()`, `is_empty()`, `is_full()`, `clear()`, `iter()`, `keys()` and `values()`"
             }
         }
     }
@@ -95,7 +95,7 @@ fn signature(sequence: Sequence, name: &str) -> Option<(&'static [ArgumentKind],
     use {ArgumentKind::*, Sequence::*};
     Some(match (sequence, name) {
         (_, "len" | "is_empty") | (Ring(_) | Map(_), "is_full") => (&[], "nothing", false),
-        (Ring(_) | Map(_), "clear") | (Ring(_), "pop") => (&[], "nothing", true),
+        (Ring(_) | Map(_), "clear") | (Ring(_), "pop" | "pop_last") => (&[], "nothing", true),
         (Array(_) | Ring(_), "first" | "last" | "first_mut" | "last_mut") => (&[], "nothing", name.ends_with("_mut")),
         (Array(_) | Ring(_), "get" | "get_mut") => (&[Position], "the index of an item", name == "get_mut"),
         (Array(_) | Ring(_), "contains") => (&[Borrowed(0)], "one value", false),
@@ -104,6 +104,9 @@ fn signature(sequence: Sequence, name: &str) -> Option<(&'static [ArgumentKind],
         (Array(_), "reverse" | "sort" | "sort_unstable") => (&[], "nothing", true),
         (Array(_), "rotate_left" | "rotate_right") => (&[Position], "a number of positions", true),
         (Array(_), "sort_by_key" | "sort_unstable_by_key") | (Map(_), "retain") => (&[Closure], "a closure", true),
+        (Map(_), "key_at" | "value_at" | "value_at_mut") => {
+            (&[Position], "the index of an entry", name.ends_with("_mut"))
+        }
         (Map(_), "insert") => (&[Value(0), Value(1)], "a key and a value", true),
         (Map(_), "get" | "contains_key") => (&[Borrowed(0)], "a key", false),
         (Map(_), "get_mut" | "remove") => (&[Borrowed(0)], "a key", true),
@@ -151,19 +154,20 @@ impl Code {
         let (span, count, capacity, sign) = (self.span, self.count(), self.sequence.capacity(), &self.sign);
         let at = self.item(quote_spanned!(span=> __at));
         let given = quote_spanned!(span=> Some(#sign #at));
+        let positioned = |found: TokenStream| quote_spanned!(span=> { let __at = __first as u64; if __at < #count as u64 { #found } else { None } });
         match (self.sequence, name) {
             (_, "len") => quote_spanned!(span=> __index(#count, #capacity)),
             (_, "is_empty") => quote_spanned!(span=> #count == 0),
             (_, "is_full") => quote_spanned!(span=> #count == #capacity),
+            (_, "get" | "get_mut") if !matches!(self.sequence, Sequence::Map(_)) => positioned(given),
+            (_, "value_at" | "value_at_mut") => positioned(given),
+            (_, "key_at") => positioned(quote_spanned!(span=> Some(#sign __it.keys[__at]))),
             (Sequence::Map(_), _) => self.of_map(name),
             (_, "first" | "first_mut") => {
                 quote_spanned!(span=> if #count > 0 { let __at = 0u32; #given } else { None })
             }
             (_, "last" | "last_mut") => {
                 quote_spanned!(span=> if #count > 0 { let __at = #count - 1; #given } else { None })
-            }
-            (_, "get" | "get_mut") => {
-                quote_spanned!(span=> { let __at = __first as u64; if __at < #count as u64 { #given } else { None } })
             }
             (_, "contains") => quote_spanned! {span=> {
                 let mut __found = false;
@@ -267,6 +271,17 @@ impl Code {
                     #advance
                     __it.len = #count - 1;
                     Some(__oldest)
+                } else {
+                    None
+                }
+            },
+            "pop_last" => quote_spanned! {span=>
+                if #count > 0 {
+                    let __at = #count - 1;
+                    let __newest = #at;
+                    #at = __zero();
+                    __it.len = __at;
+                    Some(__newest)
                 } else {
                     None
                 }

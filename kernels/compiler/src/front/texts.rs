@@ -10,7 +10,7 @@ use super::errors::At;
 use super::infer::Type;
 use super::inline::Expansion;
 use super::tree::{Node, PlaceNode};
-use crate::ir::BuiltinType;
+use crate::ir::{BuiltinType, Int};
 
 /// Returns the code for the number of bytes in a text.
 fn length_of(text: TokenStream, capacity: u32, span: Span) -> TokenStream {
@@ -30,6 +30,7 @@ impl Checker<'_, '_> {
             "len" if call.args.is_empty() => length_of(quote!(__it), capacity, span),
             "padded_bytes" if call.args.is_empty() => quote_spanned!(span=> __it.bytes),
             "push_str" => return Some(self.push_str(place, capacity, call, at)),
+            "set_bytes" => return Some(self.set_bytes(place, capacity, call, at)),
             _ => return None,
         };
         let mut expansion = Expansion::new(&call.method, at);
@@ -44,6 +45,57 @@ impl Checker<'_, '_> {
             Type::Builtin(BuiltinType::Text(capacity), _) => Some(capacity),
             _ => None,
         }
+    }
+
+    /// Replaces the text by an array's bytes up to its first zero, unless they are invalid UTF-8.
+    fn set_bytes(&mut self, place: PlaceNode, capacity: u32, call: &ExprMethodCall, at: At) -> Node {
+        if !self.takes(call, 1, "an array of bytes with the text's capacity") {
+            return Node::error(at);
+        }
+        self.require_mutable(&place);
+        let span = call.method.span();
+        let mut expansion = Expansion::new(&call.method, at);
+        let place = self.pin(&mut expansion, place);
+        let ty = Type::Array(Box::new(Type::Int(Int::U8)), capacity);
+        let bytes = self.expect(&call.args[0], &ty);
+        if bytes.ty == Type::Error || !self.vars.unify(&bytes.ty, &ty) {
+            return Node::error(at);
+        }
+        self.name(&mut expansion, "__bytes", bytes);
+        let it = self.reference(place, true);
+        self.name(&mut expansion, "__it", it);
+        // The ranges are those of table 3-7 in the Unicode Standard. `__owed` counts the bytes that a character still needs.
+        let code = quote_spanned! {span=> {
+            let mut __length = 0u32;
+            let mut __owed = 0u32;
+            let mut __low = 0x80u8;
+            let mut __high = 0xbfu8;
+            let mut __is_valid = true;
+            while __is_valid && __length < #capacity && __bytes[__length] != 0 {
+                let __byte = __bytes[__length];
+                if __owed > 0 {
+                    __is_valid = __low <= __byte && __byte <= __high;
+                    __low = 0x80;
+                    __high = 0xbf;
+                    __owed -= 1;
+                } else if __byte >= 0x80 {
+                    __is_valid = 0xc2 <= __byte && __byte <= 0xf4;
+                    __owed = if __byte < 0xe0 { 1 } else if __byte < 0xf0 { 2 } else { 3 };
+                    __low = if __byte == 0xe0 { 0xa0 } else if __byte == 0xf0 { 0x90 } else { 0x80 };
+                    __high = if __byte == 0xed { 0x9f } else if __byte == 0xf4 { 0x8f } else { 0xbf };
+                }
+                __length += 1;
+            }
+            let __is_set = __is_valid && __owed == 0;
+            if __is_set { for __at in 0..#capacity { __it.bytes[__at] = if __at < __length { __bytes[__at] } else { 0 }; } }
+            __is_set
+        }};
+        let mut node = self.expand(expansion, code);
+        node.must_use = Some(
+            "the result of `set_bytes` must be used, because it changes nothing and returns `false` if the bytes are not UTF-8: \
+             write `if !text.set_bytes(..) { .. }`, or `let _ = ..` if they always are",
+        );
+        node
     }
 
     /// Appends all of another text or nothing, so that the result is valid UTF-8.
