@@ -12,7 +12,7 @@ from ._batch import hashed
 from ._build import build
 from ._changes import Change, Changes
 from ._cluster import Cluster, connect
-from ._declare import LATER, Asker, Timer, i8, i16, i32, record, u8, u16, u32, u64
+from ._declare import LATER, Asker, AtMost, Timer, i8, i16, i32, record, u8, u16, u32, u64
 from ._events import Consumer, Event, EventBatch, Gap
 from ._frames import column
 from ._native import __version__
@@ -43,6 +43,7 @@ __all__ = [
     "Actors",
     "Admin",
     "Asker",
+    "AtMost",
     "Change",
     "Changes",
     "ClassActors",

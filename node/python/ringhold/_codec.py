@@ -10,7 +10,7 @@ import enum
 import json
 import operator
 import uuid
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Collection, Iterator
 from functools import cached_property
 from typing import Any
 
@@ -105,7 +105,7 @@ class Codec:
             parameter = found.signature.bindable.parameters[name]
             if parameter.default is not parameter.empty and not has_frame:
                 fields.setdefault(name, parameter.default)
-            if name in fields and any(isinstance(part, t.Named | t.Union) for part in of.walk()):
+            if name in fields and any(isinstance(part, t.Named | t.Union | t.Set) for part in of.walk()):
                 fields[name] = _column(of, fields[name])
         return found.variant, self._added.get(found.variant, {}) | fields
 
@@ -121,7 +121,14 @@ class Codec:
 
     def state(self, native: Any) -> Any:
         types, (_, fields) = dict(self.actor.state), native.__ringhold_parts__()
-        return type(native)(*(_read(types[name], value) if name in types else value for name, value in fields.items()))
+        values = []
+        for name, value in fields.items():
+            if value is None and name in self.actor.defaults:
+                # The first message that succeeds stores the default.
+                values.append(conformed(types[name], self.actor.defaults[name]))
+            else:
+                values.append(_read(types[name], value) if name in types else value)
+        return type(native)(*values)
 
     @contextlib.contextmanager
     def explaining(self) -> Iterator[None]:
@@ -199,9 +206,8 @@ class EventCodec:
 
 def _is_converted(of: t.Type) -> bool:
     """Returns whether `_read` changes values of this type."""
-    return any(
-        isinstance(part, t.Named | t.Union | t.Deque | t.Asker) or part in (t.UUID, t.TIMER) for part in of.walk()
-    )
+    unchanged = (int, float, bool, str, list, dict, dt.datetime, dt.timedelta)
+    return not all(part.python in unchanged or isinstance(part, t.Option | t.Tuple) for part in of.walk())
 
 
 def _column(of: t.Type, value: Any) -> Any:
@@ -215,7 +221,7 @@ def _column(of: t.Type, value: Any) -> Any:
 
 
 def _depth(value: Any) -> int:
-    if isinstance(value, dict):
+    if isinstance(value, dict | set | frozenset):
         return 1
     return 1 + _depth(next(iter(value), None)) if isinstance(value, list | collections.deque) else 0
 
@@ -236,8 +242,17 @@ def _written(of: t.Type, value: Any) -> Any:
             return {member.label: inside} if t.variant_fields(member) else member.label
         case t.Tuple(items) if isinstance(value, tuple) and len(value) == len(items):
             return tuple(map(_written, items, value))
+        case t.Text(size, full) if full and isinstance(value, str) and len(value.encode(errors="replace")) > size:
+            raise MessageError(full.partition(": ")[2], expected=str(of))
+        case t.Container(size=size, full=full) if full and isinstance(value, Collection) and len(value) > size:
+            raise MessageError(full.partition(": ")[2], expected=str(of))
+        case t.DATE if isinstance(value, dt.datetime):
+            raise MessageError(f"expected a `date`, found {value!r}: pass its `.date()`", expected=str(of))
         case t.Dict(item, _, key) if isinstance(value, dict):
             return {_written(key, name): _written(item, each) for name, each in value.items()}
+        case t.Set(item) if isinstance(value, set | frozenset):
+            # The same set must give the same message, as a repeat with an idempotency key requires.
+            return dict.fromkeys(sorted((_written(item, each) for each in value), key=repr), True)
         case t.Container(item) if isinstance(value, list | tuple | collections.deque):
             return [_written(item, each) for each in value]
     return value
@@ -289,8 +304,12 @@ def _read(of: t.Type, native: Any) -> Any:
             return [_read(item, each) for each in native]
         case t.Deque(item, size):
             return collections.deque((_read(item, each) for each in native), size)
+        case t.Vector(item, _, cls) | t.Set(item, _, cls):
+            return cls(_read(item, each) for each in native)
         case t.Dict(item, _, key):
-            return {_read(key, name): _read(item, each) for name, each in native.items()}
+            return _filled(of, {_read(key, name): _read(item, each) for name, each in native.items()})
+        case t.DATE:
+            return native.date()
         case t.Asker():
             return Asker()
         case t.UUID:
@@ -298,6 +317,13 @@ def _read(of: t.Type, native: Any) -> Any:
         case t.TIMER:
             return Timer(int(bool(native)), _is_copy=True)
     return native
+
+
+def _filled(of: t.Dict, entries: dict[Any, Any]) -> Any:
+    made = of.zero()
+    for key, item in entries.items():
+        made[key] = item
+    return made
 
 
 def is_sequence(value: Any) -> bool:
@@ -319,12 +345,14 @@ def conformed(of: t.Type, value: Any) -> Any:
             return float(value)
         case t.Text(size) if isinstance(value, str) and "\0" not in value:
             if len(value.encode()) > size:
-                raise ValueError(f"the text is longer than {size} bytes")
+                raise ValueError(of.overflow.partition(": ")[2])
             return value
         case t.UUID if isinstance(value, str):
             return uuid.UUID(value)
         case t.TIME if isinstance(value, dt.datetime) and value.utcoffset() is not None:
             return value.astimezone(dt.UTC)
+        case t.DATE if type(value) is dt.date:
+            return value
         case t.DELTA if isinstance(value, dt.timedelta):
             return conformed(t.INT, value // dt.timedelta.resolution) * dt.timedelta.resolution
         case t.TIMER if isinstance(value, Timer):
@@ -341,8 +369,16 @@ def conformed(of: t.Type, value: Any) -> Any:
             return [conformed(item, each) for each in value]
         case t.Deque(item, size) if is_sequence(value) and len(value) <= size:
             return collections.deque((conformed(item, each) for each in value), size)
-        case t.Dict(item, size, key) if isinstance(value, dict):
-            if len(value) > size:
-                raise OverflowError(f"the dict is full, with {size} entries")
-            return {conformed(key, name): conformed(item, each) for name, each in value.items()}
+        case t.Dict() | t.Set() | t.Vector() if _is_collection(of, value):
+            if len(value) > of.size:
+                raise OverflowError(of.overflow.partition(": ")[2])
+            if isinstance(of, t.Dict):
+                return _filled(of, {conformed(of.key, name): conformed(of.item, it) for name, it in value.items()})
+            return of.cls(conformed(of.item, each) for each in value)
     raise TypeError(f"expected `{of}`, found {value!r}")
+
+
+def _is_collection(of: t.Container, value: Any) -> bool:
+    if isinstance(of, t.Vector):
+        return is_sequence(value)
+    return isinstance(value, dict if isinstance(of, t.Dict) else set | frozenset)

@@ -23,6 +23,13 @@ class Width:
     name: str
 
 
+@dataclasses.dataclass(frozen=True)
+class AtMost:
+    """The capacity of a list that starts empty: `Annotated[list[int], ringhold.AtMost(500)]`."""
+
+    size: int
+
+
 i8: TypeAlias = Annotated[int, Width("i8")]
 i16: TypeAlias = Annotated[int, Width("i16")]
 i32: TypeAlias = Annotated[int, Width("i32")]

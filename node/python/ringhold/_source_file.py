@@ -13,6 +13,7 @@ from pathlib import Path
 from typing import Any
 
 from . import _binary
+from ._notes import default_capacities
 from ._schema.classes import is_actor_class, own_members, type_name
 from ._schema.source import find_member
 from ._translate import HEADER, Translation, translate
@@ -22,6 +23,7 @@ _DEFAULT_SLOT_BYTES = 128
 # The largest payload of each size of slot, and the bytes of it that an asker takes: see docs/limits.md.
 _PAYLOADS = {128: 60, 256: 156, 512: 348, 1024: 732, 2048: 1500, 4096: 3036}
 _ASKER_BYTES = 12
+_noted: set[str] = set()
 
 
 def write(translation: Translation, path: Path, binary: Path) -> int | None:
@@ -35,7 +37,19 @@ def write(translation: Translation, path: Path, binary: Path) -> int | None:
         error = location.error(text) if location else SourceError(text)
         error.code = failure.get("code", error.code)
         raise error
-    return _slot_bytes(result["actors"], translation.defers)
+    slot_bytes = _slot_bytes(result["actors"], translation.defers)
+    _note_defaults(translation, result["actors"], slot_bytes or _DEFAULT_SLOT_BYTES)
+    return slot_bytes
+
+
+def _note_defaults(translation: Translation, checked: list[Any], slot_bytes: int) -> None:
+    """Prints the capacities that the classes have not declared, once for each process."""
+    for cls in translation.sites:
+        [sizes] = [each for each in checked if each["name"] == type_name(cls)]
+        note = default_capacities(cls, sizes["state_bytes"], slot_bytes if slot_bytes > _DEFAULT_SLOT_BYTES else None)
+        if note and note not in _noted:
+            _noted.add(note)
+            print(note, file=sys.stderr)
 
 
 def slot_bytes_of(path: Path, binary: Path) -> int | None:

@@ -72,6 +72,8 @@ class SourceError(Error):
         super().__init__(text)
         self.file = file
         self.line = line
+        self.problems: list[SourceError] = [self]
+        """One error for each problem that the message lists. `file` and `line` are those of the first."""
 
 
 class Denied(Error):

@@ -23,6 +23,7 @@ from types import SimpleNamespace
 from typing import Any, Generic, cast
 
 from ._actors import A, Key, Message, Method, P, R, forwarder
+from ._clocks import stopped_clocks
 from ._codec import advising_text_keys, bound, conformed, find_message, is_sequence
 from ._declare import LATER, Asker, Timer
 from ._faults import fault_of
@@ -30,7 +31,7 @@ from ._handles import as_method, guarded_members
 from ._schema import hints
 from ._schema import types as t
 from ._schema.classes import describe, own_members, parts
-from ._translate import Site, translate
+from ._translate import Translation, translate
 from .errors import Deadline, Error, Fault, MessageError, NoActor, SourceError
 
 __all__ = ["Actors", "Cluster"]
@@ -81,7 +82,7 @@ class Cluster:
     def actors(self, cls: type[A], /) -> Actors[A]:
         """Returns the actors of a class. Raises `SourceError` if a node could not run it."""
         if cls not in self._types:
-            self._types[cls] = Actors(self, cls, translate([cls]).sites[cls])
+            self._types[cls] = Actors(self, cls, translate([cls]))
         return self._types[cls]
 
     def begin(self, method: Callable[P, R], /, *arguments: P.args, **fields: P.kwargs) -> Future[R]:
@@ -117,9 +118,10 @@ class Cluster:
 class Actors(Generic[A]):
     """The actors of one class. A method of `actors[key]` is a message, and its attributes can be read and set."""
 
-    def __init__(self, cluster: Cluster, cls: type[A], sites: list[Site]) -> None:
+    def __init__(self, cluster: Cluster, cls: type[A], translation: Translation) -> None:
         self._cluster, self._cls, self._actor = cluster, cls, describe(cls)
-        self._sites = sites
+        self._sites = translation.sites[cls]
+        self._clock_readers = translation.clock_readers[cls]
         self.emitted: list[tuple[Any, Any]] = []
         """The events of `self.emit` in their order, each as its actor's key and the record."""
         self._states: dict[Any, dict[str, Any]] = {}
@@ -201,7 +203,10 @@ class Actors(Generic[A]):
         self._states.setdefault(handle.key, self._new_state())[name] = value
 
     def _new_state(self) -> dict[str, Any]:
-        return {name: of.zero() for name, of in self._actor.state}
+        defaults = self._actor.defaults
+        return {
+            name: conformed(of, defaults[name]) if name in defaults else of.zero() for name, of in self._actor.state
+        }
 
     def _copy(self, state: dict[str, Any]) -> dict[str, Any]:
         return {name: conformed(of, state[name]) for name, of in self._actor.state}
@@ -236,7 +241,9 @@ class Actors(Generic[A]):
         given = inspect.BoundArguments(signature.bindable, collections.OrderedDict(delivery.arguments))
         cluster._running = effects
         try:
-            if (result := signature.function(actor, *given.args, **given.kwargs)) is not LATER:
+            with stopped_clocks(self._clock_readers, cluster.now):
+                result = signature.function(actor, *given.args, **given.kwargs)
+            if result is not LATER:
                 if result is None and t.NONE not in signature.result.members:
                     raise TypeError(f"the function ended without returning `{signature.result}`")
                 effects.answers.append((delivery.reply, conformed(signature.result, result)))

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import builtins
 import contextlib
+import dataclasses
 import inspect
 import re
 from collections import ChainMap
@@ -13,10 +14,9 @@ from types import FunctionType
 from typing import Any
 
 from .._declare import Behaviour
-from ..errors import SourceError
-from . import hints
+from . import capacities, hints
 from . import types as t
-from .source import Unsupported, blamed, blamed_on, location_of
+from .source import Problems, Unsupported, blamed, blamed_on, location_of
 from .trees import reloaded_annotations
 
 TEXT_KEYS = "For text, declare `key: Annotated[str, 32]` in the class"
@@ -59,6 +59,15 @@ class ActorClass:
     messages: dict[str, Message]
     """By the method's name. Like the replies they are sorted, so that reordering methods preserves the layout."""
     replies: dict[str, t.Type]
+    defaults: dict[str, Any]
+    """The initial values that are not zero."""
+    invalid: frozenset[str]
+    """The attributes and methods that are left out because they have problems."""
+
+    @property
+    def stored(self) -> t.Fields:
+        """The state as nodes hold it. A new actor is all zeros, so `None` stands for a default that is not yet set."""
+        return tuple((name, t.Option(of) if name in self.defaults else of) for name, of in self.state)
 
 
 def visible_names(function: FunctionType) -> Mapping[str, Any]:
@@ -70,8 +79,8 @@ def visible_names(function: FunctionType) -> Mapping[str, Any]:
     return ChainMap(enclosed, function.__globals__, vars(builtins))
 
 
-def read_signature(function: FunctionType, owner: type | None) -> Signature:
-    """Reads a function, or a method of `owner`."""
+def read_parameters(function: FunctionType, owner: type | None) -> tuple[inspect.Signature, dict[str, Any]]:
+    """Returns the parameters of a function, or of a method of `owner` without `self`, and its annotations."""
     if hasattr(function, "__wrapped__") or function.__name__ != function.__code__.co_name:
         with blamed(location_of(inspect.unwrap(function))):
             raise Unsupported(_DECORATED)
@@ -79,19 +88,42 @@ def read_signature(function: FunctionType, owner: type | None) -> Signature:
     with blamed(location_of(function)):
         whole = inspect.signature(function)
         parameters = list(whole.parameters.values())
-        if owner and not (parameters and parameters.pop(0).kind <= inspect.Parameter.POSITIONAL_OR_KEYWORD):
-            raise Unsupported("a method needs `self` as its first parameter")
         annotations = inspect.get_annotations(function) | reloaded_annotations(function)
-        typed = []
-        for each in parameters:
-            if each.kind in (each.VAR_POSITIONAL, each.VAR_KEYWORD):
-                raise Unsupported("`*` and `**` parameters are not supported: name each parameter")
-            if each.name not in annotations:
-                raise Unsupported(f"`{each.name}` needs a type: write it as `{each.name}: int`")
-            typed.append((each.name, hints.read_value(hints.evaluate(annotations[each.name], names))))
-        returned = hints.evaluate(annotations.get("return"), names)
-        bindable = whole.replace(parameters=parameters)
-        return Signature(function, bindable, tuple(typed), hints.read(returned), parts(function))
+        if owner and not (parameters and parameters[0].kind <= inspect.Parameter.POSITIONAL_OR_KEYWORD):
+            raise Unsupported("a method needs `self` as its first parameter")
+        if owner:
+            annotations.pop(parameters.pop(0).name, None)
+        if any(each.kind in (each.VAR_POSITIONAL, each.VAR_KEYWORD) for each in parameters):
+            raise Unsupported("`*` and `**` parameters are not supported: name each parameter")
+        evaluated = {name: hints.evaluate(each, names) for name, each in annotations.items()}
+        return whole.replace(parameters=parameters), evaluated
+
+
+def read_signature(function: FunctionType, owner: type | None, key: t.Type = t.U64) -> Signature:
+    """Reads a function whose parameters all have types. Its default capacities fit into messages with such a key."""
+    bindable, annotations = read_parameters(function, owner)
+    with blamed(location_of(function)):
+        types = []
+        for name in bindable.parameters:
+            if name not in annotations:
+                raise Unsupported(f"`{name}` needs a type: write it as `{name}: int`")
+            types.append(capacities.named(hints.read_value(annotations[name]), f"`{name}` of `{function.__name__}`"))
+        parameters = tuple(zip(bindable.parameters, capacities.fitted(types, key), strict=True))
+        result = _result(hints.read(annotations.get("return")), f"the result of `{function.__name__}`", key)
+        return Signature(
+            function, bindable, tuple((n, answerable(of, key)) for n, of in parameters), result, parts(function)
+        )
+
+
+def _result(of: t.Type, subject: str, key: t.Type) -> t.Type:
+    return capacities.fitted([capacities.named(capacities.resized(of, capacities.ENTRIES), subject)], key)[0]
+
+
+def answerable(of: t.Type, key: t.Type) -> t.Type:
+    """Gives the replies of askers the capacities that results have."""
+    if isinstance(of, t.Asker):
+        return t.Asker(_result(of.reply, "the answer", key))
+    return of.with_parts([answerable(part, key) for part in of.parts]) if of.has_askers else of
 
 
 def is_actor_class(value: object) -> bool:
@@ -117,69 +149,82 @@ def type_name(named: str | type) -> str:
     return re.sub(r"(?<=[a-z0-9])(?=[A-Z])|(?<=[A-Z])(?=[A-Z][a-z])", "_", named.__name__).lower().strip("_")
 
 
-def describe(cls: type) -> ActorClass:
-    """Reads a class as it is now. The result is not cached, because a class can be edited in place."""
-    try:
-        return _describe(cls)
-    except Unsupported as error:
-        raise SourceError(str(error)) from None
+def describe(cls: type, problems: Problems | None = None) -> ActorClass:
+    """Reads a class as it is now. The result is not cached, because a class can be edited in place.
 
-
-def _describe(cls: type) -> ActorClass:
+    With `problems`, it adds its errors to them and leaves out the members concerned.
+    """
+    found = problems or Problems()
     name, members = type_name(cls), own_members(cls)
-    attributes = hints.attribute_hints(cls, tuple(set(cls.__mro__) - set(own_classes(cls))))
-    with blamed_on(cls, "key"):
-        key = _key(attributes.pop("key", t.U64), members)
-    state = tuple((field, _attribute(cls, field, hint, members)) for field, hint in attributes.items())
+    annotations = hints.annotations_of(cls, tuple(set(cls.__mro__) - set(own_classes(cls))))
+    key: t.Type = t.U64
+    with found.noting(), blamed_on(cls, "key"):
+        key = _key(annotations.pop("key", lambda: t.U64)(), members)
+    state: dict[str, t.Type] = {}
+    defaults: dict[str, Any] = {}
+    for field, annotation in annotations.items():
+        with found.noting(), blamed_on(cls, field):
+            state[field] = answerable(_attribute(field, annotation(), members, defaults), key)
     messages: dict[str, Message] = {}
     replies: dict[str, t.Type] = {}
+    public = [each for each, member in members.items() if inspect.isfunction(member) and not each.startswith("_")]
     for method, member in sorted(members.items()):
-        if not inspect.isfunction(member):
-            if hasattr(member, "__wrapped__") and not isinstance(member, staticmethod | classmethod):
-                with blamed_on(cls, method):
-                    raise Unsupported(_DECORATED)
-            continue
-        with blamed(location_of(member)):
-            if method.startswith("__") and method.endswith("__") and method not in _HARMLESS:
-                raise Unsupported(f"`{method}` is not supported: attributes start as zero, and messages change them")
-            if not method.startswith("_"):
-                messages[method] = _message(cls, method, member, messages, replies)
-    with blamed_on(cls):
+        with found.noting():
+            _check_member(cls, method, member)
+            if method in public:
+                with blamed(location_of(member)):
+                    messages[method] = _message(method, read_signature(member, cls, key), messages, replies)
+    with found.noting(), blamed_on(cls):
         if not t.identifier(name).removeprefix("r#").isidentifier():
             raise Unsupported("the name of a class must begin with a letter: rename it")
-        if not messages:
+        if not public:
             raise Unsupported(f"`{cls.__name__}` has no messages: add a public method")
-    return ActorClass(name, key, state, messages, dict(sorted(replies.items())))
+    if not problems:
+        found.check()
+    invalid = frozenset({*annotations, *public} - {*state, *messages})
+    return ActorClass(name, key, tuple(state.items()), messages, dict(sorted(replies.items())), defaults, invalid)
+
+
+def _check_member(cls: type, name: str, member: object) -> None:
+    if not inspect.isfunction(member):
+        if hasattr(member, "__wrapped__") and not isinstance(member, staticmethod | classmethod):
+            with blamed_on(cls, name):
+                raise Unsupported(_DECORATED)
+    elif name.startswith("__") and name.endswith("__") and name not in _HARMLESS:
+        with blamed(location_of(member)):
+            advice = "declare each attribute in the class, as in `limit: int = 10`"
+            raise Unsupported(f"`{name}` is not supported: {advice if name == '__init__' else 'give it a plain name'}")
 
 
 def _key(hint: Any, members: dict[str, Any]) -> t.Type:
     key = t.U64 if hint in (int, t.U64) else hints.read(hint)
     if "key" in members or not (key in (t.U64, t.UUID) or (isinstance(key, t.Text) and key.size <= _KEY_BYTES_MAX)):
         raise Unsupported(f"invalid `key`: declare it as `int`, `UUID`, or `Annotated[str, N]` up to {_KEY_BYTES_MAX}")
-    return key
+    return t.Text(key.size) if isinstance(key, t.Text) else key
 
 
-def _attribute(cls: type, name: str, hint: Any, members: dict[str, Any]) -> t.Type:
-    with blamed_on(cls, name):
-        t.identifier(name)
-        if name in _RESERVED:
-            raise Unsupported(f"the name `{name}` is reserved: choose another")
-        of = t.TIMER if hint is t.TIMER.python else hints.read_value(hint)
-        zero = of.zero()
-        if inspect.isfunction(members.get(name)):
-            raise Unsupported(f"`{name}` is both an attribute and a method: rename one")
-        if name in members and members[name] != zero:
-            raise Unsupported(
-                f"attributes start as zero, so `{name}` cannot have this default: set it in a message, make it "
-                "optional, or declare a constant with `ClassVar`"
-            )
-        return of
+def _attribute(name: str, hint: Any, members: dict[str, Any], defaults: dict[str, Any]) -> t.Type:
+    """Reads an attribute, and adds its default unless that is zero."""
+    t.identifier(name)
+    if name in _RESERVED:
+        raise Unsupported(f"the name `{name}` is reserved: choose another")
+    of = t.TIMER if hint is t.TIMER.python else hints.read_value(hint)
+    if inspect.isfunction(default := members.get(name)):
+        raise Unsupported(f"`{name}` is both an attribute and a method: rename one")
+    if isinstance(default, dataclasses.Field):
+        default = default.default if default.default_factory is dataclasses.MISSING else default.default_factory()
+    of = capacities.named(hints.refined(of, default), f"`self.{name}`")
+    if name not in members or default is dataclasses.MISSING:
+        of.zero()
+    elif isinstance(of, t.Union) or default != of.zero():
+        if isinstance(of, t.Option):
+            raise Unsupported("an optional attribute starts as `None`: remove this default, or remove `| None`")
+        defaults[name] = default
+    return of
 
 
-def _message(
-    cls: type, name: str, function: FunctionType, earlier: dict[str, Message], replies: dict[str, t.Type]
-) -> Message:
-    message = Message(name, t.identifier(t.camel_case(name)), read_signature(function, cls))
+def _message(name: str, signature: Signature, earlier: dict[str, Message], replies: dict[str, t.Type]) -> Message:
+    message = Message(name, t.identifier(t.camel_case(name)), signature)
     if any(other.variant == message.variant for other in earlier.values()):
         raise Unsupported(f"another method is also the message `{message.variant}`: rename one")
     for parameter, _ in message.signature.parameters:

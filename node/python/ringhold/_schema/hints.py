@@ -3,33 +3,37 @@
 from __future__ import annotations
 
 import collections
+import collections.abc
 import dataclasses
 import enum
+import functools
 import inspect
 import sys
 import types
 import typing
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from typing import Annotated, Any
 
-from .._declare import Asker, Width
+from .._declare import Asker, AtMost, Width
+from . import capacities
 from . import types as t
 from .source import Unsupported, blamed_on
 
 # The limit of the Rust subset.
 ITEMS_MAX = 1 << 20
 _SIMPLE: dict[object, t.Type] = {int: t.INT, None: t.NONE} | {
-    of.python: of for of in (t.FLOAT, t.BOOL, t.NONE, t.TIME, t.DELTA, t.UUID)
+    of.python: of for of in (t.FLOAT, t.BOOL, t.NONE, t.TIME, t.DATE, t.DELTA, t.UUID)
 }
-_SIZED = {
-    list: "Annotated[list[int], 8]",
-    collections.deque: "Annotated[deque[int], 8]",
-    dict: "Annotated[dict[int, int], 8]",
-    str: "Annotated[str, 32]",
+_DICTS = (dict, collections.Counter, collections.defaultdict, collections.OrderedDict)
+# The class that holds the values of each kind of collection.
+_COLLECTIONS: dict[object, type] = {cls: cls for cls in (*_DICTS, collections.deque, frozenset, list, set, tuple)} | {
+    collections.abc.Iterable: list,
+    collections.abc.Mapping: dict,
+    collections.abc.Sequence: list,
 }
-_TYPES = "a number, a time, a record, an enum, a tuple, a union, or a sized `list`, `deque`, `dict` or `str`"
+_TYPES = "a number, `str`, a time, a dataclass, an enum, a union, or a `list`, `tuple`, `deque`, `dict` or `set`"
 # The translation would ignore these.
-_OVERRIDES = ("__init__", "__new__", "__post_init__", "__eq__", "__ne__", "__bool__", "__len__", "__getattribute__")
+_OVERRIDES = "__init__ __new__ __post_init__ __eq__ __ne__ __bool__ __len__ __getattribute__ __setattr__".split()
 
 
 def evaluate(annotation: object, names: Mapping[str, Any]) -> Any:
@@ -53,29 +57,28 @@ def qualifier(annotation: object, names: Mapping[str, Any]) -> object:
     return found
 
 
-def attribute_hints(cls: type, ignored: tuple[type, ...] = ()) -> dict[str, Any]:
-    """Returns the annotations of a class and its bases, without those of constants."""
-    found = {}
+def annotations_of(cls: type, ignored: tuple[type, ...] = ()) -> dict[str, Callable[[], Any]]:
+    """Returns a function that evaluates each annotation of a class and its bases, except those of constants."""
+    found: dict[str, Callable[[], Any]] = {}
     for base in reversed([base for base in cls.__mro__ if base not in ignored]):
         names = {**getattr(sys.modules.get(base.__module__), "__dict__", {}), base.__name__: base}
         for name, annotation in inspect.get_annotations(base).items():
             if qualifier(annotation, names) not in (typing.ClassVar, typing.Final):
-                with blamed_on(base, name):
-                    found[name] = evaluate(annotation, names)
+                found[name] = functools.partial(evaluate, annotation, names)
     return found
 
 
 def read(hint: Any, within: tuple[type, ...] = ()) -> t.Type:
-    """Returns the type of an annotation. `within` lists the records that are being read."""
+    """Returns the type of an annotation. `within` lists the records and collections that are being read."""
     origin, arguments = typing.get_origin(hint), typing.get_args(hint)
     if origin is Annotated:
         return _annotated(arguments[0], arguments[1:], within)
     if origin in (typing.Union, types.UnionType):
-        return _union([_part(each, within, "a union") for each in arguments])
+        return union([read(each, within) for each in arguments])
+    if origin is typing.Literal:
+        return union([read(type(each), within) for each in arguments])
     if origin is tuple and ... not in arguments:
-        return t.Tuple(tuple(_value(each, within, "a tuple") for each in arguments)).storable()
-    if isinstance(origin or hint, type) and issubclass(origin or hint, tuple):
-        raise Unsupported("a tuple needs the type of each item: write it as `tuple[int, float]`, or write a record")
+        return t.Tuple(tuple(read_value(each, within) for each in arguments)).storable()
     if isinstance(hint, typing.NewType):
         return read(hint.__supertype__, within)
     if type(hint).__name__ == "TypeAliasType":
@@ -83,10 +86,11 @@ def read(hint: Any, within: tuple[type, ...] = ()) -> t.Type:
     if isinstance(cls := origin or hint, type | None):
         if cls in _SIMPLE:
             return _SIMPLE[cls]
-        if cls in _SIZED:
-            items = ", ".join(each.__name__ if isinstance(each, type) else "…" for each in arguments)
-            example = f"Annotated[{cls.__name__}[{items}], 8]" if items else _SIZED[cls]
-            raise Unsupported(f"a {cls.__name__} needs a size: write it as `{example}`")
+        if cls is str:
+            return t.Text(capacities.TEXT_BYTES, capacities.UNNAMED)
+        if cls in _COLLECTIONS:
+            size = capacities.NESTED_ENTRIES if within else capacities.ENTRIES
+            return dataclasses.replace(_collection(_COLLECTIONS[cls], arguments, size, within), full=capacities.UNNAMED)
         if cls is Asker:
             if not arguments:
                 raise Unsupported("an asker needs the type of its reply: write it as `Asker[int]`")
@@ -97,47 +101,54 @@ def read(hint: Any, within: tuple[type, ...] = ()) -> t.Type:
             return _enum(cls)
         if cls and origin is None and dataclasses.is_dataclass(cls):
             return _record(cls, within)
+    if hint in (Any, object):
+        raise Unsupported("a value needs a type: name it, or write a dataclass for values of several types")
     raise Unsupported(f"the type `{inspect.formatannotation(hint)}` is not supported: write {_TYPES}")
 
 
-def read_value(hint: Any) -> t.Type:
+def read_value(hint: Any, within: tuple[type, ...] = ()) -> t.Type:
     """Like `read`, for a place that must hold a value."""
-    if (of := read(hint)) == t.NONE:
+    if (of := read(hint, within)) == t.NONE:
         raise Unsupported("`None` is no type for a value: write a union, such as `int | None`")
     return of
 
 
-def _part(hint: Any, within: tuple[type, ...], owner: str) -> t.Type:
-    if (of := read(hint, within)).is_container:
-        raise Unsupported(f"{owner} cannot contain a {of.python.__name__}, which is mutable: use a tuple or a record")
-    return of
-
-
-def _value(hint: Any, within: tuple[type, ...], owner: str) -> t.Type:
-    return read_value(hint) if hint in (None, type(None)) else _part(hint, within, owner)
+def _collection(cls: type, arguments: tuple[Any, ...], size: int, within: tuple[type, ...]) -> t.Container:
+    arguments = (*arguments, int) if cls is collections.Counter else arguments[:1] if cls is tuple else arguments
+    if len(arguments) != 1 + (cls in _DICTS):
+        items = (
+            "str, int" if cls in _DICTS and cls is not collections.Counter else "int, ..." if cls is tuple else "int"
+        )
+        other = ", or write a dataclass for values of several types" if cls is dict else ""
+        raise Unsupported(f"the items need a type: write it as `{cls.__name__}[{items}]`{other}")
+    *key, item = (read_value(each, (*within, cls)) for each in arguments)
+    if key:
+        return t.Dict(item, size, key[0], cls)
+    return t.Set(item, size, cls) if cls in (set, frozenset) else t.Vector(item, size, cls)
 
 
 def _annotated(inner: Any, notes: tuple[object, ...], within: tuple[type, ...]) -> t.Type:
     if widths := [note for note in notes if isinstance(note, Width)]:
         return t.Int(widths[-1].name)
-    cls, sizes = typing.get_origin(inner) or inner, [note for note in notes if type(note) is int]
-    if cls not in _SIZED or not sizes:
-        return read(inner, within)
-    if not 1 <= (size := sizes[-1]) <= ITEMS_MAX:
-        raise Unsupported(f"invalid size {size}: write a number from 1 to {ITEMS_MAX:,}")
-    if cls is str:
-        return t.Text(size)
-    if len(items := typing.get_args(inner)) != 1 + (cls is dict) or items[-1] in (None, type(None)):
-        raise Unsupported(f"the items need a type: write it as `{_SIZED[cls]}`")
-    if cls is dict:
-        return t.Dict(read(items[1], within), size, read(items[0], within)).checked()
-    return t.List(read(items[0], within), size) if cls is list else t.Deque(_value(items[0], within, "a deque"), size)
+    of, sizes = read(inner, within), [note for note in notes if type(note) is int or isinstance(note, AtMost)]
+    if not isinstance(of, t.Text | t.Container) or not sizes:
+        return of
+    size = sizes[-1].size if isinstance(sizes[-1], AtMost) else sizes[-1]
+    if type(size) is not int or not 1 <= size <= ITEMS_MAX:
+        raise Unsupported(f"invalid size {size!r}: write a number from 1 to {ITEMS_MAX:,}")
+    if isinstance(of, t.Vector) and of.cls is not tuple and not isinstance(sizes[-1], AtMost):
+        return t.List(of.item, size) if of.cls is list else t.Deque(of.item, size)
+    return dataclasses.replace(of, size=size, full="")
 
 
-def _union(given: list[t.Type]) -> t.Type:
+def union(given: list[t.Type]) -> t.Type:
     members = {member for each in given for member in each.members}
+    if {t.INT, t.FLOAT} <= members:
+        members = {*members - {t.INT, t.FLOAT}, dataclasses.replace(t.FLOAT, takes_integers=True)}
     others = sorted(members - {t.NONE}, key=lambda member: member.label)
-    numbers = [member for member in others if member.python in (int, float, bool)]
+    if not others:
+        return t.NONE
+    numbers = [member for member in others if member.python in (int, float)]
     distinct = min(len({each.python for each in others}), len({each.label for each in others}))
     if len(numbers) > 1 or distinct < len(others):
         raise Unsupported("the members of this union cannot be told apart: keep one, or wrap each in a record")
@@ -145,6 +156,20 @@ def _union(given: list[t.Type]) -> t.Type:
         raise Unsupported("a union cannot contain an asker: declare a separate attribute as `Asker[…] | None`")
     inner = others[0] if len(others) == 1 else t.Union(tuple(others))
     return t.Option(inner) if t.NONE in members else inner
+
+
+def refined(of: t.Type, default: Any) -> t.Type:
+    """Adds what only a default value shows: the `maxlen` of a deque, and the class of a dict."""
+    if isinstance(of, t.Vector) and isinstance(default, collections.deque) and default.maxlen:
+        return t.Deque(of.item, default.maxlen)
+    if not isinstance(of, t.Dict) or type(default) not in _DICTS[1:]:
+        return of
+    if isinstance(default, collections.defaultdict):
+        made = default.default_factory() if default.default_factory else None
+        of = dataclasses.replace(of, item=refined(of.item, made))
+        if made != of.item.zero():
+            raise Unsupported("a `defaultdict` must make zeros or empty values: write a dict, and use `setdefault`")
+    return dataclasses.replace(of, cls=type(default))
 
 
 def _enum(cls: type[enum.Enum]) -> t.Enum:
@@ -163,26 +188,45 @@ def _record(cls: type, within: tuple[type, ...]) -> t.Record:
         raise Unsupported(f"`{cls.__name__}` cannot contain itself: store an index or a key instead")
     with blamed_on(cls):
         options = getattr(cls, "__dataclass_params__")  # noqa: B009
-        if "__dataclass_fields__" not in vars(cls) or not (options.frozen and options.eq and options.init):
-            raise Unsupported(f"`{cls.__name__}` must be frozen: decorate it with `@ringhold.record`")
+        if "__dataclass_fields__" not in vars(cls) or not (options.eq and options.init):
+            raise Unsupported(f"`{cls.__name__}` must be a plain dataclass: decorate it with `@dataclass`")
         t.identifier(cls.__name__)
     _refuse_overrides(cls, _OVERRIDES)
-    hints, fields = attribute_hints(cls), []
-    for name in hints.keys() - {field.name for field in dataclasses.fields(cls)}:
-        if isinstance(hints[name], dataclasses.InitVar):
-            with blamed_on(cls, name):
+    annotations, fields = annotations_of(cls), []
+    for name in annotations.keys() - {field.name for field in dataclasses.fields(cls)}:
+        with blamed_on(cls, name):
+            if isinstance(annotations[name](), dataclasses.InitVar):
                 raise Unsupported("`InitVar` is not supported: write a function that makes the record")
     for field in dataclasses.fields(cls):
         with blamed_on(cls, field.name):
-            if not (field.init and field.compare and field.default_factory is dataclasses.MISSING):
+            if not field.init:
                 raise Unsupported("this option of `field` is not supported: write a plain default")
-            if field.name not in hints:
-                raise Unsupported("the fields of a record are final already: write the type alone")
+            if field.name not in annotations:
+                raise Unsupported("`Final` is not supported for a field: write the type alone")
             t.identifier(field.name)
-            if (of := _value(hints[field.name], (*within, cls), "a record")).has_askers:
+            if (of := read_value(annotations[field.name](), (*within, cls))).has_askers:
                 raise Unsupported("a record cannot contain an asker: keep both in a tuple")
-            fields.append((field.name, of))
+            if of.is_container and field.default_factory is not dataclasses.MISSING:
+                of = refined(of, field.default_factory())
+            fields.append((field.name, capacities.named(of, f"`{cls.__name__}.{field.name}`")))
     return t.Record(cls, tuple(fields))
+
+
+class Made(typing.NamedTuple):
+    """The default of a field with a `default_factory`."""
+
+    factory: Callable[[], Any]
+
+
+def constructor(cls: type) -> inspect.Signature:
+    """Returns the signature of a record."""
+    factories = {field.name: field.default_factory for field in dataclasses.fields(cls)}
+    return inspect.Signature(
+        [
+            each if (factory := factories[name]) is dataclasses.MISSING else each.replace(default=Made(factory))
+            for name, each in inspect.signature(cls).parameters.items()
+        ]
+    )
 
 
 def inherited(cls: type, name: str) -> Any:
@@ -190,11 +234,15 @@ def inherited(cls: type, name: str) -> Any:
     return next((vars(base)[name] for base in cls.__mro__ if name in vars(base)), None)
 
 
+def is_written(member: object) -> bool:
+    """Returns whether a member is a function of the user's. `dataclasses` compiles its methods from strings."""
+    return inspect.isfunction(member) and member.__code__.co_filename != "<string>"
+
+
 def _refuse_overrides(cls: type, names: typing.Iterable[str]) -> None:
     for name in names:
         found = inherited(cls, name)
         found = found.__func__ if isinstance(found, staticmethod) else found
-        # `dataclasses` compiles its methods from strings.
-        if inspect.isfunction(found) and found.__code__.co_filename != "<string>":
+        if is_written(found):
             with blamed_on(cls, name):
                 raise Unsupported(f"`{name}` is not supported: write a function or a method with a plain name")

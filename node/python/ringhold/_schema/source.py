@@ -13,9 +13,48 @@ from types import FunctionType
 
 from ..errors import SourceError
 
+_PROBLEMS_MAX = 50
+
 
 class Unsupported(Exception):
     """An error in the user's code. The innermost `blamed` gives it a file and a line."""
+
+
+class Consequence(Exception):
+    """An error that follows from one that is already known."""
+
+
+class Problems:
+    """Collects the errors of one run, so that a user sees all of them at once."""
+
+    def __init__(self) -> None:
+        self.errors: dict[str, SourceError] = {}
+
+    @contextlib.contextmanager
+    def noting(self) -> Iterator[None]:
+        """Ends a block at its first error, and continues after it."""
+        try:
+            yield
+        except (SourceError, Unsupported) as error:
+            self.add(error if isinstance(error, SourceError) else SourceError(str(error)))
+        except Consequence:
+            pass
+
+    def add(self, error: SourceError) -> None:
+        for each in error.problems:
+            self.errors.setdefault(str(each), each.with_traceback(None))
+
+    def check(self) -> None:
+        """Raises one error that lists the problems."""
+        errors = sorted(self.errors.values(), key=lambda each: (each.file or "", each.line or 0))
+        if len(errors) == 1:
+            raise errors[0] from None
+        if errors:
+            shown = errors[:_PROBLEMS_MAX]
+            count = f"{len(errors)} problems" + (f", of which {len(shown)} are shown" if shown != errors else "")
+            whole = SourceError("\n".join([*map(str, shown), count]), errors[0].file, errors[0].line)
+            whole.problems = shown
+            raise whole from None
 
 
 @dataclass(frozen=True)

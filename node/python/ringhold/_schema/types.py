@@ -6,8 +6,8 @@ import collections
 import datetime as dt
 import enum
 import uuid
-from collections.abc import Iterator
-from dataclasses import dataclass
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass, field, replace
 from typing import Any, ClassVar
 
 from .. import _declare
@@ -64,6 +64,10 @@ class Type:
     def parts(self) -> tuple[Type, ...]:
         return ()
 
+    def with_parts(self, parts: Sequence[Type]) -> Type:
+        """Returns the same kind of type with other `parts`. A record keeps its own."""
+        return self
+
     @property
     def members(self) -> tuple[Type, ...]:
         """The alternatives of a union, or else the type itself."""
@@ -113,6 +117,8 @@ class Simple(Type):
     cls: type
     rust_name: str
     variant: str
+    takes_integers: bool = field(default=False, compare=False)
+    """Marks the `float` that stands for `int | float`."""
 
     @property
     def rust(self) -> str:
@@ -129,7 +135,7 @@ class Simple(Type):
     def zero(self) -> Any:
         if self == UUID:
             raise Unsupported("a UUID has no initial value: write `UUID | None`")
-        return EPOCH if self == TIME else self.cls()
+        return EPOCH if self == TIME else EPOCH.date() if self == DATE else self.cls()
 
     def __str__(self) -> str:
         return "None" if self == NONE else self.cls.__name__
@@ -141,22 +147,32 @@ FLOAT = Simple(float, "f64", "Float")
 BOOL = Simple(bool, "bool", "Bool")
 NONE = Simple(type(None), "()", "Nothing")
 TIME = Simple(dt.datetime, "Timestamp", "Timestamp")
+DATE = Simple(dt.date, "Timestamp", "Date")
+"""It is stored as its midnight in UTC."""
 DELTA = Simple(dt.timedelta, "Duration", "Duration")
 UUID = Simple(uuid.UUID, "Uuid", "Uuid")
 TIMER = Simple(_declare.Timer, "Timer", "Timer")
+HOLE = Simple(object, "bool", "Unknown")
+"""The items of an empty collection, or the other member of a variable that began as `None`, until they are inferred."""
 
 
 @dataclass(frozen=True)
 class Text(Type):
     size: int
+    full: str = field(default="", compare=False)
+    """If the size is a default, the cause of the fault that exceeding it raises."""
     python = str
+
+    @property
+    def overflow(self) -> str:
+        return self.full or f"ValueError: the text is longer than {self.size} bytes"
 
     @property
     def rust(self) -> str:
         return f"Text<{self.size}>"
 
     def __str__(self) -> str:
-        return f"Annotated[str, {self.size}]"
+        return "str" if self.full else f"Annotated[str, {self.size}]"
 
 
 @dataclass(frozen=True)
@@ -230,6 +246,9 @@ class Union(Type):
     def parts(self) -> tuple[Type, ...]:
         return self.alternatives
 
+    def with_parts(self, parts: Sequence[Type]) -> Type:
+        return Union(tuple(parts))
+
     @property
     def members(self) -> tuple[Type, ...]:
         return self.alternatives
@@ -252,6 +271,9 @@ class Option(Type):
     @property
     def parts(self) -> tuple[Type, ...]:
         return (self.inner,)
+
+    def with_parts(self, parts: Sequence[Type]) -> Type:
+        return Option(*parts)
 
     @property
     def members(self) -> tuple[Type, ...]:
@@ -287,6 +309,9 @@ class Tuple(Type):
     def parts(self) -> tuple[Type, ...]:
         return self.items
 
+    def with_parts(self, parts: Sequence[Type]) -> Type:
+        return Tuple(tuple(parts))
+
     def zero(self) -> Any:
         return tuple(item.zero() for item in self.items)
 
@@ -298,7 +323,16 @@ class Tuple(Type):
 class Container(Type):
     item: Type
     size: int
+    full: str = field(default="", compare=False, kw_only=True)
+    """If the size is a default, the cause of the fault that exceeding it raises."""
     is_container: ClassVar[bool] = True
+
+    @property
+    def overflow(self) -> str:
+        return self.full or f"OverflowError: the {self.python.__name__} is full, with {self.size} entries"
+
+    def with_parts(self, parts: Sequence[Type]) -> Type:
+        return replace(self, item=parts[0])
 
     @property
     def label(self) -> str:
@@ -309,11 +343,16 @@ class Container(Type):
         return (self.item,)
 
     def __str__(self) -> str:
-        return f"Annotated[{self.python.__name__}[{self.item}], {self.size}]"
+        return self._sized(f"{self.python.__name__}[{self.item}]", self.size)
+
+    def _sized(self, text: str, size: object) -> str:
+        return text if self.full else f"Annotated[{text}, {size}]"
 
 
 @dataclass(frozen=True)
 class List(Container):
+    """A list that keeps its length."""
+
     python = list
 
     @property
@@ -321,13 +360,55 @@ class List(Container):
         return f"[{self.item.rust}; {self.size}]"
 
     def zero(self) -> Any:
-        if self.item.is_container:
+        if not isinstance(self.item, Int | Simple | Text | Enum):
             return [self.item.zero() for _ in range(self.size)]
         return [self.item.zero()] * self.size
 
 
 @dataclass(frozen=True)
+class Vector(Container):
+    """A list, a deque or a tuple of any length up to its size."""
+
+    cls: type = list
+
+    @property
+    def python(self) -> type:
+        return self.cls
+
+    @property
+    def rust(self) -> str:
+        return f"Ring<{self.item.rust}, {self.size}>"
+
+    @property
+    def label(self) -> str:
+        return f"{self.python.__name__.title()}{self.item.label}UpTo{self.size}"
+
+    def __str__(self) -> str:
+        items = f"{self.item}, ..." if self.cls is tuple else self.item
+        return self._sized(f"{self.cls.__name__}[{items}]", f"ringhold.AtMost({self.size})")
+
+
+@dataclass(frozen=True)
+class Set(Container):
+    cls: type = set
+
+    @property
+    def python(self) -> type:
+        return self.cls
+
+    @property
+    def key(self) -> Type:
+        return self.item
+
+    @property
+    def rust(self) -> str:
+        return f"Map<{_key(self.item, 'an item of a set').rust}, bool, {self.size}>"
+
+
+@dataclass(frozen=True)
 class Deque(Container):
+    """A deque whose `maxlen` is its size."""
+
     python = collections.deque
 
     @property
@@ -343,29 +424,42 @@ class Dict(Container):
     """Its items are the values."""
 
     key: Type
-    python = dict
+    cls: type = dict
+    """A `defaultdict` makes the zero of its items."""
+
+    @property
+    def python(self) -> type:
+        return self.cls
 
     @property
     def rust(self) -> str:
-        return f"Map<{self.key.rust}, {self.item.rust}, {self.size}>"
+        return f"Map<{_key(self.key, 'a key of a dict').rust}, {self.item.rust}, {self.size}>"
 
     @property
     def label(self) -> str:
-        return f"Dict{self.key.label}{self.item.label}{self.size}"
+        return f"{self.cls.__name__.title()}{self.key.label}{self.item.label}{self.size}"
 
     @property
     def parts(self) -> tuple[Type, ...]:
         return (self.key, self.item)
 
-    def checked(self) -> Dict:
-        if not (self.key == BOOL or isinstance(self.key, Int | Text | Enum)):
-            raise Unsupported(f"a key of a dict cannot be `{self.key}`: use an integer, sized text or an enum")
-        if self.item.is_container:
-            raise Unsupported(f"a dict cannot contain a {self.item.python.__name__}: use a tuple or a record")
-        return self
+    def with_parts(self, parts: Sequence[Type]) -> Type:
+        return replace(self, key=parts[0], item=parts[1])
+
+    def zero(self) -> Any:
+        if self.cls is collections.defaultdict:
+            return collections.defaultdict(self.item.zero)
+        return self.cls()
 
     def __str__(self) -> str:
-        return f"Annotated[dict[{self.key}, {self.item}], {self.size}]"
+        parts = self.key if self.cls is collections.Counter else f"{self.key}, {self.item}"
+        return self._sized(f"{self.cls.__name__}[{parts}]", self.size)
+
+
+def _key(of: Type, what: str) -> Type:
+    if not (of in (BOOL, HOLE) or isinstance(of, Int | Text | Enum)):
+        raise Unsupported(f"{what} cannot be `{of}`: use an integer, text or an enum")
+    return of
 
 
 def variant_fields(member: Type) -> Fields:

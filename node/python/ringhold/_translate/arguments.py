@@ -4,11 +4,13 @@ from __future__ import annotations
 
 import ast
 import inspect
-from collections.abc import Callable
+from collections.abc import Callable, Collection, Mapping
+from dataclasses import replace
 from typing import Any
 
 from .._schema import types as t
 from .._schema.classes import Signature
+from .._schema.hints import Made
 from .._schema.source import Unsupported
 from .code import Value
 from .scope import Scope
@@ -31,17 +33,34 @@ def bind(form: Callable[..., Any] | inspect.Signature, call: ast.Call) -> dict[s
     return dict(sorted(bound.arguments.items(), key=lambda pair: written.index(pair[1])))
 
 
-def matched(s: Scope, form: inspect.Signature, parameters: t.Fields, call: ast.Call) -> list[Value]:
-    """Returns a value of the right type for each parameter."""
-    nodes, types = bind(form, call), dict(parameters)
-    given = dict(zip(nodes, s.operands(list(nodes.values()), [types[name] for name in nodes]), strict=True))
+def evaluated(s: Scope, form: inspect.Signature, types: Mapping[str, t.Type], call: ast.Call) -> dict[str, Value]:
+    """Returns the value of each parameter, not yet converted."""
+    nodes = bind(form, call)
+    given = dict(zip(nodes, s.operands(list(nodes.values()), [types.get(name) for name in nodes]), strict=True))
+    return {name: given.get(name) or _default(s, each.default) for name, each in form.parameters.items()}
+
+
+def _default(s: Scope, default: Any) -> Value:
+    if not isinstance(default, Made):
+        return constant(s, default)
+    if not (isinstance(default.factory, type) or isinstance(default.factory(), Collection)):
+        raise Unsupported("this `default_factory` is not supported: pass a value for its field")
+    return replace(constant(s, default.factory()), sources=())
+
+
+def converted(s: Scope, given: Mapping[str, Value], parameters: t.Fields, call: ast.Call) -> list[Value]:
     values = []
     for name, of in parameters:
         try:
-            values.append(convert(s, given.get(name) or constant(s, form.parameters[name].default), of))
+            values.append(convert(s, given[name], of))
         except Unsupported as error:
             raise Unsupported(f"cannot pass `{name}` to `{ast.unparse(call.func)}`: {error}") from None
     return values
+
+
+def matched(s: Scope, form: inspect.Signature, parameters: t.Fields, call: ast.Call) -> list[Value]:
+    """Returns a value of the right type for each parameter."""
+    return converted(s, evaluated(s, form, dict(parameters), call), parameters, call)
 
 
 def arguments(s: Scope, signature: Signature, call: ast.Call) -> list[Value]:

@@ -2,14 +2,16 @@
 
 from __future__ import annotations
 
+import builtins
 import contextlib
 import re
 from collections.abc import Callable, Iterator
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from typing import TYPE_CHECKING, Any, NamedTuple, TypeVar
 
 from .._schema import types as t
 from .._schema.source import Location, Unsupported
+from .places import SOMEWHERE, Effect, Fact, Flow, Is, Kind, Place, Root, Source, Write, inside, sorts
 
 if TYPE_CHECKING:
     from .program import Module
@@ -45,9 +47,12 @@ class Value:
     constant: Any = UNKNOWN
     items: tuple[Value, ...] | None = None
     """The items of a tuple or a list that was written out. They take precedence over `code`."""
-    owner: str | None = None
-    """For a container: the variable, attribute or constant that it belongs to. A new container has none."""
-    is_writable: bool = True
+    place: Place | None = None
+    """Where an object is stored. A new one has no place."""
+    sources: tuple[Source, ...] = ()
+    """The objects that a value without a place is a copy of."""
+    is_float: bool = False
+    """Whether it is certainly a `float` in CPython too, and no `int` that was converted."""
 
     @property
     def atom(self) -> str:
@@ -61,16 +66,35 @@ class Value:
 NOTHING = Value("", t.NONE, None)
 
 
+def at_place(place: Place, of: t.Type) -> Value:
+    """Returns the value at a place. If only the place is optional, the value must be present."""
+    return Value(place.code(is_unwrapped=not isinstance(of, t.Option)), of, place=place)
+
+
 class Line(NamedTuple):
     text: str
-    origin: int
-    """The line of Python."""
+    origin: Location
 
 
-class Write(NamedTuple):
-    owner: str
-    is_replaced: bool
-    """Whether it may have put another container in the place of one, as opposed to changing the items."""
+@dataclass
+class Target:
+    """The end or the start of a Rust loop, to which statements jump."""
+
+    label: str
+    depth: int
+    """The number of scopes that outlast the jump."""
+    flows: list[Flow] = field(default_factory=list)
+
+
+@dataclass
+class Catcher:
+    """A clause `except`."""
+
+    classes: tuple[type, ...]
+    target: Target
+    number: str
+    """A Rust variable with the position of the exception in `caught`."""
+    caught: list[tuple[type, str]] = field(default_factory=list)
 
 
 class Site(NamedTuple):
@@ -104,10 +128,21 @@ def plain(name: str) -> str:
 class Code:
     def __init__(self, module: Module, location: Location, function: str) -> None:
         self.module = module
-        self.file, self.line = location.file, location.line
+        self.location = location
         self.function = function
         self.lines: list[Line] = []
+        self.declarations: list[str | Root] = []
         self.writes: list[Write] = []
+        self.flow = Flow()
+        self.roots: dict[str, Root] = {}
+        """By their names in Rust."""
+        self.scoped: list[list[Root]] = [[]]
+        """The variables that end with each of the open statements, turns of loops and inlined calls."""
+        self.debts: dict[str, Location] = {}
+        self.catchers: list[Catcher] = []
+        """The clauses around the current statement. The first match counts."""
+        self.is_self_contained = True
+        """Whether a call of the function may pass and return copies of objects."""
         self.taken_asker: Value | None = None
         """In a method that calls `self.asker`: an optional variable for it, because Rust gives it out only once."""
         self._names = Names()
@@ -123,7 +158,7 @@ class Code:
         return self._names.new(f"t{self._temporaries}")
 
     def emit(self, text: str) -> None:
-        self.lines.append(Line(text, self.line))
+        self.lines.append(Line(text, self.location))
 
     @contextlib.contextmanager
     def block(self, head: str) -> Iterator[None]:
@@ -140,6 +175,13 @@ class Code:
         finally:
             self.lines = around
 
+    @contextlib.contextmanager
+    def maybe(self) -> Iterator[None]:
+        """Translates a part of an expression that is not always evaluated."""
+        before = self.flow
+        yield
+        self.flow |= before
+
     def let(self, code: str, of: t.Type, *, mutable: bool = False) -> Value:
         name = self.temporary()
         self.emit(f"let {'mut ' * mutable}{name}: {of.rust} = {code};")
@@ -147,17 +189,22 @@ class Code:
 
     def typed(self, value: Value) -> Value:
         """Returns a variable with the value, for places where Rust cannot infer the type of a literal."""
-        return value if value.code.isidentifier() and value.code != "None" else self.let(value.code, value.type)
+        if value.code.isidentifier() and value.code != "None":
+            return value
+        return replace(self.let(value.code, value.type), sources=self.sources(value), is_float=value.is_float)
 
     def pure(self, code: str, of: t.Type) -> Value:
         return self.let(code, of) if len(code) > _CODE_MAX else Value(code, of)
 
     def hold(self, value: Value, *, variables: bool = False) -> Value:
         """Evaluates a value now, so that it can be repeated, and survives changes of the state or of `variables`."""
-        if value.constant is not UNKNOWN or value.owner:
+        if value.constant is not UNKNOWN or (value.place and not variables):
             return value
         if value.items is not None:
             return replace(value, items=tuple(self.hold(item, variables=variables) for item in value.items))
+        if variables and self.is_object(value.type):
+            self.capture(variable := self.hidden(value.type), value)
+            return at_place(Place(variable), value.type)
         return self.let(value.code, value.type) if variables else self.typed(value)
 
     def then(self, earlier: list[Value], work: Callable[[], _T]) -> _T:
@@ -166,18 +213,28 @@ class Code:
         with self.aside() as lines:
             result = work()
         if writes := self.writes[mark:]:
-            for value in earlier:
-                if Write(value.owner or "", True) in writes:
-                    raise Unsupported(f"`{value.owner}` is replaced while it is in use: split this into two statements")
-            earlier[:] = map(self.hold, earlier)
+            earlier[:] = (self._protected(value, writes) for value in earlier)
         self.lines += lines
         return result
 
+    def _protected(self, value: Value, writes: list[Write]) -> Value:
+        if value.items is not None and value.constant is UNKNOWN:
+            return replace(value, items=tuple(self._protected(item, writes) for item in value.items))
+        if value.place and any(write.displaces(value.place.path) for write in writes):
+            raise Unsupported(f"{value.place.root.name} is changed while it is in use: split this into two statements")
+        if value.sources and any(write.changed in sorts(value.type) for write in writes):
+            raise Unsupported("an object is changed while it is in use: split this into two statements")
+        if any(write.displaces(source.path) for write in writes for source in value.sources):
+            value = replace(value, sources=(SOMEWHERE,))
+        is_assigned = Write((value.code,), Effect.REPLACES) in writes
+        return self.hold(value, variables=is_assigned)
+
     def may_fault(self, cause: str, code: str = "fault_clamp_bounds") -> None:
         """Records that the current line can fault."""
-        self.module.sites[Site(Location(self.file, self.line), self.function, code, cause)] = None
+        self.module.sites[Site(self.location, self.function, code, cause)] = None
 
     def check(self, condition: str, cause: str) -> None:
+        """Faults unless the condition holds. No `except` catches this, because CPython might not raise."""
         self.may_fault(cause)
         self.emit(f"assert!({condition}, {_message(cause)});")
 
@@ -188,3 +245,125 @@ class Code:
     def unwrap(self, option: str, of: t.Type, cause: str) -> Value:
         self.may_fault(cause)
         return self.let(f"match {option} {{ Some(inner) => inner, None => panic!({_message(cause)}) }}", of)
+
+    def catcher(self, raised: type) -> Catcher | None:
+        return next((each for each in self.catchers if issubclass(raised, each.classes)), None)
+
+    def require(self, condition: str, cause: str) -> None:
+        """Like `check`, where CPython raises exactly the built-in exception that the cause names."""
+        raised = getattr(builtins, cause.partition(":")[0])
+        if not self.catcher(raised):
+            self.check(condition, cause)
+            return
+        with self.block(f"if !({condition})"):
+            self.throw(raised, cause)
+
+    def throw(self, raised: type, cause: str) -> None:
+        if not (catcher := self.catcher(raised)):
+            self.fail(cause)
+            return
+        if (raised, cause) not in catcher.caught:
+            catcher.caught.append((raised, cause))
+        self.emit(f"{catcher.number} = {catcher.caught.index((raised, cause))};")
+        self.jump(catcher.target)
+
+    def target(self) -> Target:
+        return Target(f"'{self.temporary()}", len(self.scoped))
+
+    def jump(self, target: Target, how: str = "break") -> None:
+        before = self.flow
+        self.release([variable for scope in self.scoped[target.depth :] for variable in scope])
+        target.flows.append(self.flow)
+        self.emit(f"{how} {target.label};")
+        self.flow = before
+
+    @contextlib.contextmanager
+    def scope(self) -> Iterator[None]:
+        """Ends the scoped variables of a block."""
+        self.scoped.append([])
+        try:
+            yield
+            self.release(self.scoped[-1])
+        finally:
+            self.scoped.pop()
+
+    def variable(self, name: str, code: str, of: t.Type) -> Root:
+        self.roots[code] = Root(name, code, of, Kind.VARIABLE)
+        self.declarations.append(self.roots[code])
+        return self.roots[code]
+
+    def hidden(self, of: t.Type) -> Root:
+        """Declares a variable that lasts until the end of the statement."""
+        self.scoped[-1].append(variable := self.variable("this value", self.temporary(), self.module.declare(of)))
+        return variable
+
+    def counter(self) -> str:
+        """Declares an integer that starts as zero, and lasts for the whole function."""
+        self.declarations.append(f"let mut {(name := self.temporary())} = 0i64;")
+        return name
+
+    def tag_of(self, variable: Root) -> str:
+        variable.tag = variable.tag or self.counter()
+        return variable.tag
+
+    def debt(self, of: t.Type) -> Root:
+        """Returns a variable without a value, for the facts of one debt. A loop may meet its statement again."""
+        code = f"debt at {self.location.file}:{self.location.line} of {of}"
+        self.debts[code] = self.location
+        return self.roots.setdefault(code, Root("an object", code, of, Kind.VARIABLE))
+
+    def is_object(self, of: t.Type) -> bool:
+        return any(part.is_container or self.module.is_changed(part) for part in of.walk())
+
+    def wrote(self, write: Write) -> None:
+        self.flow = replace(self.flow, writes=self.flow.writes | {len(self.writes)})
+        self.writes.append(write)
+
+    def facts(self, what: Is, variable: Root | None = None) -> list[Fact]:
+        found = (fact for fact in self.flow.facts if fact.what == what)
+        return sorted(fact for fact in found if not variable or fact.variable == variable.code)
+
+    def add(self, *facts: Fact) -> None:
+        self.flow = replace(self.flow, facts=self.flow.facts.union(facts))
+
+    def forget(self, is_forgotten: Callable[[Fact], bool]) -> None:
+        self.flow = replace(self.flow, facts=frozenset(fact for fact in self.flow.facts if not is_forgotten(fact)))
+
+    def resolved(self, place: Place) -> list[tuple[str, Place]]:
+        """Returns the places of the original, each with the condition in Rust under which it is there."""
+        root = place.root
+        links = [root.links[fact.source.path] for fact in self.facts(Is.LINKED, root)]
+        found = [(f"{root.tag} == {link}", target.then(*place.steps)) for link, target in links]
+        if not links or self.facts(Is.OWNER, root):
+            found.append((f"{root.tag} == 0" if links else "", place))
+        return found
+
+    def inherited(self, place: Place) -> tuple[Source, ...]:
+        """Returns the sources that the object at a place has because its root is loose."""
+        loose = (fact.source for fact in self.facts(Is.LOOSE, place.root))
+        return tuple(each._replace(is_deep=each.is_deep and not place.steps) for each in loose)
+
+    def sources(self, value: Value) -> tuple[Source, ...]:
+        """Returns the objects that a copy of this value would be a copy of."""
+        if not self.is_object(value.type):
+            return ()
+        if value.place and value.place.root.kind == Kind.CONSTANT:
+            return (SOMEWHERE,)
+        if value.place:
+            return *(Source(each.path) for _, each in self.resolved(value.place)), *self.inherited(value.place)
+        return *value.sources, *inside(source for item in value.items or () for source in self.sources(item))
+
+    # These need the modules that import this one, so `Scope` implements them.
+
+    def capture(self, variable: Root, value: Value) -> None:
+        raise NotImplementedError
+
+    def release(self, variables: list[Root]) -> None:
+        raise NotImplementedError
+
+    def take_parameter(self, parameter: Root, *, is_changed: bool) -> None:
+        raise NotImplementedError
+
+    def library(self, name: str, *arguments: Value) -> Value:
+        """Calls a function of the module `library`."""
+        raise NotImplementedError

@@ -1,52 +1,61 @@
-"""The entries and methods of dicts. A constant dict is a pair of tables, and any other is a `Map`."""
+"""The entries and methods of dicts and sets. A constant one is made of tables, and any other is a `Map`."""
 
 from __future__ import annotations
 
+import collections
 from dataclasses import replace
 
 from .._schema import types as t
 from .._schema.source import Unsupported
-from . import compare, sequences
+from . import compare, objects, sequences
 from .code import NOTHING, UNKNOWN, Code, Mismatch, Value
-from .values import Arm, choose, constant, convert, insert
+from .sequences import length
+from .values import Arm, add, choose, constant, constant_items, convert, filler, joined_text, local, present
 
 VIEWS = ("keys", "values", "items")
-NO_SIZE = "a new dict needs a size: annotate the variable, as in `seen: Annotated[dict[int, int], 8] = {}`"
 
 _MISSING = "KeyError: the key is not in the dict"
-_METHODS = "`clear`, `copy`, `get`, `pop` and `setdefault`, and in loops `items`, `keys` and `values`"
+_OF_DICTS = "`clear`, `copy`, `get`, `pop`, `popitem`, `setdefault` and `update`, and `items`, `keys` and `values`"
+_SET_OPERATIONS = "union intersection difference symmetric_difference issubset issuperset isdisjoint".split()
+_SET_CHANGES = "update intersection_update difference_update".split()
 
 
-def _type(container: Value) -> t.Dict:
-    assert isinstance(container.type, t.Dict)
+def _type(container: Value) -> t.Dict | t.Set:
+    assert isinstance(container.type, t.Dict | t.Set)
     return container.type
 
 
-def named(container: Value) -> Value:
-    """Makes a new dict the owner of its entries."""
-    return container if container.owner else replace(container, owner=container.code)
-
-
-def length(c: Code, container: Value) -> Value:
-    if container.constant is not UNKNOWN:
-        return constant(c, len(container.constant))
-    return Value(f"{container.atom}.len() as i64", t.INT)
+def named(c: Code, container: Value) -> Value:
+    """Gives a dict or a set a place, unless it is a constant."""
+    container = present(c, container)
+    return container if container.constant is not UNKNOWN else objects.named(c, container)
 
 
 def entry(c: Code, container: Value, view: str, at: str) -> Value:
     """Returns the key or the value at a position."""
-    of = _type(container).key if view == "keys" else _type(container).item
-    if container.constant is UNKNOWN:
-        found = f"{container.atom}.{view}().skip({at} as u32).next()"
-        return c.let(f"match {found} {{ Some(item) => *item, None => unreachable!() }}", of)
-    column = constant(c, list(getattr(container.constant, view)()))
-    return sequences.load(c, sequences.indexable(c, column), at)
+    if container.constant is not UNKNOWN:
+        keys = [each.constant for each in constant_items(c, container)]
+        column = constant(c, keys if view == "keys" else list(container.constant.values()))
+        return sequences.load(c, sequences.indexable(c, column), at)
+    if view == "values":
+        return sequences.load(c, container, at)
+    found = f"match {container.atom}.key_at({at}) {{ Some(item) => *item, None => unreachable!() }}"
+    return c.let(found, _type(container).key)
 
 
 def _position(c: Code, container: Value, key: Value) -> str:
     """Returns a variable with the position of a key, or -1. Unlike a `Map`, it takes a key of any size."""
-    if any(member.python is float for member in key.type.members):
+    of, is_constant = _type(container).key, container.constant is not UNKNOWN
+    if of == t.HOLE:
+        return c.let("-1", t.INT).code
+    if any(member.python is float for member in key.type.members) and not is_constant:
         raise Mismatch("a key of a dict cannot be a float: write `int(…)`")
+    if not is_constant and (of == key.type or of.python is key.type.python is str):
+        fits = constant(c, True)
+        if isinstance(of, t.Text) and (key.type != of or key.constant is not UNKNOWN):
+            key, fits = joined_text(c, [key], of)
+        found = f"{container.atom}.keys().position(|item| *item == {c.typed(key).code})"
+        return c.let(f"match {found} {{ Some(item) if {fits.code} => item as i64, _ => -1 }}", t.INT).code
     key, found, at = c.hold(key), c.let("-1", t.INT, mutable=True).code, c.temporary()
     with c.block(f"for {at} in 0i64..{length(c, container).atom}"):
         is_equal = compare.equal(c, entry(c, container, "keys", at), key)
@@ -55,57 +64,141 @@ def _position(c: Code, container: Value, key: Value) -> str:
 
 
 def contains(c: Code, container: Value, key: Value) -> Value:
-    return Value(f"{_position(c, container, key)} >= 0", t.BOOL)
+    return Value(f"{_position(c, named(c, container), key)} >= 0", t.BOOL)
 
 
 def load(c: Code, container: Value, key: Value) -> Value:
+    container, key = named(c, container), c.hold(key)
+    of = _type(container)
+    if of.cls is collections.Counter:
+        return _get(c, container, key, constant(c, 0))
+    if of.cls is collections.defaultdict:
+        return entry(c, container, "values", _opened(c, container, key, of.item))
     at = _position(c, container, key)
-    c.check(f"{at} >= 0", _MISSING)
+    c.require(f"{at} >= 0", _MISSING)
     return entry(c, container, "values", at)
 
 
-def store(c: Code, container: Value, key: Value, item: Value) -> None:
-    sequences.write(c, container)
-    insert(c, container, key, item)
+def _changeable(c: Code, container: Value, key: Value, item: t.Type) -> Value:
+    container, of = objects.named(c, container), _type(container)
+    assert container.place
+    parts = [key.type.inner if isinstance(key.type, t.Option) else key.type, item]
+    wanted = of.with_parts(parts)
+    assert isinstance(wanted, t.Container)
+    objects.widen(c, container.place, local(c, wanted) if not container.place.steps else wanted)
+    return container
 
 
-def _get(c: Code, container: Value, key: Value, default: Value | None, *, removes: bool) -> Value:
-    """Returns a value, or else the default. Without one, a missing key is a fault."""
-    if removes:
-        # A loop cannot notice that one key has replaced another.
-        sequences.write(c, container, is_replaced=True)
-    default, at = default and c.hold(default), _position(c, container, key)
+def _opened(c: Code, container: Value, key: Value, item: t.Type, new: Value | None = None) -> str:
+    """Returns the position of a key. A missing one is added with a new object, or else with a zero."""
+    container = _changeable(c, container, key, item)
+    of = _type(container)
+    at = c.let(_position(c, container, key), t.INT, mutable=True).code
+    with c.block(f"if {at} < 0"), c.maybe():
+        c.emit(f"{at} = {length(c, container).code};")
+        stored = c.typed(convert(c, key, of.key)).code
+        first = c.typed(convert(c, new, of.item)).code if new else filler(c, of.item)
+        with objects.growing(c, container) as code:
+            add(c, code, of, first, stored)
+    return at
+
+
+def store(c: Code, container: Value, key: Value, item: Value, *, is_selection: bool = False) -> None:
+    if c.is_object(item.type) or c.is_object(_type(container).item):
+        at = _opened(c, container, key, item.type)
+        sequences.store(c, container, at, item, is_selection=is_selection)
+        return
+    container = _changeable(c, container, key, item.type)
+    of = _type(container)
+    stored = [c.typed(convert(c, each, wanted)).code for each, wanted in ((item, of.item), (key, of.key))]
+    with objects.growing(c, container) as code:
+        add(c, code, of, *stored)
+
+
+def _get(c: Code, container: Value, key: Value, default: Value) -> Value:
+    default, at = c.hold(default), _position(c, container, key)
     with c.aside() as lines:
         found = entry(c, container, "values", at)
-        if removes:
-            c.emit(f"{container.atom}.remove(&{entry(c, container, 'keys', at).code});")
+    return choose(c, [(f"if {at} >= 0", lines, found), ("else", [], default)], None)
+
+
+def _take(c: Code, container: Value, at: str, *, is_dropped: bool) -> Value:
+    """Removes the entry at a valid position, and returns its value."""
+    container, of = objects.named(c, container), _type(container)
+    item = c.let(sequences.raw(container, at).code, of.item) if isinstance(of, t.Dict) else NOTHING
+    key = entry(c, container, "keys", at).code
+    is_stored = objects.move(c, container, lambda it: c.emit(f"{it}.remove(&{key});"), at=at, is_dropped=is_dropped)
+    return objects.removed(c, container, item, is_stored)
+
+
+def pop(c: Code, container: Value, key: Value, default: Value | None, *, is_dropped: bool) -> Value:
+    """Without a default, a missing key raises."""
+    default, at = default and c.hold(default), _position(c, container, key)
     if default is None:
-        c.check(f"{at} >= 0", _MISSING)
-        c.lines += lines
-        return found
+        c.require(f"{at} >= 0", _MISSING if isinstance(container.type, t.Dict) else "KeyError: it is not in the set")
+        return _take(c, container, at, is_dropped=is_dropped)
+    with c.aside() as lines, c.maybe():
+        found = _take(c, container, at, is_dropped=is_dropped)
     arms: list[Arm] = [(f"if {at} >= 0", lines, found), ("else", [], default)]
-    return choose(c, arms, None)
+    return choose(c, [(head, its, NOTHING) for head, its, _ in arms] if is_dropped else arms, None)
 
 
-def method(c: Code, container: Value, name: str, arguments: list[Value], want: t.Type | None = None) -> Value:
+def method(c: Code, container: Value, name: str, arguments: list[Value], want: t.Type | None) -> Value:
+    container = named(c, container)
+    of, is_dropped = _type(container), want == t.NONE
     match name, arguments:
-        case "get", [key, *default] if len(default) < 2:
-            return _get(c, container, key, [*default, NOTHING][0], removes=False)
-        case "pop", [key, *default] if len(default) < 2:
-            return _get(c, container, key, default[0] if default else None, removes=True)
-        case "setdefault", [key, item]:
-            key, item = c.hold(key), c.hold(item)
-            with c.block(f"if !{contains(c, container, key).atom}"):
-                store(c, container, key, item)
-            return load(c, container, key)
-        case "clear", []:
-            sequences.write(c, container, is_replaced=True)
-            c.emit(f"{container.atom}.clear();")
-            return NOTHING
-        case "copy", [] if container.constant is not UNKNOWN:
-            if not isinstance(want, t.Dict):
-                raise Unsupported(NO_SIZE)
-            return Value(convert(c, container, want).code, want)
         case "copy", []:
             return sequences.copied(c, container)
-    raise Unsupported(f"this call of `{name}` is not supported: a dict has {_METHODS}")
+        case "clear", [] if of.cls is not frozenset:
+            objects.move(c, objects.named(c, container), lambda code: c.emit(f"{code}.clear();"), is_dropped=True)
+            return NOTHING
+        case _ if isinstance(of, t.Set):
+            return _of_set(c, container, name, arguments)
+        case "get", [key, *default] if len(default) < 2:
+            return _get(c, container, key, [*default, NOTHING][0])
+        case "pop", [key, *default] if len(default) < 2:
+            return pop(c, container, key, default[0] if default else None, is_dropped=is_dropped)
+        case "setdefault", [key, item]:
+            key, item = c.hold(key), c.hold(item)
+            if not c.sources(item) and c.is_object(item.type):
+                return entry(c, container, "values", _opened(c, container, key, item.type, item))
+            with c.block(f"if !{contains(c, container, key).atom}"), c.maybe():
+                store(c, container, key, item)
+            return entry(c, container, "values", _position(c, container, key))
+        case "update" | "subtract", [other] if of.cls is collections.Counter:
+            sign = constant(c, 1 if name == "update" else -1)
+            return c.library("add_counts" if isinstance(other.type, t.Dict) else "count_items", container, other, sign)
+        case "update", [other]:
+            return c.library("update_dict" if isinstance(other.type, t.Dict) else "add_pairs", container, other)
+        case "most_common" | "total", _ if of.cls is collections.Counter:
+            return c.library(name, container, *arguments)
+        case "popitem", [*last] if len(last) <= (of.cls is collections.OrderedDict):
+            return c.library(name, container, *last)
+        case "move_to_end", [key] if of.cls is collections.OrderedDict:
+            return c.library(name, container, key)
+        case _ if name in VIEWS:
+            raise Unsupported(f"a view of a dict is no value: loop over it, or write `list(….{name}())`")
+    raise Unsupported(f"this call of `{name}` is not supported: a dict has {_OF_DICTS}")
+
+
+def _of_set(c: Code, container: Value, name: str, arguments: list[Value]) -> Value:
+    of = _type(container)
+    if name in _SET_OPERATIONS and len(arguments) == 1:
+        made = c.library(name, container, *arguments)
+        return replace(made, type=replace(made.type, cls=of.cls), place=None) if isinstance(made.type, t.Set) else made
+    if of.cls is frozenset:
+        raise Unsupported(f"a frozenset has no `{name}`: declare a `set`")
+    match name, arguments:
+        case "add", [item]:
+            container = _changeable(c, container, item, item.type)
+            stored = c.typed(convert(c, item, of.item)).code
+            with objects.growing(c, container) as code:
+                add(c, code, of, stored)
+            return NOTHING
+        case "remove" | "discard", [item]:
+            return pop(c, container, item, NOTHING if name == "discard" else None, is_dropped=True)
+        case _, [other] if name in _SET_CHANGES:
+            return c.library(f"{name}_set", container, other)
+        case "pop", []:
+            raise Unsupported("`pop` depends on the order of a set: write `item = min(…)`, and remove that")
+    raise Unsupported(f"this call of `{name}` is not supported: a set has `add`, `discard`, `remove` and its operators")

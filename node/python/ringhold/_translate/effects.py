@@ -10,13 +10,14 @@ from typing import TYPE_CHECKING, Any
 
 from .._schema import types as t
 from .._schema.classes import TEXT_KEYS, Message, is_actor_class, own_members
-from .._schema.source import Unsupported
+from .._schema.source import Consequence, Unsupported
 from .._schema.trees import tree_of
 from . import times
 from .arguments import arguments, bind
-from .code import NOTHING, Code, Mismatch, Value, Write, quoted
+from .code import NOTHING, Code, Mismatch, Value, quoted
+from .places import Effect, Write
 from .scope import Scope
-from .values import by_case, convert, integer, literal, number, variant
+from .values import by_case, convert, integer, literal, number, outgoing, variant
 
 if TYPE_CHECKING:
     from .program import Module
@@ -97,11 +98,11 @@ def reply(c: Code, value: Value, asker: Value | None = None) -> None:
 
 def answer(s: Scope, asker: Value, value: Value) -> Value:
     assert isinstance(asker.type, t.Asker)
-    if not s.self_name:
+    if not s.frame.self_name:
         raise Unsupported("only a method of the actor can answer: move this into a `_method`")
     for member in set(asker.type.reply.members) - set(s.module.actor.replies.values()):
         raise Unsupported(f"no public method returns `{member}`: give the asker the result of the method that defers")
-    reply(s, convert(s, value, asker.type.reply), s.typed(asker))
+    reply(s, outgoing(s, value, asker.type.reply), s.typed(asker))
     return NOTHING
 
 
@@ -153,6 +154,8 @@ def send(s: Scope, call: ast.Call, how: str) -> Value:
         if not is_actor_class(cls := s.static(nodes.pop("to"))):
             raise Unsupported(f"cannot find the receiver's class: write `self.{how}(Class, key).method(…)`")
         receiver = s.module.send_to(cls)
+    if name in receiver.actor.invalid:
+        raise Consequence
     if name not in receiver.actor.messages:
         known = ", ".join(f"`{each}`" for each in receiver.actor.messages)
         raise Unsupported(f"`{receiver.cls.__name__}` has no message `{name}`: its public methods are {known}")
@@ -177,7 +180,7 @@ def send(s: Scope, call: ast.Call, how: str) -> Value:
     codes = [s.typed(value).code for value in fields]
     if timer:
         s.emit(f"state.{t.identifier(timer)} = ctx.timer();")
-        s.writes.append(Write(f"self.{timer}", True))
+        s.wrote(Write((f"state.{t.identifier(timer)}",), Effect.REPLACES))
         codes.append(f"state.{t.identifier(timer)}")
     if chosen.asked:
         codes.append(_asker(s).code)

@@ -3,32 +3,37 @@
 from __future__ import annotations
 
 import ast
+import collections
+import enum
 from collections.abc import Callable, Sequence
+from dataclasses import replace
 from functools import partial
 
 from .._schema import hints
 from .._schema import types as t
 from .._schema.source import Unsupported
-from . import calls, compare, dicts, effects, loops, numbers, sequences, texts, times
+from . import calls, compare, consumers, dicts, effects, formats, loops, numbers, sequences, texts, times
 from .code import NOTHING, UNKNOWN, Mismatch, Value
+from .places import inner
 from .scope import Scope
 from .values import (
     Arm,
     by_case,
+    by_member,
     choose,
+    common_type,
     constant,
     convert,
     integer,
     items_of,
-    make_dict,
+    local,
+    make_collection,
     make_list,
     make_tuple,
     number,
-    owned,
     present,
-    storable,
     truth,
-    widened,
+    variable_type,
 )
 
 OPERATORS: dict[type, str] = {
@@ -46,15 +51,11 @@ OPERATORS: dict[type, str] = {
     ast.BitXor: "^",
 }
 _ORDERS: dict[type, str] = {ast.Lt: "<", ast.LtE: "<=", ast.Gt: ">", ast.GtE: ">="}
+_SET_OPERATIONS = {"|": "union", "&": "intersection", "-": "difference", "^": "symmetric_difference"}
+_COMPREHENSIONS: dict[type, type] = {ast.ListComp: list, ast.SetComp: set, ast.DictComp: dict}
 _REFUSED: dict[type, str] = {
-    ast.DictComp: "dict comprehensions are not supported: fill the dict in a loop",
-    ast.Set: "sets are not supported: use a tuple or a list",
-    ast.SetComp: "sets are not supported: use a tuple or a list",
-    ast.GeneratorExp: "a generator is supported only in `sum`, `min`, `max`, `any` and `all`: write a loop",
-    ast.FormattedValue: "format options are not supported: write only the value between the braces",
-    ast.Lambda: "a lambda is supported only as the `key` of `min` and `max`: write a function with annotations",
-    ast.NamedExpr: "`:=` is not supported: write an assignment before this statement",
-    ast.Slice: "slices are not supported: loop over a `range` of indexes",
+    ast.GeneratorExp: "a generator is no value in a handler: pass it to a function such as `sum`, or write a list",
+    ast.Lambda: "a lambda is supported only as a `key`: write a function",
     ast.Starred: "`*` is not supported here: write out the items",
 }
 
@@ -70,49 +71,110 @@ def expression(s: Scope, node: ast.expr, want: t.Type | None) -> Value:
         case ast.Attribute(value=base, attr=name):
             return _attribute(s, base, name)
         case ast.Subscript(value=base, slice=index):
-            container, key = s.operands([base, index])
-            return (dicts.load if isinstance(container.type, t.Dict) else sequences.subscript)(s, container, key)
+            return _subscript(s, base, index, want)
         case ast.Call():
             return calls.call(s, node, want)
         case ast.BinOp(left=ast.List(elts=[item]), op=ast.Mult(), right=count):
             return _repeated(s, item, count, want)
         case ast.BinOp(left=left, op=op, right=right):
-            return binary(s, op, *s.operands([left, right]))
+            values = [_operand(s, left)]
+            last = s.then(values, partial(_operand, s, right))
+            return binary(s, op, values[0], last, want)
         case ast.UnaryOp(op=ast.Not(), operand=operand):
             return _negated(s, s.condition(operand))
         case ast.UnaryOp(op=op, operand=operand):
             return _unary(s, op, s.expr(operand))
         case ast.BoolOp(op=op, values=operands):
-            return lazily(s, isinstance(op, ast.And), [partial(_boolean, s, each) for each in operands])
+            return _either(s, isinstance(op, ast.And), operands, want)
+        case ast.NamedExpr(target=ast.Name(id=name), value=assigned):
+            s.assign(name, s.expr(assigned))
+            return s.read(name)
         case ast.Compare():
-            return _chain(s, s.expr(node.left), node.ops, node.comparators)
+            return _chain(s, _operand(s, node.left), node.ops, node.comparators)
         case ast.IfExp():
             return _conditional(s, node, want)
+        case ast.List(elts=items) | ast.Tuple(elts=items) if any(isinstance(each, ast.Starred) for each in items):
+            return _spread(s, items, list if isinstance(node, ast.List) else tuple, want)
         case ast.Tuple(elts=items):
-            inner = next((each for each in (want.members if want else ()) if isinstance(each, t.Tuple)), None)
-            return make_tuple(s.operands(items, inner.items if inner else ()))
+            wanted = _member(want, tuple)
+            return make_tuple(s.operands(items, wanted.items if isinstance(wanted, t.Tuple) else ()))
         case ast.List(elts=items):
-            item_type = want.item if isinstance(want, t.List) else None
-            return make_list([owned(each) for each in s.operands(items, [item_type] * len(items))], item_type)
-        case ast.ListComp():
-            return loops.comprehension(s, node, want)
+            item_type = wanted.parts[0] if (wanted := _member(want, list)) else None
+            return make_list(s, s.operands(items, [item_type] * len(items)), item_type)
+        case ast.Set(elts=items):
+            values = s.operands(items)
+            if all(each.constant is not UNKNOWN for each in values):
+                return replace(constant(s, {each.constant for each in values}), sources=())
+            return make_collection(s, local(s, t.Set(variable_type(common_type(values)), 0)), values)
+        case ast.ListComp() | ast.SetComp() | ast.DictComp():
+            return consumers.collect(s, node, _COMPREHENSIONS[type(node)], want)
         case ast.Dict(keys=keys, values=items):
             return _dict(s, keys, items, want)
         case ast.JoinedStr(values=parts):
             return texts.joined(s, s.operands(parts))
-        case ast.FormattedValue(value=inner, conversion=-1, format_spec=None):
-            return texts.formatted(s, s.expr(inner))
+        case ast.FormattedValue(value=shown, conversion=conversion, format_spec=options):
+            field, specification = s.expr(shown), s.expr(options).constant if options else ""
+            if specification is UNKNOWN:
+                raise Unsupported("a format must be constant: write it out, as in `{x:.2f}`")
+            return formats.formatted(s, field, specification, chr(conversion) if conversion > 0 else "")
     raise Unsupported(_REFUSED.get(type(node), "this expression is not supported: write a simpler one"))
 
 
+def _member(want: t.Type | None, cls: type) -> t.Type | None:
+    return next((each for each in want.members if each.python is cls), None) if want else None
+
+
+def _operand(s: Scope, node: ast.expr) -> Value:
+    """Like any expression, but the `keys()` of a dict count as a set."""
+    match node:
+        case ast.Call(func=ast.Attribute(attr="keys"), args=[]):
+            return consumers.collect(s, node, set)
+    return s.expr(node)
+
+
+def _subscript(s: Scope, base: ast.expr, index: ast.expr, want: t.Type | None) -> Value:
+    if isinstance(members := s.static(base), enum.EnumType):
+        return calls.member_of(s, members, s.expr(index), is_named=True)
+    if isinstance(index, ast.Slice):
+        nodes = [each or ast.copy_location(ast.Constant(None), base) for each in (index.lower, index.upper, index.step)]
+        whole, start, stop, step = s.operands([base, *nodes])
+        if issubclass(inner(whole.type).python, str):
+            return texts.sliced(s, whole, start, stop, step)
+        return sequences.sliced(s, whole, start, stop, step, want)
+    container, key = s.operands([base, index])
+    if issubclass(inner(container.type).python, str):
+        return texts.subscript(s, container, key)
+    return (dicts.load if isinstance(inner(container.type), t.Dict) else sequences.subscript)(s, container, key)
+
+
+def _spread(s: Scope, items: list[ast.expr], cls: type, want: t.Type | None) -> Value:
+    """Translates a list or a tuple with `*`."""
+    made = [make_list(s, [])]
+    for each in items:
+        if isinstance(each, ast.Starred):
+            more = s.then(made, partial(consumers.collect, s, each.value, list))
+        else:
+            more = make_list(s, [s.then(made, partial(s.expr, each))])
+        made = [sequences.joined(s, made[0], more, None)]
+    return consumers.collect(s, made[0], cls, want)
+
+
 def _dict(s: Scope, keys: list[ast.expr | None], items: list[ast.expr], want: t.Type | None) -> Value:
-    if not isinstance(want, t.Dict):
-        raise Unsupported(dicts.NO_SIZE)
-    if not all(keys):
-        raise Unsupported("`**` is not supported: write out the entries")
+    if None in keys:
+        at = len(keys) - 1 if keys[-1] is None else max(at for at, key in enumerate(keys) if key is None) + 1
+        earlier = [_dict(s, keys[:at], items[:at], None)]
+        later = partial(s.expr, items[at]) if keys[at] is None else partial(_dict, s, keys[at:], items[at:], None)
+        last = s.then(earlier, later)
+        return s.library("merged", earlier[0], last)
+    wanted = next((each for each in (want.members if want else ()) if isinstance(each, t.Dict)), None)
     nodes = [node for pair in zip(keys, items, strict=True) for node in pair if node]
-    values = s.operands(nodes, [want.key, want.item] * len(items))
-    return make_dict(s, zip(values[::2], values[1::2], strict=True), want)
+    values = s.operands(nodes, wanted.parts * len(items) if wanted else ())
+    if wanted:
+        of: t.Container = replace(wanted, cls=dict)
+    else:
+        key, item = (variable_type(common_type(each)) if each else t.HOLE for each in (values[::2], values[1::2]))
+        of = local(s, t.Dict(item, 0, key))
+    return make_collection(s, s.module.declare(of), values[1::2], values[::2])
 
 
 def condition(s: Scope, node: ast.expr) -> Value:
@@ -121,14 +183,27 @@ def condition(s: Scope, node: ast.expr) -> Value:
     return truth(s, s.expr(node))
 
 
-def binary(s: Scope, operator: ast.operator, left: Value, right: Value) -> Value:
+def binary(s: Scope, operator: ast.operator, left: Value, right: Value, want: t.Type | None = None) -> Value:
     if not (op := OPERATORS.get(type(operator))):
         raise Unsupported("`@` is not supported: write a loop")
-    is_text = any({member.python for member in each.type.members} - {type(None)} == {str} for each in (left, right))
-    if is_text and op == "+":
+    a, b = inner(left.type), inner(right.type)
+    if issubclass(a.python, str) or issubclass(b.python, str):
+        if op == "*":
+            text, count = (left, right) if issubclass(a.python, str) else (right, left)
+            return numbers.folded(s, op, text, count) or s.library("repeat_text", present(s, text), integer(s, count))
+        if op != "+":
+            raise Unsupported(f"`{op}` is not supported for text: write an f-string")
         return texts.joined(s, [left, right])
-    if is_text or any(each.type.python in (list, tuple, dict) for each in (left, right)):
-        raise Unsupported(f"this `{op}` is not supported for collections or text: write a loop, or `[0] * N`")
+    if isinstance(a, t.Set) and isinstance(b, t.Set) and op in _SET_OPERATIONS:
+        return dicts.method(s, left, _SET_OPERATIONS[op], [present(s, right)], want)
+    if op == "|" and a.python is b.python is dict:
+        return s.library("merged", present(s, left), present(s, right))
+    if op == "+" and a.python in (list, tuple):
+        return sequences.joined(s, left, right, want)
+    if op == "*" and a.python is list and not s.is_object(a.parts[0]):
+        return s.library("repeat", present(s, left), integer(s, right))
+    if any(each.is_container or each.python is tuple for each in (a, b)):
+        raise Unsupported(f"`{a} {op} {b}` is not supported: write a loop or a comprehension")
     if value := numbers.folded(s, op, left, right):
         return value
     return (times.binary if times.is_time(left) or times.is_time(right) else numbers.binary)(s, op, left, right)
@@ -149,8 +224,8 @@ def _negated(s: Scope, value: Value) -> Value:
 
 
 def _attribute(s: Scope, base: ast.expr, name: str) -> Value:
-    if s.is_self(base) and (of := dict(s.module.actor.state).get(name)):
-        return Value(f"state.{t.identifier(name)}", of, owner=f"self.{name}" if of.is_container else None)
+    if s.is_self(base) and (value := s.attribute(name)):
+        return value
     if (member := calls.own_member(s, base, name)) is None:
         return by_case(s, s.expr(base), lambda value: _field(s, value, name))
     if isinstance(member, property):
@@ -167,39 +242,53 @@ def _field(s: Scope, value: Value, name: str) -> Value:
     if isinstance(of, t.Record) and name in dict(of.fields):
         return items_of(s, value)[list(dict(of.fields)).index(name)]
     if isinstance(of, t.Enum) and name in ("name", "value"):
-        subject = s.hold(value).code
-        arms: list[Arm] = [(f"{constant(s, each).code} =>", [], constant(s, getattr(each, name))) for each in of.cls]
-        return choose(s, arms, None, f"match {subject}")
+        return by_member(s, value, lambda member: getattr(member, name))
     if isinstance(of, t.Named) and isinstance(member := hints.inherited(of.cls, name), property):
         return calls.helper(s, member.fget, receiver=value)
-    if isinstance(of, t.Deque) and name == "maxlen":
-        return constant(s, of.size)
-    if of in (t.TIME, t.DELTA):
+    if of.python is collections.deque and name == "maxlen":
+        return constant(s, of.size if isinstance(of, t.Deque) else None)
+    if times.is_time(value):
         return times.attribute(s, value, name)
     raise Mismatch(f"`{of}` has no attribute `{name}` in a handler: check the spelling, or add it to a record")
 
 
 def _repeated(s: Scope, item: ast.expr, count: ast.expr, want: t.Type | None) -> Value:
-    value, size = s.operands([item, count], [want.item if isinstance(want, t.List) else None])
-    if value.type.is_container:
-        raise Unsupported("the rows would be one shared list: write `[[0] * N for _ in range(M)]`")
-    if type(size.constant) is not int or not 1 <= size.constant <= hints.ITEMS_MAX:
-        raise Unsupported(f"a list needs a constant length: write a number from 1 to {hints.ITEMS_MAX:,}")
-    of = t.List(want.item if isinstance(want, t.List) else storable(widened(value.type)), size.constant)
+    item_type = wanted.parts[0] if (wanted := _member(want, list)) else None
+    value, size = s.operands([item, count], [item_type])
+    if s.is_object(value.type):
+        raise Unsupported("the items would be one shared object: write `[[0] * N for _ in range(M)]`")
+    if type(size.constant) is not int or size.constant < 1:
+        return s.library("repeat", make_list(s, [value], item_type), integer(s, size))
+    if size.constant > hints.ITEMS_MAX:
+        raise Unsupported(f"this list is too long: write a number up to {hints.ITEMS_MAX:,}")
+    of = t.List(item_type or variable_type(value.type), size.constant)
     return Value(f"[{convert(s, value, of.item).code}; {of.size}]", of)
 
 
-def _boolean(s: Scope, node: ast.expr) -> Value:
-    if (value := s.expr(node)).type != t.BOOL:
-        raise Unsupported("outside a condition, `and` and `or` need `bool`s: write `a if condition else b`")
-    return value
+def _either(s: Scope, is_and: bool, nodes: list[ast.expr], want: t.Type | None) -> Value:
+    """Translates `and` or `or` where the value matters, and not only its truth."""
+    left = s.expr(nodes[0], want)
+    if len(nodes) == 1:
+        return left
+    left = s.hold(left)
+    test = truth(s, left)
+    with s.aside() as lines, s.maybe():
+        right = _either(s, is_and, nodes[1:], want)
+    if left.type == right.type == t.BOOL and not lines:
+        return s.pure(f"{left.atom} {'&&' if is_and else '||'} {right.atom}", t.BOOL)
+    with s.aside() as unwrapping:
+        kept = left if is_and else present(s, left)
+    if is_and and isinstance(left.type, t.Option) and isinstance(left.type.inner, t.Record):
+        kept = NOTHING
+    arms: list[Arm] = [(f"if {'' if is_and else '!'}{test.atom}", lines, right), ("else", unwrapping, kept)]
+    return choose(s, arms, want if want != t.NONE else None)
 
 
 def lazily(s: Scope, is_and: bool, operands: Sequence[Callable[[], Value]]) -> Value:
     """Translates `and` or `or`. An operand is evaluated only if the earlier ones do not decide."""
     result = operands[0]()
     for operand in operands[1:]:
-        with s.aside() as lines:
+        with s.aside() as lines, s.maybe():
             value = operand()
         if not lines:
             result = s.pure(f"{result.atom} {'&&' if is_and else '||'} {value.atom}", t.BOOL)
@@ -214,19 +303,27 @@ def lazily(s: Scope, is_and: bool, operands: Sequence[Callable[[], Value]]) -> V
 def _chain(s: Scope, left: Value, ops: Sequence[ast.cmpop], nodes: Sequence[ast.expr]) -> Value:
     """Translates `a < b < c`, which evaluates `b` once, and `c` only if needed."""
     node, earlier = nodes[0], [left]
-    if isinstance(node, ast.Dict):
-        raise Unsupported("cannot compare with a dict in braces: write `not …`, or test a tuple of keys")
+    work = partial(_operand, s, node)
     if isinstance(ops[0], ast.In | ast.NotIn):
-        if isinstance(node, ast.Call) and s.static(node.func) is range:
-            raise Unsupported("`in range(…)` is not supported: write `low <= x < high`")
-        node = ast.copy_location(ast.Tuple(node.elts), node) if isinstance(node, ast.Set | ast.List) else node
-    right = s.then(earlier, partial(s.expr, node))
+        if isinstance(node, ast.Call) and s.static(node.func) is range and len(ops) == 1 and len(node.args) < 3:
+            bounds = [constant(s, 0), *s.then(earlier, partial(s.operands, node.args))][-2:]
+            return _within(s, isinstance(ops[0], ast.In), s.hold(integer(s, earlier[0])), *bounds)
+        if isinstance(node, ast.Set | ast.List):
+            work = partial(s.expr, ast.copy_location(ast.Tuple(node.elts), node))
+        elif loops.is_lazy(s, node):
+            work = partial(consumers.iterable, s, node, order=loops.Order.UNKNOWN)
+    right = s.then(earlier, work)
     if len(ops) == 1:
         return _compared(s, ops[0], earlier[0], right)
     right = s.hold(right)
     return lazily(
         s, True, [partial(_compared, s, ops[0], earlier[0], right), partial(_chain, s, right, ops[1:], nodes[1:])]
     )
+
+
+def _within(s: Scope, is_in: bool, value: Value, low: Value, high: Value) -> Value:
+    result = s.pure(f"{integer(s, low).atom} <= {value.atom} && {value.atom} < {integer(s, high).atom}", t.BOOL)
+    return result if is_in else _negated(s, result)
 
 
 def _compared(s: Scope, op: ast.cmpop, a: Value, b: Value) -> Value:
@@ -236,21 +333,21 @@ def _compared(s: Scope, op: ast.cmpop, a: Value, b: Value) -> Value:
         result = compare.equal(s, a, b)
     elif isinstance(op, ast.Is | ast.IsNot):
         result = compare.identical(s, a, b)
-    elif isinstance((b := present(s, b)).type, t.Dict):
+    elif isinstance((b := present(s, b)).type, t.Dict | t.Set):
         result = dicts.contains(s, b, a)
     elif any(member.python is str for member in b.type.members):
         result = texts.has(s, b, a)
-    elif b.type.python is tuple and b.type.parts:
+    elif isinstance(b.type, t.Tuple) and b.type.parts:
         a = s.hold(a)
         result = lazily(s, False, [partial(compare.equal, s, a, item, is_item=True) for item in items_of(s, s.hold(b))])
     else:
-        result = Value(f"{loops.search(s, b, a, counts=False).code} >= 0", t.BOOL)
+        result = Value(f"{consumers.search(s, b, a, counts=False).code} >= 0", t.BOOL)
     return _negated(s, result) if isinstance(op, ast.NotEq | ast.IsNot | ast.NotIn) else result
 
 
 def _conditional(s: Scope, node: ast.IfExp, want: t.Type | None) -> Value:
     arms: list[Arm] = []
     for head, branch in ((f"if {s.condition(node.test).atom}", node.body), ("else", node.orelse)):
-        with s.aside() as lines:
+        with s.aside() as lines, s.maybe():
             arms.append((head, lines, s.expr(branch, want)))
     return choose(s, arms, want)

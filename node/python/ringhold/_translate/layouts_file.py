@@ -115,7 +115,7 @@ def _items(module: Module) -> list[str]:
     fields = [*actor.state, *(each for variant in variants for each in variant.fields)]
     fields += [each for reply in module.replies.values() for each in t.variant_fields(reply)]
     used = {part.rust: part for _, of in fields for part in of.walk() if isinstance(part, t.Named | t.Union)}
-    rust = [f"pub type Key = {actor.key.rust};", *declarations.struct("State", _plain(actor.state))]
+    rust = [f"pub type Key = {actor.key.rust};", *declarations.struct("State", _plain(actor.stored))]
     rust += ["pub enum Message {", *(declarations.variant(each.name, _plain(each.fields)) for each in variants), "}"]
     rust += declarations.enum("Reply", module.replies.values())
     return rust + [line for name in sorted(used) for line in declarations.value_type(used[name])]

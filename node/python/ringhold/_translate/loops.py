@@ -1,4 +1,4 @@
-"""Iteration: the sources of loops, generators, and the functions that consume them."""
+"""Iteration: the sources of loops, and generators."""
 
 from __future__ import annotations
 
@@ -7,19 +7,31 @@ import contextlib
 import enum
 import itertools
 import re
-import sys
 import types
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass, replace
 from functools import partial
-from typing import cast
+from typing import NamedTuple, cast
 
 from .._schema import types as t
 from .._schema.source import Unsupported
-from . import compare, dicts, numbers, sequences
-from .code import UNKNOWN, Line, Value, Write
+from . import dicts, numbers, objects, sequences, texts
+from .code import UNKNOWN, Line, Target, Value
+from .places import Effect, Is, Write, inner
 from .scope import Scope, stored_names
-from .values import constant, convert, filler, integer, number, owned, present, storable, widened
+from .values import constant, integer, make_tuple, present
+
+GENERATORS = (ast.GeneratorExp, ast.ListComp, ast.SetComp, ast.DictComp)
+SOURCES = (range, reversed, enumerate, zip, iter)
+UNORDERED = "this depends on the order of a set: write `sorted(…)`"
+
+
+class Order(enum.IntEnum):
+    DEFINED = enum.auto()
+    ARBITRARY = enum.auto()
+    """That of a set of text or enums, which differs between runs of CPython."""
+    UNKNOWN = enum.auto()
+    """That of a set of integers, which is repeatable in CPython."""
 
 
 @dataclass(frozen=True)
@@ -28,41 +40,70 @@ class Source:
 
     count: Value
     item: Callable[[str], Value]
+    size: int
+    """The most items that it can have, or a default capacity."""
     containers: tuple[Value, ...] = ()
     is_reversible: bool = False
     checks: tuple[Callable[[], None], ...] = ()
     """They run before each turn, and after the last."""
     iterator: str = ""
     """A Rust iterator over references to the same items, which is faster but borrows the container."""
+    order: Order = Order.DEFINED
+
+
+class Turn(NamedTuple):
+    """One element of a generator."""
+
+    element: Value
+    position: str
+    sources: list[Source]
+    is_filtered: bool
+
+    @property
+    def order(self) -> Order:
+        return max(each.order for each in self.sources)
+
+
+def is_lazy(s: Scope, node: ast.expr) -> bool:
+    """Returns whether an expression can only be iterated over: it is a generator, a range, a view or an enum."""
+    match node:
+        case ast.Call(func=ast.Attribute(attr=view), args=[], keywords=[]):
+            return view in dicts.VIEWS
+        case ast.Call(func=ast.Name() as function):
+            return any(s.static(function) is each for each in SOURCES)
+    return isinstance(node, ast.GeneratorExp) or isinstance(s.static(node), enum.EnumType)
 
 
 def source(s: Scope, node: ast.expr) -> Source:
     with s.at(node):
         if isinstance(node, ast.GeneratorExp):
-            raise Unsupported("a generator is supported only in `sum`, `min`, `max`, `any` and `all`: write a loop")
+            raise Unsupported("a generator cannot be used here: write a list comprehension")
         if isinstance(members := s.static(node), enum.EnumType):
-            return _of_container(s, constant(s, tuple(cast(type[enum.Enum], members))))
+            return of_value(s, constant(s, tuple(cast(type[enum.Enum], members))))
         if view := _view(s, node):
             return view
         function = s.static(node.func) if isinstance(node, ast.Call) and isinstance(node.func, ast.Name) else None
         if not isinstance(node, ast.Call) or not any(function is each for each in SOURCES):
-            return _of_container(s, s.expr(node))
+            return of_value(s, s.expr(node))
         options = {each.arg: each.value for each in node.keywords}
         match node.args:
             case [_, *more] if function is range and len(more) < 3 and not options:
                 return _range(s, [s.hold(integer(s, each), variables=True) for each in s.operands(node.args)])
-            case [inner] if function is reversed and not options:
-                return _reversed(source(s, inner))
-            case [inner, *start] if (
-                function is enumerate and len(start) + len(options) < 2 and set(options) <= {"start"}
-            ):
-                return _enumerated(s, source(s, inner), [*start, *options.values()])
+            case [only] if function is iter and not options:
+                return source(s, only)
+            case [only] if function is reversed and not options:
+                return _reversed(source(s, only))
+            case [first, *start] if function is enumerate and len(start) + len(options) < 2 and {*options} <= {"start"}:
+                return _enumerated(s, _ordered(source(s, first)), [*start, *options.values()])
             case [_, _, *_] if function is zip and set(options) <= {"strict"}:
                 return _zipped(s, node.args, options.get("strict"))
         raise Unsupported(f"these arguments of `{ast.unparse(node.func)}` are not supported: pass its plain ones")
 
 
-SOURCES = (range, reversed, enumerate, zip)
+def _ordered(over: Source) -> Source:
+    if over.order != Order.DEFINED:
+        raise Unsupported(UNORDERED)
+    return over
 
 
 def _view(s: Scope, node: ast.expr) -> Source | None:
@@ -72,83 +113,93 @@ def _view(s: Scope, node: ast.expr) -> Source | None:
             is_super = isinstance(base, ast.Call) and s.static(base.func) is super
             if s.is_self(base) or is_super or isinstance(s.static(base), type | types.ModuleType):
                 return None
+            before = s.flow
             with s.aside() as lines:
                 container = s.expr(base)
-            if isinstance(container.type, t.Dict):
+            if isinstance(inner(container.type), t.Dict):
                 s.lines += lines
-                return _of_dict(s, dicts.named(container), view)
+                return _of_dict(s, dicts.named(s, container), view)
+            s.flow = before
     return None
 
 
 def _of_dict(s: Scope, container: Value, view: str) -> Source:
-    count = s.hold(dicts.length(s, container))
+    count, of = s.hold(sequences.length(s, container)), sequences.type_of(container)
 
     def check_size() -> None:
-        s.check(f"{dicts.length(s, container).code} == {count.code}", "RuntimeError: the dict grew during the loop")
+        cause = f"RuntimeError: the {'set' if isinstance(of, t.Set) else 'dict'} grew during the loop"
+        s.check(f"{sequences.length(s, container).code} == {count.code}", cause)
 
     def item(at: str) -> Value:
         if view == "items":
-            return _together([dicts.entry(s, container, part, at) for part in ("keys", "values")])
+            return make_tuple([dicts.entry(s, container, part, at) for part in ("keys", "values")])
         return dicts.entry(s, container, view, at)
 
-    return Source(count, item, (container,), checks=(check_size,) * (count.constant is UNKNOWN))
+    order = Order.DEFINED
+    if isinstance(of, t.Set) and not s.frame.is_library:
+        order = Order.UNKNOWN if issubclass(of.item.python, int | tuple) else Order.ARBITRARY
+    checks = (check_size,) if count.constant is UNKNOWN else ()
+    return Source(count, item, of.size, (container,), isinstance(of, t.Dict), checks, order=order)
 
 
-def _of_container(s: Scope, value: Value) -> Source:
-    if isinstance(value.type, t.Dict):
-        return _of_dict(s, dicts.named(value), "keys")
+def of_value(s: Scope, value: Value) -> Source:
+    value = texts.as_text(s, present(s, value))
+    if isinstance(value.type, t.Dict | t.Set):
+        return _of_dict(s, dicts.named(s, value), "keys")
+    if isinstance(of := value.type, t.Text):
+        text = s.let(value.code, of)
+        return Source(texts.length(s, text), partial(texts.character, s, text), of.size, is_reversible=True)
     container = sequences.indexable(s, value)
+    of = sequences.type_of(container)
     count, item = s.hold(sequences.length(s, container)), partial(sequences.load, s, container)
-    is_plain = container.is_writable and not container.type.parts[0].is_container
-    return Source(count, item, (container,), True, iterator=f"{container.atom}.iter()" if is_plain else "")
+    is_plain = not s.is_object(of.item) and value.constant is UNKNOWN
+    return Source(count, item, of.size, (container,), True, iterator=f"{container.atom}.iter()" if is_plain else "")
 
 
 def _range(s: Scope, bounds: list[Value]) -> Source:
-    if len(bounds) == 1:
-        count = constant(s, max(bounds[0].constant, 0)) if bounds[0].constant is not UNKNOWN else bounds[0]
-        return Source(count, lambda at: Value(at, t.INT), is_reversible=True)
-    start, stop, step = (*bounds, constant(s, 1))[:3]
+    start, stop, step = (constant(s, 0), *bounds, constant(s, 1)) if len(bounds) == 1 else (*bounds, constant(s, 1))[:3]
     if step.constant == 0:
         # The checker refuses a division by a literal zero, even where it never runs.
         step = s.let(step.code, t.INT)
     if step.constant is UNKNOWN:
-        s.check(f"{step.atom} != 0", "ValueError: the step of a range is zero")
+        s.require(f"{step.atom} != 0", "ValueError: the step of a range is zero")
     if UNKNOWN not in (start.constant, stop.constant, step.constant) and abs(start.constant - stop.constant) < 2**63:
         count = constant(s, len(range(start.constant, stop.constant, step.constant)))
+    elif len(bounds) == 1:
+        count = stop
     else:
         span, sign = numbers.strict(s, "-", stop, start).code, f"{step.atom}.signum()"
         steps = span if step.constant == 1 else f"({span} - {sign}) / {step.atom} + 1"
         count = s.let(f"if {span}.signum() == {sign} {{ {steps} }} else {{ 0 }}", t.INT)
+    offset = "" if start.constant == 0 else f"{start.atom} + "
     scale = "" if step.constant == 1 else f" * {step.atom}"
-    return Source(count, lambda at: Value(f"{start.atom} + {at}{scale}", t.INT), is_reversible=True)
+    size = s.module.capacity if count.constant is UNKNOWN else count.constant
+    return Source(count, lambda at: Value(f"{offset}{at}{scale}", t.INT), size, is_reversible=True)
 
 
-def _reversed(inner: Source) -> Source:
-    if not inner.is_reversible:
-        raise Unsupported("cannot reverse this: write `reversed(range(len(items)))`")
-    return Source(inner.count, lambda at: inner.item(f"({inner.count.atom} - 1 - {at})"), inner.containers)
+def _reversed(over: Source) -> Source:
+    if not over.is_reversible:
+        raise Unsupported("cannot reverse this: write `reversed(list(…))`")
+    return replace(over, item=lambda at: over.item(f"({over.count.atom} - 1 - {at})"), iterator="", is_reversible=False)
 
 
-def _together(items: list[Value]) -> Value:
-    """Returns the items of one turn. Unlike other tuples, it may contain a row of a nested list."""
-    return Value("", t.Tuple(tuple(item.type for item in items)), items=tuple(items))
-
-
-def _enumerated(s: Scope, inner: Source, start: list[ast.expr]) -> Source:
-    inner = replace(inner, is_reversible=False, iterator="")
+def _enumerated(s: Scope, over: Source, start: list[ast.expr]) -> Source:
+    over = replace(over, is_reversible=False, iterator="")
     if not start:
-        return replace(inner, item=lambda at: _together([Value(at, t.INT), inner.item(at)]))
-    with _unchanged(s, inner):
-        first = s.hold(integer(s, s.expr(start[0])), variables=True)
-    return replace(inner, item=lambda at: _together([numbers.strict(s, "+", first, Value(at, t.INT)), inner.item(at)]))
+        return replace(over, item=lambda at: make_tuple([Value(at, t.INT), over.item(at)]))
+    mark = len(s.writes)
+    first = s.hold(integer(s, s.expr(start[0])), variables=True)
+    _check_unchanged(over, s.writes[mark:])
+    return replace(over, item=lambda at: make_tuple([numbers.strict(s, "+", first, Value(at, t.INT)), over.item(at)]))
 
 
 def _zipped(s: Scope, nodes: list[ast.expr], strict: ast.expr | None) -> Source:
     sources: list[Source] = []
-    with contextlib.ExitStack() as earlier:
-        for node in nodes:
-            sources.append(source(s, node))
-            earlier.enter_context(_unchanged(s, sources[-1]))
+    for node in nodes:
+        mark, later = len(s.writes), _ordered(source(s, node))
+        for earlier in sources:
+            _check_unchanged(earlier, s.writes[mark:])
+        sources.append(later)
     if not isinstance(strict, ast.Constant | None):
         raise Unsupported("`strict` must be a literal: write `True` or `False`")
     counts = [each.count for each in sources]
@@ -161,59 +212,94 @@ def _zipped(s: Scope, nodes: list[ast.expr], strict: ast.expr | None) -> Source:
         count = s.let(counts[0].atom + "".join(f".min({other.code})" for other in counts[1:]), t.INT)
     containers = tuple(container for each in sources for container in each.containers)
     checks = tuple(check for each in sources for check in each.checks)
-    return Source(count, lambda at: _together([each.item(at) for each in sources]), containers, checks=checks)
+    size = min(each.size for each in sources)
+    return Source(count, lambda at: make_tuple([each.item(at) for each in sources]), size, containers, checks=checks)
 
 
-@contextlib.contextmanager
-def _unchanged(s: Scope, over: Source) -> Iterator[None]:
-    """Refuses a block that replaces an iterated list, changes such a deque, or removes from such a dict."""
-    mark = len(s.writes)
-    yield
+def _check_unchanged(over: Source, writes: list[Write]) -> None:
+    """Refuses to replace an iterated container, or to move its items. A dict or a set checks its size at run time."""
     for container in over.containers:
-        owner = container.owner or ""
-        harmful = [Write(owner, True), *[Write(owner, False)] * isinstance(container.type, t.Deque)]
-        if any(write in harmful for write in s.writes[mark:]):
-            raise Unsupported(f"`{owner}` is changed while a loop runs over it: loop over a `.copy()`, or over indexes")
+        if not (place := container.place):
+            continue
+        harmful = [Effect.MOVES] if isinstance(container.type, t.Dict | t.Set) else [Effect.MOVES, Effect.GROWS]
+        if isinstance(container.type, t.List) and not container.type.item.is_container:
+            harmful = []
+        if any(each.displaces(place.path) or (each.path == place.path and each.effect in harmful) for each in writes):
+            advice = "loop over a `.copy()`, or leave the loop after the change"
+            raise Unsupported(f"{place.root.name} is changed while a loop runs over it: {advice}")
 
 
 @contextlib.contextmanager
-def looping(s: Scope, over: Source, label: str = "") -> Iterator[tuple[str, Value]]:
-    """Opens a loop, and yields the position and the item of a turn."""
-    at, mark = s.temporary(), len(s.writes)
+def looping(s: Scope, over: Source, label: str = "", again: Target | None = None) -> Iterator[tuple[str, Value]]:
+    """Opens a loop, and yields the position and the item of a turn. A statement gives the target of `continue`."""
+    at, mark, entry = s.temporary(), len(s.writes), s.flow
+    roots = [each.place.root for each in over.containers if each.place]
     with s.aside() as first:
         for check in over.checks:
             check()
         if over.checks:
             s.emit(f"if {at} == {over.count.atom} {{ break; }}")
         item = over.item(at)
-    with _unchanged(s, over), s.aside() as body:
+    with s.aside() as body, s.scope():
+        for root in roots:
+            objects.check_readable(s, root)
         yield at, item
+    writes = s.writes[mark:]
+    if again is None:
+        s.flow |= entry
+        _check_generator(s, writes)
+    rows = [each for each in over.containers if isinstance(of := each.type, t.List) and of.item.is_container]
+    for row in rows:
+        # The variable of the loop is that row itself.
+        _check_unchanged(replace(over, containers=(row, sequences.load(s, row, at))), _displacing(writes))
+    repeated = {number for flow in again.flows for number in flow.writes} if again else range(mark, len(s.writes))
+    _check_unchanged(over, [s.writes[number] for number in repeated if number >= mark])
     # The body must not need the position, change the container, or lend the state to a method.
-    is_changed = any(write.owner == each.owner for write in s.writes[mark:] for each in over.containers)
+    is_changed = any(write.path[0] == root.code for write in writes for root in roots)
     if over.iterator and not is_changed and not any(re.search(rf"\b{at}\b|\(state, ctx", line.text) for line in body):
-        turns, first = over.iterator, [Line(f"let {item.code}: {item.type.rust} = *{at};", s.line)]
+        turns, first = over.iterator, [Line(f"let {item.code}: {item.type.rust} = *{at};", s.location)]
     else:
-        turns = f"0i64..{over.count.atom}{' + 1' * bool(over.checks)}"
-    with s.block(f"{label}{': ' * bool(label)}for {at} in {turns}"):
+        turns = f"0i64..{over.count.atom}{' + 1' if over.checks else ''}"
+    with s.block(f"{label}: for {at} in {turns}" if label else f"for {at} in {turns}"):
         s.lines += first + body
 
 
+def _displacing(writes: list[Write]) -> list[Write]:
+    return [write for write in writes if write.effect == Effect.REPLACES]
+
+
+def _check_generator(s: Scope, writes: list[Write]) -> None:
+    """A generator is translated only once, so a change of objects in it must not affect its later turns."""
+    if any(write.changed for write in writes) and any(s.facts(what) for what in (Is.LINKED, Is.LOOSE, Is.OWED)):
+        raise Unsupported("this changes objects while others are in use: write a `for` loop")
+
+
 @contextlib.contextmanager
-def each(s: Scope, node: ast.expr, label: str = "") -> Iterator[Value]:
-    """Opens the loops of a generator, a comprehension or a source, and yields one element."""
+def each(s: Scope, node: ast.expr | Value, label: str = "", want: t.Type | None = None) -> Iterator[Turn]:
+    """Opens the loops of a generator, a comprehension or a source. The element of a dict's is a key and a value."""
     with contextlib.ExitStack() as opened:
-        if not isinstance(node, ast.GeneratorExp | ast.ListComp):
-            yield opened.enter_context(looping(s, source(s, node), label))[1]
+        if not isinstance(node, GENERATORS):
+            over = of_value(s, node) if isinstance(node, Value) else source(s, node)
+            at, item = opened.enter_context(looping(s, over, label))
+            yield Turn(item, at, [over], False)
             return
         _refuse_early_reads(node.generators)
+        sources = []
         for clause in node.generators:
-            _, item = opened.enter_context(looping(s, source(s, clause.iter), label))
+            sources.append(source(s, clause.iter))
+            at, item = opened.enter_context(looping(s, sources[-1], label))
             label = ""
-            opened.enter_context(s.binding(clause.target, item, is_private=True))
+            with s.at(clause.target):
+                opened.enter_context(s.binding(clause.target, item, is_private=True))
             for test in clause.ifs:
                 opened.enter_context(s.block(f"if {s.condition(test).atom}"))
-        element = s.expr(node.elt)
-        yield owned(element) if isinstance(node, ast.ListComp) else element
+                opened.enter_context(s.maybe())
+                opened.enter_context(s.scope())
+        if isinstance(node, ast.DictComp):
+            element = make_tuple(s.operands([node.key, node.value], want.parts if want else ()))
+        else:
+            element = s.expr(node.elt, want)
+        yield Turn(element, at, sources, any(clause.ifs for clause in node.generators))
 
 
 def _refuse_early_reads(clauses: list[ast.comprehension]) -> None:
@@ -221,99 +307,6 @@ def _refuse_early_reads(clauses: list[ast.comprehension]) -> None:
     unbound = {name for clause in clauses for name in stored_names(clause.target)}
     for before, clause in itertools.pairwise(clauses):
         unbound -= set(stored_names(before.target))
-        for node in (inner for part in (*before.ifs, clause.iter) for inner in ast.walk(part)):
+        for node in (child for part in (*before.ifs, clause.iter) for child in ast.walk(part)):
             if isinstance(node, ast.Name) and isinstance(node.ctx, ast.Load) and node.id in unbound:
                 raise Unsupported(f"`{node.id}` is used before its `for`: rename one of the two variables")
-
-
-def collect(s: Scope, over: Source, element: Callable[[Value], Value], want: t.Type | None) -> Value:
-    """Makes a list with one element for each item."""
-    if over.checks:
-        raise Unsupported("a list needs a constant length, which a dict lacks: loop over the dict, or over a `.copy()`")
-    if (size := over.count.constant) is UNKNOWN or size == 0:
-        raise Unsupported(
-            "a list needs a constant length: build it from a list, or pad it, as in "
-            "`[items[i] if i < len(items) else math.inf for i in range(N)]`"
-        )
-    name = s.temporary()
-    with s.aside() as lines, looping(s, over) as (at, item):
-        value = owned(element(item))
-        of = t.List(want.item if isinstance(want, t.List) else storable(widened(value.type)), size)
-        s.emit(f"{name}[{at}] = {convert(s, value, of.item).code};")
-    s.emit(f"let mut {name}: {of.rust} = {filler(s, of)};")
-    s.lines += lines
-    return Value(name, of)
-
-
-def comprehension(s: Scope, node: ast.ListComp, want: t.Type | None) -> Value:
-    clause, *more = node.generators
-    if more or clause.ifs:
-        raise Unsupported("a list needs a constant length: write one `for` without `if`, or a loop")
-
-    def element(item: Value) -> Value:
-        with s.binding(clause.target, item, is_private=True):
-            return s.expr(node.elt, want.item if isinstance(want, t.List) else None)
-
-    return collect(s, source(s, clause.iter), element, want)
-
-
-def total(s: Scope, node: ast.expr) -> Value:
-    """Translates `sum`. From 3.12 on, CPython compensates for the rounding of floats."""
-    name, lost = s.temporary(), s.temporary()
-    with s.aside() as lines, each(s, node) as element:
-        term = s.hold(number(s, element))
-        is_compensated = term.type == t.FLOAT and sys.version_info >= (3, 12)
-        after = s.hold(numbers.binary(s, "+", Value(name, term.type), term)).code
-        if is_compensated:
-            first, second = (f"{{ {a} - {after} + {b} }}" for a, b in ((name, term.atom), (term.atom, name)))
-            s.emit(f"{lost} += if {name}.abs() >= {term.atom}.abs() {first} else {second};")
-        s.emit(f"{name} = {after};")
-    for variable in [name, lost][: 1 + is_compensated]:
-        s.emit(f"let mut {variable} = 0{term.type.rust};")
-    s.lines += lines
-    if is_compensated:
-        s.emit(f"if {lost} != 0.0 && {lost}.is_finite() {{ {name} += {lost}; }}")
-    return Value(name, term.type)
-
-
-def quantified(s: Scope, node: ast.expr, test: Callable[[Value], Value], *, is_any: bool) -> Value:
-    """Translates `any` or `all`. A list comprehension runs to its end first, so it may fault later than a generator."""
-    result = s.let(str(not is_any).lower(), t.BOOL, mutable=True)
-    label = f"'{s.temporary()}"
-    with each(s, node, label) as element, s.block(f"if {'!' * (not is_any)}{test(element).atom}"):
-        s.emit(f"{result.code} = {str(is_any).lower()};")
-        if not isinstance(node, ast.ListComp):
-            s.emit(f"break {label};")
-    return result
-
-
-def extreme(s: Scope, op: str, node: ast.expr, key: Callable[[Value], Value] | None) -> Value:
-    """Returns the first least or greatest element, as an optional value."""
-    best, rank = s.temporary(), s.temporary()
-    elements = source(s, node) if key and isinstance(node, ast.ListComp) else None
-    with s.aside() as lines, contextlib.ExitStack() as opened:
-        element = opened.enter_context(looping(s, elements))[1] if elements else opened.enter_context(each(s, node))
-        if not key:
-            element = present(s, element)
-        if t.NONE in element.type.members or any(part.is_container for part in element.type.walk()):
-            raise Unsupported(f"cannot choose among `{element.type}`: choose an index instead")
-        element = s.hold(convert(s, element, storable(widened(element.type))))
-        measure = present(s, key(element)) if key else element
-        measure = s.hold(convert(s, measure, storable(widened(measure.type))))
-        is_better = compare.order(s, op, measure, Value(rank, measure.type))
-        with s.block(f"if {best}.is_none() || {is_better.atom}"):
-            s.emit(f"{best} = Some({element.code});")
-            s.emit(f"{rank} = {measure.code};")
-    s.emit(f"let mut {best}: Option<{element.type.rust}> = None;")
-    s.emit(f"let mut {rank}: {measure.type.rust} = {filler(s, measure.type)};")
-    s.lines += lines
-    return Value(best, t.Option(element.type))
-
-
-def search(s: Scope, container: Value, wanted: Value, *, counts: bool) -> Value:
-    """Returns how many items equal a value, or else the position of the first or -1."""
-    wanted, result = s.hold(wanted), s.let("0" if counts else "-1", t.INT, mutable=True)
-    with looping(s, _of_container(s, container)) as (at, item):
-        with s.block(f"if {compare.equal(s, item, wanted, is_item=True).atom}"):
-            s.emit(f"{result.code} += 1;" if counts else f"{result.code} = {at}; break;")
-    return result

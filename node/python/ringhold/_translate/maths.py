@@ -2,26 +2,29 @@
 
 from __future__ import annotations
 
+import builtins
+import contextlib
 import math
 from collections.abc import Callable
+from dataclasses import replace
 from functools import partial
 
 from .._schema import types as t
 from .._schema.source import Unsupported
 from . import numbers, times
-from .code import Code, Value
+from .code import UNKNOWN, Code, Value
 from .numbers import DOMAIN, RANGE
-from .values import constant, make_tuple, number, present, real, truth
+from .values import by_case, constant, integer, make_tuple, may_be_integer, number, present, real, truth
 
 
 def _plain(method: str, c: Code, x: Value, result: t.Type = t.FLOAT) -> Value:
-    return c.pure(f"{real(c, x).atom}.{method}()", result)
+    return replace(c.pure(f"{real(c, x).atom}.{method}()", result), is_float=True)
 
 
 def _guarded(method: str, invalid: str, c: Code, x: Value) -> Value:
     """Faults if `invalid`, which follows the argument, is true. It never is for NaN."""
     x = c.hold(real(c, x))
-    c.check(f"!({x.atom}{invalid})", DOMAIN)
+    c.require(f"!({x.atom}{invalid})", DOMAIN)
     return _plain(method, c, x)
 
 
@@ -31,12 +34,34 @@ def _rounded(form: str, c: Code, x: Value) -> Value:
 
 
 def _round(c: Code, x: Value, digits: Value | None = None) -> Value:
-    if digits:
-        raise Unsupported(
-            "`round` with digits is not supported: round in the client, or write `round(x * 100) / 100`, "
-            "which can differ near a half"
-        )
-    return _rounded("py_round({})", c, x)
+    if digits is None or digits.type == t.NONE:
+        return _rounded("py_round({})", c, x)
+    x, digits = number(c, x), integer(c, digits)
+    if x.type == t.INT:
+        return c.library("round_integer", x, digits)
+    cause = "OverflowError: the number cannot be rounded exactly to these digits"
+    return replace(c.unwrap(f"py_round_to({x.code}, {digits.code})", t.FLOAT, cause), is_float=x.is_float)
+
+
+def _parsing(name: str, convert: Callable[[Code, Value], Value], c: Code, x: Value) -> Value:
+    """Translates `int` or `float`."""
+
+    def of_member(member: Value) -> Value:
+        if not isinstance(member.type, t.Text):
+            return convert(c, member)
+        if member.constant is not UNKNOWN:
+            with contextlib.suppress(ValueError):
+                return constant(c, getattr(builtins, name)(member.constant))
+        return c.library(f"parse_{name}", member)
+
+    return by_case(c, x, of_member)
+
+
+def _signed(c: Code, x: Value) -> Value:
+    """Returns an argument whose sign matters even if it is zero."""
+    if (x := number(c, x)).type == t.FLOAT and may_be_integer(c, x):
+        raise Unsupported("this number may be an `int`, whose zero has no sign: use only floats in this class")
+    return real(c, x)
 
 
 def _abs(c: Code, x: Value) -> Value:
@@ -67,7 +92,7 @@ def _pow(c: Code, base: Value, exponent: Value) -> Value:
 
 
 def _atan2(c: Code, y: Value, x: Value) -> Value:
-    return c.pure(f"{real(c, y).atom}.atan2({real(c, x).code})", t.FLOAT)
+    return c.pure(f"{_signed(c, y).atom}.atan2({_signed(c, x).code})", t.FLOAT)
 
 
 def _fmod(c: Code, x: Value, y: Value) -> Value:
@@ -78,7 +103,7 @@ def _fmod(c: Code, x: Value, y: Value) -> Value:
 
 
 def _copysign(c: Code, size: Value, sign: Value) -> Value:
-    size, sign = real(c, size), c.hold(real(c, sign))
+    size, sign = real(c, size), c.hold(_signed(c, sign))
     c.check(f"!{sign.atom}.is_nan()", "ValueError: the sign of a NaN differs between devices")
     return c.pure(f"py_copysign({size.code}, {sign.code})", t.FLOAT)
 
@@ -91,8 +116,10 @@ FUNCTIONS: dict[object, Callable[..., Value]] = {
     abs: _abs,
     bool: truth,
     divmod: _divmod,
-    float: real,
-    int: partial(_rounded, "{}.trunc()"),
+    float: partial(_parsing, "float", real),
+    int: partial(_parsing, "int", partial(_rounded, "{}.trunc()")),
+    ord: lambda c, text: c.library("ordinal", present(c, text)),
+    math.gcd: lambda c, a, b: c.library("gcd", integer(c, a), integer(c, b)),
     round: _round,
     math.atan: partial(_plain, "atan"),
     math.atan2: _atan2,

@@ -5,15 +5,14 @@ from __future__ import annotations
 import contextlib
 import operator
 from collections.abc import Callable
+from dataclasses import replace
 from typing import Any
 
 from .._schema import types as t
 from .._schema.source import Unsupported
 from .code import UNKNOWN, Code, Value
-from .values import OVERFLOW, constant, convert, number, real
+from .values import EXACT_MAX, INEXACT, OVERFLOW, constant, convert, exactly_real, may_be_integer, number, real
 
-# Floats hold all integers up to this one.
-EXACT_MAX = 2**53
 BY_ZERO = "ZeroDivisionError: division by zero"
 DOMAIN = "ValueError: math domain error"
 RANGE = "OverflowError: math range error"
@@ -36,46 +35,6 @@ _FOLDED: dict[str, Callable[[Any, Any], Any]] = {
 _FOLDED_EXPONENT_MAX = 1024
 _STRICT = {"+": "strict_add", "-": "strict_sub", "*": "strict_mul"}
 
-# None of these can fault, because a fault would have no line of Python.
-HELPERS = {
-    "py_floor_div": """
-pub fn py_floor_div(a: f64, b: f64) -> f64 {
-    let rest = a % b;
-    let exact = (a - rest) / b;
-    let quotient = if rest != 0.0 && (b < 0.0) != (rest < 0.0) { exact - 1.0 } else { exact };
-    if quotient == 0.0 {
-        return py_copysign(0.0, a / b);
-    }
-    let floor = quotient.floor();
-    if quotient - floor > 0.5 { floor + 1.0 } else { floor }
-}""",
-    "py_mod": """
-pub fn py_mod(a: f64, b: f64) -> f64 {
-    let rest = a % b;
-    if rest == 0.0 { py_copysign(0.0, b) } else if (b < 0.0) != (rest < 0.0) { rest + b } else { rest }
-}""",
-    "py_copysign": """
-pub fn py_copysign(size: f64, sign: f64) -> f64 {
-    if sign.to_bits() >> 63 == 1 { -size.abs() } else { size.abs() }
-}""",
-    "py_round": """
-pub fn py_round(x: f64) -> f64 {
-    let away = x.round();
-    if (x - away).abs() == 0.5 { 2.0 * (x / 2.0).round() } else { away }
-}""",
-    "py_pow": """
-pub fn py_pow(base: i64, exponent: i64) -> Option<i64> {
-    let mut power = 1i64;
-    for bit in (0..64 - exponent.leading_zeros()).rev() {
-        power = power.checked_mul(power)?;
-        if (exponent >> bit) & 1 == 1 {
-            power = power.checked_mul(base)?;
-        }
-    }
-    Some(power)
-}""",
-}
-
 
 def folded(c: Code, op: str, left: Value, right: Value) -> Value | None:
     """Lets Python compute an operation on constants. If it raises, the handler is left to fault."""
@@ -92,18 +51,36 @@ def binary(c: Code, op: str, left: Value, right: Value) -> Value:
         return c.pure(f"{convert(c, left, t.BOOL).atom} {op} {convert(c, right, t.BOOL).atom}", t.BOOL)
     a, b = number(c, left), number(c, right)
     is_fraction = op == "**" and b.constant is not UNKNOWN and b.constant < 0
+    if t.FLOAT in (a.type, b.type) and may_be_integer(c, a) and may_be_integer(c, b) and not is_fraction:
+        return _of_either(c, op, c.hold(a), c.hold(b))
     if t.FLOAT in (a.type, b.type) or is_fraction:
-        return _of_floats(c, op, real(c, a), real(c, b))
+        return replace(_of_floats(c, op, real(c, a), real(c, b)), is_float=True)
     if op == "/":
-        return _of_floats(c, op, exactly_real(c, a), exactly_real(c, b))
+        return replace(_of_floats(c, op, exactly_real(c, a), exactly_real(c, b)), is_float=True)
     return _of_integers(c, op, a, b)
+
+
+def _of_either(c: Code, op: str, a: Value, b: Value) -> Value:
+    """Computes with floats that may be integers in CPython, and faults where the results could differ."""
+    result = c.hold(_of_floats(c, op, real(c, a), real(c, b)))
+    floats = [each.atom for each in (a, b) if each.type == t.FLOAT]
+    are_whole = " && ".join(f"{x} == {x}.trunc() && {x}.abs() <= {float(EXACT_MAX)}" for x in floats)
+    integers = [each for each in (a, b) if each.type == t.INT]
+    are_exact = [f"{each.atom}.unsigned_abs() <= {EXACT_MAX}" for each in integers]
+    c.check(f"!({are_whole}) || ({' && '.join([f'{result.atom}.abs() < {float(EXACT_MAX)}', *are_exact])})", INEXACT)
+    if op == "**":
+        is_whole = f"{are_whole} && {real(c, b).atom} >= 0.0"
+        result = c.let(f"if {is_whole} {{ {result.atom}.round() }} else {{ {result.code} }}", t.FLOAT)
+    return replace(result, is_float=op == "/")
 
 
 def negative(c: Code, value: Value) -> Value:
     if type(value.constant) in (int, float):
         return constant(c, -value.constant)
     value = number(c, value)
-    return c.pure(f"-{value.atom}", t.FLOAT) if value.type == t.FLOAT else strict(c, "-", constant(c, 0), value)
+    if value.type != t.FLOAT:
+        return strict(c, "-", constant(c, 0), value)
+    return replace(c.pure(f"-{value.atom}", t.FLOAT), is_float=value.is_float)
 
 
 def absolute(c: Code, value: Value) -> Value:
@@ -116,14 +93,6 @@ def absolute(c: Code, value: Value) -> Value:
 def strict(c: Code, op: str, a: Value, b: Value) -> Value:
     c.may_fault(OVERFLOW)
     return c.let(f"{a.atom}.{_STRICT[op]}({b.code})", t.INT)
-
-
-def exactly_real(c: Code, value: Value) -> Value:
-    """Converts an operand that Python would not round."""
-    if value.type == t.INT and (value.constant is UNKNOWN or float(value.constant) != value.constant):
-        value = c.hold(value)
-        c.check(f"{value.atom}.unsigned_abs() <= {EXACT_MAX}", "OverflowError: the integer is beyond 2**53")
-    return real(c, value)
 
 
 def whole(c: Code, rounded: str) -> Value:
@@ -151,14 +120,15 @@ def _divides(c: Code, divisor: Value) -> bool:
     """Records and returns whether a division can fault."""
     if may_be_zero := divisor.constant is UNKNOWN or divisor.constant == 0:
         c.may_fault(BY_ZERO, "fault_division_by_zero")
+        if c.catcher(ZeroDivisionError):
+            c.require(f"{divisor.atom} != {'0.0' if divisor.type == t.FLOAT else 0}", BY_ZERO)
     return may_be_zero
 
 
 def _of_floats(c: Code, op: str, a: Value, b: Value) -> Value:
     if op == "**":
         return float_power(c, a, b)
-    if op in ("/", "//", "%") and _divides(c, b):
-        b = c.hold(b)
+    if op in ("/", "//", "%") and _divides(c, b := c.hold(b)):
         # Only the division of integers faults in Rust.
         c.emit(f"if {b.atom} == 0.0 {{ let _ = 1 / ({b.atom} as i64); }}")
     if op in ("//", "%"):

@@ -12,7 +12,7 @@ from . import compare
 from .code import UNKNOWN, Mismatch, Value
 from .expressions import lazily
 from .scope import Scope, stored_names
-from .values import Arm, by_case, choose, constant, items_of, truth
+from .values import MIXED, Arm, by_case, choose, constant, items_of, may_be_integer, truth
 
 # The positional pattern of these classes matches the whole value.
 _WHOLE = (bool, float, int, str, tuple)
@@ -56,12 +56,16 @@ def _parts(s: Scope, pattern: ast.pattern, member: Value) -> Parts | None:
     if isinstance(pattern, ast.MatchSequence):
         if any(isinstance(each, ast.MatchStar) for each in pattern.patterns):
             raise Unsupported("`*` is not supported in a pattern: write `_` for each item")
+        if isinstance(of, t.List | t.Vector | t.Deque):
+            raise Unsupported("a pattern cannot match a list: test its `len`")
         if not isinstance(of, t.Tuple) or len(of.items) != len(pattern.patterns):
             return None
         return list(zip(pattern.patterns, items_of(s, s.hold(member)), strict=True))
     assert isinstance(pattern, ast.MatchClass)
     if not isinstance(cls := s.static(pattern.cls), type) or getattr(cls, "_is_protocol", False):
         raise Unsupported("a pattern needs the class of a record, an enum or a number: name one")
+    if of == t.FLOAT and cls in (int, float) and may_be_integer(s, member):
+        raise Unsupported(MIXED)
     if not issubclass(of.python, cls):
         return None
     if cls in _WHOLE and len(pattern.patterns) < 2 and not pattern.kwd_attrs:

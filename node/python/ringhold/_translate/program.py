@@ -5,21 +5,22 @@ from __future__ import annotations
 import inspect
 import os
 import re
-from collections.abc import Collection, Iterable, Mapping
+from collections.abc import Collection, Hashable, Iterable, Mapping
 from dataclasses import dataclass
 from types import FunctionType
-from typing import TypeVar
+from typing import TypeGuard, TypeVar
 
+from .._schema import capacities
 from .._schema import types as t
 from .._schema.classes import Message, describe, read_signature, type_name
-from .._schema.source import Location, Unsupported, blamed, blamed_on, location_of
+from .._schema.source import Location, Problems, Unsupported, blamed, blamed_on, location_of
 from ..errors import SourceError
-from . import declarations, effects, layouts_file, numbers, required, sequences, statements
+from . import declarations, effects, functions, helpers, layouts_file, numbers, required, sequences
 from .code import NOTHING, Code, Names, Site, Value, plain
 from .edits import Edits
+from .functions import Function
 from .layouts_file import Layout
-from .statements import Function
-from .values import OVERFLOW, literal
+from .values import OVERFLOW, constant, convert, literal
 
 _T = TypeVar("_T", bound=t.Type)
 
@@ -28,6 +29,7 @@ _TAKEN_MODULES = t.KEYWORDS | t.UNUSABLE | {_SHARED, "ringhold", "std", "core", 
 HEADER = "// Translated from Python by `ringhold translate`. Edit the Python, and translate it again."
 _LINTS = "#[allow(warnings, clippy::all)]"
 _QUOTED_MAX = 100
+_PASSES_MAX = 100
 SOURCE_BYTES_MAX = 256 << 10
 # The exceptions for the faults that have no text in the source.
 _CAUSES = [
@@ -52,6 +54,8 @@ class Translation:
     """The drops and renames that a deploy needs beside the given ones."""
     events: dict[type, dict[str, t.Record]]
     """The records that each class emits, by label."""
+    clock_readers: dict[type, list[FunctionType]]
+    """The functions of each class that call `time.time` or its relatives."""
 
 
 @dataclass(frozen=True)
@@ -106,6 +110,7 @@ def translate(
         program.add(classes)
         for cls in others:
             program.add([] if type_name(cls) in program.modules else [cls])
+        program.problems.check()
         return program.finish(running or {}, imported or {}, edits or Edits())
     except SourceError as error:
         # The frames of the translator would only hide the user's line.
@@ -119,12 +124,13 @@ def translate(
 class _Program:
     def __init__(self) -> None:
         self.modules: dict[str, Module] = {}
+        self.problems = Problems()
         self._types: dict[str, t.Type] = {}
 
     def add(self, classes: Iterable[type]) -> None:
         for cls in classes:
             self.module(cls)
-        while waiting := [module for module in self.modules.values() if not module.functions]:
+        while waiting := [module for module in self.modules.values() if not module.is_translated]:
             waiting[0].translate()
 
     def module(self, cls: type) -> Module:
@@ -138,6 +144,9 @@ class _Program:
 
     def declare(self, of: t.Type) -> None:
         for part in of.walk():
+            if isinstance(part, t.Dict | t.Set):
+                # This refuses the keys that a `Map` cannot have.
+                _ = part.rust
             if isinstance(part, t.Named | t.Union) and self._types.setdefault(part.rust, part) != part:
                 raise Unsupported(
                     f"two different types are named `{part}`: rename one, or run the cells that use it again"
@@ -153,11 +162,7 @@ class _Program:
             implied.add_implied(edits, module, running.get(name, ()))
         actors = [line for module in modules for line in module.lines(imported.get(module.actor.name, []))]
         shared = [line for name in sorted(self._types) for line in declarations.value_type(self._types[name])]
-        code = "\n".join(text for text, _ in actors)
-        for name, helper in numbers.HELPERS.items():
-            if f"{name}(" in code:
-                code += helper
-                shared += [line.strip() for line in helper.strip().splitlines()]
+        shared += helpers.lines("\n".join(text for text, _ in actors))
         marks = [f"//@ required {each.actor.name}.{path}" for each in modules for path in required.paths(each)]
         head = [HEADER, *_CAUSES, *marks, "", "#[ringhold::shared]", _LINTS, f"pub mod {_SHARED} {{", *shared, "}"]
         lines = [*((text, None) for text in head), *actors]
@@ -168,36 +173,100 @@ class _Program:
         sites = {each.cls: list(each.sites) for each in modules}
         events = {each.cls: each.events for each in modules}
         defers = any(function and function.defers for each in modules for function in each.functions.values())
-        return Translation(text, [origin for _, origin in lines], sites, defers, implied, events)
+        clock_readers = {each.cls: list(each.clock_readers) for each in modules}
+        return Translation(text, [origin for _, origin in lines], sites, defers, implied, events, clock_readers)
 
 
 class Module:
     """The translation of one class."""
 
     def __init__(self, program: _Program, cls: type) -> None:
-        self.cls, self.actor = cls, describe(cls)
+        self.cls, self.actor = cls, describe(cls, program.problems)
         is_taken = self.actor.name in _TAKEN_MODULES or re.fullmatch(r"[iuf]\d+", self.actor.name)
         self.name = f"{self.actor.name}_actor" if is_taken else self.actor.name
+        sizes = [part.size for _, of in self.actor.state for part in of.walk() if _is_growing(part)]
+        self.capacity = max([capacities.ENTRIES, *sizes])
+        """The default size of a collection in a variable."""
+        self.learned: dict[Hashable, t.Type] = {}
+        """What a pass has found out too late: the types of variables, and which dataclasses are changed."""
+        self.is_translated = False
+        self._program = program
+        self._receivers: set[str] = set()
+        self._variants = {each.variant: Variant(each, "", None) for each in self.actor.messages.values()}
+        self._begin_pass()
+
+    def _begin_pass(self) -> None:
         self.replies = dict(self.actor.replies)
         """The variants of `Reply`, sorted by label: the results of the methods, and the events."""
         self.events: dict[str, t.Record] = {}
         self.sites: dict[Site, None] = {}
         self.functions: dict[tuple[FunctionType, t.Type | bool], Function | None] = {}
         """`None` marks a function that is being translated."""
-        self._program = program
+        self.called: set[str] = set()
+        """The Rust functions that are used."""
+        self.clock_readers: dict[FunctionType, None] = {}
+        self.problems = Problems()
+        self.is_complete = True
+        """Whether the pass has left out no statement."""
         self._names = Names()
-        self._receivers: set[str] = set()
         self._constants: dict[str, str] = {}
-        self._variants = {each.variant: Variant(each, "", None) for each in self.actor.messages.values()}
+        self._defaults: list[str] = []
 
     def translate(self) -> None:
-        with blamed_on(self.cls):
-            for _, of in self.actor.state:
+        """Translates the class again and again, until a pass learns nothing new."""
+        self.is_translated = True
+        for _ in range(_PASSES_MAX):
+            before = dict(self.learned)
+            self._begin_pass()
+            self._pass()
+            if self.learned == before:
+                break
+        for error in self.problems.errors.values():
+            self._program.problems.add(error)
+        if not (self.is_complete and self.learned == before) and not self._program.problems.errors:
+            with self._program.problems.noting(), blamed_on(self.cls):
+                raise Unsupported("cannot infer the types of all variables: annotate those that hold collections")
+
+    def _pass(self) -> None:
+        for name, of in self.actor.state:
+            with self.problems.noting(), blamed_on(self.cls, name):
                 self.declare(of)
+                if name in self.actor.defaults:
+                    self._defaults += self._default(name, of)
         for message in self.actor.messages.values():
-            self.function(message.signature.function, True, None)
+            with self.problems.noting():
+                self.called.add(self.function(message.signature.function, True, None).name)
+
+    def _default(self, name: str, of: t.Type) -> list[str]:
+        """Returns the statements that give an attribute its default, unless it has a value."""
+        c, field = Code(self, Location("", 0), name), f"state.{t.identifier(name)}"
+        default = self.actor.defaults[name]
+        if isinstance(of, t.Container) and isinstance(default, Collection) and len(default) > of.size:
+            raise Unsupported(of.overflow.partition(": ")[2])
+        sites = dict(self.sites)
+        with c.block(f"if {field}.is_none()"):
+            c.emit(f"{field} = Some({convert(c, constant(c, default, f'the default of `{name}`'), of).code});")
+        self.sites = sites
+        return [line.text for line in c.lines]
+
+    def learn(self, key: Hashable, of: t.Type) -> None:
+        self.learned[key] = of
+
+    def is_changed(self, of: t.Type) -> bool:
+        """Returns whether this is a dataclass to whose fields the class assigns."""
+        return isinstance(of, t.Record) and of.cls in self.learned
+
+    @property
+    def mixes_numbers(self) -> bool:
+        """Whether the class keeps an `int` as a `float` anywhere."""
+        return float in self.learned
+
+    def mix_numbers(self) -> None:
+        self.learn(float, t.FLOAT)
 
     def declare(self, of: _T) -> _T:
+        if any(isinstance(part, t.Simple) and part.takes_integers for part in of.walk()):
+            self.mix_numbers()
         self._program.declare(of)
         return of
 
@@ -242,13 +311,18 @@ class Module:
     def function(self, function: FunctionType, is_method: bool, receiver: t.Type | None) -> Function:
         key = (function, receiver or is_method)
         if key not in self.functions:
+            owner = self.cls if is_method else receiver.python if receiver else None
+            signature = read_signature(function, owner, self.actor.key)
             self.functions[key] = None
-            signature = read_signature(function, self.cls if is_method else receiver.python if receiver else None)
-            with blamed(location_of(function)):
-                for of in (*dict(signature.parameters).values(), signature.result):
-                    self.declare(of)
-                name = self._names.new(f"run_{plain(function.__name__) or 'helper'}")
-                self.functions[key] = statements.translate(self, name, signature, is_method, receiver)
+            try:
+                with blamed(location_of(function)):
+                    for of in (*dict(signature.parameters).values(), signature.result):
+                        self.declare(of)
+                    name = self._names.new(f"run_{plain(function.__name__) or 'helper'}")
+                    self.functions[key] = functions.translate(self, name, signature, is_method, receiver)
+            finally:
+                if not self.functions[key]:
+                    del self.functions[key]
         if not (found := self.functions[key]):
             raise Unsupported(f"`{function.__name__}` calls itself: write a loop, or send a message")
         return found
@@ -261,16 +335,18 @@ class Module:
         head += [f"pub mod {self.name} {{", f"use super::{_SHARED}::*;"]
         head += [f"use super::{name};" for name in sorted(self._receivers)]
         head += [f"const {name}: {value};" for value, name in self._constants.items()]
-        head += ["", *declarations.struct("State", actor.state), "", "pub enum Message {"]
+        head += ["", *declarations.struct("State", actor.stored), "", "pub enum Message {"]
         for each in variants:
             head += [] if each.timer or each.asked else _about(each.message.signature.function)
             head.append(declarations.variant(each.name, each.fields))
         head += ["}", "", *declarations.enum("Reply", self.replies.values()), ""]
-        head += ["pub fn handle(state: &mut State, message: Message, ctx: &mut Context) {", "match message {"]
+        head += ["pub fn handle(state: &mut State, message: Message, ctx: &mut Context) {", *self._defaults]
+        head.append("match message {")
         head += [*(line for each in variants for line in self._arm(each)), "}", "}"]
-        functions = [line for function in self.functions.values() if function for line in _marked(function)]
+        used = [each for each in self.functions.values() if each and each.name in self.called]
+        bodies = [line for function in used for line in _marked(function)]
         tail = [*former_versions, "}"]
-        return [*((text, self.cls) for text in head), *functions, *((text, self.cls) for text in tail)]
+        return [*((text, self.cls) for text in head), *bodies, *((text, self.cls) for text in tail)]
 
     def _arm(self, variant: Variant) -> list[str]:
         """Calls the method of a message, and replies with its result."""
@@ -292,6 +368,10 @@ class Module:
         return [line.text for line in c.lines]
 
 
+def _is_growing(of: t.Type) -> TypeGuard[t.Container]:
+    return isinstance(of, t.Container) and not isinstance(of, t.List)
+
+
 def _printable(text: str) -> str:
     return re.sub(r"[^ -~]", "?", text[:_QUOTED_MAX])
 
@@ -305,12 +385,11 @@ def _marked(function: Function) -> list[tuple[str, Origin]]:
     """Adds the comments by which a node reports the lines of Python."""
     lines: list[tuple[str, Origin]] = [("", None)]
     marked = None
-    for text, origin in function.lines:
-        location = Location(function.file, origin)
+    for text, location in function.lines:
         if location != marked and text != "}" and not text.startswith("else"):
             marked = location
-            quote = f"{_printable(os.path.basename(function.file))}: {_printable(location.text)}"
-            lines.append((f"//@ line {origin} of {quote}", location))
+            quote = f"{_printable(os.path.basename(location.file))}: {_printable(location.text)}"
+            lines.append((f"//@ line {location.line} of {quote}", location))
         lines.append((text, location))
     return lines
 

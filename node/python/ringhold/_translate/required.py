@@ -6,6 +6,7 @@ import inspect
 from collections.abc import Iterator
 from typing import TYPE_CHECKING
 
+from .._schema import hints
 from .._schema import types as t
 from .._schema.source import Unsupported
 
@@ -36,18 +37,19 @@ def _may_be_zero(of: t.Type, parameter: inspect.Parameter | None) -> bool:
         zero = (of.item if isinstance(of, t.List) and not has_default else of).zero()
     except Unsupported:
         return False
-    return not (has_default and parameter and parameter.default != zero)
+    default = parameter.default if parameter and has_default else zero
+    return bool((default.factory() if isinstance(default, hints.Made) else default) == zero)
 
 
 def _within(of: t.Type, path: str) -> Iterator[str]:
     match of:
         case t.Record():
-            yield from _among(of.fields, inspect.signature(of.cls), path)
+            yield from _among(of.fields, hints.constructor(of.cls), path)
         case t.Tuple(items):
             yield from _among(tuple((str(at), item) for at, item in enumerate(items)), None, path)
         case t.Union():
             for member in of.members:
-                defaults = inspect.signature(member.cls) if isinstance(member, t.Record) else None
+                defaults = hints.constructor(member.cls) if isinstance(member, t.Record) else None
                 yield from _among(t.variant_fields(member), defaults, f"{path}.{member.label}")
         case t.Container(inner) | t.Option(inner):
             yield from _within(inner, path)

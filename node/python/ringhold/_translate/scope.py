@@ -4,16 +4,21 @@ from __future__ import annotations
 
 import ast
 import contextlib
-from collections.abc import Iterator, Sequence
-from dataclasses import replace
+from collections.abc import Hashable, Iterator, Mapping, Sequence
+from dataclasses import dataclass, field, replace
 from functools import partial
+from types import FunctionType
 from typing import TYPE_CHECKING, Any
 
 from .._schema import types as t
 from .._schema.classes import Signature, visible_names
-from .._schema.source import Location, Unsupported, blamed, location_of
-from .code import UNKNOWN, Code, Value, Write
-from .values import convert, items_of, owned, present, storable, widened
+from .._schema.source import Consequence, Location, Unsupported, blamed, location_of
+from .._schema.trees import tree_of
+from . import objects, sequences
+from .code import UNKNOWN, Code, Target, Value, at_place
+from .inference import grown
+from .places import Kind, Place, Root
+from .values import constant, items_of, present, storable, variable_type
 
 if TYPE_CHECKING:
     from .program import Module
@@ -23,30 +28,59 @@ def stored_names(node: ast.AST) -> Iterator[str]:
     if isinstance(node, ast.Name) and isinstance(node.ctx, ast.Store):
         yield node.id
     elif not isinstance(node, ast.comprehension):
-        if isinstance(node, ast.MatchAs) and node.name:
+        if isinstance(node, ast.MatchAs | ast.ExceptHandler) and node.name:
             yield node.name
         for child in ast.iter_child_nodes(node):
             yield from stored_names(child)
 
 
-def _text_bytes(of: t.Type) -> int:
-    return sum(part.size for part in of.walk() if isinstance(part, t.Text))
+@dataclass
+class Result:
+    """Where the `return` of an inlined call goes."""
+
+    target: Target
+    variable: Root | None
+    """`None` if no `return` has a value."""
+    declared: t.Type | None
+    is_typed: bool = False
+
+
+@dataclass
+class Frame:
+    """A Python function that is being translated: the outermost one, or one that is inlined into it."""
+
+    function: FunctionType
+    key: Hashable
+    """Identifies the call from one pass to the next."""
+    self_name: str | None = None
+    """The name of the actor, in its methods."""
+    result: Result | None = None
+    is_library: bool = False
+    variables: dict[str, Root | Value] = field(default_factory=dict)
+    """A `Value` is a name that is never assigned, and so needs no copy."""
+    doubtful: set[str] = field(default_factory=set)
+    """The names that a statement with an error would have assigned."""
+    loops: list[tuple[Target, Target]] = field(default_factory=list)
+    """The targets of `break` and `continue`."""
+
+    def __post_init__(self) -> None:
+        self.tree = tree_of(self.function)
+        self.outer: Mapping[str, Any] = visible_names(self.function)
+        self.locals = set(stored_names(self.tree))
 
 
 class Scope(Code):
-    def __init__(self, module: Module, signature: Signature, tree: ast.FunctionDef) -> None:
-        super().__init__(module, location_of(signature.function), tree.name)
+    def __init__(self, module: Module, signature: Signature) -> None:
+        super().__init__(module, location_of(signature.function), signature.function.__name__)
         self.signature = signature
-        self.outer = visible_names(signature.function)
-        self.self_name: str | None = None
-        """The name of the actor, in its methods."""
-        self.variables: dict[str, Value] = {}
-        self.assigned: set[str] = set()
-        """The variables that have a value on every path to the current statement."""
-        self.declarations: list[str] = []
-        self._locals = set(stored_names(tree))
-        self.never_narrowed: set[str] = set()
-        """The Rust names of the parameters and unannotated variables, whose sizes of text a user may overlook."""
+        self.frames = [Frame(signature.function, signature.function)]
+        self.position: tuple[int | None, ...] = ()
+        """Identifies the current node within its function."""
+        self.clock_reads = 0
+
+    @property
+    def frame(self) -> Frame:
+        return self.frames[-1]
 
     def expr(self, node: ast.expr, want: t.Type | None = None) -> Value:
         """Translates an expression. `want` guides literals and branches, and the caller converts the result."""
@@ -56,15 +90,34 @@ class Scope(Code):
         """Translates an expression of which only the truth matters."""
         raise NotImplementedError
 
+    def inline(self, function: FunctionType, arguments: dict[str, Value], *, is_method: bool = False) -> Value:
+        """Translates the body of a function in place of its call."""
+        raise NotImplementedError
+
+    def capture(self, variable: Root, value: Value) -> None:
+        objects.assign(self, variable, value)
+
+    def release(self, variables: list[Root]) -> None:
+        objects.release(self, variables)
+
+    def take_parameter(self, parameter: Root, *, is_changed: bool) -> None:
+        self.is_self_contained = False
+        if is_changed:
+            self.module.learn((self.frames[0].key, "changes", parameter.code.strip("(*)")), parameter.type)
+            raise Consequence
+
     @contextlib.contextmanager
-    def at(self, node: ast.expr | ast.stmt | ast.pattern) -> Iterator[None]:
-        """Attributes errors and faults to the line of a node."""
-        around, self.line = self.line, node.lineno
+    def at(self, node: ast.expr | ast.stmt | ast.pattern | ast.excepthandler) -> Iterator[None]:
+        """Attributes errors and faults to the line of a node. Those of the library belong to its caller."""
+        around = self.location, self.position
+        if not self.frame.is_library:
+            self.location = Location(self.frame.function.__code__.co_filename, node.lineno)
+        self.position = node.lineno, node.col_offset, node.end_lineno, node.end_col_offset
         try:
-            with blamed(Location(self.file, node.lineno)):
+            with blamed(self.location):
                 yield
         finally:
-            self.line = around
+            self.location, self.position = around
 
     def operands(self, nodes: Sequence[ast.expr], wants: Sequence[t.Type | None] = ()) -> list[Value]:
         """Translates expressions from left to right."""
@@ -75,96 +128,149 @@ class Scope(Code):
         return values
 
     def is_self(self, node: ast.expr) -> bool:
-        return isinstance(node, ast.Name) and node.id == self.self_name and node.id not in self.variables
+        return isinstance(node, ast.Name) and node.id == self.frame.self_name and node.id not in self.frame.variables
+
+    def attribute(self, name: str) -> Value | None:
+        """Returns an attribute of the actor."""
+        actor = self.module.actor
+        if name in actor.invalid:
+            raise Consequence
+        if not (of := dict(actor.state).get(name)):
+            return None
+        code = f"state.{t.identifier(name)}"
+        root = self.roots.setdefault(code, Root(f"`self.{name}`", code, dict(actor.stored)[name], Kind.ATTRIBUTE))
+        value = at_place(Place(root), of)
+        return value if self.is_object(of) else replace(value, place=None)
 
     def static(self, node: ast.expr) -> Any:
         """Returns the object that a global name or one of its attributes stands for, or else `UNKNOWN`."""
+        frame = self.frame
         match node:
-            case ast.Name(id=name) if name not in (*self._locals, *self.variables, self.self_name):
-                if name not in self.outer and self.self_name and name in dict(self.module.actor.state):
-                    raise Unsupported(f"`{name}` is an attribute: write `{self.self_name}.{name}`")
-                if name not in self.outer:
+            case ast.Name(id=name) if name not in (*frame.locals, *frame.variables, frame.self_name):
+                if name not in frame.outer and frame.self_name and name in dict(self.module.actor.state):
+                    raise Unsupported(f"`{name}` is an attribute: write `{frame.self_name}.{name}`")
+                if name not in frame.outer:
                     raise Unsupported(f"`{name}` is not defined: define or import it before the cluster starts")
-                return self.outer[name]
+                return frame.outer[name]
             case ast.Attribute(value=base, attr=name) if (found := self.static(base)) is not UNKNOWN:
                 if not hasattr(found, name):
                     raise Unsupported(f"`{ast.unparse(base)}` has no attribute `{name}`: check the spelling")
                 return getattr(found, name)
         return UNKNOWN
 
+    def is_assigned(self, name: str) -> bool:
+        found = self.frame.variables.get(name)
+        return isinstance(found, Value) or (found is not None and found.code in self.flow.assigned)
+
+    def mark_assigned(self, variable: Root) -> None:
+        self.flow = replace(self.flow, assigned=self.flow.assigned | {variable.code})
+
     def read(self, name: str) -> Value:
-        if name == self.self_name and name not in self.variables:
+        if name == self.frame.self_name and name not in self.frame.variables:
             raise Unsupported(f"`{name}` is no value in a handler: pass its attributes, or `{name}.key`")
         if name == "_":
             raise Unsupported("`_` cannot be read: give the variable a name")
-        if name not in self.assigned:
+        if not self.is_assigned(name):
+            if name in self.frame.doubtful:
+                raise Consequence
+            if any(isinstance(each, ast.ExceptHandler) and each.name == name for each in ast.walk(self.frame.tree)):
+                raise Unsupported("an exception is no value in a handler: write an `except` for each class")
             raise Unsupported(f"`{name}` may have no value here: assign it before the loop, the `if` or the `match`")
-        return self.variables[name]
+        found = self.frame.variables[name]
+        return found if isinstance(found, Value) else self.value_of(found)
 
-    def declare(self, name: str, of: t.Type) -> Value:
-        if name == self.self_name:
+    def value_of(self, variable: Root) -> Value:
+        objects.check_readable(self, variable)
+        return Value(variable.code, variable.type, place=Place(variable) if self.is_object(variable.type) else None)
+
+    def declare(self, name: str, of: t.Type, *, is_inferred: bool, where: Hashable = None) -> Root:
+        """Declares a variable. `where` tells apart the variables of loops that have the same name."""
+        if name == self.frame.self_name:
             raise Unsupported(f"cannot assign to `{name}`: choose another name")
-        variable = Value(self.name(name), storable(of), owner=name if of.is_container else None)
-        self.declarations.append(f"let mut {variable.code}: {of.rust};")
-        self.variables[name] = variable
+        key = (self.frame.key, name, where) if is_inferred else None
+        variable = self.variable(f"`{name}`", self.name(name), storable(self.inferred(key, of)))
+        variable.key = key
+        self.frame.variables[name] = variable
+        if where:
+            self.scoped[-1].append(variable)
+        elif self.frame.result:
+            # A variable of an inlined function lasts as long as its call, even if a nested block declares it.
+            self.scoped[self.frame.result.target.depth].append(variable)
         return variable
 
-    def assign(self, name: str, value: Value) -> None:
-        if not (variable := self.variables.get(name)):
-            self.never_narrowed.add((variable := self.declare(name, widened(value.type))).code)
-        if variable.code in self.never_narrowed and 0 < _text_bytes(variable.type) < _text_bytes(value.type):
-            raise Unsupported(f"`{name}` began as shorter text: begin a variable as `text: Annotated[str, 64] = …`")
-        if variable.owner and not self.owns(variable):
-            raise Unsupported(f"`{name}` refers to a container that belongs elsewhere: choose another name")
-        try:
-            code = convert(self, owned(value), variable.type).code
-        except Unsupported as error:
-            if variable.type.python is int and value.type == t.FLOAT:
-                raise Unsupported(f"`{name}` began as an `int`: begin it as a float, as in `{name} = 0.0`") from None
-            raise type(error)(f"cannot assign to `{name}`: {error}") from None
-        self.emit(f"{variable.code} = {code};")
-        self.writes.append(Write(name, True))
-        self.assigned.add(name)
+    def inferred(self, key: Hashable, of: t.Type) -> t.Type:
+        learned = self.module.learned.get(key)
+        return self.module.declare(grown(learned, of, self.module.capacity) if learned else of)
 
-    def owns(self, value: Value) -> bool:
-        """Returns whether this is a container in a variable of the function's own."""
-        return value.is_writable and value.code.isidentifier()
+    def assign(self, name: str, value: Value, where: Hashable = None) -> None:
+        if isinstance(variable := self.frame.variables.get(name), Value):
+            raise Unsupported(f"`{name}` refers to a container that belongs elsewhere: choose another name")
+        variable = variable or self.declare(name, variable_type(value.type), is_inferred=True, where=where)
+        self.put(variable, value)
+
+    def put(self, variable: Root, value: Value) -> None:
+        if variable.kind == Kind.BORROWED:
+            self.take_parameter(variable, is_changed=True)
+        self.mark_assigned(variable)
+        if variable.key and (of := grown(variable.type, value.type, self.module.capacity)) != variable.type:
+            self.module.learn(variable.key, of)
+            raise Consequence
+        try:
+            objects.assign(self, variable, value, is_named=True)
+        except Unsupported as error:
+            raise type(error)(f"cannot assign to {variable.name}: {error}") from None
 
     def unpack(self, value: Value, count: int) -> tuple[Value, ...]:
         value = present(self, value)
+        if isinstance(value.type, t.List | t.Vector | t.Deque):
+            whole = sequences.indexable(self, value)
+            size = sequences.length(self, whole).atom
+            self.require(f"{size} == {count}", f"ValueError: cannot unpack this number of values into {count} names")
+            items = (sequences.load(self, whole, constant(self, at).code) for at in range(count))
+            return tuple(self.hold(item, variables=True) for item in items)
         if not isinstance(value.type, t.Tuple) or len(value.type.items) != count:
             raise Unsupported(f"cannot unpack `{value.type}` into {count} names: unpack a tuple of that length")
         return items_of(self, self.hold(value, variables=True))
 
     @contextlib.contextmanager
-    def binding(self, target: ast.expr, value: Value, *, is_private: bool) -> Iterator[None]:
+    def binding(self, target: ast.expr, value: Value, *, is_private: bool, lasts: bool = False) -> Iterator[None]:
         """Assigns the variables of a loop for its body. Afterwards only those remain that had a value before.
 
-        The variables of a comprehension are private: they hide the function's.
+        The variables of a comprehension are private: they hide the function's. With `lasts`, all of them remain.
         """
-        names = set(stored_names(target))
-        fresh = names if is_private else names - self.assigned
-        hidden, assigned = {name: self.variables.pop(name, None) for name in fresh}, set(self.assigned)
-        self._bind(target, self.hold(value) if fresh != names else value)
-        yield
-        self.assigned = assigned
-        for name, variable in hidden.items():
-            self.variables.pop(name, None)
-            if variable:
-                self.variables[name] = variable
+        names, variables = set(stored_names(target)), self.frame.variables
+        fresh = {name for name in names if is_private or not (lasts or self.is_assigned(name))}
+        hidden = {name: variables.pop(name, None) for name in fresh}
+        try:
+            with self.scope():
+                self._bind(target, self.hold(value) if fresh != names else value, fresh)
+                yield
+        finally:
+            for name, variable in hidden.items():
+                variables.pop(name, None)
+                if variable:
+                    variables[name] = variable
 
-    def _bind(self, target: ast.expr, value: Value) -> None:
+    def _bind(self, target: ast.expr, value: Value, fresh: set[str]) -> None:
         match target:
             case ast.Name(id="_"):
                 pass
-            case ast.Name(id=name) if value.owner and name not in self.variables:
-                # The variable stands for a part of its container.
-                self.variables[name] = replace(value, code=f"({value.code})")
-                self.assigned.add(name)
+            case ast.Name(id=name) if name in fresh and is_row(value):
+                self.frame.variables[name] = value
             case ast.Name(id=name):
-                self.assign(name, value)
+                self.assign(name, value, self.position if name in fresh else None)
             case ast.Tuple(elts=targets) | ast.List(elts=targets):
-                for each, item in zip(targets, self.unpack(value, len(targets)), strict=True):
-                    self._bind(each, item)
+                is_pair = value.items is not None and len(value.items) == len(targets)
+                parts = value.items if value.items and is_pair else self.unpack(value, len(targets))
+                parts = tuple(each if each.place else self.hold(each, variables=True) for each in parts)
+                for each, item in zip(targets, parts, strict=True):
+                    self._bind(each, item, fresh)
             case _:
                 raise Unsupported("this target is not supported in a loop: write names")
+
+
+def is_row(value: Value) -> bool:
+    """Returns whether this is an item of a list that keeps its length. A loop uses such a container in place."""
+    if not (value.place and value.place.steps and value.type.is_container):
+        return False
+    return isinstance(value.place.parent.type, t.List)

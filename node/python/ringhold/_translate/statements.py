@@ -1,31 +1,35 @@
-"""Statements, and whole functions."""
+"""Statements, and the calls that are inlined."""
 
 from __future__ import annotations
 
 import ast
 import contextlib
-import typing
+import functools
+import inspect
+import operator
 from collections.abc import Callable, Iterator
-from dataclasses import dataclass
+from dataclasses import replace
 from functools import partial
-from typing import TYPE_CHECKING, NamedTuple
+from types import FunctionType
+from typing import TYPE_CHECKING
 
 from .._declare import LATER
-from .._schema import hints
+from .._schema import capacities, hints
 from .._schema import types as t
-from .._schema.classes import Signature
-from .._schema.source import Unsupported
-from .._schema.trees import tree_of
-from . import calls, dicts, effects, expressions, loops, patterns, sequences
-from .code import NOTHING, Line, Value, Write
-from .scope import Scope, stored_names
-from .values import convert, owned, widened
+from .._schema.classes import Signature, read_parameters
+from .._schema.source import Consequence, Unsupported
+from ..errors import SourceError
+from . import assignments, attempts, calls, effects, expressions, library, loops, objects, patterns
+from .code import NOTHING, UNKNOWN, Catcher, Target, Value
+from .inference import grown
+from .places import Effect, Flow, Kind, Root
+from .scope import Frame, Result, Scope, stored_names
+from .values import constant, outgoing, variable_type
 
 if TYPE_CHECKING:
     from .program import Module
 
 _REFUSED: dict[type, str] = {
-    ast.Try: "`try` is not supported, because an exception undoes the whole message: test with `if` first",
     ast.With: "`with` is not supported: remove it",
     ast.FunctionDef: "nested functions are not supported: move it to the top level, or make it a `_method`",
     ast.ClassDef: "nested classes are not supported: move it to the top level",
@@ -36,38 +40,15 @@ _REFUSED: dict[type, str] = {
 }
 
 
-@dataclass(frozen=True)
-class Function:
-    """A translated function."""
-
-    name: str
-    signature: Signature
-    file: str
-    lines: list[Line]
-    writes: list[Write]
-    """Its changes to the state."""
-    shared_result: str | None
-    """The attribute, parameter or constant whose container it returns. Only a client gets a copy of that."""
-    defers: bool
-    """Whether it may reply later. It then sends its own replies, and has no result."""
-
-
-class _Item(NamedTuple):
-    """The target `container[index]`, whose index has been evaluated."""
-
-    container: Value
-    load: Callable[[], Value]
-    store: Callable[[Value], None]
-
-
 class Body(Scope):
-    def __init__(self, module: Module, signature: Signature, tree: ast.FunctionDef) -> None:
-        super().__init__(module, signature, tree)
+    def __init__(self, module: Module, signature: Signature) -> None:
+        super().__init__(module, signature)
         self.is_reachable = True
-        self.shared_result: str | None = None
         self.defers = False
-        # For each enclosing loop, the assigned variables at each of its exits.
-        self._exits: list[list[set[str]]] = []
+        self.handling: list[tuple[str | None, Catcher]] = []
+        """The clauses `except` around the current statement, with their names."""
+        self.failures = 0
+        """The number of statements that had an error."""
 
     def expr(self, node: ast.expr, want: t.Type | None = None) -> Value:
         with self.at(node):
@@ -77,173 +58,182 @@ class Body(Scope):
         with self.at(node):
             return expressions.condition(self, node)
 
-    def parameter(self, name: str, of: t.Type) -> str:
-        """Declares a parameter, and returns it as Rust. A container is borrowed."""
-        code = self.name(name)
-        if of.is_container:
-            self.variables[name] = Value(f"(*{code})", of, owner=name, is_writable=False)
-        elif widened(of) == of:
-            self.variables[name] = Value(code, of)
-            self.never_narrowed.add(code)
-        else:
-            self.assign(name, Value(code, of))
-        self.assigned.add(name)
-        return f"{code}: &{of.rust}" if of.is_container else f"mut {code}: {of.rust}"
-
     def statements(self, nodes: list[ast.stmt]) -> None:
         for node in nodes:
-            if self.is_reachable:
-                with self.at(node):
+            if not self.is_reachable:
+                return
+            frame, catchers, handling = self.frame, self.catchers, len(self.handling)
+            try:
+                with self.at(node), self.scope():
                     self._statement(node)
+            except (SourceError, Consequence) as error:
+                if isinstance(error, SourceError):
+                    self.module.problems.add(error)
+                self.catchers, self.handling = catchers, self.handling[:handling]
+                self._recover(node, frame)
+
+    def _recover(self, node: ast.stmt, frame: Frame) -> None:
+        """Continues after a statement with an error, so that one run finds all problems and infers all types."""
+        self.failures += 1
+        self.module.is_complete = False
+        frame.doubtful |= set(stored_names(node))
+        for _, children in ast.iter_fields(node):
+            if isinstance(children, list) and not isinstance(node, ast.FunctionDef | ast.ClassDef):
+                self.skip([each for each in children if isinstance(each, ast.stmt)])
+                for clause in children:
+                    if isinstance(clause, ast.match_case | ast.ExceptHandler):
+                        self.skip(clause.body)
+        self.is_reachable = not isinstance(node, ast.Return | ast.Raise)
+
+    def skip(self, nodes: list[ast.stmt]) -> None:
+        """Checks statements after an error, without a result."""
+        if self.failures:
+            before, self.is_reachable = self.flow, True
+            self.frame.loops.append((self.target(), self.target()))
+            self.statements(nodes)
+            self.frame.loops.pop()
+            self.frame.doubtful |= {name for node in nodes for name in stored_names(node)}
+            self.flow = before
 
     def _statement(self, node: ast.stmt) -> None:
         match node:
             case ast.Pass() | ast.Expr(value=ast.Constant()):
                 pass
             case ast.Expr(value=value):
-                self.expr(value)
+                self.expr(value, t.NONE if isinstance(value, ast.Call) else None)
             case ast.Assign(targets=targets, value=value):
-                self._assign(targets, value)
+                assignments.assign(self, targets, value)
             case ast.AnnAssign(target=target, annotation=annotation, value=value):
-                self._annotate(target, annotation)
-                if value:
-                    self._assign([target], value)
+                assignments.annotate(self, target, annotation, value)
             case ast.AugAssign():
-                self._update(node)
+                assignments.update(self, node)
+            case ast.Delete(targets=targets):
+                for each in targets:
+                    assignments.delete(self, each)
             case ast.If():
                 self._if(node)
             case ast.Match():
                 self._match(node)
-            case ast.Delete(targets=targets):
-                for each in targets:
-                    self._delete(each)
-            case ast.For(orelse=[_, *_]) | ast.While(orelse=[_, *_]):
-                raise Unsupported("`else` after a loop is not supported: set a `bool` before the `break`")
             case ast.For():
                 self._for(node)
             case ast.While():
                 self._while(node)
             case ast.Break():
-                self._exits[-1].append(set(self.assigned))
-                self._leave("break;")
+                self.leave(self.frame.loops[-1][0])
             case ast.Continue():
-                self._leave("continue;")
-            case ast.Return(value=ast.Call() as call) if calls.sending(self, call) == "forward":
-                effects.send(self, call, "forward")
-                self._leave("return;")
-            case ast.Return(value=value) if self.defers and value and self.static(value) is LATER:
-                self._leave("return;")
+                self.leave(self.frame.loops[-1][1], "continue")
             case ast.Return(value=value):
-                self.give_back(self.expr(value, self.signature.result) if value else NOTHING)
+                self._return(value)
             case ast.Assert(test=test, msg=message):
-                self.check(self.condition(test).code, _cause("AssertionError", [message] if message else []))
+                cause = attempts.cause_of("AssertionError", [message] if message else [])
+                self.require(self.condition(test).code, cause)
+            case ast.Try():
+                attempts.attempt(self, node)
             case ast.Raise(exc=raised):
-                call = raised if isinstance(raised, ast.Call) else ast.Call(raised or ast.Name("Exception"), [], [])
-                self.fail(_cause(ast.unparse(call.func), call.args))
+                attempts.throw(self, raised)
                 self.is_reachable = False
             case _:
                 raise Unsupported(_REFUSED.get(type(node), "this statement is not supported: write a simpler one"))
 
-    def _leave(self, code: str) -> None:
+    def leave(self, target: Target, how: str = "break") -> None:
+        if self.is_reachable:
+            self.jump(target, how)
+        self.is_reachable = False
+
+    def arrive(self, flows: list[Flow]) -> None:
+        """Continues at the point that these paths lead to."""
+        self.is_reachable = bool(flows)
+        self.flow = functools.reduce(operator.or_, flows) if flows else Flow()
+
+    def _return(self, node: ast.expr | None) -> None:
+        if result := self.frame.result:
+            self._end_call(result, self.expr(node, result.declared) if node else NOTHING)
+        elif isinstance(node, ast.Call) and calls.sending(self, node) == "forward":
+            effects.send(self, node, "forward")
+            self._end("return;")
+        elif self.defers and node and self.static(node) is LATER:
+            self._end("return;")
+        else:
+            self.give_back(self.expr(node, self.signature.result) if node else NOTHING)
+
+    def give_back(self, value: Value) -> None:
+        for source in self.sources(value):
+            root = self.roots.get(source.path[0])
+            self.is_self_contained &= source.is_known and root is not None and root.kind == Kind.VARIABLE
+        value = outgoing(self, value, self.signature.result)
+        if self.defers:
+            effects.reply(self, value, self.taken_asker)
+        self._end("return;" if self.defers or not value.code else f"return {value.code};")
+
+    def _end(self, code: str) -> None:
+        objects.check_settled(self)
         self.emit(code)
         self.is_reachable = False
 
-    def give_back(self, value: Value) -> None:
-        if value.owner and not self.owns(value):
-            self.shared_result = value.owner
-        value = convert(self, value, self.signature.result)
-        if self.defers:
-            effects.reply(self, value, self.taken_asker)
-        self._leave("return;" if self.defers or not value.code else f"return {value.code};")
+    def library(self, name: str, *arguments: Value) -> Value:
+        function = getattr(library, name)
+        try:
+            bound = inspect.signature(function).bind(*arguments)
+        except TypeError:
+            raise Unsupported(f"these arguments of `{name}` are not supported: pass its plain ones") from None
+        bound.apply_defaults()
+        given = {name: it if isinstance(it, Value) else constant(self, it) for name, it in bound.arguments.items()}
+        return self.inline(function, given)
 
-    def _annotate(self, target: ast.expr, annotation: ast.expr) -> None:
-        if not isinstance(target, ast.Name):
-            raise Unsupported("an attribute is declared in the class: move the annotation there")
-        text = (
-            annotation.value if isinstance(annotation, ast.Constant) and annotation.value else ast.unparse(annotation)
-        )
-        if hints.qualifier(text, self.outer) is typing.Final and "[" not in str(text):
+    def inline(self, function: FunctionType, arguments: dict[str, Value], *, is_method: bool = False) -> Value:
+        if any(frame.function is function for frame in self.frames):
+            raise Unsupported(f"`{function.__name__}` calls itself: write a loop, or send a message")
+        key = self.frame.key, self.position, function, tuple(each.type for each in arguments.values())
+        frame = Frame(function, key, is_library=function.__module__ == library.__name__)
+        frame.self_name = function.__code__.co_varnames[0] if is_method else None
+        declared = {} if frame.is_library else _declared_types(function, self.module, is_method)
+        has_value = any(_has_value(node) for node in ast.walk(frame.tree))
+        variable = self.hidden(t.HOLE) if has_value else None
+        frame.result = Result(self.target(), variable, declared.get("return"))
+        around, failures = (self.function, self.handling), self.failures
+        self.frames.append(frame)
+        self.function, self.handling = self.function if frame.is_library else function.__name__, []
+        try:
+            with self.block(f"{frame.result.target.label}: loop"), self.scope():
+                for name, value in arguments.items():
+                    self._pass(name, value, declared.get(name))
+                self.statements(frame.tree.body)
+                if self.is_reachable:
+                    self._end_call(frame.result, NOTHING)
+        finally:
+            self.frames.pop()
+            self.function, self.handling = around
+            self.is_reachable = True
+        if flows := frame.result.target.flows:
+            self.arrive(flows)
+        if self.failures > failures:
+            raise Consequence
+        return self.value_of(variable) if variable and flows else NOTHING
+
+    def _pass(self, name: str, value: Value, declared: t.Type | None) -> None:
+        """Binds a parameter of an inlined call. Its type is that of the argument, as in CPython."""
+        is_named = value.place and (self.frame.is_library or value.place.root.kind == Kind.CONSTANT)
+        is_constant = value.constant is not UNKNOWN and (self.frame.is_library or value.type != t.NONE)
+        if name not in self.frame.locals and (is_named or is_constant):
+            self.frame.variables[name] = value
             return
-        of = self.module.declare(hints.read_value(hints.evaluate(text, self.outer)))
-        if (self.variables.get(target.id) or self.declare(target.id, of)).type != of:
-            raise Unsupported(f"`{target.id}` has another type already: choose another name")
+        variable = self.declare(name, self._with_declared(value, declared), is_inferred=True)
+        self.put(variable, value)
 
-    def _wanted(self, target: ast.expr) -> t.Type | None:
-        """Returns the type of a target without evaluating it."""
-        match target:
-            case ast.Name(id=name) if name in self.variables:
-                return self.variables[name].type
-            case ast.Attribute(value=base, attr=name) if self.is_self(base):
-                return dict(self.module.actor.state).get(name)
-            case ast.Subscript(value=base) if isinstance(container := self._wanted(base), t.Container):
-                return container.item
-        return None
+    def _with_declared(self, value: Value, declared: t.Type | None) -> t.Type:
+        """Returns the type for a value. An annotation completes that of `None` or of an empty collection."""
+        of = variable_type(value.type)
+        return grown(of, declared, self.module.capacity) if declared and t.HOLE in of.walk() else of
 
-    def _assign(self, targets: list[ast.expr], node: ast.expr) -> None:
-        value = self.expr(node, self._wanted(targets[0]) if len(targets) == 1 else None)
-        if len(targets) > 1:
-            if value.type.is_container:
-                raise Unsupported("this would share a container between two names: assign each separately")
-            value = self.hold(value, variables=True)
-        for target in targets:
-            self._store(target, value)
-
-    def _store(self, target: ast.expr, value: Value) -> None:
-        match target:
-            case ast.Name(id="_"):
-                pass
-            case ast.Name(id=name):
-                self.assign(name, value)
-            case ast.Tuple(elts=targets) | ast.List(elts=targets):
-                for each, item in zip(targets, self.unpack(value, len(targets)), strict=True):
-                    self._store(each, item)
-            case ast.Attribute(value=base, attr=name) if self.is_self(base):
-                if not (of := self._wanted(target)):
-                    raise Unsupported(
-                        f"cannot assign to `self.{name}`: declare a new attribute as `name: int` in the class"
-                    )
-                self.emit(f"state.{t.identifier(name)} = {convert(self, owned(value), of).code};")
-                self.writes.append(Write(f"self.{name}", True))
-            case ast.Attribute(attr=name):
-                raise Unsupported(f"a record is frozen: assign `dataclasses.replace(record, {name}=…)` as a whole")
-            case ast.Subscript():
-                held = [owned(value)]
-                self.then(held, partial(self._item, target)).store(held[0])
-            case _:
-                raise Unsupported("this target is not supported: assign to names, attributes or items")
-
-    def _item(self, target: ast.Subscript) -> _Item:
-        base, index = self.operands([target.value, target.slice])
-        if isinstance(base.type, t.Dict):
-            container, key = dicts.named(base), self.hold(index)
-            return _Item(
-                container, partial(dicts.load, self, container, key), partial(dicts.store, self, container, key)
-            )
-        container = sequences.indexable(self, base)
-        at = sequences.position(self, container, index)
-        return _Item(
-            container, partial(sequences.load, self, container, at), partial(sequences.store, self, container, at)
-        )
-
-    def _update(self, node: ast.AugAssign) -> None:
-        if not isinstance(node.target, ast.Subscript):
-            self._store(node.target, expressions.binary(self, node.op, *self.operands([node.target, node.value])))
-            return
-        container, load, store = self._item(node.target)
-        earlier = [container, load()]
-        mark = len(self.writes)
-        right = self.then(earlier, partial(self.expr, node.value))
-        if isinstance(container.type, t.Deque) and any(each.owner == container.owner for each in self.writes[mark:]):
-            raise Unsupported(f"`{container.owner}` is changed while it is in use: split this into two statements")
-        store(expressions.binary(self, node.op, earlier[1], right))
-
-    def _delete(self, target: ast.expr) -> None:
-        if isinstance(target, ast.Subscript):
-            container, key = self.operands([target.value, target.slice])
-            if isinstance(container.type, t.Dict):
-                dicts.method(self, dicts.named(container), "pop", [key])
-                return
-        raise Unsupported("`del` removes only the entries of a dict: assign another value")
+    def _end_call(self, result: Result, value: Value) -> None:
+        if variable := result.variable:
+            if not result.is_typed:
+                variable.key = self.frame.key, "return"
+                variable.name = f"the result of `{self.frame.function.__name__}`"
+                variable.type = self.inferred(variable.key, self._with_declared(value, result.declared))
+                result.is_typed = True
+            self.put(variable, value)
+        self.leave(result.target)
 
     def _match(self, node: ast.Match) -> None:
         """Becomes a chain of `if`, as in `_if`. The last case needs no test if the cases cover the type."""
@@ -251,7 +241,8 @@ class Body(Scope):
         if subject.type.is_container:
             raise Unsupported(f"cannot match a whole {subject.type.python.__name__}: match a tuple of its items")
         subject = subject if subject.type == t.NONE else self.hold(subject, variables=True)
-        before, ends, remaining = set(self.assigned), [], patterns.possibilities(subject.type)
+        ends: list[Flow] = []
+        remaining = patterns.possibilities(subject.type)
         with contextlib.ExitStack() as opened:
             for number, case in enumerate(node.cases):
                 with self.at(case.pattern):
@@ -265,11 +256,11 @@ class Body(Scope):
                     elif number:
                         head = f"else {head}"
                     self.lines += lines if remaining else []
-                    with self.block(head), self._capturing(case.pattern, subject) as fresh:
-                        ends += [end - fresh for end in self._branch(case.body, self.assigned)]
+                    with self.block(head), self._branch(ends), self._capturing(case.pattern, subject):
+                        self.statements(case.body)
                 if not remaining:
                     break
-        self._join([*ends, before] if remaining else ends)
+        self.arrive([*ends, self.flow] if remaining else ends)
 
     def _case(self, case: ast.match_case, subject: Value) -> Value:
         if not patterns.can_match(self, case.pattern, subject):
@@ -284,25 +275,36 @@ class Body(Scope):
             return self.hold(self.condition(guard))
 
     @contextlib.contextmanager
-    def _capturing(self, pattern: ast.pattern, subject: Value) -> Iterator[set[str]]:
-        """Assigns the names of a pattern, and yields those that are new. Like a loop's, they end with the block."""
+    def _capturing(self, pattern: ast.pattern, subject: Value) -> Iterator[None]:
+        """Assigns the names of a pattern. Like those of a loop, the new ones end with the block."""
         names = sorted(set(stored_names(pattern)))
         values = [self.hold(patterns.captured(self, pattern, subject, name)) for name in names]
-        fresh, exits = set(names) - self.assigned, self._exits[-1] if self._exits else []
-        mark = len(exits)
         with contextlib.ExitStack() as bound:
             for name, value in zip(names, values, strict=True):
                 bound.enter_context(self.binding(ast.Name(name, ast.Store()), value, is_private=False))
-            yield fresh
-        exits[mark:] = [each - fresh for each in exits[mark:]]
+            yield
+
+    @contextlib.contextmanager
+    def _branch(self, ends: list[Flow]) -> Iterator[None]:
+        """Adds the end of a block to `ends` if it is reachable, and returns to its start."""
+        before = self.flow
+        yield
+        if self.is_reachable:
+            ends.append(self.flow)
+        self.flow, self.is_reachable = before, True
 
     def _if(self, node: ast.If) -> None:
         """An `elif` becomes `else if` unless its condition needs statements."""
-        head, opened, ends = f"if {self.condition(node.test).atom}", 0, []
-        before = set(self.assigned)
+        test, opened = self.condition(node.test), 0
+        if self.frame.is_library and test.constant is not UNKNOWN:
+            # The other branch may be meant for other types.
+            self.statements(node.body if test.constant else node.orelse)
+            return
+        head = f"if {test.atom}"
+        ends: list[Flow] = []
         while True:
-            with self.block(head):
-                ends += self._branch(node.body, before)
+            with self.block(head), self._branch(ends):
+                self.statements(node.body)
             match node.orelse:
                 case [ast.If() as node]:
                     with self.at(node), self.aside() as lines:
@@ -314,80 +316,95 @@ class Body(Scope):
                     else:
                         head = f"else {head}"
                 case []:
-                    ends.append(before)
+                    ends.append(self.flow)
                     break
                 case rest:
-                    with self.block("else"):
-                        ends += self._branch(rest, before)
+                    with self.block("else"), self._branch(ends):
+                        self.statements(rest)
                     break
         for _ in range(opened):
             self.emit("}")
-        self._join(ends)
-
-    def _branch(self, nodes: list[ast.stmt], before: set[str]) -> list[set[str]]:
-        """Translates statements, and returns the variables at their end, unless that is unreachable."""
-        self.assigned = set(before)
-        self.statements(nodes)
-        ends = [self.assigned] if self.is_reachable else []
-        self.assigned, self.is_reachable = set(before), True
-        return ends
-
-    def _join(self, ends: list[set[str]]) -> None:
-        self.is_reachable = bool(ends)
-        self.assigned = set.intersection(*ends) if ends else set()
+        self.arrive(ends)
 
     def _for(self, node: ast.For) -> None:
         over = loops.source(self, node.iter)
-        self._exits.append([])
-        with loops.looping(self, over) as (_, item), self.binding(node.target, item, is_private=False):
-            self._branch(node.body, self.assigned)
-        self._exits.pop()
+        if over.order == loops.Order.UNKNOWN:
+            raise Unsupported(loops.UNORDERED)
+
+        def turn(again: Target, own: set[str]) -> list[Flow]:
+            entry = self.flow
+            with loops.looping(self, over, again.label, again) as (_, item):
+                with self.binding(node.target, item, is_private=False, lasts=bool(node.orelse)):
+                    found = (self.frame.variables.get(name) for name in stored_names(node.target))
+                    own.update(each.code for each in found if isinstance(each, Root))
+                    self.statements(node.body)
+                    self.leave(again, "continue")
+            return [entry, *again.flows]
+
+        self._loop(node, turn)
 
     def _while(self, node: ast.While) -> None:
-        self._exits.append([])
-        with self.block("loop"):
-            if (test := self.condition(node.test)).constant is not True:
-                self.emit(f"if !{test.atom} {{ break; }}")
-                self._exits[-1].append(set(self.assigned))
-            self._branch(node.body, self.assigned)
-        self._join(self._exits.pop())
+        mark, clock_reads = len(self.writes), self.clock_reads
+
+        def turn(again: Target, own: set[str]) -> list[Flow]:
+            ended = self.target()
+            ended.label = again.label
+            with self.block(f"{again.label}: loop"), self.scope():
+                if (test := self.condition(node.test)).constant is not True:
+                    with self.block(f"if !{test.atom}"):
+                        self.jump(ended)
+                self.statements(node.body)
+                self.leave(again, "continue")
+            return ended.flows
+
+        self._loop(node, turn)
+        if self.clock_reads > clock_reads and all(write.effect != Effect.MOVES for write in self.writes[mark:]):
+            raise Unsupported("time stands still during a message, so this loop may never end: write `self.after(…)`")
+
+    def _loop(self, node: ast.For | ast.While, turn: Callable[[Target, set[str]], list[Flow]]) -> None:
+        """Translates a loop until the facts at its start include those at the end of a turn.
+
+        `turn` emits it, names the variables for its items, and returns the paths on which it ends without `break`.
+        """
+        entry, failures = self.flow, self.failures
+        while True:
+            end, again, own = self.target(), self.target(), set[str]()
+            end.label = end.label if node.orelse else again.label
+            self.flow, self.is_reachable = entry, True
+            self.frame.loops.append((end, again))
+            try:
+                with self.aside() as lines:
+                    exits = turn(again, own)
+            finally:
+                self.frame.loops.pop()
+            facts = objects.carried(self, frozenset().union(*(flow.facts for flow in again.flows)), own)
+            if facts <= entry.facts or self.failures > failures:
+                break
+            entry = replace(entry, facts=entry.facts | facts)
+        # Any path that leaves the loop may follow earlier turns.
+        earlier = [replace(flow, assigned=frozenset(self.roots), facts=frozenset()) for flow in again.flows]
+        self.arrive(exits)
+        if node.orelse:
+            with self.block(f"{end.label}: loop"):
+                self.lines += lines
+                self.statements(node.orelse)
+                self.leave(end)
+        else:
+            self.lines += lines
+            end.flows += exits
+        self.arrive([*end.flows, *earlier] if end.flows else [])
 
 
-def _cause(name: str, arguments: list[ast.expr]) -> str:
-    """Describes an exception. Its arguments are not evaluated."""
-    match arguments:
-        case [ast.Constant(value=str(text))]:
-            return f"{name}: {text}"
-    return name
+def _has_value(node: ast.AST) -> bool:
+    return isinstance(node, ast.Return) and node.value is not None and ast.unparse(node.value) != "None"
 
 
-def translate(module: Module, name: str, signature: Signature, is_method: bool, receiver: t.Type | None) -> Function:
-    tree = tree_of(signature.function)
-    body = Body(module, signature, tree)
-    first = next((each.arg for each in (*tree.args.posonlyargs, *tree.args.args)), "")
-    body.self_name = first if is_method else None
-    with body.at(tree):
-        deferrals = effects.deferrals(module, signature.function) if is_method else set()
-        body.defers = bool(deferrals)
-        if "asker" in deferrals:
-            body.taken_asker = body.let("None", t.Option(t.Asker(signature.result)), mutable=True)
-        if body.defers and all(
-            each.signature.function is not signature.function for each in module.actor.messages.values()
-        ):
-            raise Unsupported("only a public method can reply later: move `asker` or `forward` there")
-        parameters = ["state: &mut State", "ctx: &mut Context"] * is_method
-        parameters += [
-            body.parameter(*each) for each in [*([(first, receiver)] if receiver else []), *signature.parameters]
-        ]
-        body.statements(tree.body)
-        if body.is_reachable and t.NONE in signature.result.members:
-            body.give_back(NOTHING)
-        elif body.is_reachable:
-            if not any(isinstance(node, ast.Return) for node in ast.walk(tree)):
-                raise Unsupported(f"`{tree.name}` returns nothing: add a `return`, or annotate it with `-> None`")
-            body.fail(f"TypeError: the function ended without returning `{signature.result}`")
-    result = "" if signature.result == t.NONE or body.defers else f" -> {signature.result.rust}"
-    head = [f"fn {name}({', '.join(parameters)}){result} {{", *body.declarations]
-    lines = [*(Line(text, tree.lineno) for text in head), *body.lines, Line("}", tree.lineno)]
-    writes = [write for write in dict.fromkeys(body.writes) if write.owner.startswith("self.")]
-    return Function(name, signature, body.file, lines, writes, body.shared_result, body.defers)
+def _declared_types(function: FunctionType, module: Module, is_method: bool) -> dict[str, t.Type]:
+    """Returns the annotations that are supported. An inlined function needs none."""
+    found = {}
+    with contextlib.suppress(SourceError):
+        for name, hint in read_parameters(function, module.cls if is_method else None)[1].items():
+            with contextlib.suppress(Unsupported, SourceError):
+                of = capacities.resized(hints.read_value(hint), module.capacity)
+                found[name] = module.declare(capacities.named(of, f"`{name}` of `{function.__name__}`"))
+    return found

@@ -7,16 +7,38 @@ from collections.abc import Sequence
 from .._schema import hints
 from .._schema import types as t
 from .._schema.source import Unsupported
+from . import sequences
 from .code import UNKNOWN, Code, Mismatch, Value
-from .values import by_case, constant, convert, items_of, joined_text, make_list
+from .values import by_case, by_member, constant, integer, items_of, joined_text
 
-_DIGITS_MAX = 20
-_METHODS = "text has only `startswith` and `endswith` in a handler: prepare it in the client"
+_JOINED_BYTES_MAX = 1024
+_CHARACTER = t.Text(4)
+_CASES = ("lower", "upper", "capitalize", "title", "casefold")
+_SIDES = {"strip": (True, True), "lstrip": (True, False), "rstrip": (False, True)}
+_IN_LIBRARY = (
+    "count find index ljust partition removeprefix removesuffix replace rfind rjust rpartition split splitlines zfill"
+).split()
+# The bits of `py_classes`. Each test has those that must not occur, and those of which one must.
+_DIGIT, _UPPER, _LOWER, _SPACE, _OTHER, _NOT_ASCII = (1 << bit for bit in range(6))
+_TESTS = {
+    "isalnum": (_SPACE | _OTHER, _DIGIT | _UPPER | _LOWER),
+    "isalpha": (_DIGIT | _SPACE | _OTHER, _UPPER | _LOWER),
+    "islower": (_UPPER, _LOWER),
+    "isspace": (_DIGIT | _UPPER | _LOWER | _OTHER, _SPACE),
+    "isupper": (_LOWER, _UPPER),
+} | dict.fromkeys(("isdecimal", "isdigit", "isnumeric"), (_UPPER | _LOWER | _SPACE | _OTHER, _DIGIT))
+
+
+def as_text(c: Code, value: Value) -> Value:
+    """Turns the member of an enum that derives from `str` into its text."""
+    is_enum = isinstance(value.type, t.Enum) and issubclass(value.type.cls, str)
+    return by_member(c, value, lambda member: member.value) if is_enum else value
 
 
 def _text(c: Code, value: Value) -> Value:
     if len(value.type.members) > 1:
         return by_case(c, value, lambda member: _text(c, member))
+    value = as_text(c, value)
     if not isinstance(value.type, t.Text):
         raise Mismatch(f"expected text, found `{value.type}`: write an f-string")
     return value
@@ -42,42 +64,92 @@ def length(c: Code, value: Value) -> Value:
     return c.let(f"{padded}.iter().filter(|byte| **byte != 0 && **byte >> 6 != 2).count() as i64", t.INT)
 
 
-def joined(c: Code, parts: Sequence[Value]) -> Value:
+def joined(c: Code, parts: Sequence[Value], of: t.Type | None = None) -> Value:
+    """Concatenates texts. `of` is a smaller type that is known to suffice."""
     texts = [_text(c, part) for part in parts]
     if all(each.constant is not UNKNOWN for each in texts):
         return constant(c, "".join(each.constant for each in texts))
-    if (size := sum(map(_size, texts))) > hints.ITEMS_MAX:
+    if (most := sum(map(_size, texts))) > hints.ITEMS_MAX:
         raise Unsupported(f"this text can exceed {hints.ITEMS_MAX:,} bytes: join shorter ones")
-    return joined_text(c, texts, t.Text(size))[0]
+    return joined_text(c, texts, of if isinstance(of, t.Text) else t.Text(most))[0]
 
 
-def formatted(c: Code, value: Value) -> Value:
-    """Translates `str(value)`, and a field of an f-string."""
-    if len(value.type.members) > 1:
-        return by_case(c, value, lambda member: formatted(c, member))
-    if isinstance(value.type, t.Text):
-        return value
-    if value.type == t.NONE:
-        return constant(c, "None")
-    if value.type == t.BOOL:
-        return c.let(f'if {value.atom} {{ "True" }} else {{ "False" }}', t.Text(len("False")))
-    if not isinstance(value.type, t.Int):
-        # Unlike a mismatch, this also refuses a union that has such a member.
-        raise Unsupported(f"cannot format `{value.type}`: format an integer, or the `.name` of an enum")
-    return _decimal(c, c.hold(value), value.type)
+def _call(c: Code, name: str, text: Value, of: t.Type, *arguments: object) -> Value:
+    """Calls one of the `helpers`. The sizes of its texts are part of its name."""
+    given = [c.typed(_text(c, each)) if isinstance(each, Value) else each for each in (text, *arguments)]
+    sizes = [_size(each) for each in given if isinstance(each, Value)]
+    sizes += [of.size] if name == "cut" and isinstance(of, t.Text) else []
+    codes = ", ".join(each.code if isinstance(each, Value) else str(each) for each in given)
+    return c.let(f"py_{name}_{'_'.join(map(str, sizes))}({codes})", of)
 
 
-def _decimal(c: Code, value: Value, of: t.Int) -> Value:
-    digits = make_list([constant(c, digit) for digit in "0123456789"])
-    table = c.module.constant(convert(c, digits, digits.type).code, digits.type)
-    made, is_signed = c.let('""', t.Text(_DIGITS_MAX), mutable=True), of.range.start < 0
-    if is_signed:
-        c.emit(f'if {value.atom} < 0 {{ {made.code} = "-"; }}')
-    size = c.let(f"{value.atom}{'.unsigned_abs()' * is_signed} as u64", t.U64).code
-    unit = c.let("1", t.U64, mutable=True).code
-    c.emit(f"while {size} / {unit} >= 10 {{ {unit} *= 10; }}")
-    c.emit(f"while {unit} > 0 {{ let _ = {made.code}.push_str({table}[{size} / {unit} % 10]); {unit} /= 10; }}")
+def size(c: Code, text: Value) -> Value:
+    return c.let(f"{c.typed(_text(c, text)).code}.len() as i64", t.INT)
+
+
+def cut(c: Code, text: Value, start: Value, end: Value) -> Value:
+    return _call(c, "cut", text, _text(c, text).type, start.code, end.code)
+
+
+def find_bytes(c: Code, text: Value, part: Value, start: Value) -> Value:
+    return _call(c, "find", text, t.INT, part, start.code)
+
+
+def space_at(c: Code, text: Value, offset: Value) -> Value:
+    return _call(c, "space", text, t.INT, offset.code)
+
+
+def byte_at(c: Code, text: Value, offset: Value) -> Value:
+    return c.let(f"{c.typed(text).code}.padded_bytes()[{offset.code}] as i64", t.INT)
+
+
+def _between(c: Code, text: Value, start: str, end: str, of: t.Type) -> Value:
+    """Returns the characters between two positions."""
+    return _call(c, "cut", text, of, *(_call(c, "offset", text, t.INT, each).code for each in (start, end)))
+
+
+def character(c: Code, text: Value, at: str) -> Value:
+    return _between(c, text, at, f"{at} + 1", _CHARACTER)
+
+
+def subscript(c: Code, text: Value, index: Value) -> Value:
+    text = c.hold(_text(c, text))
+    count = length(c, text)
+    at = sequences.from_end(c, index, count)
+    c.require(f"{at} >= 0 && {at} < {count.atom}", "IndexError: string index out of range")
+    return character(c, text, at)
+
+
+def sliced(c: Code, text: Value, start: Value, stop: Value, step: Value) -> Value:
+    text = c.hold(_text(c, text))
+    first, end = sequences.bounds(c, length(c, text), start, stop)
+    if not (adapter := sequences.stepping(start, stop, step)):
+        return _between(c, text, first, end, text.type)
+    made = c.let('""', text.type, mutable=True)
+    with c.block(f"for {(at := c.temporary())} in ({first}..{end}){adapter}"):
+        c.emit(f"let _ = {made.code}.push_str({character(c, text, at).code});")
     return made
+
+
+def _join(c: Code, separator: Value, items: Value) -> Value:
+    items, separator = sequences.indexable(c, items), c.typed(separator)
+    if (of := sequences.type_of(items)).item == t.HOLE:
+        return constant(c, "")
+    name, at = c.temporary(), c.temporary()
+    with c.aside() as lines, c.block(f"for {at} in 0i64..{sequences.length(c, items).atom}"):
+        item = c.typed(_text(c, sequences.load(c, items, at)))
+        made = t.Text(min(of.size * (_size(item) + _size(separator)), max(_JOINED_BYTES_MAX, _size(item))))
+        c.check(f"({at} == 0 || {name}.push_str({separator.code})) && {name}.push_str({item.code})", made.overflow)
+    c.emit(f'let mut {name}: {made.rust} = "";')
+    c.lines += lines
+    return Value(name, made)
+
+
+def _test(c: Code, text: Value, name: str) -> Value:
+    forbidden, required = _TESTS[name]
+    found = _call(c, "classes", text, t.INT).code
+    c.check(f"{found} & {forbidden} != 0 || {found} & {_NOT_ASCII} == 0", f"ValueError: `{name}` knows only ASCII")
+    return c.pure(f"{found} & {forbidden} == 0 && {found} & {required} != 0", t.BOOL)
 
 
 def order(c: Code, op: str, a: Value, b: Value) -> Value:
@@ -101,7 +173,33 @@ def has(c: Code, text: Value, part: Value, where: str = "in") -> Value:
 
 
 def method(c: Code, text: Value, name: str, arguments: list[Value]) -> Value:
-    if name not in ("startswith", "endswith") or len(arguments) != 1:
-        raise Mismatch(f"this call of `{name}` is not supported: {_METHODS}")
-    parts = items_of(c, c.hold(arguments[0])) if isinstance(arguments[0].type, t.Tuple) else arguments
-    return c.pure(" || ".join([has(c, text, part, name).code for part in parts]) or "false", t.BOOL)
+    text = _text(c, text)
+    if all(each.constant is not UNKNOWN for each in (text, *arguments)) and name in (*_CASES, *_SIDES, "join"):
+        return constant(c, getattr(text.constant, name)(*(each.constant for each in arguments)))
+    match arguments:
+        case [part] if name in ("startswith", "endswith"):
+            parts = items_of(c, c.hold(part)) if isinstance(part.type, t.Tuple) else arguments
+            return c.pure(" || ".join([has(c, text, each, name).code for each in parts]) or "false", t.BOOL)
+        case [items] if name == "join":
+            return _join(c, text, items)
+        case [] if name in _SIDES:
+            return _call(c, "strip", text, text.type, *(str(side).lower() for side in _SIDES[name]))
+        case [characters] if name in _SIDES:
+            return c.library("strip_characters", text, _text(c, characters), *(constant(c, x) for x in _SIDES[name]))
+        case [] if name in _CASES:
+            changed = _call(c, "case", text, t.Option(text.type), _CASES.index(name))
+            return c.unwrap(changed.code, text.type, f"ValueError: `{name}` knows only the letters of Latin-1")
+        case [] if name in _TESTS:
+            return _test(c, text, name)
+        case [] if name == "isascii":
+            return c.pure(f"{_call(c, 'classes', text, t.INT).code} & {_NOT_ASCII} == 0", t.BOOL)
+        case _ if name in _IN_LIBRARY:
+            return c.library(name, text, *(_argument(c, each) for each in arguments))
+    known = ", ".join(f"`{each}`" for each in ("strip", "lower", "upper", "split", "join", "replace", "startswith"))
+    raise Mismatch(f"this call of `{name}` is not supported: text has {known} and similar methods in a handler")
+
+
+def _argument(c: Code, value: Value) -> Value:
+    if value.type == t.NONE:
+        return value
+    return integer(c, value) if int in (member.python for member in value.type.members) else _text(c, value)

@@ -1,14 +1,15 @@
-"""`datetime` and `timedelta`, which are microseconds in Rust. Every `datetime` is in UTC."""
+"""`datetime`, `date` and `timedelta`, which are microseconds in Rust. Every `datetime` is in UTC."""
 
 from __future__ import annotations
 
 import datetime as dt
+from dataclasses import replace
 
 from .._schema import types as t
 from .._schema.source import Unsupported
 from . import numbers
 from .code import UNKNOWN, Code, Mismatch, Value
-from .values import MICROSECOND, constant, integer, number, present
+from .values import MICROSECOND, constant, integer, items_of, number, present
 
 _SECOND, _DAY = 10**6, 86_400 * 10**6
 UNITS = {
@@ -24,18 +25,22 @@ _FIRST, _LAST = ((each.replace(tzinfo=dt.UTC) - t.EPOCH) // MICROSECOND for each
 # The unit of each attribute, and the number at which it wraps.
 _ATTRIBUTES: dict[t.Type, dict[str, tuple[int, int | None]]] = {
     t.DELTA: {"days": (_DAY, None), "seconds": (_SECOND, 86_400), "microseconds": (1, _SECOND)},
-    t.TIME: {"hour": (3600 * _SECOND, 24), "minute": (60 * _SECOND, 60), "second": (_SECOND, 60)},
+    t.TIME: {"hour": (3600 * _SECOND, 24), "minute": (60 * _SECOND, 60), "second": (_SECOND, 60)}
+    | {"microsecond": (1, _SECOND)},
+    t.DATE: {},
 }
+_CALENDAR = ("year", "month", "day")
 _OFFERED: dict[t.Type, str] = {
     t.DELTA: "`days`, `seconds`, `microseconds` or `total_seconds()`",
-    t.TIME: "`hour`, `minute`, `second`, `weekday()` or `timestamp()`",
+    t.TIME: "its fields from `year` to `microsecond`, `date()`, `weekday()`, `timestamp()` or `isoformat()`",
+    t.DATE: "`year`, `month`, `day`, `weekday()`, `toordinal()` or `isoformat()`",
 }
 # 1970 began on a Thursday.
 _FIRST_WEEKDAY = 3
 
 
 def is_time(value: Value) -> bool:
-    return t.TIME in value.type.members or t.DELTA in value.type.members
+    return any(member in _OFFERED for member in value.type.members)
 
 
 def micros(value: Value) -> Value:
@@ -55,7 +60,13 @@ def _timestamp(c: Code, since_1970: Value) -> Value:
 
 def binary(c: Code, op: str, left: Value, right: Value) -> Value:
     left, right = present(c, left), present(c, right)
-    a, b = (each.type if each.type in (t.TIME, t.DELTA) else number(c, each).type for each in (left, right))
+    if t.DATE in (left.type, right.type) and t.TIME not in (left.type, right.type):
+        # A date ignores the part of a `timedelta` beyond its days.
+        result = binary(c, op, *(_whole_days(each) for each in (left, right)))
+        return replace(result, type=t.DATE) if result.type == t.TIME else result
+    a, b = (each.type if is_time(each) else number(c, each).type for each in (left, right))
+    if (a, op, b) == (t.DELTA, "/", t.INT):
+        return duration(_divided(c, c.hold(micros(left)), c.hold(integer(c, right))))
     forms = {(t.TIME, "+", t.DELTA), (t.DELTA, "+", t.TIME), (t.TIME, "-", t.DELTA), (t.TIME, "-", t.TIME)}
     forms |= {(t.DELTA, each, t.DELTA) for each in ("+", "-", "%", "//", "/")}
     if (a, op, b) not in {*forms, (t.DELTA, "*", t.INT), (t.INT, "*", t.DELTA), (t.DELTA, "//", t.INT)}:
@@ -64,6 +75,28 @@ def binary(c: Code, op: str, left: Value, right: Value) -> Value:
     if a == b and op in ("/", "//"):
         return result
     return _timestamp(c, result) if (a == t.TIME) != (b == t.TIME) else duration(result)
+
+
+def _whole_days(value: Value) -> Value:
+    if value.type == t.DELTA:
+        return duration(Value(f"{micros(value).atom}.div_euclid({_DAY}) * {_DAY}", t.INT))
+    return Value(value.code, t.TIME) if value.type == t.DATE else value
+
+
+def _divided(c: Code, a: Value, b: Value) -> Value:
+    """Rounds a quotient to the nearest integer, and a half to the even one."""
+    low, rest = (c.hold(numbers.binary(c, op, a, b)).atom for op in ("//", "%"))
+    beyond = c.let(f"{rest}.unsigned_abs()", t.U64).code
+    missing = c.let(f"{b.atom}.unsigned_abs() - {beyond}", t.U64).code
+    return c.let(f"{low} + ({beyond} > {missing} || ({beyond} == {missing} && {low} & 1 == 1)) as i64", t.INT)
+
+
+def from_days(c: Code, days: Value) -> Value:
+    return Value(f"Timestamp::from_micros({days.atom} * {_DAY})", t.DATE)
+
+
+def _days(c: Code, value: Value) -> Value:
+    return c.let(f"{micros(value).atom}.div_euclid({_DAY})", t.INT)
 
 
 def construct(c: Code, arguments: dict[str, Value]) -> Value:
@@ -90,6 +123,8 @@ def _from_float(c: Code, amount: Value, unit: int) -> Value:
 
 
 def attribute(c: Code, value: Value, name: str) -> Value:
+    if name in _CALENDAR and value.type != t.DELTA:
+        return items_of(c, c.library("civil", _days(c, value)))[_CALENDAR.index(name)]
     if name not in (known := _ATTRIBUTES[value.type]):
         raise Mismatch(f"`{value.type}.{name}` is not supported: use {_OFFERED[value.type]}")
     unit, wraps_at = known[name]
@@ -100,6 +135,13 @@ def attribute(c: Code, value: Value, name: str) -> Value:
 def method(c: Code, value: Value, name: str) -> Value:
     if (value.type, name) in ((t.DELTA, "total_seconds"), (t.TIME, "timestamp")):
         return numbers.binary(c, "/", micros(value), constant(c, _SECOND))
-    if (value.type, name) == (t.TIME, "weekday"):
-        return c.pure(f"({micros(value).atom}.div_euclid({_DAY}) + {_FIRST_WEEKDAY}).rem_euclid(7)", t.INT)
+    if value.type != t.DELTA and name in ("weekday", "isoweekday"):
+        first = int(name == "isoweekday")
+        return c.pure(f"({_days(c, value).code} + {_FIRST_WEEKDAY}).rem_euclid(7) + {first}", t.INT)
+    if value.type != t.DELTA and name == "toordinal":
+        return c.pure(f"{_days(c, value).code} + {t.EPOCH.toordinal()}", t.INT)
+    if value.type != t.DELTA and name == "isoformat":
+        return c.library("date_text" if value.type == t.DATE else "time_text", value)
+    if (value.type, name) == (t.TIME, "date"):
+        return from_days(c, _days(c, value))
     raise Mismatch(f"`{value.type}.{name}` is not supported: use {_OFFERED[value.type]}")

@@ -6,6 +6,7 @@ member that does not fit there, as CPython would raise.
 
 from __future__ import annotations
 
+import collections
 import dataclasses
 import datetime as dt
 import enum
@@ -17,14 +18,21 @@ from .._declare import LATER
 from .._schema import hints
 from .._schema import types as t
 from .._schema.source import Unsupported
-from .code import NOTHING, UNKNOWN, Code, Line, Mismatch, Value, quoted
+from . import inference
+from .code import NOTHING, UNKNOWN, Code, Line, Mismatch, Value, at_place, quoted
+from .places import SOMEWHERE, Place, Step, inside
 
 OVERFLOW = "OverflowError: the number does not fit into 64 bits"
+# Floats hold all integers up to this one.
+EXACT_MAX = 2**53
+INEXACT = "OverflowError: the integer is beyond 2**53"
+MIXED = "this number may be an `int` or a `float`, which are stored alike: test its value instead"
 MICROSECOND = dt.timedelta(microseconds=1)
 
 
 def constant(c: Code, value: Any, name: str = "the constant") -> Value:
-    return replace(_constant(c, value, name), constant=value)
+    made = replace(_constant(c, value, name), constant=value, is_float=type(value) is float)
+    return replace(made, sources=(SOMEWHERE,)) if c.is_object(made.type) else made
 
 
 def _constant(c: Code, value: Any, name: str) -> Value:
@@ -48,18 +56,22 @@ def _constant(c: Code, value: Any, name: str) -> Value:
         if value.tzinfo != dt.UTC:
             raise Unsupported(f"{name} is not in UTC: give it `tzinfo=UTC`, or use `astimezone(UTC)`")
         return Value(f"Timestamp::from_micros({(value - t.EPOCH) // MICROSECOND}i64)", t.TIME)
+    if cls is dt.date:
+        return Value(f"Timestamp::from_micros({(value - t.EPOCH.date()) // MICROSECOND}i64)", t.DATE)
     if cls is tuple:
         return make_tuple([constant(c, item, name) for item in value])
     if cls is list:
         if len(rows := [id(row) for row in _lists(value)]) > len(set(rows)):
             raise Unsupported(f"the rows of {name} are one shared list: build it as `[[0] * N for _ in range(M)]`")
-        return replace(make_list([constant(c, item, name) for item in value]), owner=name, is_writable=False)
-    if cls is dict and value:
-        keys, items = (
-            make_list([constant(c, each, name) for each in part]).type for part in (value.keys(), value.values())
-        )
-        of_dict = t.Dict(storable(items.parts[0]), len(value), keys.parts[0]).checked()
-        return Value("", of_dict, owner=name, is_writable=False)
+        return make_list(c, [constant(c, item, name) for item in value])
+    if cls in (set, frozenset, collections.deque):
+        item = _item_type(c, value, name)
+        if cls is collections.deque:
+            return Value("", t.Deque(item, value.maxlen) if value.maxlen else t.Vector(item, len(value) or 1, cls))
+        return Value("", t.Set(item, len(value) or 1, cls))
+    if isinstance(value, dict) and cls.__module__ in ("builtins", "collections"):
+        key, item = (_item_type(c, part, name) for part in (value, value.values()))
+        return Value("", t.Dict(item, len(value) or 1, key, cls))
     if value is LATER:
         raise Unsupported("`LATER` is no value: keep `self.asker()` in a public method, and write `return LATER`")
     if isinstance(value, enum.Enum):
@@ -69,8 +81,20 @@ def _constant(c: Code, value: Any, name: str) -> Value:
         fields = [convert(c, constant(c, getattr(value, field), name), ty) for field, ty in of.fields]
         return make_record(of, fields)
     raise Unsupported(
-        f"{name} is of the type `{cls.__name__}`, which a handler cannot use: convert it to numbers, tuples or lists"
+        f"{name} is of the type `{cls.__name__}`, which a handler cannot use: convert it to numbers, text or collections"
     )
+
+
+def _item_type(c: Code, items: Iterable[Any], name: str) -> t.Type:
+    with c.aside():
+        types = [constant(c, item, name).type for item in items]
+    return inference.completed(inference.common([t.HOLE, *types]))
+
+
+def constant_items(c: Code, value: Value) -> list[Value]:
+    """Returns the items or the keys of a constant collection. A set is sorted, so that its Rust is repeatable."""
+    given = sorted(value.constant, key=repr) if isinstance(value.type, t.Set) else value.constant
+    return [constant(c, each) for each in given]
 
 
 def _lists(value: Any) -> Iterator[Any]:
@@ -102,30 +126,44 @@ def make_record(of: t.Record, fields: Sequence[Value]) -> Value:
 
 
 def make_tuple(items: Sequence[Value]) -> Value:
-    if any(item.type.is_container for item in items):
-        raise Unsupported("a tuple cannot contain a list, a deque or a dict: use a variable for each")
     return Value("", t.Tuple(tuple(item.type for item in items)), items=tuple(items))
 
 
-def make_list(items: Sequence[Value], item_type: t.Type | None = None) -> Value:
+def make_list(c: Code, items: Sequence[Value], item_type: t.Type | None = None) -> Value:
     if not items:
-        raise Unsupported("a list keeps its length, so it cannot be empty: write `[0] * N`, or use a deque")
-    return Value("", t.List(item_type or common_type(items), len(items)), items=tuple(items))
+        return Value("", local(c, t.Vector(t.HOLE, 0)), items=())
+    return Value("", t.List(item_type or inference.completed(common_type(items)), len(items)), items=tuple(items))
 
 
-def make_dict(c: Code, entries: Iterable[tuple[Value, Value]], of: t.Dict) -> Value:
-    made = c.let("Map::new()", of, mutable=True)
-    for key, item in entries:
-        insert(c, made, key, item)
-    return made
+def local(c: Code, of: t.Container) -> t.Container:
+    """Gives a collection the default capacity of a variable."""
+    size, name = c.module.capacity, of.python.__name__
+    larger = f"ringhold.AtMost({4 * size})" if isinstance(of, t.Vector) else 4 * size
+    advice = f"declare it as `Annotated[{name}[…], {larger}]`"
+    return replace(of, size=size, full=f"OverflowError: a {name} in a variable is full (the default size): {advice}")
 
 
-def insert(c: Code, container: Value, key: Value, item: Value) -> None:
-    of = container.type
-    assert isinstance(of, t.Dict)
-    key, item = c.typed(convert(c, key, of.key)), c.typed(convert(c, item, of.item))
-    is_stored = c.let(f"{container.atom}.insert({key.code}, {item.code})", t.BOOL)
-    c.check(is_stored.code, f"OverflowError: the dict is full, with {of.size} entries")
+def empty(c: Code, of: t.Container) -> Value:
+    return c.let("Map::new()" if isinstance(of, t.Dict | t.Set) else "Ring::new()", of, mutable=True)
+
+
+def add(c: Code, code: str, of: t.Container, item: str, key: str = "") -> None:
+    """Adds an item to the container that the code names. Only a deque with a `maxlen` drops another for it."""
+    if isinstance(of, t.Dict | t.Set):
+        entry = f"{key}, {item}" if isinstance(of, t.Dict) else f"{item}, true"
+        c.check(c.let(f"{code}.insert({entry})", t.BOOL).code, of.overflow)
+        return
+    if not isinstance(of, t.Deque):
+        c.check(f"!{code}.is_full()", of.overflow)
+    c.emit(f"{code}.push({item});")
+
+
+def make_collection(c: Code, of: t.Container, items: Sequence[Value], keys: Sequence[Value] = ()) -> Value:
+    made = empty(c, of)
+    for at, item in enumerate(items):
+        key = c.typed(convert(c, keys[at], of.key)).code if isinstance(of, t.Dict) else ""
+        add(c, made.code, of, c.typed(convert(c, item, of.item)).code, key)
+    return replace(made, sources=inside(source for item in items for source in c.sources(item)))
 
 
 def joined_text(c: Code, parts: Iterable[Value], of: t.Text) -> tuple[Value, Value]:
@@ -139,11 +177,18 @@ def items_of(c: Code, value: Value) -> tuple[Value, ...]:
     """Returns the items of a tuple, or the fields of a record."""
     if value.items is not None:
         return value.items
-    if isinstance(value.type, t.Record):
-        if value.constant is not UNKNOWN:
-            return tuple(convert(c, constant(c, getattr(value.constant, f)), of) for f, of in value.type.fields)
-        return tuple(Value(f"{value.atom}.{t.identifier(name)}", of) for name, of in value.type.fields)
-    return tuple(Value(f"{value.atom}.{at}", of) for at, of in enumerate(value.type.parts))
+    of = value.type
+    if isinstance(of, t.Record) and value.constant is not UNKNOWN:
+        return tuple(convert(c, constant(c, getattr(value.constant, name)), ty) for name, ty in of.fields)
+    names = [name for name, _ in of.fields] if isinstance(of, t.Record) else map(str, range(len(of.parts)))
+    items = []
+    for name, part in zip(names, of.parts, strict=True):
+        item = Value(f"{value.atom}.{t.identifier(name)}", part)
+        if c.is_object(part):
+            sources = tuple(each._replace(is_deep=False) for each in value.sources)
+            item = replace(item, place=value.place and value.place.then(Step(name)), sources=sources)
+        items.append(item)
+    return tuple(items)
 
 
 def variant(c: Code, enum_name: str, value: Value) -> str:
@@ -153,18 +198,6 @@ def variant(c: Code, enum_name: str, value: Value) -> str:
     return literal(f"{enum_name}::{value.type.label}", fields, [each.code for each in given])
 
 
-def widened(of: t.Type) -> t.Type:
-    """Returns the type that a variable gets from a value of this type."""
-    match of:
-        case t.Int() if of != t.U64:
-            return t.INT
-        case t.Option(inner):
-            return t.Option(widened(inner))
-        case t.Tuple(items):
-            return t.Tuple(tuple(map(widened, items)))
-    return of
-
-
 def storable(of: t.Type) -> t.Type:
     for part in of.walk():
         if part == t.NONE:
@@ -172,93 +205,135 @@ def storable(of: t.Type) -> t.Type:
         if part == t.TIMER:
             raise Unsupported("a timer cannot be copied: use the attribute itself")
         if isinstance(part, t.Tuple):
-            if any(item.is_container for item in part.items):
-                raise Unsupported("this pair contains a container: unpack it, as in `for i, row in …`")
             part.storable()
     return of
 
 
+def variable_type(of: t.Type) -> t.Type:
+    """Returns a type that Rust can store for a value. A very short or long tuple becomes one of any length."""
+    of = inference.completed(inference.widened(of))
+    if isinstance(of, t.Tuple) and not 2 <= len(of.items) <= t.TUPLE_ITEMS_MAX:
+        of = t.Vector(inference.common([t.HOLE, *of.items]), len(of.items) or 1, tuple)
+    return storable(of.with_parts([variable_type(part) for part in of.parts]) if isinstance(of, t.Tuple) else of)
+
+
 def common_type(values: Iterable[Value]) -> t.Type:
-    first, *others = (widened(value.type) for value in values)
-    for other in others:
-        first = _joined(first, other)
-    return first
-
-
-def _joined(a: t.Type, b: t.Type) -> t.Type:
-    for wide, narrow in ((a, b), (b, a)):
-        if set(narrow.members) <= set(wide.members):
-            return wide
-        if narrow == t.NONE and not wide.is_container:
-            return t.Option(wide)
-    match a, b:
-        case t.Int(), t.Int():
-            return t.INT
-        case t.Text(), t.Text():
-            return t.Text(max(a.size, b.size))
-        case (t.Option(inner), other) | (other, t.Option(inner)) if inner.python is other.python is str:
-            return t.Option(_joined(inner, other))
-        case t.Tuple(), t.Tuple() if len(a.items) == len(b.items):
-            return t.Tuple(tuple(map(_joined, a.items, b.items)))
-    advice = "write floats, as in `0.0` or `float(n)`" if {a, b} == {t.INT, t.FLOAT} else "annotate a variable for it"
-    raise Unsupported(f"this mixes `{a}` and `{b}`: {advice}")
-
-
-def owned(value: Value) -> Value:
-    """Checks that a value can get a name. Python would share a container between its names, while Rust copies it."""
-    if value.owner:
-        raise Unsupported(f"this would share `{value.owner}` between two names: use it directly, or write `.copy()`")
-    return value
+    return inference.common(value.type for value in values)
 
 
 def convert(c: Code, value: Value, want: t.Type) -> Value:
-    """Returns the value as this type. The code of the result is complete, and an integer that does not fit faults."""
+    """Returns the value as this type. The code of the result is complete, and a value that does not fit faults."""
     of = value.type
-    if isinstance(value.constant, dict) and isinstance(want, t.Dict):
-        entries = ((constant(c, key), constant(c, item)) for key, item in value.constant.items())
-        return replace(make_dict(c, entries, want), owner=value.owner, is_writable=False)
-    if of == want and value.items is None and not (isinstance(of, t.Text) and value.constant is not UNKNOWN):
+    is_written = value.items is not None or not value.code or (isinstance(of, t.Text) and value.constant is not UNKNOWN)
+    if of == want and (not is_written or of == t.NONE):
         return replace(value, type=storable(of)) if of != t.NONE else value
+    if not c.is_object(of):
+        return _converted(c, value, want)
+    if value.place and of == t.Option(want):
+        return present(c, value)
+    sources = c.sources(value)
+    if value.place and not value.code.isidentifier():
+        value = c.let(value.code, of)
+    return Value(_converted(c, replace(value, place=None, sources=()), want).code, want, sources=sources)
+
+
+def _converted(c: Code, value: Value, want: t.Type) -> Value:
+    of = value.type
+    if of == t.HOLE:
+        # An empty collection has no items, so this never runs.
+        return Value(filler(c, want), want)
     if len(of.members) > 1:
         return by_case(c, value, lambda member: convert(c, member, want), want)
     match want:
         case t.Option(inner):
             return Value("None" if of == t.NONE else f"Some({convert(c, value, inner).code})", want)
         case t.Union(members):
-            for member in members:
-                if member.python is of.python:
-                    return Value(variant(c, want.rust, convert(c, value, member)), want)
+            alike = [each for each in members if each.python is of.python]
+            for member in alike or [each for each in members if each == t.FLOAT and isinstance(of, t.Int)]:
+                return Value(variant(c, want.rust, convert(c, value, member)), want)
         case t.Int() if isinstance(of, t.Int):
             return _narrowed(c, value, of, want)
-        case t.Text(size) if isinstance(value.constant, str):
+        case t.FLOAT if isinstance(of, t.Int):
+            c.module.mix_numbers()
+            return Value(exactly_real(c, number(c, value)).code, want)
+        case t.Text(size) if type(value.constant) is str:
             if len(value.constant.encode()) > size:
                 raise Unsupported(f"this text is longer than {size} bytes: shorten it, or declare a larger size")
             return Value(value.code, want)
         case t.Text(size) if isinstance(of, t.Text):
             text, fits = joined_text(c, [value], want)
             if size < of.size:
-                c.check(fits.code, f"ValueError: the text is longer than {size} bytes")
+                c.check(fits.code, want.overflow)
             return text
         case t.Asker(reply) if isinstance(of, t.Asker) and set(reply.members) <= set(of.reply.members):
             return Value(value.code, want)
         case t.Tuple(items) if isinstance(of, t.Tuple) and len(items) == len(of.items):
             given = items_of(c, c.hold(value))
             return Value(f"({', '.join(convert(c, *pair).code for pair in zip(given, items, strict=True))})", want)
-        case t.List(item, size) if isinstance(of, t.List) and of.size == size and value.items is not None:
-            code = f"[{', '.join(convert(c, each, item).code for each in value.items)}]"
-            return replace(value, code=code, type=want, items=None, constant=UNKNOWN)
+        case t.Container() if of.python is want.python and _maxlen(of) == _maxlen(want):
+            if not (isinstance(of, t.List) and isinstance(want, t.List) and of.size != want.size):
+                return _collection(c, value, want)
     raise Mismatch(f"expected `{want}`, found `{of}`{_advice(value, want)}")
+
+
+def _maxlen(of: t.Type) -> int | None:
+    return of.size if isinstance(of, t.Deque) else None
+
+
+def _collection(c: Code, value: Value, want: t.Container) -> Value:
+    """Converts the capacity or the items of a collection."""
+    of = value.type
+    if value.items is None and not value.code:
+        keys = constant_items(c, value)
+        items = [constant(c, each) for each in value.constant.values()] if isinstance(of, t.Dict) else keys
+        return make_collection(c, want, items, keys)
+    if value.items is not None and isinstance(want, t.List) and value.items:
+        return Value(f"[{', '.join(convert(c, each, want.item).code for each in value.items)}]", want)
+    if not isinstance(want, t.List) and (value.items is not None or isinstance(of, t.Tuple)):
+        return make_collection(c, want, items_of(c, c.hold(value)))
+    assert isinstance(of, t.Container)
+    whole, at = c.typed(value if value.code else empty(c, of)).code, c.temporary()
+    if isinstance(want, t.List):
+        made = c.let(filler(c, want), want, mutable=True)
+        if not isinstance(of, t.List):
+            c.check(f"{whole}.len() == {want.size}", f"ValueError: the list must have {want.size} items")
+    else:
+        made = empty(c, want)
+    turns = f"{whole}.keys()" if isinstance(of, t.Set) else f"{whole}.iter()"
+    with c.block(f"for {at} in {turns}{'.enumerate()' * isinstance(want, t.List)}"):
+        if isinstance(want, t.List):
+            c.emit(f"{made.code}[{at}.0] = {convert(c, Value(f'*{at}.1', of.item), want.item).code};")
+        elif isinstance(of, t.Dict) and isinstance(want, t.Dict):
+            key = c.typed(convert(c, Value(f"*{at}.0", of.key), want.key)).code
+            add(c, made.code, want, c.typed(convert(c, Value(f"*{at}.1", of.item), want.item)).code, key)
+        else:
+            add(c, made.code, want, c.typed(convert(c, Value(f"*{at}", of.item), want.item)).code)
+    return made
+
+
+def outgoing(c: Code, value: Value, want: t.Type) -> Value:
+    """Converts a reply. Its receiver gets an equal collection of the declared class."""
+    for member in want.members:
+        if isinstance(member, t.Dict | t.Set) and type(member) is type(value.type):
+            value = replace(value, type=replace(value.type, cls=member.cls))
+        if isinstance(member, t.Vector) and isinstance(value.type, t.Deque) and member.cls is collections.deque:
+            value = replace(value, type=t.Vector(value.type.item, value.type.size, member.cls))
+    return convert(c, value, want)
 
 
 def _advice(value: Value, want: t.Type) -> str:
     if str(want) == str(value.type):
         return ": it has been defined twice, so define all classes that use it again, and deploy them together"
-    if want == t.FLOAT and value.type.python in (int, bool):
+    if want == t.FLOAT and value.type == t.BOOL:
         return f": write `{'float(…)' if value.constant is UNKNOWN else float(value.constant)}`"
     if want.python is int and value.type in (t.FLOAT, t.BOOL):
         return ": write `int(…)`, or declare the other type"
     if value.type == t.NONE:
         return f": allow `{want} | None`. Note that a sent message gives no reply"
+    if want.python is value.type.python is collections.deque:
+        return ": declare the `maxlen` in the class, as in `recent: deque[int] = deque(maxlen=10)`"
+    if value.type == t.HOLE:
+        return ": annotate the variable"
     if want == t.NONE:
         return ": annotate the function's result"
     return ": give both the same type"
@@ -285,6 +360,8 @@ def number(c: Code, value: Value) -> Value:
         return by_case(c, value, lambda member: number(c, member))
     if value.type == t.BOOL:
         return Value(f"{value.atom} as i64", t.INT) if value.constant is UNKNOWN else constant(c, int(value.constant))
+    if isinstance(value.type, t.Enum) and issubclass(value.type.cls, int | float):
+        return by_member(c, value, lambda member: member.value)
     if value.type != t.FLOAT and not isinstance(value.type, t.Int):
         raise Mismatch(f"expected a number, found `{value.type}`: use one of its attributes or items")
     return value if value.type == t.FLOAT else convert(c, value, t.INT)
@@ -297,13 +374,46 @@ def integer(c: Code, value: Value) -> Value:
 def real(c: Code, value: Value) -> Value:
     """Converts a number as `float()` does."""
     if (value := number(c, value)).type == t.FLOAT:
-        return value
-    return Value(f"{value.atom} as f64", t.FLOAT) if value.constant is UNKNOWN else constant(c, float(value.constant))
+        return replace(value, is_float=True)
+    if value.constant is UNKNOWN:
+        return Value(f"{value.atom} as f64", t.FLOAT, is_float=True)
+    return constant(c, float(value.constant))
+
+
+def exactly_real(c: Code, value: Value) -> Value:
+    """Converts an operand that Python would not round."""
+    if value.type == t.INT and (value.constant is UNKNOWN or float(value.constant) != value.constant):
+        value = c.hold(value)
+        c.check(f"{value.atom}.unsigned_abs() <= {EXACT_MAX}", INEXACT)
+    return real(c, value)
+
+
+def may_be_integer(c: Code, value: Value) -> bool:
+    """Returns whether a number may be an `int` in CPython."""
+    return value.type != t.FLOAT or (c.module.mixes_numbers and not value.is_float)
 
 
 def present(c: Code, value: Value) -> Value:
     """Unwraps an optional value."""
-    return convert(c, value, value.type.inner) if isinstance(value.type, t.Option) else value
+    if not isinstance(value.type, t.Option):
+        return value
+    if not value.place or len(value.type.members) > 2:
+        return convert(c, replace(value, place=None, sources=c.sources(value)), value.type.inner)
+    c.check(f"{value.atom}.is_some()", "TypeError: the value is `None`")
+    return at_place(value.place, value.type.inner)
+
+
+def by_member(c: Code, value: Value, work: Callable[[Any], Any]) -> Value:
+    """Returns the constant that `work` computes from whichever member an enum is."""
+    assert isinstance(value.type, t.Enum)
+    if value.constant is not UNKNOWN:
+        return constant(c, work(value.constant))
+    subject = c.hold(value).code
+    arms: list[Arm] = []
+    for member in value.type.cls:
+        with c.aside() as lines:
+            arms.append((f"{constant(c, member).code} =>", lines, constant(c, work(member))))
+    return choose(c, arms, None, f"match {subject}")
 
 
 def truth(c: Code, value: Value) -> Value:
@@ -315,11 +425,13 @@ def truth(c: Code, value: Value) -> Value:
     if value.constant is not UNKNOWN:
         return constant(c, bool(value.constant))
     if isinstance(of, t.Enum) and not all(of.cls):
-        raise Unsupported(f"some members of `{of}` are false: compare with a member")
+        return by_member(c, value, bool)
     if of == t.TIMER:
         raise Unsupported("a timer is always true: write `.is_set()`")
-    if isinstance(of, t.Text | t.Deque | t.Dict):
-        return Value(f"!{value.atom}.is_empty()", t.BOOL)
+    if value.items is not None:
+        return constant(c, bool(value.items))
+    if isinstance(of, t.Text | t.Container) and not isinstance(of, t.List):
+        return Value(f"!{c.hold(value).atom}.is_empty()", t.BOOL)
     zero = "0" if isinstance(of, t.Int) else {t.FLOAT.rust: "0.0", t.DELTA.rust: "Duration::ZERO"}.get(of.rust)
     return Value(f"{value.atom} != {zero}", t.BOOL) if zero else constant(c, of != t.NONE)
 
@@ -350,8 +462,12 @@ def by_case(c: Code, value: Value, work: Callable[[Value], Value], want: t.Type 
     subject, errors = c.hold(value), []
     arms: list[Arm] = []
     for pattern, member in cases(c, value.type):
+        if subject.place and value.type == t.Option(member.type):
+            pattern, member = "Some(_)", at_place(subject.place, member.type)
+        elif c.is_object(member.type):
+            member = replace(member, sources=c.sources(subject))
         try:
-            with c.aside() as lines:
+            with c.aside() as lines, c.maybe():
                 arms.append((f"{pattern} =>", lines, work(member)))
         except Mismatch as error:
             errors.append(error)
@@ -366,30 +482,46 @@ def by_case(c: Code, value: Value, work: Callable[[Value], Value], want: t.Type 
 def choose(c: Code, arms: list[Arm], want: t.Type | None, around: str | None = None) -> Value:
     """Emits branches, and returns the value of the one that is taken."""
     of = want or common_type(value for _, _, value in arms if value)
-    result = NOTHING if of == t.NONE else Value(c.temporary(), storable(of))
-    if result.code:
-        c.emit(f"let {result.code}: {of.rust};")
+    variable = None
+    if of == t.NONE:
+        result = NOTHING
+    elif c.is_object(of) and any(value and c.sources(value) for _, _, value in arms):
+        variable = c.hidden(want or variable_type(of))
+        result = at_place(Place(variable), variable.type)
+    else:
+        result = Value(c.temporary(), c.module.declare(storable(want) if want else variable_type(of)))
+        c.emit(f"let {result.code}: {result.type.rust};")
     if around:
         c.emit(f"{around} {{")
     for head, lines, value in arms:
         with c.block(head):
             c.lines += lines
-            if value and (code := convert(c, owned(value), of).code):
+            if value and variable:
+                with c.maybe():
+                    c.capture(variable, value)
+            elif value and (code := convert(c, value, result.type).code):
                 c.emit(f"{result.code} = {code};")
     if around:
         c.emit("}")
-    return result
+    return replace(result, is_float=all(value.is_float for _, _, value in arms if value))
 
 
 def filler(c: Code, of: t.Type) -> str:
-    """Returns any value of a type, for an array whose items are assigned afterwards."""
+    """Returns any value of a type, for a variable that is assigned before it is read."""
     match of:
         case t.List(item, size):
             return f"[{filler(c, item)}; {size}]"
-        case t.Deque():
-            return "Ring::new()"
-        case t.Dict():
-            return "Map::new()"
-        case t.Union(members):
-            return convert(c, constant(c, members[0].zero()), of).code
+        case t.Container():
+            return "Map::new()" if isinstance(of, t.Dict | t.Set) else "Ring::new()"
+        case t.Union([first, *_]):
+            fields = t.variant_fields(first)
+            return literal(f"{of.rust}::{first.label}", fields, [filler(c, part) for _, part in fields])
+        case t.Record():
+            return make_record(of, [Value(filler(c, part), part) for part in of.parts]).code
+        case t.Tuple(items):
+            return f"({', '.join(filler(c, item) for item in items)})"
+        case t.HOLE:
+            return "false"
+        case t.UUID | t.Asker():
+            return f"({{ let item: Option<{of.rust}> = None; item.unwrap_or_default() }})"
     return convert(c, constant(c, of.zero()), of).code

@@ -1,0 +1,28 @@
+"""Describes the capacities that a class gets because it declares none."""
+
+from __future__ import annotations
+
+from ._schema import capacities
+from ._schema import types as t
+from ._schema.classes import describe
+
+
+def default_capacities(cls: type, state_bytes: int, slot_bytes: int | None) -> str | None:
+    """Returns `None` if the class declares all its sizes. `slot_bytes` is given if it is not the default."""
+    actor = describe(cls)
+    signatures = {name: each.signature for name, each in actor.messages.items()}
+    carried = {name: [*dict(each.parameters).values(), each.result] for name, each in signatures.items()}
+    attributes = [f"  `{name}`: {_sizes(of)}" for name, of in actor.state if _sizes(of)]
+    if not attributes and not any(_sizes(of) for types in carried.values() for of in types):
+        return None
+    lines = [f"`{cls.__name__}` has default capacities, and each actor takes {state_bytes:,} bytes:", *attributes]
+    if slot_bytes:
+        largest = max(carried, key=lambda name: max(capacities.layout(of)[0] for of in carried[name]))
+        lines.append(f"  Every message takes a slot of {slot_bytes:,} bytes. The largest here is that of `{largest}`")
+    return "\n".join(lines)
+
+
+def _sizes(of: t.Type) -> str:
+    parts = [part for part in of.walk() if isinstance(part, t.Text | t.Container) and part.full]
+    units = (f"{part.size} {'bytes of text' if isinstance(part, t.Text) else 'entries'}" for part in parts)
+    return ", ".join(dict.fromkeys(units))

@@ -1,0 +1,232 @@
+"""Assignments and `del`."""
+
+from __future__ import annotations
+
+import ast
+import typing
+from collections.abc import Callable
+from dataclasses import replace
+from functools import partial
+from typing import NamedTuple
+
+from .._schema import capacities, hints
+from .._schema import types as t
+from .._schema.source import Consequence, Unsupported
+from . import consumers, dicts, expressions, objects, sequences
+from .code import NOTHING, Value
+from .places import Kind, Place, Root, Step, inner
+from .scope import Scope
+from .values import items_of, present
+
+_IN_PLACE = {ast.BitOr: "update", ast.BitAnd: "intersection_update", ast.Sub: "difference_update"}
+
+
+class _Target(NamedTuple):
+    """An attribute, a field or an item, whose container and index have been evaluated."""
+
+    held: list[Value]
+    load: Callable[[], Value]
+    store: Callable[..., None]
+
+
+def annotate(s: Scope, target: ast.expr, annotation: ast.expr, node: ast.expr | None) -> None:
+    """Translates an annotated assignment. CPython ignores the annotation, so an unsupported one is ignored too."""
+    if not isinstance(target, ast.Name):
+        raise Unsupported("an attribute is declared in the class: move the annotation there")
+    text = annotation.value if isinstance(annotation, ast.Constant) and annotation.value else ast.unparse(annotation)
+    of = None
+    if hints.qualifier(text, s.frame.outer) is not typing.Final or "[" in str(text):
+        try:
+            of = hints.read_value(hints.evaluate(text, s.frame.outer))
+        except Unsupported:
+            if not node:
+                raise
+    if not of:
+        assign(s, [target], node) if node else None
+        return
+    of = s.module.declare(capacities.named(capacities.resized(of, s.module.capacity), f"`{target.id}`"))
+    value = s.expr(node, of) if node else None
+    if value and isinstance(of, t.Dict) and isinstance(value.type, t.Dict):
+        of = replace(of, cls=value.type.cls)
+    if value and isinstance(of, t.Vector) and isinstance(value.type, t.Deque):
+        of = t.Deque(of.item, value.type.size)
+    is_inferred = any(capacities.defaults_in(of))
+    variable = s.frame.variables.get(target.id) or s.declare(target.id, of, is_inferred=is_inferred)
+    if variable.type != of and not is_inferred:
+        raise Unsupported(f"`{target.id}` has another type already: choose another name")
+    if value:
+        s.assign(target.id, value)
+
+
+def wanted(s: Scope, target: ast.expr) -> t.Type | None:
+    """Returns the declared type of a target without evaluating it. An inferred type may still change."""
+    match target:
+        case ast.Name(id=name) if isinstance(variable := s.frame.variables.get(name), Root):
+            return None if variable.key else variable.type
+        case ast.Attribute(value=base, attr=name) if s.is_self(base):
+            return dict(s.module.actor.state).get(name)
+        case ast.Attribute(value=base, attr=name) if isinstance(record := inner(wanted(s, base) or t.NONE), t.Record):
+            return dict(record.fields).get(name)
+        case ast.Subscript(value=base) if isinstance(container := wanted(s, base), t.Container):
+            return container.item
+    return None
+
+
+def assign(s: Scope, targets: list[ast.expr], node: ast.expr) -> None:
+    if len(targets) == 1 and _swapped(s, targets[0], node):
+        return
+    value = s.expr(node, wanted(s, targets[0]) if len(targets) == 1 else None)
+    if len(targets) == 1:
+        store(s, targets[0], value, is_selection=_is_selection(s, node, targets[0]))
+        return
+    if value.type.is_container and not value.code:
+        value = objects.held(s, value)
+    value = s.hold(value, variables=True)
+    for target in targets:
+        store(s, target, value)
+
+
+def _is_selection(s: Scope, node: ast.expr, target: ast.expr) -> bool:
+    """Returns whether an expression only filters, slices or sorts the target."""
+    match node:
+        case ast.ListComp(elt=ast.Name(id=name), generators=[ast.comprehension(target=ast.Name(id=item), iter=whole)]):
+            return name == item and _is_selection(s, whole, target)
+        case ast.Subscript(value=whole, slice=ast.Slice()):
+            return _is_selection(s, whole, target)
+        case ast.Call(func=ast.Name() as function, args=[whole]) if s.static(function) is sorted:
+            return _is_selection(s, whole, target)
+    has_calls = any(isinstance(each, ast.Call) for each in ast.walk(target))
+    return ast.unparse(node) == ast.unparse(target) and not has_calls
+
+
+def _swapped(s: Scope, target: ast.expr, node: ast.expr) -> bool:
+    """Translates `a[i], a[j] = a[j], a[i]` for objects, each of which would otherwise have two places for a moment."""
+    match target, node:
+        case ast.Tuple(elts=[ast.Subscript() as first, ast.Subscript() as second]), ast.Tuple(elts=[_, _] as values):
+            is_swap = [ast.unparse(each) for each in values] == [ast.unparse(second), ast.unparse(first)]
+            has_calls = any(isinstance(each, ast.Call) for each in ast.walk(target))
+            if has_calls or not is_swap or ast.unparse(first.value) != ast.unparse(second.value):
+                return False
+            with s.aside() as lines:
+                whole = s.expr(first.value)
+            if whole.type.python is list and s.is_object(whole.type.parts[0]):
+                s.lines += lines
+                whole = sequences.indexable(s, whole)
+                at = [sequences.position(s, whole, s.expr(each.slice)) for each in (second, first)]
+                sequences.swap(s, whole, *at)
+                return True
+    return False
+
+
+def store(s: Scope, target: ast.expr, value: Value, *, is_selection: bool = False) -> None:
+    match target:
+        case ast.Name(id="_"):
+            pass
+        case ast.Name(id=name):
+            s.assign(name, value)
+        case ast.Tuple(elts=targets) | ast.List(elts=targets):
+            for each, item in zip(targets, s.unpack(value, len(targets)), strict=True):
+                store(s, each, item)
+        case ast.Attribute() | ast.Subscript():
+            held = [value]
+            s.then(held, partial(_target, s, target)).store(held[0], is_selection=is_selection)
+        case _:
+            raise Unsupported("this target is not supported: assign to names, attributes or items")
+
+
+def _target(s: Scope, node: ast.Attribute | ast.Subscript) -> _Target:
+    if isinstance(node, ast.Attribute):
+        return _attribute(s, node.attr) if s.is_self(node.value) else _field(s, s.expr(node.value), node.attr)
+    if isinstance(node.slice, ast.Slice):
+        raise Unsupported("cannot assign to a slice: assign the whole list, as in `items = items[:i] + others`")
+    base, index = s.operands([node.value, node.slice])
+    base = present(s, base)
+    if isinstance(base.type, t.Dict):
+        container, key = dicts.named(s, base), s.hold(index)
+        return _Target([container], partial(dicts.load, s, container, key), partial(dicts.store, s, container, key))
+    if base.type.python in (tuple, str):
+        raise Unsupported(f"cannot change a {base.type.python.__name__}: change a list, as in `list(…)`")
+    container = sequences.indexable(s, base)
+    at = sequences.position(s, container, index)
+    item = Value("", t.NONE, place=sequences.item_place(container, at).then(Step("")))
+    # The position is valid only as long as no item moves.
+    held = [container] if isinstance(container.type, t.List) else [container, item]
+    return _Target(held, partial(sequences.load, s, container, at), partial(sequences.store, s, container, at))
+
+
+def _attribute(s: Scope, name: str) -> _Target:
+    if not (value := s.attribute(name)):
+        raise Unsupported(f"cannot assign to `self.{name}`: declare a new attribute as `{name}: int` in the class")
+    root = s.roots[f"state.{t.identifier(name)}"]
+
+    def put(new: Value, *, is_selection: bool = False) -> None:
+        # An attribute with a default is optional only in Rust.
+        new = present(s, new) if root.type != value.type else new
+        if root.type != value.type and new.type == t.NONE:
+            raise Unsupported(f"expected `{value.type}`, found `None`: allow `{value.type} | None`")
+        objects.store(s, Place(root), new, is_selection=is_selection)
+
+    return _Target([], lambda: value, put)
+
+
+def _field(s: Scope, record: Value, name: str) -> _Target:
+    record = present(s, record)
+    if not isinstance(of := record.type, t.Record) or name not in dict(of.fields):
+        raise Unsupported(f"cannot assign to `{name}` of `{of}`: assign to a field of one dataclass")
+    if getattr(of.cls, "__dataclass_params__").frozen:  # noqa: B009
+        raise Unsupported(f"`{of}` is frozen: assign `dataclasses.replace(record, {name}=…)` as a whole")
+    if not s.module.is_changed(of):
+        s.module.learn(of.cls, of)
+        raise Consequence
+    record = objects.named(s, record)
+    assert record.place
+    value = items_of(s, record)[list(dict(of.fields)).index(name)]
+    return _Target([record], lambda: value, partial(objects.store, s, record.place.then(Step(name))))
+
+
+def update(s: Scope, node: ast.AugAssign) -> None:
+    if isinstance(name := node.target, ast.Name):
+        target = _Target([], partial(s.read, name.id), partial(s.assign, name.id))
+    else:
+        assert not isinstance(node.target, ast.Name)
+        target = _target(s, node.target)
+    earlier = [*target.held, target.load()]
+    of = inner(earlier[-1].type)
+    if not of.is_container or of.python in (tuple, frozenset):
+        right = s.then(earlier, partial(s.expr, node.value))
+        target.store(expressions.binary(s, node.op, earlier[-1], right))
+    elif isinstance(of, t.Dict | t.Set) and type(node.op) in _IN_PLACE:
+        right = s.then(earlier, partial(s.expr, node.value))
+        if type(inner(right.type)) is not type(of) or (isinstance(of, t.Dict) and of.cls.__name__ == "Counter"):
+            raise Unsupported(f"cannot combine `{of}` with `{right.type}` in this way: call `update`")
+        dicts.method(s, earlier[-1], _IN_PLACE[type(node.op)], [present(s, right)], t.NONE)
+    elif isinstance(node.op, ast.Add) and not isinstance(of, t.Dict | t.Set):
+        right = s.then(earlier, partial(consumers.iterable, s, node.value))
+        sequences.extend(s, sequences.indexable(s, earlier[-1]), right)
+    else:
+        raise Unsupported(f"this operator is not supported for `{of}`: write a loop")
+
+
+def delete(s: Scope, target: ast.expr) -> None:
+    match target:
+        case ast.Subscript(value=base, slice=ast.Slice(lower=start, upper=stop, step=None)):
+            nodes = [each or ast.copy_location(ast.Constant(None), target) for each in (start, stop)]
+            container, *bounds = s.operands([base, *nodes])
+            sequences.delete_slice(s, _list(s, container), *bounds)
+        case ast.Subscript(value=base, slice=index):
+            container, key = s.operands([base, index])
+            if isinstance(of := inner(container.type), t.Dict):
+                # A `Counter` ignores a missing key.
+                default = NOTHING if of.cls.__name__ == "Counter" else None
+                dicts.pop(s, dicts.named(s, container), key, default, is_dropped=True)
+            else:
+                container = _list(s, container)
+                sequences.take(s, container, sequences.position(s, container, key), is_dropped=True)
+        case _:
+            raise Unsupported("`del` removes only the items of a dict or a list: assign another value")
+
+
+def _list(s: Scope, value: Value) -> Value:
+    if inner(value.type).python is tuple or (value.place and value.place.root.kind == Kind.CONSTANT):
+        raise Unsupported("cannot change a tuple or a constant: change a list, as in `list(…)`")
+    return sequences.indexable(s, value)

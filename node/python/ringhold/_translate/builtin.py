@@ -1,0 +1,424 @@
+"""Calls of Python's built-in functions, and of those in its standard library."""
+
+from __future__ import annotations
+
+import ast
+import bisect
+import collections
+import copy
+import dataclasses
+import datetime as dt
+import heapq
+import inspect
+import math
+import operator
+import random
+import statistics
+import time
+import types
+import uuid
+from collections.abc import Callable, Hashable
+from dataclasses import replace
+from functools import partial
+from typing import Any
+
+from .._schema import hints
+from .._schema import types as t
+from .._schema.source import Unsupported
+from . import compare, consumers, formats, library, loops, maths, numbers, objects, sequences, texts, times
+from .arguments import bind, evaluated
+from .code import NOTHING, UNKNOWN, Value
+from .loops import Order
+from .scope import Scope
+from .values import (
+    MIXED,
+    Arm,
+    by_case,
+    choose,
+    common_type,
+    constant,
+    convert,
+    items_of,
+    make_record,
+    may_be_integer,
+    present,
+    truth,
+    variable_type,
+)
+
+_LOCAL_TIME = "local time differs between nodes, so write `datetime.now(timezone.utc)`"
+_ADVICE: dict[object, str] = {
+    print: 'write `self.log(f"… {value}")`',
+    math.hypot: "write `math.sqrt(x * x + y * y)`",
+    pow: "write `**`",
+    time.sleep: "write `self.after(timedelta(seconds=1)).method()`",
+    dt.date.today: f"{_LOCAL_TIME[:-1]}.date()`",
+    dt.datetime.today: _LOCAL_TIME,
+    dt.datetime.utcnow: "every time has a zone, so write `datetime.now(timezone.utc)`",
+    random.random: "write `self.random()`",
+    random.choice: "write `items[int(self.random() * len(items))]`",
+    random.gauss: "write `mean + deviation * self.random_normal()`",
+    random.randint: "write `low + int(self.random() * (high - low + 1))`",
+    random.uniform: "write `low + self.random() * (high - low)`",
+    uuid.uuid4: "let the client pass the id, or count with an attribute",
+} | dict.fromkeys(loops.SOURCES, "use it in a `for`, a generator or `list(…)`")
+_ADVICE |= dict.fromkeys((map, filter), "write a comprehension")
+_INTRINSICS: dict[object, Callable[..., Value]] = {
+    library.byte_at: texts.byte_at,
+    library.cut: texts.cut,
+    library.find_bytes: texts.find_bytes,
+    library.from_days: times.from_days,
+    library.size: texts.size,
+    library.space_at: texts.space_at,
+}
+_IN_LIBRARY: dict[object, Any] = {
+    bisect.bisect_left: library.bisect_left,
+    bisect.bisect_right: library.bisect_right,
+    bisect.insort_left: library.insort_left,
+    bisect.insort_right: library.insort_right,
+    heapq.heapify: library.heapify,
+    heapq.heappop: library.heappop,
+    heapq.heappush: library.heappush,
+    math.isclose: library.isclose,
+}
+_OF_NUMBERS = (math.fsum, statistics.fmean, statistics.mean, statistics.median)
+
+Call = Callable[[Scope, ast.Call, t.Type | None], Value]
+
+
+def call(s: Scope, function: Hashable, node: ast.Call, want: t.Type | None) -> Value | None:
+    """Returns `None` if the function is none of these."""
+    if function in _SPECIAL:
+        return _SPECIAL[function](s, node, want)
+    if implementation := maths.FUNCTIONS.get(function) or _INTRINSICS.get(function):
+        nodes = [*node.args, *(each.value for each in node.keywords if (function, each.arg) == (round, "ndigits"))]
+        try:
+            inspect.signature(implementation).bind(s, *nodes, *[0] * 3 * (len(nodes) < len(node.args + node.keywords)))
+        except TypeError:
+            raise Unsupported(f"wrong arguments for `{ast.unparse(node.func)}`: pass its numbers by position") from None
+        return implementation(s, *s.operands(nodes))
+    if getattr(function, "__module__", None) == library.__name__ or function in _IN_LIBRARY:
+        written = _IN_LIBRARY.get(function, function)
+        return s.inline(written, evaluated(s, inspect.signature(written), {}, node))
+    if function in _OF_NUMBERS:
+        return s.library(getattr(function, "__name__", ""), consumers.iterable(s, _one(node), order=Order.UNKNOWN))
+    return None
+
+
+def advice(function: Any) -> str:
+    known = _ADVICE.get(function) if isinstance(function, Hashable) else None
+    return known or "write a function of your own, from numbers, text, collections and loops"
+
+
+def _one(node: ast.Call) -> ast.expr:
+    return bind(lambda value, /: None, node)["value"]
+
+
+def _key(s: Scope, nodes: dict[str, ast.expr]) -> consumers.Key | None:
+    key = nodes.get("key")
+    return partial(_apply, s, key) if key and ast.unparse(key) != "None" else None
+
+
+def _apply(s: Scope, key: ast.expr, element: Value) -> Value:
+    name = "the item"
+    item = ast.Name(name, ast.Load())
+    body: ast.expr = ast.Call(key, [item], [])
+    match key:
+        case ast.Lambda(args=ast.arguments(args=[only]), body=body):
+            name = only.arg
+        case ast.Lambda():
+            raise Unsupported("a key has one parameter: write `lambda item: …`")
+        case ast.Attribute(value=base, attr="__getitem__"):
+            body = ast.Subscript(base, item, ast.Load())
+        case ast.Call(func=getter, args=given) if s.static(getter) is operator.itemgetter:
+            parts: list[ast.expr] = [ast.Subscript(item, each, ast.Load()) for each in given]
+            body = parts[0] if len(parts) == 1 else ast.Tuple(parts, ast.Load())
+        case ast.Call(func=getter, args=given) if s.static(getter) is operator.attrgetter:
+            parts = [ast.Attribute(item, str(s.expr(each).constant), ast.Load()) for each in given]
+            body = parts[0] if len(parts) == 1 else ast.Tuple(parts, ast.Load())
+    ast.fix_missing_locations(ast.copy_location(ast.Expr(body), key))
+    with s.binding(ast.Name(name, ast.Store()), element, is_private=True):
+        measure = s.expr(body)
+        of = s.module.declare(variable_type(measure.type))
+        return s.let(convert(s, measure, of).code, of)
+
+
+def _or_default(s: Scope, found: tuple[Value, Value], default: Value | None, cause: str) -> Value:
+    is_found, element = found
+    if default is None:
+        s.require(is_found.code, cause)
+        return element
+    arms: list[Arm] = [(f"if {is_found.code}", [], element), ("else", [], default)]
+    return choose(s, arms, None)
+
+
+def _with_default(s: Scope, node: ast.expr | None, work: Callable[[], tuple[Value, Value]], cause: str) -> Value:
+    """Python evaluates the default before the turns of a generator, but after a list."""
+    mark = len(s.writes)
+    default = s.hold(s.expr(node)) if node else None
+    found = work()
+    has_effects = any(write.changed or write.path[0].startswith("state.") for write in s.writes[mark:])
+    if default and default.constant is UNKNOWN and has_effects:
+        raise Unsupported("this call changes what its default may read: compute the default in an earlier statement")
+    return _or_default(s, found, default, cause)
+
+
+def _extreme(op: str, s: Scope, node: ast.Call, want: t.Type | None) -> Value:
+    if len(node.args) > 1 and not node.keywords:
+        values = [present(s, each) for each in s.operands(node.args)]
+        of = variable_type(common_type(values))
+        if not s.is_object(of):
+            best, *others = (s.hold(convert(s, each, of)) for each in values)
+            for other in others:
+                is_better = compare.order(s, op, other, best).code
+                best = s.let(f"if {is_better} {{ {other.code} }} else {{ {best.code} }}", of)
+            return replace(best, is_float=all(each.is_float for each in values))
+    elif len(node.args) > 1:
+        node = ast.Call(node.func, [ast.copy_location(ast.Tuple(node.args, ast.Load()), node)], node.keywords)
+    nodes = bind(lambda items, /, *, key=None, default=None: None, node)
+    work = partial(consumers.extreme, s, op, nodes["items"], _key(s, nodes))
+    return _with_default(s, nodes.get("default"), work, "ValueError: the sequence is empty")
+
+
+def _next(s: Scope, node: ast.Call, want: t.Type | None) -> Value:
+    nodes = bind(lambda items, default=None, /: None, node)
+    is_iterator = isinstance(items := nodes["items"], ast.Call) and loops.is_lazy(s, items)
+    if not (is_iterator or isinstance(items, ast.GeneratorExp)):
+        raise Unsupported("`next` needs a generator: write it in the call, or write `next(iter(…))`")
+    return _with_default(s, nodes.get("default"), partial(consumers.first, s, items), "StopIteration")
+
+
+def _sum(s: Scope, node: ast.Call, want: t.Type | None) -> Value:
+    nodes = bind(lambda items, /, start=0: None, node)
+    return consumers.total(s, nodes["items"], s.expr(nodes["start"]) if "start" in nodes else constant(s, 0))
+
+
+def _isinstance(s: Scope, node: ast.Call, want: t.Type | None) -> Value:
+    nodes = bind(lambda value, classes, /: None, node)
+    classes = tuple(_classes(s, nodes["classes"]))
+
+    def test(member: Value) -> Value:
+        is_telling = issubclass(int, classes) != issubclass(float, classes)
+        if member.type == t.FLOAT and is_telling and may_be_integer(s, member):
+            raise Unsupported(MIXED)
+        return constant(s, issubclass(member.type.python, classes))
+
+    return by_case(s, s.expr(nodes["value"]), test, t.BOOL)
+
+
+def _classes(s: Scope, node: ast.expr) -> list[Any]:
+    match node:
+        case ast.Constant(value=None):
+            return [type(None)]
+        case ast.Tuple(elts=parts):
+            return [cls for part in parts for cls in _classes(s, part)]
+        case ast.BinOp(left=left, op=ast.BitOr(), right=right):
+            return [*_classes(s, left), *_classes(s, right)]
+    if not isinstance(found := s.static(node), type | types.UnionType) or getattr(found, "_is_protocol", False):
+        raise Unsupported("`isinstance` needs the classes of records, enums or numbers: name them")
+    return [found]
+
+
+def _length(s: Scope, node: ast.Call, want: t.Type | None) -> Value:
+    if loops.is_lazy(s, measured := _one(node)) and not isinstance(measured, ast.GeneratorExp):
+        count = loops.source(s, measured).count
+        return count if count.constant is not UNKNOWN else Value(f"{count.atom}.max(0)", t.INT)
+
+    def of(value: Value) -> Value:
+        value = texts.as_text(s, value)
+        return texts.length(s, value) if isinstance(value.type, t.Text) else sequences.length(s, value)
+
+    if isinstance(measured, ast.ListComp):
+        return of(consumers.collect(s, measured, list, order=Order.UNKNOWN))
+    return by_case(s, present(s, s.expr(measured)), of)
+
+
+def _collection(cls: type, s: Scope, node: ast.Call, want: t.Type | None) -> Value:
+    if not (nodes := bind(lambda items=None, /: None, node)):
+        return consumers.empty_collection(s, cls, want)
+    return consumers.collect(s, nodes["items"], cls, want)
+
+
+def _dict(cls: type, s: Scope, node: ast.Call, want: t.Type | None) -> Value:
+    if node.keywords and not node.args and all(each.arg for each in node.keywords) and cls is dict:
+        keys: list[ast.expr | None] = [ast.Constant(each.arg) for each in node.keywords]
+        written = ast.copy_location(ast.Dict(keys, [each.value for each in node.keywords]), node)
+        return s.expr(ast.fix_missing_locations(written), want)
+    if not (nodes := bind(lambda items=None, /: None, node)):
+        return consumers.empty_collection(s, cls, want)
+    if loops.is_lazy(s, nodes["items"]) and cls is not collections.Counter:
+        return consumers.collect(s, nodes["items"], cls, want)
+    given = consumers.iterable(s, nodes["items"], order=Order.ARBITRARY)
+    if isinstance(given.type, t.Dict):
+        made = sequences.copied(s, given)
+        return replace(made, type=replace(given.type, cls=cls))
+    if cls is not collections.Counter:
+        return consumers.collect(s, given, cls, want)
+    counted = sequences.type_of(given := given if isinstance(given.type, t.Set) else sequences.indexable(s, given))
+    counts = objects.held(
+        s, Value("Map::new()", t.Dict(t.INT, max(counted.size, s.module.capacity), counted.item, cls))
+    )
+    s.library("count_items", counts, given, constant(s, 1))
+    return counts
+
+
+def _defaultdict(s: Scope, node: ast.Call, want: t.Type | None) -> Value:
+    factory = s.static(bind(lambda factory, /: None, node)["factory"])
+    if factory in (list, set, dict, collections.Counter):
+        with s.aside():
+            item = consumers.empty_collection(s, factory, None).type
+        item = replace(sequences.type_of(Value("", item)), size=16)
+    elif factory in (int, float, str, bool):
+        item = hints.read(factory)
+    else:
+        raise Unsupported("this `defaultdict` is not supported: write a dict, and use `setdefault`")
+    made = consumers.empty_collection(s, collections.defaultdict, want, item)
+    if sequences.type_of(made).item.zero() != factory():
+        raise Unsupported(f"this `defaultdict` does not make `{sequences.type_of(made).item}`: change its annotation")
+    return made
+
+
+def _deque(s: Scope, node: ast.Call, want: t.Type | None) -> Value:
+    nodes = bind(lambda iterable=None, maxlen=None: None, node)
+    size = s.expr(nodes["maxlen"]).constant if "maxlen" in nodes else None
+    if size is not None and (type(size) is not int or size < 1):
+        raise Unsupported("`maxlen` must be a positive constant: remove items in a `while` loop instead")
+    is_alike = isinstance(want, t.Vector) if size is None else isinstance(want, t.Deque) and want.size == size
+    if "iterable" in nodes:
+        made = consumers.collect(s, nodes["iterable"], collections.deque, want if is_alike else None)
+    else:
+        made = consumers.empty_collection(s, collections.deque, want if size is None else None)
+    if size is None or isinstance(made.type, t.Deque):
+        return made
+    item = want.item if isinstance(want, t.Container) else sequences.type_of(made).item
+    bounded = objects.held(s, Value("Ring::new()", t.Deque(item, size)))
+    sequences.extend(s, bounded, made)
+    return bounded
+
+
+def sort(s: Scope, container: Value, nodes: dict[str, ast.expr]) -> Value:
+    reverse = s.hold(truth(s, s.expr(nodes["reverse"]))) if "reverse" in nodes else constant(s, False)
+    return consumers.sort(s, container, _key(s, nodes), reverse)
+
+
+def _sorted(s: Scope, node: ast.Call, want: t.Type | None) -> Value:
+    return _ranked(s, bind(lambda items, /, *, key=None, reverse=False: None, node))
+
+
+def _ranked(s: Scope, nodes: dict[str, ast.expr]) -> Value:
+    order = Order.ARBITRARY if "key" in nodes else Order.UNKNOWN
+    made = objects.held(s, consumers.collect(s, nodes["items"], list, order=order))
+    sort(s, made, nodes)
+    return made
+
+
+def _top(is_reversed: bool, s: Scope, node: ast.Call, want: t.Type | None) -> Value:
+    nodes = bind(lambda n, items, /, key=None: None, node)
+    count = s.hold(numbers.binary(s, "+", s.expr(nodes["n"]), constant(s, 0)), variables=True)
+    ranked = _ranked(s, nodes | {"reverse": ast.copy_location(ast.Constant(is_reversed), node)})
+    return sequences.sliced(s, ranked, NOTHING, Value(f"{count.atom}.max(0)", t.INT), NOTHING, want)
+
+
+def _replace(s: Scope, node: ast.Call, want: t.Type | None) -> Value:
+    names = [each.arg for each in node.keywords]
+    first = present(s, s.expr(node.args[0])) if len(node.args) == 1 else NOTHING
+    if not isinstance(of := first.type, t.Record) or not set(names) <= dict(of.fields).keys():
+        raise Unsupported("cannot replace this: pass a record, and some of its fields by name")
+    earlier = [s.hold(first)]
+    wants = [dict(of.fields)[name or ""] for name in names]
+    given = s.then(earlier, partial(s.operands, [each.value for each in node.keywords], wants))
+    changed = dict(zip(names, given, strict=True))
+    pairs = zip(of.fields, items_of(s, earlier[0]), strict=True)
+    fields = [convert(s, changed.get(name, old), ty) for (name, ty), old in pairs]
+    return replace(s.let(make_record(of, fields).code, of), sources=objects.combined(s, fields))
+
+
+def _copy(s: Scope, node: ast.Call, want: t.Type | None) -> Value:
+    value = present(s, s.expr(_one(node)))
+    if value.type.is_container:
+        return sequences.copied(s, value)
+    parts = items_of(s, s.hold(value)) if isinstance(value.type, t.Record | t.Tuple) else ()
+    return replace(_detached(s, value), sources=objects.combined(s, parts))
+
+
+def _detached(s: Scope, value: Value) -> Value:
+    of = variable_type(value.type)
+    return s.let(convert(s, value, of).code, of, mutable=True)
+
+
+def _timedelta(s: Scope, node: ast.Call, want: t.Type | None) -> Value:
+    units = [inspect.Parameter(unit, inspect.Parameter.POSITIONAL_OR_KEYWORD, default=0) for unit in times.UNITS]
+    nodes = bind(inspect.Signature(units), node)
+    amounts = dict(zip(nodes, s.operands(list(nodes.values())), strict=True))
+    if all(type(each.constant) in (int, float) and abs(each.constant) < 10**6 for each in amounts.values()):
+        return constant(s, dt.timedelta(**{unit: each.constant for unit, each in amounts.items()}))
+    return times.construct(s, amounts)
+
+
+def _date(s: Scope, node: ast.Call, want: t.Type | None) -> Value:
+    return s.library("make_date", *evaluated(s, inspect.signature(library.make_date), {}, node).values())
+
+
+def _read_clock(s: Scope) -> None:
+    s.clock_reads += 1
+    s.module.clock_readers[s.frame.function] = None
+    # Only the methods of the actor have the context, so any other function is inlined into one.
+    s.is_self_contained &= s.frames[0].self_name is not None
+
+
+def _seconds(s: Scope, node: ast.Call, want: t.Type | None) -> Value:
+    bind(lambda: None, node)
+    _read_clock(s)
+    return Value("ctx.now_us() as f64 / 1e6", t.FLOAT, is_float=True)
+
+
+def _now(s: Scope, node: ast.Call, want: t.Type | None) -> Value:
+    if not (nodes := bind(lambda tz=None: None, node)) or s.static(nodes["tz"]) is not dt.UTC:
+        raise Unsupported(_LOCAL_TIME)
+    _read_clock(s)
+    return Value("ctx.time()", t.TIME)
+
+
+def _limit(s: Scope, node: ast.Call, want: t.Type | None) -> Value:
+    s.check(s.condition(node.args[0]).code, s.expr(node.args[1]).constant)
+    return NOTHING
+
+
+def _fromkeys(s: Scope, node: ast.Call, want: t.Type | None) -> Value:
+    nodes = bind(lambda keys, item=None, /: None, node)
+    keys = consumers.iterable(s, nodes["keys"], order=Order.ARBITRARY)
+    return s.library("fromkeys", keys, *([s.expr(nodes["item"])] if "item" in nodes else []))
+
+
+def _quantified(is_any: bool, s: Scope, node: ast.Call, want: t.Type | None) -> Value:
+    return consumers.quantified(s, _one(node), partial(truth, s), is_any=is_any)
+
+
+_SPECIAL: dict[object, Call] = {
+    all: partial(_quantified, False),
+    any: partial(_quantified, True),
+    collections.defaultdict: _defaultdict,
+    collections.deque: _deque,
+    copy.copy: _copy,
+    copy.deepcopy: lambda s, node, want: _detached(s, s.expr(_one(node))),
+    dataclasses.replace: _replace,
+    dict.fromkeys: _fromkeys,
+    dt.date: _date,
+    dt.datetime.now: _now,
+    dt.timedelta: _timedelta,
+    heapq.nlargest: partial(_top, True),
+    heapq.nsmallest: partial(_top, False),
+    isinstance: _isinstance,
+    len: _length,
+    library.limit: _limit,
+    max: partial(_extreme, ">"),
+    min: partial(_extreme, "<"),
+    next: _next,
+    sorted: _sorted,
+    str: lambda s, node, want: formats.formatted(s, s.expr(_one(node)), conversion="s"),
+    sum: _sum,
+    time.monotonic: _seconds,
+    time.time: _seconds,
+}
+_SPECIAL |= {cls: partial(_collection, cls) for cls in (frozenset, list, set, tuple)}
+_SPECIAL |= {cls: partial(_dict, cls) for cls in (dict, collections.Counter, collections.OrderedDict)}

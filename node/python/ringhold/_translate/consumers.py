@@ -1,0 +1,270 @@
+"""The functions that consume a generator or a collection: constructors, `sum`, `min`, `next` and the like."""
+
+from __future__ import annotations
+
+import ast
+import collections
+import math
+import sys
+from collections.abc import Callable
+from dataclasses import replace
+
+from .._schema import types as t
+from .._schema.source import Unsupported
+from . import compare, loops, numbers, objects, sequences
+from .code import NOTHING, UNKNOWN, Value
+from .inference import widened
+from .loops import Order, Turn, each
+from .places import Root, Source, is_within
+from .scope import Scope
+from .values import add, convert, filler, local, number, present, variable_type
+
+Key = Callable[[Value], Value]
+# Nested loops rarely fill all their collections.
+_NESTED_SHARE_MAX = 4
+
+
+def _require_order(turn: Turn, most: Order) -> None:
+    if turn.order > most:
+        raise Unsupported(loops.UNORDERED)
+
+
+def _sources(s: Scope, turn: Turn, element: Value, depth: int) -> tuple[Source, ...]:
+    """Returns the sources of a new container with such elements. Scopes from `depth` on end with the turn."""
+    ended = {variable.code for scope in s.scoped[depth:] for variable in scope}
+    containers = [each for over in turn.sources for each in over.containers if each.place]
+    visited = [source.path for each in containers for source in objects.item_sources(s, each)]
+    found = []
+    for source in s.sources(element):
+        if source.path[0] not in ended:
+            is_once = len(turn.sources) == 1 and any(is_within(source.path, path) for path in visited)
+            found.append(Source(source.path, True, source.is_known and is_once))
+    return tuple(found)
+
+
+def collect(
+    s: Scope, node: ast.expr | Value, cls: type, want: t.Type | None = None, *, order: Order = Order.DEFINED
+) -> Value:
+    """Makes a collection of this class. The caller allows an `order` if it sorts the items or only looks them up."""
+    wanted = next((each for each in want.members if each.python is cls), None) if want else None
+    wanted = wanted if isinstance(wanted, t.Container) and t.HOLE not in wanted.parts else None
+    is_dict = issubclass(cls, dict)
+    element_type = wanted and (t.Tuple(wanted.parts) if is_dict else wanted.item)
+    name, depth = s.temporary(), len(s.scoped)
+    with s.aside() as lines, each(s, node, want=element_type) as turn:
+        _require_order(turn, Order.UNKNOWN if cls in (set, frozenset) else max(order, Order(1 + is_dict)))
+        parts = s.unpack(turn.element, 2) if is_dict and not turn.element.items else [turn.element]
+        *key, item = turn.element.items if is_dict and turn.element.items else parts
+        of = wanted or _made(s, cls, turn, [variable_type(each.type) for each in (*key, item)])
+        sources = _sources(s, turn, item, depth)
+        code = s.typed(convert(s, item, of.item)).code
+        if isinstance(of, t.List):
+            if not _has_fixed_length(turn) or turn.sources[0].count.constant != of.size:
+                of = t.Vector(of.item, of.size, full=f"ValueError: the list must have {of.size} items")
+        if isinstance(of, t.List):
+            s.emit(f"{name}[{turn.position}] = {code};")
+        else:
+            add(s, name, of, code, s.typed(convert(s, key[0], of.parts[0])).code if key else "")
+    s.emit(f"let mut {name}: {of.rust} = {filler(s, of)};")
+    s.lines += lines
+    return Value(name, s.module.declare(of), sources=sources)
+
+
+def _has_fixed_length(turn: Turn) -> bool:
+    [first, *more] = turn.sources
+    return not (more or turn.is_filtered or first.checks) and first.count.constant not in (UNKNOWN, 0)
+
+
+def _made(s: Scope, cls: type, turn: Turn, parts: list[t.Type]) -> t.Container:
+    if cls is list and _has_fixed_length(turn):
+        return t.List(parts[0], turn.sources[0].count.constant)
+    of: t.Container = t.Vector(parts[0], 0, cls)
+    if issubclass(cls, dict):
+        of = t.Dict(parts[1], 0, parts[0], cls)
+    elif cls in (set, frozenset):
+        of = t.Set(parts[0], 0, cls)
+    sizes = [max(over.size, 1) for over in turn.sources]
+    return replace(local(s, of), size=min(math.prod(sizes), _NESTED_SHARE_MAX * max(*sizes, s.module.capacity)))
+
+
+def iterable(s: Scope, node: ast.expr, *, order: Order = Order.DEFINED) -> Value:
+    """Translates an argument that is iterated over. A generator, a range, a view or text becomes a list."""
+    if loops.is_lazy(s, node):
+        return collect(s, node, list, order=order)
+    value = present(s, s.expr(node))
+    is_keyed = isinstance(value.type, t.Set | t.Dict) and order == Order.DEFINED
+    return collect(s, value, list) if is_keyed or isinstance(value.type, t.Text) else value
+
+
+def total(s: Scope, node: ast.expr, start: Value) -> Value:
+    """Translates `sum`. From 3.12 on, CPython compensates for the rounding of floats."""
+    name, lost = s.temporary(), s.temporary()
+    start = s.hold(start if start.type == t.DELTA else number(s, start), variables=True)
+    with s.aside() as lines, each(s, node) as turn:
+        term = s.hold(present(s, turn.element) if start.type == t.DELTA else number(s, turn.element))
+        of = t.FLOAT if t.FLOAT in (start.type, term.type) else start.type
+        _require_order(turn, Order.DEFINED if of == t.FLOAT else Order.UNKNOWN)
+        is_compensated = term.type == t.FLOAT and sys.version_info >= (3, 12)
+        if of == t.DELTA:
+            after = f"Duration::from_micros({numbers.strict(s, '+', *map(_micros, (Value(name, of), term))).code})"
+        else:
+            after = s.hold(numbers.binary(s, "+", Value(name, of), term)).code
+        if is_compensated:
+            first, second = (f"{{ {a} - {after} + {b} }}" for a, b in ((name, term.atom), (term.atom, name)))
+            s.emit(f"{lost} += if {name}.abs() >= {term.atom}.abs() {first} else {second};")
+        s.emit(f"{name} = {after};")
+    # The sum of no floats is 0.0, as the manual says.
+    s.emit(
+        f"let mut {name}: {of.rust} = {'0.0' if of == t.FLOAT and start.constant == 0 else convert(s, start, of).code};"
+    )
+    if is_compensated:
+        s.emit(f"let mut {lost} = 0f64;")
+    s.lines += lines
+    if is_compensated:
+        s.emit(f"if {lost} != 0.0 && {lost}.is_finite() {{ {name} += {lost}; }}")
+    return Value(name, of)
+
+
+def _micros(value: Value) -> Value:
+    if value.type != t.DELTA:
+        raise Unsupported(f"cannot add `{value.type}` to a `timedelta`: start the sum with 0")
+    return Value(f"{value.atom}.as_micros()", t.INT)
+
+
+def quantified(s: Scope, node: ast.expr, test: Callable[[Value], Value], *, is_any: bool) -> Value:
+    """Translates `any` or `all`. A list comprehension runs to its end first, so it may fault later than a generator."""
+    result = s.let(str(not is_any).lower(), t.BOOL, mutable=True)
+    end = s.target()
+    with each(s, node, end.label) as turn, s.block(f"if {'' if is_any else '!'}{test(turn.element).atom}"):
+        s.emit(f"{result.code} = {str(is_any).lower()};")
+        if not isinstance(node, ast.ListComp | ast.SetComp):
+            s.jump(end)
+    return result
+
+
+def _chosen(s: Scope, found: Root, element: Value) -> None:
+    """Assigns an element to a variable whose type is not yet known."""
+    found.type = s.module.declare(variable_type(element.type))
+    found.is_target = True
+    with s.maybe():
+        s.capture(found, element)
+
+
+def first(s: Scope, node: ast.expr) -> tuple[Value, Value]:
+    """Returns whether there is an element, and the first one."""
+    is_found, found, end = s.let("false", t.BOOL, mutable=True), s.hidden(t.HOLE), s.target()
+    with each(s, node, end.label) as turn:
+        _require_order(turn, Order.DEFINED)
+        _chosen(s, found, turn.element)
+        s.emit(f"{is_found.code} = true;")
+        s.jump(end)
+    return is_found, s.value_of(found)
+
+
+def extreme(s: Scope, op: str, node: ast.expr | Value, key: Key | None) -> tuple[Value, Value]:
+    """Returns whether there is an element, and the first least or greatest one."""
+    is_found, best, rank = s.let("false", t.BOOL, mutable=True), s.hidden(t.HOLE), s.temporary()
+    if key and isinstance(node, ast.ListComp):
+        node = s.expr(node)
+    with s.aside() as lines, each(s, node) as turn:
+        _require_order(turn, Order.ARBITRARY if key else Order.UNKNOWN)
+        element = s.hold(turn.element if key else present(s, turn.element))
+        measure = _plain(s, key(element) if key else element)
+        is_better = s.let(f"!{is_found.code}", t.BOOL, mutable=True).code
+        with s.block(f"if {is_found.code}"):
+            s.emit(f"{is_better} = {compare.order(s, op, measure, Value(rank, measure.type)).code};")
+        with s.block(f"if {is_better}"):
+            _chosen(s, best, element)
+            s.emit(f"{rank} = {measure.code}; {is_found.code} = true;")
+    s.emit(f"let mut {rank}: {measure.type.rust} = {filler(s, measure.type)};")
+    s.lines += lines
+    return is_found, s.value_of(best)
+
+
+def _plain(s: Scope, measure: Value) -> Value:
+    """Returns a copy of a key in a variable."""
+    of = s.module.declare(variable_type(measure.type))
+    return s.let(convert(s, measure, of).code, of)
+
+
+def search(s: Scope, container: Value, wanted: Value, *, counts: bool) -> Value:
+    """Returns how many items equal a value, or else the position of the first or -1."""
+    wanted, result = s.hold(wanted), s.let("0" if counts else "-1", t.INT, mutable=True)
+    with loops.looping(s, loops.of_value(s, container)) as (at, item):
+        with s.block(f"if {compare.equal(s, item, wanted, is_item=True).atom}"):
+            s.emit(f"{result.code} += 1;" if counts else f"{result.code} = {at}; break;")
+    return result
+
+
+def sort(s: Scope, container: Value, key: Key | None, reverse: Value) -> Value:
+    """Sorts a list in place. Equal items keep their order in both directions."""
+    of = sequences.type_of(container)
+    if of.item == t.HOLE:
+        return NOTHING
+    if isinstance(of, t.List) and not key and reverse.constant is not UNKNOWN:
+        if widened(of.item) in (t.INT, t.U64, t.FLOAT, t.BOOL, t.TIME, t.DELTA):
+            objects.move(s, container, lambda array: _sort_array(s, array, of.item, reverse.constant))
+            return NOTHING
+    keys, order = s.temporary(), s.let(f"[0; {of.size}]", t.List(t.Int("u32"), of.size), mutable=True).code
+    with s.aside() as lines, loops.looping(s, replace(loops.of_value(s, container), iterator="")) as (at, item):
+        measure = _plain(s, key(item) if key else item)
+        compare.refuse_nan(s, measure)
+        s.emit(f"{keys}[{at}] = {measure.code};")
+        _insert_position(s, keys, order, at, measure, reverse)
+    s.emit(f"let mut {keys}: [{measure.type.rust}; {of.size}] = [{filler(s, measure.type)}; {of.size}];")
+    s.lines += lines
+    before = s.let(container.code, of)
+
+    def rearrange(_: str) -> None:
+        with s.block(f"for {(at := s.temporary())} in 0i64..{sequences.length(s, before).atom}"):
+            moved = s.typed(sequences.raw(objects.unchanging(before), f"{order}[{at}]"))
+            s.emit(f"{sequences.item_place(container, at).code(is_mutable=True)} = {moved.code};")
+
+    objects.move(s, container, rearrange)
+    return NOTHING
+
+
+def _insert_position(s: Scope, keys: str, order: str, at: str, measure: Value, reverse: Value) -> None:
+    """Inserts a position into the sorted ones, with a binary search for its key."""
+    low, high = (s.let(each, t.INT, mutable=True).code for each in ("0", at))
+    with s.block(f"while {low} < {high}"):
+        middle = s.let(f"({low} + {high}) / 2", t.INT).code
+        other = s.let(f"{keys}[{order}[{middle}]]", measure.type)
+        pair = [other, measure] if reverse.constant is True else [measure, other]
+        if reverse.constant is UNKNOWN:
+            pair = [
+                s.let(f"if {reverse.atom} {{ {b.code} }} else {{ {a.code} }}", a.type) for a, b in (pair, pair[::-1])
+            ]
+        is_before = compare.order(s, "<", *pair)
+        s.emit(f"if {is_before.atom} {{ {high} = {middle}; }} else {{ {low} = {middle} + 1; }}")
+    to = s.temporary()
+    s.emit(f"for {to} in ({low}..{at}).rev() {{ {order}[{to} + 1] = {order}[{to}]; }}")
+    s.emit(f"{order}[{low}] = {at} as u32;")
+
+
+def _sort_array(s: Scope, array: str, item: t.Type, is_reversed: bool) -> None:
+    if is_reversed:
+        s.emit(f"{array}.reverse();")
+    if item == t.FLOAT:
+        s.check(f"!{array}.iter().any(|x| x.is_nan())", compare.NAN_SORTED)
+        # Only the slower sort keeps the two zeros in their order.
+        has_both = f"{array}.iter().any(|x| x.to_bits() == 1u64 << 63)"
+        s.emit(f"if {has_both} {{ {array}.sort_by_key(|x| *x + 0.0); }} else {{ {array}.sort(); }}")
+    else:
+        s.emit(f"{array}.sort();")
+    if is_reversed:
+        s.emit(f"{array}.reverse();")
+
+
+def empty_collection(s: Scope, cls: type, want: t.Type | None, item: t.Type = t.HOLE) -> Value:
+    """Translates a call such as `set()`. The parts that `want` does not give are inferred later."""
+    of: t.Container = t.Vector(item, 0, cls)
+    if issubclass(cls, dict):
+        of = t.Dict(t.INT if cls is collections.Counter else item, 0, t.HOLE, cls)
+    elif cls in (set, frozenset):
+        of = t.Set(item, 0, cls)
+    of = local(s, of)
+    for member in want.members if want else ():
+        if type(member) is type(of) and isinstance(member, t.Dict | t.Set | t.Vector):
+            of = replace(member, cls=cls)
+    return s.let(filler(s, of), of, mutable=True)

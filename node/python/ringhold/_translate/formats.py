@@ -1,0 +1,115 @@
+"""`str(…)` and the fields of f-strings."""
+
+from __future__ import annotations
+
+import re
+
+from .._schema import types as t
+from .._schema.source import Unsupported
+from . import numbers, texts
+from .code import UNKNOWN, Code, Value
+from .values import by_case, by_member, choose, constant, may_be_integer, number, real
+
+_SPECIFICATION = re.compile(
+    r"(?:(?P<fill>.)?(?P<align>[<>]))?(?P<sign>[-+ ]?)(?P<zero>0?)(?P<width>\d{0,3})(?P<group>[,_]?)"
+    r"(?:\.(?P<places>\d{1,2}))?(?P<kind>[dfs%]?)"
+)
+_PLACES_MAX = 15
+# Twenty digits, their separators and a point.
+_DIGITS_BYTES = 28
+
+
+def formatted(c: Code, value: Value, specification: str = "", conversion: str = "") -> Value:
+    """Translates a field of an f-string. `conversion` is `s` for `str(value)`, or `r` for `repr(value)`."""
+    if len(value.type.members) > 1:
+        return by_case(c, value, lambda member: formatted(c, member, specification, conversion))
+    if value.type == t.HOLE:
+        return constant(c, "")
+    if isinstance(value.type, t.Enum) or (value.constant is not UNKNOWN and not c.is_object(value.type)):
+        work = ("{" + (f"!{conversion}" if conversion else "") + f":{specification}}}").format
+        try:
+            return by_member(c, value, work) if value.constant is UNKNOWN else constant(c, work(value.constant))
+        except (TypeError, ValueError) as error:
+            raise Unsupported(f"cannot format this: {error}") from None
+    if conversion or not specification:
+        value = _plain(c, value, conversion)
+    if not specification:
+        return value
+    if not (found := _SPECIFICATION.fullmatch(specification)):
+        raise Unsupported(f"the format `{specification}` is not supported: write a width, `d`, or digits as in `.2f`")
+    options = found.groupdict("")
+    is_text = isinstance(value.type, t.Text)
+    if is_text and (any(options[name] for name in ("sign", "zero", "group", "places")) or options["kind"] not in "s"):
+        raise Unsupported(f"the format `{specification}` is not supported for text: write a width, as in `<10`")
+    text = value if is_text else _number(c, number(c, value), options)
+    if not options["width"] or (options["zero"] and not options["align"]):
+        return text
+    side = "ljust" if (options["align"] or ("<" if is_text else ">")) == "<" else "rjust"
+    fill = options["fill"] or options["zero"] or " "
+    return c.library(side, text, constant(c, int(options["width"])), constant(c, fill))
+
+
+def _plain(c: Code, value: Value, conversion: str) -> Value:
+    if isinstance(value.type, t.Text):
+        return _quoted(c, value) if conversion in ("r", "a") else value
+    if value.type == t.BOOL:
+        return c.let(f'if {value.atom} {{ "True" }} else {{ "False" }}', t.Text(len("False")))
+    if isinstance(value.type, t.Int):
+        return _signed(c, c.hold(value), "", 1, "")
+    if value.type == t.DATE and conversion not in ("r", "a"):
+        return c.library("date_text", value)
+    if value.type == t.TIME and conversion not in ("r", "a"):
+        return c.library("time_text", value, constant(c, " "))
+    # Unlike a mismatch, this also refuses a union that has such a member.
+    advice = "give it a number of digits, as in `{x:.2f}`" if value.type == t.FLOAT else "format its parts"
+    raise Unsupported(f"cannot format `{value.type}`: {advice}")
+
+
+def _quoted(c: Code, text: Value) -> Value:
+    padded = f"{c.typed(text).code}.padded_bytes()"
+    is_plain = "*byte == 0 || (*byte >= 32 && *byte < 127 && *byte != 39 && *byte != 92)"
+    c.check(f"{padded}.iter().all(|byte| {is_plain})", "ValueError: `repr` would have to escape this text")
+    return texts.joined(c, [constant(c, "'"), text, constant(c, "'")])
+
+
+def _digits(c: Code, magnitude: str, least: str, places: int, group: str, width: int) -> Value:
+    size = max(_DIGITS_BYTES if places or group else 20, width + 1)
+    return c.let(f"py_digits_{size}({magnitude}, {least}, {places}, {ord(group or chr(0))})", t.Text(size))
+
+
+def _sign(c: Code, is_negative: str, sign: str) -> Value:
+    return c.let(f'if {is_negative} {{ "-" }} else {{ "{sign.strip("-")}" }}', t.Text(1))
+
+
+def _signed(c: Code, value: Value, sign: str, width: int, group: str) -> Value:
+    assert isinstance(value.type, t.Int)
+    is_signed = value.type.range.start < 0
+    prefix = _sign(c, f"{value.atom} < 0" if is_signed else "false", sign)
+    magnitude = f"{value.atom}{'.unsigned_abs()' if is_signed else ''} as u64"
+    digits = _digits(c, magnitude, f"({width} - {prefix.code}.len() as i64).max(1)", 0, group, width)
+    return texts.joined(c, [prefix, digits], digits.type)
+
+
+def _number(c: Code, value: Value, options: dict[str, str]) -> Value:
+    width = int(options["width"] or 0) if options["zero"] and not options["align"] else 0
+    if width and options["group"]:
+        raise Unsupported("leading zeros cannot be grouped: remove the `0`")
+    if value.type == t.INT and options["kind"] in "d" and not options["places"]:
+        return _signed(c, c.hold(value), options["sign"], width, options["group"])
+    if options["kind"] not in ("f", "%") or (places := int(options["places"] or 6)) > _PLACES_MAX:
+        raise Unsupported(f"cannot format `{value.type}` in this way: give it up to {_PLACES_MAX} digits, as in `.2f`")
+    suffix, may_be_zero = "%" if options["kind"] == "%" else "", may_be_integer(c, value)
+    x = c.hold(numbers.binary(c, "*", real(c, value), constant(c, 100.0)) if suffix else real(c, value)).atom
+    if may_be_zero:
+        c.check(f"{x}.to_bits() != 1u64 << 63", "ValueError: cannot tell whether this zero has a sign")
+    prefix = _sign(c, f"{x}.to_bits() >> 63 == 1 && !{x}.is_nan()", options["sign"])
+    with c.aside() as finite:
+        scaled = c.unwrap(f"py_scaled({x}.abs(), {10.0**places})", t.FLOAT, "OverflowError: too many digits to format")
+        least = f"({width - bool(places) - len(suffix)} - {prefix.code}.len() as i64).max({places + 1})"
+        digits = _digits(c, f"{scaled.code} as u64", least, places, options["group"], width)
+    with c.aside() as other:
+        if width:
+            c.fail("ValueError: only a finite number can get leading zeros")
+        word = None if width else c.let(f'if {x}.is_nan() {{ "nan" }} else {{ "inf" }}', t.Text(3))
+    body = choose(c, [(f"if {x}.is_finite()", finite, digits), ("else", other, word)], None)
+    return texts.joined(c, [prefix, body, constant(c, suffix)])

@@ -1,0 +1,245 @@
+"""Rust functions that a translation includes if it calls them.
+
+None of them can fault, because a fault would have no line of Python. The subset has no generics over sizes, so a
+call of `py_strip_64` gets a copy of `py_strip` in which `N` is 64. A second number is `M`.
+"""
+
+from __future__ import annotations
+
+import re
+
+_SOURCE = """
+pub fn py_floor_div(a: f64, b: f64) -> f64 {
+    let rest = a % b;
+    let exact = (a - rest) / b;
+    let quotient = if rest != 0.0 && (b < 0.0) != (rest < 0.0) { exact - 1.0 } else { exact };
+    if quotient == 0.0 {
+        return py_copysign(0.0, a / b);
+    }
+    let floor = quotient.floor();
+    if quotient - floor > 0.5 { floor + 1.0 } else { floor }
+}
+
+pub fn py_mod(a: f64, b: f64) -> f64 {
+    let rest = a % b;
+    if rest == 0.0 { py_copysign(0.0, b) } else if (b < 0.0) != (rest < 0.0) { rest + b } else { rest }
+}
+
+pub fn py_copysign(size: f64, sign: f64) -> f64 {
+    if sign.to_bits() >> 63 == 1 { -size.abs() } else { size.abs() }
+}
+
+pub fn py_round(x: f64) -> f64 {
+    let away = x.round();
+    if (x - away).abs() == 0.5 { 2.0 * (x / 2.0).round() } else { away }
+}
+
+pub fn py_pow(base: i64, exponent: i64) -> Option<i64> {
+    let mut power = 1i64;
+    for bit in (0..64 - exponent.leading_zeros()).rev() {
+        power = power.checked_mul(power)?;
+        if (exponent >> bit) & 1 == 1 {
+            power = power.checked_mul(base)?;
+        }
+    }
+    Some(power)
+}
+
+/// Rounds the exact product of a positive number and a power of ten to a whole number, if floats can hold its halves.
+pub fn py_scaled(x: f64, scale: f64) -> Option<f64> {
+    let product = x * scale;
+    if !(product < 4503599627370496.0) {
+        return None;
+    }
+    let error = x.mul_add(scale, -product);
+    let floor = product.floor();
+    if product - floor != 0.5 || error == 0.0 {
+        return Some(py_round(product));
+    }
+    Some(if error > 0.0 { floor + 1.0 } else { floor })
+}
+
+pub fn py_round_to(x: f64, digits: i64) -> Option<f64> {
+    if digits < 0 || digits > 22 {
+        return None;
+    }
+    let mut scale = 1.0f64;
+    for _ in 0..digits {
+        scale *= 10.0;
+    }
+    if !x.is_finite() || x.abs() * scale >= 18014398509481984.0 {
+        return Some(x);
+    }
+    Some(py_copysign(py_scaled(x.abs(), scale)? / scale, x))
+}
+
+/// Writes at least `least` digits. The last `places` follow a point, and a `group` other than zero separates thousands.
+pub fn py_digits_N(number: u64, least: i64, places: i64, group: u8) -> Text<N> {
+    let mut backwards = [0u8; N];
+    let mut rest = number;
+    let mut length = 0i64;
+    let mut digits = 0i64;
+    while rest > 0 || digits < least {
+        if digits > 0 && digits == places {
+            backwards[length] = 46;
+            length += 1;
+        } else if group != 0 && digits > places && (digits - places) % 3 == 0 {
+            backwards[length] = group;
+            length += 1;
+        }
+        backwards[length] = 48 + (rest % 10) as u8;
+        length += 1;
+        digits += 1;
+        rest /= 10;
+    }
+    let mut bytes = [0u8; N];
+    for at in 0..length {
+        bytes[at] = backwards[length - 1 - at];
+    }
+    let mut made: Text<N> = "";
+    let _ = made.set_bytes(bytes);
+    made
+}
+
+pub fn py_cut_N_M(text: Text<N>, start: i64, end: i64) -> Text<M> {
+    let all = text.padded_bytes();
+    let mut kept = [0u8; M];
+    for at in start..end {
+        kept[at - start] = all[at];
+    }
+    let mut made: Text<M> = "";
+    let _ = made.set_bytes(kept);
+    made
+}
+
+/// Returns the offset at which a character begins, or the length.
+pub fn py_offset_N(text: Text<N>, position: i64) -> i64 {
+    let all = text.padded_bytes();
+    let mut seen = 0i64;
+    let mut at = 0i64;
+    while at < N && all[at] != 0 {
+        if all[at] >> 6 != 2 {
+            if seen == position {
+                break;
+            }
+            seen += 1;
+        }
+        at += 1;
+    }
+    at
+}
+
+pub fn py_find_N_M(text: Text<N>, part: Text<M>, start: i64) -> i64 {
+    let all = text.padded_bytes();
+    let wanted = part.padded_bytes();
+    let count = part.len() as i64;
+    for at in start..text.len() as i64 - count + 1 {
+        if (0i64..count).all(|next| all[at + next] == wanted[next]) {
+            return at;
+        }
+    }
+    -1
+}
+
+/// Returns the length of the white space character at an offset, or zero.
+pub fn py_space_N(text: Text<N>, at: i64) -> i64 {
+    let all = text.padded_bytes();
+    let first = if at < N { all[at] as u32 } else { 0 };
+    if first < 0xc2 {
+        return (first == 32 || (first >= 9 && first <= 13) || (first >= 28 && first <= 31)) as i64;
+    }
+    let two = first << 8 | if at + 1 < N { all[at + 1] as u32 } else { 0 };
+    let three = two << 8 | if at + 2 < N { all[at + 2] as u32 } else { 0 };
+    let is_general = matches!(three, 0xe28080..=0xe2808a | 0xe280a8 | 0xe280a9 | 0xe280af | 0xe2819f);
+    if two == 0xc285 || two == 0xc2a0 {
+        return 2;
+    }
+    if is_general || three == 0xe19a80 || three == 0xe38080 { 3 } else { 0 }
+}
+
+pub fn py_strip_N(text: Text<N>, left: bool, right: bool) -> Text<N> {
+    let length = text.len() as i64;
+    let mut start = 0i64;
+    while left && py_space_N(text, start) > 0 {
+        start += py_space_N(text, start);
+    }
+    let mut end = length;
+    while right && end > start {
+        let last = end;
+        for width in 1i64..4 {
+            if last - width >= start && py_space_N(text, last - width) == width {
+                end = last - width;
+            }
+        }
+        if end == last {
+            break;
+        }
+    }
+    py_cut_N_N(text, start, end)
+}
+
+/// Changes the case: 0 is `lower`, 1 `upper`, 2 `capitalize`, 3 `title` and 4 `casefold`. It knows the letters of
+/// Latin-1, and that punctuation, CJK and emoji have no case.
+pub fn py_case_N(text: Text<N>, mode: u8) -> Option<Text<N>> {
+    let mut all = text.padded_bytes();
+    let mut is_in_word = false;
+    for at in 0i64..text.len() as i64 {
+        let byte = all[at];
+        if byte >> 6 == 2 {
+            continue;
+        }
+        let next = if at + 1 < N { all[at + 1] } else { 0 };
+        let is_ascii = byte | 32 >= 97 && byte | 32 <= 122;
+        let is_latin = byte == 0xc3 && next | 32 != 0xb7;
+        let is_upper = mode == 1 || (mode == 2 && at == 0) || (mode == 3 && !is_in_word);
+        let is_irregular = (byte == 0xc3 && next | 32 == 0xbf) || (byte == 0xc2 && next == 0xb5);
+        let is_ordinal = byte == 0xc2 && (next == 0xaa || next == 0xba);
+        let is_known = byte <= 0xc3 || (byte == 0xe2 && next <= 0x82 && mode != 3) || (byte >= 0xe3 && byte <= 0xe9);
+        if !(is_known || (byte == 0xf0 && next == 0x9f && mode != 3)) || (is_irregular && (is_upper || mode == 4)) {
+            return None;
+        }
+        if (is_ascii || is_latin) && !is_irregular {
+            let last = at + is_latin as i64;
+            all[last] = if is_upper { all[last] & 0xdf } else { all[last] | 32 };
+        }
+        is_in_word = is_ascii || is_latin || is_irregular || is_ordinal;
+    }
+    let mut made: Text<N> = "";
+    let _ = made.set_bytes(all);
+    Some(made)
+}
+
+/// Returns a bit for each class of its bytes: digits, upper case, lower case, white space, other ASCII, and the rest.
+pub fn py_classes_N(text: Text<N>) -> i64 {
+    let mut found = 0i64;
+    for byte in text.padded_bytes() {
+        found |= match byte {
+            0 => 0,
+            48..=57 => 1,
+            65..=90 => 2,
+            97..=122 => 4,
+            9..=13 | 28..=32 => 8,
+            128..=255 => 32,
+            _ => 16,
+        };
+    }
+    found
+}
+"""
+_CALL = re.compile(r"\b(py_[a-z_]*[a-z])((?:_\d+)*)\(")
+_TEMPLATES = {re.findall(r"fn (py_[a-z_]*[a-z])", each)[0]: each for each in _SOURCE.strip().split("\n\n")}
+
+
+def lines(code: str) -> list[str]:
+    """Returns the functions that the code calls, directly or not."""
+    found: dict[tuple[str, str], str] = {}
+    waiting = [code]
+    while waiting:
+        for name, sizes in _CALL.findall(waiting.pop()):
+            if (name, sizes) not in found and name in _TEMPLATES:
+                text = re.sub(r"^///.*\n", "", _TEMPLATES[name], flags=re.MULTILINE)
+                for letter, size in zip("NM", sizes.split("_")[1:], strict=False):
+                    text = re.sub(rf"(?<![A-Za-z]){letter}(?![A-Za-z])", size, text)
+                found[name, sizes] = text
+                waiting.append(text)
+    return [line.strip() for key in sorted(found) for line in found[key].splitlines()]

@@ -1,0 +1,547 @@
+"""Functions of Python's standard library, written in the subset itself. `Code.library` inlines them.
+
+The parameters take the types of their arguments, and a loop may run over any set. A branch whose condition is constant
+is left out, so it may be meant for other types.
+"""
+
+# mypy: ignore-errors
+
+from __future__ import annotations
+
+import math
+from typing import Annotated
+
+# The translator implements these itself: see `calls`.
+
+
+def limit(condition, cause):
+    """Faults unless the condition holds, where CPython would go on."""
+
+
+def size(text):
+    """Returns the number of bytes."""
+
+
+def cut(text, start, end):
+    """Returns the text between two offsets of bytes."""
+
+
+def find_bytes(text, part, start):
+    """Returns the first offset of a part from `start` on, or -1."""
+
+
+def space_at(text, offset):
+    """Returns the bytes of the white space character at an offset, or 0."""
+
+
+def byte_at(text, offset): ...
+
+
+def from_days(days):
+    """Returns the date this many days after 1 January 1970."""
+
+
+# Sequences. A tuple of one item compares as the items of collections do.
+
+
+def equal_sequences(a, b):
+    return len(a) == len(b) and all((x,) == (y,) for x, y in zip(a, b, strict=False))
+
+
+def equal_dicts(a, b):
+    return len(a) == len(b) and all(key in b and (a[key],) == (b[key],) for key in a)
+
+
+def equal_sets(a, b):
+    return len(a) == len(b) and all(item in b for item in a)
+
+
+def repeat(items, count):
+    made = []
+    for _ in range(count if items else 0):
+        made.extend(items)
+    return made
+
+
+def rotate(items, steps=1):
+    for _ in range(-steps % len(items) if items else 0):
+        items.append(items.popleft())
+
+
+def bisect_left(items, item):
+    low, high = 0, len(items)
+    while low < high:
+        middle = (low + high) // 2
+        if items[middle] < item:
+            low = middle + 1
+        else:
+            high = middle
+    return low
+
+
+def bisect_right(items, item):
+    low, high = 0, len(items)
+    while low < high:
+        middle = (low + high) // 2
+        if item < items[middle]:
+            high = middle
+        else:
+            low = middle + 1
+    return low
+
+
+def insort_left(items, item):
+    items.insert(bisect_left(items, item), item)
+
+
+def insort_right(items, item):
+    items.insert(bisect_right(items, item), item)
+
+
+# A program can see the order of a heap's list, so these make the same comparisons as CPython.
+
+
+def _raise_item(heap, at, top):
+    while at > top and heap[at] < heap[(at - 1) // 2]:
+        parent = (at - 1) // 2
+        heap[at], heap[parent] = heap[parent], heap[at]
+        at = parent
+
+
+def _sink_item(heap, top):
+    at = top
+    while 2 * at + 1 < len(heap):
+        child = 2 * at + 1
+        if child + 1 < len(heap) and not heap[child] < heap[child + 1]:
+            child += 1
+        heap[at], heap[child] = heap[child], heap[at]
+        at = child
+    _raise_item(heap, at, top)
+
+
+def heappush(heap, item):
+    heap.append(item)
+    _raise_item(heap, len(heap) - 1, 0)
+
+
+def heappop(heap):
+    heap[0], heap[-1] = heap[-1], heap[0]
+    first = heap.pop()
+    _sink_item(heap, 0)
+    return first
+
+
+def heapify(heap):
+    for at in reversed(range(len(heap) // 2)):
+        _sink_item(heap, at)
+
+
+# Dicts.
+
+
+def update_dict(target, other):
+    for key, item in other.items():
+        target[key] = item
+
+
+def add_pairs(target, pairs):
+    for key, item in pairs:
+        target[key] = item
+
+
+def merged(a, b):
+    made = {}
+    made.update(a)
+    made.update(b)
+    return made
+
+
+def fromkeys(keys, item=None):
+    return {key: item for key in keys}
+
+
+def popitem(entries, last=True):
+    if not entries:
+        raise KeyError("the dict is empty")
+    key = next(reversed(entries)) if last else next(iter(entries))
+    return key, entries.pop(key)
+
+
+def move_to_end(entries, key):
+    entries[key] = entries.pop(key)
+
+
+def add_counts(counts, other, sign):
+    for key, count in other.items():
+        counts[key] += sign * count
+
+
+def count_items(counts, items, sign):
+    for item in items:
+        counts[item] += sign
+
+
+def total(counts):
+    return sum(counts.values())
+
+
+def most_common(counts, most=None):
+    ranked = sorted(counts.items(), key=lambda entry: entry[1], reverse=True)
+    if most is None:
+        return ranked
+    else:
+        return ranked[: max(most, 0)]
+
+
+# Sets.
+
+
+def union(a, b):
+    made = set()
+    made.update(a)
+    made.update(b)
+    return made
+
+
+def intersection(a, b):
+    return {item for item in a if item in b}
+
+
+def difference(a, b):
+    return {item for item in a if item not in b}
+
+
+def symmetric_difference(a, b):
+    return union(difference(a, b), difference(b, a))
+
+
+def issubset(a, b):
+    return all(item in b for item in a)
+
+
+def issuperset(a, b):
+    return all(item in a for item in b)
+
+
+def isdisjoint(a, b):
+    return not any(item in b for item in a)
+
+
+def update_set(target, other):
+    for item in other:
+        target.add(item)
+
+
+def intersection_update_set(target, other):
+    for item in difference(target, other):
+        target.discard(item)
+
+
+def difference_update_set(target, other):
+    for item in intersection(target, other):
+        target.discard(item)
+
+
+# Text.
+
+
+def split(text, separator=None, most=-1):
+    parts, start = [], 0
+    if separator is None:
+        while True:
+            while space_at(text, start):
+                start += space_at(text, start)
+            if start == size(text):
+                return parts
+            end = size(text) if len(parts) == most else start
+            while end < size(text) and not space_at(text, end):
+                end += 1
+            parts.append(cut(text, start, end))
+            start = end
+    else:
+        if not separator:
+            raise ValueError("empty separator")
+        while len(parts) != most and find_bytes(text, separator, start) >= 0:
+            end = find_bytes(text, separator, start)
+            parts.append(cut(text, start, end))
+            start = end + size(separator)
+        parts.append(cut(text, start, size(text)))
+        return parts
+
+
+def splitlines(text):
+    limit(not any(each in "\r\v\f\x1c\x1d\x1e\x85\u2028\u2029" for each in text), "ValueError: an unusual line break")
+    lines = text.split("\n")
+    if not lines[-1]:
+        lines.pop()
+    return lines
+
+
+def partition(text, separator):
+    if not separator:
+        raise ValueError("empty separator")
+    at = find_bytes(text, separator, 0)
+    end = at + size(separator) if at >= 0 else size(text)
+    at = at if at >= 0 else end
+    return cut(text, 0, at), cut(text, at, end), cut(text, end, size(text))
+
+
+def rpartition(text, separator):
+    if not separator:
+        raise ValueError("empty separator")
+    at = _last(text, separator)
+    end = at + size(separator) if at >= 0 else 0
+    return cut(text, 0, max(at, 0)), cut(text, max(at, 0), end), cut(text, end, size(text))
+
+
+def _last(text, part):
+    at = -1
+    while find_bytes(text, part, at + 1) >= 0:
+        at = find_bytes(text, part, at + 1)
+    return at
+
+
+def find(text, part):
+    at = find_bytes(text, part, 0)
+    return len(cut(text, 0, at)) if at >= 0 else -1
+
+
+def rfind(text, part):
+    at = _last(text, part)
+    return len(cut(text, 0, at)) if at >= 0 else -1
+
+
+def index(text, part):
+    if part not in text:
+        raise ValueError("substring not found")
+    return find(text, part)
+
+
+def count(text, part):
+    if not part:
+        return len(text) + 1
+    found, at = 0, find_bytes(text, part, 0)
+    while at >= 0:
+        found += 1
+        at = find_bytes(text, part, at + size(part))
+    return found
+
+
+def replace(text, old, new, most=-1):
+    limit(old != "", "ValueError: the text to replace is empty")
+    made: Annotated[str, 1024] = ""
+    start, found = 0, 0
+    while found != most and find_bytes(text, old, start) >= 0:
+        at = find_bytes(text, old, start)
+        made += cut(text, start, at) + new
+        start, found = at + size(old), found + 1
+    made += cut(text, start, size(text))
+    return made
+
+
+def removeprefix(text, prefix):
+    return cut(text, size(prefix) if text.startswith(prefix) else 0, size(text))
+
+
+def removesuffix(text, suffix):
+    return cut(text, 0, size(text) - size(suffix) if text.endswith(suffix) else size(text))
+
+
+def strip_characters(text, characters, left, right):
+    start, end = 0, len(text)
+    while left and start < end and text[start] in characters:
+        start += 1
+    while right and start < end and text[end - 1] in characters:
+        end -= 1
+    return text[start:end]
+
+
+def repeat_text(text, count):
+    made: Annotated[str, 256] = ""
+    for _ in range(count if text else 0):
+        made += text
+    return made
+
+
+def ljust(text, width, fill=" "):
+    limit(len(fill) == 1, "TypeError: the fill must be one character")
+    return text + fill * (width - len(text))
+
+
+def rjust(text, width, fill=" "):
+    limit(len(fill) == 1, "TypeError: the fill must be one character")
+    return fill * (width - len(text)) + text
+
+
+def zfill(text, width):
+    signs = 1 if text.startswith(("+", "-")) else 0
+    return text[:signs] + "0" * (width - len(text)) + text[signs:]
+
+
+def ordinal(text):
+    if len(text) != 1:
+        raise TypeError("ord() expected a character")
+    code = byte_at(text, 0) if size(text) == 1 else byte_at(text, 0) & 0xFF >> size(text) + 1
+    for at in range(1, size(text)):
+        code = code << 6 | byte_at(text, at) & 0x3F
+    return code
+
+
+def _digits(text):
+    """Returns the number and the count of its digits, or a count of zero if the text has anything else."""
+    number, digits = 0, 0
+    for at in range(size(text)):
+        byte = byte_at(text, at)
+        if 48 <= byte <= 57:
+            number, digits = number * 10 + (byte - 48), digits + 1
+        elif byte != 95 or at in (0, size(text) - 1) or byte_at(text, at - 1) == 95:
+            return 0, 0
+    return number, digits
+
+
+def _unsigned(text):
+    limit(size(text) == len(text), "ValueError: a number must be written in ASCII")
+    limit(not any(28 <= byte_at(text, at) <= 31 for at in range(size(text))), "ValueError: a control character")
+    bare = text.strip()
+    return cut(bare, 1 if bare.startswith(("+", "-")) else 0, size(bare)), -1 if bare.startswith("-") else 1
+
+
+def parse_int(text):
+    unsigned, sign = _unsigned(text)
+    number, digits = _digits(unsigned)
+    if not digits:
+        raise ValueError("invalid literal for int()")
+    return sign * number
+
+
+def parse_float(text):
+    unsigned, sign = _unsigned(text.lower())
+    if unsigned in ("inf", "infinity", "nan"):
+        return math.nan if unsigned == "nan" else sign * math.inf
+    mantissa, mark, exponent = unsigned.partition("e")
+    before, _, after = mantissa.partition(".")
+    whole, whole_digits = _digits(before)
+    fraction, places = _digits(after)
+    power, power_digits = _digits(cut(exponent, 1 if exponent.startswith(("+", "-")) else 0, size(exponent)))
+    if (before and not whole_digits) or (after and not places) or not (before or after) or (mark and not power_digits):
+        raise ValueError("could not convert string to float")
+    number, power = whole * 10**places + fraction, (-power if exponent.startswith("-") else power) - places
+    # Both operands are exact, so the result is rounded only once.
+    limit(number <= 2**53 and abs(power) <= 18, "ValueError: the number has too many digits")
+    scale = float(10 ** abs(power))
+    return sign * (float(number) * scale if power >= 0 else float(number) / scale)
+
+
+# Numbers.
+
+
+def round_integer(number, digits):
+    if digits >= 0:
+        return number
+    unit = 10**-digits
+    low, rest = divmod(number, unit)
+    return (low + (2 * rest > unit or (2 * rest == unit and low % 2 == 1))) * unit
+
+
+def gcd(a, b):
+    while b:
+        a, b = b, a % b
+    return abs(a)
+
+
+def isclose(a, b, rel_tol=1e-9, abs_tol=0.0):
+    if rel_tol < 0 or abs_tol < 0:
+        raise ValueError("tolerances must be non-negative")
+    x, y = float(a), float(b)
+    if x == y or math.isinf(x) or math.isinf(y):
+        return x == y
+    return abs(y - x) <= abs(rel_tol * y) or abs(y - x) <= abs(rel_tol * x) or abs(y - x) <= abs_tol
+
+
+def _exact_parts(numbers):
+    """Returns floats that do not overlap, in ascending order of size, whose exact sum is that of the numbers."""
+    parts: list[float] = []
+    for number in numbers:
+        rest, kept = float(number), 0
+        for at in range(len(parts)):
+            small, large = (parts[at], rest) if abs(parts[at]) < abs(rest) else (rest, parts[at])
+            rest = large + small
+            if error := small - (rest - large):
+                parts[kept] = error
+                kept += 1
+        limit(math.isfinite(rest), "OverflowError: the sum is not finite")
+        del parts[kept:]
+        if rest:
+            parts.append(rest)
+    return parts
+
+
+def fsum(numbers):
+    parts, rounded, error = _exact_parts(numbers), 0.0, 0.0
+    while parts and not error:
+        small = parts.pop()
+        large, rounded = rounded, rounded + small
+        error = small - (rounded - large)
+    # If the error is half a unit, the next part decides the direction.
+    if parts and error and (error < 0) == (parts[-1] < 0) and (rounded + 2 * error) - rounded == 2 * error:
+        return rounded + 2 * error
+    return rounded
+
+
+def fmean(numbers):
+    limit(len(numbers) > 0, "StatisticsError: fmean requires at least one data point")
+    return fsum(numbers) / len(numbers)
+
+
+def mean(numbers):
+    """Rounds the exact mean. The rest beyond a first estimate is summed exactly, and corrects it."""
+    limit(len(numbers) > 0, "StatisticsError: mean requires at least one data point")
+    estimate = fsum(numbers) / len(numbers)
+    rest = fsum([float(number) for number in numbers] + [-estimate for _ in numbers]) / len(numbers)
+    low, high = estimate + rest * (1 - 2.0**-50), estimate + rest * (1 + 2.0**-50)
+    if low != high:
+        # The mean is very close to the middle between two floats, and the addition rounds it to the even one.
+        terms = [2.0 * number for number in numbers] + [-low for _ in numbers] + [-high for _ in numbers]
+        limit(fsum(terms) == 0, "OverflowError: the mean cannot be rounded exactly")
+        return (low + high) / 2
+    return low
+
+
+def median(numbers):
+    limit(len(numbers) > 0, "StatisticsError: no median for empty data")
+    ranked, middle = sorted(numbers), len(numbers) // 2
+    return ranked[middle] if len(ranked) % 2 else (ranked[middle - 1] + ranked[middle]) / 2
+
+
+# Dates. Years are counted from March here, so that a leap day is the last of its year.
+
+
+def civil(days):
+    """Returns the year, the month and the day of a number of days since 1970."""
+    cycles, day = divmod(days + 719_468, 146_097)
+    centuries = min(day // 36_524, 3)
+    leaps, day = divmod(day - centuries * 36_524, 1461)
+    years = min(day // 365, 3)
+    day -= years * 365
+    month = (5 * day + 2) // 153
+    year = cycles * 400 + centuries * 100 + leaps * 4 + years + month // 10
+    return year, (month + 2) % 12 + 1, day - (153 * month + 2) // 5 + 1
+
+
+def make_date(year, month, day):
+    if not (1 <= year <= 9999 and 1 <= month <= 12 and 1 <= day <= 31):
+        raise ValueError("the date is out of range")
+    march = year - (month < 3)
+    days = march * 365 + march // 4 - march // 100 + march // 400 + (153 * ((month + 9) % 12) + 2) // 5 + day - 719_469
+    if civil(days)[2] != day:
+        raise ValueError("day is out of range for month")
+    return from_days(days)
+
+
+def date_text(when):
+    return f"{when.year:04}-{when.month:02}-{when.day:02}"
+
+
+def time_text(when, separator="T"):
+    fraction = f".{when.microsecond:06}" if when.microsecond else ""
+    return f"{date_text(when)}{separator}{when.hour:02}:{when.minute:02}:{when.second:02}{fraction}+00:00"
