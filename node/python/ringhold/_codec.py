@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import collections
 import contextlib
-import dataclasses
 import datetime as dt
 import enum
 import json
@@ -16,6 +15,7 @@ from typing import Any
 
 from . import _native
 from ._declare import Asker, Timer
+from ._schema import hints
 from ._schema import types as t
 from ._schema.classes import TEXT_KEYS, ActorClass, Message, describe, type_name
 from ._schema.source import Unsupported
@@ -57,6 +57,8 @@ class Codec:
 
     def __init__(self, cls: type) -> None:
         self.cls, self.actor = cls, describe(cls)
+        if any(each.signature.result == t.HOLE for each in self.actor.messages.values()):
+            self.actor = translate([cls]).actors[cls]
         # By message, the values of the fields that only the cluster's version has.
         self._added: dict[str, dict[str, Any]] = {}
 
@@ -185,7 +187,8 @@ class EventCodec:
         if (of := self._records.get(label)) is None:
             return emitted  # type: ignore[no-any-return]
         is_same = list(zip(names, type_names, strict=True)) == [(name, ty.rust) for name, ty in of.fields]
-        is_positional = names == [field.name for field in dataclasses.fields(of.cls) if not field.kw_only]
+        parameters = hints.constructor(of.cls).parameters.values() if hints.is_record(of.cls) else ()
+        is_positional = names == [each.name for each in parameters if each.kind != each.KEYWORD_ONLY]
         if is_same and is_positional and not any(_is_converted(ty) for _, ty in of.fields):
             return of.cls
 
@@ -207,12 +210,15 @@ class EventCodec:
 def _is_converted(of: t.Type) -> bool:
     """Returns whether `_read` changes values of this type."""
     unchanged = (int, float, bool, str, list, dict, dt.datetime, dt.timedelta)
-    return not all(part.python in unchanged or isinstance(part, t.Option | t.Tuple) for part in of.walk())
+    return any(
+        isinstance(it, t.Entries) or not (it.python in unchanged or isinstance(it, t.Option | t.Tuple))
+        for it in of.walk()
+    )
 
 
 def _column(of: t.Type, value: Any) -> Any:
     is_array = getattr(value, "ndim", 0) > 0 and any(isinstance(member, t.Union) for member in of.walk())
-    is_tuple = isinstance(value, tuple) and not any(member.python in (tuple, list) for member in of.members)
+    is_tuple = isinstance(value, tuple) and not any(issubclass(member.python, tuple | list) for member in of.members)
     has_objects = getattr(getattr(value, "dtype", None), "kind", None) == "O"
     is_column = isinstance(value, list) or is_array or is_tuple or has_objects
     if is_column and of.is_container:
@@ -229,10 +235,10 @@ def _depth(value: Any) -> int:
 def _written(of: t.Type, value: Any) -> Any:
     """Leaves a value of the wrong type alone, so that the native module reports it."""
     match of:
-        case t.Record(cls, fields) if isinstance(value, cls):
-            if type(value) is not cls and (lost := _lost_member(cls, value)):
+        case t.Record(cls, fields) if _is_instance(of, value):
+            if lost := _lost_member(cls, value):
                 raise MessageError(lost, expected=str(of))
-            return {name: _written(ty, getattr(value, name)) for name, ty in fields} if fields else of.label
+            return {name: _written(ty, of.field_of(value, name)) for name, ty in fields} if fields else of.label
         case t.Enum(cls) if isinstance(value, cls):
             return value.name
         case t.Option(inner) if value is not None:
@@ -258,10 +264,20 @@ def _written(of: t.Type, value: Any) -> Any:
     return value
 
 
+def _is_instance(of: t.Type, value: Any) -> bool:
+    return isinstance(value, of.python) and not (isinstance(of, t.Entries) and set(of.keys) != set(value))  # type: ignore[call-overload]
+
+
 def _lost_member(cls: type, value: Any) -> str | None:
     """Describes what an instance of a subclass would lose if it were stored as the record `cls`."""
-    own = {field.name for field in dataclasses.fields(cls)}
-    lost = [field.name for field in dataclasses.fields(value) if field.name not in own]
+    if type(value) is cls or cls is dict:
+        return None
+    own = hints.constructor(cls).parameters
+    lost = [
+        name
+        for name in getattr(value, "__dataclass_fields__", ())
+        if name not in getattr(cls, "__dataclass_fields__", ())
+    ]
     for base in type(value).__mro__:
         if base not in cls.__mro__:
             lost += [name for name in vars(base) if hasattr(cls, name) and name not in own and name[:2] != "__"]
@@ -274,8 +290,8 @@ def _lost_member(cls: type, value: Any) -> str | None:
 def member_of(members: tuple[t.Type, ...], value: Any) -> t.Type | None:
     """Returns the member of a union that takes a value."""
     tests: list[Callable[[t.Type], bool]] = [
-        lambda member: type(value) is member.python,
-        lambda member: isinstance(value, member.python) and not isinstance(value, enum.Enum),
+        lambda member: type(value) is member.python and _is_instance(member, value),
+        lambda member: _is_instance(member, value) and not isinstance(value, enum.Enum),
         lambda member: member.python in (int, float) and hasattr(value, "__float__"),
     ]
     return next((member for test in tests for member in members if test(member)), None)
@@ -359,10 +375,10 @@ def conformed(of: t.Type, value: Any) -> Any:
             return Timer(value._number)
         case t.BOOL | t.NONE | t.UUID | t.Enum() | t.Asker() if isinstance(value, of.python):
             return value
-        case t.Record(cls, fields) if isinstance(value, cls):
-            if type(value) is not cls and (lost := _lost_member(cls, value)):
+        case t.Record(cls, fields) if _is_instance(of, value):
+            if lost := _lost_member(cls, value):
                 raise TypeError(lost)
-            return cls(**{name: conformed(ty, getattr(value, name)) for name, ty in fields})
+            return cls(**{name: conformed(ty, of.field_of(value, name)) for name, ty in fields})
         case t.Tuple(items) if is_sequence(value) and len(value) == len(items):
             return tuple(map(conformed, items, value))
         case t.List(item, size) if is_sequence(value) and len(value) == size:

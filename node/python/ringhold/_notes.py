@@ -4,12 +4,11 @@ from __future__ import annotations
 
 from ._schema import capacities
 from ._schema import types as t
-from ._schema.classes import describe
+from ._schema.classes import ActorClass
 
 
-def default_capacities(cls: type, state_bytes: int, slot_bytes: int | None) -> str | None:
+def default_capacities(cls: type, actor: ActorClass, state_bytes: int, slot_bytes: int | None) -> str | None:
     """Returns `None` if the class declares all its sizes. `slot_bytes` is given if it is not the default."""
-    actor = describe(cls)
     signatures = {name: each.signature for name, each in actor.messages.items()}
     carried = {name: [*dict(each.parameters).values(), each.result] for name, each in signatures.items()}
     attributes = [f"  `{name}`: {_sizes(of)}" for name, of in actor.state if _sizes(of)]

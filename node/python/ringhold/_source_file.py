@@ -44,9 +44,11 @@ def write(translation: Translation, path: Path, binary: Path) -> int | None:
 
 def _note_defaults(translation: Translation, checked: list[Any], slot_bytes: int) -> None:
     """Prints the capacities that the classes have not declared, once for each process."""
-    for cls in translation.sites:
+    for cls, actor in translation.actors.items():
         [sizes] = [each for each in checked if each["name"] == type_name(cls)]
-        note = default_capacities(cls, sizes["state_bytes"], slot_bytes if slot_bytes > _DEFAULT_SLOT_BYTES else None)
+        note = default_capacities(
+            cls, actor, sizes["state_bytes"], slot_bytes if slot_bytes > _DEFAULT_SLOT_BYTES else None
+        )
         if note and note not in _noted:
             _noted.add(note)
             print(note, file=sys.stderr)

@@ -17,7 +17,7 @@ import operator
 import random
 from collections.abc import Callable, Iterable, Iterator
 from concurrent.futures import Future
-from dataclasses import dataclass, is_dataclass, make_dataclass, replace
+from dataclasses import dataclass, make_dataclass, replace
 from functools import partial
 from types import SimpleNamespace
 from typing import Any, Generic, cast
@@ -30,7 +30,7 @@ from ._faults import fault_of
 from ._handles import as_method, guarded_members
 from ._schema import hints
 from ._schema import types as t
-from ._schema.classes import describe, own_members, parts
+from ._schema.classes import own_members, parts
 from ._translate import Translation, translate
 from .errors import Deadline, Error, Fault, MessageError, NoActor, SourceError
 
@@ -119,7 +119,7 @@ class Actors(Generic[A]):
     """The actors of one class. A method of `actors[key]` is a message, and its attributes can be read and set."""
 
     def __init__(self, cluster: Cluster, cls: type[A], translation: Translation) -> None:
-        self._cluster, self._cls, self._actor = cluster, cls, describe(cls)
+        self._cluster, self._cls, self._actor = cluster, cls, translation.actors[cls]
         self._sites = translation.sites[cls]
         self._clock_readers = translation.clock_readers[cls]
         self.emitted: list[tuple[Any, Any]] = []
@@ -316,7 +316,7 @@ class _Effects:
         self.events: list[Any] = []
 
     def emit(self, event: Any) -> None:
-        if not is_dataclass(type(event)):
+        if not hints.is_record(type(event)):
             raise TypeError(f"an event must be a record, found {event!r}")
         self.events.append(conformed(hints.read(type(event)), event))
 

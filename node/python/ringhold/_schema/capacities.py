@@ -24,14 +24,14 @@ def defaults_in(of: t.Type) -> Iterator[t.Text | t.Container]:
     """Yields the parts with a default capacity, except those in records."""
     if isinstance(of, t.Text | t.Container) and of.full:
         yield of
-    if not isinstance(of, t.Record):
+    if not t.is_declared_record(of):
         for part in of.parts:
             yield from defaults_in(part)
 
 
 def _mapped(of: t.Type, change: Callable[[t.Text | t.Container], t.Type]) -> t.Type:
     """Changes the parts with a default capacity. A record has the same capacities wherever it is used."""
-    if not isinstance(of, t.Record):
+    if not t.is_declared_record(of):
         of = of.with_parts([_mapped(part, change) for part in of.parts])
     return change(of) if isinstance(of, t.Text | t.Container) and of.full else of
 
@@ -61,6 +61,13 @@ def resized(of: t.Type, entries: int) -> t.Type:
     if isinstance(of, t.Text | t.Container) and of.full:
         return replace(of, size=LONG_TEXT_BYTES if isinstance(of, t.Text) else entries)
     return of
+
+
+def as_defaults(of: t.Type) -> t.Type:
+    """Lets the collections of an inferred type shrink, as if they had no declared size."""
+    if not t.is_declared_record(of):
+        of = of.with_parts([as_defaults(part) for part in of.parts])
+    return replace(of, full=of.full or of.overflow) if isinstance(of, t.Vector | t.Set | t.Dict) else of
 
 
 def fitted(fields: Sequence[t.Type], key: t.Type) -> list[t.Type]:

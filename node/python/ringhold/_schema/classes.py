@@ -35,6 +35,7 @@ class Signature:
     """The parameters without `self`."""
     parameters: t.Fields
     result: t.Type
+    """`HOLE` if the annotation leaves it open, until the translation has inferred it."""
     read_from: tuple[object, ...]
     """The `parts` of the function at the time of reading."""
 
@@ -63,6 +64,14 @@ class ActorClass:
     """The initial values that are not zero."""
     invalid: frozenset[str]
     """The attributes and methods that are left out because they have problems."""
+
+    def with_results(self, results: Mapping[str, t.Type]) -> ActorClass:
+        """Adds the inferred results of some messages."""
+        messages, replies = dict(self.messages), dict(self.replies)
+        for name, of in results.items():
+            signature = dataclasses.replace(messages.pop(name).signature, result=of)
+            messages[name] = _message(name, signature, messages, replies)
+        return dataclasses.replace(self, messages=dict(sorted(messages.items())), replies=dict(sorted(replies.items())))
 
     @property
     def stored(self) -> t.Fields:
@@ -109,7 +118,9 @@ def read_signature(function: FunctionType, owner: type | None, key: t.Type = t.U
                 raise Unsupported(f"`{name}` needs a type: write it as `{name}: int`")
             types.append(capacities.named(hints.read_value(annotations[name]), f"`{name}` of `{function.__name__}`"))
         parameters = tuple(zip(bindable.parameters, capacities.fitted(types, key), strict=True))
-        result = _result(hints.read(annotations.get("return")), f"the result of `{function.__name__}`", key)
+        returned = annotations.get("return")
+        subject = f"the result of `{function.__name__}`"
+        result = t.HOLE if hints.is_vague(returned) else _result(hints.read(returned), subject, key)
         return Signature(
             function, bindable, tuple((n, answerable(of, key)) for n, of in parameters), result, parts(function)
         )
@@ -232,6 +243,6 @@ def _message(name: str, signature: Signature, earlier: dict[str, Message], repli
     if message.signature.result.has_askers:
         raise Unsupported("a reply cannot contain an asker: return another value")
     for member in message.signature.result.members:
-        if replies.setdefault(member.label, member) != member:
+        if member != t.HOLE and replies.setdefault(member.label, member) != member:
             raise Unsupported(f"two types of replies are named `{member.label}`: rename one")
     return message

@@ -5,9 +5,11 @@ from __future__ import annotations
 import collections
 import collections.abc
 import dataclasses
+import decimal
 import enum
 import functools
 import inspect
+import itertools
 import sys
 import types
 import typing
@@ -101,9 +103,30 @@ def read(hint: Any, within: tuple[type, ...] = ()) -> t.Type:
             return _enum(cls)
         if cls and origin is None and dataclasses.is_dataclass(cls):
             return _record(cls, within)
+        if cls and origin is None and (is_named_tuple(cls) or typing.is_typeddict(cls)):
+            return _plain_record(cls, within)
     if hint in (Any, object):
-        raise Unsupported("a value needs a type: name it, or write a dataclass for values of several types")
+        return t.Option(t.Union(()).with_parts([t.BOOL, t.FLOAT, t.INT, read(str)]))
+    if hint is decimal.Decimal:
+        raise Unsupported("`Decimal` is not supported, because it has 28 digits: count cents in an `int`")
     raise Unsupported(f"the type `{inspect.formatannotation(hint)}` is not supported: write {_TYPES}")
+
+
+def is_vague(hint: Any) -> bool:
+    """Returns whether an annotation leaves a type open, as `dict` or `list[Any]` do."""
+    arguments = typing.get_args(hint)
+    if typing.get_origin(hint) in (Annotated, typing.Literal):
+        return False
+    is_bare = not arguments and (typing.get_origin(hint) or hint) in (*_COLLECTIONS, Any, object)
+    return is_bare or any(map(is_vague, arguments))
+
+
+def is_named_tuple(cls: type) -> bool:
+    return issubclass(cls, tuple) and hasattr(cls, "_fields")
+
+
+def is_record(cls: type) -> bool:
+    return dataclasses.is_dataclass(cls) or is_named_tuple(cls)
 
 
 def read_value(hint: Any, within: tuple[type, ...] = ()) -> t.Type:
@@ -119,7 +142,7 @@ def _collection(cls: type, arguments: tuple[Any, ...], size: int, within: tuple[
         items = (
             "str, int" if cls in _DICTS and cls is not collections.Counter else "int, ..." if cls is tuple else "int"
         )
-        other = ", or write a dataclass for values of several types" if cls is dict else ""
+        other = ", or write a `TypedDict` for values of several types" if cls is dict else ""
         raise Unsupported(f"the items need a type: write it as `{cls.__name__}[{items}]`{other}")
     *key, item = (read_value(each, (*within, cls)) for each in arguments)
     if key:
@@ -149,8 +172,8 @@ def union(given: list[t.Type]) -> t.Type:
     if not others:
         return t.NONE
     numbers = [member for member in others if member.python in (int, float)]
-    distinct = min(len({each.python for each in others}), len({each.label for each in others}))
-    if len(numbers) > 1 or distinct < len(others):
+    is_ambiguous = any(t.is_alike(a, b) or a.label == b.label for a, b in itertools.combinations(others, 2))
+    if len(numbers) > 1 or is_ambiguous:
         raise Unsupported("the members of this union cannot be told apart: keep one, or wrap each in a record")
     if len(others) > 1 and any(member.has_askers for member in others):
         raise Unsupported("a union cannot contain an asker: declare a separate attribute as `Asker[…] | None`")
@@ -212,6 +235,26 @@ def _record(cls: type, within: tuple[type, ...]) -> t.Record:
     return t.Record(cls, tuple(fields))
 
 
+def _plain_record(cls: type, within: tuple[type, ...]) -> t.Record:
+    """Reads a `NamedTuple` or a `TypedDict`."""
+    if cls in within:
+        raise Unsupported(f"`{cls.__name__}` cannot contain itself: store an index or a key instead")
+    annotations, fields = annotations_of(cls), []
+    with blamed_on(cls):
+        t.identifier(cls.__name__)
+        if getattr(cls, "__optional_keys__", ()) or not annotations:
+            raise Unsupported(f"each field of `{cls.__name__}` needs a type, and must be required: write `T | None`")
+    if is_named_tuple(cls):
+        _refuse_overrides(cls, [name for name in _OVERRIDES if name != "__new__"])
+    for name, annotation in annotations.items():
+        with blamed_on(cls, name):
+            t.identifier(name)
+            if (of := read_value(annotation(), (*within, cls))).has_askers:
+                raise Unsupported("a record cannot contain an asker: keep both in a tuple")
+            fields.append((name, capacities.named(of, f"`{cls.__name__}.{name}`")))
+    return t.Record(cls, tuple(fields)) if is_named_tuple(cls) else t.Entries(dict, tuple(fields), cls)
+
+
 class Made(typing.NamedTuple):
     """The default of a field with a `default_factory`."""
 
@@ -220,6 +263,8 @@ class Made(typing.NamedTuple):
 
 def constructor(cls: type) -> inspect.Signature:
     """Returns the signature of a record."""
+    if is_named_tuple(cls):
+        return inspect.signature(cls)
     factories = {field.name: field.default_factory for field in dataclasses.fields(cls)}
     return inspect.Signature(
         [

@@ -6,6 +6,7 @@ import collections
 import datetime as dt
 import enum
 import uuid
+import zlib
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, field, replace
 from typing import Any, ClassVar
@@ -223,6 +224,47 @@ class Record(Named):
     def zero(self) -> Any:
         return self.cls(**{name: of.zero() for name, of in self.fields})
 
+    def field_of(self, value: Any, name: str) -> Any:
+        return getattr(value, name)
+
+
+@dataclass(frozen=True)
+class Entries(Record):
+    """A dict with fixed keys, whose values have a type each. It is stored like a dataclass."""
+
+    declared: type | None = None
+    """Its `TypedDict`, unless it was inferred from a literal."""
+
+    @property
+    def label(self) -> str:
+        if self.declared:
+            return identifier(camel_case(self.declared.__name__))
+        return f"Dict{zlib.crc32(repr([(name, of.rust) for name, of in self.fields]).encode()):08X}"
+
+    @property
+    def keys(self) -> list[str]:
+        return [name for name, _ in self.fields]
+
+    def with_parts(self, parts: Sequence[Type]) -> Type:
+        return self if self.declared else replace(self, fields=tuple(zip(self.keys, parts, strict=True)))
+
+    def field_of(self, value: Any, name: str) -> Any:
+        return value[name]
+
+    def __str__(self) -> str:
+        return self.declared.__name__ if self.declared else f"dict with the keys {', '.join(self.keys)}"
+
+
+def is_declared_record(of: Type) -> bool:
+    return isinstance(of, Record) and not (isinstance(of, Entries) and not of.declared)
+
+
+def is_alike(a: Type, b: Type) -> bool:
+    """Returns whether two types stand for the same member of a union."""
+    if isinstance(a, Entries) and isinstance(b, Entries):
+        return set(a.keys) == set(b.keys)
+    return a.python is b.python
+
 
 @dataclass(frozen=True)
 class Enum(Named):
@@ -247,7 +289,7 @@ class Union(Type):
         return self.alternatives
 
     def with_parts(self, parts: Sequence[Type]) -> Type:
-        return Union(tuple(parts))
+        return Union(tuple(sorted(parts, key=lambda member: member.label)))
 
     @property
     def members(self) -> tuple[Type, ...]:

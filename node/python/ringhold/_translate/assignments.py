@@ -12,11 +12,11 @@ from typing import NamedTuple
 from .._schema import capacities, hints
 from .._schema import types as t
 from .._schema.source import Consequence, Unsupported
-from . import consumers, dicts, expressions, objects, sequences
+from . import consumers, dicts, expressions, loops, objects, sequences
 from .code import NOTHING, Value
 from .places import Kind, Place, Root, Step, inner
 from .scope import Scope
-from .values import items_of, present
+from .values import as_tuple, constant, items_of, make_list, present
 
 _IN_PLACE = {ast.BitOr: "update", ast.BitAnd: "intersection_update", ast.Sub: "difference_update"}
 
@@ -37,12 +37,14 @@ def annotate(s: Scope, target: ast.expr, annotation: ast.expr, node: ast.expr | 
     of = None
     if hints.qualifier(text, s.frame.outer) is not typing.Final or "[" in str(text):
         try:
-            of = hints.read_value(hints.evaluate(text, s.frame.outer))
+            if not (hints.is_vague(hint := hints.evaluate(text, s.frame.outer)) and node):
+                of = hints.read_value(hint)
         except Unsupported:
             if not node:
                 raise
     if not of:
-        assign(s, [target], node) if node else None
+        if node:
+            assign(s, [target], node)
         return
     of = s.module.declare(capacities.named(capacities.resized(of, s.module.capacity), f"`{target.id}`"))
     value = s.expr(node, of) if node else None
@@ -75,7 +77,10 @@ def wanted(s: Scope, target: ast.expr) -> t.Type | None:
 def assign(s: Scope, targets: list[ast.expr], node: ast.expr) -> None:
     if len(targets) == 1 and _swapped(s, targets[0], node):
         return
-    value = s.expr(node, wanted(s, targets[0]) if len(targets) == 1 else None)
+    if isinstance(targets[0], ast.Tuple | ast.List) and len(targets) == 1 and loops.is_lazy(s, node):
+        value = consumers.iterable(s, node)
+    else:
+        value = s.expr(node, wanted(s, targets[0]) if len(targets) == 1 else None)
     if len(targets) == 1:
         store(s, targets[0], value, is_selection=_is_selection(s, node, targets[0]))
         return
@@ -125,13 +130,35 @@ def store(s: Scope, target: ast.expr, value: Value, *, is_selection: bool = Fals
         case ast.Name(id=name):
             s.assign(name, value)
         case ast.Tuple(elts=targets) | ast.List(elts=targets):
-            for each, item in zip(targets, s.unpack(value, len(targets)), strict=True):
-                store(s, each, item)
+            is_starred = any(isinstance(each, ast.Starred) for each in targets)
+            items = _starred(s, targets, value) if is_starred else s.unpack(value, len(targets))
+            for each, item in zip(targets, items, strict=True):
+                store(s, each.value if isinstance(each, ast.Starred) else each, item)
         case ast.Attribute() | ast.Subscript():
             held = [value]
             s.then(held, partial(_target, s, target)).store(held[0], is_selection=is_selection)
         case _:
             raise Unsupported("this target is not supported: assign to names, attributes or items")
+
+
+def _starred(s: Scope, targets: list[ast.expr], value: Value) -> list[Value]:
+    """Unpacks a value into targets of which one has a `*`."""
+    [before] = [at for at, each in enumerate(targets) if isinstance(each, ast.Starred)]
+    after, value = len(targets) - before - 1, as_tuple(s, present(s, value))
+    if isinstance(value.type, t.Tuple) and len(value.type.items) >= before + after:
+        items = items_of(s, s.hold(value, variables=True))
+        end = len(items) - after
+        rest = NOTHING if ast.unparse(targets[before]) == "*_" else make_list(s, items[before:end])
+        return [*items[:before], rest, *items[end:]]
+    whole = sequences.indexable(s, value)
+    size = sequences.length(s, whole).atom
+    s.require(f"{size} >= {before + after}", "ValueError: not enough values to unpack")
+    positions = [
+        s.let(at, t.INT).code for at in (*map(str, range(before)), *(f"{size} - {n}" for n in range(after, 0, -1)))
+    ]
+    items = tuple(s.hold(sequences.load(s, whole, at), variables=True) for at in positions)
+    rest = sequences.sliced(s, whole, constant(s, before), constant(s, -after or None), NOTHING, None)
+    return [*items[:before], consumers.collect(s, rest, list), *items[before:]]
 
 
 def _target(s: Scope, node: ast.Attribute | ast.Subscript) -> _Target:
@@ -144,7 +171,9 @@ def _target(s: Scope, node: ast.Attribute | ast.Subscript) -> _Target:
     if isinstance(base.type, t.Dict):
         container, key = dicts.named(s, base), s.hold(index)
         return _Target([container], partial(dicts.load, s, container, key), partial(dicts.store, s, container, key))
-    if base.type.python in (tuple, str):
+    if isinstance(base.type, t.Entries):
+        return _field(s, base, expressions.key_of(base.type, index))
+    if issubclass(base.type.python, tuple | str):
         raise Unsupported(f"cannot change a {base.type.python.__name__}: change a list, as in `list(…)`")
     container = sequences.indexable(s, base)
     at = sequences.position(s, container, index)
@@ -173,10 +202,12 @@ def _field(s: Scope, record: Value, name: str) -> _Target:
     record = present(s, record)
     if not isinstance(of := record.type, t.Record) or name not in dict(of.fields):
         raise Unsupported(f"cannot assign to `{name}` of `{of}`: assign to a field of one dataclass")
-    if getattr(of.cls, "__dataclass_params__").frozen:  # noqa: B009
+    if issubclass(of.cls, tuple):
+        raise Unsupported(f"`{of}` is a tuple: assign `record._replace({name}=…)` as a whole")
+    if not isinstance(of, t.Entries) and getattr(of.cls, "__dataclass_params__").frozen:  # noqa: B009
         raise Unsupported(f"`{of}` is frozen: assign `dataclasses.replace(record, {name}=…)` as a whole")
     if not s.module.is_changed(of):
-        s.module.learn(of.cls, of)
+        s.module.learn((of.cls, "changed"), of)
         raise Consequence
     record = objects.named(s, record)
     assert record.place

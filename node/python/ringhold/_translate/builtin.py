@@ -39,6 +39,7 @@ from .values import (
     constant,
     convert,
     items_of,
+    make_entries,
     make_record,
     may_be_integer,
     present,
@@ -320,8 +321,20 @@ def _top(is_reversed: bool, s: Scope, node: ast.Call, want: t.Type | None) -> Va
 
 
 def _replace(s: Scope, node: ast.Call, want: t.Type | None) -> Value:
+    return replaced(s, present(s, s.expr(node.args[0])) if len(node.args) == 1 else NOTHING, node)
+
+
+def _as_dict(s: Scope, record: Value) -> Value:
+    """Translates `dataclasses.asdict`, which copies all that the record contains."""
+    if not (isinstance(of := record.type, t.Record) and dataclasses.is_dataclass(of.cls)):
+        if any(dataclasses.is_dataclass(part.python) for part in of.walk()):
+            raise Unsupported(f"`asdict` cannot convert the dataclasses in `{of}`: write the dict out")
+        return _detached(s, record)
+    return make_entries(s, list(dict(of.fields)), [_as_dict(s, each) for each in items_of(s, s.hold(record))])
+
+
+def replaced(s: Scope, first: Value, node: ast.Call) -> Value:
     names = [each.arg for each in node.keywords]
-    first = present(s, s.expr(node.args[0])) if len(node.args) == 1 else NOTHING
     if not isinstance(of := first.type, t.Record) or not set(names) <= dict(of.fields).keys():
         raise Unsupported("cannot replace this: pass a record, and some of its fields by name")
     earlier = [s.hold(first)]
@@ -359,11 +372,29 @@ def _date(s: Scope, node: ast.Call, want: t.Type | None) -> Value:
     return s.library("make_date", *evaluated(s, inspect.signature(library.make_date), {}, node).values())
 
 
+def _constant_time(function: Callable[..., Any], s: Scope, node: ast.Call, want: t.Type | None) -> Value:
+    def known(each: ast.expr) -> Any:
+        if (value := s.static(each)) is UNKNOWN and (value := s.expr(each).constant) is UNKNOWN:
+            raise Unsupported("a handler makes only constant times: let the client pass a `datetime` with a zone")
+        return value
+
+    try:
+        return constant(s, function(*map(known, node.args), **{it.arg or "": known(it.value) for it in node.keywords}))
+    except (TypeError, ValueError) as error:
+        raise Unsupported(f"this time is invalid: {error}") from None
+
+
+def _from_timestamp(s: Scope, node: ast.Call, want: t.Type | None) -> Value:
+    nodes = bind(lambda timestamp, tz=None: None, node)
+    if "tz" not in nodes or s.static(nodes["tz"]) is not dt.UTC:
+        raise Unsupported("local time differs between nodes, so write `datetime.fromtimestamp(seconds, timezone.utc)`")
+    return times.binary(s, "+", constant(s, t.EPOCH), times.construct(s, {"seconds": s.expr(nodes["timestamp"])}))
+
+
 def _read_clock(s: Scope) -> None:
     s.clock_reads += 1
     s.module.clock_readers[s.frame.function] = None
-    # Only the methods of the actor have the context, so any other function is inlined into one.
-    s.is_self_contained &= s.frames[0].self_name is not None
+    s.needs_context()
 
 
 def _seconds(s: Scope, node: ast.Call, want: t.Type | None) -> Value:
@@ -401,9 +432,14 @@ _SPECIAL: dict[object, Call] = {
     collections.deque: _deque,
     copy.copy: _copy,
     copy.deepcopy: lambda s, node, want: _detached(s, s.expr(_one(node))),
+    dataclasses.asdict: lambda s, node, want: _as_dict(s, present(s, s.expr(_one(node)))),
     dataclasses.replace: _replace,
     dict.fromkeys: _fromkeys,
     dt.date: _date,
+    dt.date.fromisoformat: lambda s, node, want: s.library("parse_date", present(s, s.expr(_one(node)))),
+    dt.datetime: partial(_constant_time, dt.datetime),
+    dt.datetime.fromisoformat: partial(_constant_time, dt.datetime.fromisoformat),
+    dt.datetime.fromtimestamp: _from_timestamp,
     dt.datetime.now: _now,
     dt.timedelta: _timedelta,
     heapq.nlargest: partial(_top, True),

@@ -3,11 +3,12 @@
 from __future__ import annotations
 
 import ast
-import dataclasses
 import enum
 import inspect
+import logging
 import sys
 import types
+import typing
 from collections.abc import Hashable
 from dataclasses import replace
 from functools import partial
@@ -19,7 +20,7 @@ from .._schema.classes import Signature, own_classes, read_parameters, read_sign
 from .._schema.source import Consequence, Unsupported
 from .._schema.trees import tree_of
 from ..errors import SourceError
-from . import builtin, compare, consumers, dicts, effects, loops, objects, sequences, texts, times
+from . import builtin, compare, consumers, dicts, effects, formats, loops, objects, sequences, texts, times
 from .arguments import bind, converted, evaluated, matched
 from .code import NOTHING, UNKNOWN, Mismatch, Value
 from .places import Is, Kind
@@ -44,6 +45,8 @@ def call(s: Scope, node: ast.Call, want: t.Type | None) -> Value:
         return effects.send(s, node, how)
     if node.args and s.is_self(node.args[0]) and isinstance(s.static(base), type):
         raise Unsupported(f"cannot call a method through its class: write `self.{name}(…)` or `super().{name}(…)`")
+    if isinstance(s.static(base), logging.Logger) or s.static(base) is logging:
+        return effects.log_record(s, name, node)
     if s.static(base) is str and node.args:
         # As in `key=str.lower`.
         method = ast.copy_location(ast.Attribute(node.args[0], name, ast.Load()), node)
@@ -142,7 +145,7 @@ def _fixed_signature(s: Scope, function: Any, owner: type | None) -> Signature |
     ):
         return None
     for of in (*dict(signature.parameters).values(), signature.result):
-        if any(capacities.defaults_in(of)) or (s.is_object(of) and not _is_plain_container(s, of)):
+        if of == t.HOLE or any(capacities.defaults_in(of)) or (s.is_object(of) and not _is_plain_container(s, of)):
             return None
     return signature
 
@@ -161,6 +164,16 @@ def _on_value(s: Scope, receiver: Value, name: str, node: ast.Call, want: t.Type
         return helper(s, method, node, receiver=receiver)
     if of == t.TIMER:
         return effects.timer_method(s, receiver, name, node)
+    if type(receiver.constant) is str and name == "format" and all(each.arg for each in node.keywords):
+        names = [*map(str, range(len(node.args))), *(each.arg or "" for each in node.keywords)]
+        values = s.operands([*node.args, *(each.value for each in node.keywords)])
+        return formats.template(s, receiver.constant, dict(zip(names, values, strict=True)))
+    if of in (t.TIME, t.DATE) and name == "strftime":
+        if type(text := s.expr(bind(lambda format: None, node)["format"]).constant) is not str:
+            raise Unsupported('a format must be constant: write it out, as in `"%H:%M"`')
+        return formats.strftime(s, receiver, text)
+    if isinstance(of, t.Record) and name == "_replace" and issubclass(of.cls, tuple) and not node.args:
+        return builtin.replaced(s, receiver, node)
     if times.is_time(receiver):
         value = times.method(s, receiver, name)
         bind(lambda: None, node)
@@ -186,10 +199,10 @@ def _on_value(s: Scope, receiver: Value, name: str, node: ast.Call, want: t.Type
             s.require(f"{found.code} >= 0", "ValueError: the item is not there")
         if name != "remove":
             return found
-        if of.python is not tuple:
+        if not issubclass(of.python, tuple):
             sequences.take(s, container, found.code, is_dropped=True)
             return NOTHING
-    if of.python is tuple:
+    if issubclass(of.python, tuple):
         raise Mismatch(f"this call of `{of}.{name}` is not supported: write a helper function")
     return sequences.method(s, earlier[0], name, given, want)
 
@@ -221,7 +234,11 @@ def _after(s: Scope, first: Value, nodes: list[ast.expr], want: t.Type | None) -
 def _static(s: Scope, function: Any, node: ast.Call, want: t.Type | None) -> Value:
     if isinstance(function, Hashable) and (value := builtin.call(s, function, node, want)):
         return value
-    if isinstance(function, type) and dataclasses.is_dataclass(function):
+    if typing.is_typeddict(function) and not node.args and isinstance(declared := hints.read(function), t.Entries):
+        keys: list[ast.expr | None] = [ast.Constant(each.arg) for each in node.keywords]
+        literal = ast.copy_location(ast.Dict(keys, [each.value for each in node.keywords]), node)
+        return s.expr(ast.fix_missing_locations(literal), declared)
+    if isinstance(function, type) and hints.is_record(function):
         of = s.module.declare(hints.read(function))
         assert isinstance(of, t.Record)
         fields = matched(s, hints.constructor(function), of.fields, node)

@@ -12,7 +12,7 @@ from .._schema.source import Unsupported
 from . import texts
 from .code import NOTHING, UNKNOWN, Code, Mismatch, Value
 from .sequences import length
-from .values import by_case, choose, common_type, constant, convert, exactly_real, items_of, number
+from .values import as_tuple, by_case, choose, common_type, constant, convert, exactly_real, items_of, number
 
 NAN_SORTED = "ValueError: cannot sort a NaN"
 _SUBSETS = {"<": "issubset", ">": "issuperset"}
@@ -28,9 +28,9 @@ def _is_text(value: Value) -> bool:
 
 def _compared_parts(c: Code, value: Value) -> list[Value]:
     parts = items_of(c, c.hold(value))
-    if not isinstance(value.type, t.Record):
+    if not dataclasses.is_dataclass(cls := value.type.python):
         return list(parts)
-    return [part for part, field in zip(parts, dataclasses.fields(value.type.cls), strict=True) if field.compare]
+    return [part for part, field in zip(parts, dataclasses.fields(cls), strict=True) if field.compare]
 
 
 def refuse_nan(c: Code, value: Value) -> Value:
@@ -64,7 +64,7 @@ def _in_turn(c: Code, op: str, a: list[Value], b: list[Value]) -> Value:
 
 def _is_ordered(of: t.Type) -> bool:
     """Returns whether a dataclass has the order that `dataclasses` generates."""
-    is_generated = isinstance(of, t.Record) and getattr(of.cls, "__dataclass_params__").order  # noqa: B009
+    is_generated = dataclasses.is_dataclass(of.python) and getattr(of.python, "__dataclass_params__").order  # noqa: B009
     return is_generated and not hints.is_written(hints.inherited(of.python, "__lt__"))
 
 
@@ -73,6 +73,7 @@ def order(c: Code, op: str, a: Value, b: Value) -> Value:
     if len(a.type.members) > 1 or len(b.type.members) > 1:
         b = c.hold(b)
         return by_case(c, a, lambda x: by_case(c, b, lambda y: order(c, op, x, y), t.BOOL), t.BOOL)
+    a, b = as_tuple(c, a), as_tuple(c, b)
     if _is_number(a) and _is_number(b):
         if a.type != b.type or a.type == t.BOOL or isinstance(a.type, t.Enum):
             a, b = _alike(c, a, b)
@@ -109,6 +110,11 @@ def equal(c: Code, a: Value, b: Value, *, is_item: bool = False) -> Value:
     if is_item and a.type == b.type == t.FLOAT:
         a, b = c.hold(a), c.hold(b)
         c.check(f"!({a.atom}.is_nan() && {b.atom}.is_nan())", "ValueError: cannot compare two items that are NaN")
+    a, b = as_tuple(c, a), as_tuple(c, b)
+    if dict in (a.type.python, b.type.python) and isinstance(a.type, t.Entries) | isinstance(b.type, t.Entries):
+        if t.NONE not in (a.type, b.type) and not (isinstance(b.type, t.Entries) and t.is_alike(a.type, b.type)):
+            raise Unsupported(f"cannot compare `{a.type}` with `{b.type}`: compare their values")
+        b = b if t.NONE in (a.type, b.type) else convert(c, b, a.type)
     if t.HOLE in (a.type, b.type):
         return constant(c, False)
     if isinstance(a.type, t.Enum) and a.type == b.type:
@@ -150,6 +156,7 @@ def _equal_collections(c: Code, a: Value, b: Value) -> Value:
 
 def _equal_members(c: Code, a: Value, b: Value, is_item: bool) -> Value:
     """Members of different kinds are unequal."""
+    a, b = as_tuple(c, a), as_tuple(c, b)
     kinds = [float if _is_number(it) else str if _is_text(it) else it.type.python for it in (a, b)]
     is_alike = kinds[0] is kinds[1] or (isinstance(a.type, t.Dict | t.Set) and type(a.type) is type(b.type))
     return equal(c, a, b, is_item=is_item) if is_alike else constant(c, False)

@@ -50,8 +50,9 @@ def collect(
     wanted = wanted if isinstance(wanted, t.Container) and t.HOLE not in wanted.parts else None
     is_dict = issubclass(cls, dict)
     element_type = wanted and (t.Tuple(wanted.parts) if is_dict else wanted.item)
+    is_built = is_dict if isinstance(node, ast.DictComp) else cls in (set, frozenset)
     name, depth = s.temporary(), len(s.scoped)
-    with s.aside() as lines, each(s, node, want=element_type) as turn:
+    with s.aside() as lines, each(s, node, want=element_type, is_built=is_built) as turn:
         _require_order(turn, Order.UNKNOWN if cls in (set, frozenset) else max(order, Order(1 + is_dict)))
         parts = s.unpack(turn.element, 2) if is_dict and not turn.element.items else [turn.element]
         *key, item = turn.element.items if is_dict and turn.element.items else parts
@@ -137,7 +138,7 @@ def quantified(s: Scope, node: ast.expr, test: Callable[[Value], Value], *, is_a
     end = s.target()
     with each(s, node, end.label) as turn, s.block(f"if {'' if is_any else '!'}{test(turn.element).atom}"):
         s.emit(f"{result.code} = {str(is_any).lower()};")
-        if not isinstance(node, ast.ListComp | ast.SetComp):
+        if not isinstance(node, ast.ListComp):
             s.jump(end)
     return result
 

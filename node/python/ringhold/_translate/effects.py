@@ -8,12 +8,14 @@ from functools import partial
 from types import FunctionType
 from typing import TYPE_CHECKING, Any
 
+from .._schema import hints
 from .._schema import types as t
 from .._schema.classes import TEXT_KEYS, Message, is_actor_class, own_members
 from .._schema.source import Consequence, Unsupported
 from .._schema.trees import tree_of
 from . import times
 from .arguments import arguments, bind
+from .attempts import cause_of
 from .code import NOTHING, Code, Mismatch, Value, quoted
 from .places import Effect, Write
 from .scope import Scope
@@ -107,7 +109,7 @@ def answer(s: Scope, asker: Value, value: Value) -> Value:
 
 
 def _emit_event(s: Scope, event: Value) -> Value:
-    if not isinstance(event.type, t.Record):
+    if not hints.is_record(event.type.python) or not isinstance(event.type, t.Record):
         raise Mismatch(f"an event cannot be `{event.type}`: put it into a class with `@ringhold.record`, and emit that")
     s.module.add_event(event.type)
     s.emit(f"ctx.emit({variant(s, 'Reply', event)});")
@@ -143,6 +145,20 @@ def _log(s: Scope, node: ast.expr) -> Value:
         raise Unsupported("only numbers can be logged: remove the other values")
     values = [each if each.type in (t.BOOL, t.U64) else number(s, each) for each in given]
     s.emit(f"ctx.log({', '.join([quoted(text), *(s.hold(each).code for each in values)])});")
+    return NOTHING
+
+
+def log_record(s: Scope, level: str, call: ast.Call) -> Value:
+    """Translates a call of the module `logging`. The node logs the text as it is written, without values."""
+    if level not in ("debug", "info", "warning", "error", "critical", "exception") or not call.args:
+        raise Unsupported(f"`{level}` of a logger is not supported: write `info`, `warning` or `error`")
+    first = call.args[0]
+    fields = [part.value for part in getattr(first, "values", ()) if isinstance(part, ast.FormattedValue)]
+    s.operands([*(fields if isinstance(first, ast.JoinedStr) else [first]), *call.args[1:]])
+    if level != "debug":
+        s.needs_context()
+        text = cause_of(level, [first]).translate({ord("{"): "<", ord("}"): ">"})
+        s.emit(f"ctx.log({quoted(text)});")
     return NOTHING
 
 

@@ -28,6 +28,7 @@ from .values import (
     items_of,
     local,
     make_collection,
+    make_entries,
     make_list,
     make_tuple,
     number,
@@ -95,6 +96,8 @@ def expression(s: Scope, node: ast.expr, want: t.Type | None) -> Value:
             return _conditional(s, node, want)
         case ast.List(elts=items) | ast.Tuple(elts=items) if any(isinstance(each, ast.Starred) for each in items):
             return _spread(s, items, list if isinstance(node, ast.List) else tuple, want)
+        case ast.Set(elts=items) if any(isinstance(each, ast.Starred) for each in items):
+            return _spread(s, items, set, want)
         case ast.Tuple(elts=items):
             wanted = _member(want, tuple)
             return make_tuple(s.operands(items, wanted.items if isinstance(wanted, t.Tuple) else ()))
@@ -144,15 +147,26 @@ def _subscript(s: Scope, base: ast.expr, index: ast.expr, want: t.Type | None) -
     container, key = s.operands([base, index])
     if issubclass(inner(container.type).python, str):
         return texts.subscript(s, container, key)
+    if isinstance(of := inner(container.type), t.Entries):
+        return items_of(s, present(s, container))[of.keys.index(key_of(of, key))]
     return (dicts.load if isinstance(inner(container.type), t.Dict) else sequences.subscript)(s, container, key)
 
 
+def key_of(of: t.Entries, key: Value) -> str:
+    if key.constant not in of.keys:
+        raise Unsupported(
+            f"the values of this dict have several types: write one of its keys, such as `{of.keys[0]!r}`"
+        )
+    return str(key.constant)
+
+
 def _spread(s: Scope, items: list[ast.expr], cls: type, want: t.Type | None) -> Value:
-    """Translates a list or a tuple with `*`."""
+    """Translates a list, a tuple or a set with `*`."""
+    order = loops.Order.UNKNOWN if cls is set else loops.Order.DEFINED
     made = [make_list(s, [])]
     for each in items:
         if isinstance(each, ast.Starred):
-            more = s.then(made, partial(consumers.collect, s, each.value, list))
+            more = s.then(made, partial(consumers.collect, s, each.value, list, order=order))
         else:
             more = make_list(s, [s.then(made, partial(s.expr, each))])
         made = [sequences.joined(s, made[0], more, None)]
@@ -166,15 +180,27 @@ def _dict(s: Scope, keys: list[ast.expr | None], items: list[ast.expr], want: t.
         later = partial(s.expr, items[at]) if keys[at] is None else partial(_dict, s, keys[at:], items[at:], None)
         last = s.then(earlier, later)
         return s.library("merged", earlier[0], last)
-    wanted = next((each for each in (want.members if want else ()) if isinstance(each, t.Dict)), None)
+    members = want.members if want else ()
+    wanted = next((each for each in members if isinstance(each, t.Dict)), None)
+    names = [key.value for key in keys if isinstance(key, ast.Constant) and type(key.value) is str]
+    if len(names) == len(keys):
+        for member in members:
+            if isinstance(member, t.Entries) and set(member.keys) == set(names):
+                return make_entries(s, names, s.operands(items, [dict(member.fields)[name] for name in names]), member)
     nodes = [node for pair in zip(keys, items, strict=True) for node in pair if node]
     values = s.operands(nodes, wanted.parts * len(items) if wanted else ())
     if wanted:
-        of: t.Container = replace(wanted, cls=dict)
-    else:
+        return make_collection(s, replace(wanted, cls=dict), values[1::2], values[::2])
+    has_names = bool(names) and len(names) == len(keys)
+    try:
+        if has_names and want == t.HOLE and all(map(str.isidentifier, names)):
+            return make_entries(s, names, values[1::2])
         key, item = (variable_type(common_type(each)) if each else t.HOLE for each in (values[::2], values[1::2]))
-        of = local(s, t.Dict(item, 0, key))
-    return make_collection(s, s.module.declare(of), values[1::2], values[::2])
+    except Unsupported:
+        if not has_names:
+            raise
+        return make_entries(s, names, values[1::2])
+    return make_collection(s, s.module.declare(local(s, t.Dict(item, 0, key))), values[1::2], values[::2])
 
 
 def condition(s: Scope, node: ast.expr) -> Value:
@@ -191,6 +217,8 @@ def binary(s: Scope, operator: ast.operator, left: Value, right: Value, want: t.
         if op == "*":
             text, count = (left, right) if issubclass(a.python, str) else (right, left)
             return numbers.folded(s, op, text, count) or s.library("repeat_text", present(s, text), integer(s, count))
+        if op == "%" and type(left.constant) is str:
+            return formats.percent(s, left.constant, right)
         if op != "+":
             raise Unsupported(f"`{op}` is not supported for text: write an f-string")
         return texts.joined(s, [left, right])
@@ -239,7 +267,7 @@ def _attribute(s: Scope, base: ast.expr, name: str) -> Value:
 
 def _field(s: Scope, value: Value, name: str) -> Value:
     of = value.type
-    if isinstance(of, t.Record) and name in dict(of.fields):
+    if isinstance(of, t.Record) and not isinstance(of, t.Entries) and name in dict(of.fields):
         return items_of(s, value)[list(dict(of.fields)).index(name)]
     if isinstance(of, t.Enum) and name in ("name", "value"):
         return by_member(s, value, lambda member: getattr(member, name))
@@ -281,7 +309,7 @@ def _either(s: Scope, is_and: bool, nodes: list[ast.expr], want: t.Type | None) 
     if is_and and isinstance(left.type, t.Option) and isinstance(left.type.inner, t.Record):
         kept = NOTHING
     arms: list[Arm] = [(f"if {'' if is_and else '!'}{test.atom}", lines, right), ("else", unwrapping, kept)]
-    return choose(s, arms, want if want != t.NONE else None)
+    return choose(s, arms, want if want not in (t.NONE, t.HOLE) else None)
 
 
 def lazily(s: Scope, is_and: bool, operands: Sequence[Callable[[], Value]]) -> Value:
@@ -350,4 +378,4 @@ def _conditional(s: Scope, node: ast.IfExp, want: t.Type | None) -> Value:
     for head, branch in ((f"if {s.condition(node.test).atom}", node.body), ("else", node.orelse)):
         with s.aside() as lines, s.maybe():
             arms.append((head, lines, s.expr(branch, want)))
-    return choose(s, arms, want)
+    return choose(s, arms, want if want != t.HOLE else None)

@@ -3,23 +3,30 @@
 from __future__ import annotations
 
 import re
+import string
+from collections.abc import Mapping
 
+from .._schema import hints
 from .._schema import types as t
 from .._schema.source import Unsupported
-from . import numbers, texts
-from .code import UNKNOWN, Code, Value
-from .values import by_case, by_member, choose, constant, may_be_integer, number, real
+from . import numbers, sequences, texts, times
+from .code import UNKNOWN, Value
+from .scope import Scope
+from .values import by_case, by_member, choose, constant, items_of, may_be_integer, number, real
 
 _SPECIFICATION = re.compile(
     r"(?:(?P<fill>.)?(?P<align>[<>]))?(?P<sign>[-+ ]?)(?P<zero>0?)(?P<width>\d{0,3})(?P<group>[,_]?)"
     r"(?:\.(?P<places>\d{1,2}))?(?P<kind>[dfs%]?)"
 )
+_NUMBERED = {"Y": "year", "m": "month", "d": "day", "H": "hour", "M": "minute", "S": "second"}
+_DAYS = "monday tuesday wednesday thursday friday saturday sunday".split()
+_MONTHS = "- january february march april may june july august september october november december".split()
 _PLACES_MAX = 15
 # Twenty digits, their separators and a point.
 _DIGITS_BYTES = 28
 
 
-def formatted(c: Code, value: Value, specification: str = "", conversion: str = "") -> Value:
+def formatted(c: Scope, value: Value, specification: str = "", conversion: str = "") -> Value:
     """Translates a field of an f-string. `conversion` is `s` for `str(value)`, or `r` for `repr(value)`."""
     if len(value.type.members) > 1:
         return by_case(c, value, lambda member: formatted(c, member, specification, conversion))
@@ -31,6 +38,8 @@ def formatted(c: Code, value: Value, specification: str = "", conversion: str = 
             return by_member(c, value, work) if value.constant is UNKNOWN else constant(c, work(value.constant))
         except (TypeError, ValueError) as error:
             raise Unsupported(f"cannot format this: {error}") from None
+    if value.type in (t.TIME, t.DATE) and specification and not conversion:
+        return strftime(c, value, specification)
     if conversion or not specification:
         value = _plain(c, value, conversion)
     if not specification:
@@ -49,13 +58,70 @@ def formatted(c: Code, value: Value, specification: str = "", conversion: str = 
     return c.library(side, text, constant(c, int(options["width"])), constant(c, fill))
 
 
-def _plain(c: Code, value: Value, conversion: str) -> Value:
+def template(c: Scope, text: str, given: Mapping[str, Value]) -> Value:
+    """Translates `str.format`. The keys of positional arguments are their numbers."""
+    parts, numbered = [], 0
+    for words, name, specification, conversion in string.Formatter().parse(text):
+        parts.append(constant(c, words))
+        if name is not None:
+            name, numbered = name or str(numbered), numbered + (not name)
+            if name not in given:
+                raise Unsupported(f"the field `{name}` has no plain argument: write an f-string")
+            parts.append(formatted(c, given[name], specification or "", conversion or ""))
+    return texts.joined(c, parts)
+
+
+def percent(c: Scope, text: str, given: Value) -> Value:
+    """Translates `%` with the usual conversions."""
+    values = list(items_of(c, c.hold(given))) if isinstance(given.type, t.Tuple) else [given]
+    parts = []
+    for at, piece in enumerate(re.split(r"(%[\d.]*.)", text)):
+        if at % 2 == 0 or piece == "%%":
+            parts.append(constant(c, piece.replace("%%", "%")))
+        elif not values or issubclass(given.type.python, tuple) != isinstance(given.type, t.Tuple):
+            raise Unsupported("the arguments do not match this format: write an f-string")
+        elif piece in ("%s", "%r"):
+            parts.append(formatted(c, values.pop(0), conversion=piece[1]))
+        elif re.fullmatch(r"%\d*d|%\d*(\.\d+)?f", piece):
+            parts.append(formatted(c, number(c, values.pop(0)), piece[1:]))
+        else:
+            raise Unsupported(f"the format `{piece}` is not supported: write an f-string")
+    if values:
+        raise Unsupported("the arguments do not match this format: write an f-string")
+    return texts.joined(c, parts)
+
+
+def strftime(c: Scope, when: Value, text: str) -> Value:
+    """Writes the names of days and months in English, as CPython does unless a program sets a locale."""
+    when, parts = c.hold(when), []
+    moment = Value(when.code, t.TIME)
+    for at, piece in enumerate(re.split(r"%(.)", text)):
+        if at % 2 == 0 or piece == "%":
+            parts.append(constant(c, piece))
+        elif piece in _NUMBERED:
+            parts.append(formatted(c, times.attribute(c, moment, _NUMBERED[piece]), "" if piece == "Y" else "02"))
+        elif piece in "aAbB":
+            names = [each.title() for each in (_DAYS if piece in "aA" else _MONTHS)]
+            index = times.method(c, when, "weekday") if piece in "aA" else times.attribute(c, when, "month")
+            table = constant(c, [name[:3] if piece.islower() else name for name in names])
+            parts.append(sequences.subscript(c, table, index))
+        else:
+            raise Unsupported(f"`%{piece}` is not supported: write `%Y`, `%m`, `%d`, `%H`, `%M`, `%S`, `%a` or `%b`")
+    return texts.joined(c, parts)
+
+
+def _plain(c: Scope, value: Value, conversion: str) -> Value:
     if isinstance(value.type, t.Text):
         return _quoted(c, value) if conversion in ("r", "a") else value
     if value.type == t.BOOL:
         return c.let(f'if {value.atom} {{ "True" }} else {{ "False" }}', t.Text(len("False")))
     if isinstance(value.type, t.Int):
         return _signed(c, c.hold(value), "", 1, "")
+    if isinstance(value.type, t.Record) and not hints.is_written(hints.inherited(value.type.cls, "__format__")):
+        for name in ("__repr__",) if conversion in ("r", "a") else ("__str__", "__repr__"):
+            method = hints.inherited(value.type.cls, name)
+            if hints.is_written(method) and not hasattr(method, "__wrapped__") and conversion != "a":
+                return c.inline(method, {method.__code__.co_varnames[0]: value})
     if value.type == t.DATE and conversion not in ("r", "a"):
         return c.library("date_text", value)
     if value.type == t.TIME and conversion not in ("r", "a"):
@@ -65,23 +131,23 @@ def _plain(c: Code, value: Value, conversion: str) -> Value:
     raise Unsupported(f"cannot format `{value.type}`: {advice}")
 
 
-def _quoted(c: Code, text: Value) -> Value:
+def _quoted(c: Scope, text: Value) -> Value:
     padded = f"{c.typed(text).code}.padded_bytes()"
     is_plain = "*byte == 0 || (*byte >= 32 && *byte < 127 && *byte != 39 && *byte != 92)"
     c.check(f"{padded}.iter().all(|byte| {is_plain})", "ValueError: `repr` would have to escape this text")
     return texts.joined(c, [constant(c, "'"), text, constant(c, "'")])
 
 
-def _digits(c: Code, magnitude: str, least: str, places: int, group: str, width: int) -> Value:
+def _digits(c: Scope, magnitude: str, least: str, places: int, group: str, width: int) -> Value:
     size = max(_DIGITS_BYTES if places or group else 20, width + 1)
     return c.let(f"py_digits_{size}({magnitude}, {least}, {places}, {ord(group or chr(0))})", t.Text(size))
 
 
-def _sign(c: Code, is_negative: str, sign: str) -> Value:
+def _sign(c: Scope, is_negative: str, sign: str) -> Value:
     return c.let(f'if {is_negative} {{ "-" }} else {{ "{sign.strip("-")}" }}', t.Text(1))
 
 
-def _signed(c: Code, value: Value, sign: str, width: int, group: str) -> Value:
+def _signed(c: Scope, value: Value, sign: str, width: int, group: str) -> Value:
     assert isinstance(value.type, t.Int)
     is_signed = value.type.range.start < 0
     prefix = _sign(c, f"{value.atom} < 0" if is_signed else "false", sign)
@@ -90,7 +156,7 @@ def _signed(c: Code, value: Value, sign: str, width: int, group: str) -> Value:
     return texts.joined(c, [prefix, digits], digits.type)
 
 
-def _number(c: Code, value: Value, options: dict[str, str]) -> Value:
+def _number(c: Scope, value: Value, options: dict[str, str]) -> Value:
     width = int(options["width"] or 0) if options["zero"] and not options["align"] else 0
     if width and options["group"]:
         raise Unsupported("leading zeros cannot be grouped: remove the `0`")

@@ -56,6 +56,8 @@ def _joined(a: t.Type, b: t.Type, capacity: int | None) -> t.Type:
     if set(a.members) <= set(b.members):
         return b if capacity is None else a
     match a, b:
+        case t.Entries(declared=None), t.Entries() if t.is_alike(a, b):
+            return a.with_parts([_joined(of, dict(b.fields)[name], capacity and 0) for name, of in a.fields])
         case t.Int(), t.Int():
             return t.INT if capacity is None else a
         case (t.Int(), t.FLOAT) | (t.FLOAT, t.Int()):
@@ -69,7 +71,15 @@ def _joined(a: t.Type, b: t.Type, capacity: int | None) -> t.Type:
         case t.Container(), t.Container() if a.python is b.python:
             return _collection(a, b, capacity)
         case _ if all(isinstance(member, t.Record) for member in (*a.members, *b.members)):
-            return hints.union([a, b])
+            members = list(a.members)
+            for new in b.members:
+                alike = [each for each in members if t.is_alike(each, new)]
+                members = [each for each in members if each not in alike]
+                members.append(_joined(alike[0], new, capacity) if alike and isinstance(new, t.Entries) else new)
+                if alike and alike[0] != new and not isinstance(new, t.Entries):
+                    break
+            else:
+                return hints.union(members)
     raise Unsupported(f"this mixes `{a}` and `{b}`: annotate a variable for it")
 
 

@@ -538,6 +538,16 @@ def make_date(year, month, day):
     return from_days(days)
 
 
+def parse_date(text):
+    limit(size(text) == len(text) and "W" not in text and size(text) != 8, "ValueError: a date must be YYYY-MM-DD")
+    digits = cut(text, 0, 4) + cut(text, 5, 7) + cut(text, 8, 10) if size(text) == 10 else ""
+    limit(not (size(text) == 10 and digits[:5].isdigit() and text[4] != "-"), "ValueError: a date must be YYYY-MM-DD")
+    if not digits.isdigit() or text[4] != "-" or text[7] != "-":
+        raise ValueError("Invalid isoformat string")
+    number = _digits(digits)[0]
+    return make_date(number // 10_000, number // 100 % 100, number % 100)
+
+
 def date_text(when):
     return f"{when.year:04}-{when.month:02}-{when.day:02}"
 

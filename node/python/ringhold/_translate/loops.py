@@ -21,7 +21,6 @@ from .places import Effect, Is, Write, inner
 from .scope import Scope, stored_names
 from .values import constant, integer, make_tuple, present
 
-GENERATORS = (ast.GeneratorExp, ast.ListComp, ast.SetComp, ast.DictComp)
 SOURCES = (range, reversed, enumerate, zip, iter)
 UNORDERED = "this depends on the order of a set: write `sorted(…)`"
 
@@ -70,8 +69,25 @@ def is_lazy(s: Scope, node: ast.expr) -> bool:
         case ast.Call(func=ast.Attribute(attr=view), args=[], keywords=[]):
             return view in dicts.VIEWS
         case ast.Call(func=ast.Name() as function):
-            return any(s.static(function) is each for each in SOURCES)
+            return any(s.static(function) is each for each in (*SOURCES, map, filter))
     return isinstance(node, ast.GeneratorExp) or isinstance(s.static(node), enum.EnumType)
+
+
+def _as_generator(s: Scope, node: ast.expr) -> ast.expr:
+    """Rewrites `map` or `filter` of one collection."""
+    match node:
+        case ast.Call(func=ast.Name() as name, args=[function, items], keywords=[]) if s.static(name) in (map, filter):
+            variable = "the item"
+            applied: ast.expr = ast.Call(function, [ast.Name(variable, ast.Load())], [])
+            if isinstance(function, ast.Lambda) and len(function.args.args) == 1:
+                variable, applied = function.args.args[0].arg, function.body
+            item = ast.Name(variable, ast.Load())
+            tests = [item if ast.unparse(function) == "None" else applied] if s.static(name) is filter else []
+            clause = ast.comprehension(ast.Name(variable, ast.Store()), items, tests, 0)
+            return ast.fix_missing_locations(
+                ast.copy_location(ast.GeneratorExp(item if tests else applied, [clause]), node)
+            )
+    return node
 
 
 def source(s: Scope, node: ast.expr) -> Source:
@@ -275,14 +291,23 @@ def _check_generator(s: Scope, writes: list[Write]) -> None:
 
 
 @contextlib.contextmanager
-def each(s: Scope, node: ast.expr | Value, label: str = "", want: t.Type | None = None) -> Iterator[Turn]:
-    """Opens the loops of a generator, a comprehension or a source. The element of a dict's is a key and a value."""
+def each(
+    s: Scope, node: ast.expr | Value, label: str = "", want: t.Type | None = None, *, is_built: bool = False
+) -> Iterator[Turn]:
+    """Opens the loops of a generator, a list comprehension or a source.
+
+    Other comprehensions drop repeated keys, so their loops are opened only to build them. The element is then an item
+    of the set, or a key and a value.
+    """
     with contextlib.ExitStack() as opened:
-        if not isinstance(node, GENERATORS):
+        node = node if isinstance(node, Value) else _as_generator(s, node)
+        is_keyed = is_built and isinstance(node, ast.SetComp | ast.DictComp)
+        if not (is_keyed or isinstance(node, ast.GeneratorExp | ast.ListComp)):
             over = of_value(s, node) if isinstance(node, Value) else source(s, node)
             at, item = opened.enter_context(looping(s, over, label))
             yield Turn(item, at, [over], False)
             return
+        assert isinstance(node, ast.GeneratorExp | ast.ListComp | ast.SetComp | ast.DictComp)
         _refuse_early_reads(node.generators)
         sources = []
         for clause in node.generators:

@@ -12,7 +12,7 @@ from . import compare
 from .code import UNKNOWN, Mismatch, Value
 from .expressions import lazily
 from .scope import Scope, stored_names
-from .values import MIXED, Arm, by_case, choose, constant, items_of, may_be_integer, truth
+from .values import MIXED, Arm, as_tuple, by_case, choose, constant, items_of, may_be_integer, truth
 
 # The positional pattern of these classes matches the whole value.
 _WHOLE = (bool, float, int, str, tuple)
@@ -58,6 +58,7 @@ def _parts(s: Scope, pattern: ast.pattern, member: Value) -> Parts | None:
             raise Unsupported("`*` is not supported in a pattern: write `_` for each item")
         if isinstance(of, t.List | t.Vector | t.Deque):
             raise Unsupported("a pattern cannot match a list: test its `len`")
+        of = (member := as_tuple(s, member)).type
         if not isinstance(of, t.Tuple) or len(of.items) != len(pattern.patterns):
             return None
         return list(zip(pattern.patterns, items_of(s, s.hold(member)), strict=True))

@@ -6,13 +6,13 @@ import inspect
 import os
 import re
 from collections.abc import Collection, Hashable, Iterable, Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from types import FunctionType
 from typing import TypeGuard, TypeVar
 
 from .._schema import capacities
 from .._schema import types as t
-from .._schema.classes import Message, describe, read_signature, type_name
+from .._schema.classes import ActorClass, Message, describe, read_signature, type_name
 from .._schema.source import Location, Problems, Unsupported, blamed, blamed_on, location_of
 from ..errors import SourceError
 from . import declarations, effects, functions, helpers, layouts_file, numbers, required, sequences
@@ -56,6 +56,8 @@ class Translation:
     """The records that each class emits, by label."""
     clock_readers: dict[type, list[FunctionType]]
     """The functions of each class that call `time.time` or its relatives."""
+    actors: dict[type, ActorClass]
+    """The classes with their inferred results."""
 
 
 @dataclass(frozen=True)
@@ -174,7 +176,16 @@ class _Program:
         events = {each.cls: each.events for each in modules}
         defers = any(function and function.defers for each in modules for function in each.functions.values())
         clock_readers = {each.cls: list(each.clock_readers) for each in modules}
-        return Translation(text, [origin for _, origin in lines], sites, defers, implied, events, clock_readers)
+        return Translation(
+            text,
+            [origin for _, origin in lines],
+            sites,
+            defers,
+            implied,
+            events,
+            clock_readers,
+            {each.cls: each.actor for each in modules},
+        )
 
 
 class Module:
@@ -190,12 +201,22 @@ class Module:
         self.learned: dict[Hashable, t.Type] = {}
         """What a pass has found out too late: the types of variables, and which dataclasses are changed."""
         self.is_translated = False
+        self._described = self.actor
         self._program = program
         self._receivers: set[str] = set()
-        self._variants = {each.variant: Variant(each, "", None) for each in self.actor.messages.values()}
+        self._variants: dict[str, Variant] = {}
         self._begin_pass()
 
     def _begin_pass(self) -> None:
+        results = {
+            name: capacities.fitted([capacities.as_defaults(of)], self.actor.key)[0]
+            for name, message in self._described.messages.items()
+            if (of := self.learned.get((message.signature.function, "result")))
+        }
+        self.actor = self._described.with_results(results)
+        messages = self.actor.messages
+        others = {name: replace(it, message=messages[it.message.name]) for name, it in self._variants.items()}
+        self._variants = {each.variant: Variant(each, "", None) for each in messages.values()} | others
         self.replies = dict(self.actor.replies)
         """The variants of `Reply`, sorted by label: the results of the methods, and the events."""
         self.events: dict[str, t.Record] = {}
@@ -249,12 +270,18 @@ class Module:
         self.sites = sites
         return [line.text for line in c.lines]
 
+    def infers_result(self, function: FunctionType) -> bool:
+        return any(
+            it.signature.function is function and it.signature.result == t.HOLE
+            for it in self._described.messages.values()
+        )
+
     def learn(self, key: Hashable, of: t.Type) -> None:
         self.learned[key] = of
 
     def is_changed(self, of: t.Type) -> bool:
-        """Returns whether this is a dataclass to whose fields the class assigns."""
-        return isinstance(of, t.Record) and of.cls in self.learned
+        """Returns whether the class assigns to fields of this record. All dicts with fixed keys count as one."""
+        return isinstance(of, t.Record) and (of.cls, "changed") in self.learned
 
     @property
     def mixes_numbers(self) -> bool:
@@ -312,7 +339,8 @@ class Module:
         key = (function, receiver or is_method)
         if key not in self.functions:
             owner = self.cls if is_method else receiver.python if receiver else None
-            signature = read_signature(function, owner, self.actor.key)
+            own = (each.signature for each in self.actor.messages.values() if each.signature.function is function)
+            signature = next(own, None) or read_signature(function, owner)
             self.functions[key] = None
             try:
                 with blamed(location_of(function)):

@@ -41,15 +41,18 @@ def _may_be_zero(of: t.Type, parameter: inspect.Parameter | None) -> bool:
     return bool((default.factory() if isinstance(default, hints.Made) else default) == zero)
 
 
+def _constructor(of: t.Type) -> inspect.Signature | None:
+    return hints.constructor(of.python) if hints.is_record(of.python) else None
+
+
 def _within(of: t.Type, path: str) -> Iterator[str]:
     match of:
         case t.Record():
-            yield from _among(of.fields, hints.constructor(of.cls), path)
+            yield from _among(of.fields, _constructor(of), path)
         case t.Tuple(items):
             yield from _among(tuple((str(at), item) for at, item in enumerate(items)), None, path)
         case t.Union():
             for member in of.members:
-                defaults = hints.constructor(member.cls) if isinstance(member, t.Record) else None
-                yield from _among(t.variant_fields(member), defaults, f"{path}.{member.label}")
+                yield from _among(t.variant_fields(member), _constructor(member), f"{path}.{member.label}")
         case t.Container(inner) | t.Option(inner):
             yield from _within(inner, path)

@@ -18,7 +18,7 @@ from . import objects, sequences
 from .code import UNKNOWN, Code, Target, Value, at_place
 from .inference import grown
 from .places import Kind, Place, Root
-from .values import constant, items_of, present, storable, variable_type
+from .values import as_tuple, constant, items_of, present, storable, variable_type
 
 if TYPE_CHECKING:
     from .program import Module
@@ -99,6 +99,10 @@ class Scope(Code):
 
     def release(self, variables: list[Root]) -> None:
         objects.release(self, variables)
+
+    def needs_context(self) -> None:
+        """Only the methods of the actor have `ctx`, so any other function that uses it is inlined into one."""
+        self.is_self_contained &= self.frames[0].self_name is not None
 
     def take_parameter(self, parameter: Root, *, is_changed: bool) -> None:
         self.is_self_contained = False
@@ -221,7 +225,7 @@ class Scope(Code):
             raise type(error)(f"cannot assign to {variable.name}: {error}") from None
 
     def unpack(self, value: Value, count: int) -> tuple[Value, ...]:
-        value = present(self, value)
+        value = as_tuple(self, present(self, value))
         if isinstance(value.type, t.List | t.Vector | t.Deque):
             whole = sequences.indexable(self, value)
             size = sequences.length(self, whole).atom

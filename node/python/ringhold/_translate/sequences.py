@@ -13,6 +13,7 @@ from .code import NOTHING, UNKNOWN, Code, Mismatch, Value
 from .places import ITEM, Place, Step, inside
 from .values import (
     add,
+    as_tuple,
     constant,
     constant_items,
     convert,
@@ -32,7 +33,7 @@ _METHODS = "`append`, `clear`, `copy`, `count`, `extend`, `index`, `insert`, `po
 
 def indexable(c: Code, value: Value) -> Value:
     """Returns a sequence that has a place. A tuple becomes a list, if its items have a common type."""
-    value = present(c, value)
+    value = as_tuple(c, present(c, value))
     if isinstance(value.type, t.Tuple):
         made = make_list(c, items_of(c, c.hold(value)))
         value = replace(made, constant=value.constant if value.constant is UNKNOWN else list(value.constant))
@@ -55,7 +56,7 @@ def item_place(container: Value, at: str) -> Place:
 
 def length(c: Code, value: Value) -> Value:
     """Returns the length of any collection."""
-    value = present(c, value)
+    value = as_tuple(c, present(c, value))
     if isinstance(value.type, t.List | t.Tuple):
         return constant(c, value.type.size if isinstance(value.type, t.List) else len(value.type.items))
     if not isinstance(value.type, t.Container):
@@ -98,7 +99,7 @@ def store(c: Code, container: Value, at: str, value: Value, *, is_selection: boo
 
 
 def subscript(c: Code, value: Value, index: Value) -> Value:
-    value = present(c, value)
+    value = as_tuple(c, present(c, value))
     if isinstance(value.type, t.Tuple) and type(index.constant) is int:
         if not -len(value.type.items) <= index.constant < len(value.type.items):
             raise Unsupported(f"the index {index.constant} is out of range: there are {len(value.type.items)} items")
@@ -140,7 +141,7 @@ def copy_range(c: Code, made: str, of: t.Container, container: Value, turns: str
 
 
 def sliced(c: Code, value: Value, start: Value, stop: Value, step: Value, want: t.Type | None) -> Value:
-    value = present(c, value)
+    value = as_tuple(c, present(c, value))
     if isinstance(value.type, t.Tuple) and UNKNOWN not in (start.constant, stop.constant, step.constant):
         return make_tuple(items_of(c, c.hold(value))[start.constant : stop.constant : step.constant])
     if (cls := value.type.python) is collections.deque:

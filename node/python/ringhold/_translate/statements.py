@@ -21,7 +21,7 @@ from .._schema.source import Consequence, Unsupported
 from ..errors import SourceError
 from . import assignments, attempts, calls, effects, expressions, library, loops, objects, patterns
 from .code import NOTHING, UNKNOWN, Catcher, Target, Value
-from .inference import grown
+from .inference import common, grown
 from .places import Effect, Flow, Kind, Root
 from .scope import Frame, Result, Scope, stored_names
 from .values import constant, outgoing, variable_type
@@ -154,9 +154,17 @@ class Body(Scope):
         elif self.defers and node and self.static(node) is LATER:
             self._end("return;")
         else:
-            self.give_back(self.expr(node, self.signature.result) if node else NOTHING)
+            want = t.HOLE if self.module.infers_result(self.signature.function) else self.signature.result
+            self.give_back(self.expr(node, want) if node else NOTHING)
 
     def give_back(self, value: Value) -> None:
+        if self.module.infers_result(self.signature.function):
+            key = self.signature.function, "result"
+            if (
+                of := common([self.module.learned.get(key, t.HOLE), variable_type(value.type)])
+            ) != self.module.learned.get(key):
+                self.module.learn(key, of)
+                raise Consequence
         for source in self.sources(value):
             root = self.roots.get(source.path[0])
             self.is_self_contained &= source.is_known and root is not None and root.kind == Kind.VARIABLE
@@ -405,6 +413,8 @@ def _declared_types(function: FunctionType, module: Module, is_method: bool) -> 
     with contextlib.suppress(SourceError):
         for name, hint in read_parameters(function, module.cls if is_method else None)[1].items():
             with contextlib.suppress(Unsupported, SourceError):
+                if hints.is_vague(hint):
+                    continue
                 of = capacities.resized(hints.read_value(hint), module.capacity)
                 found[name] = module.declare(capacities.named(of, f"`{name}` of `{function.__name__}`"))
     return found

@@ -7,7 +7,6 @@ member that does not fit there, as CPython would raise.
 from __future__ import annotations
 
 import collections
-import dataclasses
 import datetime as dt
 import enum
 from collections.abc import Callable, Iterable, Iterator, Sequence
@@ -77,7 +76,7 @@ def _constant(c: Code, value: Any, name: str) -> Value:
     if isinstance(value, enum.Enum):
         of = c.module.declare(hints.read(cls))
         return Value(f"{of.rust}::{t.identifier(value.name)}", of)
-    if dataclasses.is_dataclass(cls) and isinstance(of := c.module.declare(hints.read(cls)), t.Record):
+    if hints.is_record(cls) and isinstance(of := c.module.declare(hints.read(cls)), t.Record):
         fields = [convert(c, constant(c, getattr(value, field), name), ty) for field, ty in of.fields]
         return make_record(of, fields)
     raise Unsupported(
@@ -92,7 +91,7 @@ def _item_type(c: Code, items: Iterable[Any], name: str) -> t.Type:
 
 
 def constant_items(c: Code, value: Value) -> list[Value]:
-    """Returns the items or the keys of a constant collection. A set is sorted, so that its Rust is repeatable."""
+    """Returns the items or keys of a constant. A set is sorted, to give repeatable Rust."""
     given = sorted(value.constant, key=repr) if isinstance(value.type, t.Set) else value.constant
     return [constant(c, each) for each in given]
 
@@ -191,6 +190,24 @@ def items_of(c: Code, value: Value) -> tuple[Value, ...]:
     return tuple(items)
 
 
+def as_tuple(c: Code, value: Value) -> Value:
+    """Turns a `NamedTuple` into a plain tuple."""
+    is_named = isinstance(value.type, t.Record) and issubclass(value.type.cls, tuple)
+    return make_tuple(items_of(c, c.hold(value))) if is_named else value
+
+
+def make_entries(c: Code, keys: Sequence[str], items: Sequence[Value], of: t.Entries | None = None) -> Value:
+    """Makes a dict with fixed keys."""
+    for key in keys:
+        if not key.isidentifier():
+            raise Unsupported(f"the values of this dict have several types, so `{key}` must be a name: use `_` in it")
+    named = dict(zip(keys, items, strict=True))
+    of = c.module.declare(of or t.Entries(dict, tuple((key, variable_type(it.type)) for key, it in named.items())))
+    fields = [convert(c, named[key], part) for key, part in of.fields]
+    sources = inside(source for each in fields for source in c.sources(each))
+    return replace(c.let(make_record(of, fields).code, of), sources=sources)
+
+
 def variant(c: Code, enum_name: str, value: Value) -> str:
     """Returns the variant that holds a value in a union or a reply."""
     fields = t.variant_fields(value.type)
@@ -248,7 +265,7 @@ def _converted(c: Code, value: Value, want: t.Type) -> Value:
         case t.Option(inner):
             return Value("None" if of == t.NONE else f"Some({convert(c, value, inner).code})", want)
         case t.Union(members):
-            alike = [each for each in members if each.python is of.python]
+            alike = [each for each in members if t.is_alike(each, of)]
             for member in alike or [each for each in members if each == t.FLOAT and isinstance(of, t.Int)]:
                 return Value(variant(c, want.rust, convert(c, value, member)), want)
         case t.Int() if isinstance(of, t.Int):
@@ -270,7 +287,12 @@ def _converted(c: Code, value: Value, want: t.Type) -> Value:
         case t.Tuple(items) if isinstance(of, t.Tuple) and len(items) == len(of.items):
             given = items_of(c, c.hold(value))
             return Value(f"({', '.join(convert(c, *pair).code for pair in zip(given, items, strict=True))})", want)
-        case t.Container() if of.python is want.python and _maxlen(of) == _maxlen(want):
+        case t.Entries() if t.is_alike(of, want) and isinstance(of, t.Entries):
+            named = dict(zip(of.keys, items_of(c, c.hold(value)), strict=True))
+            return make_record(want, [convert(c, named[name], part) for name, part in want.fields])
+        case t.Container() if (
+            of.python is want.python and not isinstance(of, t.Entries) and _maxlen(of) == _maxlen(want)
+        ):
             if not (isinstance(of, t.List) and isinstance(want, t.List) and of.size != want.size):
                 return _collection(c, value, want)
     raise Mismatch(f"expected `{want}`, found `{of}`{_advice(value, want)}")
@@ -314,6 +336,8 @@ def _collection(c: Code, value: Value, want: t.Container) -> Value:
 def outgoing(c: Code, value: Value, want: t.Type) -> Value:
     """Converts a reply. Its receiver gets an equal collection of the declared class."""
     for member in want.members:
+        if isinstance(member, t.Tuple) and not any(t.is_alike(value.type, each) for each in want.members):
+            value = as_tuple(c, value)
         if isinstance(member, t.Dict | t.Set) and type(member) is type(value.type):
             value = replace(value, type=replace(value.type, cls=member.cls))
         if isinstance(member, t.Vector) and isinstance(value.type, t.Deque) and member.cls is collections.deque:
