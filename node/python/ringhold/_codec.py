@@ -107,7 +107,7 @@ class Codec:
             parameter = found.signature.bindable.parameters[name]
             if parameter.default is not parameter.empty and not has_frame:
                 fields.setdefault(name, parameter.default)
-            if name in fields and any(isinstance(part, t.Named | t.Union | t.Set) for part in of.walk()):
+            if name in fields and any(isinstance(part, t.Named | t.Union | t.Set | t.Dict) for part in of.walk()):
                 fields[name] = _column(of, fields[name])
         return found.variant, self._added.get(found.variant, {}) | fields
 
@@ -189,7 +189,12 @@ class EventCodec:
         is_same = list(zip(names, type_names, strict=True)) == [(name, ty.rust) for name, ty in of.fields]
         parameters = hints.constructor(of.cls).parameters.values() if hints.is_record(of.cls) else ()
         is_positional = names == [each.name for each in parameters if each.kind != each.KEYWORD_ONLY]
-        if is_same and is_positional and not any(_is_converted(ty) for _, ty in of.fields):
+        if (
+            is_same
+            and is_positional
+            and not hasattr(of.cls, "__post_init__")
+            and not any(_is_converted(ty) for _, ty in of.fields)
+        ):
             return of.cls
 
         def make(*values: Any) -> Any:
@@ -202,7 +207,7 @@ class EventCodec:
             except (AttributeError, KeyError, OverflowError, TypeError, ValueError, Unsupported):
                 # A value does not fit its field, or the event lacks a field that has no zero.
                 return emitted(*values)
-            return of.cls(**fields)
+            return of.made(fields)
 
         return make
 
@@ -211,7 +216,9 @@ def _is_converted(of: t.Type) -> bool:
     """Returns whether `_read` changes values of this type."""
     unchanged = (int, float, bool, str, list, dict, dt.datetime, dt.timedelta)
     return any(
-        isinstance(it, t.Entries) or not (it.python in unchanged or isinstance(it, t.Option | t.Tuple))
+        isinstance(it, t.Entries)
+        or (isinstance(it, t.Dict) and t.is_listed(it))
+        or not (it.python in unchanged or isinstance(it, t.Option | t.Tuple))
         for it in of.walk()
     )
 
@@ -254,11 +261,16 @@ def _written(of: t.Type, value: Any) -> Any:
             raise MessageError(full.partition(": ")[2], expected=str(of))
         case t.DATE if isinstance(value, dt.datetime):
             raise MessageError(f"expected a `date`, found {value!r}: pass its `.date()`", expected=str(of))
+        case t.Dict(item, _, key) if isinstance(value, dict) and t.is_listed(of):
+            return [(_written(key, name), _written(item, each)) for name, each in value.items()]
         case t.Dict(item, _, key) if isinstance(value, dict):
             return {_written(key, name): _written(item, each) for name, each in value.items()}
         case t.Set(item) if isinstance(value, set | frozenset):
             # The same set must give the same message, as a repeat with an idempotency key requires.
-            return dict.fromkeys(sorted((_written(item, each) for each in value), key=repr), True)
+            ordered = sorted((_written(item, each) for each in value), key=repr)
+            return ordered if t.is_listed(of) else dict.fromkeys(ordered, True)
+        case t.Dict() | t.Set() if t.is_listed(of):
+            raise MessageError(f"expected `{of}`, found {value!r}", expected=str(of))
         case t.Container(item) if isinstance(value, list | tuple | collections.deque):
             return [_written(item, each) for each in value]
     return value
@@ -299,7 +311,7 @@ def member_of(members: tuple[t.Type, ...], value: Any) -> t.Type | None:
 
 def _member(of: t.Type, fields: dict[str, Any]) -> Any:
     if isinstance(of, t.Record):
-        return of.cls(**{name: _read(ty, fields[name]) for name, ty in of.fields})
+        return of.made({name: _read(ty, fields[name]) for name, ty in of.fields})
     return None if of == t.NONE else _read(of, fields["value"])
 
 
@@ -323,7 +335,8 @@ def _read(of: t.Type, native: Any) -> Any:
         case t.Vector(item, _, cls) | t.Set(item, _, cls):
             return cls(_read(item, each) for each in native)
         case t.Dict(item, _, key):
-            return _filled(of, {_read(key, name): _read(item, each) for name, each in native.items()})
+            entries = native if t.is_listed(of) else native.items()
+            return _filled(of, {_read(key, name): _read(item, each) for name, each in entries})
         case t.DATE:
             return native.date()
         case t.Asker():
@@ -378,7 +391,7 @@ def conformed(of: t.Type, value: Any) -> Any:
         case t.Record(cls, fields) if _is_instance(of, value):
             if lost := _lost_member(cls, value):
                 raise TypeError(lost)
-            return cls(**{name: conformed(ty, of.field_of(value, name)) for name, ty in fields})
+            return of.made({name: conformed(ty, of.field_of(value, name)) for name, ty in fields})
         case t.Tuple(items) if is_sequence(value) and len(value) == len(items):
             return tuple(map(conformed, items, value))
         case t.List(item, size) if is_sequence(value) and len(value) == size:

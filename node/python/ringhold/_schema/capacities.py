@@ -96,6 +96,8 @@ def layout(of: t.Type) -> tuple[int, int]:
             return size, 1
         case t.List(item, size):
             return _array(item, size)
+        case t.Dict() | t.Set() if t.is_listed(of):
+            return layout(t.Vector(t.Tuple(of.parts), of.size))
         case t.Dict(item, size, key):
             return _struct([(4, 4), _array(key, size), _array(item, size)])
         case t.Set(item, size):

@@ -35,7 +35,7 @@ _COLLECTIONS: dict[object, type] = {cls: cls for cls in (*_DICTS, collections.de
 }
 _TYPES = "a number, `str`, a time, a dataclass, an enum, a union, or a `list`, `tuple`, `deque`, `dict` or `set`"
 # The translation would ignore these.
-_OVERRIDES = "__init__ __new__ __post_init__ __eq__ __ne__ __bool__ __len__ __getattribute__ __setattr__".split()
+_OVERRIDES = "__init__ __new__ __eq__ __ne__ __bool__ __len__ __getattribute__ __setattr__".split()
 
 
 def evaluate(annotation: object, names: Mapping[str, Any]) -> Any:

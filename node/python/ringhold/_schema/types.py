@@ -222,7 +222,16 @@ class Record(Named):
         return tuple(of for _, of in self.fields)
 
     def zero(self) -> Any:
-        return self.cls(**{name: of.zero() for name, of in self.fields})
+        return self.made({name: of.zero() for name, of in self.fields})
+
+    def made(self, fields: dict[str, Any]) -> Any:
+        """Returns the value that has these fields. `__post_init__` has seen a stored value already."""
+        if not hasattr(self.cls, "__post_init__"):
+            return self.cls(**fields)
+        value: Any = object.__new__(self.cls)
+        for name, each in fields.items():
+            object.__setattr__(value, name, each)
+        return value
 
     def field_of(self, value: Any, name: str) -> Any:
         return getattr(value, name)
@@ -444,7 +453,9 @@ class Set(Container):
 
     @property
     def rust(self) -> str:
-        return f"Map<{_key(self.item, 'an item of a set').rust}, bool, {self.size}>"
+        if is_listed(self):
+            return f"Ring<{self.item.rust}, {self.size}>"
+        return f"Map<{self.item.rust}, bool, {self.size}>"
 
 
 @dataclass(frozen=True)
@@ -475,7 +486,9 @@ class Dict(Container):
 
     @property
     def rust(self) -> str:
-        return f"Map<{_key(self.key, 'a key of a dict').rust}, {self.item.rust}, {self.size}>"
+        if is_listed(self):
+            return f"Ring<({self.key.rust}, {self.item.rust}), {self.size}>"
+        return f"Map<{self.key.rust}, {self.item.rust}, {self.size}>"
 
     @property
     def label(self) -> str:
@@ -498,10 +511,18 @@ class Dict(Container):
         return self._sized(f"{self.cls.__name__}[{parts}]", self.size)
 
 
-def _key(of: Type, what: str) -> Type:
-    if not (of in (BOOL, HOLE) or isinstance(of, Int | Text | Enum)):
-        raise Unsupported(f"{what} cannot be `{of}`: use an integer, text or an enum")
-    return of
+def is_listed(of: Dict | Set) -> bool:
+    """Returns whether a dict or a set is stored as a `Ring` of its entries, because a `Map` cannot have its keys."""
+    return not (of.key in (BOOL, HOLE) or isinstance(of.key, Int | Text | Enum))
+
+
+def check_keys(of: Dict | Set) -> None:
+    """Equal keys must be indistinguishable, and must stay as they are."""
+    for part in of.key.walk():
+        is_mutable = part.python.__hash__ is None
+        if is_mutable or part.is_container or part == FLOAT or isinstance(part, Asker | Union):
+            what = "a key of a dict" if isinstance(of, Dict) else "an item of a set"
+            raise Unsupported(f"{what} cannot be `{of.key}`: use an integer, text, an enum, a time, or a tuple of them")
 
 
 def variant_fields(member: Type) -> Fields:

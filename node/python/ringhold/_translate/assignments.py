@@ -18,7 +18,8 @@ from .places import Kind, Place, Root, Step, inner
 from .scope import Scope
 from .values import as_tuple, constant, items_of, make_list, present
 
-_IN_PLACE = {ast.BitOr: "update", ast.BitAnd: "intersection_update", ast.Sub: "difference_update"}
+_IN_PLACE: dict[type, str] = {ast.BitOr: "update", ast.BitAnd: "intersection_update", ast.Sub: "difference_update"}
+_IN_PLACE[ast.BitXor] = "symmetric_difference_update"
 
 
 class _Target(NamedTuple):
@@ -207,7 +208,7 @@ def _field(s: Scope, record: Value, name: str) -> _Target:
     if not isinstance(of, t.Entries) and getattr(of.cls, "__dataclass_params__").frozen:  # noqa: B009
         raise Unsupported(f"`{of}` is frozen: assign `dataclasses.replace(record, {name}=…)` as a whole")
     if not s.module.is_changed(of):
-        s.module.learn((of.cls, "changed"), of)
+        s.module.mark_changed(of)
         raise Consequence
     record = objects.named(s, record)
     assert record.place

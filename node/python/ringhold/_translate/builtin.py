@@ -38,6 +38,7 @@ from .values import (
     common_type,
     constant,
     convert,
+    empty,
     items_of,
     make_entries,
     make_record,
@@ -183,7 +184,7 @@ def _extreme(op: str, s: Scope, node: ast.Call, want: t.Type | None) -> Value:
 
 def _next(s: Scope, node: ast.Call, want: t.Type | None) -> Value:
     nodes = bind(lambda items, default=None, /: None, node)
-    is_iterator = isinstance(items := nodes["items"], ast.Call) and loops.is_lazy(s, items)
+    is_iterator = isinstance(items := nodes["items"], ast.Call | ast.Name) and loops.is_lazy(s, items)
     if not (is_iterator or isinstance(items, ast.GeneratorExp)):
         raise Unsupported("`next` needs a generator: write it in the call, or write `next(iter(…))`")
     return _with_default(s, nodes.get("default"), partial(consumers.first, s, items), "StopIteration")
@@ -256,9 +257,7 @@ def _dict(cls: type, s: Scope, node: ast.Call, want: t.Type | None) -> Value:
     if cls is not collections.Counter:
         return consumers.collect(s, given, cls, want)
     counted = sequences.type_of(given := given if isinstance(given.type, t.Set) else sequences.indexable(s, given))
-    counts = objects.held(
-        s, Value("Map::new()", t.Dict(t.INT, max(counted.size, s.module.capacity), counted.item, cls))
-    )
+    counts = objects.held(s, empty(s, t.Dict(t.INT, max(counted.size, s.module.capacity), counted.item, cls)))
     s.library("count_items", counts, given, constant(s, 1))
     return counts
 
@@ -343,7 +342,16 @@ def replaced(s: Scope, first: Value, node: ast.Call) -> Value:
     changed = dict(zip(names, given, strict=True))
     pairs = zip(of.fields, items_of(s, earlier[0]), strict=True)
     fields = [convert(s, changed.get(name, old), ty) for (name, ty), old in pairs]
-    return replace(s.let(make_record(of, fields).code, of), sources=objects.combined(s, fields))
+    return constructed(s, of, fields)
+
+
+def constructed(s: Scope, of: t.Record, fields: list[Value]) -> Value:
+    made = replace(s.pure(make_record(of, fields).code, of), sources=objects.combined(s, fields))
+    if not hints.is_written(method := hints.inherited(of.cls, "__post_init__")):
+        return made
+    made = objects.held(s, made) if s.is_object(of) else s.typed(made)
+    s.inline(method, {method.__code__.co_varnames[0]: made})
+    return made
 
 
 def _copy(s: Scope, node: ast.Call, want: t.Type | None) -> Value:

@@ -10,7 +10,6 @@ import sys
 import types
 import typing
 from collections.abc import Hashable
-from dataclasses import replace
 from functools import partial
 from typing import Any
 
@@ -20,12 +19,12 @@ from .._schema.classes import Signature, own_classes, read_parameters, read_sign
 from .._schema.source import Consequence, Unsupported
 from .._schema.trees import tree_of
 from ..errors import SourceError
-from . import builtin, compare, consumers, dicts, effects, formats, loops, objects, sequences, texts, times
+from . import builtin, compare, consumers, dicts, effects, formats, loops, sequences, texts, times
 from .arguments import bind, converted, evaluated, matched
 from .code import NOTHING, UNKNOWN, Mismatch, Value
 from .places import Is, Kind
 from .scope import Scope
-from .values import by_case, constant, convert, filler, make_record
+from .values import by_case, constant, convert, filler
 
 _NO_CALL = ast.Call(ast.Name("property"), [], [])
 # The methods that iterate over their argument, and the most arbitrary order in which they may do so.
@@ -34,6 +33,8 @@ _ITERATING["subtract"] = loops.Order.ARBITRARY
 
 
 def call(s: Scope, node: ast.Call, want: t.Type | None) -> Value:
+    if isinstance(node.func, ast.Name) and node.func.id in s.frame.nested:
+        return s.call_nested(s.frame.nested[node.func.id], node)
     if not isinstance(node.func, ast.Attribute):
         return _static(s, s.static(node.func), node, want)
     base, name = node.func.value, node.func.attr
@@ -242,7 +243,7 @@ def _static(s: Scope, function: Any, node: ast.Call, want: t.Type | None) -> Val
         of = s.module.declare(hints.read(function))
         assert isinstance(of, t.Record)
         fields = matched(s, hints.constructor(function), of.fields, node)
-        return replace(s.pure(make_record(of, fields).code, of), sources=objects.combined(s, fields))
+        return builtin.constructed(s, of, fields)
     if inspect.isfunction(function) and str(function.__module__).partition(".")[0] not in sys.stdlib_module_names:
         return helper(s, function, node)
     if isinstance(function, enum.EnumType):

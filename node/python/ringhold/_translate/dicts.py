@@ -9,15 +9,28 @@ from .._schema import types as t
 from .._schema.source import Unsupported
 from . import compare, objects, sequences
 from .code import NOTHING, UNKNOWN, Code, Mismatch, Value
+from .places import inner
 from .sequences import length
-from .values import Arm, add, choose, constant, constant_items, convert, filler, joined_text, local, present
+from .values import (
+    Arm,
+    add,
+    choose,
+    constant,
+    constant_items,
+    convert,
+    filler,
+    joined_text,
+    local,
+    present,
+    variable_type,
+)
 
 VIEWS = ("keys", "values", "items")
 
 _MISSING = "KeyError: the key is not in the dict"
 _OF_DICTS = "`clear`, `copy`, `get`, `pop`, `popitem`, `setdefault` and `update`, and `items`, `keys` and `values`"
 _SET_OPERATIONS = "union intersection difference symmetric_difference issubset issuperset isdisjoint".split()
-_SET_CHANGES = "update intersection_update difference_update".split()
+_SET_CHANGES = "update intersection_update difference_update symmetric_difference_update".split()
 
 
 def _type(container: Value) -> t.Dict | t.Set:
@@ -39,18 +52,24 @@ def entry(c: Code, container: Value, view: str, at: str) -> Value:
         return sequences.load(c, sequences.indexable(c, column), at)
     if view == "values":
         return sequences.load(c, container, at)
-    found = f"match {container.atom}.key_at({at}) {{ Some(item) => *item, None => unreachable!() }}"
-    return c.let(found, _type(container).key)
+    of = _type(container)
+    method = "get" if t.is_listed(of) else "key_at"
+    key = "item.0" if t.is_listed(of) and isinstance(of, t.Dict) else "*item"
+    return c.let(f"match {container.atom}.{method}({at}) {{ Some(item) => {key}, None => unreachable!() }}", of.key)
 
 
-def _position(c: Code, container: Value, key: Value) -> str:
+def position(c: Code, container: Value, key: Value) -> str:
     """Returns a variable with the position of a key, or -1. Unlike a `Map`, it takes a key of any size."""
     of, is_constant = _type(container).key, container.constant is not UNKNOWN
     if of == t.HOLE:
         return c.let("-1", t.INT).code
     if any(member.python is float for member in key.type.members) and not is_constant:
         raise Mismatch("a key of a dict cannot be a float: write `int(…)`")
-    if not is_constant and (of == key.type or of.python is key.type.python is str):
+    if (
+        not is_constant
+        and not t.is_listed(_type(container))
+        and (of == key.type or of.python is key.type.python is str)
+    ):
         fits = constant(c, True)
         if isinstance(of, t.Text) and (key.type != of or key.constant is not UNKNOWN):
             key, fits = joined_text(c, [key], of)
@@ -64,7 +83,7 @@ def _position(c: Code, container: Value, key: Value) -> str:
 
 
 def contains(c: Code, container: Value, key: Value) -> Value:
-    return Value(f"{_position(c, named(c, container), key)} >= 0", t.BOOL)
+    return Value(f"{position(c, named(c, container), key)} >= 0", t.BOOL)
 
 
 def load(c: Code, container: Value, key: Value) -> Value:
@@ -74,7 +93,7 @@ def load(c: Code, container: Value, key: Value) -> Value:
         return _get(c, container, key, constant(c, 0))
     if of.cls is collections.defaultdict:
         return entry(c, container, "values", _opened(c, container, key, of.item))
-    at = _position(c, container, key)
+    at = position(c, container, key)
     c.require(f"{at} >= 0", _MISSING)
     return entry(c, container, "values", at)
 
@@ -82,7 +101,7 @@ def load(c: Code, container: Value, key: Value) -> Value:
 def _changeable(c: Code, container: Value, key: Value, item: t.Type) -> Value:
     container, of = objects.named(c, container), _type(container)
     assert container.place
-    parts = [key.type.inner if isinstance(key.type, t.Option) else key.type, item]
+    parts = [variable_type(inner(key.type)) if key.type != t.NONE else t.HOLE, item]
     wanted = of.with_parts(parts)
     assert isinstance(wanted, t.Container)
     objects.widen(c, container.place, local(c, wanted) if not container.place.steps else wanted)
@@ -93,7 +112,7 @@ def _opened(c: Code, container: Value, key: Value, item: t.Type, new: Value | No
     """Returns the position of a key. A missing one is added with a new object, or else with a zero."""
     container = _changeable(c, container, key, item)
     of = _type(container)
-    at = c.let(_position(c, container, key), t.INT, mutable=True).code
+    at = c.let(position(c, container, key), t.INT, mutable=True).code
     with c.block(f"if {at} < 0"), c.maybe():
         c.emit(f"{at} = {length(c, container).code};")
         stored = c.typed(convert(c, key, of.key)).code
@@ -116,7 +135,7 @@ def store(c: Code, container: Value, key: Value, item: Value, *, is_selection: b
 
 
 def _get(c: Code, container: Value, key: Value, default: Value) -> Value:
-    default, at = c.hold(default), _position(c, container, key)
+    default, at = c.hold(default), position(c, container, key)
     with c.aside() as lines:
         found = entry(c, container, "values", at)
     return choose(c, [(f"if {at} >= 0", lines, found), ("else", [], default)], None)
@@ -127,13 +146,23 @@ def _take(c: Code, container: Value, at: str, *, is_dropped: bool) -> Value:
     container, of = objects.named(c, container), _type(container)
     item = c.let(sequences.raw(container, at).code, of.item) if isinstance(of, t.Dict) else NOTHING
     key = entry(c, container, "keys", at).code
-    is_stored = objects.move(c, container, lambda it: c.emit(f"{it}.remove(&{key});"), at=at, is_dropped=is_dropped)
+
+    def remove(code: str) -> None:
+        if not t.is_listed(of):
+            c.emit(f"{code}.remove(&{key});")
+            return
+        # Turning the ring once keeps the order of the others.
+        turn, size = c.temporary(), c.let(length(c, container).code, t.INT).code
+        with c.block(f"for {turn} in 0..{size}"), c.block(f"if let Some(item) = {code}.pop()"):
+            c.emit(f"if {turn} != {at} {{ {code}.push(item); }}")
+
+    is_stored = objects.move(c, container, remove, at=at, is_dropped=is_dropped)
     return objects.removed(c, container, item, is_stored)
 
 
 def pop(c: Code, container: Value, key: Value, default: Value | None, *, is_dropped: bool) -> Value:
     """Without a default, a missing key raises."""
-    default, at = default and c.hold(default), _position(c, container, key)
+    default, at = default and c.hold(default), position(c, container, key)
     if default is None:
         c.require(f"{at} >= 0", _MISSING if isinstance(container.type, t.Dict) else "KeyError: it is not in the set")
         return _take(c, container, at, is_dropped=is_dropped)
@@ -164,7 +193,7 @@ def method(c: Code, container: Value, name: str, arguments: list[Value], want: t
                 return entry(c, container, "values", _opened(c, container, key, item.type, item))
             with c.block(f"if !{contains(c, container, key).atom}"), c.maybe():
                 store(c, container, key, item)
-            return entry(c, container, "values", _position(c, container, key))
+            return entry(c, container, "values", position(c, container, key))
         case "update" | "subtract", [other] if of.cls is collections.Counter:
             sign = constant(c, 1 if name == "update" else -1)
             return c.library("add_counts" if isinstance(other.type, t.Dict) else "count_items", container, other, sign)

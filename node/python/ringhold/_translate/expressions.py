@@ -80,6 +80,9 @@ def expression(s: Scope, node: ast.expr, want: t.Type | None) -> Value:
         case ast.BinOp(left=left, op=op, right=right):
             values = [_operand(s, left)]
             last = s.then(values, partial(_operand, s, right))
+            if _is_keys(left) or _is_keys(right):
+                # A view takes any collection as its other operand.
+                values[0], last = (consumers.collect(s, each, set) for each in (values[0], last))
             return binary(s, op, values[0], last, want)
         case ast.UnaryOp(op=ast.Not(), operand=operand):
             return _negated(s, s.condition(operand))
@@ -129,10 +132,11 @@ def _member(want: t.Type | None, cls: type) -> t.Type | None:
 
 def _operand(s: Scope, node: ast.expr) -> Value:
     """Like any expression, but the `keys()` of a dict count as a set."""
-    match node:
-        case ast.Call(func=ast.Attribute(attr="keys"), args=[]):
-            return consumers.collect(s, node, set)
-    return s.expr(node)
+    return consumers.collect(s, node, set) if _is_keys(node) else s.expr(node)
+
+
+def _is_keys(node: ast.expr) -> bool:
+    return isinstance(node, ast.Call) and getattr(node.func, "attr", "") == "keys" and not node.args
 
 
 def _subscript(s: Scope, base: ast.expr, index: ast.expr, want: t.Type | None) -> Value:

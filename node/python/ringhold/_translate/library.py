@@ -242,6 +242,14 @@ def difference_update_set(target, other):
         target.discard(item)
 
 
+def symmetric_difference_update_set(target, other):
+    for item in union(other, ()):
+        if item in target:
+            target.discard(item)
+        else:
+            target.add(item)
+
+
 # Text.
 
 

@@ -4,10 +4,12 @@ from __future__ import annotations
 
 import ast
 import contextlib
+import datetime as dt
 import enum
 import itertools
 import re
 import types
+import uuid
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass, replace
 from functools import partial
@@ -17,11 +19,11 @@ from .._schema import types as t
 from .._schema.source import Unsupported
 from . import dicts, numbers, objects, sequences, texts
 from .code import UNKNOWN, Line, Target, Value
-from .places import Effect, Is, Write, inner
+from .places import Effect, Is, Kind, Write, inner
 from .scope import Scope, stored_names
-from .values import constant, integer, make_tuple, present
+from .values import choose, constant, integer, make_tuple, present
 
-SOURCES = (range, reversed, enumerate, zip, iter)
+SOURCES = (range, reversed, enumerate, zip, iter, itertools.pairwise)
 UNORDERED = "this depends on the order of a set: write `sorted(…)`"
 
 
@@ -48,6 +50,8 @@ class Source:
     iterator: str = ""
     """A Rust iterator over references to the same items, which is faster but borrows the container."""
     order: Order = Order.DEFINED
+    named: tuple[Value, ...] = ()
+    """Attributes that are its items. They may be changed, but not replaced."""
 
 
 class Turn(NamedTuple):
@@ -66,15 +70,18 @@ class Turn(NamedTuple):
 def is_lazy(s: Scope, node: ast.expr) -> bool:
     """Returns whether an expression can only be iterated over: it is a generator, a range, a view or an enum."""
     match node:
-        case ast.Call(func=ast.Attribute(attr=view), args=[], keywords=[]):
-            return view in dicts.VIEWS
-        case ast.Call(func=ast.Name() as function):
+        case ast.Call(func=ast.Attribute(attr=view), args=[], keywords=[]) if view in dicts.VIEWS:
+            return True
+        case ast.Name(id=name) if name in s.frame.iterators:
+            return True
+        case ast.Call(func=function):
             return any(s.static(function) is each for each in (*SOURCES, map, filter))
     return isinstance(node, ast.GeneratorExp) or isinstance(s.static(node), enum.EnumType)
 
 
 def _as_generator(s: Scope, node: ast.expr) -> ast.expr:
-    """Rewrites `map` or `filter` of one collection."""
+    """Replaces the name of an iterator by its expression, and rewrites `map` or `filter` of one collection."""
+    node = s.frame.iterators.get(node.id, node) if isinstance(node, ast.Name) else node
     match node:
         case ast.Call(func=ast.Name() as name, args=[function, items], keywords=[]) if s.static(name) in (map, filter):
             variable = "the item"
@@ -91,14 +98,14 @@ def _as_generator(s: Scope, node: ast.expr) -> ast.expr:
 
 
 def source(s: Scope, node: ast.expr) -> Source:
-    with s.at(node):
+    with s.at(node := _as_generator(s, node)):
         if isinstance(node, ast.GeneratorExp):
             raise Unsupported("a generator cannot be used here: write a list comprehension")
         if isinstance(members := s.static(node), enum.EnumType):
             return of_value(s, constant(s, tuple(cast(type[enum.Enum], members))))
         if view := _view(s, node):
             return view
-        function = s.static(node.func) if isinstance(node, ast.Call) and isinstance(node.func, ast.Name) else None
+        function = s.static(node.func) if isinstance(node, ast.Call) else None
         if not isinstance(node, ast.Call) or not any(function is each for each in SOURCES):
             return of_value(s, s.expr(node))
         options = {each.arg: each.value for each in node.keywords}
@@ -107,6 +114,8 @@ def source(s: Scope, node: ast.expr) -> Source:
                 return _range(s, [s.hold(integer(s, each), variables=True) for each in s.operands(node.args)])
             case [only] if function is iter and not options:
                 return source(s, only)
+            case [only] if function is itertools.pairwise and not options:
+                return _pairs(s, _ordered(source(s, only)))
             case [only] if function is reversed and not options:
                 return _reversed(source(s, only))
             case [first, *start] if function is enumerate and len(start) + len(options) < 2 and {*options} <= {"start"}:
@@ -153,7 +162,11 @@ def _of_dict(s: Scope, container: Value, view: str) -> Source:
 
     order = Order.DEFINED
     if isinstance(of, t.Set) and not s.frame.is_library:
-        order = Order.UNKNOWN if issubclass(of.item.python, int | tuple) else Order.ARBITRARY
+        order = (
+            Order.UNKNOWN
+            if all(issubclass(it.python, int | tuple | dt.timedelta | uuid.UUID) for it in of.item.walk())
+            else Order.ARBITRARY
+        )
     checks = (check_size,) if count.constant is UNKNOWN else ()
     return Source(count, item, of.size, (container,), isinstance(of, t.Dict), checks, order=order)
 
@@ -165,11 +178,23 @@ def of_value(s: Scope, value: Value) -> Source:
     if isinstance(of := value.type, t.Text):
         text = s.let(value.code, of)
         return Source(texts.length(s, text), partial(texts.character, s, text), of.size, is_reversible=True)
+    if value.items and all(each.place and each.place.root.kind == Kind.ATTRIBUTE for each in value.items):
+        if not any(each.place and each.place.steps for each in value.items):
+            items = value.items
+            return Source(
+                constant(s, len(items)), partial(_one_of, s, items), len(items), is_reversible=True, named=items
+            )
     container = sequences.indexable(s, value)
     of = sequences.type_of(container)
     count, item = s.hold(sequences.length(s, container)), partial(sequences.load, s, container)
     is_plain = not s.is_object(of.item) and value.constant is UNKNOWN
     return Source(count, item, of.size, (container,), True, iterator=f"{container.atom}.iter()" if is_plain else "")
+
+
+def _one_of(s: Scope, attributes: tuple[Value, ...], at: str) -> Value:
+    """Returns one of the containers that a loop names, as in `for side in (self.bids, self.asks)`."""
+    heads = [f"{number} =>" for number in range(len(attributes) - 1)] + ["_ =>"]
+    return choose(s, [(head, [], each) for head, each in zip(heads, attributes, strict=True)], None, f"match {at}")
 
 
 def _range(s: Scope, bounds: list[Value]) -> Source:
@@ -197,6 +222,13 @@ def _reversed(over: Source) -> Source:
     if not over.is_reversible:
         raise Unsupported("cannot reverse this: write `reversed(list(…))`")
     return replace(over, item=lambda at: over.item(f"({over.count.atom} - 1 - {at})"), iterator="", is_reversible=False)
+
+
+def _pairs(s: Scope, over: Source) -> Source:
+    if over.checks:
+        raise Unsupported("`pairwise` needs a list here: write `list(…)`")
+    count = s.let(f"{over.count.atom} - 1", t.INT)
+    return Source(count, lambda at: make_tuple([over.item(at), over.item(f"({at} + 1)")]), over.size, over.containers)
 
 
 def _enumerated(s: Scope, over: Source, start: list[ast.expr]) -> Source:
@@ -234,11 +266,11 @@ def _zipped(s: Scope, nodes: list[ast.expr], strict: ast.expr | None) -> Source:
 
 def _check_unchanged(over: Source, writes: list[Write]) -> None:
     """Refuses to replace an iterated container, or to move its items. A dict or a set checks its size at run time."""
-    for container in over.containers:
+    for container in (*over.containers, *over.named):
         if not (place := container.place):
             continue
         harmful = [Effect.MOVES] if isinstance(container.type, t.Dict | t.Set) else [Effect.MOVES, Effect.GROWS]
-        if isinstance(container.type, t.List) and not container.type.item.is_container:
+        if container in over.named or (isinstance(container.type, t.List) and not container.type.item.is_container):
             harmful = []
         if any(each.displaces(place.path) or (each.path == place.path and each.effect in harmful) for each in writes):
             advice = "loop over a `.copy()`, or leave the loop after the change"
@@ -250,13 +282,13 @@ def looping(s: Scope, over: Source, label: str = "", again: Target | None = None
     """Opens a loop, and yields the position and the item of a turn. A statement gives the target of `continue`."""
     at, mark, entry = s.temporary(), len(s.writes), s.flow
     roots = [each.place.root for each in over.containers if each.place]
-    with s.aside() as first:
-        for check in over.checks:
-            check()
-        if over.checks:
-            s.emit(f"if {at} == {over.count.atom} {{ break; }}")
-        item = over.item(at)
     with s.aside() as body, s.scope():
+        with s.aside() as first:
+            for check in over.checks:
+                check()
+            if over.checks:
+                s.emit(f"if {at} == {over.count.atom} {{ break; }}")
+            item = over.item(at)
         for root in roots:
             objects.check_readable(s, root)
         yield at, item

@@ -147,8 +147,7 @@ class _Program:
     def declare(self, of: t.Type) -> None:
         for part in of.walk():
             if isinstance(part, t.Dict | t.Set):
-                # This refuses the keys that a `Map` cannot have.
-                _ = part.rust
+                t.check_keys(part)
             if isinstance(part, t.Named | t.Union) and self._types.setdefault(part.rust, part) != part:
                 raise Unsupported(
                     f"two different types are named `{part}`: rename one, or run the cells that use it again"
@@ -281,7 +280,10 @@ class Module:
 
     def is_changed(self, of: t.Type) -> bool:
         """Returns whether the class assigns to fields of this record. All dicts with fixed keys count as one."""
-        return isinstance(of, t.Record) and (of.cls, "changed") in self.learned
+        return isinstance(of, t.Record) and id(of.cls) in self.learned
+
+    def mark_changed(self, of: t.Record) -> None:
+        self.learn(id(of.cls), of)
 
     @property
     def mixes_numbers(self) -> bool:

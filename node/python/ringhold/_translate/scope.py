@@ -14,7 +14,7 @@ from .._schema import types as t
 from .._schema.classes import Signature, visible_names
 from .._schema.source import Consequence, Location, Unsupported, blamed, location_of
 from .._schema.trees import tree_of
-from . import objects, sequences
+from . import dicts, objects, sequences
 from .code import UNKNOWN, Code, Target, Value, at_place
 from .inference import grown
 from .places import Kind, Place, Root
@@ -31,7 +31,7 @@ def stored_names(node: ast.AST) -> Iterator[str]:
         if isinstance(node, ast.MatchAs | ast.ExceptHandler) and node.name:
             yield node.name
         for child in ast.iter_child_nodes(node):
-            yield from stored_names(child)
+            yield from [child.name] if isinstance(child, ast.FunctionDef) else stored_names(child)
 
 
 @dataclass
@@ -58,15 +58,32 @@ class Frame:
     is_library: bool = False
     variables: dict[str, Root | Value] = field(default_factory=dict)
     """A `Value` is a name that is never assigned, and so needs no copy."""
+    iterators: dict[str, ast.expr] = field(default_factory=dict)
+    """The names of generators and the like, which the next statement uses once."""
+    nested: dict[str, ast.FunctionDef] = field(default_factory=dict)
+    """The functions that are defined in this one."""
+    inner: ast.FunctionDef | None = None
+    """The nested function of `function` that is being translated, if any."""
+    enclosing: set[str] = field(default_factory=set)
+    """For a nested function, the names of the variables around it."""
+    hidden: list[dict[str, Root | Value | None]] = field(default_factory=list)
+    """The variables that each open comprehension hides."""
     doubtful: set[str] = field(default_factory=set)
     """The names that a statement with an error would have assigned."""
     loops: list[tuple[Target, Target]] = field(default_factory=list)
     """The targets of `break` and `continue`."""
 
     def __post_init__(self) -> None:
-        self.tree = tree_of(self.function)
+        self.tree = self.inner or tree_of(self.function)
         self.outer: Mapping[str, Any] = visible_names(self.function)
         self.locals = set(stored_names(self.tree))
+
+    def own_variables(self) -> dict[str, Root | Value]:
+        """Returns the variables without those of the open comprehensions, which a nested function does not see."""
+        found = dict[str, Root | Value | None](self.variables)
+        for hidden in reversed(self.hidden):
+            found |= hidden
+        return {name: variable for name, variable in found.items() if variable}
 
 
 class Scope(Code):
@@ -94,8 +111,14 @@ class Scope(Code):
         """Translates the body of a function in place of its call."""
         raise NotImplementedError
 
+    def call_nested(self, tree: ast.FunctionDef, call: ast.Call) -> Value:
+        raise NotImplementedError
+
     def capture(self, variable: Root, value: Value) -> None:
         objects.assign(self, variable, value)
+
+    def position_of(self, container: Value, key: Value) -> str:
+        return dicts.position(self, container, key)
 
     def release(self, variables: list[Root]) -> None:
         objects.release(self, variables)
@@ -150,7 +173,7 @@ class Scope(Code):
         """Returns the object that a global name or one of its attributes stands for, or else `UNKNOWN`."""
         frame = self.frame
         match node:
-            case ast.Name(id=name) if name not in (*frame.locals, *frame.variables, frame.self_name):
+            case ast.Name(id=name) if name not in (*frame.locals, *frame.enclosing, *frame.variables, frame.self_name):
                 if name not in frame.outer and frame.self_name and name in dict(self.module.actor.state):
                     raise Unsupported(f"`{name}` is an attribute: write `{frame.self_name}.{name}`")
                 if name not in frame.outer:
@@ -174,6 +197,8 @@ class Scope(Code):
             raise Unsupported(f"`{name}` is no value in a handler: pass its attributes, or `{name}.key`")
         if name == "_":
             raise Unsupported("`_` cannot be read: give the variable a name")
+        if name in self.frame.iterators or name in self.frame.nested:
+            raise Unsupported(f"`{name}` is no value in a handler: call it or loop over it, or write a list")
         if not self.is_assigned(name):
             if name in self.frame.doubtful:
                 raise Consequence
@@ -245,11 +270,13 @@ class Scope(Code):
         names, variables = set(stored_names(target)), self.frame.variables
         fresh = {name for name in names if is_private or not (lasts or self.is_assigned(name))}
         hidden = {name: variables.pop(name, None) for name in fresh}
+        (frame := self.frame).hidden.append(hidden if is_private else {})
         try:
             with self.scope():
                 self._bind(target, self.hold(value) if fresh != names else value, fresh)
                 yield
         finally:
+            frame.hidden.pop()
             for name, variable in hidden.items():
                 variables.pop(name, None)
                 if variable:

@@ -20,6 +20,7 @@ from .._schema.classes import Signature, read_parameters
 from .._schema.source import Consequence, Unsupported
 from ..errors import SourceError
 from . import assignments, attempts, calls, effects, expressions, library, loops, objects, patterns
+from .arguments import evaluated
 from .code import NOTHING, UNKNOWN, Catcher, Target, Value
 from .inference import common, grown
 from .places import Effect, Flow, Kind, Root
@@ -31,7 +32,7 @@ if TYPE_CHECKING:
 
 _REFUSED: dict[type, str] = {
     ast.With: "`with` is not supported: remove it",
-    ast.FunctionDef: "nested functions are not supported: move it to the top level, or make it a `_method`",
+    ast.FunctionDef: "define a nested function once, without a decorator, and not in a block: or make it a `_method`",
     ast.ClassDef: "nested classes are not supported: move it to the top level",
     ast.Import: "a handler cannot import: move this to the top of the file",
     ast.ImportFrom: "a handler cannot import: move this to the top of the file",
@@ -59,18 +60,29 @@ class Body(Scope):
             return expressions.condition(self, node)
 
     def statements(self, nodes: list[ast.stmt]) -> None:
-        for node in nodes:
+        for node, following in zip(nodes, [*nodes[1:], None], strict=False):
             if not self.is_reachable:
                 return
             frame, catchers, handling = self.frame, self.catchers, len(self.handling)
             try:
                 with self.at(node), self.scope():
-                    self._statement(node)
+                    if not self._names_iterator(node, following):
+                        self._statement(node)
             except (SourceError, Consequence) as error:
                 if isinstance(error, SourceError):
                     self.module.problems.add(error)
                 self.catchers, self.handling = catchers, self.handling[:handling]
                 self._recover(node, frame)
+
+    def _names_iterator(self, node: ast.stmt, following: ast.stmt | None) -> bool:
+        """Postpones a generator or the like to its only use, if that is at the start of the next statement."""
+        match node, following:
+            case ast.Assign(targets=[ast.Name(id=name)], value=value), _ if following and loops.is_lazy(self, value):
+                uses = [it for it in ast.walk(self.frame.tree) if isinstance(it, ast.Name) and it.id == name]
+                if len(uses) == 2 and any(use is _first_iterated(following) for use in uses):
+                    self.frame.iterators[name] = value
+                    return True
+        return False
 
     def _recover(self, node: ast.stmt, frame: Frame) -> None:
         """Continues after a statement with an error, so that one run finds all problems and infers all types."""
@@ -127,6 +139,13 @@ class Body(Scope):
             case ast.Assert(test=test, msg=message):
                 cause = attempts.cause_of("AssertionError", [message] if message else [])
                 self.require(self.condition(test).code, cause)
+            case ast.FunctionDef(name=name, decorator_list=[]) if self._is_defined_once(node):
+                self.frame.nested[name] = node
+            case ast.With(
+                items=[ast.withitem(context_expr=ast.Call(func=opener, args=classes), optional_vars=None)]
+            ) if self.static(opener) is contextlib.suppress:
+                handler = ast.copy_location(ast.ExceptHandler(ast.Tuple(classes, ast.Load()), None, []), node)
+                attempts.attempt(self, ast.Try(node.body, [handler], [], []))
             case ast.Try():
                 attempts.attempt(self, node)
             case ast.Raise(exc=raised):
@@ -188,19 +207,45 @@ class Body(Scope):
         given = {name: it if isinstance(it, Value) else constant(self, it) for name, it in bound.arguments.items()}
         return self.inline(function, given)
 
+    def _is_defined_once(self, node: ast.FunctionDef) -> bool:
+        return node in self.frame.tree.body and list(stored_names(self.frame.tree)).count(node.name) == 1
+
+    def call_nested(self, tree: ast.FunctionDef, call: ast.Call) -> Value:
+        """Inlines a nested function. It reads the variables of the function that defines it."""
+        names = [each.arg for each in tree.args.args]
+        if any(getattr(tree.args, part) for part in ("defaults", "posonlyargs", "kwonlyargs", "vararg", "kwarg")):
+            raise Unsupported("a nested function has only plain parameters: make it a `_method`")
+        if any(isinstance(each, ast.Yield | ast.YieldFrom) for each in ast.walk(tree)):
+            raise Unsupported("a handler cannot yield: return a list")
+        if any(frame.inner is tree for frame in self.frames):
+            raise Unsupported(f"`{tree.name}` calls itself: write a loop, or send a message")
+        form = inspect.Signature([inspect.Parameter(name, inspect.Parameter.POSITIONAL_OR_KEYWORD) for name in names])
+        given = evaluated(self, form, {}, call)
+        around = next(frame for frame in reversed(self.frames) if tree in frame.tree.body)
+        key = self.frame.key, self.position, tuple(each.type for each in given.values())
+        frame = Frame(around.function, key, around.self_name, inner=tree, nested=dict(around.nested))
+        hidden = frame.locals | set(names)
+        frame.variables = {name: it for name, it in around.own_variables().items() if name not in hidden}
+        frame.enclosing, frame.doubtful = around.locals - hidden, set(around.doubtful)
+        return self._inlined(frame, given, {})
+
     def inline(self, function: FunctionType, arguments: dict[str, Value], *, is_method: bool = False) -> Value:
         if any(frame.function is function for frame in self.frames):
             raise Unsupported(f"`{function.__name__}` calls itself: write a loop, or send a message")
         key = self.frame.key, self.position, function, tuple(each.type for each in arguments.values())
         frame = Frame(function, key, is_library=function.__module__ == library.__name__)
         frame.self_name = function.__code__.co_varnames[0] if is_method else None
-        declared = {} if frame.is_library else _declared_types(function, self.module, is_method)
-        has_value = any(_has_value(node) for node in ast.walk(frame.tree))
+        return self._inlined(
+            frame, arguments, {} if frame.is_library else _declared_types(function, self.module, is_method)
+        )
+
+    def _inlined(self, frame: Frame, arguments: dict[str, Value], declared: dict[str, t.Type]) -> Value:
+        has_value = _has_value(frame.tree)
         variable = self.hidden(t.HOLE) if has_value else None
         frame.result = Result(self.target(), variable, declared.get("return"))
         around, failures = (self.function, self.handling), self.failures
         self.frames.append(frame)
-        self.function, self.handling = self.function if frame.is_library else function.__name__, []
+        self.function, self.handling = self.function if frame.is_library else frame.tree.name, []
         try:
             with self.block(f"{frame.result.target.label}: loop"), self.scope():
                 for name, value in arguments.items():
@@ -237,7 +282,7 @@ class Body(Scope):
         if variable := result.variable:
             if not result.is_typed:
                 variable.key = self.frame.key, "return"
-                variable.name = f"the result of `{self.frame.function.__name__}`"
+                variable.name = f"the result of `{self.frame.tree.name}`"
                 variable.type = self.inferred(variable.key, self._with_declared(value, result.declared))
                 result.is_typed = True
             self.put(variable, value)
@@ -403,8 +448,25 @@ class Body(Scope):
         self.arrive([*end.flows, *earlier] if end.flows else [])
 
 
+def _first_iterated(node: ast.AST | None) -> ast.AST | None:
+    """Returns the node that is evaluated first, apart from the names of functions."""
+    match node:
+        case ast.For(iter=first) | ast.If(test=first) | ast.Call(func=ast.Name(), args=[first, *_]):
+            return _first_iterated(first)
+        case ast.Call(func=ast.Attribute(value=ast.Constant()), args=[first, *_]) | ast.BinOp(left=first):
+            return _first_iterated(first)
+        case ast.Assign() | ast.Return() | ast.Expr() | ast.Subscript() | ast.Attribute():
+            return _first_iterated(node.value)
+        case ast.GeneratorExp() | ast.ListComp() | ast.SetComp() | ast.DictComp():
+            return _first_iterated(node.generators[0].iter)
+    return node
+
+
 def _has_value(node: ast.AST) -> bool:
-    return isinstance(node, ast.Return) and node.value is not None and ast.unparse(node.value) != "None"
+    """Returns whether a function, apart from its nested ones, returns anything but `None`."""
+    if isinstance(node, ast.Return):
+        return node.value is not None and ast.unparse(node.value) != "None"
+    return any(_has_value(each) for each in ast.iter_child_nodes(node) if not isinstance(each, ast.FunctionDef))
 
 
 def _declared_types(function: FunctionType, module: Module, is_method: bool) -> dict[str, t.Type]:

@@ -80,7 +80,7 @@ def _constant(c: Code, value: Any, name: str) -> Value:
         fields = [convert(c, constant(c, getattr(value, field), name), ty) for field, ty in of.fields]
         return make_record(of, fields)
     raise Unsupported(
-        f"{name} is of the type `{cls.__name__}`, which a handler cannot use: convert it to numbers, text or collections"
+        f"{name} is of the type `{cls.__name__}`, which a handler cannot use: use numbers, text or collections"
     )
 
 
@@ -143,11 +143,18 @@ def local(c: Code, of: t.Container) -> t.Container:
 
 
 def empty(c: Code, of: t.Container) -> Value:
-    return c.let("Map::new()" if isinstance(of, t.Dict | t.Set) else "Ring::new()", of, mutable=True)
+    return c.let(filler(c, of), c.module.declare(of), mutable=True)
 
 
 def add(c: Code, code: str, of: t.Container, item: str, key: str = "") -> None:
     """Adds an item to the container that the code names. Only a deque with a `maxlen` drops another for it."""
+    if isinstance(of, t.Dict | t.Set) and t.is_listed(of):
+        c.module.declare(of)
+        at = c.position_of(Value(code, of), Value(key or item, of.key))
+        entry = f"({key}, {item})" if key else item
+        c.check(f"{at} >= 0 || !{code}.is_full()", of.overflow)
+        c.emit(f"match {code}.get_mut({at}) {{ Some(slot) => *slot = {entry}, None => {{ {code}.push({entry}); }} }}")
+        return
     if isinstance(of, t.Dict | t.Set):
         entry = f"{key}, {item}" if isinstance(of, t.Dict) else f"{item}, true"
         c.check(c.let(f"{code}.insert({entry})", t.BOOL).code, of.overflow)
@@ -321,13 +328,14 @@ def _collection(c: Code, value: Value, want: t.Container) -> Value:
             c.check(f"{whole}.len() == {want.size}", f"ValueError: the list must have {want.size} items")
     else:
         made = empty(c, want)
-    turns = f"{whole}.keys()" if isinstance(of, t.Set) else f"{whole}.iter()"
+    turns = f"{whole}.keys()" if isinstance(of, t.Set) and not t.is_listed(of) else f"{whole}.iter()"
     with c.block(f"for {at} in {turns}{'.enumerate()' * isinstance(want, t.List)}"):
         if isinstance(want, t.List):
             c.emit(f"{made.code}[{at}.0] = {convert(c, Value(f'*{at}.1', of.item), want.item).code};")
         elif isinstance(of, t.Dict) and isinstance(want, t.Dict):
-            key = c.typed(convert(c, Value(f"*{at}.0", of.key), want.key)).code
-            add(c, made.code, want, c.typed(convert(c, Value(f"*{at}.1", of.item), want.item)).code, key)
+            entry = f"(*{at})" if t.is_listed(of) else f"*{at}"
+            key = c.typed(convert(c, Value(f"{entry}.0", of.key), want.key)).code
+            add(c, made.code, want, c.typed(convert(c, Value(f"{entry}.1", of.item), want.item)).code, key)
         else:
             add(c, made.code, want, c.typed(convert(c, Value(f"*{at}", of.item), want.item)).code)
     return made
@@ -358,6 +366,8 @@ def _advice(value: Value, want: t.Type) -> str:
         return ": declare the `maxlen` in the class, as in `recent: deque[int] = deque(maxlen=10)`"
     if value.type == t.HOLE:
         return ": annotate the variable"
+    if isinstance(value.type, t.Set) and want.python is list:
+        return ": the items of a set have no order, so write `sorted(…)`"
     if want == t.NONE:
         return ": annotate the function's result"
     return ": give both the same type"
@@ -536,7 +546,7 @@ def filler(c: Code, of: t.Type) -> str:
         case t.List(item, size):
             return f"[{filler(c, item)}; {size}]"
         case t.Container():
-            return "Map::new()" if isinstance(of, t.Dict | t.Set) else "Ring::new()"
+            return f"{of.rust.partition('<')[0]}::new()"
         case t.Union([first, *_]):
             fields = t.variant_fields(first)
             return literal(f"{of.rust}::{first.label}", fields, [filler(c, part) for _, part in fields])
