@@ -20,6 +20,7 @@ from ._schema import types as t
 from ._schema.classes import TEXT_KEYS, ActorClass, Message, describe, type_name
 from ._schema.source import Unsupported
 from ._translate import translate
+from ._translate.values import EXACT_MAX
 from .errors import Error, Fault, MessageError, SourceError
 
 
@@ -259,6 +260,8 @@ def _written(of: t.Type, value: Any) -> Any:
             raise MessageError(full.partition(": ")[2], expected=str(of))
         case t.Container(size=size, full=full) if full and isinstance(value, Collection) and len(value) > size:
             raise MessageError(full.partition(": ")[2], expected=str(of))
+        case t.Simple(takes_integers=True) if isinstance(value, int) and abs(value) > EXACT_MAX:
+            raise MessageError(f"{value} is beyond 2**53: declare an `int`", expected="int | float")
         case t.DATE if isinstance(value, dt.datetime):
             raise MessageError(f"expected a `date`, found {value!r}: pass its `.date()`", expected=str(of))
         case t.Dict(item, _, key) if isinstance(value, dict) and t.is_listed(of):
@@ -370,6 +373,8 @@ def conformed(of: t.Type, value: Any) -> Any:
             if (number := operator.index(value)) not in of.range:
                 raise OverflowError(f"the number does not fit into {'64 bits' if of == t.INT else f'`{of}`'}")
             return number
+        case t.Simple(takes_integers=True) if isinstance(value, int) and abs(value) > EXACT_MAX:
+            raise OverflowError("the integer is beyond 2**53")
         case t.FLOAT if hasattr(value, "__float__") and not (isinstance(value, bool) or is_sequence(value)):
             return float(value)
         case t.Text(size) if isinstance(value, str) and "\0" not in value:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from ._schema import capacities
 from ._schema import types as t
-from ._schema.classes import ActorClass
+from ._schema.classes import ActorClass, Signature
 
 
 def default_capacities(cls: type, actor: ActorClass, state_bytes: int, slot_bytes: int | None) -> str | None:
@@ -16,9 +16,14 @@ def default_capacities(cls: type, actor: ActorClass, state_bytes: int, slot_byte
         return None
     lines = [f"`{cls.__name__}` has default capacities, and each actor takes {state_bytes:,} bytes:", *attributes]
     if slot_bytes:
-        largest = max(carried, key=lambda name: max(capacities.layout(of)[0] for of in carried[name]))
-        lines.append(f"  Every message takes a slot of {slot_bytes:,} bytes. The largest here is that of `{largest}`")
+        largest = max(signatures, key=lambda name: _carried_bytes(signatures[name]))
+        lines.append(f"  `{largest}` needs slots of {slot_bytes:,} bytes, which all messages of the cluster then take")
     return "\n".join(lines)
+
+
+def _carried_bytes(signature: Signature) -> int:
+    message = t.Tuple((t.BOOL, *dict(signature.parameters).values()))
+    return max(capacities.layout(of)[0] for of in (message, signature.result))
 
 
 def _sizes(of: t.Type) -> str:

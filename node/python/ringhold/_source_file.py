@@ -16,7 +16,7 @@ from . import _binary
 from ._notes import default_capacities
 from ._schema.classes import is_actor_class, own_members, type_name
 from ._schema.source import find_member
-from ._translate import HEADER, Translation, translate
+from ._translate import HEADER, SOURCE_BYTES_MAX, Translation, translate
 from .errors import Error, SourceError
 
 _DEFAULT_SLOT_BYTES = 128
@@ -28,6 +28,13 @@ _noted: set[str] = set()
 
 def write(translation: Translation, path: Path, binary: Path) -> int | None:
     """Writes and checks the file. Returns the `queues.slot_bytes` if it needs more than the default."""
+    if (size := len(translation.text.encode())) > SOURCE_BYTES_MAX:
+        error = SourceError(
+            f"the classes become {size:,} bytes of Rust, but the limit is {SOURCE_BYTES_MAX:,}: deploy fewer, or "
+            "declare the types and sizes of helpers that are called often, so that they are not copied into each caller"
+        )
+        error.code = "source_limit"
+        raise error
     path.write_text(translation.text, "utf-8")
     result = _check(path, binary)
     if failure := result.get("error"):
@@ -38,17 +45,15 @@ def write(translation: Translation, path: Path, binary: Path) -> int | None:
         error.code = failure.get("code", error.code)
         raise error
     slot_bytes = _slot_bytes(result["actors"], translation.defers)
-    _note_defaults(translation, result["actors"], slot_bytes or _DEFAULT_SLOT_BYTES)
+    _note_defaults(translation, result["actors"])
     return slot_bytes
 
 
-def _note_defaults(translation: Translation, checked: list[Any], slot_bytes: int) -> None:
+def _note_defaults(translation: Translation, checked: list[Any]) -> None:
     """Prints the capacities that the classes have not declared, once for each process."""
     for cls, actor in translation.actors.items():
         [sizes] = [each for each in checked if each["name"] == type_name(cls)]
-        note = default_capacities(
-            cls, actor, sizes["state_bytes"], slot_bytes if slot_bytes > _DEFAULT_SLOT_BYTES else None
-        )
+        note = default_capacities(cls, actor, sizes["state_bytes"], _slot_bytes([sizes], translation.defers))
         if note and note not in _noted:
             _noted.add(note)
             print(note, file=sys.stderr)

@@ -3,7 +3,6 @@
 import ast
 import contextlib
 import io
-import linecache
 import re
 import runpy
 import sys
@@ -24,11 +23,8 @@ EXAMPLES = ROOT / "node/python/examples"
 CELL = re.compile(r"^```python\n(.*?)^```\n(?:\n```text\n(.*?)^```\n)?", re.DOTALL | re.MULTILINE)
 
 
-def run_cell(source, page, namespace):
+def run_cell(source, where, namespace):
     """Runs code as a notebook does, and returns what it prints, with the value of its last expression."""
-    # The translator reads a class's source from `linecache`, where a notebook keeps each cell under its own name.
-    where = f"<{page}, cell {hash(source):x}>"
-    linecache.cache[where] = len(source), None, source.splitlines(keepends=True), where
     tree = ast.parse(source, where)
     last = [tree.body.pop()] if isinstance(tree.body[-1], ast.Expr) else []
     with contextlib.redirect_stdout(io.StringIO()) as printed:
@@ -64,7 +60,7 @@ def test_a_page_prints_what_it_shows(page, tmp_path, monkeypatch):
     namespace = {"__name__": "__main__"}
     try:
         for source, shown in cells_of(page):
-            assert lines(run_cell(source, page, namespace)) == lines(shown), source.strip()
+            assert lines(run_cell(source, str(ROOT / page), namespace)) == lines(shown), source.strip()
     finally:
         if "cluster" in namespace:
             namespace["cluster"].close()
@@ -84,7 +80,7 @@ def test_the_examples_of_the_reference_run(monkeypatch):
         monkeypatch.setattr(ringhold._connect, "begin", begin_here)
         for source, _ in cells_of(page):
             namespace = {"ringhold": ringhold, "cluster": cluster, "account": cluster.actors("account")}
-            run_cell(source, page, namespace)
+            run_cell(source, str(ROOT / page), namespace)
 
 
 def test_the_flights_example_finds_what_pandas_finds(tmp_path, monkeypatch):

@@ -11,6 +11,9 @@ ACTOR = """
 @ringhold.record
 class Point:
     x: int
+@dataclasses.dataclass
+class Job:
+    tries: int
 def double(items: Annotated[list[int], 3]) -> Annotated[list[int], 3]:
     return items
 TABLE, NAMES, SHARED, FEW = [1, 2, 3], {"a": 1}, [[0]] * 2, {1, 2}
@@ -30,6 +33,9 @@ class Probe(ringhold.Actor):
     stop: int
     name: Annotated[str, 8]
     counts: Annotated[dict[int, int], 3]
+    jobs: list[Job]
+    done: list[Job]
+    ids: set[int]
     def _reset(self) -> int:
         self.items = [0] * 3
         return 0
@@ -160,13 +166,96 @@ def test_a_declaration_is_refused(members, remedy, load):
     ("before", "remedy"),
     [
         ("@ringhold.record\nclass It:\n    x: 'It | None' #", "store an index or a key"),
-        ("@ringhold.record\nclass It:\n    def __post_init__(self): pass #", "with a plain name"),
+        ("@ringhold.record\nclass It:\n    def __eq__(self, other): pass #", "with a plain name"),
         ("@ringhold.record\nclass It:\n    x: dataclasses.InitVar[int] #", "a function that makes the record"),
         ("class It(enum.Flag): #\n    A = 1", "write an `Enum`"),
     ],
 )
 def test_a_type_is_refused_where_it_is_defined(before, remedy, load):
     assert remedy in refusal(load, f"{before}\nclass Probe(ringhold.Actor):\n    def go(self, it: It): pass")
+
+
+@pytest.mark.parametrize(
+    ("body", "remedy", "followed"),
+    [
+        (
+            "self.jobs[0].tries += 1\nself.done.append(self.jobs[0]) #",
+            "remove it from `self.jobs`",
+            "self.jobs[0].tries += 1\nself.done.append(self.jobs[0])\ndel self.jobs[0]",
+        ),
+        (
+            "job = Job(0)\njob.tries = n\nself.done.append(job)\nself.jobs.append(job) #",
+            "copy.deepcopy",
+            "job = Job(0)\njob.tries = n\nself.done.append(job)\nself.jobs.append(copy.deepcopy(job))",
+        ),
+        (
+            "for job in self.jobs[:2]:\n    job.tries = 0 #",
+            "in the attribute that holds it",
+            "for at in range(2):\n    self.jobs[at].tries = 0",
+        ),
+        (
+            "some = self.jobs[:2]\nself.jobs[0].tries = 5\nself.n = some[0].tries #",
+            "from their collection again",
+            "self.jobs[0].tries = 5\nsome = self.jobs[:2]\nself.n = some[0].tries",
+        ),
+        (
+            "for job in self.jobs: #\n    self.jobs.remove(job)",
+            "leave the loop",
+            "for job in self.jobs:\n    self.jobs.remove(job)\n    break",
+        ),
+        ("self.n = list(self.ids)[0] #", "sorted(…)", "self.n = sorted(self.ids)[0]"),
+        ("self.n = self.ids.pop() #", "min(…)", "self.n = min(self.ids)\nself.ids.remove(self.n)"),
+        ("self.name = str(self.x) #", "{x:.2f}", "self.name = f'{self.x:.2f}'"),
+        ("when = datetime.utcnow() #", "datetime.now(timezone.utc)", "when = datetime.now(timezone.utc)"),
+        ("day = date.today() #", "datetime.now(timezone.utc).date()", "day = datetime.now(timezone.utc).date()"),
+        ("self.x = n\nassert isinstance(self.x, int) #", "its value", "self.x = n\nassert self.x == int(self.x)"),
+        (
+            "while datetime.now(UTC) < self.now + timedelta(1): pass #",
+            "self.after",
+            "self.after(timedelta(1)).go(n, given)",
+        ),
+        (
+            "try:\n    self.n = 1 // n\nexcept ZeroDivisionError as error:\n    self.name = str(error) #",
+            "an `except` for each class",
+            "try:\n    self.n = 1 // n\nexcept ZeroDivisionError as error:\n    raise ValueError from error",
+        ),
+        ("self.n = random.choice(given) #", "self.random()", "self.n = given[int(self.random() * len(given))]"),
+    ],
+)
+def test_a_remedy_is_accepted(body, remedy, followed, load, tmp_path):
+    def source(text):
+        return ACTOR + "".join(f"        {line}\n" for line in text.splitlines())
+
+    assert remedy in refusal(load, source(body))
+    ringhold._source_file.write(translate([load(source(followed)).Probe]), tmp_path / "a.rs", ringhold._binary.find())
+
+
+def test_one_run_reports_all_problems_but_not_their_consequences(load):
+    source = """
+class Probe(ringhold.Actor):
+    blob: bytes #
+    n: int
+    def typeless(self, n): pass #
+    def go(self, n: int) -> int:
+        size = len(self.blob)
+        self.typeless(size)
+        text = open("file") #
+        if text:
+            self.missing = 1 #
+        for line in text:
+            self.n += len(line) + size
+            print(line) #
+        return self._helper(n) + self._helper(size)
+    def _helper(self, n):
+        return n @ 2 #
+"""
+    with pytest.raises(ringhold.SourceError, match="6 problems$") as raised:
+        translate([load(source).Probe])
+    lines = [number for number, text in enumerate(source.splitlines(), 2) if text.endswith("#")]
+    assert [each.line for each in raised.value.problems] == lines and raised.value.line == lines[0]
+    many = "class Many(ringhold.Actor):\n    def go(self):\n" + "        print(1)\n" * 60
+    with pytest.raises(ringhold.SourceError, match="60 problems, of which 50 are shown$"):
+        translate([load(many).Many])
 
 
 def test_a_decorator_is_not_ignored(load):

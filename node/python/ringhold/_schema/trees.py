@@ -15,6 +15,7 @@ import os
 import sys
 import textwrap
 import time
+import tokenize
 import warnings
 import weakref
 from collections.abc import Hashable, Iterator
@@ -60,7 +61,7 @@ def _find(function: FunctionType) -> ast.FunctionDef:
     linecache.checkcache(code.co_filename)
     if not (text := "".join(linecache.getlines(code.co_filename, function.__globals__))):
         raise Unsupported(f"cannot read the source of `{code.co_name}`: define it in a file or a notebook")
-    named = _definitions(text).get(code.co_name, [])
+    named = _definitions(text).get(code.co_name) or _definitions(_block(text, code)).get(code.co_name, [])
     in_place = [each for each in named if each[1].co_firstlineno == code.co_firstlineno]
     # Several classes may have the same method.
     moved = sorted(named, key=lambda each: each[1].co_qualname != function.__qualname__)
@@ -74,6 +75,16 @@ def _find(function: FunctionType) -> ast.FunctionDef:
         f"the file has changed since `{code.co_name}` was defined: "
         "call `importlib.reload` on its module and use the new class, or restart Python"
     )
+
+
+def _block(text: str, code: CodeType) -> str:
+    """Returns one definition at its line, for a file that is not Python as a whole, such as a page of a manual."""
+    with contextlib.suppress(IndexError, SyntaxError, tokenize.TokenError):
+        lines = inspect.getblock(text.splitlines(keepends=True)[code.co_firstlineno - 1 :])
+        # The `if` makes an indented function valid without changing its strings.
+        head = ["if True:\n"] if lines[0][0].isspace() else []
+        return "".join(["\n" * (code.co_firstlineno - 1 - len(head)), *head, *lines])
+    return ""
 
 
 @functools.lru_cache(maxsize=8)

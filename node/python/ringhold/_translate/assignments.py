@@ -14,7 +14,7 @@ from .._schema import types as t
 from .._schema.source import Consequence, Unsupported
 from . import consumers, dicts, expressions, loops, objects, sequences
 from .code import NOTHING, Value
-from .places import Kind, Place, Root, Step, inner
+from .places import Effect, Kind, Place, Root, Step, inner
 from .scope import Scope
 from .values import as_tuple, constant, items_of, make_list, present
 
@@ -110,8 +110,15 @@ def _swapped(s: Scope, target: ast.expr, node: ast.expr) -> bool:
     match target, node:
         case ast.Tuple(elts=[ast.Subscript() as first, ast.Subscript() as second]), ast.Tuple(elts=[_, _] as values):
             is_swap = [ast.unparse(each) for each in values] == [ast.unparse(second), ast.unparse(first)]
+            # CPython evaluates the second index after the first store.
+            indexes = [each for part in (first.slice, second.slice) for each in ast.walk(part)]
             has_calls = any(isinstance(each, ast.Call) for each in ast.walk(target))
-            if has_calls or not is_swap or ast.unparse(first.value) != ast.unparse(second.value):
+            if (
+                has_calls
+                or any(isinstance(each, ast.Subscript) for each in indexes)
+                or not is_swap
+                or ast.unparse(first.value) != ast.unparse(second.value)
+            ):
                 return False
             with s.aside() as lines:
                 whole = s.expr(first.value)
@@ -170,7 +177,7 @@ def _target(s: Scope, node: ast.Attribute | ast.Subscript) -> _Target:
     base, index = s.operands([node.value, node.slice])
     base = present(s, base)
     if isinstance(base.type, t.Dict):
-        container, key = dicts.named(s, base), s.hold(index)
+        container, key = dicts.named(s, base), s.hold(index, variables=True)
         return _Target([container], partial(dicts.load, s, container, key), partial(dicts.store, s, container, key))
     if isinstance(base.type, t.Entries):
         return _field(s, base, expressions.key_of(base.type, index))
@@ -225,7 +232,15 @@ def update(s: Scope, node: ast.AugAssign) -> None:
     earlier = [*target.held, target.load()]
     of = inner(earlier[-1].type)
     if not of.is_container or of.python in (tuple, frozenset):
+        mark = len(s.writes)
         right = s.then(earlier, partial(s.expr, node.value))
+        for each in target.held[:1]:
+            # CPython would count a negative index from the new end.
+            if each.place and isinstance(each.type, t.Vector):
+                if any(it.path == each.place.path and it.effect == Effect.GROWS for it in s.writes[mark:]):
+                    raise Unsupported(
+                        f"{each.place.root.name} grows while it is in use: split this into two statements"
+                    )
         target.store(expressions.binary(s, node.op, earlier[-1], right))
     elif isinstance(of, t.Dict | t.Set) and type(node.op) in _IN_PLACE:
         right = s.then(earlier, partial(s.expr, node.value))
@@ -233,6 +248,9 @@ def update(s: Scope, node: ast.AugAssign) -> None:
             raise Unsupported(f"cannot combine `{of}` with `{right.type}` in this way: call `update`")
         dicts.method(s, earlier[-1], _IN_PLACE[type(node.op)], [present(s, right)], t.NONE)
     elif isinstance(node.op, ast.Add) and not isinstance(of, t.Dict | t.Set):
+        if loops.is_generator(s, node.value):
+            consumers.pour(s, node.value, earlier[-1])
+            return
         right = s.then(earlier, partial(consumers.iterable, s, node.value))
         sequences.extend(s, sequences.indexable(s, earlier[-1]), right)
     else:

@@ -68,7 +68,30 @@ def throw(s: Body, raised: ast.expr | None) -> None:
         return
     call = raised if isinstance(raised, ast.Call) else ast.Call(raised or ast.Name("RuntimeError"), [], [])
     cls = _class(s, call.func) if s.catchers else Exception
-    s.throw(cls, cause_of(ast.unparse(call.func), call.args))
+    _throw(s, cls, ast.unparse(call.func), call.args)
+
+
+def check(s: Body, test: ast.expr, message: list[ast.expr]) -> None:
+    """Translates `assert`."""
+    condition = s.condition(test)
+    if not s.catcher(AssertionError):
+        s.check(condition.code, cause_of("AssertionError", message))
+        return
+    with s.block(f"if !{condition.atom}"), s.maybe():
+        _throw(s, AssertionError, "AssertionError", message)
+
+
+def _throw(s: Body, cls: type, name: str, arguments: list[ast.expr]) -> None:
+    if s.catchers:
+        # The handler may go on, so the effects and the exceptions of the arguments count.
+        s.operands([each for each in shown_values(arguments) if not isinstance(each, ast.Name | ast.Attribute)])
+    s.throw(cls, cause_of(name, arguments))
+
+
+def shown_values(arguments: list[ast.expr]) -> list[ast.expr]:
+    """Replaces each f-string by the expressions in its fields."""
+    parts = [part for each in arguments for part in (each.values if isinstance(each, ast.JoinedStr) else [each])]
+    return [part.value if isinstance(part, ast.FormattedValue) else part for part in parts]
 
 
 def cause_of(name: str, arguments: list[ast.expr]) -> str:

@@ -307,8 +307,11 @@ def _sorted(s: Scope, node: ast.Call, want: t.Type | None) -> Value:
 
 def _ranked(s: Scope, nodes: dict[str, ast.expr]) -> Value:
     order = Order.ARBITRARY if "key" in nodes else Order.UNKNOWN
-    made = objects.held(s, consumers.collect(s, nodes["items"], list, order=order))
-    sort(s, made, nodes)
+    made = consumers.collect(s, nodes["items"], list, order=order)
+    if made.sources:
+        sort(s, made := objects.held(s, made), nodes)
+    else:
+        sort(s, objects.in_place(s, made), nodes)
     return made
 
 

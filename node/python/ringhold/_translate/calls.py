@@ -90,6 +90,8 @@ def _on_actor(s: Scope, member: Any, name: str, node: ast.Call) -> Value:
         return result
     if member is UNKNOWN and effects.attribute(s, name):
         raise Unsupported(f"`{name}` is an attribute: remove the parentheses")
+    if isinstance(member, classmethod):
+        raise Unsupported(f"`{name}` is a class method: make it a plain or a static method")
     if name.startswith("__"):
         raise Unsupported("private names with `__` are not supported: begin it with one underscore")
     if name in dict(s.module.actor.state):
@@ -124,6 +126,7 @@ def helper(
             ]
             codes = [f"&{s.hold(each).atom}" if each.type.is_container else s.typed(each).code for each in passed]
             s.module.called.add(callee.name)
+            s.reads += callee.reads
             for write in callee.writes:
                 s.wrote(write)
             code = f"{callee.name}({', '.join(['state', 'ctx'] * is_method + codes)})"
@@ -161,6 +164,8 @@ def _needs_identity(s: Scope, value: Value) -> bool:
 
 def _on_value(s: Scope, receiver: Value, name: str, node: ast.Call, want: t.Type | None) -> Value:
     of = receiver.type
+    if isinstance(of, t.Record) and name == "_replace" and issubclass(of.cls, tuple) and not node.args:
+        return builtin.replaced(s, receiver, node)
     if isinstance(of, t.Named) and hints.is_written(method := hints.inherited(of.cls, name)):
         return helper(s, method, node, receiver=receiver)
     if of == t.TIMER:
@@ -173,8 +178,6 @@ def _on_value(s: Scope, receiver: Value, name: str, node: ast.Call, want: t.Type
         if type(text := s.expr(bind(lambda format: None, node)["format"]).constant) is not str:
             raise Unsupported('a format must be constant: write it out, as in `"%H:%M"`')
         return formats.strftime(s, receiver, text)
-    if isinstance(of, t.Record) and name == "_replace" and issubclass(of.cls, tuple) and not node.args:
-        return builtin.replaced(s, receiver, node)
     if times.is_time(receiver):
         value = times.method(s, receiver, name)
         bind(lambda: None, node)
@@ -187,6 +190,13 @@ def _on_value(s: Scope, receiver: Value, name: str, node: ast.Call, want: t.Type
         return builtin.sort(s, sequences.indexable(s, receiver), nodes)
     if not (of.is_container or issubclass(of.python, str | tuple)):
         raise Mismatch(f"this call of `{of}.{name}` is not supported: write a helper function")
+    if (
+        name == ("update" if isinstance(of, t.Dict | t.Set) else "extend")
+        and of.is_container
+        and of.python is not tuple
+    ):
+        if len(node.args) == 1 and not node.keywords and loops.is_generator(s, node.args[0]):
+            return consumers.pour(s, node.args[0], receiver)
     earlier = [receiver]
     given = s.then(earlier, partial(_method_arguments, s, receiver, name, node))
     if issubclass(of.python, str):

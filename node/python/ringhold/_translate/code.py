@@ -133,6 +133,8 @@ class Code:
         self.lines: list[Line] = []
         self.declarations: list[str | Root] = []
         self.writes: list[Write] = []
+        self.reads: list[str] = []
+        """The attributes and variables that have been read, by their names in Rust."""
         self.flow = Flow()
         self.roots: dict[str, Root] = {}
         """By their names in Rust."""
@@ -213,13 +215,14 @@ class Code:
         with self.aside() as lines:
             result = work()
         if writes := self.writes[mark:]:
-            earlier[:] = (self._protected(value, writes) for value in earlier)
+            earlier[:] = (self.protected(value, writes) for value in earlier)
         self.lines += lines
         return result
 
-    def _protected(self, value: Value, writes: list[Write]) -> Value:
+    def protected(self, value: Value, writes: list[Write]) -> Value:
+        """Returns a value that these later writes do not affect. Refuses if there is none."""
         if value.items is not None and value.constant is UNKNOWN:
-            return replace(value, items=tuple(self._protected(item, writes) for item in value.items))
+            return replace(value, items=tuple(self.protected(item, writes) for item in value.items))
         if value.place and any(write.displaces(value.place.path) for write in writes):
             raise Unsupported(f"{value.place.root.name} is changed while it is in use: split this into two statements")
         if value.sources and any(write.changed in sorts(value.type) for write in writes):

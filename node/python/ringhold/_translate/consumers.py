@@ -11,13 +11,13 @@ from dataclasses import replace
 
 from .._schema import types as t
 from .._schema.source import Unsupported
-from . import compare, loops, numbers, objects, sequences
+from . import compare, dicts, loops, numbers, objects, sequences
 from .code import NOTHING, UNKNOWN, Value
 from .inference import widened
 from .loops import Order, Turn, each
-from .places import Root, Source, is_within
+from .places import Is, Root, Source, is_within
 from .scope import Scope
-from .values import add, convert, filler, local, number, present, variable_type
+from .values import add, constant, convert, filler, local, number, present, variable_type
 
 Key = Callable[[Value], Value]
 # Nested loops rarely fill all their collections.
@@ -93,8 +93,29 @@ def iterable(s: Scope, node: ast.expr, *, order: Order = Order.DEFINED) -> Value
     if loops.is_lazy(s, node):
         return collect(s, node, list, order=order)
     value = present(s, s.expr(node))
-    is_keyed = isinstance(value.type, t.Set | t.Dict) and order == Order.DEFINED
+    if loops.order_of(value.type) > order:
+        raise Unsupported(loops.UNORDERED)
+    is_keyed = isinstance(value.type, t.Dict) and order == Order.DEFINED
     return collect(s, value, list) if is_keyed or isinstance(value.type, t.Text) else value
+
+
+def pour(s: Scope, node: ast.expr, container: Value) -> Value:
+    """Adds each element of a generator at once, because the next may depend on it, or may raise."""
+    container = objects.named(s, present(s, container))
+    of, mark = sequences.type_of(container), len(s.writes)
+    with each(s, node) as turn:
+        _require_order(turn, Order.UNKNOWN if isinstance(of, t.Set) else Order(1 + isinstance(of, t.Dict)))
+        if of.python is collections.Counter:
+            key = s.hold(turn.element)
+            dicts.store(s, container, key, numbers.binary(s, "+", dicts.load(s, container, key), constant(s, 1)))
+        elif isinstance(of, t.Dict):
+            dicts.store(s, container, *s.unpack(turn.element, 2))
+        elif isinstance(of, t.Set):
+            dicts.method(s, container, "add", [turn.element], t.NONE)
+        else:
+            sequences.method(s, container, "append", [turn.element], t.NONE)
+    s.protected(container, s.writes[mark:])
+    return NOTHING
 
 
 def total(s: Scope, node: ast.expr, start: Value) -> Value:
@@ -138,7 +159,8 @@ def quantified(s: Scope, node: ast.expr, test: Callable[[Value], Value], *, is_a
     end = s.target()
     with each(s, node, end.label) as turn, s.block(f"if {'' if is_any else '!'}{test(turn.element).atom}"):
         s.emit(f"{result.code} = {str(is_any).lower()};")
-        if not isinstance(node, ast.ListComp):
+        # Any item of a set might come first, and raise.
+        if not isinstance(node, ast.ListComp) and turn.order != Order.UNKNOWN:
             s.jump(end)
     return result
 
@@ -208,7 +230,10 @@ def sort(s: Scope, container: Value, key: Key | None, reverse: Value) -> Value:
             return NOTHING
     keys, order = s.temporary(), s.let(f"[0; {of.size}]", t.List(t.Int("u32"), of.size), mutable=True).code
     with s.aside() as lines, loops.looping(s, replace(loops.of_value(s, container), iterator="")) as (at, item):
+        mark = len(s.reads)
         measure = _plain(s, key(item) if key else item)
+        if _is_read(s, container, s.reads[mark:]):
+            raise Unsupported("CPython empties a list while it sorts it, so the key cannot read it: write `sorted(…)`")
         compare.refuse_nan(s, measure)
         s.emit(f"{keys}[{at}] = {measure.code};")
         _insert_position(s, keys, order, at, measure, reverse)
@@ -223,6 +248,13 @@ def sort(s: Scope, container: Value, key: Key | None, reverse: Value) -> Value:
 
     objects.move(s, container, rearrange)
     return NOTHING
+
+
+def _is_read(s: Scope, container: Value, reads: list[str]) -> bool:
+    assert container.place
+    paths = [container.place.path, *(place.path for _, place in s.resolved(container.place))]
+    aliases = [it.variable for it in s.facts(Is.LINKED) if any(is_within(path, it.source.path) for path in paths)]
+    return any(root in reads for root in (*(path[0] for path in paths), *aliases))
 
 
 def _insert_position(s: Scope, keys: str, order: str, at: str, measure: Value, reverse: Value) -> None:

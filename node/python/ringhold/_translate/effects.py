@@ -15,7 +15,7 @@ from .._schema.source import Consequence, Unsupported
 from .._schema.trees import tree_of
 from . import times
 from .arguments import arguments, bind
-from .attempts import cause_of
+from .attempts import cause_of, shown_values
 from .code import NOTHING, Code, Mismatch, Value, quoted
 from .places import Effect, Write
 from .scope import Scope
@@ -152,12 +152,10 @@ def log_record(s: Scope, level: str, call: ast.Call) -> Value:
     """Translates a call of the module `logging`. The node logs the text as it is written, without values."""
     if level not in ("debug", "info", "warning", "error", "critical", "exception") or not call.args:
         raise Unsupported(f"`{level}` of a logger is not supported: write `info`, `warning` or `error`")
-    first = call.args[0]
-    fields = [part.value for part in getattr(first, "values", ()) if isinstance(part, ast.FormattedValue)]
-    s.operands([*(fields if isinstance(first, ast.JoinedStr) else [first]), *call.args[1:]])
+    s.operands(shown_values(call.args))
     if level != "debug":
         s.needs_context()
-        text = cause_of(level, [first]).translate({ord("{"): "<", ord("}"): ">"})
+        text = cause_of(level, call.args[:1]).translate({ord("{"): "<", ord("}"): ">"})
         s.emit(f"ctx.log({quoted(text)});")
     return NOTHING
 

@@ -127,7 +127,9 @@ def _plain(c: Scope, value: Value, conversion: str) -> Value:
     if value.type == t.TIME and conversion not in ("r", "a"):
         return c.library("time_text", value, constant(c, " "))
     # Unlike a mismatch, this also refuses a union that has such a member.
-    advice = "give it a number of digits, as in `{x:.2f}`" if value.type == t.FLOAT else "format its parts"
+    advice = (
+        "give it a number of digits, as in `{x:.2f}`" if value.type == t.FLOAT else "format numbers and text instead"
+    )
     raise Unsupported(f"cannot format `{value.type}`: {advice}")
 
 

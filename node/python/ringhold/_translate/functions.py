@@ -27,6 +27,7 @@ class Function:
     lines: list[Line]
     writes: list[Write]
     """Its changes to the state."""
+    reads: list[str]
     is_self_contained: bool
     """Whether it keeps, changes and returns no object of its caller. Otherwise its calls are inlined."""
     defers: bool
@@ -59,7 +60,8 @@ def translate(module: Module, name: str, signature: Signature, is_method: bool, 
     head = [f"fn {name}({', '.join(parameters)}){result} {{", *declarations]
     lines = [*(Line(text, start) for text in head), *body.lines, Line("}", start)]
     writes = [write for write in dict.fromkeys(body.writes) if write.path[0].startswith("state.")]
-    return Function(name, signature, lines, writes, body.is_self_contained, body.defers)
+    reads = [code for code in dict.fromkeys(body.reads) if code.startswith("state.")]
+    return Function(name, signature, lines, writes, reads, body.is_self_contained, body.defers)
 
 
 def _parameter(body: Body, name: str, of: t.Type) -> str:

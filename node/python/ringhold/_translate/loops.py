@@ -9,7 +9,6 @@ import enum
 import itertools
 import re
 import types
-import uuid
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass, replace
 from functools import partial
@@ -19,7 +18,7 @@ from .._schema import types as t
 from .._schema.source import Unsupported
 from . import dicts, numbers, objects, sequences, texts
 from .code import UNKNOWN, Line, Target, Value
-from .places import Effect, Is, Kind, Write, inner
+from .places import Effect, Flow, Is, Kind, Write, inner
 from .scope import Scope, stored_names
 from .values import choose, constant, integer, make_tuple, present
 
@@ -77,6 +76,10 @@ def is_lazy(s: Scope, node: ast.expr) -> bool:
         case ast.Call(func=function):
             return any(s.static(function) is each for each in (*SOURCES, map, filter))
     return isinstance(node, ast.GeneratorExp) or isinstance(s.static(node), enum.EnumType)
+
+
+def is_generator(s: Scope, node: ast.expr) -> bool:
+    return isinstance(_as_generator(s, node), ast.GeneratorExp)
 
 
 def _as_generator(s: Scope, node: ast.expr) -> ast.expr:
@@ -148,6 +151,16 @@ def _view(s: Scope, node: ast.expr) -> Source | None:
     return None
 
 
+def order_of(of: t.Type) -> Order:
+    if not isinstance(of, t.Set):
+        return Order.DEFINED
+    # CPython seeds the hashes of text, enums and dates at random.
+    is_seeded = any(
+        issubclass(part.python, str | dt.date) or part.python.__hash__ is enum.Enum.__hash__ for part in of.walk()
+    )
+    return Order.ARBITRARY if is_seeded else Order.UNKNOWN
+
+
 def _of_dict(s: Scope, container: Value, view: str) -> Source:
     count, of = s.hold(sequences.length(s, container)), sequences.type_of(container)
 
@@ -160,13 +173,7 @@ def _of_dict(s: Scope, container: Value, view: str) -> Source:
             return make_tuple([dicts.entry(s, container, part, at) for part in ("keys", "values")])
         return dicts.entry(s, container, view, at)
 
-    order = Order.DEFINED
-    if isinstance(of, t.Set) and not s.frame.is_library:
-        order = (
-            Order.UNKNOWN
-            if all(issubclass(it.python, int | tuple | dt.timedelta | uuid.UUID) for it in of.item.walk())
-            else Order.ARBITRARY
-        )
+    order = Order.DEFINED if s.frame.is_library else order_of(of)
     checks = (check_size,) if count.constant is UNKNOWN else ()
     return Source(count, item, of.size, (container,), isinstance(of, t.Dict), checks, order=order)
 
@@ -295,7 +302,9 @@ def looping(s: Scope, over: Source, label: str = "", again: Target | None = None
     writes = s.writes[mark:]
     if again is None:
         s.flow |= entry
-        _check_generator(s, writes)
+        _check_generator(s, writes, entry)
+        if over.order == Order.UNKNOWN and any(write.path[0].startswith("state.") for write in writes):
+            raise Unsupported(UNORDERED)
     rows = [each for each in over.containers if isinstance(of := each.type, t.List) and of.item.is_container]
     for row in rows:
         # The variable of the loop is that row itself.
@@ -316,9 +325,9 @@ def _displacing(writes: list[Write]) -> list[Write]:
     return [write for write in writes if write.effect == Effect.REPLACES]
 
 
-def _check_generator(s: Scope, writes: list[Write]) -> None:
+def _check_generator(s: Scope, writes: list[Write], entry: Flow) -> None:
     """A generator is translated only once, so a change of objects in it must not affect its later turns."""
-    if any(write.changed for write in writes) and any(s.facts(what) for what in (Is.LINKED, Is.LOOSE, Is.OWED)):
+    if any(write.changed for write in writes) and any(fact.what != Is.OWNER for fact in s.flow.facts - entry.facts):
         raise Unsupported("this changes objects while others are in use: write a `for` loop")
 
 

@@ -72,6 +72,12 @@ def held(c: Code, value: Value) -> Value:
     return at_place(Place(variable), variable.type)
 
 
+def in_place(c: Code, value: Value) -> Value:
+    """Gives a place to a mutable temporary that shares nothing, without copying it."""
+    c.roots[value.code] = Root("this value", value.code, value.type, Kind.VARIABLE)
+    return at_place(Place(c.roots[value.code]), value.type)
+
+
 def part(c: Code, whole: Value, step: Step) -> Value:
     """Returns an item or a field of a value that has a place."""
     assert whole.place
@@ -351,11 +357,12 @@ def store(c: Code, place: Place, value: Value, *, is_selection: bool = False) ->
         _check_changeable(c, place.parent)
     if value.place and value.place.path == place.path and place.indexes:
         raise Unsupported(f"this would store one object in two places: swap them in one statement, or store a {_COPY}")
-    if c.is_object(place.type):
+    if c.is_object(place.type) and value.place:
         value, code = prepared(c, value, place.type)
     else:
+        # A large array must not pass through the stack. Only a place that Rust has to borrow needs a temporary.
         stored = convert(c, value, place.type)
-        code = stored.code if "match" not in place.code() else c.typed(stored).code
+        code = c.typed(stored).code if place.is_borrowed else stored.code
     c.emit(f"{place.code(is_mutable=True)} = {code};")
     targets, sources = c.resolved(place), c.sources(value)
     if place.steps:

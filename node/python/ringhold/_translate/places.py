@@ -71,6 +71,11 @@ class Place:
             of = part_type(inner(of), step.name)
         return of
 
+    @property
+    def is_borrowed(self) -> bool:
+        """Whether Rust reaches it through a reference that a method returns."""
+        return self.code().startswith("(*match")
+
     def then(self, *steps: Step) -> Place:
         return replace(self, steps=self.steps + steps)
 

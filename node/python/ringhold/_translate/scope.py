@@ -166,6 +166,7 @@ class Scope(Code):
             return None
         code = f"state.{t.identifier(name)}"
         root = self.roots.setdefault(code, Root(f"`self.{name}`", code, dict(actor.stored)[name], Kind.ATTRIBUTE))
+        self.reads.append(code)
         value = at_place(Place(root), of)
         return value if self.is_object(of) else replace(value, place=None)
 
@@ -210,6 +211,7 @@ class Scope(Code):
 
     def value_of(self, variable: Root) -> Value:
         objects.check_readable(self, variable)
+        self.reads.append(variable.code)
         return Value(variable.code, variable.type, place=Place(variable) if self.is_object(variable.type) else None)
 
     def declare(self, name: str, of: t.Type, *, is_inferred: bool, where: Hashable = None) -> Root:

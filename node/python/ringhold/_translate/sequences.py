@@ -251,12 +251,15 @@ def extend(c: Code, container: Value, others: Value) -> None:
     objects.keep(c, item_place(container, "0"), Value("", type_of(others).item, sources=sources))
 
 
-def take(c: Code, container: Value, at: str, *, is_dropped: bool) -> Value:
-    """Removes the item at a valid position."""
+def take(c: Code, container: Value, at: str, *, is_dropped: bool, method: str = "") -> Value:
+    """Removes the item at a valid position. For the first or the last, `method` names that of `Ring`."""
     _resizable(c, container, "pop")
     item = c.let(raw(container, at).code, type_of(container).item)
 
     def work(ring: str) -> None:
+        if method:
+            c.emit(f"{ring}.{method}();")
+            return
         with c.block(f"if {at} == 0"):
             c.emit(f"{ring}.pop();")
         with c.block("else"):
@@ -323,7 +326,7 @@ def method(c: Code, value: Value, name: str, arguments: list[Value], want: t.Typ
         case ("pop", []) | ("popleft", []) if is_deque or name == "pop":
             cause = f"IndexError: pop from {'an empty deque' if is_deque else 'empty list'}"
             at = position(c, container, constant(c, -1 if name == "pop" else 0), cause)
-            return take(c, container, at, is_dropped=want == t.NONE)
+            return take(c, container, at, is_dropped=want == t.NONE, method="pop_last" if name == "pop" else "pop")
         case "pop", [index] if not is_deque:
             return take(c, container, position(c, container, index), is_dropped=want == t.NONE)
         case _:

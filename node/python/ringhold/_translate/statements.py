@@ -137,8 +137,7 @@ class Body(Scope):
             case ast.Return(value=value):
                 self._return(value)
             case ast.Assert(test=test, msg=message):
-                cause = attempts.cause_of("AssertionError", [message] if message else [])
-                self.require(self.condition(test).code, cause)
+                attempts.check(self, test, [message] if message else [])
             case ast.FunctionDef(name=name, decorator_list=[]) if self._is_defined_once(node):
                 self.frame.nested[name] = node
             case ast.With(
