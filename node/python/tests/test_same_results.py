@@ -4,13 +4,16 @@ RINGHOLD_PROGRAM_SEED selects other random expressions and messages.
 """
 
 import ast
+import dataclasses
 import math
 import os
 import random
 from collections import Counter, deque
-from datetime import UTC, datetime, timedelta
+from datetime import UTC, date, datetime, timedelta
 
 import classes
+import everyday
+import everyday_objects
 import pytest
 
 import ringhold
@@ -255,3 +258,95 @@ def test_random_messages_agree(cls, stateful):
                 real_state, plain_state = ringhold.Actor.state(ours), plain._states[key]
                 assert shown({name: getattr(real_state, name) for name in plain_state}) == shown(plain_state), about
     assert all(tally[name] > 10 for name in [*described.messages, "faults"]) and tally["beyond"] < 30, tally
+
+
+WORDS = ["", "a", "a", "b", "b", "ab", "c", "é"]
+PIECES = [*"aabAZ  ,,\n\t-+_.017é€😀\xa0", "ab", ", ", "It's"]
+NUMERALS = [*"0011259_.-+e ", "12", "007", "1.5", "e-3", "inf", "NaN"]
+
+
+def everyday_value(rng, of, name=""):
+    """Values repeat often, so that two names meet in one object. A parameter's name selects the kind of text."""
+    match of:
+        case t.Int():
+            return rng.randint(-3000, 3000) if name == "number" else rng.choice([0, 0, 1, 1, 2, 3, -1, -2, 5])
+        case t.FLOAT:
+            return rng.choice([value(rng, of), rng.randint(-999, 999) / rng.choice([1, 2, 8, 10, 200, 1000])])
+        case t.DATE:
+            return date(rng.choice([4, 1900, 1969, 2000, 2027, 9990]), 1, 1) + timedelta(rng.randint(-2, 430))
+        case t.Text() if name in ("text", "part", "numeral"):
+            pieces = NUMERALS if name == "numeral" else PIECES
+            return "".join(rng.choices(pieces, k=rng.randint(0, {"text": 9, "part": 2, "numeral": 4}[name])))
+        case t.Text():
+            return rng.choice(WORDS)
+        case t.Record(cls, fields):
+            return cls(*(everyday_value(rng, each) for _, each in fields))
+        case t.Vector() | t.Set():
+            return of.cls(everyday_value(rng, of.item) for _ in range(rng.randint(0, 5)))
+        case t.Dict(item, _, key):
+            return {everyday_value(rng, key): everyday_value(rng, item) for _ in range(rng.randint(0, 3))}
+    return value(rng, of)
+
+
+def fields_of(it):
+    return {each.name: getattr(it, each.name) for each in dataclasses.fields(it)}
+
+
+def comparable(it):
+    """Keeps the sign of a zero, and every order but that of a set. A whole float becomes an integer."""
+    match it:
+        case float():
+            return int(it) if it.is_integer() and repr(it) != "-0.0" else repr(it)
+        case dict():
+            return "dict", [(key, comparable(item)) for key, item in it.items()]
+        case list() | tuple() | deque():
+            return type(it).__name__, [comparable(item) for item in it]
+    return (type(it).__name__, comparable(fields_of(it))) if dataclasses.is_dataclass(it) else it
+
+
+# These classes reach only one stated limit, when they parse or format a float.
+STATED_LIMIT = "too many digits"
+
+
+@pytest.fixture(params=[*everyday.ACTORS, *everyday_objects.ACTORS])
+def everyday_class(request):
+    """Yields a class and its actors on a node. All classes together exceed the size of one source file."""
+    cls = request.param
+    with ringhold.start(actors=[cls], config={"actors": {"fast": [describe(cls).name]}}, timeout=120) as cluster:
+        yield cls, cluster.actors(cls)
+
+
+def compare_message(ours, theirs, name, arguments):
+    """Returns "result", "fault", or "limit" if the node alone has faulted."""
+    got, expected = (outcome(getattr(actor, name), *arguments) for actor in (ours, theirs))
+    about = f"{name}{arguments}: {expected!r} in CPython, and {got!r} on a node"
+    if not isinstance(got, ringhold.Fault):
+        assert comparable(got) == comparable(expected), about
+        return "result"
+    if STATED_LIMIT in got.cause:
+        return "fault" if isinstance(expected, ringhold.Fault) else "limit"
+    assert isinstance(expected, ringhold.Fault), about
+    assert got.cause.partition(":")[0] == expected.cause.partition(":")[0], about
+    return "fault"
+
+
+def test_everyday_python_agrees(everyday_class):
+    cls, actors = everyday_class
+    rng, messages = random.Random(f"{SEED} {cls.__name__}"), list(describe(cls).messages.values())
+    plain, tally, successes = ringhold.testing.Cluster().actors(cls), Counter(), Counter()
+    fill = describe(cls).messages.get("fill")
+    for key in range(20):
+        ours, theirs = actors[key], plain[key]
+        for _ in range(25):
+            # Other methods need the items that `fill` adds, and a method that often faults needs more attempts.
+            weights = [1 / (1 + successes[each.name]) ** 2 for each in messages]
+            message = rng.choices(messages, weights)[0]
+            message = fill if fill and rng.random() < 0.25 else message
+            arguments = [everyday_value(rng, of, name) for name, of in message.signature.parameters]
+            ending = compare_message(ours, theirs, message.name, arguments)
+            tally[ending] += 1
+            successes[message.name] += ending == "result"
+            states = [comparable(fields_of(actor.state())) for actor in (ours, theirs)]
+            assert states[0] == states[1], f"the states differ after {message.name}{arguments}"
+    assert all(successes[message.name] >= 5 for message in messages), successes
+    assert tally["limit"] < 0.05 * tally["result"], tally
