@@ -14,6 +14,7 @@ from datetime import UTC, date, datetime, timedelta
 import classes
 import everyday
 import everyday_objects
+import everyday_records
 import pytest
 
 import ringhold
@@ -308,7 +309,7 @@ def comparable(it):
 STATED_LIMIT = "too many digits"
 
 
-@pytest.fixture(params=[*everyday.ACTORS, *everyday_objects.ACTORS])
+@pytest.fixture(params=[*everyday.ACTORS, *everyday_objects.ACTORS, *everyday_records.ACTORS])
 def everyday_class(request):
     """Yields a class and its actors on a node. All classes together exceed the size of one source file."""
     cls = request.param
@@ -331,7 +332,10 @@ def compare_message(ours, theirs, name, arguments):
 
 
 def test_everyday_python_agrees(everyday_class):
-    cls, actors = everyday_class
+    compare_everyday(*everyday_class)
+
+
+def compare_everyday(cls, actors):
     rng, messages = random.Random(f"{SEED} {cls.__name__}"), list(describe(cls).messages.values())
     plain, tally, successes = ringhold.testing.Cluster().actors(cls), Counter(), Counter()
     fill = describe(cls).messages.get("fill")

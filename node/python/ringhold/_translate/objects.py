@@ -303,6 +303,7 @@ def _propagate(c: Code, place: Place, step: tuple[Step, ...], effect: Effect) ->
         if other is not variable and not _is_debt(c, fact):
             if inner_paths := [path[length:] for path in paths if is_within(path, fact.source.path)]:
                 link, own = other.links[fact.source.path]
+                widen(c, Place(other), inner(own.type))
                 with c.block(f"if {other.tag} == {link}"):
                     c.emit(f"{other.code} = {convert(c, Value(own.code(), own.type), other.type).code};")
                 c.wrote(Write((other.code, *inner_paths[0], *(each.name for each in step)), effect, changed))
