@@ -6,13 +6,24 @@
 namespace rh {
 
 // A state or a message, followed by the text of its actor's key.
-template <class V, u32 N>
+template <class V, u32 N, bool is_empty = V::size == 0>
 struct Keyed {
     V value;
     Array<u8, N> key;
     static constexpr u32 size = V::size + (N + (u32)alignof(V) - 1) / (u32)alignof(V) * (u32)alignof(V);
     static constexpr u32 actor_type = V::actor_type;
     static constexpr bool has_askers = V::has_askers;
+};
+// A state without fields has no bytes, but C++ would give it one.
+template <class V, u32 N>
+struct Keyed<V, N, true> {
+    union {
+        Array<u8, N> key;
+        V value;
+    };
+    static constexpr u32 size = N;
+    static constexpr u32 actor_type = V::actor_type;
+    static constexpr bool has_askers = false;
 };
 
 template <class V, u32 N>

@@ -47,9 +47,17 @@ static_assert(sizeof(bool) == 1 && sizeof(float) == 4 && sizeof(double) == 8, "w
 static_assert(alignof(float) == 4 && alignof(double) == 8, "float alignments");
 
 // `[T; N]`: laid out as `T[N]`, copied as a value.
-template <class T, u32 N>
+template <class T, u32 N, bool is_large = (sizeof(T) * N > 256)>
 struct Array {
     T v[N];
+};
+// NVRTC splits the copy of a struct into one for each number in it, and then needs many minutes for a few kilobytes. It copies a
+// union as a block.
+template <class T, u32 N>
+struct Array<T, N, true> {
+    union {
+        T v[N];
+    };
 };
 
 // One actor: its type and its key.

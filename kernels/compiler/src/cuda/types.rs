@@ -64,6 +64,12 @@ fn structure(text: &mut String, module: &Module, id: usize) {
         line(text, format!("    static constexpr bool has_askers = {has_askers};"));
     }
     line(text, "};".into());
+    if definition.fields.is_empty() {
+        // C++ gives it one byte. That does no harm in a state, and the assertions of any type that contains it fail.
+        line(text, format!("RH_FN void store(rh::u8*, const {name}&) {{}}"));
+        line(text, format!("RH_FN bool load({name}&, const rh::u8*) {{ return true; }}"));
+        return;
+    }
     assert_layout(text, &name, fields.layout);
     for (field, offset) in definition.fields.iter().zip(&fields.offsets) {
         assert_offset(text, &name, "", field, *offset);
