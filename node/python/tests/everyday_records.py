@@ -99,6 +99,17 @@ class Keys(ringhold.Actor):
             del self.cells[x % 3, y % 3]
         return sum(near(x) for x in (-1, 0, 1)) + len(marks)
 
+    def restart(self, x: int) -> int:
+        short = [x]
+        self.left = short
+        self.left.append(1)
+        try:
+            self.left.extend(6 // each for each in (1, x, 2))
+            assert x > 0, self.left.pop()
+        except (ZeroDivisionError, AssertionError):
+            return -len(short)
+        return len(short)
+
     def grid(self) -> dict[tuple[int, int], int]:
         return {cell: len(marks) for cell, marks in self.cells.items()}
 

@@ -280,8 +280,13 @@ def _check_unchanged(over: Source, writes: list[Write]) -> None:
         if container in over.named or (isinstance(container.type, t.List) and not container.type.item.is_container):
             harmful = []
         if any(each.displaces(place.path) or (each.path == place.path and each.effect in harmful) for each in writes):
-            advice = "loop over a `.copy()`, or leave the loop after the change"
-            raise Unsupported(f"{place.root.name} is changed while a loop runs over it: {advice}")
+            raise _changed(container)
+
+
+def _changed(container: Value) -> Unsupported:
+    assert container.place
+    advice = "loop over a `.copy()`, or leave the loop after the change"
+    return Unsupported(f"{container.place.root.name} is changed while a loop runs over it: {advice}")
 
 
 @contextlib.contextmanager
@@ -305,10 +310,11 @@ def looping(s: Scope, over: Source, label: str = "", again: Target | None = None
         _check_generator(s, writes, entry)
         if over.order == Order.UNKNOWN and any(write.path[0].startswith("state.") for write in writes):
             raise Unsupported(UNORDERED)
-    rows = [each for each in over.containers if isinstance(of := each.type, t.List) and of.item.is_container]
-    for row in rows:
-        # The variable of the loop is that row itself.
-        _check_unchanged(replace(over, containers=(row, sequences.load(s, row, at))), _displacing(writes))
+    for each in over.containers:
+        # The variable of such a loop is the row itself, which must stay in place even if the loop ends.
+        if isinstance(each.type, t.List) and each.type.item.is_container:
+            if any(write.displaces(sequences.item_place(each, at).path) for write in writes):
+                raise _changed(each)
     repeated = {number for flow in again.flows for number in flow.writes} if again else range(mark, len(s.writes))
     _check_unchanged(over, [s.writes[number] for number in repeated if number >= mark])
     # The body must not need the position, change the container, or lend the state to a method.
@@ -319,10 +325,6 @@ def looping(s: Scope, over: Source, label: str = "", again: Target | None = None
         turns = f"0i64..{over.count.atom}{' + 1' if over.checks else ''}"
     with s.block(f"{label}: for {at} in {turns}" if label else f"for {at} in {turns}"):
         s.lines += first + body
-
-
-def _displacing(writes: list[Write]) -> list[Write]:
-    return [write for write in writes if write.effect == Effect.REPLACES]
 
 
 def _check_generator(s: Scope, writes: list[Write], entry: Flow) -> None:
