@@ -217,6 +217,9 @@ class Jobs(ringhold.Actor):
         job.cost += self.waiting[0].charge(3)
         return job.cost + self.waiting[0].charge(1), job.cost
 
+    def search_ends_at_the_first(self, i: int) -> bool:
+        return self.waiting[i].cost + 1 not in (job.charge(1) for job in self.waiting)
+
 
 class Nests(ringhold.Actor):
     rows: list[list[int]]
