@@ -156,7 +156,7 @@ struct Sequence {
     /// For each message of the subject: the state before it, its bytes, and its outcome, which is `None` if the bytes
     /// are invalid.
     steps: Vec<(Vec<u8>, Vec<u8>, Option<Outcome>)>,
-    /// The final state; `None` if the last message stopped the actor.
+    /// The final state; `None` if the actor has stopped, or no message has created it.
     state: Option<Vec<u8>>,
     /// The expected numbers of answers (including answers to inspects), of immediate sends and of events.
     answers_due: usize,
@@ -223,13 +223,14 @@ impl Sequence {
             stamp += STAMP_STEP;
             handled = if state.is_some() { handled + 1 } else { 1 };
             let delivery = Delivery { number: handled, ..Delivery::ask(id, sender, Hlc(stamp + 1)) };
+            let exists = state.is_some() || !(subject.has_timer)(&message);
             let before: Vec<u8> = state.take().unwrap_or_else(|| zero.clone());
             let mut after = before.clone();
             let did = (subject.accepts)(&message).then(|| (subject.run)(&mut after, &message, delivery));
             let has_faulted = did.as_ref().is_some_and(|did| did.fault.is_some());
             let is_undone = !has_faulted || is_undone(schema, &message, &before, &after);
             assert!(is_undone, "`{}`: the fault of {} is not undone", schema.name, hex(&message));
-            state = (!did.as_ref().is_some_and(|did| did.stopped)).then(|| (subject.tidy)(&after));
+            state = (exists && !did.as_ref().is_some_and(|did| did.stopped)).then(|| (subject.tidy)(&after));
             messages.push((Header::new(Kind::Ask, id, sender, message.len(), Hlc(stamp)), message.clone()));
             if let Some(did) = &did {
                 tally.count(did);

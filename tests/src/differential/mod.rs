@@ -23,6 +23,7 @@ use ringhold_kernels::cuda::Source;
 use ringhold_kernels::plain::Plain;
 use ringhold_kernels::registry::{self, Registry};
 use ringhold_kernels::schema::Schema;
+use ringhold_kernels::timer::is_cancelled;
 use ringhold_kernels::trial::{self, Delivery, Outcome};
 
 /// An actor type whose two sides are compared.
@@ -33,6 +34,8 @@ pub struct Subject {
     pub run: fn(&mut [u8], &[u8], Delivery) -> Outcome,
     /// Returns whether the native reader accepts the bytes as a message.
     pub accepts: fn(&[u8]) -> bool,
+    /// Returns whether the bytes are a message with a timer that is set. Such a message creates no actor.
+    pub has_timer: fn(&[u8]) -> bool,
     /// Returns the same state with its padding zeroed, including the unused bytes after a short enum variant.
     pub tidy: fn(&[u8]) -> Vec<u8>,
     pub register: fn(&mut Registry) -> Result<(), registry::Error>,
@@ -45,6 +48,7 @@ impl Subject {
             schema: A::schema,
             run: trial::deliver::<A>,
             accepts: |bytes| A::Message::from_bytes(bytes).is_some(),
+            has_timer: |bytes| A::Message::from_bytes(bytes).is_some_and(|message| is_cancelled(&(), &message)),
             tidy: |state| {
                 let fields = A::State::from_bytes(state).expect("the bytes of a state").to_bytes();
                 [&fields[..], &state[A::State::SIZE..]].concat()
