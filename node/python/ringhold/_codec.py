@@ -371,7 +371,7 @@ def conformed(of: t.Type, value: Any) -> Any:
             return conformed(member, value)
         case t.Int() if hasattr(value, "__index__") and not isinstance(value, bool):
             if (number := operator.index(value)) not in of.range:
-                raise OverflowError(f"the number does not fit into {'64 bits' if of == t.INT else f'`{of}`'}")
+                raise OverflowError(f"{number} does not fit into `{of}`")
             return number
         case t.Simple(takes_integers=True) if isinstance(value, int) and abs(value) > EXACT_MAX:
             raise OverflowError("the integer is beyond 2**53")

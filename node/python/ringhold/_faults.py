@@ -17,6 +17,9 @@ _OTHER_CODE = "fault_clamp_bounds"
 def fault_of(text: str, error: Exception, sites: Sequence[Site]) -> Fault:
     fault = Fault(text)
     described = f"{type(error).__name__}: {error}"
+    # A node's cause is a fixed text, without the number.
+    if overflow := re.fullmatch(r"OverflowError: -?\d+ does not fit into (`\w+`)", described):
+        described = f"OverflowError: the number does not fit into {overflow[1].replace('`int`', '64 bits')}"
     found = _likeliest(error, described, sites)
     fault.code = found[0].code if found else _OTHER_CODE
     cause = found[0].cause if found else described
@@ -31,7 +34,7 @@ def _likeliest(error: Exception, described: str, sites: Sequence[Site]) -> list[
     for frame in reversed(traceback.extract_tb(error.__traceback__)):
         near = [site for site in sites if (site.location.file, site.function) == (frame.filename, frame.name)]
         lines = range(frame.lineno or 0, (frame.end_lineno or frame.lineno or 0) + 1)
-        # A generator has a frame of its own, and a call over several lines may be reported at any of them.
+        # Match by line first: a generator runs in a separate frame, and a call can span several lines.
         if here := [site for site in sites if site.location.file == frame.filename and site.location.line in lines]:
             return [max(here, key=lambda site: _likeness(site, error, described))]
         if near:

@@ -15,7 +15,7 @@ log = logging.getLogger(__name__)
 
 class Bid(NamedTuple):
     amount: int
-    bidder: str = "nobody"
+    bidder: str = "unknown"
 
     def doubled(self):
         return self._replace(amount=2 * self.amount)

@@ -68,8 +68,9 @@ def test_a_test_cluster_shows_the_events_of_the_handlers_that_have_succeeded(loa
 def test_a_test_cluster_faults_on_an_event_that_a_node_could_not_store(load):
     module = load(PLANE.replace("minutes: int", "minutes: ringhold.u8"))
     planes = ringhold.testing.Cluster().actors(module.Plane)
-    with pytest.raises(ringhold.Fault, match="does not fit into `u8`"):
+    with pytest.raises(ringhold.Fault, match="300 does not fit into `u8`") as raised:
         planes["N1"].departed(300, 2)
+    assert raised.value.cause == "OverflowError: the number does not fit into `u8`"
     assert not planes.emitted
 
 

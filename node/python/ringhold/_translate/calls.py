@@ -139,7 +139,7 @@ def helper(
 
 
 def _fixed_signature(s: Scope, function: Any, owner: type | None) -> Signature | None:
-    """Returns the signature of a function that can be translated by itself. Others take their types from each call."""
+    """Returns the signature of a function that needs no inlining. An inlined function takes each call's types."""
     try:
         signature = read_signature(function, owner)
     except SourceError:

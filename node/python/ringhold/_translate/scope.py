@@ -135,7 +135,7 @@ class Scope(Code):
 
     @contextlib.contextmanager
     def at(self, node: ast.expr | ast.stmt | ast.pattern | ast.excepthandler) -> Iterator[None]:
-        """Attributes errors and faults to the line of a node. Those of the library belong to its caller."""
+        """Attributes errors and faults to the line of a node. Library code uses the line of the call."""
         around = self.location, self.position
         if not self.frame.is_library:
             self.location = Location(self.frame.function.__code__.co_filename, node.lineno)

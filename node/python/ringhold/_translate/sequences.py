@@ -244,7 +244,7 @@ def extend(c: Code, container: Value, others: Value) -> None:
     others = indexable(c, others)
     objects.widen(c, item_place(container, "0"), type_of(others).item)
     sources = objects.item_sources(c, others)
-    # A deque that is extended by itself drops items meanwhile.
+    # Copy first, because `d.extend(d)` drops items from a full deque while reading it.
     copy = objects.unchanging(c.let(others.code, others.type))
     turns = f"0i64..{length(c, copy).atom}"
     _adding(c, container, lambda ring: copy_range(c, ring, type_of(container), copy, turns))
