@@ -40,6 +40,13 @@ pub mod items {
         order.price < 5
     }
 
+    /// Returns whether the bytes were accepted, and those of the text afterwards.
+    pub fn set_text(bytes: [u8; 4]) -> (bool, [u8; 4]) {
+        let mut text: Text<4> = "old";
+        let is_set = text.set_bytes(bytes);
+        (is_set, text.padded_bytes())
+    }
+
     fn cell(grid: &mut [[u8; 3]; 3], at: u8) -> &mut u8 {
         &mut grid[at % 3][at / 3 % 4]
     }
@@ -123,5 +130,23 @@ pub mod items {
                 ctx.reply(Reply::All { all });
             }
         }
+    }
+}
+
+#[test]
+fn a_text_accepts_exactly_the_bytes_that_are_utf8() {
+    // Each value is at the edge of a range in the encoding.
+    let edges = [
+        0, 1, 0x7f, 0x80, 0x8f, 0x90, 0x9f, 0xa0, 0xbf, 0xc1, 0xc2, 0xdf, 0xe0, 0xe1, 0xed, 0xef, 0xf0, 0xf1, 0xf4,
+        0xf5,
+    ];
+    for number in 0..edges.len().pow(4) {
+        let bytes: [u8; 4] = std::array::from_fn(|at| edges[number / edges.len().pow(at as u32) % edges.len()]);
+        let length = bytes.iter().position(|&byte| byte == 0).unwrap_or(4);
+        let expected = match std::str::from_utf8(&bytes[..length]) {
+            Ok(_) => (true, std::array::from_fn(|at| if at < length { bytes[at] } else { 0 })),
+            Err(_) => (false, *b"old\0"),
+        };
+        assert_eq!(items::set_text(bytes), expected, "{bytes:x?}");
     }
 }
