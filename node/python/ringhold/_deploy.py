@@ -8,14 +8,15 @@ import sys
 import tempfile
 import threading
 import weakref
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import Any
 
 from . import _binary, _native, _source_file
 from ._events import BaseConsumer
 from ._processes import Processes
-from ._schema.classes import is_actor_class, type_name
+from ._schema.classes import ActorClass, is_actor_class, type_name
+from ._schema.types import Option
 from ._tells import FailedTells
 from ._translate import Edits, Translation, translate
 from .errors import Deadline, Error, SourceError
@@ -85,11 +86,14 @@ class BaseCluster:
                 _check(translation)
             self._attempted = translation
             implied = translation.implied
-            self._send("actors.rs", translation.text, edits.drop + implied.drop, edits.rename | implied.rename)
+            drop, rename = edits.drop + implied.drop, edits.rename | implied.rename
+            self._send("actors.rs", translation.text, drop, rename, translation.actors.values())
         self._last = translation
         self._renew()
 
-    def _send(self, file: str, text: str, drop: list[str], rename: Mapping[str, str]) -> None:
+    def _send(
+        self, file: str, text: str, drop: list[str], rename: Mapping[str, str], actors: Iterable[ActorClass] = ()
+    ) -> None:
         if self._local:
             self._local.allow_deploys()
         try:
@@ -97,11 +101,24 @@ class BaseCluster:
         except Error as error:
             if error.code != "data_loss":
                 raise
-            refusal = SourceError(f'{error}\n`cluster.deploy` takes options as drop=["…"] and rename={{"…": "…"}}')
+            options = '`cluster.deploy` takes options as drop=["…"] and rename={"…": "…"}'
+            refusal = SourceError("\n".join([str(error), *self._changed_defaults(actors), options]))
             refusal.code = error.code
             raise refusal from None
         for warning in warnings:
             _log.warning("%s", warning)
+
+    def _changed_defaults(self, actors: Iterable[ActorClass]) -> Iterator[str]:
+        """Explains the attributes that a node sees as gaining or losing an `Option`."""
+        schemas = {each["name"]: each for each in map(json.loads, self._connection.source_schemas().wait()[1])}
+        for actor in actors:
+            fields = schemas[actor.name]["state"].get("Struct", {}).get("fields", ()) if actor.name in schemas else ()
+            for name, running in ((field["name"], field["ty"]) for field in fields):
+                was_optional = "Enum" in running and running["Enum"]["name"].startswith("Option<")
+                if name in actor.defaults and not was_optional:
+                    yield f"`{name}` cannot gain a default once it is stored: remove that, or assign it in a method"
+                elif was_optional and not isinstance(dict(actor.stored).get(name), Option | None):
+                    yield f"`{name}` is stored with a default or as optional: keep its default, or its `| None`"
 
     def _renew(self) -> None:
         """Moves the results of `actors` to the new classes, and to a new connection if a layout has changed."""

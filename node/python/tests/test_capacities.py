@@ -138,8 +138,11 @@ def test_defaults_survive_faults_loads_deploys_and_restarts(load, tmp_path):
         assert "error" not in json.loads(subprocess.run(command, capture_output=True, check=True).stdout)
         assert (buckets[3].take(0), buckets[4].take(0)) == (0.0, 10.0)
 
-        for edited in (BUCKET.replace("used: int", "used: int = 1"), BUCKET.replace(" = 10", "")):
-            with pytest.raises(ringhold.SourceError) as raised:
+        for edited, advice in [
+            (BUCKET.replace("used: int", "used: int = 1"), "`used` cannot gain a default"),
+            (BUCKET.replace(" = 10", ""), "`tokens` is stored with a default"),
+        ]:
+            with pytest.raises(ringhold.SourceError, match=advice) as raised:
                 cluster.deploy(load(edited).Bucket)
             assert raised.value.code == "data_loss"
         bucket = load(BUCKET.replace("= 10", "= 20\n    label: str = 'new'")).Bucket
