@@ -5,6 +5,7 @@ from __future__ import annotations
 import collections
 import contextlib
 import datetime as dt
+import decimal
 import enum
 import json
 import operator
@@ -108,7 +109,7 @@ class Codec:
             parameter = found.signature.bindable.parameters[name]
             if parameter.default is not parameter.empty and not has_frame:
                 fields.setdefault(name, parameter.default)
-            if name in fields and any(isinstance(part, t.Named | t.Union | t.Set | t.Dict) for part in of.walk()):
+            if name in fields and any(map(_needs_writing, of.walk())):
                 fields[name] = _column(of, fields[name])
         return found.variant, self._added.get(found.variant, {}) | fields
 
@@ -224,6 +225,10 @@ def _is_converted(of: t.Type) -> bool:
     )
 
 
+def _needs_writing(of: t.Type) -> bool:
+    return of == t.DECIMAL or isinstance(of, t.Named | t.Union | t.Set | t.Dict)
+
+
 def _column(of: t.Type, value: Any) -> Any:
     is_array = getattr(value, "ndim", 0) > 0 and any(isinstance(member, t.Union) for member in of.walk())
     is_tuple = isinstance(value, tuple) and not any(issubclass(member.python, tuple | list) for member in of.members)
@@ -262,6 +267,11 @@ def _written(of: t.Type, value: Any) -> Any:
             raise MessageError(full.partition(": ")[2], expected=str(of))
         case t.Simple(takes_integers=True) if isinstance(value, int) and abs(value) > EXACT_MAX:
             raise MessageError(f"{value} is beyond 2**53: declare an `int`", expected="int | float")
+        case t.DECIMAL if isinstance(value, decimal.Decimal | int | float | str):
+            try:
+                return t.decimal_text(conformed(of, value))
+            except (OverflowError, TypeError) as error:
+                raise MessageError(str(error), expected=str(of)) from None
         case t.DATE if isinstance(value, dt.datetime):
             raise MessageError(f"expected a `date`, found {value!r}: pass its `.date()`", expected=str(of))
         case t.Dict(item, _, key) if isinstance(value, dict) and t.is_listed(of):
@@ -342,6 +352,9 @@ def _read(of: t.Type, native: Any) -> Any:
             return _filled(of, {_read(key, name): _read(item, each) for name, each in entries})
         case t.DATE:
             return native.date()
+        case t.DECIMAL:
+            # A load can store any text. Without traps, other text is read as NaN.
+            return decimal.Decimal(native or 0, decimal.Context(traps=[]))
         case t.Asker():
             return Asker()
         case t.UUID:
@@ -381,6 +394,8 @@ def conformed(of: t.Type, value: Any) -> Any:
             if len(value.encode()) > size:
                 raise ValueError(of.overflow.partition(": ")[2])
             return value
+        case t.DECIMAL if isinstance(value, decimal.Decimal) or type(value) is int:
+            return decimal.Decimal(t.decimal_text(decimal.Decimal(value)))
         case t.UUID if isinstance(value, str):
             return uuid.UUID(value)
         case t.TIME if isinstance(value, dt.datetime) and value.utcoffset() is not None:

@@ -46,6 +46,9 @@ def _likeliest(error: Exception, described: str, sites: Sequence[Site]) -> list[
 def _likeness(site: Site, error: Exception, described: str) -> tuple[bool, bool, bool, float]:
     raised = site.cause.partition(":")[0].rpartition(".")[2]
     classes = [cls.__name__ for cls in type(error).__mro__]
+    if isinstance(error, AttributeError):
+        # To a node, a missing attribute means that a value has another type, such as `None`.
+        classes.append("TypeError")
     has_names = all(name in described for name in re.findall("`(.*?)`", site.cause))
     return (
         raised == classes[0],

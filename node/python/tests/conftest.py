@@ -37,7 +37,8 @@ def load(tmp_path, monkeypatch):
     def module_of(text):
         file = tmp_path / f"actors_{next(numbers)}.py"
         imports = "from collections import deque; from datetime import *; from typing import *"
-        file.write_text(f"import copy, dataclasses, enum, functools, math, random, uuid, ringhold; {imports}\n{text}")
+        modules = "copy, dataclasses, decimal, enum, functools, math, random, re, uuid, ringhold"
+        file.write_text(f"import {modules}; {imports}\n{text}")
         spec = importlib.util.spec_from_file_location(file.stem, file)
         module = importlib.util.module_from_spec(spec)
         monkeypatch.setitem(sys.modules, file.stem, module)

@@ -1,6 +1,7 @@
 """The classes of everyday Python run in a ring kernel too."""
 
 import everyday
+import everyday_library
 import everyday_objects
 import everyday_records
 import pytest
@@ -12,6 +13,7 @@ import ringhold
 GROUPS = {
     "collections": [everyday.Collections, everyday_records.Records],
     "text": [everyday.Words],
+    "library": everyday_library.ACTORS,
     "objects": everyday_objects.ACTORS,
 }
 

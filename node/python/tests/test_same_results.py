@@ -10,9 +10,11 @@ import os
 import random
 from collections import Counter, deque
 from datetime import UTC, date, datetime, timedelta
+from decimal import Decimal
 
 import classes
 import everyday
+import everyday_library
 import everyday_objects
 import everyday_records
 import pytest
@@ -41,8 +43,17 @@ FORMS = {
     + ["(N < N <= N)", "(B and B)", "(B or B)", "(not N)", "(B ^ B)", "(B & B)", "bool(N)", "(I in (I, I))"]
     + ["math.isnan(N)", "math.isinf(F)", "math.isfinite(F)", "any(v > I for v in (I, I))", "((I, B) == (I, B))"],
 }
-INEXACT = [f"math.{name}(N)" for name in "exp log log2 log10 sin cos tan tanh atan".split()]
-INEXACT += ["math.atan2(N, N)", "math.pow(N, N)", "(F ** N)", "(I ** F)", "(F ** 2)", "(I ** -2)", "math.log(N, N)"]
+INEXACT = [f"math.{name}(N)" for name in "exp log log2 log10 sin cos tan tanh atan asin acos".split()]
+INEXACT += [
+    "math.atan2(N, N)",
+    "math.hypot(N, N)",
+    "math.pow(N, N)",
+    "(F ** N)",
+    "(I ** F)",
+    "(F ** 2)",
+    "(I ** -2)",
+    "math.log(N, N)",
+]
 
 
 def integer(rng):
@@ -273,6 +284,8 @@ def everyday_value(rng, of, name=""):
             return rng.randint(-3000, 3000) if name == "number" else rng.choice([0, 0, 1, 1, 2, 3, -1, -2, 5])
         case t.FLOAT:
             return rng.choice([value(rng, of), rng.randint(-999, 999) / rng.choice([1, 2, 8, 10, 200, 1000])])
+        case t.DECIMAL:
+            return Decimal(rng.choice([0, 5, rng.randint(-9999, 99_999)])).scaleb(-rng.randint(0, 3))
         case t.DATE:
             return date(rng.choice([4, 1900, 1969, 2000, 2027, 9990]), 1, 1) + timedelta(rng.randint(-2, 430))
         case t.Text() if name in ("text", "part", "numeral"):
@@ -298,6 +311,8 @@ def comparable(it):
     match it:
         case float():
             return int(it) if it.is_integer() and repr(it) != "-0.0" else repr(it)
+        case Decimal():
+            return repr(it)
         case dict():
             return "dict", [(key, comparable(item)) for key, item in it.items()]
         case list() | tuple() | deque():
@@ -305,11 +320,11 @@ def comparable(it):
     return (type(it).__name__, comparable(fields_of(it))) if dataclasses.is_dataclass(it) else it
 
 
-# These classes reach only one stated limit, when they parse or format a float.
+# These classes reach only one stated limit, when they parse or format a number.
 STATED_LIMIT = "too many digits"
 
 
-@pytest.fixture(params=[*everyday.ACTORS, *everyday_objects.ACTORS, *everyday_records.ACTORS])
+@pytest.fixture(params=[*everyday.ACTORS, *everyday_library.ACTORS, *everyday_objects.ACTORS, *everyday_records.ACTORS])
 def everyday_class(request):
     """Yields a class and its actors on a node. All classes together exceed the size of one source file."""
     cls = request.param

@@ -94,6 +94,8 @@ def layout(of: t.Type) -> tuple[int, int]:
             return int(name[1:]) // 8, int(name[1:]) // 8
         case t.Text(size):
             return size, 1
+        case t.DECIMAL:
+            return t.DECIMAL_BYTES, 1
         case t.List(item, size):
             return _array(item, size)
         case t.Dict() | t.Set() if t.is_listed(of):

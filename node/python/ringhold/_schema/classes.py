@@ -227,7 +227,7 @@ def _attribute(name: str, hint: Any, members: dict[str, Any], defaults: dict[str
     of = capacities.named(hints.refined(of, default), f"`self.{name}`")
     if name not in members or default is dataclasses.MISSING:
         of.zero()
-    elif isinstance(of, t.Union) or default != of.zero():
+    elif isinstance(of, t.Union) or not t.is_zero(of, default):
         if isinstance(of, t.Option):
             raise Unsupported("an optional attribute starts as `None`: remove this default, or remove `| None`")
         defaults[name] = default

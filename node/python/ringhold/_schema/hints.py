@@ -5,7 +5,6 @@ from __future__ import annotations
 import collections
 import collections.abc
 import dataclasses
-import decimal
 import enum
 import functools
 import inspect
@@ -24,7 +23,7 @@ from .source import Unsupported, blamed_on
 # The limit of the Rust subset.
 ITEMS_MAX = 1 << 20
 _SIMPLE: dict[object, t.Type] = {int: t.INT, None: t.NONE} | {
-    of.python: of for of in (t.FLOAT, t.BOOL, t.NONE, t.TIME, t.DATE, t.DELTA, t.UUID)
+    of.python: of for of in (t.FLOAT, t.BOOL, t.NONE, t.TIME, t.DATE, t.DELTA, t.DECIMAL, t.UUID)
 }
 _DICTS = (dict, collections.Counter, collections.defaultdict, collections.OrderedDict)
 # The class that holds the values of each kind of collection.
@@ -107,8 +106,6 @@ def read(hint: Any, within: tuple[type, ...] = ()) -> t.Type:
             return _plain_record(cls, within)
     if hint in (Any, object):
         return t.Option(t.Union(()).with_parts([t.BOOL, t.FLOAT, t.INT, read(str)]))
-    if hint is decimal.Decimal:
-        raise Unsupported("`Decimal` is not supported, because it has 28 digits: count cents in an `int`")
     raise Unsupported(f"the type `{inspect.formatannotation(hint)}` is not supported: write {_TYPES}")
 
 
@@ -190,7 +187,7 @@ def refined(of: t.Type, default: Any) -> t.Type:
     if isinstance(default, collections.defaultdict):
         made = default.default_factory() if default.default_factory else None
         of = dataclasses.replace(of, item=refined(of.item, made))
-        if made != of.item.zero():
+        if not t.is_zero(of.item, made):
             raise Unsupported("a `defaultdict` must make zeros or empty values: write a dict, and use `setdefault`")
     return dataclasses.replace(of, cls=type(default))
 

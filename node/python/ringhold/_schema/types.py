@@ -4,7 +4,9 @@ from __future__ import annotations
 
 import collections
 import datetime as dt
+import decimal
 import enum
+import re
 import uuid
 import zlib
 from collections.abc import Iterator, Sequence
@@ -15,6 +17,9 @@ from .. import _declare
 from .source import Unsupported
 
 TUPLE_ITEMS_MAX = 8
+DECIMAL_DIGITS = 28
+DECIMAL_BYTES = 40
+_DECIMAL_EXPONENT_MAX = 99_999
 
 KEYWORDS = frozenset(
     "abstract as async await become box break const continue do dyn else enum extern false final fn for if impl in let "
@@ -151,6 +156,8 @@ TIME = Simple(dt.datetime, "Timestamp", "Timestamp")
 DATE = Simple(dt.date, "Timestamp", "Date")
 """It is stored as its midnight in UTC."""
 DELTA = Simple(dt.timedelta, "Duration", "Duration")
+DECIMAL = Simple(decimal.Decimal, f"Text<{DECIMAL_BYTES}>", "Decimal")
+"""It is stored as its `str()`, and empty text is zero."""
 UUID = Simple(uuid.UUID, "Uuid", "Uuid")
 TIMER = Simple(_declare.Timer, "Timer", "Timer")
 HOLE = Simple(object, "bool", "Unknown")
@@ -520,9 +527,22 @@ def check_keys(of: Dict | Set) -> None:
     """Equal keys must be indistinguishable, and must stay as they are."""
     for part in of.key.walk():
         is_mutable = part.python.__hash__ is None
-        if is_mutable or part.is_container or part == FLOAT or isinstance(part, Asker | Union):
+        if is_mutable or part.is_container or part in (FLOAT, DECIMAL) or isinstance(part, Asker | Union):
             what = "a key of a dict" if isinstance(of, Dict) else "an item of a set"
             raise Unsupported(f"{what} cannot be `{of.key}`: use an integer, text, an enum, a time, or a tuple of them")
+
+
+def decimal_text(value: decimal.Decimal) -> str:
+    """Returns the stored form. Raises `OverflowError` if there is none."""
+    _, digits, exponent = value.as_tuple()
+    if isinstance(exponent, str) or len(digits) > DECIMAL_DIGITS or abs(exponent) > _DECIMAL_EXPONENT_MAX:
+        raise OverflowError(f"{value!r} is no finite decimal of up to {DECIMAL_DIGITS} digits")
+    return str(value).upper()
+
+
+def is_zero(of: Type, value: Any) -> bool:
+    """Returns whether a value is that of a new actor. `Decimal("0.00")` is not, because it keeps its places."""
+    return bool(value == of.zero()) and not re.search(r"Decimal\('(?!0')", repr(value))
 
 
 def variant_fields(member: Type) -> Fields:

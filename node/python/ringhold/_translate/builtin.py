@@ -4,19 +4,24 @@ from __future__ import annotations
 
 import ast
 import bisect
+import calendar
 import collections
 import copy
 import dataclasses
 import datetime as dt
+import decimal
+import hashlib
 import heapq
 import inspect
 import math
 import operator
 import random
+import re
 import statistics
 import time
 import types
 import uuid
+import zlib
 from collections.abc import Callable, Hashable
 from dataclasses import replace
 from functools import partial
@@ -25,7 +30,21 @@ from typing import Any
 from .._schema import hints
 from .._schema import types as t
 from .._schema.source import Unsupported
-from . import compare, consumers, formats, library, loops, maths, numbers, objects, sequences, texts, times
+from . import (
+    compare,
+    consumers,
+    decimals,
+    formats,
+    library,
+    loops,
+    maths,
+    numbers,
+    objects,
+    regexes,
+    sequences,
+    texts,
+    times,
+)
 from .arguments import bind, evaluated
 from .code import NOTHING, UNKNOWN, Value
 from .loops import Order
@@ -39,6 +58,7 @@ from .values import (
     constant,
     convert,
     empty,
+    integer,
     items_of,
     make_entries,
     make_record,
@@ -51,7 +71,8 @@ from .values import (
 _LOCAL_TIME = "local time differs between nodes, so write `datetime.now(timezone.utc)`"
 _ADVICE: dict[object, str] = {
     print: 'write `self.log(f"… {value}")`',
-    math.hypot: "write `math.sqrt(x * x + y * y)`",
+    re.compile: "compile the pattern at the top level, or in the class",
+    re.finditer: "write `findall`",
     pow: "write `**`",
     time.sleep: "write `self.after(timedelta(seconds=1)).method()`",
     dt.date.today: f"{_LOCAL_TIME[:-1]}.date()`",
@@ -65,11 +86,15 @@ _ADVICE: dict[object, str] = {
     uuid.uuid4: "let the client pass the id, or count with an attribute",
 } | dict.fromkeys(loops.SOURCES, "use it in a `for`, a generator or `list(…)`")
 _ADVICE |= dict.fromkeys((map, filter), "write a comprehension")
+_HASHES: dict[object, str] = {hashlib.md5: "md5", hashlib.sha1: "sha1", hashlib.sha256: "sha256"}
+_ADVICE |= {each: f"write `{name}(text.encode()).hexdigest()`" for each, name in _HASHES.items()}
 _INTRINSICS: dict[object, Callable[..., Value]] = {
     library.byte_at: texts.byte_at,
     library.cut: texts.cut,
     library.find_bytes: texts.find_bytes,
     library.from_days: times.from_days,
+    library.from_micros: times.from_micros,
+    library.multiply_add: numbers.multiply_add,
     library.size: texts.size,
     library.space_at: texts.space_at,
 }
@@ -78,12 +103,14 @@ _IN_LIBRARY: dict[object, Any] = {
     bisect.bisect_right: library.bisect_right,
     bisect.insort_left: library.insort_left,
     bisect.insort_right: library.insort_right,
+    calendar.isleap: library.isleap,
+    calendar.monthrange: library.monthrange,
     heapq.heapify: library.heapify,
     heapq.heappop: library.heappop,
     heapq.heappush: library.heappush,
     math.isclose: library.isclose,
 }
-_OF_NUMBERS = (math.fsum, statistics.fmean, statistics.mean, statistics.median)
+_OF_NUMBERS = (math.fsum, statistics.fmean, statistics.mean, statistics.median, statistics.pstdev, statistics.stdev)
 
 Call = Callable[[Scope, ast.Call, t.Type | None], Value]
 
@@ -221,7 +248,31 @@ def _classes(s: Scope, node: ast.expr) -> list[Any]:
     return [found]
 
 
+def _encoded(s: Scope, node: ast.expr) -> Value | None:
+    """Recognises `text.encode()`, and returns the text."""
+    match node:
+        case ast.Call(func=ast.Attribute(value=text, attr="encode"), args=given, keywords=[]) if not s.is_self(text):
+            if [ast.unparse(each).lower().replace("-", "") for each in given] in ([], ["'utf8'"]):
+                return texts.variable(s, s.expr(text))
+    return None
+
+
+def _digest(s: Scope, name: str, node: ast.Call) -> Value:
+    if not (text := _encoded(s, bind(lambda data, /, *, usedforsecurity=True: None, node)["data"])):
+        raise Unsupported("a handler has no `bytes`: write `text.encode()` in this call")
+    return texts.digest(s, name, text)
+
+
+def hex_digest(s: Scope, node: ast.expr) -> Value | None:
+    """Translates the `hexdigest()` of this expression, if it is a hash."""
+    if isinstance(node, ast.Call) and isinstance(function := s.static(node.func), Hashable) and function in _HASHES:
+        return _digest(s, _HASHES[function], node)
+    return None
+
+
 def _length(s: Scope, node: ast.Call, want: t.Type | None) -> Value:
+    if text := _encoded(s, _one(node)):
+        return texts.size(s, text)
     if loops.is_lazy(s, measured := _one(node)) and not isinstance(measured, ast.GeneratorExp):
         count = loops.source(s, measured).count
         return count if count.constant is not UNKNOWN else Value(f"{count.atom}.max(0)", t.INT)
@@ -268,7 +319,7 @@ def _defaultdict(s: Scope, node: ast.Call, want: t.Type | None) -> Value:
         with s.aside():
             item = consumers.empty_collection(s, factory, None).type
         item = replace(sequences.type_of(Value("", item)), size=16)
-    elif factory in (int, float, str, bool):
+    elif factory in (int, float, str, bool, decimal.Decimal):
         item = hints.read(factory)
     else:
         raise Unsupported("this `defaultdict` is not supported: write a dict, and use `setdefault`")
@@ -383,6 +434,34 @@ def _date(s: Scope, node: ast.Call, want: t.Type | None) -> Value:
     return s.library("make_date", *evaluated(s, inspect.signature(library.make_date), {}, node).values())
 
 
+def replaced_time(s: Scope, when: Value, node: ast.Call) -> Value:
+    """Translates `replace` of a date or a time."""
+    names, earlier = times.FIELDS[: 3 if when.type == t.DATE else None], [s.hold(when)]
+    nodes = bind(
+        inspect.Signature([inspect.Parameter(it, inspect.Parameter.KEYWORD_ONLY, default=0) for it in names]), node
+    )
+    given = dict(zip(nodes, s.then(earlier, partial(s.operands, list(nodes.values()))), strict=True))
+    old = times.fields(s, earlier[0])
+    fields = [integer(s, given.get(name) or each) for name, each in zip(names, old, strict=True)]
+    return s.library("make_date" if when.type == t.DATE else "make_time", *fields)
+
+
+def _datetime(s: Scope, node: ast.Call, want: t.Type | None) -> Value:
+    nodes = bind(lambda year, month, day, hour=0, minute=0, second=0, microsecond=0, tzinfo=None: None, node)
+    if "tzinfo" not in nodes or s.static(nodes.pop("tzinfo")) is not dt.UTC:
+        raise Unsupported("every time has a zone, so write `datetime(…, tzinfo=timezone.utc)`")
+    given = dict(zip(nodes, s.operands(list(nodes.values())), strict=True))
+    fields = [integer(s, given.get(name) or constant(s, 0)) for name in times.FIELDS]
+    if all(each.constant is not UNKNOWN for each in fields):
+        return _constant_time(dt.datetime, s, node, want)
+    return s.library("make_time", *fields)
+
+
+def _decimal(s: Scope, node: ast.Call, want: t.Type | None) -> Value:
+    nodes = bind(lambda value=0: None, node)
+    return decimals.make(s, s.expr(nodes["value"]) if nodes else constant(s, 0))
+
+
 def _constant_time(function: Callable[..., Any], s: Scope, node: ast.Call, want: t.Type | None) -> Value:
     def known(each: ast.expr) -> Any:
         if (value := s.static(each)) is UNKNOWN and (value := s.expr(each).constant) is UNKNOWN:
@@ -445,10 +524,11 @@ _SPECIAL: dict[object, Call] = {
     copy.deepcopy: lambda s, node, want: _detached(s, s.expr(_one(node))),
     dataclasses.asdict: lambda s, node, want: _as_dict(s, present(s, s.expr(_one(node)))),
     dataclasses.replace: _replace,
+    decimal.Decimal: _decimal,
     dict.fromkeys: _fromkeys,
     dt.date: _date,
     dt.date.fromisoformat: lambda s, node, want: s.library("parse_date", present(s, s.expr(_one(node)))),
-    dt.datetime: partial(_constant_time, dt.datetime),
+    dt.datetime: _datetime,
     dt.datetime.fromisoformat: partial(_constant_time, dt.datetime.fromisoformat),
     dt.datetime.fromtimestamp: _from_timestamp,
     dt.datetime.now: _now,
@@ -466,6 +546,8 @@ _SPECIAL: dict[object, Call] = {
     sum: _sum,
     time.monotonic: _seconds,
     time.time: _seconds,
+    zlib.crc32: lambda s, node, want: _digest(s, "crc32", node),
 }
+_SPECIAL |= {getattr(re, name): partial(regexes.function, name) for name in regexes.FUNCTIONS}
 _SPECIAL |= {cls: partial(_collection, cls) for cls in (frozenset, list, set, tuple)}
 _SPECIAL |= {cls: partial(_dict, cls) for cls in (dict, collections.Counter, collections.OrderedDict)}

@@ -6,6 +6,7 @@ import ast
 import enum
 import inspect
 import logging
+import re
 import sys
 import types
 import typing
@@ -19,7 +20,7 @@ from .._schema.classes import Signature, own_classes, read_parameters, read_sign
 from .._schema.source import Consequence, Unsupported
 from .._schema.trees import tree_of
 from ..errors import SourceError
-from . import builtin, compare, consumers, dicts, effects, formats, loops, sequences, texts, times
+from . import builtin, compare, consumers, decimals, dicts, effects, formats, loops, regexes, sequences, texts, times
 from .arguments import bind, converted, evaluated, matched
 from .code import NOTHING, UNKNOWN, Mismatch, Value
 from .places import Is, Kind
@@ -38,6 +39,10 @@ def call(s: Scope, node: ast.Call, want: t.Type | None) -> Value:
     if not isinstance(node.func, ast.Attribute):
         return _static(s, s.static(node.func), node, want)
     base, name = node.func.value, node.func.attr
+    if isinstance(pattern := _class_or_global(s, base), re.Pattern):
+        return regexes.call(s, name, node, pattern)
+    if name == "hexdigest" and not node.args and (digest := builtin.hex_digest(s, base)):
+        return digest
     if (found := own_member(s, base, name)) is not None:
         return _on_actor(s, found, name, node)
     if how := sending(s, node):
@@ -55,6 +60,11 @@ def call(s: Scope, node: ast.Call, want: t.Type | None) -> Value:
     if isinstance(s.static(base), types.ModuleType | type):
         return _static(s, s.static(node.func), node, want)
     return by_case(s, s.expr(base), lambda receiver: _on_value(s, receiver, name, node, want))
+
+
+def _class_or_global(s: Scope, node: ast.expr) -> Any:
+    is_own = isinstance(node, ast.Attribute) and s.is_self(node.value)
+    return own_member(s, node.value, node.attr) if isinstance(node, ast.Attribute) and is_own else s.static(node)
 
 
 def sending(s: Scope, node: ast.expr | None) -> str | None:
@@ -178,6 +188,14 @@ def _on_value(s: Scope, receiver: Value, name: str, node: ast.Call, want: t.Type
         if type(text := s.expr(bind(lambda format: None, node)["format"]).constant) is not str:
             raise Unsupported('a format must be constant: write it out, as in `"%H:%M"`')
         return formats.strftime(s, receiver, text)
+    if of in (t.TIME, t.DATE) and name == "replace":
+        return builtin.replaced_time(s, receiver, node)
+    if of == t.DECIMAL and name in decimals.METHODS:
+        nodes, earlier = bind(decimals.METHODS[name], node), [receiver]
+        values = s.then(earlier, partial(s.operands, list(nodes.values())))
+        return decimals.method(s, earlier[0], name, dict(zip(nodes, values, strict=True)))
+    if isinstance(of, regexes.Match) and not node.keywords:
+        return regexes.method(s, receiver, name, s.operands(node.args))
     if times.is_time(receiver):
         value = times.method(s, receiver, name)
         bind(lambda: None, node)

@@ -252,9 +252,9 @@ class Code:
     def catcher(self, raised: type) -> Catcher | None:
         return next((each for each in self.catchers if issubclass(raised, each.classes)), None)
 
-    def require(self, condition: str, cause: str) -> None:
-        """Like `check`, where CPython raises exactly the built-in exception that the cause names."""
-        raised = getattr(builtins, cause.partition(":")[0])
+    def require(self, condition: str, cause: str, raised: type | None = None) -> None:
+        """Like `check`, where CPython raises exactly this exception, or else the built-in one that the cause names."""
+        raised = raised or getattr(builtins, cause.partition(":")[0])
         if not self.catcher(raised):
             self.check(condition, cause)
             return

@@ -9,7 +9,7 @@ from functools import partial
 from .._schema import hints
 from .._schema import types as t
 from .._schema.source import Unsupported
-from . import texts
+from . import decimals, texts
 from .code import NOTHING, UNKNOWN, Code, Mismatch, Value
 from .sequences import length
 from .values import as_tuple, by_case, choose, common_type, constant, convert, exactly_real, items_of, number
@@ -19,7 +19,7 @@ _SUBSETS = {"<": "issubset", ">": "issuperset"}
 
 
 def _is_number(value: Value) -> bool:
-    return issubclass(value.type.python, int | float)
+    return issubclass(value.type.python, int | float) or value.type == t.DECIMAL
 
 
 def _is_text(value: Value) -> bool:
@@ -74,6 +74,8 @@ def order(c: Code, op: str, a: Value, b: Value) -> Value:
         b = c.hold(b)
         return by_case(c, a, lambda x: by_case(c, b, lambda y: order(c, op, x, y), t.BOOL), t.BOOL)
     a, b = as_tuple(c, a), as_tuple(c, b)
+    if decimals.is_decimal(a, b) and _is_number(a) and _is_number(b):
+        return decimals.order(c, op, a, b)
     if _is_number(a) and _is_number(b):
         if a.type != b.type or a.type == t.BOOL or isinstance(a.type, t.Enum):
             a, b = _alike(c, a, b)

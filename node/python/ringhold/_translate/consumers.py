@@ -11,7 +11,7 @@ from dataclasses import replace
 
 from .._schema import types as t
 from .._schema.source import Unsupported
-from . import compare, dicts, loops, numbers, objects, sequences
+from . import compare, decimals, dicts, loops, numbers, objects, sequences
 from .code import NOTHING, UNKNOWN, Value
 from .inference import widened
 from .loops import Order, Turn, each
@@ -121,24 +121,24 @@ def pour(s: Scope, node: ast.expr, container: Value) -> Value:
 def total(s: Scope, node: ast.expr, start: Value) -> Value:
     """Translates `sum`. From 3.12 on, CPython compensates for the rounding of floats."""
     name, lost = s.temporary(), s.temporary()
-    start = s.hold(start if start.type == t.DELTA else number(s, start), variables=True)
+    start = s.hold(start if start.type in (t.DELTA, t.DECIMAL) else number(s, start), variables=True)
     with s.aside() as lines, each(s, node) as turn:
-        term = s.hold(present(s, turn.element) if start.type == t.DELTA else number(s, turn.element))
-        of = t.FLOAT if t.FLOAT in (start.type, term.type) else start.type
-        _require_order(turn, Order.DEFINED if of == t.FLOAT else Order.UNKNOWN)
+        is_decimal = decimals.is_decimal(start, turn.element)
+        term = s.hold(present(s, turn.element) if start.type == t.DELTA or is_decimal else number(s, turn.element))
+        of = t.DECIMAL if is_decimal else t.FLOAT if t.FLOAT in (start.type, term.type) else start.type
+        _require_order(turn, Order.DEFINED if of in (t.FLOAT, t.DECIMAL) else Order.UNKNOWN)
         is_compensated = term.type == t.FLOAT and sys.version_info >= (3, 12)
         if of == t.DELTA:
             after = f"Duration::from_micros({numbers.strict(s, '+', *map(_micros, (Value(name, of), term))).code})"
         else:
-            after = s.hold(numbers.binary(s, "+", Value(name, of), term)).code
+            after = s.hold((decimals.binary if is_decimal else numbers.binary)(s, "+", Value(name, of), term)).code
         if is_compensated:
             first, second = (f"{{ {a} - {after} + {b} }}" for a, b in ((name, term.atom), (term.atom, name)))
             s.emit(f"{lost} += if {name}.abs() >= {term.atom}.abs() {first} else {second};")
         s.emit(f"{name} = {after};")
     # The sum of no floats is 0.0, as the manual says.
-    s.emit(
-        f"let mut {name}: {of.rust} = {'0.0' if of == t.FLOAT and start.constant == 0 else convert(s, start, of).code};"
-    )
+    start = constant(s, 0.0) if of == t.FLOAT and start.constant == 0 else start
+    s.emit(f"let mut {name}: {of.rust} = {convert(s, start, of).code};")
     if is_compensated:
         s.emit(f"let mut {lost} = 0f64;")
     s.lines += lines

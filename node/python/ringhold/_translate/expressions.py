@@ -12,7 +12,21 @@ from functools import partial
 from .._schema import hints
 from .._schema import types as t
 from .._schema.source import Unsupported
-from . import calls, compare, consumers, dicts, effects, formats, loops, numbers, sequences, texts, times
+from . import (
+    calls,
+    compare,
+    consumers,
+    decimals,
+    dicts,
+    effects,
+    formats,
+    loops,
+    numbers,
+    regexes,
+    sequences,
+    texts,
+    times,
+)
 from .code import NOTHING, UNKNOWN, Mismatch, Value
 from .places import inner
 from .scope import Scope
@@ -77,6 +91,12 @@ def expression(s: Scope, node: ast.expr, want: t.Type | None) -> Value:
             return calls.call(s, node, want)
         case ast.BinOp(left=ast.List(elts=[item]), op=ast.Mult(), right=count):
             return _repeated(s, item, count, want)
+        case ast.BinOp(left=ast.Call(func=function, args=[digits, ast.Constant(16)]), op=ast.Mod(), right=modulus) if (
+            s.static(function) is int
+        ):
+            # A whole digest exceeds 64 bits.
+            text, divisor = s.operands([digits, modulus])
+            return s.library("parse_hex", texts.variable(s, text), integer(s, divisor))
         case ast.BinOp(left=left, op=op, right=right):
             values = [_operand(s, left)]
             last = s.then(values, partial(_operand, s, right))
@@ -151,6 +171,8 @@ def _subscript(s: Scope, base: ast.expr, index: ast.expr, want: t.Type | None) -
     container, key = s.operands([base, index])
     if issubclass(inner(container.type).python, str):
         return texts.subscript(s, container, key)
+    if isinstance(inner(container.type), regexes.Match):
+        return regexes.method(s, present(s, container), "group", [key])
     if isinstance(of := inner(container.type), t.Entries):
         return items_of(s, present(s, container))[of.keys.index(key_of(of, key))]
     return (dicts.load if isinstance(inner(container.type), t.Dict) else sequences.subscript)(s, container, key)
@@ -238,12 +260,16 @@ def binary(s: Scope, operator: ast.operator, left: Value, right: Value, want: t.
         raise Unsupported(f"`{a} {op} {b}` is not supported: write a loop or a comprehension")
     if value := numbers.folded(s, op, left, right):
         return value
+    if decimals.is_decimal(left, right):
+        return decimals.binary(s, op, left, right)
     return (times.binary if times.is_time(left) or times.is_time(right) else numbers.binary)(s, op, left, right)
 
 
 def _unary(s: Scope, op: ast.unaryop, value: Value) -> Value:
     if isinstance(op, ast.Invert):
         return s.pure(f"!{integer(s, value).atom}", t.INT)
+    if decimals.is_decimal(value):
+        return decimals.signed(s, "+" if isinstance(op, ast.UAdd) else "-", value)
     if isinstance(op, ast.UAdd):
         return number(s, value)
     if t.DELTA in value.type.members:
@@ -271,7 +297,7 @@ def _attribute(s: Scope, base: ast.expr, name: str) -> Value:
 
 def _field(s: Scope, value: Value, name: str) -> Value:
     of = value.type
-    if isinstance(of, t.Record) and not isinstance(of, t.Entries) and name in dict(of.fields):
+    if isinstance(of, t.Record) and not isinstance(of, t.Entries | regexes.Match) and name in dict(of.fields):
         return items_of(s, value)[list(dict(of.fields)).index(name)]
     if isinstance(of, t.Enum) and name in ("name", "value"):
         return by_member(s, value, lambda member: getattr(member, name))

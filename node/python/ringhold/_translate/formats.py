@@ -9,7 +9,7 @@ from collections.abc import Mapping
 from .._schema import hints
 from .._schema import types as t
 from .._schema.source import Unsupported
-from . import numbers, sequences, texts, times
+from . import decimals, numbers, sequences, texts, times
 from .code import UNKNOWN, Value
 from .scope import Scope
 from .values import by_case, by_member, choose, constant, items_of, may_be_integer, number, real
@@ -50,7 +50,10 @@ def formatted(c: Scope, value: Value, specification: str = "", conversion: str =
     is_text = isinstance(value.type, t.Text)
     if is_text and (any(options[name] for name in ("sign", "zero", "group", "places")) or options["kind"] not in "s"):
         raise Unsupported(f"the format `{specification}` is not supported for text: write a width, as in `<10`")
-    text = value if is_text else _number(c, number(c, value), options)
+    if value.type == t.DECIMAL:
+        text = _decimal(c, value, options)
+    else:
+        text = value if is_text else _number(c, number(c, value), options)
     if not options["width"] or (options["zero"] and not options["align"]):
         return text
     side = "ljust" if (options["align"] or ("<" if is_text else ">")) == "<" else "rjust"
@@ -113,6 +116,11 @@ def strftime(c: Scope, when: Value, text: str) -> Value:
 def _plain(c: Scope, value: Value, conversion: str) -> Value:
     if isinstance(value.type, t.Text):
         return _quoted(c, value) if conversion in ("r", "a") else value
+    if value.type == t.DECIMAL:
+        text = decimals.text(c, value)
+        return (
+            texts.joined(c, [constant(c, "Decimal('"), text, constant(c, "')")]) if conversion in ("r", "a") else text
+        )
     if value.type == t.BOOL:
         return c.let(f'if {value.atom} {{ "True" }} else {{ "False" }}', t.Text(len("False")))
     if isinstance(value.type, t.Int):
@@ -156,6 +164,17 @@ def _signed(c: Scope, value: Value, sign: str, width: int, group: str) -> Value:
     magnitude = f"{value.atom}{'.unsigned_abs()' if is_signed else ''} as u64"
     digits = _digits(c, magnitude, f"({width} - {prefix.code}.len() as i64).max(1)", 0, group, width)
     return texts.joined(c, [prefix, digits], digits.type)
+
+
+def _decimal(c: Scope, value: Value, options: dict[str, str]) -> Value:
+    kind, group = options["kind"], options["group"]
+    if options["zero"] or group == "_" or (kind not in ("f", "%") and (kind or options["places"])):
+        raise Unsupported("cannot format a `Decimal` in this way: write a format such as `,.2f`")
+    if not kind:
+        is_plain = f"!{decimals.text(c, value).code}.padded_bytes().contains(&69)"
+        c.check(is_plain, "OverflowError: the decimal has too many digits to format without `f`")
+    is_negative, digits = decimals.fixed(c, value, 2 * (kind == "%"), int(options["places"] or -1), group)
+    return texts.joined(c, [_sign(c, is_negative, options["sign"]), digits, constant(c, kind.strip("f"))])
 
 
 def _number(c: Scope, value: Value, options: dict[str, str]) -> Value:

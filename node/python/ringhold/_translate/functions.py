@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING
 from .._schema import types as t
 from .._schema.classes import Signature
 from .._schema.source import Unsupported
-from . import effects
+from . import decimals, effects
 from .code import NOTHING, Line, Value
 from .inference import widened
 from .places import Fact, Is, Kind, Root, Write
@@ -70,6 +70,8 @@ def _parameter(body: Body, name: str, of: t.Type) -> str:
     root = Root(f"`{name}`", code, of, Kind.VARIABLE, key)
     if of.is_container:
         root = Root(f"`{name}`", f"(*{code})", of, Kind.BORROWED)
+    if body.frame.self_name and not body.function.startswith("_"):
+        decimals.check_argument(body, Value(root.code, of))
     is_changed = (body.frame.key, "changes", code) in body.module.learned
     if is_changed or widened(of) != of or key in body.module.learned:
         body.is_self_contained &= not is_changed

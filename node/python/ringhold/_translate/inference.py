@@ -62,6 +62,8 @@ def _joined(a: t.Type, b: t.Type, capacity: int | None) -> t.Type:
             return t.INT if capacity is None else a
         case (t.Int(), t.FLOAT) | (t.FLOAT, t.Int()):
             return t.FLOAT
+        case (t.Int(), t.DECIMAL) | (t.DECIMAL, t.Int()):
+            return t.DECIMAL
         case t.Text(), t.Text():
             return _text(a, b, capacity)
         case t.Tuple(), t.Tuple() if len(a.items) == len(b.items):

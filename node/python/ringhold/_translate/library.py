@@ -41,6 +41,14 @@ def from_days(days):
     """Returns the date this many days after 1 January 1970."""
 
 
+def from_micros(micros):
+    """Returns the time this many microseconds after the start of 1970."""
+
+
+def multiply_add(a, b, addend):
+    """Rounds only once."""
+
+
 # Sequences. A tuple of one item compares as the items of collections do.
 
 
@@ -422,6 +430,25 @@ def parse_int(text):
     return sign * number
 
 
+def parse_hex(text, modulus=None):
+    number = 0
+    for at in range(size(text)):
+        byte = byte_at(text, at)
+        is_digit = 48 <= byte <= 57 or 97 <= byte | 32 <= 102
+        if not is_digit and 32 < byte < 128 and byte not in (43, 45, 88, 95, 120):
+            raise ValueError("invalid literal for int()")
+        limit(is_digit, "ValueError: a hexadecimal number must consist of its digits alone")
+        number = number * 16 + (byte - 48 if byte <= 57 else (byte | 32) - 87)
+        if modulus is not None:
+            number %= modulus or 1
+    if not text:
+        raise ValueError("invalid literal for int()")
+    if modulus is None:
+        return number
+    else:
+        return number % modulus
+
+
 def parse_float(text):
     unsigned, sign = _unsigned(text.lower())
     if unsigned in ("inf", "infinity", "nan"):
@@ -464,6 +491,21 @@ def isclose(a, b, rel_tol=1e-9, abs_tol=0.0):
     if x == y or math.isinf(x) or math.isinf(y):
         return x == y
     return abs(y - x) <= abs(rel_tol * y) or abs(y - x) <= abs(rel_tol * x) or abs(y - x) <= abs_tol
+
+
+def hypot(x, y):
+    """Corrects a first estimate by the exact error of its square."""
+    large, small = (abs(x), abs(y)) if abs(x) > abs(y) else (abs(y), abs(x))
+    if math.isinf(x) or math.isinf(y):
+        return math.inf
+    if not small:
+        return large
+    scale = 2.0**-600 if large > 1e100 else 2.0**600 if large < 1e-100 else 1.0
+    large, small = large * scale, small * scale
+    estimate = math.sqrt(multiply_add(large, large, small * small))
+    errors = multiply_add(large, large, -large * large) + multiply_add(small, small, -small * small)
+    rest = large * large - estimate * estimate + small * small + errors
+    return (estimate + (rest - multiply_add(estimate, estimate, -estimate * estimate)) / (2.0 * estimate)) / scale
 
 
 def _exact_parts(numbers):
@@ -515,25 +557,57 @@ def mean(numbers):
     return low
 
 
+def _deviation(numbers, pairs):
+    """Returns the root of the sum of the squared differences between all items, divided by `pairs`.
+
+    Each number is kept as a float and its error, which is precise to about 100 bits.
+    """
+    first, total, total_error, squares, squares_error = float(numbers[0]), 0.0, 0.0, 0.0, 0.0
+    for number in numbers:
+        limit(number == 0 or 1e-50 < abs(number) < 2**53, "OverflowError: a number has too many digits for this")
+        offset, error = _added(float(number), 0.0, -first, 0.0)
+        total, total_error = _added(total, total_error, offset, error)
+        square, error = _multiplied(offset, error, offset, error)
+        squares, squares_error = _added(squares, squares_error, square, error)
+    squares, squares_error = _multiplied(squares, squares_error, float(len(numbers)), 0.0)
+    square, error = _multiplied(total, total_error, total, total_error)
+    spread, spread_error = _added(squares, squares_error, -square, -error)
+    if not spread:
+        return 0.0
+    root = math.sqrt(spread / pairs)
+    square, error = _multiplied(root, 0.0, root, 0.0)
+    square, error = _multiplied(square, error, float(pairs), 0.0)
+    rest = _added(spread, spread_error, -square, -error)[0] / (2.0 * root * pairs)
+    return root + rest
+
+
+def _added(a, a_error, b, b_error):
+    rounded = a + b
+    error = (a - (rounded - (rounded - a))) + (b - (rounded - a)) + a_error + b_error
+    return rounded + error, error - (rounded + error - rounded)
+
+
+def _multiplied(a, a_error, b, b_error):
+    return a * b, multiply_add(a, b, -a * b) + a * b_error + a_error * b
+
+
+def stdev(numbers):
+    limit(len(numbers) > 1, "StatisticsError: stdev requires at least two data points")
+    return _deviation(list(numbers), len(numbers) * (len(numbers) - 1))
+
+
+def pstdev(numbers):
+    limit(len(numbers) > 0, "StatisticsError: pstdev requires at least one data point")
+    return _deviation(list(numbers), len(numbers) ** 2)
+
+
 def median(numbers):
     limit(len(numbers) > 0, "StatisticsError: no median for empty data")
     ranked, middle = sorted(numbers), len(numbers) // 2
     return ranked[middle] if len(ranked) % 2 else (ranked[middle - 1] + ranked[middle]) / 2
 
 
-# Dates. Years are counted from March here, so that a leap day is the last of its year.
-
-
-def civil(days):
-    """Returns the year, the month and the day of a number of days since 1970."""
-    cycles, day = divmod(days + 719_468, 146_097)
-    centuries = min(day // 36_524, 3)
-    leaps, day = divmod(day - centuries * 36_524, 1461)
-    years = min(day // 365, 3)
-    day -= years * 365
-    month = (5 * day + 2) // 153
-    year = cycles * 400 + centuries * 100 + leaps * 4 + years + month // 10
-    return year, (month + 2) % 12 + 1, day - (153 * month + 2) // 5 + 1
+# Dates. `make_date` counts years from March, so that a leap day is the last of its year.
 
 
 def make_date(year, month, day):
@@ -541,9 +615,26 @@ def make_date(year, month, day):
         raise ValueError("the date is out of range")
     march = year - (month < 3)
     days = march * 365 + march // 4 - march // 100 + march // 400 + (153 * ((month + 9) % 12) + 2) // 5 + day - 719_469
-    if civil(days)[2] != day:
+    if from_days(days).day != day:
         raise ValueError("day is out of range for month")
     return from_days(days)
+
+
+def make_time(year, month, day, hour, minute, second, microsecond):
+    days = make_date(year, month, day).toordinal() - 719_163
+    if not (0 <= hour < 24 and 0 <= minute < 60 and 0 <= second < 60 and 0 <= microsecond < 1_000_000):
+        raise ValueError("the time of day is out of range")
+    return from_micros((((days * 24 + hour) * 60 + minute) * 60 + second) * 1_000_000 + microsecond)
+
+
+def isleap(year):
+    return year % 4 == 0 and (year % 100 != 0 or year % 400 == 0)
+
+
+def monthrange(year, month):
+    limit(1 <= month <= 12, "IllegalMonthError: bad month number")
+    days = 28 + isleap(year) if month == 2 else 30 + (month + month // 8) % 2
+    return make_date(2000 + year % 400, month, 1).weekday(), days
 
 
 def parse_date(text):

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import builtins
 import contextlib
+import decimal
 import math
 from collections.abc import Callable
 from dataclasses import replace
@@ -11,10 +12,17 @@ from functools import partial
 
 from .._schema import types as t
 from .._schema.source import Unsupported
-from . import numbers, times
+from . import decimals, numbers, texts, times
 from .code import UNKNOWN, Code, Value
 from .numbers import DOMAIN, RANGE
 from .values import by_case, constant, integer, make_tuple, may_be_integer, number, present, real, truth
+
+_ROUNDINGS = {
+    decimal.ROUND_CEILING: "{}.ceil()",
+    decimal.ROUND_DOWN: "{}.trunc()",
+    decimal.ROUND_FLOOR: "{}.floor()",
+    decimal.ROUND_HALF_EVEN: "py_round({})",
+}
 
 
 def _plain(method: str, c: Code, x: Value, result: t.Type = t.FLOAT) -> Value:
@@ -28,14 +36,18 @@ def _guarded(method: str, invalid: str, c: Code, x: Value) -> Value:
     return _plain(method, c, x)
 
 
-def _rounded(form: str, c: Code, x: Value) -> Value:
+def _rounded(rounding: str, c: Code, x: Value) -> Value:
+    if decimals.is_decimal(x):
+        return decimals.whole(c, x, rounding)
     x = number(c, x)
-    return numbers.whole(c, form.format(x.atom)) if x.type == t.FLOAT else x
+    return numbers.whole(c, _ROUNDINGS[rounding].format(x.atom)) if x.type == t.FLOAT else x
 
 
 def _round(c: Code, x: Value, digits: Value | None = None) -> Value:
     if digits is None or digits.type == t.NONE:
-        return _rounded("py_round({})", c, x)
+        return _rounded(decimal.ROUND_HALF_EVEN, c, x)
+    if decimals.is_decimal(x):
+        return decimals.rounded(c, x, integer(c, digits))
     x, digits = number(c, x), integer(c, digits)
     if x.type == t.INT:
         return c.library("round_integer", x, digits)
@@ -57,6 +69,18 @@ def _parsing(name: str, convert: Callable[[Code, Value], Value], c: Code, x: Val
     return by_case(c, x, of_member)
 
 
+def _int(c: Code, x: Value, base: Value | None = None) -> Value:
+    if base is None:
+        return _parsing("int", partial(_rounded, decimal.ROUND_DOWN), c, x)
+    if base.constant not in (10, 16):
+        raise Unsupported("`int` has only the bases 10 and 16 in a handler: write a loop")
+    return c.library("parse_int" if base.constant == 10 else "parse_hex", texts.variable(c, x))
+
+
+def _float(c: Code, x: Value) -> Value:
+    return (decimals.real if x.type == t.DECIMAL else real)(c, x)
+
+
 def _signed(c: Code, x: Value) -> Value:
     """Returns an argument whose sign matters even if it is zero."""
     if (x := number(c, x)).type == t.FLOAT and may_be_integer(c, x):
@@ -65,6 +89,8 @@ def _signed(c: Code, x: Value) -> Value:
 
 
 def _abs(c: Code, x: Value) -> Value:
+    if decimals.is_decimal(x):
+        return decimals.signed(c, "abs", x)
     if t.DELTA in x.type.members:
         return times.duration(numbers.absolute(c, times.micros(present(c, x))))
     return numbers.absolute(c, x)
@@ -72,7 +98,8 @@ def _abs(c: Code, x: Value) -> Value:
 
 def _divmod(c: Code, a: Value, b: Value) -> Value:
     a, b = c.hold(a), c.hold(b)
-    return make_tuple([numbers.binary(c, "//", a, b), numbers.binary(c, "%", a, b)])
+    binary = decimals.binary if decimals.is_decimal(a, b) else numbers.binary
+    return make_tuple([binary(c, "//", a, b), binary(c, "%", a, b)])
 
 
 def _exp(c: Code, x: Value) -> Value:
@@ -89,6 +116,14 @@ def _log(c: Code, x: Value, base: Value | None = None) -> Value:
 
 def _pow(c: Code, base: Value, exponent: Value) -> Value:
     return numbers.float_power(c, real(c, base), real(c, exponent))
+
+
+def _arc(is_sine: bool, c: Code, x: Value) -> Value:
+    """Translates `asin` or `acos`."""
+    own = c.hold(real(c, x)).atom
+    c.require(f"!({own}.abs() > 1.0)", DOMAIN)
+    other = c.let(f"(-{own}).mul_add({own}, 1.0).sqrt()", t.FLOAT).code
+    return replace(c.let(f"{own}.atan2({other})" if is_sine else f"{other}.atan2({own})", t.FLOAT), is_float=True)
 
 
 def _atan2(c: Code, y: Value, x: Value) -> Value:
@@ -116,21 +151,24 @@ FUNCTIONS: dict[object, Callable[..., Value]] = {
     abs: _abs,
     bool: truth,
     divmod: _divmod,
-    float: partial(_parsing, "float", real),
-    int: partial(_parsing, "int", partial(_rounded, "{}.trunc()")),
+    float: partial(_parsing, "float", _float),
+    int: _int,
     ord: lambda c, text: c.library("ordinal", present(c, text)),
     math.gcd: lambda c, a, b: c.library("gcd", integer(c, a), integer(c, b)),
     round: _round,
+    math.acos: partial(_arc, False),
+    math.asin: partial(_arc, True),
     math.atan: partial(_plain, "atan"),
     math.atan2: _atan2,
-    math.ceil: partial(_rounded, "{}.ceil()"),
+    math.ceil: partial(_rounded, decimal.ROUND_CEILING),
     math.copysign: _copysign,
     math.cos: partial(_guarded, "cos", ".is_infinite()"),
     math.degrees: partial(_scaled, 180.0 / math.pi),
     math.exp: _exp,
     math.fabs: partial(_plain, "abs"),
-    math.floor: partial(_rounded, "{}.floor()"),
+    math.floor: partial(_rounded, decimal.ROUND_FLOOR),
     math.fmod: _fmod,
+    math.hypot: lambda c, x, y: c.library("hypot", real(c, x), real(c, y)),
     math.isfinite: lambda c, x: _plain("is_finite", c, x, t.BOOL),
     math.isinf: lambda c, x: _plain("is_infinite", c, x, t.BOOL),
     math.isnan: lambda c, x: _plain("is_nan", c, x, t.BOOL),
@@ -143,5 +181,5 @@ FUNCTIONS: dict[object, Callable[..., Value]] = {
     math.sqrt: partial(_guarded, "sqrt", " < 0.0"),
     math.tan: partial(_guarded, "tan", ".is_infinite()"),
     math.tanh: partial(_plain, "tanh"),
-    math.trunc: partial(_rounded, "{}.trunc()"),
+    math.trunc: partial(_rounded, decimal.ROUND_DOWN),
 }

@@ -90,6 +90,10 @@ def absolute(c: Code, value: Value) -> Value:
     return c.pure(f"{value.atom}.abs()", value.type)
 
 
+def multiply_add(c: Code, a: Value, b: Value, addend: Value) -> Value:
+    return replace(c.let(f"{a.atom}.mul_add({b.code}, {addend.code})", t.FLOAT), is_float=True)
+
+
 def strict(c: Code, op: str, a: Value, b: Value) -> Value:
     c.may_fault(OVERFLOW)
     return c.let(f"{a.atom}.{_STRICT[op]}({b.code})", t.INT)

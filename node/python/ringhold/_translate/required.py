@@ -38,7 +38,7 @@ def _may_be_zero(of: t.Type, parameter: inspect.Parameter | None) -> bool:
     except Unsupported:
         return False
     default = parameter.default if parameter and has_default else zero
-    return bool((default.factory() if isinstance(default, hints.Made) else default) == zero)
+    return not has_default or t.is_zero(of, default.factory() if isinstance(default, hints.Made) else default)
 
 
 def _constructor(of: t.Type) -> inspect.Signature | None:

@@ -14,6 +14,12 @@ from .values import by_case, by_member, constant, integer, items_of, joined_text
 _JOINED_BYTES_MAX = 1024
 _CHARACTER = t.Text(4)
 _CASES = ("lower", "upper", "capitalize", "title", "casefold")
+_DIGESTS: dict[str, tuple[str, t.Type]] = {
+    "crc32": ("crc", t.INT),
+    "md5": ("md_five", t.Text(32)),
+    "sha1": ("sha_one", t.Text(40)),
+    "sha256": ("sha_two", t.Text(64)),
+}
 _SIDES = {"strip": (True, True), "lstrip": (True, False), "rstrip": (False, True)}
 _IN_LIBRARY = (
     "count find index ljust partition removeprefix removesuffix replace rfind rjust rpartition split splitlines zfill"
@@ -44,14 +50,18 @@ def _text(c: Code, value: Value) -> Value:
     return value
 
 
+def variable(c: Code, value: Value) -> Value:
+    return c.typed(_text(c, value))
+
+
 def _bytes(c: Code, value: Value) -> tuple[str, str]:
     """Returns variables with the padded bytes of a text, and with their number."""
-    text = c.typed(_text(c, value))
-    padded = c.let(f"{text.code}.padded_bytes()", t.List(t.Int("u8"), _size(text)))
+    text = variable(c, value)
+    padded = c.let(f"{text.code}.padded_bytes()", t.List(t.Int("u8"), capacity(text)))
     return padded.code, c.let(f"{text.code}.len() as i64", t.INT).code
 
 
-def _size(value: Value) -> int:
+def capacity(value: Value) -> int:
     assert isinstance(value.type, t.Text)
     return value.type.size
 
@@ -69,22 +79,22 @@ def joined(c: Code, parts: Sequence[Value], of: t.Type | None = None) -> Value:
     texts = [_text(c, part) for part in parts]
     if all(each.constant is not UNKNOWN for each in texts):
         return constant(c, "".join(each.constant for each in texts))
-    if (most := sum(map(_size, texts))) > hints.ITEMS_MAX:
+    if (most := sum(map(capacity, texts))) > hints.ITEMS_MAX:
         raise Unsupported(f"this text can exceed {hints.ITEMS_MAX:,} bytes: join shorter ones")
     return joined_text(c, texts, of if isinstance(of, t.Text) else t.Text(most))[0]
 
 
 def _call(c: Code, name: str, text: Value, of: t.Type, *arguments: object) -> Value:
     """Calls one of the `helpers`. The sizes of its texts are part of its name."""
-    given = [c.typed(_text(c, each)) if isinstance(each, Value) else each for each in (text, *arguments)]
-    sizes = [_size(each) for each in given if isinstance(each, Value)]
+    given = [variable(c, each) if isinstance(each, Value) else each for each in (text, *arguments)]
+    sizes = [capacity(each) for each in given if isinstance(each, Value)]
     sizes += [of.size] if name == "cut" and isinstance(of, t.Text) else []
     codes = ", ".join(each.code if isinstance(each, Value) else str(each) for each in given)
     return c.let(f"py_{name}_{'_'.join(map(str, sizes))}({codes})", of)
 
 
 def size(c: Code, text: Value) -> Value:
-    return c.let(f"{c.typed(_text(c, text)).code}.len() as i64", t.INT)
+    return c.let(f"{variable(c, text).code}.len() as i64", t.INT)
 
 
 def cut(c: Code, text: Value, start: Value, end: Value) -> Value:
@@ -101,6 +111,11 @@ def space_at(c: Code, text: Value, offset: Value) -> Value:
 
 def byte_at(c: Code, text: Value, offset: Value) -> Value:
     return c.let(f"{c.typed(text).code}.padded_bytes()[{offset.code}] as i64", t.INT)
+
+
+def digest(c: Code, name: str, text: Value) -> Value:
+    """Returns the `hexdigest()` of a hash from `hashlib`, or the CRC-32."""
+    return _call(c, _DIGESTS[name][0], text, _DIGESTS[name][1])
 
 
 def _between(c: Code, text: Value, start: str, end: str, of: t.Type) -> Value:
@@ -138,7 +153,7 @@ def _join(c: Code, separator: Value, items: Value) -> Value:
     name, at = c.temporary(), c.temporary()
     with c.aside() as lines, c.block(f"for {at} in 0i64..{sequences.length(c, items).atom}"):
         item = c.typed(_text(c, sequences.load(c, items, at)))
-        made = t.Text(min(of.size * (_size(item) + _size(separator)), max(_JOINED_BYTES_MAX, _size(item))))
+        made = t.Text(min(of.size * (capacity(item) + capacity(separator)), max(_JOINED_BYTES_MAX, capacity(item))))
         c.check(f"({at} == 0 || {name}.push_str({separator.code})) && {name}.push_str({item.code})", made.overflow)
     c.emit(f'let mut {name}: {made.rust} = "";')
     c.lines += lines
@@ -195,6 +210,10 @@ def method(c: Code, text: Value, name: str, arguments: list[Value]) -> Value:
             return c.pure(f"{_call(c, 'classes', text, t.INT).code} & {_NOT_ASCII} == 0", t.BOOL)
         case _ if name in _IN_LIBRARY:
             return c.library(name, text, *(_argument(c, each) for each in arguments))
+    if name == "encode":
+        raise Unsupported(
+            "a handler has no `bytes`: write `encode()` only inside `len`, `crc32`, `md5`, `sha1` or `sha256`"
+        )
     known = ", ".join(f"`{each}`" for each in ("strip", "lower", "upper", "split", "join", "replace", "startswith"))
     raise Mismatch(f"this call of `{name}` is not supported: text has {known} and similar methods in a handler")
 

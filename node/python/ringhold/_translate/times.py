@@ -30,6 +30,7 @@ _ATTRIBUTES: dict[t.Type, dict[str, tuple[int, int | None]]] = {
     t.DATE: {},
 }
 _CALENDAR = ("year", "month", "day")
+FIELDS = (*_CALENDAR, *_ATTRIBUTES[t.TIME])
 _OFFERED: dict[t.Type, str] = {
     t.DELTA: "`days`, `seconds`, `microseconds` or `total_seconds()`",
     t.TIME: "its fields from `year` to `microsecond`, `date()`, `weekday()`, `timestamp()` or `isoformat()`",
@@ -95,6 +96,19 @@ def from_days(c: Code, days: Value) -> Value:
     return Value(f"Timestamp::from_micros({days.atom} * {_DAY})", t.DATE)
 
 
+def from_micros(c: Code, since_1970: Value) -> Value:
+    return Value(f"Timestamp::from_micros({since_1970.code})", t.TIME)
+
+
+def fields(c: Code, value: Value) -> list[Value]:
+    """Returns the arguments that would make a date or a time."""
+    return [*_calendar(c, value), *(attribute(c, value, name) for name in _ATTRIBUTES[value.type])]
+
+
+def _calendar(c: Code, value: Value) -> tuple[Value, ...]:
+    return items_of(c, c.let(f"py_civil({_days(c, value).code})", t.Tuple((t.INT,) * len(_CALENDAR))))
+
+
 def _days(c: Code, value: Value) -> Value:
     return c.let(f"{micros(value).atom}.div_euclid({_DAY})", t.INT)
 
@@ -124,7 +138,7 @@ def _from_float(c: Code, amount: Value, unit: int) -> Value:
 
 def attribute(c: Code, value: Value, name: str) -> Value:
     if name in _CALENDAR and value.type != t.DELTA:
-        return items_of(c, c.library("civil", _days(c, value)))[_CALENDAR.index(name)]
+        return _calendar(c, value)[_CALENDAR.index(name)]
     if name not in (known := _ATTRIBUTES[value.type]):
         raise Mismatch(f"`{value.type}.{name}` is not supported: use {_OFFERED[value.type]}")
     unit, wraps_at = known[name]

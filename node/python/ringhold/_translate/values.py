@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import collections
 import datetime as dt
+import decimal
 import enum
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import replace
@@ -49,6 +50,11 @@ def _constant(c: Code, value: Any, name: str) -> Value:
         return Value(special.get(repr(value), f"{value!r}f64"), t.FLOAT)
     if cls is str:
         return _text(value)
+    if cls is decimal.Decimal:
+        try:
+            return Value(quoted(t.decimal_text(value)), t.DECIMAL)
+        except OverflowError as error:
+            raise Unsupported(f"{error}: write a shorter one as text") from None
     if cls is dt.timedelta:
         return Value(f"Duration::from_micros({convert(c, constant(c, value // MICROSECOND), t.INT).code})", t.DELTA)
     if cls is dt.datetime:
@@ -280,6 +286,8 @@ def _converted(c: Code, value: Value, want: t.Type) -> Value:
         case t.FLOAT if isinstance(of, t.Int):
             c.module.mix_numbers()
             return Value(exactly_real(c, number(c, value)).code, want)
+        case t.DECIMAL if type(value.constant) is int and value.constant == 0:
+            return constant(c, decimal.Decimal(0))
         case t.Text(size) if type(value.constant) is str:
             if len(value.constant.encode()) > size:
                 raise Unsupported(f"this text is longer than {size} bytes: shorten it, or declare a larger size")
@@ -358,7 +366,11 @@ def _advice(value: Value, want: t.Type) -> str:
         return ": it has been defined twice, so define all classes that use it again, and deploy them together"
     if want == t.FLOAT and value.type == t.BOOL:
         return f": write `{'float(…)' if value.constant is UNKNOWN else float(value.constant)}`"
-    if want.python is int and value.type in (t.FLOAT, t.BOOL):
+    if want == t.DECIMAL and value.type.python in (int, str):
+        return ": write `Decimal(…)`"
+    if want == t.FLOAT and value.type == t.DECIMAL:
+        return ": write `float(…)`"
+    if want.python is int and value.type in (t.FLOAT, t.BOOL, t.DECIMAL):
         return ": write `int(…)`, or declare the other type"
     if value.type == t.NONE:
         return f": allow `{want} | None`. Note that a sent message gives no reply"
@@ -396,6 +408,9 @@ def number(c: Code, value: Value) -> Value:
         return Value(f"{value.atom} as i64", t.INT) if value.constant is UNKNOWN else constant(c, int(value.constant))
     if isinstance(value.type, t.Enum) and issubclass(value.type.cls, int | float):
         return by_member(c, value, lambda member: member.value)
+    if value.type == t.DECIMAL:
+        # Unlike a mismatch, this also refuses a union that has such a member.
+        raise Unsupported("a `Decimal` is not supported here: convert it with `int(…)` or `float(…)`")
     if value.type != t.FLOAT and not isinstance(value.type, t.Int):
         raise Mismatch(f"expected a number, found `{value.type}`: use one of its attributes or items")
     return value if value.type == t.FLOAT else convert(c, value, t.INT)
@@ -462,6 +477,8 @@ def truth(c: Code, value: Value) -> Value:
         return by_member(c, value, bool)
     if of == t.TIMER:
         raise Unsupported("a timer is always true: write `.is_set()`")
+    if of == t.DECIMAL:
+        return Value(f"py_decimal_load({c.typed(value).code}).is_some_and(|number| number.count != 0)", t.BOOL)
     if value.items is not None:
         return constant(c, bool(value.items))
     if isinstance(of, t.Text | t.Container) and not isinstance(of, t.List):

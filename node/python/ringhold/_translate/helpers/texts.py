@@ -1,78 +1,6 @@
-"""Rust functions that a translation includes if it calls them.
+"""Operations on the bytes of text."""
 
-None of them can fault, because a fault would have no line of Python. The subset has no generics over sizes, so a
-call of `py_strip_64` gets a copy of `py_strip` in which `N` is 64. A second number is `M`.
-"""
-
-from __future__ import annotations
-
-import re
-
-_SOURCE = """
-pub fn py_floor_div(a: f64, b: f64) -> f64 {
-    let rest = a % b;
-    let exact = (a - rest) / b;
-    let quotient = if rest != 0.0 && (b < 0.0) != (rest < 0.0) { exact - 1.0 } else { exact };
-    if quotient == 0.0 {
-        return py_copysign(0.0, a / b);
-    }
-    let floor = quotient.floor();
-    if quotient - floor > 0.5 { floor + 1.0 } else { floor }
-}
-
-pub fn py_mod(a: f64, b: f64) -> f64 {
-    let rest = a % b;
-    if rest == 0.0 { py_copysign(0.0, b) } else if (b < 0.0) != (rest < 0.0) { rest + b } else { rest }
-}
-
-pub fn py_copysign(size: f64, sign: f64) -> f64 {
-    if sign.to_bits() >> 63 == 1 { -size.abs() } else { size.abs() }
-}
-
-pub fn py_round(x: f64) -> f64 {
-    let away = x.round();
-    if (x - away).abs() == 0.5 { 2.0 * (x / 2.0).round() } else { away }
-}
-
-pub fn py_pow(base: i64, exponent: i64) -> Option<i64> {
-    let mut power = 1i64;
-    for bit in (0..64 - exponent.leading_zeros()).rev() {
-        power = power.checked_mul(power)?;
-        if (exponent >> bit) & 1 == 1 {
-            power = power.checked_mul(base)?;
-        }
-    }
-    Some(power)
-}
-
-/// Rounds the exact product of a positive number and a power of ten to a whole number, if floats can hold its halves.
-pub fn py_scaled(x: f64, scale: f64) -> Option<f64> {
-    let product = x * scale;
-    if !(product < 4503599627370496.0) {
-        return None;
-    }
-    let error = x.mul_add(scale, -product);
-    let floor = product.floor();
-    if product - floor != 0.5 || error == 0.0 {
-        return Some(py_round(product));
-    }
-    Some(if error > 0.0 { floor + 1.0 } else { floor })
-}
-
-pub fn py_round_to(x: f64, digits: i64) -> Option<f64> {
-    if digits < 0 || digits > 22 {
-        return None;
-    }
-    let mut scale = 1.0f64;
-    for _ in 0..digits {
-        scale *= 10.0;
-    }
-    if !x.is_finite() || x.abs() * scale >= 18014398509481984.0 {
-        return Some(x);
-    }
-    Some(py_copysign(py_scaled(x.abs(), scale)? / scale, x))
-}
-
+SOURCE = """
 /// Writes at least `least` digits. The last `places` follow a point, and a `group` other than zero separates thousands.
 pub fn py_digits_N(number: u64, least: i64, places: i64, group: u8) -> Text<N> {
     let mut backwards = [0u8; N];
@@ -226,20 +154,3 @@ pub fn py_classes_N(text: Text<N>) -> i64 {
     found
 }
 """
-_CALL = re.compile(r"\b(py_[a-z_]*[a-z])((?:_\d+)*)\(")
-_TEMPLATES = {re.findall(r"fn (py_[a-z_]*[a-z])", each)[0]: each for each in _SOURCE.strip().split("\n\n")}
-
-
-def lines(code: str) -> list[str]:
-    """Returns the functions that the code calls, directly or not."""
-    found: dict[tuple[str, str], str] = {}
-    waiting = [code]
-    while waiting:
-        for name, sizes in _CALL.findall(waiting.pop()):
-            if (name, sizes) not in found and name in _TEMPLATES:
-                text = re.sub(r"^///.*\n", "", _TEMPLATES[name], flags=re.MULTILINE)
-                for letter, size in zip("NM", sizes.split("_")[1:], strict=False):
-                    text = re.sub(rf"(?<![A-Za-z]){letter}(?![A-Za-z])", size, text)
-                found[name, sizes] = text
-                waiting.append(text)
-    return [line.strip() for key in sorted(found) for line in found[key].splitlines()]

@@ -1,0 +1,81 @@
+"""Arithmetic that Rust lacks, or in which it differs from Python."""
+
+SOURCE = """
+pub fn py_floor_div(a: f64, b: f64) -> f64 {
+    let rest = a % b;
+    let exact = (a - rest) / b;
+    let quotient = if rest != 0.0 && (b < 0.0) != (rest < 0.0) { exact - 1.0 } else { exact };
+    if quotient == 0.0 {
+        return py_copysign(0.0, a / b);
+    }
+    let floor = quotient.floor();
+    if quotient - floor > 0.5 { floor + 1.0 } else { floor }
+}
+
+pub fn py_mod(a: f64, b: f64) -> f64 {
+    let rest = a % b;
+    if rest == 0.0 { py_copysign(0.0, b) } else if (b < 0.0) != (rest < 0.0) { rest + b } else { rest }
+}
+
+pub fn py_copysign(size: f64, sign: f64) -> f64 {
+    if sign.to_bits() >> 63 == 1 { -size.abs() } else { size.abs() }
+}
+
+pub fn py_round(x: f64) -> f64 {
+    let away = x.round();
+    if (x - away).abs() == 0.5 { 2.0 * (x / 2.0).round() } else { away }
+}
+
+pub fn py_pow(base: i64, exponent: i64) -> Option<i64> {
+    let mut power = 1i64;
+    for bit in (0..64 - exponent.leading_zeros()).rev() {
+        power = power.checked_mul(power)?;
+        if (exponent >> bit) & 1 == 1 {
+            power = power.checked_mul(base)?;
+        }
+    }
+    Some(power)
+}
+
+/// Returns the year, the month and the day of a number of days since 1970. It counts years from March.
+pub fn py_civil(days: i64) -> (i64, i64, i64) {
+    let cycles = (days + 719468).div_euclid(146097);
+    let mut day = (days + 719468).rem_euclid(146097);
+    let centuries = (day / 36524).min(3);
+    let leaps = (day - centuries * 36524) / 1461;
+    day = (day - centuries * 36524) % 1461;
+    let years = (day / 365).min(3);
+    day -= years * 365;
+    let month = (5 * day + 2) / 153;
+    let year = cycles * 400 + centuries * 100 + leaps * 4 + years + month / 10;
+    (year, (month + 2) % 12 + 1, day - (153 * month + 2) / 5 + 1)
+}
+
+/// Rounds the exact product of a positive number and a power of ten to a whole number, if floats can hold its halves.
+pub fn py_scaled(x: f64, scale: f64) -> Option<f64> {
+    let product = x * scale;
+    if !(product < 4503599627370496.0) {
+        return None;
+    }
+    let error = x.mul_add(scale, -product);
+    let floor = product.floor();
+    if product - floor != 0.5 || error == 0.0 {
+        return Some(py_round(product));
+    }
+    Some(if error > 0.0 { floor + 1.0 } else { floor })
+}
+
+pub fn py_round_to(x: f64, digits: i64) -> Option<f64> {
+    if digits < 0 || digits > 22 {
+        return None;
+    }
+    let mut scale = 1.0f64;
+    for _ in 0..digits {
+        scale *= 10.0;
+    }
+    if !x.is_finite() || x.abs() * scale >= 18014398509481984.0 {
+        return Some(x);
+    }
+    Some(py_copysign(py_scaled(x.abs(), scale)? / scale, x))
+}
+"""
