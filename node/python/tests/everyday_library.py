@@ -2,6 +2,7 @@
 
 import calendar
 import hashlib
+import hmac
 import re
 import zlib
 from collections import defaultdict
@@ -12,6 +13,7 @@ from decimal import ROUND_HALF_UP, Decimal, InvalidOperation
 import ringhold
 
 CENT = Decimal("0.01")
+OPEN_HOURS, STEPS = range(1, 3), range(9, 0, -4)
 PAIR = re.compile(r"(?P<name>[^\W\d]+)(?:\s*,\s*(?P<rest>\S+))?")
 
 
@@ -79,6 +81,16 @@ class Parser(ringhold.Actor):
     def bucket(self, text: str, parts: int) -> tuple[int, int, int]:
         digest = hashlib.sha256(f"{self.key}:{text}".encode()).hexdigest()
         return int(digest, 16) % parts, int(digest[:8], 16) ^ zlib.crc32(text.encode("utf-8")), len(text.encode())
+
+    def check(self, text: str, part: str, most: int) -> list[str]:
+        self._require(most, 0, 1, 2, -1)
+        if hmac.compare_digest(part, "a") or most in OPEN_HOURS:
+            return text.rsplit(part, most)
+        return text.rsplit(maxsplit=most + sum(each for each in STEPS if each in STEPS) % 2)
+
+    def _require(self, value: int, *allowed: int) -> None:
+        if value not in allowed or len(allowed) != 4:
+            raise PermissionError("not allowed")
 
     def renew(self, day: date, months: int) -> date:
         years, month = divmod(day.month - 1 + months, 12)

@@ -160,9 +160,13 @@ import time as clock
 from time import monotonic
 def stamp() -> datetime:
     return datetime.now(timezone.utc)
+@dataclasses.dataclass
+class Lap:
+    seconds: float = dataclasses.field(default_factory=clock.time)
+    ends: list[datetime] = dataclasses.field(default_factory=lambda: [datetime.now(timezone.utc)])
 class Watch(ringhold.Actor):
     def read(self) -> tuple[float, float, datetime, datetime]:
-        assert isinstance(stamp(), datetime)
+        assert isinstance(stamp(), datetime) and Lap() == Lap(clock.time(), [self.now])
         return clock.time(), max(monotonic() for _ in range(2)), stamp(), self.now
 """
     module, test = load(source), ringhold.testing.Cluster()

@@ -164,6 +164,7 @@ def test_a_statement_is_refused(body, remedy, load):
         ("other: 'Missing' #", "Define it at the top level"),
         ("def __init__(self): pass #", "limit: int = 10"),
         ("def add(self, n): pass #", "`n: int`"),
+        ("at: float = dataclasses.field(default_factory=random.random) #", "in a method"),
         ("def add(self, *all: int): pass #", "name each parameter"),
         ("def add(): pass #", "needs `self`"),
         ("def add(self) -> int: pass #", "add a `return`"),

@@ -102,8 +102,8 @@ def read_parameters(function: FunctionType, owner: type | None) -> tuple[inspect
             raise Unsupported("a method needs `self` as its first parameter")
         if owner:
             annotations.pop(parameters.pop(0).name, None)
-        if any(each.kind in (each.VAR_POSITIONAL, each.VAR_KEYWORD) for each in parameters):
-            raise Unsupported("`*` and `**` parameters are not supported: name each parameter")
+        if any(each.kind == each.VAR_KEYWORD for each in parameters):
+            raise Unsupported("`**` parameters are not supported: name each parameter")
         evaluated = {name: hints.evaluate(each, names) for name, each in annotations.items()}
         return whole.replace(parameters=parameters), evaluated
 
@@ -114,6 +114,8 @@ def read_signature(function: FunctionType, owner: type | None, key: t.Type = t.U
     with blamed(location_of(function)):
         types = []
         for name in bindable.parameters:
+            if bindable.parameters[name].kind == inspect.Parameter.VAR_POSITIONAL:
+                raise Unsupported("a message cannot have a `*` parameter: name each parameter, or take a list")
             if name not in annotations:
                 raise Unsupported(f"`{name}` needs a type: write it as `{name}: int`")
             types.append(capacities.named(hints.read_value(annotations[name]), f"`{name}` of `{function.__name__}`"))
@@ -223,7 +225,10 @@ def _attribute(name: str, hint: Any, members: dict[str, Any], defaults: dict[str
     if inspect.isfunction(default := members.get(name)):
         raise Unsupported(f"`{name}` is both an attribute and a method: rename one")
     if isinstance(default, dataclasses.Field):
-        default = default.default if default.default_factory is dataclasses.MISSING else default.default_factory()
+        factory = default.default_factory
+        default = default.default if factory is dataclasses.MISSING else factory()
+        if not (factory is dataclasses.MISSING or hints.is_constant(factory) or hints.is_record(type(default))):
+            raise Unsupported("all actors start with the same default: assign this attribute in a method instead")
     of = capacities.named(hints.refined(of, default), f"`self.{name}`")
     if name not in members or default is dataclasses.MISSING:
         of.zero()

@@ -33,6 +33,8 @@ _COLLECTIONS: dict[object, type] = {cls: cls for cls in (*_DICTS, collections.de
     collections.abc.Sequence: list,
 }
 _TYPES = "a number, `str`, a time, a dataclass, an enum, a union, or a `list`, `tuple`, `deque`, `dict` or `set`"
+# The modules and classes that can give another value each time.
+_VARYING = ("date", "datetime", "os", "random", "secrets", "time", "uuid")
 # The translation would ignore these.
 _OVERRIDES = "__init__ __new__ __eq__ __ne__ __bool__ __len__ __getattribute__ __setattr__".split()
 
@@ -256,6 +258,19 @@ class Made(typing.NamedTuple):
     """The default of a field with a `default_factory`."""
 
     factory: Callable[[], Any]
+    caller: Any
+    """The `__init__` of the record."""
+
+
+def is_constant(factory: Callable[[], Any]) -> bool:
+    """Returns whether a `default_factory` is called during the translation. Others may read a clock or the like."""
+    if isinstance(factory, type):
+        return True
+    if inspect.isfunction(factory):
+        used = [factory.__globals__.get(name) for name in factory.__code__.co_names]
+        if any(inspect.isroutine(each) or getattr(each, "__name__", "") in _VARYING for each in used):
+            return False
+    return isinstance(made := factory(), collections.abc.Collection) and not isinstance(made, str)
 
 
 def constructor(cls: type) -> inspect.Signature:
@@ -265,7 +280,9 @@ def constructor(cls: type) -> inspect.Signature:
     factories = {field.name: field.default_factory for field in dataclasses.fields(cls)}
     return inspect.Signature(
         [
-            each if (factory := factories[name]) is dataclasses.MISSING else each.replace(default=Made(factory))
+            each
+            if (factory := factories[name]) is dataclasses.MISSING
+            else each.replace(default=Made(factory, inherited(cls, "__init__")))
             for name, each in inspect.signature(cls).parameters.items()
         ]
     )

@@ -7,6 +7,7 @@ file is compiled again, and a definition counts only if it gives the function's 
 from __future__ import annotations
 
 import ast
+import collections
 import contextlib
 import functools
 import inspect
@@ -25,6 +26,7 @@ from types import CodeType, FunctionType
 from .source import Unsupported
 
 _IMPORTED_AT = time.time()
+_LAMBDA = "<lambda>"
 # Autoreload compiles a function alone, or as the first member of a class.
 _RELOADED_LINE_MAX = 2
 
@@ -54,8 +56,6 @@ def reloaded_annotations(function: FunctionType) -> dict[str, str]:
 
 def _find(function: FunctionType) -> ast.FunctionDef:
     code = function.__code__
-    if code.co_name == "<lambda>":
-        raise Unsupported("a lambda is not supported here: write a function with annotations")
     if code.co_flags & (inspect.CO_COROUTINE | inspect.CO_ASYNC_GENERATOR | inspect.CO_GENERATOR):
         raise Unsupported("a handler cannot wait or yield: write a plain `def`, and continue in another message")
     linecache.checkcache(code.co_filename)
@@ -71,6 +71,8 @@ def _find(function: FunctionType) -> ast.FunctionDef:
             return tree
     if in_place and _is_unchanged(function):
         return in_place[0][0]
+    if code.co_name == _LAMBDA:
+        raise Unsupported("cannot find the source of this lambda: write a function with `def`")
     raise Unsupported(
         f"the file has changed since `{code.co_name}` was defined: "
         "call `importlib.reload` on its module and use the new class, or restart Python"
@@ -99,7 +101,20 @@ def _definitions(text: str) -> dict[str, list[tuple[ast.FunctionDef, CodeType]]]
                 first_line = node.decorator_list[0].lineno if node.decorator_list else node.lineno
                 if code := codes.get((node.name, first_line)):
                     found.setdefault(node.name, []).append((node, code))
+        lambdas = [node for node in ast.walk(module) if isinstance(node, ast.Lambda)]
+        # Code objects do not tell apart the lambdas of one line.
+        counts = collections.Counter(node.lineno for node in lambdas)
+        for node in lambdas:
+            if counts[node.lineno] == 1 and (code := codes.get((_LAMBDA, node.lineno))):
+                found.setdefault(_LAMBDA, []).append((_as_function(node), code))
     return found
+
+
+def _as_function(node: ast.Lambda) -> ast.FunctionDef:
+    function = ast.parse("def it(): pass").body[0]
+    assert isinstance(function, ast.FunctionDef)
+    function.name, function.args, function.body = _LAMBDA, node.args, [ast.copy_location(ast.Return(node.body), node)]
+    return ast.copy_location(function, node)
 
 
 def _compile(module: ast.Module) -> Iterator[CodeType]:

@@ -4,13 +4,15 @@ from __future__ import annotations
 
 import ast
 import inspect
-from collections.abc import Callable, Collection, Mapping
+import sys
+import time
+from collections.abc import Callable, Mapping
 from dataclasses import replace
 from typing import Any
 
+from .._schema import hints
 from .._schema import types as t
 from .._schema.classes import Signature
-from .._schema.hints import Made
 from .._schema.source import Unsupported
 from .code import Value
 from .scope import Scope
@@ -29,8 +31,13 @@ def bind(form: Callable[..., Any] | inspect.Signature, call: ast.Call) -> dict[s
         raise Unsupported(
             f"cannot call `{ast.unparse(call.func)}`: {error}. In a handler it takes only `({takes})`"
         ) from None
-    written = [*call.args, *(each.value for each in call.keywords)]
-    return dict(sorted(bound.arguments.items(), key=lambda pair: written.index(pair[1])))
+    order = {node: at for at, node in enumerate([*call.args, *(each.value for each in call.keywords)])}
+    for name, parameter in signature.parameters.items():
+        if parameter.kind == parameter.VAR_POSITIONAL:
+            rest = list(bound.arguments.get(name, ()))
+            bound.arguments[name] = ast.copy_location(ast.Tuple(rest, ast.Load()), call)
+            order[bound.arguments[name]] = len(call.args) - 1
+    return dict(sorted(bound.arguments.items(), key=lambda pair: order[pair[1]]))
 
 
 def evaluated(s: Scope, form: inspect.Signature, types: Mapping[str, t.Type], call: ast.Call) -> dict[str, Value]:
@@ -41,11 +48,15 @@ def evaluated(s: Scope, form: inspect.Signature, types: Mapping[str, t.Type], ca
 
 
 def _default(s: Scope, default: Any) -> Value:
-    if not isinstance(default, Made):
+    if not isinstance(default, hints.Made):
         return constant(s, default)
-    if not (isinstance(default.factory, type) or isinstance(default.factory(), Collection)):
+    if default.factory in (time.time, time.monotonic):
+        return s.seconds(default.caller)
+    if hints.is_constant(default.factory):
+        return replace(constant(s, default.factory()), sources=())
+    if not inspect.isfunction(default.factory) or default.factory.__module__ in sys.stdlib_module_names:
         raise Unsupported("this `default_factory` is not supported: pass a value for its field")
-    return replace(constant(s, default.factory()), sources=())
+    return s.inline(default.factory, {})
 
 
 def converted(s: Scope, given: Mapping[str, Value], parameters: t.Fields, call: ast.Call) -> list[Value]:

@@ -12,6 +12,7 @@ import datetime as dt
 import decimal
 import hashlib
 import heapq
+import hmac
 import inspect
 import math
 import operator
@@ -108,6 +109,7 @@ _IN_LIBRARY: dict[object, Any] = {
     heapq.heapify: library.heapify,
     heapq.heappop: library.heappop,
     heapq.heappush: library.heappush,
+    hmac.compare_digest: library.compare_digest,
     math.isclose: library.isclose,
 }
 _OF_NUMBERS = (math.fsum, statistics.fmean, statistics.mean, statistics.median, statistics.pstdev, statistics.stdev)
@@ -481,22 +483,15 @@ def _from_timestamp(s: Scope, node: ast.Call, want: t.Type | None) -> Value:
     return times.binary(s, "+", constant(s, t.EPOCH), times.construct(s, {"seconds": s.expr(nodes["timestamp"])}))
 
 
-def _read_clock(s: Scope) -> None:
-    s.clock_reads += 1
-    s.module.clock_readers[s.frame.function] = None
-    s.needs_context()
-
-
 def _seconds(s: Scope, node: ast.Call, want: t.Type | None) -> Value:
     bind(lambda: None, node)
-    _read_clock(s)
-    return Value("ctx.now_us() as f64 / 1e6", t.FLOAT, is_float=True)
+    return s.seconds()
 
 
 def _now(s: Scope, node: ast.Call, want: t.Type | None) -> Value:
     if not (nodes := bind(lambda tz=None: None, node)) or s.static(nodes["tz"]) is not dt.UTC:
         raise Unsupported(_LOCAL_TIME)
-    _read_clock(s)
+    s.read_clock()
     return Value("ctx.time()", t.TIME)
 
 

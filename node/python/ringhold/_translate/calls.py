@@ -39,7 +39,7 @@ def call(s: Scope, node: ast.Call, want: t.Type | None) -> Value:
     if not isinstance(node.func, ast.Attribute):
         return _static(s, s.static(node.func), node, want)
     base, name = node.func.value, node.func.attr
-    if isinstance(pattern := _class_or_global(s, base), re.Pattern):
+    if isinstance(pattern := s.shared(base), re.Pattern):
         return regexes.call(s, name, node, pattern)
     if name == "hexdigest" and not node.args and (digest := builtin.hex_digest(s, base)):
         return digest
@@ -60,11 +60,6 @@ def call(s: Scope, node: ast.Call, want: t.Type | None) -> Value:
     if isinstance(s.static(base), types.ModuleType | type):
         return _static(s, s.static(node.func), node, want)
     return by_case(s, s.expr(base), lambda receiver: _on_value(s, receiver, name, node, want))
-
-
-def _class_or_global(s: Scope, node: ast.expr) -> Any:
-    is_own = isinstance(node, ast.Attribute) and s.is_self(node.value)
-    return own_member(s, node.value, node.attr) if isinstance(node, ast.Attribute) and is_own else s.static(node)
 
 
 def sending(s: Scope, node: ast.expr | None) -> str | None:
@@ -239,9 +234,13 @@ def _on_value(s: Scope, receiver: Value, name: str, node: ast.Call, want: t.Type
 def _method_arguments(s: Scope, receiver: Value, name: str, node: ast.Call) -> list[Value]:
     of, nodes = receiver.type, list(node.args)
     match name, nodes, node.keywords:
-        case "split", [], [ast.keyword(arg="maxsplit", value=most)]:
+        case "split" | "rsplit", [], [ast.keyword(arg="maxsplit", value=most)]:
             nodes = [ast.copy_location(ast.Constant(None), node), most]
-        case ("split", [_], [ast.keyword(arg="maxsplit", value=last)]) | ("popitem", [], [ast.keyword("last", last)]):
+        case ("split" | "rsplit", [_], [ast.keyword(arg="maxsplit", value=last)]) | (
+            "popitem",
+            [],
+            [ast.keyword("last", last)],
+        ):
             nodes.append(last)
         case _, _, [_, *_]:
             raise Unsupported(f"`{name}` takes no keywords in a handler: pass its arguments by position")

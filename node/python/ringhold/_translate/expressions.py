@@ -366,6 +366,9 @@ def _chain(s: Scope, left: Value, ops: Sequence[ast.cmpop], nodes: Sequence[ast.
         if isinstance(node, ast.Call) and s.static(node.func) is range and len(ops) == 1 and len(node.args) < 3:
             bounds = [constant(s, 0), *s.then(earlier, partial(s.operands, node.args))][-2:]
             return _within(s, isinstance(ops[0], ast.In), s.hold(integer(s, earlier[0])), *bounds)
+        if isinstance(known := s.shared(node), range) and known.step == 1 and len(ops) == 1:
+            bounds = [constant(s, known.start), constant(s, known.stop)]
+            return _within(s, isinstance(ops[0], ast.In), s.hold(integer(s, left)), *bounds)
         if len(ops) == 1 and loops.is_generator(s, node):
             is_wanted = partial(compare.equal, s, s.hold(left, variables=True), is_item=True)
             found = consumers.quantified(s, node, is_wanted, is_any=True)

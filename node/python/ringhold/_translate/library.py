@@ -285,6 +285,23 @@ def split(text, separator=None, most=-1):
         return parts
 
 
+def rsplit(text, separator=None, most=-1):
+    if separator is None:
+        return [part[::-1] for part in reversed(split(text[::-1], None, most))]
+    else:
+        return [part[::-1] for part in reversed(split(text[::-1], separator[::-1], most))]
+
+
+def compare_digest(a, b):
+    """Does not stop at the first difference."""
+    if not (a.isascii() and b.isascii()):
+        raise TypeError("comparing strings with non-ASCII characters is not supported")
+    difference = size(a) ^ size(b)
+    for at in range(min(size(a), size(b))):
+        difference |= byte_at(a, at) ^ byte_at(b, at)
+    return difference == 0
+
+
 def splitlines(text):
     limit(not any(each in "\r\v\f\x1c\x1d\x1e\x85\u2028\u2029" for each in text), "ValueError: an unusual line break")
     lines = text.split("\n")

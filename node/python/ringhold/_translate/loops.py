@@ -75,7 +75,7 @@ def is_lazy(s: Scope, node: ast.expr) -> bool:
             return True
         case ast.Call(func=function):
             return any(s.static(function) is each for each in (*SOURCES, map, filter))
-    return isinstance(node, ast.GeneratorExp) or isinstance(s.static(node), enum.EnumType)
+    return isinstance(node, ast.GeneratorExp) or isinstance(s.shared(node), enum.EnumType | range)
 
 
 def is_generator(s: Scope, node: ast.expr) -> bool:
@@ -104,8 +104,10 @@ def source(s: Scope, node: ast.expr) -> Source:
     with s.at(node := _as_generator(s, node)):
         if isinstance(node, ast.GeneratorExp):
             raise Unsupported("a generator cannot be used here: write a list comprehension")
-        if isinstance(members := s.static(node), enum.EnumType):
+        if isinstance(members := s.shared(node), enum.EnumType):
             return of_value(s, constant(s, tuple(cast(type[enum.Enum], members))))
+        if isinstance(known := s.shared(node), range):
+            return _range(s, [constant(s, each) for each in (known.start, known.stop, known.step)])
         if view := _view(s, node):
             return view
         function = s.static(node.func) if isinstance(node, ast.Call) else None

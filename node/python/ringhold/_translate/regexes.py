@@ -68,7 +68,7 @@ def _apply(s: Scope, name: str, pattern: re.Pattern[str], nodes: dict[str, ast.e
 
 
 def _pattern(s: Scope, source: ast.expr, flags: ast.expr | None) -> re.Pattern[str]:
-    known = s.static(source)
+    known = s.shared(source)
     try:
         return re.compile(known if isinstance(known, re.Pattern) else s.expr(source).constant, _flags(s, flags))
     except (re.error, ValueError, OverflowError) as error:

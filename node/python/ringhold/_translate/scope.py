@@ -11,7 +11,7 @@ from types import FunctionType
 from typing import TYPE_CHECKING, Any
 
 from .._schema import types as t
-from .._schema.classes import Signature, visible_names
+from .._schema.classes import Signature, own_members, visible_names
 from .._schema.source import Consequence, Location, Unsupported, blamed, location_of
 from .._schema.trees import tree_of
 from . import dicts, objects, sequences
@@ -127,6 +127,16 @@ class Scope(Code):
         """Only the methods of the actor have `ctx`, so any other function that uses it is inlined into one."""
         self.is_self_contained &= self.frames[0].self_name is not None
 
+    def read_clock(self, reader: FunctionType | None = None) -> None:
+        self.clock_reads += 1
+        self.module.clock_readers[reader or self.frame.function] = None
+        self.needs_context()
+
+    def seconds(self, reader: FunctionType | None = None) -> Value:
+        """Translates `time.time()`."""
+        self.read_clock(reader)
+        return Value("ctx.now_us() as f64 / 1e6", t.FLOAT, is_float=True)
+
     def take_parameter(self, parameter: Root, *, is_changed: bool) -> None:
         self.is_self_contained = False
         if is_changed:
@@ -185,6 +195,13 @@ class Scope(Code):
                     raise Unsupported(f"`{ast.unparse(base)}` has no attribute `{name}`: check the spelling")
                 return getattr(found, name)
         return UNKNOWN
+
+    def shared(self, node: ast.expr) -> Any:
+        """Like `static`, but it also finds a constant of the class through `self`."""
+        if isinstance(node, ast.Attribute) and self.is_self(node.value):
+            is_attribute = node.attr in dict(self.module.actor.state)
+            return UNKNOWN if is_attribute else own_members(self.module.cls).get(node.attr, UNKNOWN)
+        return self.static(node)
 
     def is_assigned(self, name: str) -> bool:
         found = self.frame.variables.get(name)

@@ -22,7 +22,8 @@ _DIGESTS: dict[str, tuple[str, t.Type]] = {
 }
 _SIDES = {"strip": (True, True), "lstrip": (True, False), "rstrip": (False, True)}
 _IN_LIBRARY = (
-    "count find index ljust partition removeprefix removesuffix replace rfind rjust rpartition split splitlines zfill"
+    "count find index ljust partition removeprefix removesuffix replace rfind rjust rpartition rsplit split "
+    "splitlines zfill"
 ).split()
 # The bits of `py_classes`. Each test has those that must not occur, and those of which one must.
 _DIGIT, _UPPER, _LOWER, _SPACE, _OTHER, _NOT_ASCII = (1 << bit for bit in range(6))
@@ -110,7 +111,7 @@ def space_at(c: Code, text: Value, offset: Value) -> Value:
 
 
 def byte_at(c: Code, text: Value, offset: Value) -> Value:
-    return c.let(f"{c.typed(text).code}.padded_bytes()[{offset.code}] as i64", t.INT)
+    return c.let(f"{variable(c, text).code}.padded_bytes()[{offset.code}] as i64", t.INT)
 
 
 def digest(c: Code, name: str, text: Value) -> Value:
