@@ -44,7 +44,7 @@ def prepare(actors: _native.ActorType, keys: Any, message: object, frame: Any, f
         fields |= {name: found[name] for name in spellings if name in found}
     elif named:
         raise TypeError(f"column({named[0]!r}) needs a frame: pass one as the third argument")
-    columns = {name: column for name, value in fields.items() if (column := _column(value))}
+    columns = {name: column for name, value in fields.items() if (column := column_of(value))}
     if columns and isinstance(keys, set | frozenset):
         _warn("a set has no order, so its keys may get the wrong rows of a column: pass a list")
     return _native.Batch(actors, _keys(keys), message, fields, list(columns.items()))
@@ -52,7 +52,7 @@ def prepare(actors: _native.ActorType, keys: Any, message: object, frame: Any, f
 
 def offsets(value: Any) -> Any:
     """Returns the column of a producer's offsets, or the first of consecutive ones."""
-    return _column(value) or offset(value)
+    return column_of(value) or offset(value)
 
 
 def offset(value: Any) -> int:
@@ -81,7 +81,8 @@ def _warn(text: str) -> None:
 def _resolved(value: Any, columns: dict[str, Any]) -> Any:
     if not isinstance(value, ColumnName):
         return value
-    return hashed(columns[value.name]) if value.is_hashed else columns[value.name]
+    found = hashed(columns[value.name]) if value.is_hashed else columns[value.name]
+    return value.convert(found) if value.convert else found
 
 
 @overload
@@ -109,10 +110,10 @@ def _keys(keys: Any) -> Any:
     """Returns the column of any iterable of keys, or the one key."""
     if isinstance(keys, str | bytes | bytearray) or getattr(keys, "ndim", None) == 0:
         return keys
-    return _column(keys) or (_column(list(keys)) if isinstance(keys, Iterable) else keys)
+    return column_of(keys) or (column_of(list(keys)) if isinstance(keys, Iterable) else keys)
 
 
-def _column(value: Any) -> Column | None:
+def column_of(value: Any) -> Column | None:
     """Returns `None` for a scalar value."""
     # A library that the program has not imported cannot have made the value.
     numpy, pandas = sys.modules.get("numpy"), sys.modules.get("pandas")

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import collections
 import contextlib
+import dataclasses
 import datetime as dt
 import decimal
 import enum
@@ -11,11 +12,12 @@ import json
 import operator
 import uuid
 from collections.abc import Callable, Collection, Iterator
-from functools import cached_property
+from functools import cached_property, partial
 from typing import Any
 
-from . import _native
+from . import _batch, _native
 from ._declare import Asker, Timer
+from ._frames import ColumnName
 from ._schema import hints
 from ._schema import types as t
 from ._schema.classes import TEXT_KEYS, ActorClass, Message, describe, type_name
@@ -109,7 +111,13 @@ class Codec:
             parameter = found.signature.bindable.parameters[name]
             if parameter.default is not parameter.empty and not has_frame:
                 fields.setdefault(name, parameter.default)
-            if name in fields and any(map(_needs_writing, of.walk())):
+            if t.DECIMAL in of.members:
+                given = fields.get(name, ColumnName(name)) if has_frame else fields.get(name)
+                if isinstance(given, ColumnName):
+                    fields[name] = dataclasses.replace(given, convert=partial(_decimals, of))
+                elif name in fields:
+                    fields[name] = _decimals(of, given)
+            elif name in fields and any(map(_needs_writing, of.walk())):
                 fields[name] = _column(of, fields[name])
         return found.variant, self._added.get(found.variant, {}) | fields
 
@@ -229,6 +237,11 @@ def _needs_writing(of: t.Type) -> bool:
     return of == t.DECIMAL or isinstance(of, t.Named | t.Union | t.Set | t.Dict)
 
 
+def _decimals(of: t.Type, value: Any) -> Any:
+    """Converts a column of any library to text."""
+    return _column(of, column.to_list() if (column := _batch.column_of(value)) else value)
+
+
 def _column(of: t.Type, value: Any) -> Any:
     is_array = getattr(value, "ndim", 0) > 0 and any(isinstance(member, t.Union) for member in of.walk())
     is_tuple = isinstance(value, tuple) and not any(issubclass(member.python, tuple | list) for member in of.members)
@@ -267,7 +280,7 @@ def _written(of: t.Type, value: Any) -> Any:
             raise MessageError(full.partition(": ")[2], expected=str(of))
         case t.Simple(takes_integers=True) if isinstance(value, int) and abs(value) > EXACT_MAX:
             raise MessageError(f"{value} is beyond 2**53: declare an `int`", expected="int | float")
-        case t.DECIMAL if isinstance(value, decimal.Decimal | int | float | str):
+        case t.DECIMAL:
             try:
                 return t.decimal_text(conformed(of, value))
             except (OverflowError, TypeError) as error:
@@ -394,8 +407,10 @@ def conformed(of: t.Type, value: Any) -> Any:
             if len(value.encode()) > size:
                 raise ValueError(of.overflow.partition(": ")[2])
             return value
-        case t.DECIMAL if isinstance(value, decimal.Decimal) or type(value) is int:
-            return decimal.Decimal(t.decimal_text(decimal.Decimal(value)))
+        case t.DECIMAL if isinstance(value, decimal.Decimal):
+            return decimal.Decimal(t.decimal_text(value))
+        case t.DECIMAL if hasattr(value, "__index__") and not (isinstance(value, bool) or is_sequence(value)):
+            return conformed(of, decimal.Decimal(operator.index(value)))
         case t.UUID if isinstance(value, str):
             return uuid.UUID(value)
         case t.TIME if isinstance(value, dt.datetime) and value.utcoffset() is not None:

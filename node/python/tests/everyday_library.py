@@ -4,6 +4,7 @@ import calendar
 import hashlib
 import hmac
 import re
+import statistics
 import zlib
 from collections import defaultdict
 from dataclasses import dataclass
@@ -56,6 +57,16 @@ class Ledger(ringhold.Actor):
         except ZeroDivisionError:
             return self.fees.normalize()
 
+    def double(self, amount: Decimal) -> Decimal:
+        return 2 * amount
+
+    def average(self, memo: str) -> Decimal | None:
+        amounts = [each.amount for each in self.postings if each.memo == memo]
+        try:
+            return (sum(amounts) / len(amounts)).quantize(CENT)
+        except ZeroDivisionError:
+            return None
+
     def statement(self) -> list[str]:
         return [f"{each.memo:<3}{each.amount:>12,.2f}" for each in sorted(self.postings, key=lambda it: -it.amount)]
 
@@ -71,6 +82,19 @@ class Parser(ringhold.Actor):
         name, rest = found.groups()
         self.names = [*self.names[-3:], rest or found["name"]]
         return name, found.start(), found.end()
+
+    def classify(self, text: str) -> dict[str, str]:
+        if found := re.match("(a)", text):
+            return {"first": found[1]}
+        if found := re.search(r"(\d)(.)", text) or re.search("(A)(.)", text):
+            return {found.group(1): format(found[2], ">3")}
+        return found.groupdict() if (found := re.match("(?P<all>.*)", text)) else {}
+
+    def spread(self, values: list[int]) -> float | None:
+        try:
+            return round(statistics.stdev(values), 6)
+        except statistics.StatisticsError:
+            return None
 
     def words(self, text: str) -> list[str]:
         return self.SEPARATOR.split(re.sub(r"(a)(b)?", r"\2-\1", text, flags=re.IGNORECASE | re.ASCII))

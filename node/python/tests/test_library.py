@@ -10,6 +10,7 @@ from collections import Counter
 from decimal import Decimal
 
 import everyday_library
+import pyarrow as pa
 import pytest
 from test_same_results import SEED, outcome
 
@@ -21,7 +22,7 @@ DECIMAL_FORMS = {
     "Decimal": [f"a {op} b" for op in "+ - * / // %".split()]
     + [f"a.quantize(b, ROUND_{mode})" for mode in MODES]
     + ["-a", "+a", "abs(a)", "a * n", "n - a", "round(a, n)", "a.normalize()", "a.to_integral_value()", "min(a, b)"]
-    + ["sum([a, b, a])", "Decimal(text)", "divmod(a, 7)[1]"],
+    + ["sum([a, b, a])", "Decimal(text)", "divmod(a, n)[1]"],
     "bool": ["a < b", "a == b", "a >= n", "bool(a)", "a.is_zero()"],
     "int": ["int(a)", "round(a)", "math.floor(a)", "math.ceil(a)"],
     "float": ["float(a)"],
@@ -57,7 +58,7 @@ def any_decimal(rng):
 
 
 def test_decimals_agree(load):
-    rng, pieces = random.Random(SEED), [*"0011259_..-+eE x", "12", "007", "1.5", "e-3", "ten"]
+    rng, pieces = random.Random(SEED), [*"0011259_..-+eE x", "12", "007", "1.5", "e-3", "ten", "Nancy", "info"]
     rows = [
         (any_decimal(rng), any_decimal(rng), rng.randint(-3, 5), "".join(rng.choices(pieces, k=rng.randint(0, 4))))
         for _ in range(1500)
@@ -151,9 +152,12 @@ def test_only_decimals_reach_a_decimal(tmp_path):
     with ringhold.start(actors=[ledger], data_dir=tmp_path, timeout=120) as cluster:
         account = cluster.actors(ledger)[1]
         assert repr(account.post([posting(2)])) == "Decimal('2')"
-        for wrong in (0.1, "0.1", Decimal("NaN"), Decimal(0.1)):
+        for wrong in (0.1, "0.1", None, Decimal("NaN"), Decimal(0.1)):
             with pytest.raises(ringhold.MessageError):
                 account.post([posting(wrong)])
+        rows = pa.table({"amount": pa.array([Decimal("1.50"), Decimal("-2.25")], pa.decimal128(9, 2))})
+        for frame, fields in [(rows, {}), (rows.to_pandas(), {}), (None, {"amount": rows["amount"]})]:
+            assert list(map(str, cluster.actors(ledger).ask_many(1, "double", frame, **fields))) == ["3.00", "-4.50"]
         options = ["--address", cluster.address, "--data-dir", tmp_path, "--deadline", "60s", "--json"]
         for text, shown in (("1e-1", '"0.1"'), ("ten", "no decimal")):
             message = json.dumps({"Post": {"given": [{"amount": text, "memo": ""}]}})

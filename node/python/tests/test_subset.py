@@ -120,6 +120,8 @@ def refusal(load, source):
         ("self.x = float(decimal.Decimal(self.x)) #", 'Decimal(f"{x:.2f}")'),
         ("self.n = decimal.Decimal(n) #", "int(…)"),
         ("if decimal.Decimal(n) > 0.5: pass #", "as a `Decimal` too"),
+        ("self.n = int((sum([decimal.Decimal(n)]) - 1) // 2) #", "with `Decimal(0)`"),
+        ("re.sub('a', lambda found: 'b', 'a') #", "cannot be a function"),
         ("re.match(str(n), 'a') #", "must be constant"),
         ("re.match('(?=a)', 'a') #", "two patterns"),
         ("re.match('(a*)*', 'a') #", "what may be empty"),

@@ -124,7 +124,7 @@ class Simple(Type):
     rust_name: str
     variant: str
     takes_integers: bool = field(default=False, compare=False)
-    """Marks the `float` that stands for `int | float`."""
+    """Marks the `float` that stands for `int | float`, and the `Decimal` that may be the integer 0 in CPython."""
 
     @property
     def rust(self) -> str:
@@ -158,6 +158,7 @@ DATE = Simple(dt.date, "Timestamp", "Date")
 DELTA = Simple(dt.timedelta, "Duration", "Duration")
 DECIMAL = Simple(decimal.Decimal, f"Text<{DECIMAL_BYTES}>", "Decimal")
 """It is stored as its `str()`, and empty text is zero."""
+DECIMAL_OR_ZERO = replace(DECIMAL, takes_integers=True)
 UUID = Simple(uuid.UUID, "Uuid", "Uuid")
 TIMER = Simple(_declare.Timer, "Timer", "Timer")
 HOLE = Simple(object, "bool", "Unknown")
@@ -279,7 +280,8 @@ def is_alike(a: Type, b: Type) -> bool:
     """Returns whether two types stand for the same member of a union."""
     if isinstance(a, Entries) and isinstance(b, Entries):
         return set(a.keys) == set(b.keys)
-    return a.python is b.python
+    # The matches of two patterns have different groups.
+    return a == b if a.python is re.Match else a.python is b.python
 
 
 @dataclass(frozen=True)
@@ -510,7 +512,8 @@ class Dict(Container):
 
     def zero(self) -> Any:
         if self.cls is collections.defaultdict:
-            return collections.defaultdict(self.item.zero)
+            is_plain = self.item in (INT, FLOAT, BOOL, DECIMAL) or isinstance(self.item, Text | Vector | Set)
+            return collections.defaultdict(self.item.python if is_plain else self.item.zero)
         return self.cls()
 
     def __str__(self) -> str:

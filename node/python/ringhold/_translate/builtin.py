@@ -132,7 +132,10 @@ def call(s: Scope, function: Hashable, node: ast.Call, want: t.Type | None) -> V
         written = _IN_LIBRARY.get(function, function)
         return s.inline(written, evaluated(s, inspect.signature(written), {}, node))
     if function in _OF_NUMBERS:
-        return s.library(getattr(function, "__name__", ""), consumers.iterable(s, _one(node), order=Order.UNKNOWN))
+        items = consumers.iterable(s, _one(node), order=Order.UNKNOWN)
+        if t.DECIMAL in items.type.walk() and function not in (math.fsum, statistics.fmean, statistics.median):
+            raise Unsupported("this is not supported for decimals: write `sum(…) / len(…)`, or convert them to floats")
+        return s.library(getattr(function, "__name__", ""), items)
     return None
 
 
@@ -440,7 +443,8 @@ def replaced_time(s: Scope, when: Value, node: ast.Call) -> Value:
     """Translates `replace` of a date or a time."""
     names, earlier = times.FIELDS[: 3 if when.type == t.DATE else None], [s.hold(when)]
     nodes = bind(
-        inspect.Signature([inspect.Parameter(it, inspect.Parameter.KEYWORD_ONLY, default=0) for it in names]), node
+        inspect.Signature([inspect.Parameter(it, inspect.Parameter.POSITIONAL_OR_KEYWORD, default=0) for it in names]),
+        node,
     )
     given = dict(zip(nodes, s.then(earlier, partial(s.operands, list(nodes.values()))), strict=True))
     old = times.fields(s, earlier[0])
@@ -457,6 +461,13 @@ def _datetime(s: Scope, node: ast.Call, want: t.Type | None) -> Value:
     if all(each.constant is not UNKNOWN for each in fields):
         return _constant_time(dt.datetime, s, node, want)
     return s.library("make_time", *fields)
+
+
+def _format(s: Scope, node: ast.Call, want: t.Type | None) -> Value:
+    value, *options = s.operands(list(bind(lambda value, specification="", /: None, node).values()))
+    if type(specification := options[0].constant if options else "") is not str:
+        raise Unsupported('a format must be constant: write it out, as in `".2f"`')
+    return formats.formatted(s, value, specification)
 
 
 def _decimal(s: Scope, node: ast.Call, want: t.Type | None) -> Value:
@@ -528,6 +539,7 @@ _SPECIAL: dict[object, Call] = {
     dt.datetime.fromtimestamp: _from_timestamp,
     dt.datetime.now: _now,
     dt.timedelta: _timedelta,
+    format: _format,
     heapq.nlargest: partial(_top, True),
     heapq.nsmallest: partial(_top, False),
     isinstance: _isinstance,

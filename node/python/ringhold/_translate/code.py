@@ -143,6 +143,8 @@ class Code:
         self.debts: dict[str, Location] = {}
         self.catchers: list[Catcher] = []
         """The clauses around the current statement. The first match counts."""
+        self.doubtful_operations: dict[bool, Location] = {}
+        """A division, and under `True` an addition, of decimals that may be integers in CPython."""
         self.is_self_contained = True
         """Whether a call of the function may pass and return copies of objects."""
         self.taken_asker: Value | None = None

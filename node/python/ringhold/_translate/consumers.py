@@ -125,7 +125,8 @@ def total(s: Scope, node: ast.expr, start: Value) -> Value:
     with s.aside() as lines, each(s, node) as turn:
         is_decimal = decimals.is_decimal(start, turn.element)
         term = s.hold(present(s, turn.element) if start.type == t.DELTA or is_decimal else number(s, turn.element))
-        of = t.DECIMAL if is_decimal else t.FLOAT if t.FLOAT in (start.type, term.type) else start.type
+        of = t.FLOAT if t.FLOAT in (start.type, term.type) else start.type
+        of = t.DECIMAL_OR_ZERO if is_decimal and start.type != t.DECIMAL else of
         _require_order(turn, Order.DEFINED if of in (t.FLOAT, t.DECIMAL) else Order.UNKNOWN)
         is_compensated = term.type == t.FLOAT and sys.version_info >= (3, 12)
         if of == t.DELTA:

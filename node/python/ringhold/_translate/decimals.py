@@ -5,6 +5,7 @@ from __future__ import annotations
 import contextlib
 import decimal
 from collections.abc import Callable
+from dataclasses import replace
 
 from .._schema import types as t
 from .._schema.source import Unsupported
@@ -60,11 +61,11 @@ def make(c: Code, value: Value) -> Value:
     if value.type == t.FLOAT:
         raise Unsupported('a float has too many digits for a `Decimal`: write `Decimal(f"{x:.2f}")`')
     if not isinstance(value.type, t.Text):
-        return operand(c, value)
+        return replace(operand(c, value), type=t.DECIMAL)
     text = texts.variable(c, texts.method(c, value, "strip", []))
     read = c.temporary()
     c.emit(f"let {read} = py_decimal_read_{texts.capacity(text)}({text.code});")
-    c.check(f"{read}.count != -2", BEYOND)
+    c.check(f"{read}.count != -2", "OverflowError: the text has too many digits, is not finite, or is not ASCII")
     c.require(f"{read}.count >= 0", "InvalidOperation: the text is no decimal", decimal.InvalidOperation)
     return _call(c, f"store({read})")
 
@@ -75,13 +76,31 @@ def binary(c: Code, op: str, left: Value, right: Value) -> Value:
     for each in (left, right):
         if len(members := set(each.type.members) - {t.NONE}) > 1 and t.DECIMAL in members:
             raise Unsupported(f"cannot compute with `{each.type}`: convert it with `Decimal(…)`")
+    may_be_integers = _may_be_integer(left) and _may_be_integer(right)
+    if may_be_integers and op != "*" and not (op in ("+", "-") and is_decimal(left) and is_decimal(right)):
+        c.doubtful_operations[op in ("+", "-")] = c.location
     a, b = operand(c, left), operand(c, right)
     if op in ("/", "//", "%") and (right.constant is UNKNOWN or not right.constant):
         divides = c.let(truth(c, b).code, t.BOOL).code
+        if may_be_integers:
+            zeros = [f'{it.code} == "0"' for it, given in ((a, left), (b, right)) if is_decimal(given)]
+            c.require(f"!({' && '.join(zeros)}) || {divides}", "ZeroDivisionError: division by zero")
         is_defined = divides if op == "%" else f"{divides} || {truth(c, a).code}"
         c.require(is_defined, "InvalidOperation: division by zero", decimal.InvalidOperation)
         c.require(divides, "DivisionByZero: division by zero", decimal.DivisionByZero)
-    return _call(c, _CALLS[op].format(f"{a.code}, {b.code}"))
+    return _call(c, _CALLS[op].format(f"{a.code}, {b.code}"), t.DECIMAL_OR_ZERO if may_be_integers else t.DECIMAL)
+
+
+def _may_be_integer(value: Value) -> bool:
+    """A sum of no decimals is the integer 0 in CPython. Only a division tells it from `Decimal(0)`."""
+    return any(isinstance(it, t.Int) or getattr(it, "takes_integers", False) for it in value.type.members)
+
+
+def check_divisions(c: Code) -> None:
+    """Refuses a function that may add an integer to the sum of no decimals, and divide the result."""
+    if len(c.doubtful_operations) == 2:
+        advice = "begin each sum of decimals with `Decimal(0)`"
+        raise c.doubtful_operations[False].error(f"this may divide two integers in CPython: {advice}")
 
 
 def signed(c: Code, how: str, value: Value) -> Value:
@@ -121,7 +140,7 @@ def fixed(c: Code, value: Value, power: int, places: int, group: str) -> tuple[s
 def method(c: Code, value: Value, name: str, given: dict[str, Value]) -> Value:
     mode = given.get("rounding", NOTHING).constant or decimal.ROUND_HALF_EVEN
     if mode not in _MODES:
-        raise Unsupported("`rounding` must be constant: write one such as `ROUND_HALF_UP`")
+        raise Unsupported("`rounding` must be a constant other than `ROUND_05UP`: write one such as `ROUND_HALF_UP`")
     own = operand(c, value).code
     if name == "is_zero":
         return Value(f"!({truth(c, value).code})", t.BOOL)

@@ -171,8 +171,8 @@ def _subscript(s: Scope, base: ast.expr, index: ast.expr, want: t.Type | None) -
     container, key = s.operands([base, index])
     if issubclass(inner(container.type).python, str):
         return texts.subscript(s, container, key)
-    if isinstance(inner(container.type), regexes.Match):
-        return regexes.method(s, present(s, container), "group", [key])
+    if isinstance(container.type.members[0], regexes.Match):
+        return by_case(s, present(s, container), lambda match: regexes.method(s, match, "group", [key]))
     if isinstance(of := inner(container.type), t.Entries):
         return items_of(s, present(s, container))[of.keys.index(key_of(of, key))]
     return (dicts.load if isinstance(inner(container.type), t.Dict) else sequences.subscript)(s, container, key)

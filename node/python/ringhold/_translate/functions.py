@@ -49,6 +49,7 @@ def translate(module: Module, name: str, signature: Signature, is_method: bool, 
         for each in [*([(first, receiver)] if receiver else []), *signature.parameters]:
             parameters.append(_parameter(body, *each))
         body.statements(tree.body)
+        decimals.check_divisions(body)
         if body.is_reachable and (t.NONE in signature.result.members or module.infers_result(signature.function)):
             body.give_back(NOTHING)
         elif body.is_reachable:

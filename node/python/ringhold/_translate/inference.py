@@ -63,7 +63,7 @@ def _joined(a: t.Type, b: t.Type, capacity: int | None) -> t.Type:
         case (t.Int(), t.FLOAT) | (t.FLOAT, t.Int()):
             return t.FLOAT
         case (t.Int(), t.DECIMAL) | (t.DECIMAL, t.Int()):
-            return t.DECIMAL
+            return t.DECIMAL_OR_ZERO
         case t.Text(), t.Text():
             return _text(a, b, capacity)
         case t.Tuple(), t.Tuple() if len(a.items) == len(b.items):

@@ -9,6 +9,8 @@ is left out, so it may be meant for other types.
 from __future__ import annotations
 
 import math
+from calendar import IllegalMonthError
+from statistics import StatisticsError
 from typing import Annotated
 
 # The translator implements these itself: see `calls`.
@@ -556,13 +558,15 @@ def fsum(numbers):
 
 
 def fmean(numbers):
-    limit(len(numbers) > 0, "StatisticsError: fmean requires at least one data point")
+    if len(numbers) < 1:
+        raise StatisticsError("fmean requires at least one data point")
     return fsum(numbers) / len(numbers)
 
 
 def mean(numbers):
     """Rounds the exact mean. The rest beyond a first estimate is summed exactly, and corrects it."""
-    limit(len(numbers) > 0, "StatisticsError: mean requires at least one data point")
+    if len(numbers) < 1:
+        raise StatisticsError("mean requires at least one data point")
     estimate = fsum(numbers) / len(numbers)
     rest = fsum([float(number) for number in numbers] + [-estimate for _ in numbers]) / len(numbers)
     low, high = estimate + rest * (1 - 2.0**-50), estimate + rest * (1 + 2.0**-50)
@@ -609,17 +613,20 @@ def _multiplied(a, a_error, b, b_error):
 
 
 def stdev(numbers):
-    limit(len(numbers) > 1, "StatisticsError: stdev requires at least two data points")
+    if len(numbers) < 2:
+        raise StatisticsError("stdev requires at least two data points")
     return _deviation(list(numbers), len(numbers) * (len(numbers) - 1))
 
 
 def pstdev(numbers):
-    limit(len(numbers) > 0, "StatisticsError: pstdev requires at least one data point")
+    if len(numbers) < 1:
+        raise StatisticsError("pstdev requires at least one data point")
     return _deviation(list(numbers), len(numbers) ** 2)
 
 
 def median(numbers):
-    limit(len(numbers) > 0, "StatisticsError: no median for empty data")
+    if len(numbers) < 1:
+        raise StatisticsError("no median for empty data")
     ranked, middle = sorted(numbers), len(numbers) // 2
     return ranked[middle] if len(ranked) % 2 else (ranked[middle - 1] + ranked[middle]) / 2
 
@@ -628,6 +635,7 @@ def median(numbers):
 
 
 def make_date(year, month, day):
+    limit((abs(year) | abs(month) | abs(day)) < 2**31, "OverflowError: a field of the date is too large")
     if not (1 <= year <= 9999 and 1 <= month <= 12 and 1 <= day <= 31):
         raise ValueError("the date is out of range")
     march = year - (month < 3)
@@ -638,6 +646,7 @@ def make_date(year, month, day):
 
 
 def make_time(year, month, day, hour, minute, second, microsecond):
+    limit((abs(hour) | abs(minute) | abs(second) | abs(microsecond)) < 2**31, "OverflowError: a field is too large")
     days = make_date(year, month, day).toordinal() - 719_163
     if not (0 <= hour < 24 and 0 <= minute < 60 and 0 <= second < 60 and 0 <= microsecond < 1_000_000):
         raise ValueError("the time of day is out of range")
@@ -649,7 +658,8 @@ def isleap(year):
 
 
 def monthrange(year, month):
-    limit(1 <= month <= 12, "IllegalMonthError: bad month number")
+    if not 1 <= month <= 12:
+        raise IllegalMonthError("bad month number")
     days = 28 + isleap(year) if month == 2 else 30 + (month + month // 8) % 2
     return make_date(2000 + year % 400, month, 1).weekday(), days
 

@@ -99,7 +99,9 @@ def _abs(c: Code, x: Value) -> Value:
 def _divmod(c: Code, a: Value, b: Value) -> Value:
     a, b = c.hold(a), c.hold(b)
     binary = decimals.binary if decimals.is_decimal(a, b) else numbers.binary
-    return make_tuple([binary(c, "//", a, b), binary(c, "%", a, b)])
+    # For decimals, `divmod` raises the exception of `%`.
+    rest = binary(c, "%", a, b)
+    return make_tuple([binary(c, "//", a, b), rest])
 
 
 def _exp(c: Code, x: Value) -> Value:

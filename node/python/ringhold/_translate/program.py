@@ -294,7 +294,7 @@ class Module:
         self.learn(float, t.FLOAT)
 
     def declare(self, of: _T) -> _T:
-        if any(isinstance(part, t.Simple) and part.takes_integers for part in of.walk()):
+        if any(isinstance(part, t.Simple) and part.takes_integers and part == t.FLOAT for part in of.walk()):
             self.mix_numbers()
         self._program.declare(of)
         return of

@@ -13,7 +13,7 @@ from .._schema import types as t
 from .._schema.source import Unsupported
 from . import regex_programs, texts
 from .arguments import bind
-from .code import UNKNOWN, Value
+from .code import UNKNOWN, Mismatch, Value
 from .scope import Scope
 from .values import add, constant, convert, empty, items_of, local, make_entries, make_record, make_tuple, variable_type
 
@@ -56,6 +56,8 @@ def call(s: Scope, name: str, node: ast.Call, pattern: re.Pattern[str]) -> Value
 
 
 def _apply(s: Scope, name: str, pattern: re.Pattern[str], nodes: dict[str, ast.expr]) -> Value:
+    if isinstance(repl := nodes.get("repl"), ast.Lambda) or (repl and callable(s.shared(repl))):
+        raise Unsupported("a replacement cannot be a function: write constant text, or a loop over `findall`")
     given = dict(zip(nodes, s.operands(list(nodes.values())), strict=True))
     text = texts.variable(s, given["string"])
     if texts.capacity(text) > _TEXT_BYTES_MAX:
@@ -174,7 +176,7 @@ def _number(pattern: re.Pattern[str], group: object) -> int:
     number = pattern.groupindex.get(group) if isinstance(group, str) else group
     if type(number) is not int or not 0 <= number <= pattern.groups:
         advice = "write its number or name as a constant" if group is UNKNOWN else "check its number or name"
-        raise Unsupported(f"the pattern has no such group: {advice}")
+        raise Mismatch(f"the pattern has no such group: {advice}")
     return number
 
 
@@ -193,4 +195,4 @@ def method(s: Scope, match: Value, name: str, arguments: list[Value]) -> Value:
             start = texts.length(s, before)
             end = s.let(f"{start.code} + {texts.length(s, groups[0]).code}", t.INT)
             return {"start": start, "end": end, "span": make_tuple([start, end])}[name]
-    raise Unsupported(f"this call of `{name}` is not supported: write `group`, `groups()`, `groupdict()` or `span()`")
+    raise Mismatch(f"this call of `{name}` is not supported: write `group`, `groups()`, `groupdict()` or `span()`")

@@ -54,7 +54,7 @@ def _constant(c: Code, value: Any, name: str) -> Value:
         try:
             return Value(quoted(t.decimal_text(value)), t.DECIMAL)
         except OverflowError as error:
-            raise Unsupported(f"{error}: write a shorter one as text") from None
+            raise Unsupported(f"{error}: write such a decimal as text, or use `None` for no limit") from None
     if cls is dt.timedelta:
         return Value(f"Duration::from_micros({convert(c, constant(c, value // MICROSECOND), t.INT).code})", t.DELTA)
     if cls is dt.datetime:
@@ -305,6 +305,8 @@ def _converted(c: Code, value: Value, want: t.Type) -> Value:
         case t.Entries() if t.is_alike(of, want) and isinstance(of, t.Entries):
             named = dict(zip(of.keys, items_of(c, c.hold(value)), strict=True))
             return make_record(want, [convert(c, named[name], part) for name, part in want.fields])
+        case t.Dict() if isinstance(of, t.Entries) and want.cls is dict:
+            return make_collection(c, want, items_of(c, c.hold(value)), [constant(c, key) for key in of.keys])
         case t.Container() if (
             of.python is want.python and not isinstance(of, t.Entries) and _maxlen(of) == _maxlen(want)
         ):
@@ -410,7 +412,7 @@ def number(c: Code, value: Value) -> Value:
         return by_member(c, value, lambda member: member.value)
     if value.type == t.DECIMAL:
         # Unlike a mismatch, this also refuses a union that has such a member.
-        raise Unsupported("a `Decimal` is not supported here: convert it with `int(…)` or `float(…)`")
+        raise Unsupported("a `Decimal` is not supported here: use `int(…)`, `float(…)` or an f-string")
     if value.type != t.FLOAT and not isinstance(value.type, t.Int):
         raise Mismatch(f"expected a number, found `{value.type}`: use one of its attributes or items")
     return value if value.type == t.FLOAT else convert(c, value, t.INT)

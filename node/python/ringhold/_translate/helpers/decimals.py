@@ -28,7 +28,7 @@ pub fn py_decimal_read_N(text: Text<N>) -> Py_Decimal {
     let mut is_beyond = false;
     let mut power = 0i64;
     let mut power_sign = 1i64;
-    let mut word = 0u32;
+    let mut word = 0u64;
     for at in 0i64..text.len() as i64 {
         let byte = all[at];
         if byte == 95 {
@@ -56,9 +56,8 @@ pub fn py_decimal_read_N(text: Text<N>) -> Py_Decimal {
             continue;
         } else {
             is_valid = false;
-            // The last letters are "inf" or "nan".
-            word = (word << 8 | (byte | 32) as u32) & 0xffffff;
-            is_beyond |= byte >= 128 || word == 0x696e66 || word == 0x6e616e;
+            word = word << 8 | (byte | 32) as u64;
+            is_beyond |= byte >= 128;
         }
         may_have_sign = false;
     }
@@ -66,6 +65,8 @@ pub fn py_decimal_read_N(text: Text<N>) -> Py_Decimal {
         made.digits.swap(at, made.count - 1 - at);
     }
     made.exponent += power * power_sign;
+    // The letters are "inf", "infinity", "nan" or "snan".
+    is_beyond |= matches!(word, 0x696e66 | 0x696e66696e697479 | 0x6e616e | 0x736e616e);
     if is_beyond || !is_valid || !has_digits {
         made.count = if is_beyond { -2 } else { -1 };
     } else if made.count > 28 || made.exponent.abs() > 99999 {
