@@ -56,9 +56,8 @@ def formatted(c: Scope, value: Value, specification: str = "", conversion: str =
         text = value if is_text else _number(c, number(c, value), options)
     if not options["width"] or (options["zero"] and not options["align"]):
         return text
-    side = "ljust" if (options["align"] or ("<" if is_text else ">")) == "<" else "rjust"
-    fill = options["fill"] or options["zero"] or " "
-    return c.library(side, text, constant(c, int(options["width"])), constant(c, fill))
+    is_left = (options["align"] or ("<" if is_text else ">")) == "<"
+    return texts.padded(c, text, int(options["width"]), options["fill"] or options["zero"] or " ", is_left=is_left)
 
 
 def template(c: Scope, text: str, given: Mapping[str, Value]) -> Value:

@@ -85,6 +85,19 @@ def joined(c: Code, parts: Sequence[Value], of: t.Type | None = None) -> Value:
     return joined_text(c, texts, of if isinstance(of, t.Text) else t.Text(most))[0]
 
 
+def padded(c: Code, text: Value, width: int, fill: str, *, is_left: bool) -> Value:
+    """Like `ljust` or `rjust`. The constant width keeps the result's capacity small."""
+    text, filler = variable(c, text), c.typed(constant(c, fill))
+    made = c.let('""', t.Text(capacity(text) + width * capacity(filler)), mutable=True)
+    steps = [
+        f"let _ = {made.code}.push_str({text.code});",
+        f"for _ in {length(c, text).code}..{width} {{ let _ = {made.code}.push_str({filler.code}); }}",
+    ]
+    for step in steps if is_left else reversed(steps):
+        c.emit(step)
+    return made
+
+
 def _call(c: Code, name: str, text: Value, of: t.Type, *arguments: object) -> Value:
     """Calls one of the `helpers`. The sizes of its texts are part of its name."""
     given = [variable(c, each) if isinstance(each, Value) else each for each in (text, *arguments)]
