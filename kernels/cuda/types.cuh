@@ -46,19 +46,48 @@ static_assert(alignof(i16) == 2 && alignof(i32) == 4 && alignof(i64) == 8, "inte
 static_assert(sizeof(bool) == 1 && sizeof(float) == 4 && sizeof(double) == 8, "widths of bool and floats");
 static_assert(alignof(float) == 4 && alignof(double) == 8, "float alignments");
 
+// NVRTC turns a plain copy into a load and a store for each word, or each byte of text, and then needs many minutes for a few
+// kilobytes. So it copies larger arrays and enums in a loop.
+static constexpr u32 plain_copy_bytes_max = 512;
+
+#ifdef __CUDACC__
+template <u32 bytes> struct WordOf;
+template <> struct WordOf<1> { typedef u8 Type; };
+template <> struct WordOf<2> { typedef u16 Type; };
+template <> struct WordOf<4> { typedef u32 Type; };
+template <> struct WordOf<8> { typedef u64 Type; };
+
+template <class T>
+RH_FN void copy_in_loop(T& to, const T& from) {
+    typedef typename WordOf<alignof(T)>::Type Word;
+#pragma unroll 8
+    for (u32 i = 0; i < sizeof(T) / sizeof(Word); i++) reinterpret_cast<Word*>(&to)[i] = reinterpret_cast<const Word*>(&from)[i];
+}
+
+#define RH_COPIED_IN_LOOP(T)                                      \
+    T() = default;                                                \
+    RH_MEMBER T(const T& from) { rh::copy_in_loop(*this, from); } \
+    RH_MEMBER T& operator=(const T& from) {                       \
+        rh::copy_in_loop(*this, from);                            \
+        return *this;                                             \
+    }
+#else
+#define RH_COPIED_IN_LOOP(T)
+#endif
+
 // `[T; N]`: laid out as `T[N]`, copied as a value.
-template <class T, u32 N, bool is_large = (sizeof(T) * N > 256)>
+template <class T, u32 N, bool is_large = (sizeof(T) * N > plain_copy_bytes_max)>
 struct Array {
     T v[N];
 };
-// NVRTC splits the copy of a struct into one for each number in it, and then needs many minutes for a few kilobytes. It copies a
-// union as a block.
+#ifdef __CUDACC__
 template <class T, u32 N>
 struct Array<T, N, true> {
-    union {
-        T v[N];
-    };
+    T v[N];
+    RH_COPIED_IN_LOOP(Array)
+    RH_MEMBER Array(const T (&items)[N]) { copy_in_loop(v, items); }
 };
+#endif
 
 // One actor: its type and its key.
 struct ActorId {

@@ -6,6 +6,8 @@
 //! `docs/internals/compiler.md` shows an example of a mismatch.
 
 #[allow(clippy::all, unused)]
+mod bulky;
+#[allow(clippy::all, unused)]
 mod checks;
 #[allow(clippy::all, unused)]
 mod corners;
@@ -245,6 +247,7 @@ fn the_code_for_a_gpu_does_the_same() {
         .chain(emitters())
         .chain([Subject::of::<items::items::Actor>(), Subject::of::<times::times::Actor>()])
         .chain([Subject::of::<keyed::keyed::Actor>(), Subject::of::<checks::checks::Actor>()])
+        .chain([Subject::of::<bulky::bulky::Actor>()])
         .collect();
     let (shipped, random) = (shipped(), programs::subjects());
     let formulas = Subject::of::<formulas::formulas::Actor>();

@@ -12,11 +12,11 @@ mod flow;
 mod places;
 mod writes;
 
-use super::names;
 use super::patterns::{self, Alternative};
 use super::threads::Inside;
+use super::{names, outlining};
 use crate::faults;
-use crate::front::{is_outlined, is_signed};
+use crate::front::is_signed;
 use crate::ir::{
     Argument, Arm, BinOp, Block, Builtin, Expr, ExprKind, Float, Function, Local, Module, ParamKind, Pass, Place,
     Projection, Statement, Ty, UnOp,
@@ -26,9 +26,10 @@ use crate::undo::Plan;
 
 /// Emits the module's functions, and their journaling twins.
 pub fn emit(module: &Module, plan: &Plan) -> String {
-    let both = (0..module.functions.len()).flat_map(|id| {
-        let twin = plan.has_twin(id).then(|| Lower { undo: Some(plan), ..Lower::new(module, id) }.function());
-        [Lower::new(module, id).function()].into_iter().chain(twin)
+    let both = outlining::of(module).into_iter().enumerate().flat_map(|(id, is_outlined)| {
+        let twin =
+            plan.has_twin(id).then(|| Lower { undo: Some(plan), ..Lower::new(module, id) }.function(is_outlined));
+        [Lower::new(module, id).function(is_outlined)].into_iter().chain(twin)
     });
     both.collect()
 }
@@ -107,7 +108,7 @@ impl<'a> Lower<'a> {
         }
     }
 
-    fn function(mut self) -> String {
+    fn function(mut self, is_outlined: bool) -> String {
         let (id, function) = (self.id, self.function);
         let mut params = Vec::new();
         if function.can_fault && function.result != Ty::Unit {
@@ -134,7 +135,7 @@ impl<'a> Lower<'a> {
         let result = if function.can_fault { "rh::Fault".into() } else { self.ty(&function.result) };
         let name = names::function(id, &function.ident, self.undo.is_some());
         let mut text = self.loops.concat();
-        let linkage = if is_outlined(&function.ident) { "RH_OUTLINE" } else { "RH_FN" };
+        let linkage = if is_outlined { "RH_OUTLINE" } else { "RH_FN" };
         text.push_str(&format!("{template}{linkage} {result} {name}({}) {{\n", params.join(", ")));
         for line in &self.lines {
             text.push_str(line);

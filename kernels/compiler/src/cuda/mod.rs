@@ -7,6 +7,7 @@
 mod actor;
 mod lower;
 mod names;
+mod outlining;
 mod patterns;
 mod threads;
 mod types;

@@ -7,6 +7,9 @@ use crate::ir::{Field, Module, Ty, Variant};
 use crate::layout;
 use crate::native::{plain_name, type_number};
 
+/// As in `types.cuh`. A larger enum may hold an array with its own copy constructor, so its union has none.
+const PLAIN_COPY_BYTES_MAX: u64 = 512;
+
 pub fn emit(module: &Module) -> String {
     let mut text = String::new();
     let namespace = names::namespace(&module.ident);
@@ -121,6 +124,9 @@ fn enumeration(text: &mut String, module: &Module, id: usize) {
             }
         }
         line(text, "    };".into());
+        if layout.size > PLAIN_COPY_BYTES_MAX {
+            line(text, format!("    RH_COPIED_IN_LOOP({name})"));
+        }
     }
     for (tag, variant) in definition.variants.iter().enumerate() {
         line(text, format!("    static constexpr rh::u32 {} = {tag}u;", names::tag(&variant.ident)));
