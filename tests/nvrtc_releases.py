@@ -28,9 +28,9 @@ def chosen(ringhold, folder, environment):
     return "{major}.{minor}".format(**found["compiler"]["version"])
 
 
-def compiles(ringhold, folder, environment):
+def compiles(ringhold, folder, environment, settings=""):
     """Starts a node, and waits until it has compiled its kernel or has failed to."""
-    (folder / "node.toml").write_text("[[devices]]\nfallback = 'none'\n")
+    (folder / "node.toml").write_text(f"{settings}[[devices]]\nfallback = 'none'\n")
     command = [ringhold, "node", "start", "--config", "node.toml", "--listen", "127.0.0.1:0"]
     with subprocess.Popen(command, env=environment, cwd=folder, stderr=subprocess.PIPE, text=True) as node:
         try:
