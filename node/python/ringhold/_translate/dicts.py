@@ -173,6 +173,10 @@ def pop(c: Code, container: Value, key: Value, default: Value | None, *, is_drop
 
 
 def method(c: Code, container: Value, name: str, arguments: list[Value], want: t.Type | None) -> Value:
+    if (name, arguments) == ("copy", []) and container.constant is not UNKNOWN and isinstance(want, t.Dict | t.Set):
+        if want.python is container.type.python and t.HOLE not in want.walk() and not c.is_object(want.item):
+            # This builds the copy only once, with its final capacity.
+            return replace(convert(c, container, want), sources=())
     container = named(c, container)
     of, is_dropped = _type(container), want == t.NONE
     match name, arguments:
