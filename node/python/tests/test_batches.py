@@ -328,7 +328,7 @@ def test_columns_are_told_from_what_resembles_them(counter):
         counter.tell_many(bytearray(b"bob"), "Read")
     with pytest.raises(TypeError, match="one column"):
         counter.tell_many(pa.table({"key": fresh(2)}).to_reader(), "Read")
-    assert _batch._column(_values.classes["\nGrid\nrows\ncolumns"](2, 3)) is None
+    assert _batch.column_of(_values.classes["\nGrid\nrows\ncolumns"](2, 3)) is None
 
 
 def test_a_batch_whose_result_cannot_fit_in_memory_raises(counter):
