@@ -68,6 +68,11 @@ impl Replicator {
                 if self.is_in(node) && self.is_ahead(has) {
                     return Ok(());
                 }
+                // The device has started without a checkpoint, so the replica's was never committed. Only the
+                // device's first checkpoint can replace it, and the device must not wait for that.
+                if self.newest().is_none() {
+                    return self.put_out(node, "it has a checkpoint that this node lacks", answered).await;
+                }
                 self.bring_checkpoints(node, &mut has, &mut answered).await?;
             } else if self.bring_adoptions(node, has).await? {
                 return Ok(());
