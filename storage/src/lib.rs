@@ -28,3 +28,5 @@ pub mod raft_log;
 pub mod scratch;
 pub mod scrub;
 pub mod shortage;
+#[cfg(test)]
+mod small_disk;

@@ -22,15 +22,19 @@ const PAUSE: Duration = Duration::from_millis(50);
 const THREADS_ONCE: usize = 7;
 /// The threads per store, counting both sled's and ours.
 const THREADS_EACH: usize = 2;
+/// The extension of a snapshot while sled writes it. A full disk or a crash leaves the file behind, and sled would then read it as its
+/// newest snapshot, and never open again.
+const UNFINISHED: &str = "generating";
 
 /// An open sled database. Its trees must be dropped before it.
 pub(crate) struct Database(Option<sled::Db>);
 
 impl Database {
     /// Opens the database in `directory`, which another handle may still be closing. Rebuilds the
-    /// [derived files](damaged_derived_files) that are damaged.
+    /// [derived files](damaged_derived_files) that are damaged, and removes [unfinished snapshots](UNFINISHED).
     pub fn open(directory: &Path, config: sled::Config) -> sled::Result<Database> {
-        for path in damaged_derived_files(directory) {
+        let unfinished = snapshots(directory).filter(|path| is_unfinished(path));
+        for path in unfinished.chain(damaged_derived_files(directory)) {
             match fs::remove_file(path) {
                 Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error.into()),
                 _ => {}
@@ -90,17 +94,26 @@ pub(crate) fn damaged_derived_files(directory: &Path) -> Vec<PathBuf> {
     if !has_data(directory) {
         return Vec::new();
     }
-    let is_snapshot = |name: &str| name.starts_with("snap.") && !name.ends_with(".generating");
-    let entries = fs::read_dir(directory).into_iter().flatten().flatten();
-    let snapshots = entries.filter(|entry| entry.file_name().to_str().is_some_and(is_snapshot));
     // Both end with the crc32 of their content. In a snapshot, its length lies in between.
     let is_damaged = |(path, trailer_bytes): &(PathBuf, usize)| match fs::read(path) {
         Ok(bytes) if bytes.len() <= *trailer_bytes => true,
         Ok(bytes) => !bytes.ends_with(&crc32fast::hash(&bytes[..bytes.len() - trailer_bytes]).to_le_bytes()),
         Err(error) => unreadable(path, error).is_ok(),
     };
-    let files = snapshots.map(|entry| (entry.path(), 12)).chain([(directory.join("conf"), 4)]);
+    let files = snapshots(directory)
+        .filter(|path| !is_unfinished(path))
+        .map(|path| (path, 12))
+        .chain([(directory.join("conf"), 4)]);
     files.filter(is_damaged).map(|(path, _)| path).collect()
+}
+
+fn snapshots(directory: &Path) -> impl Iterator<Item = PathBuf> {
+    let entries = fs::read_dir(directory).into_iter().flatten().flatten();
+    entries.filter(|entry| entry.file_name().as_encoded_bytes().starts_with(b"snap.")).map(|entry| entry.path())
+}
+
+fn is_unfinished(snapshot: &Path) -> bool {
+    snapshot.extension().is_some_and(|extension| extension == UNFINISHED)
 }
 
 /// Returns whether the directory contains a database that is not empty.
@@ -142,6 +155,21 @@ pub(crate) fn is_locked(error: &sled::Error) -> bool {
 mod tests {
     use super::*;
     use crate::shortage::Shortage;
+
+    #[test]
+    fn an_unfinished_snapshot_is_no_damage_and_costs_no_data() {
+        let directory = tempfile::tempdir().unwrap();
+        let open = || Database::open(directory.path(), sled::Config::new()).unwrap();
+        for (round, written) in [&b""[..], &[7; 100]].into_iter().enumerate() {
+            let db = open();
+            db.insert([round as u8], b"kept").unwrap();
+            db.flush().unwrap();
+            drop(db);
+            fs::write(directory.path().join("snap.0000000000FFFFFF.generating"), written).unwrap();
+            assert_eq!(damaged_derived_files(directory.path()), [] as [PathBuf; 0]);
+            assert_eq!(open().len(), round + 1);
+        }
+    }
 
     #[test]
     fn a_panic_over_a_failed_system_call_is_that_failure_and_no_damage() {

@@ -207,3 +207,42 @@ pub(super) fn drop_page_cache(path: &Path) -> io::Result<()> {
     }
     Ok(())
 }
+
+#[cfg(test)]
+mod tests {
+    use ringhold_kernels::trial::skipped;
+
+    use super::*;
+    use crate::small_disk::SmallDisk;
+
+    #[test]
+    fn a_store_resumes_with_all_synced_values_however_often_its_disk_was_full() {
+        let scratch = tempfile::tempdir().unwrap();
+        let Some(disk) = SmallDisk::mount(&scratch.path().join("disk"), 32 << 10) else {
+            return skipped("no tmpfs can be mounted here");
+        };
+        let path = disk.0.join("store");
+        let value = |key: u32| vec![key as u8; 3_000];
+        let mut synced = 0u32;
+        for free_pages in [0, 1, 2, 3, 5, 8] {
+            let store = Reopening::open(&path).unwrap();
+            let mut commit = || {
+                store.put(&synced.to_be_bytes(), &value(synced))?;
+                store.sync().inspect(|()| synced += 1)
+            };
+            commit().unwrap();
+            let ballast = disk.fill(free_pages);
+            // Each failure after the first is an attempt to reopen the store.
+            let failures: Vec<Error> = (0..1_000).filter_map(|_| commit().err()).take(4).collect();
+            assert!(
+                failures.len() == 4 && failures.iter().all(|why| matches!(why, Error::DiskFull(_))),
+                "{failures:?}"
+            );
+            fs::remove_file(ballast).unwrap();
+            commit().unwrap();
+            for key in 0..synced {
+                assert_eq!(store.get(&key.to_be_bytes()).unwrap(), Some(value(key)));
+            }
+        }
+    }
+}

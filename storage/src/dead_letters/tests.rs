@@ -4,6 +4,7 @@ use ringhold_kernels::message::Kind;
 use ringhold_kernels::trial::skipped;
 
 use super::*;
+use crate::small_disk::SmallDisk;
 
 fn letter(n: u64, reason: Reason) -> DeadLetter {
     let payload = vec![n as u8; n as usize % 50];
@@ -161,41 +162,19 @@ fn letters_of_a_release_without_histories_are_read() {
     }
 }
 
-/// A small file system in memory, which is unmounted when dropped. `mount` returns `None` if it cannot be mounted.
-struct SmallDisk(std::path::PathBuf);
-
-impl SmallDisk {
-    fn mount(at: &Path, kilobytes: u32) -> Option<SmallDisk> {
-        std::fs::create_dir_all(at).unwrap();
-        let options = format!("size={kilobytes}k");
-        let mut mount = std::process::Command::new("mount");
-        let mounted = mount.args(["-t", "tmpfs", "-o", &options, "tmpfs"]).arg(at).output();
-        mounted.ok().filter(|ran| ran.status.success()).map(|_| SmallDisk(at.into()))
-    }
-}
-
-impl Drop for SmallDisk {
-    fn drop(&mut self) {
-        let _ = std::process::Command::new("umount").arg("--lazy").arg(&self.0).status();
-    }
-}
-
 #[test]
 fn a_full_disk_costs_no_letter_that_memory_can_keep() {
     let scratch = tempfile::tempdir().unwrap();
     let Some(disk) = SmallDisk::mount(&scratch.path().join("disk"), 4 << 10) else {
         return skipped("no tmpfs can be mounted here");
     };
-    let (directory, ballast) = (disk.0.join("letters"), disk.0.join("ballast"));
+    let directory = disk.0.join("letters");
     // Room in memory for about sixty of these letters.
     let queue = Store::open_sized(&directory, 1_000, 600_000).unwrap();
     let big = |n: u64| DeadLetter { payload: vec![n as u8; 10_000], ..letter(n, Reason::Rejected) };
     queue.append(&(0..5).map(big).collect::<Vec<_>>()).unwrap();
     queue.flush().unwrap();
-    // Fills the disk. A write that runs out of room reports how much it wrote.
-    let mut file = std::fs::File::create(&ballast).unwrap();
-    while std::io::Write::write_all(&mut file, &[1; 4_096]).is_ok() {}
-    drop(file);
+    let ballast = disk.fill(0);
     let (mut appended, mut lost) = (5, 0);
     while lost == 0 {
         match queue.append(&[big(appended)]) {
