@@ -228,9 +228,18 @@ impl Comparison {
                 if member.versions.1 >= COPIES_SINCE { ReplicaRequest::Position } else { ReplicaRequest::Newest };
             let message = Message::Replica { device: self.device, term: self.term, asked };
             let (peers, id) = (cluster.peers.clone(), member.id);
-            let address = cluster.control().address_of(node.into(), &member.address);
+            let control = cluster.control();
+            let address = control.address_of(node.into(), &member.address);
+            // The agreed address is outdated if the node has moved again before Raft's membership had followed its last move. The
+            // node corrects it only after its own comparison.
+            let in_raft =
+                control.members().addresses.get(&node.into()).map(|known| control.address_of(node.into(), known));
             asks.spawn(async move {
-                let answer = match call(&peers, &address, Some(id), &message, ANSWER_TIMEOUT).await {
+                let mut reply = call(&peers, &address, Some(id), &message, ANSWER_TIMEOUT).await;
+                if let Some(other) = in_raft.filter(|other| reply.is_err() && *other != address) {
+                    reply = call(&peers, &other, Some(id), &message, ANSWER_TIMEOUT).await;
+                }
+                let answer = match reply {
                     Ok(Reply::Replica(ReplicaResponse::Position(position))) => Ok(position),
                     Ok(Reply::Replica(ReplicaResponse::Has(newest))) => Ok(Position::at(newest)),
                     Ok(_) => Err("unexpected response".into()),
