@@ -6,6 +6,7 @@ mod load;
 mod node;
 mod outcomes;
 mod released;
+mod released_clusters;
 mod released_features;
 mod source;
 mod start;

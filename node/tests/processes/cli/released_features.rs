@@ -10,7 +10,7 @@ use std::time::{SystemTime, UNIX_EPOCH};
 use serde_json::json;
 use tempfile::TempDir;
 
-use super::released::unpack;
+use super::released::{release, unpack};
 use super::{Ran, command, scratch};
 use crate::testkit::{self, Node};
 
@@ -18,31 +18,45 @@ use crate::testkit::{self, Node};
 const NOW_S: i64 = 1_748_782_800;
 
 /// A directory with the unpacked data.
-struct Stored {
+pub(super) struct Stored {
     folder: TempDir,
     clock_shift_s: i64,
 }
 
 impl Stored {
-    fn unpack() -> Stored {
+    pub fn unpack(archive: &str) -> Stored {
         let tests = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests");
         let folder = scratch();
-        unpack(&tests.join("released/b5156826/features.tar.gz"), folder.path());
-        fs::copy(tests.join("released/b5156826/reminder.rs"), folder.path().join("reminder.rs")).unwrap();
+        unpack(&release(archive), folder.path());
         testkit::compile_library(&tests.join("testkit/shifted_clock.c"), &folder.path().join("clock.so"), &[]);
         let real_s = SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_secs() as i64;
         Stored { folder, clock_shift_s: NOW_S - real_s }
     }
 
-    fn path(&self, name: &str) -> PathBuf {
+    fn features() -> Stored {
+        let stored = Stored::unpack("b5156826/features.tar.gz");
+        fs::copy(release("b5156826/reminder.rs"), stored.path("reminder.rs")).unwrap();
+        stored
+    }
+
+    pub fn path(&self, name: &str) -> PathBuf {
         self.folder.path().join(name)
     }
 
-    fn command(&self, data: &str, args: &[&str]) -> Command {
+    /// Returns a command that runs in the directory, with the shifted clock.
+    pub fn shifted(&self, args: &[&str]) -> Command {
         let mut command = command(self.folder.path(), args);
-        command.args(["--json", "--config", "node.toml", "--data-dir", data]);
         command.env("LD_PRELOAD", self.path("clock.so")).env("CLOCK_SHIFT_S", self.clock_shift_s.to_string());
         command
+    }
+
+    pub fn run_at(&self, node: &Node, args: &[&str]) -> Ran {
+        let mut command = self.shifted(args);
+        Ran::of(command.args(["--deadline", "120s", "--address", &node.address, "--data-dir"]).arg(&node.folder), args)
+    }
+
+    fn command(&self, data: &str, args: &[&str]) -> Command {
+        self.shifted(&[args, &["--json", "--config", "node.toml", "--data-dir", data]].concat())
     }
 
     fn start(&self, data: &str) -> Node {
@@ -51,8 +65,7 @@ impl Stored {
     }
 
     fn run(&self, node: &Node, args: &[&str]) -> Ran {
-        let mut command = self.command(node.folder.to_str().unwrap(), args);
-        Ran::of(command.args(["--address", &node.address, "--deadline", "120s"]), args)
+        self.run_at(node, &[args, &["--json", "--config", "node.toml"]].concat())
     }
 
     fn add(&self, node: &Node, key: &str, amount: u64, options: &[&str]) -> Ran {
@@ -94,7 +107,7 @@ impl Stored {
 #[test]
 #[ignore = "slow"]
 fn timers_keys_producers_and_tokens_outlive_an_upgrade() {
-    let stored = Stored::unpack();
+    let stored = Stored::features();
     stored.check("d");
     // Without the audit log, only the agreed state knows the token.
     let node = stored.start("d");
@@ -105,7 +118,7 @@ fn timers_keys_producers_and_tokens_outlive_an_upgrade() {
 #[test]
 #[ignore = "slow"]
 fn timers_keys_and_producers_are_restored_from_an_earlier_release() {
-    let stored = Stored::unpack();
+    let stored = Stored::features();
     let restore = ["cluster", "restore", "b"];
     Ran::of(&mut stored.command("restored", &restore), &restore).ends(0);
     stored.check("restored");
