@@ -4,7 +4,7 @@
 //! that name, because the code that [`actor`] generates uses it:
 //!
 //! ```toml
-//! ringhold = { package = "ringhold-client", version = "0.3" }
+//! ringhold = { package = "ringhold-client", version = "0.4" }
 //! ```
 //!
 //! Read [`client::Client`] first.
