@@ -37,6 +37,8 @@ pub struct Plan {
     /// The per-mille probability that a worker's busy step is followed by a pause of up to `pause_max`.
     pub pause_per_mille: u64,
     pub pause_max: Duration,
+    /// How long each run of a handler takes.
+    pub handler_time: Duration,
     /// The mishap of each host in turn. Later hosts have none.
     pub mishaps: VecDeque<Mishap>,
     pub fallback: Option<Fallback>,
@@ -197,6 +199,7 @@ impl Devices for SimDevices {
             stands: false,
             pause_per_mille: plan.pause_per_mille,
             pause_max: plan.pause_max,
+            handler_time: plan.handler_time,
         });
         Ok(Box::new(SimHost {
             device,
@@ -398,6 +401,7 @@ impl DeviceHost for SimHost {
                 random: Random::new(self.random.word(), Stream::Device, 0),
                 pause_per_mille: self.plan.pause_per_mille,
                 pause_max: self.plan.pause_max,
+                handler_time: self.plan.handler_time,
                 segment: segment.clone(),
             };
             tasks.spawn(async move {
@@ -483,6 +487,7 @@ struct Runner {
     random: Random,
     pause_per_mille: u64,
     pause_max: Duration,
+    handler_time: Duration,
     segment: Arc<Segment>,
 }
 
@@ -511,6 +516,9 @@ impl Runner {
                     "device {} worker {} step {number} ran {}",
                     place.device, place.worker, step.ran
                 ));
+                if !self.handler_time.is_zero() {
+                    sleep(self.handler_time * step.ran as u32).await;
+                }
                 if self.random.per_mille(self.pause_per_mille) {
                     let pause_ms = self.random.between(1, self.pause_max.as_millis().max(1) as u64);
                     sleep(Duration::from_millis(pause_ms)).await;

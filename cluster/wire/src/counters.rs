@@ -110,8 +110,6 @@ counters! {
     messages_in,
     /// Of those, asks.
     asks_in,
-    /// Messages refused because the node was stopping.
-    refused_stopping,
     /// Answers passed to sessions.
     answers_out,
     /// Answers whose session was gone.

@@ -135,6 +135,27 @@ impl Plan {
         }
     }
 
+    /// Returns the plan of a ring kernel that reports this much memory for actors, apart from its threads. Pages and index both grow
+    /// with the device's memory, so their sum determines each.
+    pub fn with_table_bytes(table_bytes: u64, registry: &Registry, shape: &Shape) -> Plan {
+        let plan = |bytes| Plan::divide(bytes, THREADS_MIN, registry, shape);
+        let (mut low, mut high) = (0u64, 1 << 50);
+        while low < high {
+            let middle = low.midpoint(high);
+            if plan(middle).table_bytes(shape.workers) < table_bytes {
+                low = middle + 1;
+            } else {
+                high = middle;
+            }
+        }
+        plan(low)
+    }
+
+    /// Returns how many actors fit into a worker's index.
+    pub fn actors_per_worker(&self) -> u64 {
+        u64::from(self.index_slots / 4 * 3)
+    }
+
     /// Returns the bytes that this many workers have for actors and their index. Telemetry counts the used bytes the same way.
     pub fn table_bytes(&self, workers: u32) -> u64 {
         u64::from(self.pages) * self.page_bytes + u64::from(workers) * u64::from(self.index_slots) * 8

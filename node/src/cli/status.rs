@@ -65,12 +65,14 @@ fn status_text(status: &Status) -> String {
     if shedding.level != ShedLevel::Nothing {
         fact("overloaded", format!("{}: {}", shed_text(shedding.level), shedding.why));
     }
-    let refused = [shedding.sessions, shedding.creations, shedding.tells, shedding.asks];
+    let refused = [shedding.sessions, shedding.creations, shedding.asks];
     if refused.iter().any(|count| *count > 0) {
-        let [sessions, creations, tells, asks] = refused;
-        let made = format!("{} that would have created an actor", counted(creations, "message"));
-        let all = [counted(sessions, "session"), made, counted(tells, "tell"), counted(asks, "ask")].join(", ");
-        fact("refused", all);
+        let [sessions, creations, asks] = refused;
+        let made = format!("{} that would have created an actor", counted(creations, "ask"));
+        fact("refused", [counted(sessions, "session"), made, counted(asks, "other ask")].join(", "));
+    }
+    if shedding.tells > 0 {
+        fact("delayed", format!("tells have waited {} for lack of resources", counted(shedding.tells, "time")));
     }
     if status.dead_letters_lost > 0 {
         fact("", format!("{} could not be kept", number(status.dead_letters_lost)));
@@ -97,9 +99,9 @@ fn shed_text(level: ShedLevel) -> &'static str {
     match level {
         ShedLevel::Nothing => "nothing is refused",
         ShedLevel::Sessions => "refuses new sessions",
-        ShedLevel::Creation => "refuses new sessions, and messages that would create actors",
-        ShedLevel::Tells => "refuses new sessions and tells from outside",
-        ShedLevel::Asks => "refuses everything from outside",
+        ShedLevel::Creation => "refuses new sessions, and asks that would create actors",
+        ShedLevel::Tells => "makes tells wait, and refuses new sessions and asks that would create actors",
+        ShedLevel::Asks => "makes tells wait, and refuses new sessions and all asks",
     }
 }
 

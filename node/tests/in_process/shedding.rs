@@ -1,17 +1,17 @@
-//! A node that is short of a resource sheds load in the documented order, reports each refusal to the sender, and
-//! counts the refusals.
+//! A node that is short of a resource sheds load in the documented order, reports each refusal to the sender, counts the
+//! refusals, and loses no tell.
 //!
 //! Here the resource is the space for messages that no checkpoint covers yet: the store rejects checkpoints for as long
 //! as the test requires.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use ringhold::Key;
 use ringhold::client::{AskError, Client, Error, Options};
 use ringhold::node::Node;
 use ringhold_kernels::message::Reason;
 use ringhold_wire::tls::{Authority, Role};
-use ringhold_wire::wire::{LetterFilter, Refused, Request, Response, ShedLevel, Status};
+use ringhold_wire::wire::{Refused, Request, Response, ShedLevel, Status};
 
 use crate::setup::{Disk, Setup, authority, options, types};
 use crate::testkit::{PATIENCE, eventually};
@@ -97,10 +97,9 @@ impl Bench {
         eventually(what, async || self.status().await, holds).await
     }
 
-    /// Sends messages to actor 1 until the retained messages reach `percent` or the node reaches `level`, then waits
-    /// for that level. Returns the number of asks refused so far: the node may start shedding before the last ask is
-    /// sent.
-    async fn fill(&self, percent: u64, asks: bool, level: ShedLevel) -> u64 {
+    /// Asks actor 1 until the retained messages reach `percent` or the node reaches `level`, then waits for that level. Returns the
+    /// number of refused asks: the node may start shedding before the last ask is sent.
+    async fn fill(&self, percent: u64, level: ShedLevel) -> u64 {
         let mut refused = 0;
         loop {
             let status = self.status().await;
@@ -108,18 +107,13 @@ impl Bench {
             if retained * 100 >= RETAINED_BYTES * percent || status.shedding.level == level {
                 break;
             }
-            let add = || relay::Message::Add { filling: [1; 5] };
             for _ in 0..50 {
-                match asks {
-                    true => match self.ask(1, add()).await {
-                        Ok(_) => {}
-                        Err(Reason::Overloaded) => refused += 1,
-                        Err(other) => panic!("{other:?}"),
-                    },
-                    false => self.client.tell(Key(1), add()).await.unwrap(),
+                match self.ask(1, relay::Message::Add { filling: [1; 5] }).await {
+                    Ok(_) => {}
+                    Err(Reason::Overloaded) => refused += 1,
+                    Err(other) => panic!("{other:?}"),
                 }
             }
-            self.client.flush().await.unwrap();
         }
         self.until(&format!("{percent} %"), |status| status.shedding.level == level).await;
         refused
@@ -141,14 +135,6 @@ impl Bench {
         messages
     }
 
-    async fn overloaded_letters(&self) -> u64 {
-        let filter = LetterFilter { reason: Some(Reason::Overloaded as u8), ..LetterFilter::default() };
-        match self.client.request(Request::DeadLetters { filter, limit: 0 }, PATIENCE).await.unwrap() {
-            Response::DeadLetters(found) => found.matching,
-            other => panic!("{other:?}"),
-        }
-    }
-
     async fn ready(&self) -> (bool, String) {
         match self.client.request(Request::Health, PATIENCE).await.unwrap() {
             Response::Health(health) => (health.ready.ok, health.ready.reasons.join("; ")),
@@ -167,7 +153,8 @@ async fn load_is_shed_in_the_stated_order_and_taken_again() {
     setup.config.checkpoints.retained_bytes = RETAINED_BYTES;
     let node = setup.start().await;
     let options = options(&node, &authority, Role::Operator).with::<relay::Actor>().with::<sink::Actor>();
-    let client = Client::connect(options).await.unwrap();
+    let client = Client::connect(options.clone()).await.unwrap();
+    let teller = Client::connect(options).await.unwrap();
     let bench = Bench { node, client, authority };
     assert_eq!(bench.ask(1, relay::Message::Read).await, Ok(0));
     bench.until("a checkpoint", |status| status.devices[0].checkpoints.as_ref().unwrap().count > 0).await;
@@ -180,7 +167,7 @@ async fn load_is_shed_in_the_stated_order_and_taken_again() {
     assert!(!bench.ready().await.0);
 
     // First, the node refuses new sessions, except for administrative ones.
-    bench.fill(81, false, ShedLevel::Sessions).await;
+    bench.fill(81, ShedLevel::Sessions).await;
     match Client::connect(bench.options()).await {
         Err(Error::Refused { refused: Refused::Overloaded(why), .. }) => assert!(why.contains("`cpu0`"), "{why}"),
         Err(other) => panic!("{other}"),
@@ -191,57 +178,44 @@ async fn load_is_shed_in_the_stated_order_and_taken_again() {
         .expect("it is let in");
     assert_eq!(bench.ask(2, relay::Message::Read).await, Ok(0), "an actor that was not there before");
 
-    // Then it refuses messages that would create an actor.
-    bench.fill(86, false, ShedLevel::Creation).await;
+    // Then it refuses asks that would create an actor.
+    bench.fill(86, ShedLevel::Creation).await;
     assert_eq!(bench.ask(3, relay::Message::Read).await, Err(Reason::Overloaded));
-    bench.client.tell(Key(4), relay::Message::Read).await.unwrap();
-    assert!(bench.ask(2, relay::Message::Read).await.is_ok());
-    assert_eq!(eventually("a dead letter", async || bench.overloaded_letters().await, |count| *count > 0).await, 1);
-    // Messages between actors may still create actors.
+    let add = || relay::Message::Add { filling: [0; 5] };
+    bench.client.tell(Key(4), add()).await.unwrap();
+    assert_eq!(bench.ask(4, relay::Message::Read).await, Ok(1), "a tell still creates its actor");
+    // So do messages between actors.
     assert!(bench.ask(2, relay::Message::Pass { to: 5 }).await.is_ok());
     assert_eq!(bench.sunk(5).await, 1);
 
-    // Then it refuses tells.
-    bench.fill(91, false, ShedLevel::Tells).await;
-    let handled = bench.ask(1, relay::Message::Read).await.unwrap();
-    bench.client.tell(Key(1), relay::Message::Add { filling: [0; 5] }).await.unwrap();
-    bench.client.flush().await.unwrap();
-    assert_eq!(bench.ask(1, relay::Message::Read).await, Ok(handled), "it was refused");
-    let letters = bench.overloaded_letters().await;
-    assert!(letters >= 2, "with those that came while it filled: {letters}");
+    // Then tells wait, and their client learns why.
+    bench.fill(91, ShedLevel::Tells).await;
+    for key in [4, 7] {
+        teller.tell(Key(key), add()).await.unwrap();
+    }
+    let cause = eventually("the cause", async || teller.cause_of_delay(), Option::is_some).await.unwrap();
+    assert!(cause.starts_with("Tells wait because") && cause.contains("`cpu0` makes no checkpoints"), "{cause}");
+    assert_eq!(bench.ask(4, relay::Message::Read).await, Ok(1));
     assert!(bench.ask(2, relay::Message::Pass { to: 6 }).await.is_ok());
     assert_eq!(bench.sunk(6).await, 1);
 
     // Finally it refuses asks.
-    let refused = bench.fill(96, true, ShedLevel::Asks).await;
+    let refused = bench.fill(96, ShedLevel::Asks).await;
     assert_eq!(bench.ask(1, relay::Message::Read).await, Err(Reason::Overloaded));
     let (ready, why) = bench.ready().await;
-    assert!(!ready && why.contains("everything from outside is refused"), "{why}");
+    assert!(!ready && why.contains("all asks are refused"), "{why}");
 
     let shedding = bench.status().await.shedding;
-    assert_eq!((shedding.creations, shedding.asks), (2, refused + 1), "{shedding:?}");
-    assert_eq!(
-        shedding.tells + 1,
-        bench.overloaded_letters().await,
-        "each is kept, beside the one that would have made an actor"
-    );
+    assert_eq!((shedding.creations, shedding.tells, shedding.asks), (1, 1, refused + 1), "{shedding:?}");
     assert!(shedding.sessions >= 1 && shedding.pressure_percent >= 95, "{shedding:?}");
 
-    // Once there is space, the node accepts everything again, and the refused messages can be resent.
+    // Once there is space, the node accepts everything again, and the tells arrive.
     disk.make_room();
     let status = bench.until("the end of it", |status| status.shedding.level == ShedLevel::Nothing).await;
     assert!(status.shedding.why.is_empty());
-    let before = bench.ask(1, relay::Message::Read).await.unwrap();
-    let letters = bench.overloaded_letters().await;
-    let retry = Request::RetryDeadLetters { filter: LetterFilter::default(), timeout_ms: 10_000 };
-    match admin.request(retry, PATIENCE).await.unwrap() {
-        Response::DeadLettersDone(done) => assert_eq!((done.matching, done.done), (letters, letters)),
-        other => panic!("{other:?}"),
-    }
-    let deadline = Instant::now() + PATIENCE;
-    while bench.ask(1, relay::Message::Read).await.unwrap() < before + letters - 1 {
-        assert!(Instant::now() < deadline);
-    }
+    teller.make_durable().await.unwrap();
+    assert_eq!((bench.ask(4, relay::Message::Read).await, bench.ask(7, relay::Message::Read).await), (Ok(2), Ok(1)));
+    assert_eq!((bench.status().await.dead_letters, teller.cause_of_delay()), (0, None));
     assert!(bench.ready().await.0);
     drop(admin);
     assert!(bench.node.drain().await.unanswered == 0);

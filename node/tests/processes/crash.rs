@@ -7,12 +7,13 @@ use std::time::{Duration, Instant};
 use ringhold::Key;
 use ringhold::client::{AskError, Client};
 use ringhold::shipped::{counter, rod};
+use ringhold_kernels::actor::{Actor, MessageOf};
 use ringhold_kernels::message::Reason;
 use ringhold_kernels::outbox::SHARDS;
 use ringhold_wire::wire::admin;
 use ringhold_wire::wire::{BreakerState, DeviceState, DeviceStatus, Request, Response};
 
-use crate::testkit::{Node, PATIENCE, device, eventually};
+use crate::testkit::{self, Node, PATIENCE, device, eventually};
 
 fn signal(pid: u32, signal: rustix::process::Signal) {
     rustix::process::kill_process(rustix::process::Pid::from_raw(pid as i32).unwrap(), signal).unwrap();
@@ -285,32 +286,62 @@ async fn a_device_whose_gpu_fails_goes_on_with_the_cpu_and_moves_back_while_asks
     }
 }
 
-/// Warms each rod by as many millidegrees as its key, and returns the keys of the rods that fitted in memory.
-async fn warm_rods(client: &Client, rods: u64) -> Vec<u64> {
-    let warmed = (0..rods).map(|key| {
-        let client = client.clone();
-        tokio::spawn(async move {
-            let warm = rod::Message::Warm { cell: 1, millidegrees: key as i32 };
-            client.tell(Key(key), warm).await.unwrap();
-            match client.ask(Key(key), rod::Message::Read).await {
-                Ok(rod::Reply::Rod { total, .. }) => {
-                    assert_eq!(total, key as i64, "it has what it was told, once");
-                    Ok(key)
-                }
-                // The reason changes once the node has noticed that the device is short of memory.
-                Err(AskError::NotHandled { reason: reason @ (Reason::OutOfMemory | Reason::Overloaded), .. }) => {
-                    Err(reason)
-                }
-                Err(other) => panic!("{other}"),
+/// Warms each rod by as many millidegrees as its key, all at once. Returns how many rods fitted in memory.
+async fn warm_rods(client: &Client, rods: u64) -> u64 {
+    let warm = |key| client.ask(Key(key), rod::Message::Warm { cell: 1, millidegrees: key as i32 });
+    let asked: Vec<_> = (0..rods).map(|key| tokio::spawn(warm(key))).collect();
+    let mut created = 0;
+    for (key, ask) in (0..).zip(asked) {
+        match ask.await.unwrap() {
+            Ok(rod::Reply::Rod { total, .. }) => {
+                assert_eq!(total, key, "it has what it was told, once");
+                created += 1;
             }
-        })
-    });
-    let mut outcomes = Vec::new();
-    for rod in warmed.collect::<Vec<_>>() {
-        outcomes.push(rod.await.unwrap());
+            // The reason changes once the node has noticed that the device is short of memory.
+            Err(AskError::NotHandled { reason: Reason::OutOfMemory | Reason::Overloaded, .. }) => {}
+            Err(other) => panic!("{other}"),
+        }
     }
-    assert!(outcomes.contains(&Err(Reason::OutOfMemory)), "the device itself has refused some");
-    outcomes.into_iter().flatten().collect()
+    created
+}
+
+const SMALL_GPU: &str = "[[devices]]\nname = \"one\"\nkind = \"emulated\"\nworkers = 2\nmemory_bytes = 33554432\n";
+
+/// Tells more actors than fit into a small GPU, and deletes the first half once the tells wait. None of them may fail.
+async fn overfill<M: MessageOf + Send>(config: &str, actors: u64, message: M) {
+    let folder = tempfile::tempdir().unwrap();
+    let node = Node::start_with(folder.path(), config);
+    let client = node.client().await;
+    runs_on(&client, "emulated").await;
+    for key in 0..actors {
+        client.tell(Key(key), message).await.unwrap();
+    }
+    let is_full =
+        |cause: &Option<String>| cause.as_ref().is_some_and(|cause| cause.contains("no memory for more actors"));
+    eventually("the tells to wait", async || client.cause_of_delay(), is_full).await;
+    assert!(device(&client).await.actors < actors);
+
+    let (mut delete, half) = (testkit::ringhold(), format!("_key < {}", actors / 2));
+    delete.args(["actor", "delete", M::Actor::NAME, "--where", &half, "--yes", "--deadline", "120s"]);
+    let (code, _, stderr) = testkit::run(delete.args(["--address", &node.address, "--data-dir"]).arg(&node.folder));
+    assert_eq!(code, 0, "{stderr}");
+    client.make_durable().await.unwrap();
+    assert!(client.settle(PATIENCE).await.unwrap().settled);
+    let device = runs_on(&client, "emulated").await;
+    assert_eq!((device.actors, device.unhandled.len()), (actors / 2, 0), "{device:?}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
+async fn tells_wait_while_large_actors_fill_a_gpus_pages() {
+    overfill(SMALL_GPU, 1_000, rod::Message::Warm { cell: 1, millidegrees: 1 }).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
+async fn tells_wait_while_small_actors_fill_a_gpus_index() {
+    // Just below a power of two, the index is at its smallest beside the pages.
+    overfill(&SMALL_GPU.replace("33554432", "67000000"), 400_000, counter::Message::Add { amount: 1 }).await;
 }
 
 /// The emulated device stands in for a GPU. A rod takes 8 KiB, and less than half of the 32 MiB is for actors.
@@ -319,11 +350,12 @@ async fn warm_rods(client: &Client, rods: u64) -> Vec<u64> {
 async fn where_a_gpus_memory_is_not_enough_new_actors_are_refused_and_those_that_were_there_go_on_with_the_cpu() {
     const RODS: u64 = 3_000;
     let folder = tempfile::tempdir().unwrap();
-    let small = "[[devices]]\nname = \"one\"\nkind = \"emulated\"\nworkers = 2\nmemory_bytes = 33554432\n\
-                 [supervision]\nbreaker_failures = 2\nbreaker_retry_min = \"1h\"\nbreaker_retry_max = \"1h\"\n";
+    let small = &format!(
+        "{SMALL_GPU}[supervision]\nbreaker_failures = 2\nbreaker_retry_min = \"1h\"\nbreaker_retry_max = \"1h\"\n"
+    );
     let node = Node::start_with(folder.path(), small);
     let client = node.client().await;
-    let there = warm_rods(&client, RODS).await.len() as u64;
+    let there = warm_rods(&client, RODS).await;
     assert!(there > 100 && there < RODS, "{there}");
     let device = runs_on(&client, "emulated").await;
     assert_eq!((device.actors, device.restarts), (there, 0), "nothing had to end for that");

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use ringhold::client::{Client, Error, Options as ClientOptions};
 use ringhold::membership::Requests;
-use ringhold::messaging::ingress::{self, About, ClientLedger, Home, Ingress};
+use ringhold::messaging::ingress::{About, ClientLedger, Home, Ingress};
 use ringhold::messaging::session::{Session, Sessions};
 use ringhold::server::{Options, Server};
 use ringhold_kernels::message::Reason;
@@ -24,10 +24,6 @@ impl Ingress for Restless {
 
     fn room(&self) -> BoxFuture<'_, ()> {
         Box::pin(std::future::ready(()))
-    }
-
-    fn refuse(&self, session: &Arc<Session>, batch: &[u8], reason: Reason) -> u64 {
-        ingress::fail_asks(session, batch, reason)
     }
 
     fn about(&self) -> About {

@@ -19,7 +19,7 @@ use ringhold_cluster::peers::Peers;
 use ringhold_kernels::actor::{Actor, Context, Handled, MessageOf};
 use ringhold_kernels::hlc::Hlc;
 use ringhold_kernels::id::{ActorId, Key};
-use ringhold_kernels::message::{self, Header, Kind, Reason};
+use ringhold_kernels::message::{self, Header, Kind};
 use ringhold_kernels::outbox::shard_of;
 use ringhold_kernels::plain::Plain;
 use ringhold_kernels::schema::{Schema, Type};
@@ -117,7 +117,6 @@ pub struct EchoIngress {
     pub hold: AtomicBool,
     pub held: Mutex<Vec<Held>>,
     pub allows_wide_batches: AtomicBool,
-    pub dead: Mutex<Vec<(u64, Reason)>>,
     /// The number of the last durable message. `hurried` counts the clients' requests to make more messages durable.
     pub durable: AtomicU64,
     pub hurried: AtomicUsize,
@@ -166,7 +165,6 @@ impl Default for EchoIngress {
             hold: AtomicBool::new(false),
             held: Mutex::default(),
             allows_wide_batches: AtomicBool::new(true),
-            dead: Mutex::default(),
             durable: AtomicU64::new(u64::MAX),
             hurried: AtomicUsize::new(0),
             home: Mutex::default(),
@@ -300,18 +298,6 @@ impl Ingress for EchoIngress {
                 self.room.notified().await;
             }
         })
-    }
-
-    fn refuse(&self, session: &Arc<Session>, batch: &[u8], reason: Reason) -> u64 {
-        let refused = ingress::fail_asks(session, batch, reason);
-        let mut rest = batch;
-        while let Some((header, payload, after)) = message::split_first(rest) {
-            if header.kind() == Some(Kind::Tell) {
-                self.dead.lock().push((number(payload), reason));
-            }
-            rest = after;
-        }
-        refused
     }
 
     fn owners(&self) -> wire::Owners {

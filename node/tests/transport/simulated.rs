@@ -419,43 +419,37 @@ async fn a_client_that_cannot_be_helped_fails_for_good() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_drain_does_not_refuse_a_resent_message() {
+async fn a_drain_answers_the_admitted_asks_and_leaves_the_other_messages_to_their_client() {
     let (_, node) = node();
-    let mut hello = hello();
-    hello.lane.again = 2;
-    let (mut raw, _) = node.raw_lane_as(&hello).await;
-    node.ingress.make_room(0);
-    raw.lane.write_all(&frame(0, &[tell(1), tell(2)])).await.unwrap();
-    until("they wait for room", || node.counters().held_back_room.load(Relaxed) > 0).await;
-    node.server.drain(Duration::from_secs(10)).await;
-    assert_eq!((node.ingress.dead.lock().len(), node.counters().messages_in.load(Relaxed)), (0, 0));
-}
-
-#[tokio::test(start_paused = true)]
-async fn a_drain_answers_what_it_admitted_and_refuses_what_it_cannot_admit() {
-    let (_, node) = node();
-    let client = node.client().await;
+    let next = serve(&node.network, &node.authority, node.ingress.clone(), "127.0.0.1:0".parse().unwrap());
+    let mut options = node.options();
+    options.addresses.push(next.address().to_string());
+    let client = Client::connect(options).await.unwrap();
     node.ingress.hold.store(true, SeqCst);
     let admitted = tokio::spawn(client.ask_with(1, Number(1), Duration::from_secs(60)));
     until("it is admitted", || node.ingress.held.lock().len() == 1).await;
     node.ingress.make_room(0);
     client.tell(1, Number(2)).await.unwrap();
-    let refused = tokio::spawn(client.ask_with(1, Number(3), Duration::from_secs(60)));
-    sleep(Duration::from_millis(100)).await;
+    let waiting = tokio::spawn(client.ask_with(1, Number(3), Duration::from_secs(60)));
+    until("they wait for room", || node.counters().held_back_room.load(Relaxed) > 0).await;
 
     let drain = tokio::spawn({
         let server = node.server.clone();
         async move { server.drain(Duration::from_secs(10)).await }
     });
-    let error = refused.await.unwrap().unwrap_err();
-    assert_eq!(error.reason(), Some(Reason::Stopping), "{error}");
-    assert_eq!(*node.ingress.dead.lock(), [(2, Reason::Stopping)]);
-    let newcomer = Client::connect(node.options()).await.err().unwrap();
-    assert!(!newcomer.is_final(), "{newcomer}");
+    assert!(timeout(Duration::from_secs(5), client.flush()).await.is_err(), "the tell is not confirmed");
     node.ingress.answer_held();
     assert_eq!(admitted.await.unwrap().unwrap(), Number(1));
     assert!(drain.await.unwrap().complete);
-    assert_eq!(node.counters().refused_stopping.load(Relaxed), 2);
+    assert_eq!(node.counters().messages_in.load(Relaxed), 1);
+    let newcomer = Client::connect(node.options()).await.err().unwrap();
+    assert!(!newcomer.is_final(), "{newcomer}");
+
+    node.ingress.hold.store(false, SeqCst);
+    node.ingress.make_room(usize::MAX);
+    assert_eq!(waiting.await.unwrap().unwrap(), Number(3));
+    client.flush().await.unwrap();
+    assert_eq!(node.ingress.numbers(), [1, 2, 3]);
 }
 
 #[tokio::test(start_paused = true)]

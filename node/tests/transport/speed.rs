@@ -10,12 +10,12 @@ use std::time::{Duration, Instant};
 use quinn::{Connection, Endpoint, RecvStream, SendStream};
 use ringhold::client::Client;
 use ringhold::membership::Requests;
-use ringhold::messaging::ingress::{self, About, ClientLedger, Home, Ingress};
+use ringhold::messaging::ingress::{About, ClientLedger, Home, Ingress};
 use ringhold::messaging::session::{Session, Sessions};
 use ringhold::server;
 use ringhold::server::Server;
 use ringhold_kernels::actor::Actor;
-use ringhold_kernels::message::{self, Kind, Reason};
+use ringhold_kernels::message::{self, Kind};
 use ringhold_wire::network::{BoxFuture, Network, RealNetwork};
 use ringhold_wire::tls::{Authority, NODE_NAME, Role};
 use ringhold_wire::transport::{client_config, client_endpoint, server_endpoint};
@@ -55,10 +55,6 @@ impl Ingress for Counting {
 
     fn room(&self) -> BoxFuture<'_, ()> {
         Box::pin(async {})
-    }
-
-    fn refuse(&self, session: &Arc<Session>, batch: &[u8], reason: Reason) -> u64 {
-        ingress::fail_asks(session, batch, reason)
     }
 
     fn about(&self) -> About {

@@ -1,10 +1,8 @@
 //! The end of a run: lets the cluster settle, and checks the clients' observations against the final state.
 
-use std::collections::BTreeSet;
 use std::time::Duration;
 
 use ringhold::client::Client;
-use ringhold_kernels::message::Reason;
 use ringhold_storage::dead_letters::{DeadLetters, Filter};
 use ringhold_wire::wire::IDLE_TIMEOUT;
 use tokio::time::{sleep, timeout};
@@ -12,7 +10,7 @@ use tokio::time::{sleep, timeout};
 use super::{SETTLE_BUDGET, World, rally};
 use crate::observed;
 use crate::recovery::check::{self, Evidence};
-use crate::recovery::clients::{self, connect, look};
+use crate::recovery::clients::{connect, look};
 use crate::recovery::plan::{DELAY_MAX, Operation};
 use crate::single_node::check::ClientOutcome;
 
@@ -64,18 +62,6 @@ impl World {
         figures.failovers = newest.iter().flat_map(|state| state.devices.values()).map(|device| device.term - 1).sum();
         *self.figures.lock() = figures;
         self.trace_dead_letters();
-        let mut refused: BTreeSet<u32> = BTreeSet::new();
-        // A node that stopped gracefully refused the messages that it had not admitted yet.
-        for reason in [Reason::Overloaded, Reason::Stopping] {
-            refused.extend(self.sites.iter().flat_map(|site| clients::refused(&*site.letters, reason)));
-        }
-        for (_, node) in self.running() {
-            refused.extend(clients::refused_durably(&node.router));
-        }
-        let told = |(operation, said): &(Operation, ClientOutcome)| {
-            matches!(said, ClientOutcome::Error(Reason::Overloaded | Reason::Stopping)).then_some(operation.what)
-        };
-        refused.extend(operations.iter().flatten().filter_map(told));
         let stops = figures.stops + figures.disks.step_downs;
         let evidence = Evidence {
             committed: self.plan.committed(),
@@ -83,7 +69,6 @@ impl World {
             operations,
             moments: self.moments.lock().clone(),
             runs: observed::so_far().into_iter().filter(|run| !rally::has(run)).collect(),
-            refused,
             states,
             stops: stops > 0,
             failures: figures.power_failures

@@ -26,7 +26,7 @@ use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use ringhold::client::{Client, Options as ClientOptions};
+use ringhold::client::{Client, Code, Options as ClientOptions};
 use ringhold_cluster::balancer;
 use ringhold_cluster::control::failpoint as about_leases;
 use ringhold_cluster::state::{DeviceNumber, NodeNumber, State, ranges};
@@ -467,8 +467,24 @@ impl World {
         let driver =
             Driver { source, plan, random, log: log.clone(), moments, looks, hands: self.plan.hands, sends, trace };
         drop(logs);
-        working.spawn(driver.run(self.client_options(false)));
-        (self.machines.lock().last().expect("the client has just been given a machine").clone(), log)
+        let running = driver.run(self.client_options(false));
+        let machine = self.machines.lock().last().expect("the client has just been given a machine").clone();
+        let exit = self.plan.clients_exit.then(|| (self.net.clone(), machine.clone()));
+        working.spawn(async move {
+            let client = running.await;
+            if let Some((net, machine)) = exit {
+                while let Err(error) = client.make_durable().await {
+                    assert_eq!(
+                        error.code(),
+                        Code::Interrupted,
+                        "client {source} cannot make its messages durable: {error}"
+                    );
+                }
+                net.power_off(&machine);
+            }
+            client
+        });
+        (machine, log)
     }
 
     /// Waits until these clients have received all their replies.

@@ -55,6 +55,10 @@ pub struct Plan {
     pub unlucky_per_mille: u64,
     pub pause_per_mille: u64,
     pub pause_max: Duration,
+    /// How long each run of a handler takes.
+    pub handler_time: Duration,
+    /// Each client's machine is turned off as soon as `make_durable` has succeeded, so nothing is resent.
+    pub clients_exit: bool,
     /// The mishaps, each with its delay after the previous one.
     pub mishaps: Vec<(Duration, Mishap)>,
     /// Each mishap waits until the cluster has recovered from the previous one.
@@ -179,6 +183,8 @@ pub enum Bias {
     Deploys,
     /// Consumers of events are replaced again and again, under the faults of `Broadcasts`. Every third seed has a small quota.
     Events,
+    /// Bursts of tells meet slow handlers and small queues, while nodes are stopped gracefully. Clients exit once all is durable.
+    Overload,
 }
 
 impl Bias {
@@ -333,7 +339,9 @@ impl Bias {
                     let moment = Moment::Down([BRIEFLY, PAST_LEASE][turn - 1]);
                     Mishap::Damage(Damage { node: EACH_OF_THREE[0], fault, whole_disk: false, age: span, moment })
                 }
-                Bias::Disks | Bias::Damage | Bias::Deploys => unreachable!("these biases have plans of their own"),
+                Bias::Disks | Bias::Damage | Bias::Deploys | Bias::Overload => {
+                    unreachable!("these biases have plans of their own")
+                }
             };
             (ms(r.between(50, 300)), mishap)
         };
@@ -362,6 +370,9 @@ impl Plan {
         }
         if bias == Some(Bias::Deploys) {
             return Plan::new(seed, Some(Bias::Hangs)).with_deploys(seed);
+        }
+        if bias == Some(Bias::Overload) {
+            return Plan::new(seed, Some(Bias::Deaths)).with_overload(seed);
         }
         let mut plan = Plan::of(seed);
         match bias {
@@ -447,6 +458,29 @@ impl Plan {
             let deploy = Deploy { edition, is_broken: edition == broken, trouble };
             self.mishaps.push((ms(r.between(50, 300)), Mishap::Deploy(deploy)));
         }
+        self
+    }
+
+    /// Makes clients send far more than the devices can handle, and replaces the mishaps by graceful stops and one failure.
+    fn with_overload(mut self, seed: u64) -> Plan {
+        let r = &mut Random::new(seed, Stream::Plan, 11);
+        let ms = Duration::from_millis;
+        self.handler_time = ms(r.pick(&[100, 200]));
+        self.clients_exit = true;
+        self.config.queues.ingress_slots = 16;
+        self.config.queues.batch_messages = 1;
+        self.config.queues.refuse_after = ms(200);
+        self.config.supervision.stalled_after = ms(3_000);
+        self.config.checkpoints.retained_bytes = 1 << 20;
+        self.newcomer =
+            Client { operations: 100, asks_per_mille: 50, pause_per_mille: 0, pause_max: ms(0), asks_max: 20 };
+        self.clients.fill(self.newcomer.clone());
+        self.moves = r.per_mille(300).then_some(Moves { pause_max: ms(2_000), shards_per_mille: 300 });
+        let mut stop = |node| (ms(r.between(50, 300)), Mishap::Stop { node, down: ms(r.pick(&[50, 1_500])) });
+        self.mishaps = vec![stop(EACH_OF_THREE[0]), stop(EACH_OF_THREE[1])];
+        let failures =
+            [Mishap::Crash { node: r.word(), write: None, down: ms(1_500) }, Mishap::Blackout { down: ms(500) }];
+        self.mishaps.push((ms(r.pick(&[100, 10_000])), r.pick(&failures)));
         self
     }
 
@@ -583,6 +617,8 @@ impl Plan {
             unlucky_per_mille: r.pick(&[0, 0, 300]),
             pause_per_mille: r.pick(&[0, 50, 300]),
             pause_max: ms(r.between(1, 20)),
+            handler_time: Duration::ZERO,
+            clients_exit: false,
             mishaps,
             one_by_one: r.per_mille(600),
             failover: r.per_mille(500).then(|| r.word()),
@@ -635,6 +671,7 @@ impl Plan {
         devices::Plan {
             pause_per_mille: self.pause_per_mille,
             pause_max: self.pause_max,
+            handler_time: self.handler_time,
             mishaps: [].into(),
             fallback: None,
             stands: false,

@@ -32,18 +32,20 @@ pub struct Evidence {
     pub moments: Moments,
     /// Every run of a handler, in order.
     pub runs: Vec<Run>,
-    /// The operations that the node refused because it lacked resources.
-    pub refused: BTreeSet<u32>,
     /// Each actor's final state, or `None` if the actor does not exist.
     pub states: Vec<(ActorId, Option<Vec<u8>>)>,
     /// How often a node's power failed. `crashed` is set if a device's host died.
     pub failures: u64,
-    /// Nodes were stopped gracefully while clients kept working. Such a node refuses messages that it cannot admit in
-    /// time.
+    /// Nodes were stopped gracefully while clients kept working. Such a node fails the asks that it cannot pass on.
     pub stops: bool,
     pub crashed: bool,
     /// When a node's wall clock jumped, and by how many microseconds.
     pub clock_jumps: Vec<(Duration, i64)>,
+}
+
+/// Returns whether a client was told that a node has refused its ask. No other operation may go unhandled.
+pub fn is_refusal(said: &ClientOutcome) -> bool {
+    matches!(said, ClientOutcome::Error(Reason::Overloaded | Reason::Stopping))
 }
 
 /// An actor's log.
@@ -105,6 +107,7 @@ pub fn check(evidence: &Evidence) -> Vec<String> {
     let mut judge = Judge { evidence, logs: BTreeMap::new(), places: BTreeMap::new(), violations: Vec::new() };
     judge.begin();
     judge.places();
+    judge.accounts();
     judge.follow();
     judge.answers();
     judge.orders();
@@ -195,6 +198,24 @@ impl Judge<'_> {
         wrong.into_iter().for_each(|wrong| self.violated(wrong));
     }
 
+    /// Accounts for every message that its client has not seen fail. These handlers never fault, so a dead letter is no excuse.
+    fn accounts(&mut self) {
+        let ran: BTreeSet<u32> = self.evidence.runs.iter().filter_map(|run| word_of(&run.message)).collect();
+        let mut wrong = Vec::new();
+        for (operation, said) in self.operations() {
+            // A private actor forgets its log when it stops: `own` checks the rest.
+            let is_handled = if operation.to.key >= Key(OWN) {
+                ran.contains(&operation.what)
+            } else {
+                self.places.contains_key(&operation.what)
+            };
+            if !is_handled && *said != ClientOutcome::NotSent && !is_refusal(said) {
+                wrong.push(format!("{} was sent, and is not there", word(operation.what)));
+            }
+        }
+        wrong.into_iter().for_each(|wrong| self.violated(wrong));
+    }
+
     /// Checks that an operation's follow-up is logged if and only if the operation is.
     fn follow(&mut self) {
         let mut wrong = Vec::new();
@@ -235,7 +256,7 @@ impl Judge<'_> {
             let (at, trail) = match said {
                 ClientOutcome::Deadline if lost => continue,
                 ClientOutcome::Told | ClientOutcome::NotSent | ClientOutcome::Error(Reason::Overloaded) => continue,
-                // The message was not admitted, or was on its way to another node, which may have received it.
+                // The message was on its way to another node, which may have received it.
                 ClientOutcome::Error(Reason::Stopping) if evidence.stops => continue,
                 ClientOutcome::Reply(bytes) => match journal::Reply::from_bytes(bytes) {
                     Some(journal::Reply::Put { at, trail }) => (at, trail),
@@ -272,7 +293,7 @@ impl Judge<'_> {
         wrong.into_iter().for_each(|wrong| self.violated(wrong));
     }
 
-    /// Checks that all messages from one sender to one receiver are logged, in order.
+    /// Checks that the messages from one sender to one receiver are logged in order.
     fn orders(&mut self) {
         let mut wrong = Vec::new();
         let mut last: BTreeMap<(usize, ActorAddress), usize> = BTreeMap::new();
@@ -282,13 +303,7 @@ impl Judge<'_> {
                     continue;
                 }
                 let pair = (client, place_of(operation.to));
-                let Some(places) = self.places.get(&operation.what) else {
-                    if self.evidence.refused.contains(&operation.what) {
-                        continue;
-                    }
-                    wrong.push(format!("{} was sent, and is not there", word(operation.what)));
-                    continue;
-                };
+                let Some(places) = self.places.get(&operation.what) else { continue };
                 let place = places[0].1;
                 if last.insert(pair, place).is_some_and(|last| last > place) {
                     wrong.push(format!("{} was put before what its client had sent first", word(operation.what)));
@@ -336,14 +351,16 @@ impl Judge<'_> {
         let ran: BTreeSet<u32> = self.evidence.runs.iter().filter_map(|run| word_of(&run.message)).collect();
         for (id, _) in self.evidence.states.iter().filter(|(id, _)| id.key >= Key(OWN)) {
             let entries = self.logs.get(&place_of(*id)).map(|log| log.entries.as_slice()).unwrap_or_default();
-            let done = |operation: &Operation| {
+            let done = |operation: &Operation, said| {
                 let came_again = self.places.contains_key(&operation.what)
                     || (operation.does == Does::Close && ran.contains(&operation.what));
-                !self.evidence.refused.contains(&operation.what) || came_again
+                !is_refusal(said) || came_again
             };
             let of: Vec<&(Operation, ClientOutcome)> = self
                 .operations()
-                .filter(|(operation, said)| operation.to == *id && *said != ClientOutcome::NotSent && done(operation))
+                .filter(|(operation, said)| {
+                    operation.to == *id && *said != ClientOutcome::NotSent && done(operation, said)
+                })
                 .collect();
             let last_end = of.iter().rposition(|(operation, _)| operation.does == Does::Close);
             let kept: Vec<u32> =

@@ -1,6 +1,5 @@
 //! The clients of journals and sketches, and functions that inspect these actors on one or several nodes.
 
-use std::collections::BTreeSet;
 use std::future::{Future, poll_fn};
 use std::pin::Pin;
 use std::sync::Arc;
@@ -14,7 +13,7 @@ use ringhold_kernels::actor::Actor;
 use ringhold_kernels::message::Reason;
 use ringhold_kernels::plain::Plain;
 use ringhold_node::messaging::Router;
-use ringhold_storage::dead_letters::{self, DeadLetter, DeadLetters};
+use ringhold_storage::dead_letters::{self, DeadLetter};
 use ringhold_wire::wire::{Request, Response};
 use tokio::task::JoinSet;
 use tokio::time::sleep;
@@ -38,20 +37,6 @@ const PATIENCE: Duration = Duration::from_secs(300);
 /// A client's operations and their outcomes.
 pub type Log = Arc<Mutex<Vec<(Operation, ClientOutcome)>>>;
 
-/// Returns the words of the messages to journals and sketches that became dead letters for this reason. Other workloads share the
-/// nodes, and their messages have other layouts.
-pub fn refused(letters: &dyn DeadLetters, reason: Reason) -> BTreeSet<u32> {
-    let filter = dead_letters::Filter { reason: Some(reason), ..dead_letters::Filter::default() };
-    let listed = letters.list(&filter, usize::MAX).expect("letters in memory can be read");
-    words_of(listed.letters.into_iter().map(|(_, letter)| letter))
-}
-
-/// Like [`refused`], for the durable letters of the messages that a node's workers have shed.
-pub fn refused_durably(router: &Router) -> BTreeSet<u32> {
-    let filter = dead_letters::Filter { reason: Some(Reason::Overloaded), ..dead_letters::Filter::default() };
-    words_of(durable_letters(router, &filter))
-}
-
 /// Returns the published durable letters of a node that match.
 pub fn durable_letters(router: &Router, filter: &dead_letters::Filter) -> Vec<DeadLetter> {
     let mut found = Vec::new();
@@ -61,12 +46,6 @@ pub fn durable_letters(router: &Router, filter: &dead_letters::Filter) -> Vec<De
         found.extend(letters.find(filter).into_iter().filter_map(|number| letters.get(number)));
     }
     found
-}
-
-fn words_of(letters: impl IntoIterator<Item = DeadLetter>) -> BTreeSet<u32> {
-    let is_ours =
-        |letter: &DeadLetter| [journal::Actor::TYPE, sketch::Actor::TYPE].contains(&letter.header.to().type_id);
-    letters.into_iter().filter(is_ours).filter_map(|letter| word_of(&letter.payload)).collect()
 }
 
 /// Returns the word that a message makes its actor log, if any.
@@ -241,36 +220,5 @@ impl Driver {
                 moments.lock().saw(at, began, (count as usize, trail));
             }
         });
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use ringhold::Key;
-    use ringhold_kernels::hlc::Hlc;
-    use ringhold_kernels::id::TypeId;
-    use ringhold_kernels::message::{Header, Kind};
-
-    use super::*;
-
-    #[test]
-    fn a_dead_letter_of_another_type_excuses_no_lost_word() {
-        let letter = |type_id, payload: Vec<u8>| DeadLetter {
-            detail: String::new(),
-            header: Header::new(Kind::Tell, ActorId::new(type_id, Key(1)), ActorId::default(), payload.len(), Hlc(1)),
-            payload,
-            reason: Reason::Overloaded,
-            at_us: 1,
-            device: String::new(),
-            history: Vec::new(),
-            layout: None,
-        };
-        let put = |what| journal::Message::Put { what }.to_bytes();
-        let other = TypeId::of("tile");
-        let letters = dead_letters::InMemory::new(10);
-        letters
-            .append(&[letter(sketch::Actor::TYPE, put(2)), letter(other, put(4)), letter(other, vec![0xff])])
-            .unwrap();
-        assert_eq!(refused(&letters, Reason::Overloaded), BTreeSet::from([2]));
     }
 }

@@ -14,7 +14,6 @@ use parking_lot::Mutex;
 use ringhold::ActorId;
 use ringhold::client::{Client, Error, Options as ClientOptions};
 use ringhold_cluster::state::Command;
-use ringhold_kernels::message::Reason;
 use ringhold_node::membership::shards::ShardSet;
 use ringhold_node::node::{Environment, Node, Storage};
 use ringhold_node::runtime::failpoint;
@@ -31,7 +30,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 use self::actors::{journal, sketch};
 use self::check::Evidence;
-use self::clients::{Driver, Log, connect, look, refused, registry};
+use self::clients::{Driver, Log, connect, look, registry};
 use self::plan::{DELAY_MAX, Failure, Operation, Plan};
 use self::story::Moments;
 use crate::devices::SimDevices;
@@ -417,7 +416,6 @@ impl World {
                 self.violations.push(format!("a client closed, and was told: {error}"));
             }
         }
-        let mut shed = clients::refused_durably(node.router());
         let drained = node.drain().await;
         self.trace.event(format_args!("{drained:?}"));
         if !drained.complete {
@@ -447,12 +445,6 @@ impl World {
         let operations: Vec<Vec<(Operation, ClientOutcome)>> = self.logs.iter().map(|log| log.lock().clone()).collect();
         let answered = |(_, said): &&(Operation, ClientOutcome)| matches!(said, ClientOutcome::Reply(_));
         self.figures.answers = operations.iter().flatten().filter(answered).count() as u64;
-        let mut refused = refused(&*site.letters, Reason::Overloaded);
-        refused.append(&mut shed);
-        let told = |(operation, said): &(Operation, ClientOutcome)| {
-            (*said == ClientOutcome::Error(Reason::Overloaded)).then_some(operation.what)
-        };
-        refused.extend(operations.iter().flatten().filter_map(told));
         let devices = self.plan.moves.is_none().then_some(self.plan.config.devices.0.len());
         let committed = self.plan.committed();
         let (moments, runs) = (self.moments.lock().clone(), observed::so_far());
@@ -462,7 +454,6 @@ impl World {
             operations,
             moments,
             runs,
-            refused,
             states,
             failures,
             crashed,

@@ -139,7 +139,14 @@ impl Plan {
                         untrusted: r.per_mille(300),
                         compile: ms(if seed % 5 == 2 { r.pick(&[50, 500, 3_000]) } else { 0 }),
                     });
-                    devices::Plan { pause_per_mille, pause_max, mishaps: own, fallback, stands: stand[device as usize] }
+                    devices::Plan {
+                        pause_per_mille,
+                        pause_max,
+                        handler_time: Duration::ZERO,
+                        mishaps: own,
+                        fallback,
+                        stands: stand[device as usize],
+                    }
                 };
                 (0..devices).map(&mut of).collect::<Vec<_>>()
             })

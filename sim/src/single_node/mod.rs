@@ -205,7 +205,7 @@ impl World {
         if let Some(after) = self.plan.drain_early {
             sleep(after).await;
             self.drain(node).await;
-            // The clients' remaining operations are now refused, or wait for a node that never comes back.
+            // The clients' remaining operations wait for a node that never comes back.
             for client in &clients {
                 self.close(client).await;
             }

@@ -95,6 +95,7 @@ impl Plan {
             .map(|device| devices::Plan {
                 pause_per_mille,
                 pause_max: Duration::from_millis(r.between(1, 20)),
+                handler_time: Duration::ZERO,
                 fallback: None,
                 stands: false,
                 mishaps: if !calm && device == unlucky { mishaps(r) } else { [].into() },

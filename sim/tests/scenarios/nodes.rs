@@ -61,6 +61,26 @@ fn broadcasts_survive_failovers_and_moves_and_a_lost_one_is_noticed() {
 
 #[test]
 #[ignore = "slow"]
+fn tells_survive_a_full_queue_and_a_refused_one_is_noticed() {
+    assert_every_seed_notices(
+        Plant::Node(Failpoint::RefusesTellsWhenBusy),
+        Bias::Overload,
+        &["was sent, and is not there"],
+    );
+}
+
+#[test]
+#[ignore = "slow"]
+fn tells_survive_a_stop_under_load_and_a_refused_one_is_noticed() {
+    assert_every_seed_notices(
+        Plant::Node(Failpoint::RefusesTellsWhenStopping),
+        Bias::Overload,
+        &["was sent, and is not there"],
+    );
+}
+
+#[test]
+#[ignore = "slow"]
 fn a_repeated_message_takes_effect_once_and_a_forgotten_idempotency_key_is_noticed() {
     let expected = ["has not had each payment once", "and then with"];
     assert_every_seed_notices(Plant::Node(Failpoint::ForgetsKeys), Bias::Retries, &expected);
@@ -171,10 +191,7 @@ mod long {
     /// - 200721: another node's message to a shard that moved within a node was handled twice.
     /// - 300381: an actor's message arrived after its next one.
     ///
-    /// The scenario itself wrongly rejected two behaviours:
-    ///
-    /// - 298: a partitioned node that stops refuses the messages that it cannot admit.
-    /// - 1148: a client takes time to notice that its node is gone.
+    /// In seed 298 a partitioned node stops, and in 1148 a client takes long to notice that its node is gone.
     #[test]
     #[ignore = "long"]
     fn seeds_that_once_failed_pass() {

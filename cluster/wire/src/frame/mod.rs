@@ -88,10 +88,10 @@ pub const PACKED_SINCE: u16 = 7;
 pub const REFUSALS_SINCE: u16 = 9;
 /// Takes the place of the reason in such a report if the tell has not failed, but waits because dead letters exceed their quota.
 pub const FULL_LETTERS: u8 = u8::MAX;
-/// Likewise for a tell or an ask that waits because events exceed their quota. The payload is text that names the slowest consumer.
-pub const FULL_EVENTS: u8 = u8::MAX - 1;
-/// The first protocol version with [`FULL_LETTERS`] and [`FULL_EVENTS`].
-pub const FULL_LETTERS_SINCE: u16 = 10;
+/// Likewise for a tell or an ask that waits for another reason. The payload is text that explains the cause and the remedy.
+pub const DELAYED: u8 = u8::MAX - 1;
+/// The first protocol version with [`FULL_LETTERS`] and [`DELAYED`].
+pub const DELAYS_SINCE: u16 = 11;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct FrameHeader {

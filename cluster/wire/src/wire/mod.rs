@@ -95,7 +95,7 @@ pub use status::*;
 /// The TLS application protocol (ALPN). The handshake refuses peers with any other.
 pub const ALPN: &[u8] = b"ringhold/1";
 /// The version of everything in this directory and in [`crate::frame`]. Raise it with any change that an older peer would misread.
-pub const VERSION: u16 = 10;
+pub const VERSION: u16 = 11;
 /// The oldest version that this build speaks: that of the first release.
 pub const VERSION_MIN: u16 = 6;
 const _: () = assert!(VERSION_MIN < VERSION);

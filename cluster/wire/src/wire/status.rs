@@ -46,6 +46,7 @@ pub struct Shedding {
     /// The numbers refused since the node started.
     pub sessions: u64,
     pub creations: u64,
+    /// Tells are never refused. This counts how often one has held up its client for lack of resources.
     pub tells: u64,
     pub asks: u64,
 }
@@ -58,11 +59,11 @@ pub enum ShedLevel {
     Nothing,
     /// New sessions are refused.
     Sessions,
-    /// Messages from outside to actors that do not exist are refused.
+    /// Asks to actors that do not exist are refused.
     Creation,
-    /// Tells from outside are refused.
+    /// Clients' tells wait.
     Tells,
-    /// Asks from outside are refused.
+    /// All asks are refused.
     Asks,
 }
 

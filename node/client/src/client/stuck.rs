@@ -5,7 +5,7 @@ use std::fmt;
 use std::time::Duration;
 
 use ringhold_actor::message::Header;
-use ringhold_wire::frame::{FULL_EVENTS, FULL_LETTERS};
+use ringhold_wire::frame::{DELAYED, FULL_LETTERS};
 use tokio::time::{Instant, timeout};
 
 use super::outbox::Outbox;
@@ -14,12 +14,12 @@ use super::{Client, Code, Error, Shared, refusal};
 /// How many times the progress of a node is checked within the limit.
 const CHECKS: u32 = 8;
 
-/// The quota because of which a node holds back a message.
+/// The reason why a node holds back a message.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Delay {
     Letters,
-    /// With the node's description of the slowest consumer.
-    Events(String),
+    /// With the node's explanation.
+    Other(String),
 }
 
 impl Delay {
@@ -27,7 +27,7 @@ impl Delay {
     pub fn of(report: &Header, payload: &[u8]) -> Option<Delay> {
         match report.code() {
             FULL_LETTERS => Some(Delay::Letters),
-            FULL_EVENTS => Some(Delay::Events(String::from_utf8_lossy(payload).into())),
+            DELAYED => Some(Delay::Other(String::from_utf8_lossy(payload).into())),
             _ => None,
         }
     }
@@ -40,18 +40,14 @@ impl fmt::Display for Delay {
                 "Tells wait because dead letters exceed their quota: retry or drop those with `ringhold deadletter`, or raise \
                  `dead_letter_bytes` with `ringhold cluster settings`",
             ),
-            Delay::Events(consumer) => write!(
-                f,
-                "Messages wait because events exceed their quota: {consumer} lags. Run or delete that consumer, or raise \
-                 `event_bytes` with `ringhold cluster settings`"
-            ),
+            Delay::Other(text) => f.write_str(text),
         }
     }
 }
 
 impl Client {
     /// Returns the reason why a node holds back this client's messages, if it has reported one: dead letters or events exceed their
-    /// quota. The text is for people. It explains an ask that has reached its deadline.
+    /// quota, or the node is overloaded. The text is for people. It explains an ask that has reached its deadline.
     pub fn cause_of_delay(&self) -> Option<String> {
         self.delay().map(|delay| delay.to_string())
     }

@@ -154,7 +154,7 @@ impl NodeSettings {
             "drain_timeout",
             &mut node.drain_timeout,
             Span::new(0, 3_600_000),
-            "On SIGTERM or SIGINT the node rejects new messages and answers pending asks, for at most this long. Its \
+            "On SIGTERM or SIGINT the node accepts no new messages and answers pending asks, for at most this long. Its \
              actors resume from a final checkpoint; if checkpoints are off, the node first lets them finish their \
              work.",
         );
@@ -256,9 +256,9 @@ impl NodeSettings {
             "refuse_after",
             &mut queues.refuse_after,
             Span::new(100, 3_600_000),
-            "A queue that stays above low_water_percent for this long refuses new messages from clients, with the \
-             time after which to try again, until it has drained. With `overflow = \"block\"` only: under the other \
-             policies, clients do not wait for a full queue.",
+            "A queue that stays above low_water_percent for this long refuses new asks, with the time after which to try \
+             again, until it has drained. Tells keep waiting. With `overflow = \"block\"` only: under the other policies, \
+             clients do not wait for a full queue.",
         );
         v.field(
             "batch_messages",

@@ -3,10 +3,11 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering::SeqCst;
 
+use ringhold_cluster::failpoint;
 use ringhold_kernels::clock::{MonotonicClock, SteadyClock};
 use ringhold_kernels::id::ActorId;
 use ringhold_kernels::message::{Header, Kind, Reason, payload_bytes_max, split_first};
-use ringhold_wire::frame::{FULL_EVENTS, FULL_LETTERS, session_and_number};
+use ringhold_wire::frame::{DELAYED, FULL_LETTERS, session_and_number};
 use ringhold_wire::idempotency::without_key;
 use ringhold_wire::network::BoxFuture;
 use ringhold_wire::producer::offset_of;
@@ -24,9 +25,10 @@ use crate::device::gateway::{Admitted, DeviceGateway, Produced, Sender};
 use crate::device::idempotency::Keyed;
 use crate::device::lanes::ALWAYS_RETAINED_BYTES;
 use crate::device::stamps::present_us;
+use crate::runtime::failpoint::Failpoint;
 
 /// Identifies the client's message that a header belongs to.
-fn sender(session: &Session, header: &Header, at: Instant) -> Sender {
+fn sender(session: &Session, header: &Header, at: Instant, shed: Level) -> Sender {
     let (client, low) = session_and_number(header.from());
     let number = session.whole_number(low);
     Sender {
@@ -35,6 +37,7 @@ fn sender(session: &Session, header: &Header, at: Instant) -> Sender {
         number,
         at,
         again: session.comes_again(number),
+        is_shed: shed >= Level::Tells,
         asks: session.asks_waiting(),
     }
 }
@@ -44,13 +47,61 @@ fn as_refused(header: Header) -> Header {
     if header.is(Kind::Keyed) { header.with_kind(Kind::Ask) } else { header }
 }
 
-/// Describes the consumer because of which a message waits.
-fn slowest_consumer(gateway: &DeviceGateway, header: &Header, session: &Session) -> Option<String> {
+/// Explains that a message waits for the slowest consumer. Returns `None` if the events only wait for their checkpoint.
+fn full_events(gateway: &DeviceGateway, header: &Header, session: &Session) -> Option<String> {
     let consumer = gateway.events().slowest_consumer(header.to().type_id)?;
-    if consumer.tenant == session.tenant().0 {
-        Some(format!("the consumer `{}` of `{}`", consumer.name, consumer.type_name))
+    let consumer = if consumer.tenant == session.tenant().0 {
+        format!("the consumer `{}` of `{}`", consumer.name, consumer.type_name)
     } else {
-        Some("a consumer of the tenant that owns the shared actors".into())
+        "a consumer of the tenant that owns the shared actors".into()
+    };
+    Some(format!(
+        "Messages wait because events exceed their quota: {consumer} lags. Run or delete that consumer, or raise `event_bytes` with \
+         `ringhold cluster settings`"
+    ))
+}
+
+impl Router {
+    /// Tells a client why its message waits, unless the cause is ordinary back-pressure.
+    fn report_delay(
+        &self,
+        session: &Session,
+        device: &Device,
+        gateway: &DeviceGateway,
+        header: &Header,
+        sender: &Sender,
+    ) {
+        if gateway.waits_for_letters(header) {
+            session.report_delay(header, FULL_LETTERS, || Some(String::new()));
+        } else if gateway.waits_for_events(header) {
+            session.report_delay(header, DELAYED, || full_events(gateway, header, session));
+        } else if header.is(Kind::Tell) {
+            session.report_delay(header, DELAYED, || {
+                let shortage = self.shortage(device, gateway, header, sender)?;
+                self.shedder.count_waiting_tell();
+                Some(format!("Tells wait because {shortage}"))
+            });
+        }
+    }
+
+    /// Describes the resource that a tell waits for, with the remedy.
+    fn shortage(&self, device: &Device, gateway: &DeviceGateway, tell: &Header, sender: &Sender) -> Option<String> {
+        let node = &self.name.name;
+        let device = &device.name;
+        if sender.is_shed {
+            Some(format!("node `{node}` is overloaded: {}. See `ringhold health`", self.shedder.why()))
+        } else if gateway.memory.is_full() {
+            Some(format!(
+                "device `{device}` of node `{node}` has no memory for more actors: delete actors, move shards away, or raise its \
+                 `memory_bytes`"
+            ))
+        } else if gateway.is_overloaded(tell, sender.at) {
+            Some(format!(
+                "the queue of device `{device}` on node `{node}` stays full: `ringhold actor busy` shows the busiest actors"
+            ))
+        } else {
+            None
+        }
     }
 }
 
@@ -75,8 +126,9 @@ impl Ingress for Router {
         {
             let Some(number) = self.routes.device_of(first.to()) else {
                 // Do not reject the message if a node owns the shard. The owner may be this node, with a device that is
-                // about to take the shard over.
-                if self.routes.is_owned_here(first.to()).is_some() || new.producer.is_some() {
+                // about to take the shard over. A tell waits for an owner in any case.
+                let is_one_way = first.kind().is_some_and(Kind::is_one_way);
+                if self.routes.is_owned_here(first.to()).is_some() || is_one_way || new.producer.is_some() {
                     break;
                 }
                 let Some((header, payload, after)) = split_first(rest) else { break };
@@ -112,38 +164,24 @@ impl Ingress for Router {
                     session.time_ask(&header);
                     has_asked = true;
                 }
-                let sender = sender(session, &header, began);
+                let sender = sender(session, &header, began, shed);
                 let traced = tracer.and_then(|tracer| session.traces.origin(&header, tracer));
                 // The time is read now, because the handler may begin as soon as the message is admitted.
                 let traced = traced.map(|origin| (origin, MonotonicClock::of_this_process().now_ns()));
                 if traced.is_some() {
                     header = header.traced(0);
                 }
-                // A resent message is not new load. Its client may already have the answer, and would not see a
-                // refusal.
+                // A resent ask is not new load. Its client may already have the answer, and would not see a refusal.
                 let shed = if sender.again { Level::Nothing } else { shed };
                 let keyed = key.map(|key| {
                     let version = *version.get_or_insert_with(|| self.cluster.state().version());
                     Keyed::new(key, session.tenant(), &header, payload, present_us(&*self.network)).in_version(version)
                 });
-                let is_shed = shed >= Level::Creation;
-                let produced = offset.map(|offset| Produced { by: session.instance(), offset, is_shed });
+                let produced = offset.map(|offset| Produced { by: session.instance(), offset });
                 let is_request = header.is(Kind::ProducerRequest);
                 let before = gateway.last_stamp();
-                let changed;
-                let passed = match shed {
-                    Level::Nothing => Ok(&header),
-                    _ if produced.is_some() || is_request => Ok(&header),
-                    _ => match LoadShedder::pass(shed, &header) {
-                        Ok(header) => {
-                            changed = header;
-                            Ok(&changed)
-                        }
-                        Err(reason) => Err(reason),
-                    },
-                };
-                let admitted = match passed {
-                    Ok(header) => {
+                let admitted = match LoadShedder::pass(shed, &header) {
+                    Ok(ref header) => {
                         let mut admit = |gateway: &mut DeviceGateway| match (&keyed, produced) {
                             (Some(keyed), _) => gateway.admit_keyed(header, payload, keyed, sender, now),
                             (_, Some(produced)) => gateway.admit_produced(header, payload, produced, sender, now),
@@ -180,17 +218,18 @@ impl Ingress for Router {
                     Admitted::Taken => {}
                     Admitted::Answered(answer) => session.answer(answer.0, &answer.1),
                     Admitted::Refused(reason) => {
-                        self.shedder.count(reason, &header);
+                        self.shedder.count(reason);
                         let again_in = gateway.again_in().map(|again_in| format!("again in {} s", again_in.as_secs()));
                         let header = if keyed.is_some() { as_refused(sent) } else { header };
                         self.turn_away(&header, payload, reason, again_in.as_deref(), &mut letters);
                     }
                     Admitted::Full => {
-                        if gateway.waits_for_letters(&header) {
-                            session.report_delay(&header, FULL_LETTERS, || Some(String::new()));
-                        } else if gateway.waits_for_events(&header) {
-                            session.report_delay(&header, FULL_EVENTS, || slowest_consumer(&gateway, &header, session));
-                        }
+                        failpoint!(Failpoint::RefusesTellsWhenStopping => if self.draining.load(SeqCst) && header.is(Kind::Tell) {
+                            gateway.turn_away(&header, sender, Reason::Stopping, now);
+                            self.turn_away(&header, payload, Reason::Stopping, None, &mut letters);
+                            continue;
+                        });
+                        self.report_delay(session, device, &gateway, &header, &sender);
                         full = true;
                         break;
                     }
@@ -222,33 +261,6 @@ impl Ingress for Router {
         Box::pin(self.room.notified())
     }
 
-    fn refuse(&self, session: &Arc<Session>, batch: &[u8], reason: Reason) -> u64 {
-        let mut letters = Vec::new();
-        let (mut rest, mut refused) = (batch, 0);
-        while let Some((header, payload, after)) = split_first(rest) {
-            if header.is(Kind::Trace) {
-                rest = after;
-                continue;
-            }
-            let header = as_refused(header);
-            let sender = sender(session, &header, Instant::now());
-            let admitted = match self.routes.gateway_of(header.to()) {
-                Some((_, mut gateway)) => gateway.turn_away(&header, sender, reason, self.now()),
-                None => Admitted::Refused(Reason::NoDevice),
-            };
-            match admitted {
-                Admitted::Taken | Admitted::Full | Admitted::Fenced => {}
-                Admitted::Unknown => self.ledger.resend_answers(session, sender.number + 1, [sender.number].into()),
-                Admitted::Answered(answer) => session.answer(answer.0, &answer.1),
-                Admitted::Refused(reason) => self.turn_away(&header, payload, reason, None, &mut letters),
-            }
-            refused += 1;
-            rest = after;
-        }
-        self.settle_undelivered("", letters);
-        refused
-    }
-
     fn knows(&self, table: u64) -> BoxFuture<'_, ()> {
         Box::pin(async move {
             let mut seen = self.cluster.changes();
@@ -277,8 +289,7 @@ impl Ingress for Router {
     }
 
     fn is_elsewhere(&self, to: ActorId) -> bool {
-        // A stopping node starts no more devices. It must not refuse their messages either: those may have been resent,
-        // and already be in the device's checkpoint.
+        // A stopping node starts no more devices, so their clients need not wait here.
         let never_starts = || self.routes.device_of(to).is_none() && self.routes.is_owned_here(to).is_some();
         self.routes.is_elsewhere(to) || self.draining.load(SeqCst) && never_starts()
     }

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use ringhold_kernels::hlc::Hlc;
 use ringhold_kernels::id::ActorId;
-use ringhold_kernels::message::{self, Header, Kind, Reason};
+use ringhold_kernels::message::{Header, Kind, Reason};
 use ringhold_wire::frame::client_id;
 use ringhold_wire::network::BoxFuture;
 use ringhold_wire::wire::{NodeName, Owners, TypeLayout};
@@ -29,10 +29,6 @@ pub trait Ingress: Send + Sync + 'static {
     /// Waits until `admit` may have room again, and returns immediately if it has room now. This need not be exact: the
     /// server also retries after a short delay, so a missed wake-up costs only milliseconds.
     fn room(&self) -> BoxFuture<'_, ()>;
-
-    /// Rejects messages that can no longer wait for admission. Asks are answered with the reason, and tells become dead
-    /// letters. Returns the number of rejected messages.
-    fn refuse(&self, session: &Arc<Session>, batch: &[u8], reason: Reason) -> u64;
 
     /// Waits until the node has seen this [`Owners::version`] of the shard table. Otherwise a client that connects
     /// because a device has moved here would be told that its asks are unknown.
@@ -105,22 +101,6 @@ pub trait ClientLedger: Send + Sync + 'static {
 
     /// Discards all records of a client.
     fn forget(&self, _gone: Gone) {}
-}
-
-/// Answers the asks in a batch with an error. Returns the number of messages in the batch, including tells.
-pub fn fail_asks(session: &Session, batch: &[u8], reason: Reason) -> u64 {
-    let (mut rest, mut messages) = (batch, 0);
-    while let Some((header, _, after)) = message::split_first(rest) {
-        rest = after;
-        if header.is(Kind::Trace) {
-            continue;
-        }
-        if !header.kind().is_some_and(Kind::is_one_way) {
-            session.answer(Header::new(Kind::Error, header.from(), header.to(), 0, Hlc(0)).with_reason(reason), &[]);
-        }
-        messages += 1;
-    }
-    messages
 }
 
 /// Returns the error that answers an ask whose real answer is lost.

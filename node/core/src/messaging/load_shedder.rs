@@ -16,6 +16,8 @@ use crate::runtime::memory::{self, Limit};
 
 /// The interval at which the node measures its pressure.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
+/// How often it does so in each interval while it sheds load, so that tells cannot use up the remaining memory in between.
+const POLLS_UNDER_PRESSURE: u32 = 5;
 
 /// The current shedding level, as decided by [`ShedPolicy`], and the counts of refusals.
 #[derive(Default)]
@@ -39,40 +41,46 @@ impl LoadShedder {
     }
 
     /// Returns the header with which a client's message may be admitted at this level, or the reason for refusing the
-    /// message.
+    /// message. Only asks and inspects are refused: tells wait in the gateway, and broadcasts create no actors.
     #[inline]
     pub fn pass(level: Level, header: &Header) -> Result<Header, Reason> {
-        // A client could not repeat a broadcast that only some shards have refused.
-        if level < Level::Creation || header.is(Kind::Every) {
+        if level < Level::Creation || !header.is(Kind::Ask) && !header.is(Kind::Inspect) {
             return Ok(*header);
         }
-        if level >= if header.is(Kind::Tell) { Level::Tells } else { Level::Asks } {
+        if level >= Level::Asks {
             return Err(Reason::Overloaded);
         }
-        // An inspect never creates an actor.
-        Ok(if header.is(Kind::Inspect) { *header } else { header.creating_nothing() })
+        Ok(if header.is(Kind::Ask) { header.creating_nothing() } else { *header })
     }
 
     /// Counts a refused client message.
-    pub fn count(&self, reason: Reason, header: &Header) {
+    pub fn count(&self, reason: Reason) {
         if reason == Reason::Overloaded {
-            let count = if header.is(Kind::Tell) { &self.tells } else { &self.asks };
-            count.fetch_add(1, Relaxed);
+            self.asks.fetch_add(1, Relaxed);
         }
+    }
+
+    /// Counts a tell that waits for lack of resources.
+    pub(super) fn count_waiting_tell(&self) {
+        self.tells.fetch_add(1, Relaxed);
+    }
+
+    /// Describes the scarcest resource.
+    pub(super) fn why(&self) -> String {
+        self.now.lock().why.clone()
     }
 
     /// If new sessions are being refused, counts the refusal and returns the reason.
     pub fn refuses_session(&self) -> Option<String> {
         (self.level() >= Level::Sessions).then(|| {
             self.sessions.fetch_add(1, Relaxed);
-            self.now.lock().why.clone()
+            self.why()
         })
     }
 
     /// Describes the load that is being shed and the reason, if any load is shed.
     pub fn describe(&self) -> Option<String> {
-        let why = self.now.lock().why.clone();
-        text(self.level()).map(|what| format!("{what}: {why}"))
+        text(self.level()).map(|what| format!("{what}: {}", self.why()))
     }
 
     /// Like `describe`, but without the reason.
@@ -85,10 +93,10 @@ impl LoadShedder {
         let LoadShedder { now, sessions, tells, asks, .. } = self;
         let (level, now) = (self.level(), now.lock().clone());
         let (tells, asks) = (tells.load(Relaxed), asks.load(Relaxed));
-        // The devices themselves refuse messages that would create an actor. Subtract the gateways' refusals to get
+        // The devices themselves refuse asks that would create an actor. Subtract the gateways' refusals to get
         // that count.
         let refused = devices.iter().filter_map(|d| d.gateway.lock().unhandled().get(&Reason::Overloaded).copied());
-        let creations = refused.sum::<u64>().saturating_sub(tells + asks);
+        let creations = refused.sum::<u64>().saturating_sub(asks);
         Shedding {
             level: match level {
                 Level::Nothing => ShedLevel::Nothing,
@@ -107,18 +115,12 @@ impl LoadShedder {
     }
 }
 
-/// Updates the shedding level for as long as the node runs. Calls `looked` after each update.
+/// Updates the shedding level for as long as the node runs. Calls `looked` once in each interval.
 pub(crate) async fn run(router: Arc<Router>, memory_max: Option<Limit>, looked: impl Fn()) {
-    let (origin, mut shed, mut before) = (Instant::now(), ShedPolicy::default(), Level::Nothing);
+    let (origin, mut policy) = (Instant::now(), ShedPolicy::default());
     loop {
-        let hosts = router.devices().iter().filter_map(|device| device.running_pid());
-        let memory = memory_max.map(|max| max.without_empty_node(memory::in_use(hosts)));
-        let sheds_from = |max: Limit| max.bytes / 100 * Level::Sessions.begins_at_percent();
-        *router.shedder.memory_left.lock() = memory.map(|(used, max)| sheds_from(max).saturating_sub(used));
         for device in router.routes.present() {
-            if let Some(used_percent) = device.memory_percent() {
-                device.gateway.lock().watch_memory(used_percent);
-            }
+            device.gateway.lock().poll_memory();
         }
         let state = router.cluster.state();
         // Removed tenants keep a quota of zero actors, which stops their messages that are still in flight.
@@ -127,20 +129,34 @@ pub(crate) async fn run(router: Arc<Router>, memory_max: Option<Limit>, looked: 
         router.forget_removed_tenants(&state);
         router.maintain_letters(&state);
         router.follow_consumers(&state);
-        let devices = router.routes.present().map(|device| device.signals()).collect();
-        let (level, pressure) = shed.step(origin.elapsed(), &Signals { memory, devices });
-        if level != before {
-            match text(level) {
-                Some(what) => tracing::warn!(percent = pressure.percent, "{what}: {}", pressure.why),
-                None => tracing::info!(percent = pressure.percent, "load shedding has ended: nothing is refused"),
-            }
-            before = level;
-        }
-        *router.shedder.now.lock() = pressure;
-        router.shedder.level.store(level as u8, Relaxed);
+        let level = update(&router, memory_max, &mut policy, origin.elapsed());
         looked();
-        sleep(POLL_INTERVAL).await;
+        let polls = if level == Level::Nothing { 1 } else { POLLS_UNDER_PRESSURE };
+        for _ in 1..polls {
+            sleep(POLL_INTERVAL / polls).await;
+            update(&router, memory_max, &mut policy, origin.elapsed());
+        }
+        sleep(POLL_INTERVAL / polls).await;
     }
+}
+
+/// Measures the pressure, and returns the new level.
+fn update(router: &Router, memory_max: Option<Limit>, policy: &mut ShedPolicy, now: Duration) -> Level {
+    let hosts = router.devices().iter().filter_map(|device| device.running_pid());
+    let memory = memory_max.map(|max| max.without_empty_node(memory::in_use(hosts)));
+    let sheds_from = |max: Limit| max.bytes / 100 * Level::Sessions.begins_at_percent();
+    *router.shedder.memory_left.lock() = memory.map(|(used, max)| sheds_from(max).saturating_sub(used));
+    let devices = router.routes.present().map(|device| device.signals()).collect();
+    let (level, pressure) = policy.step(now, &Signals { memory, devices });
+    if level != router.shedder.level() {
+        match text(level) {
+            Some(what) => tracing::warn!(percent = pressure.percent, "{what}: {}", pressure.why),
+            None => tracing::info!(percent = pressure.percent, "load shedding has ended: nothing is refused"),
+        }
+    }
+    *router.shedder.now.lock() = pressure;
+    router.shedder.level.store(level as u8, Relaxed);
+    level
 }
 
 /// Describes the load that is shed at a level.
@@ -148,8 +164,8 @@ fn text(level: Level) -> Option<&'static str> {
     Some(match level {
         Level::Nothing => return None,
         Level::Sessions => "new sessions are refused",
-        Level::Creation => "new sessions, and messages that would create actors, are refused",
-        Level::Tells => "new sessions, and tells from outside, are refused",
-        Level::Asks => "everything from outside is refused",
+        Level::Creation => "new sessions, and asks that would create actors, are refused",
+        Level::Tells => "tells wait, and new sessions and asks that would create actors are refused",
+        Level::Asks => "tells wait, and new sessions and all asks are refused",
     })
 }

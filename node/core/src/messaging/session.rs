@@ -22,7 +22,7 @@ use ringhold_kernels::hlc::Hlc;
 use ringhold_kernels::message::{Header, Kind, Reason};
 use ringhold_kernels::tenant::Tenant;
 use ringhold_wire::counters::{Counters, bump};
-use ringhold_wire::frame::{FULL_LETTERS_SINCE, FrameBuffer, REFUSALS_SINCE, session_and_number, whole_number};
+use ringhold_wire::frame::{DELAYS_SINCE, FrameBuffer, REFUSALS_SINCE, session_and_number, whole_number};
 use ringhold_wire::tls::Principal;
 use ringhold_wire::wire::{ANSWER_BYTES_MAX, Close, Code, Hello, SessionStatus, Welcome};
 use tokio::sync::Notify;
@@ -64,9 +64,9 @@ pub struct Session {
     pub(crate) clock: ClientClock,
     /// Whether the next message is for an actor on another node.
     pub(crate) moved: AtomicBool,
-    /// Whether the client has sent a producer's tell or a request about producers. Its messages then wait instead of being refused.
+    /// Whether the client has sent a producer's tell or a request about producers.
     pub(crate) is_producer: AtomicBool,
-    /// The sender's key in the last message that has waited because of a quota.
+    /// The sender's key in the last message whose delay was reported.
     delayed: AtomicU64,
     /// The last message that counts as covered only because its device has stopped, or zero.
     pub(crate) stranded: AtomicU64,
@@ -255,11 +255,11 @@ impl Session {
         }
     }
 
-    /// Tells the client once that this message waits because of a quota. `text` returns `None` if there is nothing to report yet.
+    /// Tells the client once why this message waits. `text` returns `None` if there is nothing to report yet.
     pub(crate) fn report_delay(&self, message: &Header, code: u8, text: impl FnOnce() -> Option<String>) {
         // The message is offered again and again.
         let sender = message.from().key.0;
-        if self.version >= FULL_LETTERS_SINCE
+        if self.version >= DELAYS_SINCE
             && self.delayed.load(SeqCst) != sender
             && let Some(text) = text()
         {

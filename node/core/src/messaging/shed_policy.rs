@@ -12,14 +12,14 @@
 //! The highest of these percentages is the *pressure*, which determines the shedding level. Each level includes the
 //! previous ones:
 //!
-//! | begins at | ends below | refused |
+//! | begins at | ends below | effect |
 //! |---|---|---|
-//! | 80 % | 70 % | new sessions |
-//! | 85 % | 75 % | messages from outside to actors that do not exist |
-//! | 90 % | 80 % | tells from outside |
-//! | 95 % | 85 % | asks from outside |
+//! | 80 % | 70 % | new sessions are refused |
+//! | 85 % | 75 % | asks to actors that do not exist are refused |
+//! | 90 % | 80 % | clients' tells wait |
+//! | 95 % | 85 % | all asks are refused |
 //!
-//! Messages between actors, replies, and messages that a client resends are never shed.
+//! Messages between actors, replies, and asks that a client resends are never shed.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -27,7 +27,7 @@ use std::time::Duration;
 use crate::device::DeviceSignals;
 use crate::runtime::memory::Limit;
 
-/// The kind of load that is refused. Each level includes all previous levels.
+/// The kind of load that is shed. Each level includes all previous levels.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 #[repr(u8)]
 pub enum Level {

@@ -64,5 +64,9 @@ ringhold_cluster::failpoints! {
         SwitchesAlone,
         /// In a deploy, a node reports that it has stopped while its devices still run.
         ReportsStopEarly,
+        /// A tell becomes a dead letter if its queue has been full for `queues.refuse_after`.
+        RefusesTellsWhenBusy,
+        /// A tell becomes a dead letter if its stopping node has no room for it.
+        RefusesTellsWhenStopping,
     }
 }

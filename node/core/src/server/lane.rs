@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use quinn::{RecvStream, SendStream, WriteError};
 use ringhold_cluster::fault::{Fault, Served};
-use ringhold_kernels::message::{self, Header, Kind, Reason};
+use ringhold_kernels::message::{self, Kind};
 use ringhold_wire::counters::bump;
 use ringhold_wire::frame::{
     self, FLAG_HURRY, FLAG_MOVED, FLAG_NOT_DURABLE, FLAG_PACKED, FLAG_STOPPING, FLAG_TRACES, FLAG_WIDE,
@@ -50,8 +50,8 @@ const KEPT_SOON: Duration = Duration::from_millis(50);
 /// How many requests about producers count as one message for a tenant's rate. Opening a producer sends one to every shard.
 const REQUESTS_PER_MESSAGE: u32 = 1_024;
 
-/// Set once reading has stopped: the client has finished its side and all its messages are admitted, or it must move to another
-/// node.
+/// Set once reading has stopped: the client has finished its side and all its messages are admitted, or it must send the rest
+/// again, because they are for another node or this node is stopping.
 #[derive(Default)]
 struct ReadingEnded(std::sync::atomic::AtomicBool);
 
@@ -117,20 +117,23 @@ async fn read(
         if wait_for_lease(shared).await {
             session.was_held_back(header.mark + 1);
         }
-        let AdmittedFrame { refused, left } = admit(&messages, session, shared).await;
+        let left = admit(&messages, session, shared).await.len();
         session.wait_for_room(false);
         let left = (left > 0).then(|| split(&messages, messages.len() - left, header.mark));
         received = left.as_ref().map_or(checked.last, |left| left.last);
         let taken = header.count - left.as_ref().map_or(0, |left| left.messages);
-        counters.messages_in.fetch_add(u64::from(taken) - refused, Relaxed);
+        counters.messages_in.fetch_add(u64::from(taken), Relaxed);
         counters.asks_in.fetch_add(u64::from(checked.asks - left.as_ref().map_or(0, |left| left.asks)), Relaxed);
         session.taken.store(received, Release);
         shared.sessions.mark_uncovered(session.number());
         session.cover(shared.services().ledger.covered(session.number(), received));
         if let Some(left) = left {
-            bump(&counters.moved_on);
             session.expect_fewer(left.asks);
-            session.moved.store(true, SeqCst);
+            // A stopping node still answers the admitted asks before the lane ends.
+            if !shared.admission_closed.is_set() {
+                bump(&counters.moved_on);
+                session.moved.store(true, SeqCst);
+            }
             return Ok(());
         }
         if header.flags & FLAG_HURRY != 0 {
@@ -144,7 +147,7 @@ async fn read(
         tokio::select! {
             biased;
             () = session.pace(counted.into()) => {}
-            () = shared.refusing.wait() => {}
+            () = shared.admission_closed.wait() => {}
         }
     }
 }
@@ -154,14 +157,6 @@ async fn wait_for_lease(shared: &Shared) -> bool {
     let Some(lease) = shared.services().lease.as_ref().filter(|lease| !lease.holds()) else { return false };
     lease.held().await;
     true
-}
-
-/// The outcome of a frame's messages.
-struct AdmittedFrame {
-    /// Messages that were rejected.
-    refused: u64,
-    /// Bytes at the frame's end that were not taken: the first message in them is for another node.
-    left: usize,
 }
 
 /// The end of a frame that was not taken.
@@ -185,64 +180,32 @@ fn split(body: &[u8], taken: usize, mark: u64) -> FrameRest {
     left
 }
 
-/// Returns how many bytes at the front of a batch a stopping node may refuse. Its client sends the rest to another node.
-///
-/// A resent message is never refused: its client may already have the answer, from a node that died before its next
-/// checkpoint, and would not see that the message is lost. Nor is a broadcast, which other nodes have accepted, or any
-/// message of a producer.
-fn refusable_bytes(batch: &[u8], session: &Session, shared: &Shared) -> usize {
-    let is_resent = |header: &Header| {
-        !header.is(Kind::Trace) && session.comes_again(session.whole_number(frame::session_and_number(header.from()).1))
-    };
-    let mut rest = batch;
-    while let Some((header, _, after)) = message::split_first(rest)
-        && !shared.services().ingress.is_elsewhere(header.to())
-        && !session.is_producer.load(SeqCst)
-        && !is_resent(&header)
-        && !header.is(Kind::Every)
-    {
-        rest = after;
-    }
-    batch.len() - rest.len()
-}
-
-/// Passes a frame's messages to the ingress, and retries until none for this node's actors is left.
-async fn admit(body: &[u8], session: &Arc<Session>, shared: &Shared) -> AdmittedFrame {
+/// Passes a frame's messages to the ingress, and retries until all are admitted, the next one is for another node, or the node stops
+/// admitting. Returns the remaining messages, which their client keeps and sends again.
+async fn admit<'a>(body: &'a [u8], session: &Arc<Session>, shared: &Shared) -> &'a [u8] {
+    let ingress = &shared.services().ingress;
     let mut rest = body;
-    loop {
-        if shared.refusing.is_set() {
-            // A node without its lease must not consume messages, and a refusal consumes them: another node may run the devices by
-            // now, and handle the same messages when the client resends them.
-            wait_for_lease(shared).await;
-            let own = refusable_bytes(rest, session, shared);
-            return AdmittedFrame { refused: refuse(&rest[..own], session, shared), left: rest.len() - own };
-        }
-        let taken = shared.services().ingress.admit(session, rest);
+    while !shared.admission_closed.is_set() {
+        let taken = ingress.admit(session, rest);
         debug_assert!(taken <= rest.len() && taken.is_multiple_of(8));
         rest = &rest[taken..];
-        let Some((next, _, _)) = message::split_first(rest) else { return AdmittedFrame { refused: 0, left: 0 } };
-        if shared.services().ingress.is_elsewhere(next.to()) {
-            return AdmittedFrame { refused: 0, left: rest.len() };
-        }
+        let Some((next, _, _)) = message::split_first(rest).filter(|(next, ..)| !ingress.is_elsewhere(next.to()))
+        else {
+            break;
+        };
         bump(&shared.counters.held_back_room);
         session.held_back.store(true, SeqCst);
         session.wait_for_room(true);
         tokio::select! {
             biased;
-            () = shared.refusing.wait() => {}
-            () = shared.services().ingress.room() => {}
+            () = shared.admission_closed.wait() => {}
+            () = ingress.room() => {}
             () = tokio::time::sleep(ROOM_RETRY) => {}
         }
         session.held_back.store(false, SeqCst);
         session.was_held_back(session.whole_number(frame::session_and_number(next.from()).1));
     }
-}
-
-/// Rejects messages that reach a stopping node.
-fn refuse(batch: &[u8], session: &Arc<Session>, shared: &Shared) -> u64 {
-    let refused = shared.services().ingress.refuse(session, batch, Reason::Stopping);
-    shared.counters.refused_stopping.fetch_add(refused, Relaxed);
-    refused
+    rest
 }
 
 async fn write(

@@ -73,7 +73,7 @@ pub(crate) struct Services {
 
 /// How often a session that is held back asks the ingress for room again without having been woken.
 const ROOM_RETRY: Duration = Duration::from_millis(20);
-/// How long a drain waits for clients to finish their lanes before it refuses further messages.
+/// How long a drain waits for clients to finish their lanes before it stops admitting messages.
 const DRAIN_GRACE: Duration = Duration::from_secs(2);
 /// How long clients may take to get their answers before a restart.
 const PAUSE_GRACE: Duration = Duration::from_millis(100);
@@ -113,8 +113,8 @@ struct Shared {
     waiting_tables: Vec<Semaphore>,
     /// No new clients are admitted; connected clients finish.
     draining: Signal,
-    /// Further messages are refused.
-    refusing: Signal,
+    /// Messages that are not admitted yet stay with their clients.
+    admission_closed: Signal,
     /// Sessions end, whatever is in progress.
     closing: Signal,
     /// Signals that something a drain waits for has happened.
@@ -180,7 +180,7 @@ impl Server {
             waiting_requests: Semaphore::new(WAITING_REQUESTS_MAX),
             waiting_tables: Tenant::all().map(|_| Semaphore::new(WAITING_REQUESTS_MAX)).collect(),
             draining: Signal::default(),
-            refusing: Signal::default(),
+            admission_closed: Signal::default(),
             closing: Signal::default(),
             progress: Notify::new(),
             audit: audit::Slot::new(),
@@ -253,9 +253,8 @@ impl Server {
     /// served until [`Server::close`].
     ///
     /// Clients are told to stop writing, and keep their unwritten messages for their next connection. Messages that have reached
-    /// the node by then are admitted and answered. After two seconds, or half of `limit`, messages that are still not admitted are
-    /// refused: asks are answered with [`Reason::Stopping`](ringhold_kernels::message::Reason::Stopping), tells become dead
-    /// letters. Without its lease the node refuses nothing, and clients keep these messages for the node that has the devices.
+    /// the node by then are admitted and answered, for two seconds or half of `limit`. No message is refused: clients send the rest
+    /// again, to whichever node runs the devices next.
     pub async fn finish(&self, limit: Duration) -> Drained {
         let started = Instant::now();
         let shared = &self.shared;
@@ -264,7 +263,7 @@ impl Server {
         let grace = started + DRAIN_GRACE.min(limit / 2);
         let mut complete = timeout_at(grace, shared.until(Sessions::all_finished)).await.is_ok();
         if !complete {
-            shared.refusing.set();
+            shared.admission_closed.set();
             // Without its lease the node tells clients nothing, not even that it is stopping.
             if shared.services().lease.as_ref().is_none_or(|lease| lease.holds()) {
                 complete = timeout_at(started + limit, shared.until(Sessions::all_finished)).await.is_ok();
@@ -277,7 +276,7 @@ impl Server {
         Drained { complete, unanswered }
     }
 
-    /// Ends the sessions of all clients for a restart, and refuses no message. Clients resend what the last checkpoints do not cover,
+    /// Ends the sessions of all clients for a restart. Clients resend what the last checkpoints do not cover,
     /// and get their remaining answers afterwards.
     pub(crate) async fn pause_clients(&self) {
         let shared = &self.shared;

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering::SeqCst};
 
 use ringhold::membership::Requests;
-use ringhold::messaging::ingress::{self, About, ClientLedger, Home, Ingress};
+use ringhold::messaging::ingress::{About, ClientLedger, Home, Ingress};
 use ringhold::messaging::session::{Session, Sessions};
 use ringhold::server::{Options, Server};
 use ringhold_kernels::hlc::Hlc;
@@ -116,10 +116,6 @@ impl Ingress for Script {
 
     fn room(&self) -> BoxFuture<'_, ()> {
         Box::pin(std::future::ready(()))
-    }
-
-    fn refuse(&self, session: &Arc<Session>, batch: &[u8], reason: Reason) -> u64 {
-        ingress::fail_asks(session, batch, reason)
     }
 
     fn about(&self) -> About {

@@ -5,12 +5,11 @@ use std::sync::Arc;
 
 use ringhold::client::{self, Client, Code, Failed};
 use ringhold::membership::Requests;
-use ringhold::messaging::ingress::{self, About, ClientLedger, Home, Ingress};
+use ringhold::messaging::ingress::{About, ClientLedger, Home, Ingress};
 use ringhold::messaging::session::{Session, Sessions};
 use ringhold::server::{Options, Server};
 use ringhold::shipped::account;
 use ringhold_kernels::actor::Actor;
-use ringhold_kernels::message::Reason;
 use ringhold_wire::network::{BoxFuture, RealNetwork};
 use ringhold_wire::tls::{Authority, Files, Identity, Role};
 use ringhold_wire::wire::{ActorType, Key64, NodeName, Request, Response, TypeLayout};
@@ -45,10 +44,6 @@ impl Ingress for Refuser {
 
     fn room(&self) -> BoxFuture<'_, ()> {
         Box::pin(std::future::ready(()))
-    }
-
-    fn refuse(&self, session: &Arc<Session>, batch: &[u8], reason: Reason) -> u64 {
-        ingress::fail_asks(session, batch, reason)
     }
 
     fn about(&self) -> About {

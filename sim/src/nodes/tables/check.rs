@@ -15,7 +15,7 @@ use super::cards::{self, DECK, DECKS, Edits};
 use super::feed::{Heard, Mirror};
 use super::rows::{Found, Kind};
 use crate::recovery::actors::journal;
-use crate::recovery::check::{Evidence, Log, word};
+use crate::recovery::check::{Evidence, Log, is_refusal, word};
 use crate::recovery::clients::word_of;
 use crate::recovery::plan::{Answered, Does, OWN, Operation};
 
@@ -69,12 +69,12 @@ impl<'a> TableJudge<'a> {
                 None => history.looks += 1,
             }
         }
-        for (operation, _) in evidence.operations.iter().flatten() {
+        for (operation, said) in evidence.operations.iter().flatten() {
             if operation.to.key.0 < OWN || !runs.contains_key(&operation.what) {
                 continue;
             }
             let history = histories.entry(address(operation.to)).or_default();
-            history.is_uncertain |= evidence.refused.contains(&operation.what);
+            history.is_uncertain |= is_refusal(said);
             history.words.push(operation.what);
             if operation.does == Does::Close {
                 history.absent_at.push(history.words.len());

@@ -13,7 +13,7 @@
 //! an eighth, and at least to the target. It stays between 1/256 of its initial size and the larger of that size and
 //! the target. A window that is too large adds latency and gains nothing. One that is too small leaves the device idle.
 //!
-//! A queue that stays above the low-water mark for `queues.refuse_after` refuses new messages immediately.
+//! A queue that stays above the low-water mark for `queues.refuse_after` is *overloaded*: asks are refused, and all tells wait.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -69,7 +69,7 @@ pub enum Entry {
     Open,
     /// The client has to wait.
     Waits,
-    /// The message is refused. The queue may have room after this time.
+    /// The queue is overloaded, so an ask is refused. The queue may have room after this time.
     Refused { again_in: Duration },
 }
 
@@ -134,6 +134,11 @@ impl FlowControl {
     #[inline]
     pub fn is_open(&self, ring_pair: usize) -> bool {
         self.ring_pairs[ring_pair].left > 0
+    }
+
+    /// Whether a ring pair's queue has been full for `queues.refuse_after`.
+    pub fn is_overloaded(&self, ring_pair: usize, now: Instant) -> bool {
+        self.ring_pairs[ring_pair].full.as_ref().is_some_and(|full| full.is_overloaded(now, &self.policy))
     }
 
     /// Counts an admitted message to an actor with this type id.
@@ -207,7 +212,7 @@ impl FlowControl {
         }
         let is_new = ring_pair.full.is_none();
         let full = ring_pair.full.get_or_insert_with(|| Full { since: now, by: Vec::new(), others: 0 });
-        if now.saturating_duration_since(full.since) >= policy.refuse_after {
+        if full.is_overloaded(now, policy) {
             let above = waiting.saturating_sub(ring_pair.mark(low)).max(1);
             let again_in = Duration::from_secs(above.checked_div(ring_pair.per_second).unwrap_or(u64::MAX));
             return Entry::Refused { again_in: again_in.clamp(Duration::from_secs(1), Duration::from_secs(60)) };
@@ -243,6 +248,12 @@ impl FlowControl {
     /// Returns how often clients were made to wait.
     pub fn slowed(&self) -> u64 {
         self.slowed
+    }
+}
+
+impl Full {
+    fn is_overloaded(&self, now: Instant, policy: &Policy) -> bool {
+        now.saturating_duration_since(self.since) >= policy.refuse_after
     }
 }
 

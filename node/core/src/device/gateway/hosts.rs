@@ -8,7 +8,7 @@ use ringhold_kernels::telemetry::Pulse;
 use ringhold_storage::dead_letters::Strike;
 use rustc_hash::FxHashSet;
 
-use super::{DeviceGateway, Loss, Outcome, is_ask};
+use super::{ActorMemory, DeviceGateway, Loss, Outcome, is_ask};
 
 impl DeviceGateway {
     /// Handles the loss of the host: collects its remaining output, and fails the asks that were lost with it. Messages
@@ -121,6 +121,7 @@ impl DeviceGateway {
         assert!(!self.has_host, "a device runs in one segment at a time");
         self.journal.switch_segment(&link);
         self.queues.switch_segment(&link);
+        self.memory = ActorMemory::new(&link, self.registry.clone());
         self.broadcasts.forget_slice();
         if link.term() < self.link.term() {
             link.set_term(self.link.term());

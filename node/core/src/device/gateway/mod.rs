@@ -5,6 +5,7 @@
 //!
 //! The gateway contains no clock, task or socket: the caller passes the time and delivers the output.
 
+mod actor_memory;
 mod adoptions;
 mod backlog;
 mod broadcasts;
@@ -35,12 +36,14 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use ringhold_cluster::failpoint;
 use ringhold_kernels::event::Event;
 use ringhold_kernels::hlc::Hlc;
 use ringhold_kernels::link::{Link, Reading, Refused};
 use ringhold_kernels::message::{Header, Kind, Reason, split_first};
 use ringhold_kernels::registry::Registry;
 use ringhold_kernels::tenant::Tenant;
+use tokio::time::Instant;
 
 use crate::config::Overflow;
 use crate::device::state::events::Fate;
@@ -49,6 +52,8 @@ use crate::device::state::lanes::{ClientLanes, DeviceLanes, Seen};
 use crate::device::state::poison::Poison;
 use crate::device::state::shard_records::ShardRecords;
 use crate::membership::shards::Shards;
+use crate::runtime::failpoint::Failpoint;
+pub use actor_memory::ActorMemory;
 pub use adoptions::Adoptions;
 use broadcasts::Pacer;
 pub use cuts::Noted;
@@ -72,10 +77,6 @@ pub use unnumbered::Unnumbered;
 const COLLECT_MAX: usize = 1024;
 /// The limit on uncounted held answers, as a multiple of the limit on asks in the device.
 const HELD_ANSWERS_FACTOR: usize = 3;
-/// Client messages stop creating actors when the device's actor memory usage reaches the first percentage, until it
-/// falls below the second. The remaining memory is reserved for actors that other actors create.
-const MEMORY_SHORT_PERCENT: u64 = 90;
-const MEMORY_ENOUGH_PERCENT: u64 = 80;
 
 /// The gateway to one device: see the module's documentation.
 pub struct DeviceGateway {
@@ -84,14 +85,13 @@ pub struct DeviceGateway {
     /// Lanes to and from other devices.
     pub lanes: DeviceLanes,
     pub adoptions: Adoptions,
+    pub memory: ActorMemory,
     link: Link,
     registry: Arc<Registry>,
     /// Which device owns each shard.
     shards: Arc<Shards>,
-    /// When to retry, if the last message was refused for lack of room.
+    /// When to retry, if the last ask was refused for lack of room.
     again_in: Option<Duration>,
-    /// Whether client messages may not create actors, because the device is short of actor memory.
-    refuses_actors: bool,
     /// Shards that are about to leave or arrive.
     moving: Option<ShardMove>,
     broadcasts: Pacer,
@@ -142,12 +142,12 @@ impl DeviceGateway {
             queues: AdmissionQueues::new(&link, policy, registry.types().iter().map(|of| of.type_id)),
             journal: Journal::new(retention, link.ring_pairs()),
             adoptions: Adoptions::default(),
+            memory: ActorMemory::new(&link, registry.clone()),
             registry: registry.clone(),
             shards,
             poison: Poison::default(),
             has_host: false,
             again_in: None,
-            refuses_actors: false,
             moving: None,
             broadcasts: Pacer::new(registry),
             pending: PendingAsks { records, failures: Failures::new(registry.clone()), ..PendingAsks::default() },
@@ -192,13 +192,17 @@ impl DeviceGateway {
         if sender.is_some_and(|sender| sender.again) { Overflow::Block } else { self.queues.flow().policy().overflow }
     }
 
-    /// Decides from the device's actor memory usage whether client messages may create actors.
-    pub fn watch_memory(&mut self, used_percent: u64) {
-        let short = if self.refuses_actors { MEMORY_ENOUGH_PERCENT } else { MEMORY_SHORT_PERCENT };
-        self.refuses_actors = used_percent >= short;
+    /// Measures the device's memory for actors. Call it regularly.
+    pub fn poll_memory(&mut self) {
+        self.memory.poll(&mut self.link, &self.journal);
     }
 
-    /// Returns when to retry, if the previous message was refused because the device's queue stays full.
+    /// Whether the queue of a message has been full for `queues.refuse_after`.
+    pub fn is_overloaded(&self, header: &Header, now: Instant) -> bool {
+        self.link.ring_pair_of(header.to().key).is_some_and(|ring| self.queues.flow().is_overloaded(ring, now))
+    }
+
+    /// Returns when to retry, if the previous ask was refused because the device's queue stays full.
     pub fn again_in(&mut self) -> Option<Duration> {
         self.again_in.take()
     }
@@ -257,8 +261,17 @@ impl DeviceGateway {
         letters: &mut Vec<Undelivered>,
     ) -> Admitted {
         let again = sender.is_some_and(|sender| sender.again);
-        if let Some(reason) = self.closed {
-            return self.refuse(reason);
+        // A client does not learn in time that its tell was refused, so a lack of resources makes the tell wait.
+        let is_client_tell = sender.is_some() && header.is(Kind::Tell);
+        match self.closed {
+            Some(Reason::Stopping) if is_client_tell => return Admitted::Full,
+            Some(reason) => return self.refuse(reason),
+            None => {}
+        }
+        if is_client_tell
+            && (sender.is_some_and(|sender| sender.is_shed) || !self.memory.has_credit(&self.link, &self.journal))
+        {
+            return Admitted::Full;
         }
         if self.is_shard_closed(header)
             || sender.is_some() && (self.waits_for_letters(header) || self.waits_for_events(header))
@@ -278,7 +291,7 @@ impl DeviceGateway {
         let mut header = *header;
         self.clock = self.clock.tick(now);
         header.hlc = self.clock.0;
-        if self.refuses_actors && !again && !header.is(Kind::Inspect) {
+        if self.memory.is_short() && !again && !is_client_tell && !header.is(Kind::Inspect) {
             header = header.creating_nothing();
         }
         let refused = if !self.link.holds(payload) {
@@ -289,11 +302,15 @@ impl DeviceGateway {
             }
             match sender.map_or(Entry::Open, |sender| self.queues.entry(&self.link, header.to(), sender)) {
                 Entry::Open => self.queues.push(&mut self.link, &mut self.journal, &header, payload).err(),
-                Entry::Refused { again_in } if !again => {
+                Entry::Refused { again_in } if !again && !is_client_tell => {
                     self.again_in = Some(again_in);
                     return self.refuse(Reason::Overloaded);
                 }
-                Entry::Waits | Entry::Refused { .. } => Some(Refused::Full),
+                Entry::Refused { .. } => {
+                    failpoint!(Failpoint::RefusesTellsWhenBusy => return self.refuse(Reason::Overloaded));
+                    Some(Refused::Full)
+                }
+                Entry::Waits => Some(Refused::Full),
             }
         } else {
             Some(Refused::Full)
@@ -308,6 +325,7 @@ impl DeviceGateway {
         if asks {
             self.pending.asks.insert(header.from().key.0);
         }
+        self.memory.charge(header.to().type_id);
         Admitted::Taken
     }
 

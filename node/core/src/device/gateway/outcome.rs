@@ -56,6 +56,8 @@ pub struct Sender {
     /// Whether an earlier connection has carried the message. It may have been answered, so no policy rejects it: it
     /// waits until there is room.
     pub again: bool,
+    /// Whether the node is so short of resources that tells wait.
+    pub is_shed: bool,
     /// The number of the client's unanswered asks on this node.
     pub asks: usize,
 }
@@ -67,7 +69,7 @@ pub enum Admitted {
     Taken,
     /// The message is a duplicate ask, or its idempotency key decides its outcome. This is its answer.
     Answered(Box<(Header, Vec<u8>)>),
-    /// There is no room and the policy is to wait, or the message's shard is moving.
+    /// The message must wait: there is no room for it, or its shard is moving.
     Full,
     /// The message is a duplicate ask whose shard may have been on another device. That device's gateway may know the
     /// outcome.

@@ -15,8 +15,6 @@ use crate::device::state::producers::{Instance, Producers, Verdict};
 pub struct Produced {
     pub by: Instance,
     pub offset: u64,
-    /// Whether the node is shedding messages that may create actors.
-    pub is_shed: bool,
 }
 
 impl DeviceGateway {
@@ -24,15 +22,15 @@ impl DeviceGateway {
         &mut self.pending.records.producers
     }
 
-    /// Like [`DeviceGateway::admit`], but drops an offset that the shard has accepted before. Instead of being refused, the tell waits:
-    /// once a later one is accepted, it could never be sent again.
+    /// Like [`DeviceGateway::admit`], but drops an offset that the shard has accepted before. The tell waits under every overflow
+    /// policy: once a later one is accepted, it could never be sent again.
     ///
     /// A dropped tell is not durable before the next checkpoint either, because a crash may still lose the original.
     pub fn admit_produced(
         &mut self,
         header: &Header,
         payload: &[u8],
-        Produced { by, offset, is_shed }: Produced,
+        Produced { by, offset }: Produced,
         sender: Sender,
         now: Hlc,
     ) -> Admitted {
@@ -44,7 +42,6 @@ impl DeviceGateway {
             match gateway.pending.records.producers.of(by).map_or(Verdict::Fenced, |marks| marks.check(shard, offset)) {
                 Verdict::Fenced => return Admitted::Fenced,
                 Verdict::Duplicate => return Admitted::Taken,
-                Verdict::New if (is_shed || gateway.refuses_actors) && !sender.again => return Admitted::Full,
                 Verdict::New => {}
             }
             // No limit refuses a resent message.

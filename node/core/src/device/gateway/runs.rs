@@ -37,7 +37,11 @@ impl DeviceGateway {
     ) -> &'a [u8] {
         let is_over_quota = self.pending.records.letters.is_any_full() || self.pending.records.events.is_any_full();
         let waits = !self.queues.is_clear() || self.moving.is_some() || is_over_quota;
-        if waits || self.closed.is_some() || self.refuses_actors || self.journal.is_full(self.lanes.bytes(), Some(at)) {
+        if waits
+            || self.closed.is_some()
+            || self.memory.is_short()
+            || self.journal.is_full(self.lanes.bytes(), Some(at))
+        {
             return batch;
         }
         if split_first(batch).is_some_and(|(first, ..)| first.is(Kind::Every)) {
@@ -45,7 +49,7 @@ impl DeviceGateway {
         }
         self.queues.follow_throttle(&self.link);
         let asks_max = self.pending_asks_max();
-        let DeviceGateway { link, journal, pending, clock, queues, .. } = self;
+        let DeviceGateway { link, journal, pending, clock, queues, memory, .. } = self;
         let Some(mut lane) = pending.clients.in_order(new.client, new.connection) else { return batch };
         let mut marks = new.producer.and_then(|instance| pending.records.producers.of(instance));
         let mut rest = batch;
@@ -53,7 +57,9 @@ impl DeviceGateway {
             && (header.is(Kind::Tell) || header.is(Kind::Ask) && pending.asks.len() < asks_max)
             && is_plain(&header)
         {
-            if link.ring_pair_of(header.to().key).is_none_or(|ring| !queues.flow().is_open(ring)) {
+            if link.ring_pair_of(header.to().key).is_none_or(|ring| !queues.flow().is_open(ring))
+                || !memory.has_credit(link, journal)
+            {
                 break;
             }
             let produced = offset_of(&header).map(|offset| (shard_of(header.to().key), offset));
@@ -76,6 +82,7 @@ impl DeviceGateway {
             {
                 marks.accept(shard, offset);
             }
+            memory.charge(header.to().type_id);
             lane.take(number, now.us());
             rest = after;
         }

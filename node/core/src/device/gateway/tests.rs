@@ -137,7 +137,8 @@ fn what_comes_again_waits_for_room_whatever_the_policy() {
         let (_segment, mut gateway) = gateway(overflow);
         gateway.clients().detach(Client { number: 3, id: [3; 16], born: 1, seen_us: 0 }, 1);
         let mut admit = |kind, number: u64, again| {
-            let sender = Sender { client: 3, connection: 1, number, at: Instant::now(), again, asks: 0 };
+            let sender =
+                Sender { client: 3, connection: 1, number, at: Instant::now(), again, is_shed: false, asks: 0 };
             let mut letters = Vec::new();
             let admitted = gateway.admit(&message(kind, number as u32), &[], Some(sender), Hlc(1), &mut letters);
             (admitted, letters.len())
@@ -315,7 +316,8 @@ fn a_batch_at_the_limit_leaves_room_for_a_client_with_few_asks() {
     gateway.clients().detach(Client { number: 3, id: [3; 16], born: 1, seen_us: 0 }, 1);
     (0..32).for_each(|key| gateway.pending.asks.insert(key));
     for (asks, expected) in [(33, Admitted::Full), (1, Admitted::Taken)] {
-        let sender = Sender { client: 3, connection: 1, number: 1, at: Instant::now(), again: false, asks };
+        let sender =
+            Sender { client: 3, connection: 1, number: 1, at: Instant::now(), again: false, is_shed: false, asks };
         assert_eq!(gateway.admit(&message(Kind::Ask, 1), &[], Some(sender), Hlc(1), &mut Vec::new()), expected);
     }
 }
@@ -335,7 +337,8 @@ fn the_fast_path_continues_only_its_own_broadcast_and_admits_nothing_twice() {
         headers.len() - gateway.admit_run(&batch, &new, Instant::now(), Hlc(9), |_| true).len() / size_of::<Header>()
     };
     assert_eq!(run(&mut gateway, &[every(1, 0)]), 0, "the slow path begins a slice");
-    let sender = Sender { client: 3, connection: 1, number: 1, at: Instant::now(), again: false, asks: 0 };
+    let sender =
+        Sender { client: 3, connection: 1, number: 1, at: Instant::now(), again: false, is_shed: false, asks: 0 };
     assert_eq!(gateway.admit(&every(1, 0), &[], Some(sender), Hlc(1), &mut Vec::new()), Admitted::Taken);
     assert_eq!(run(&mut gateway, &[every(1, 1), every(5_000, 2)]), 1);
     assert_eq!(run(&mut gateway, &[every(1, 1)]), 0);
@@ -350,8 +353,7 @@ fn the_fast_path_continues_only_its_own_broadcast_and_admits_nothing_twice() {
 fn admit_keyed(gateway: &mut DeviceGateway, kind: Kind, number: u32) -> Admitted {
     let header = message(kind, number);
     let keyed = Keyed::new(b"key", Tenant::DEFAULT, &header, &[], 1);
-    let sender = Sender { client: 3, connection: 1, number: number.into(), at: Instant::now(), again: false, asks: 0 };
-    gateway.admit_keyed(&header, &[], &keyed, sender, Hlc(1))
+    gateway.admit_keyed(&header, &[], &keyed, sender(number), Hlc(1))
 }
 
 #[test]
@@ -420,6 +422,48 @@ fn a_waiting_repeat_fails_with_a_device_that_is_given_up() {
     );
 }
 
+fn sender(number: u32) -> Sender {
+    Sender {
+        client: 3,
+        connection: 1,
+        number: number.into(),
+        at: Instant::now(),
+        again: false,
+        is_shed: false,
+        asks: 0,
+    }
+}
+
+#[test]
+fn an_overloaded_queue_refuses_asks_and_makes_tells_wait() {
+    let (_segment, mut gateway) = gateway(Overflow::Block);
+    gateway.clients().detach(Client { number: 3, id: [3; 16], born: 1, seen_us: 0 }, 1);
+    let began = Instant::now();
+    let mut admit = |kind, number, at| {
+        gateway.admit(&message(kind, number), &[], Some(Sender { at, ..sender(number) }), Hlc(1), &mut Vec::new())
+    };
+    let next = (1..).find(|number| admit(Kind::Tell, *number, began) == Admitted::Full).unwrap();
+    let late = began + Queues::default().refuse_after;
+    assert_eq!(admit(Kind::Tell, next, late), Admitted::Full);
+    assert_eq!(admit(Kind::Ask, next, late), Admitted::Refused(Reason::Overloaded));
+    assert_eq!([began, late].map(|at| gateway.is_overloaded(&message(Kind::Tell, 0), at)), [false, true]);
+}
+
+#[test]
+fn every_kind_of_tell_waits_while_load_is_shed_or_the_device_stops() {
+    for overflow in [Overflow::Block, Overflow::Reject, Overflow::DropNewest, Overflow::DropOldest] {
+        let (_segment, mut gateway, by) = gateway_with_producer(overflow);
+        let (tell, shed) = (message(Kind::Tell, 1), Sender { is_shed: true, ..sender(1) });
+        let keyed = Keyed::new(b"order", Tenant::DEFAULT, &tell, &[], 1);
+        assert_eq!(gateway.admit(&tell, &[], Some(shed), Hlc(1), &mut Vec::new()), Admitted::Full);
+        assert_eq!(gateway.admit_keyed(&tell, &[], &keyed, shed, Hlc(1)), Admitted::Full);
+        assert_eq!(gateway.admit_produced(&tell, &[], Produced { by, offset: 0 }, shed, Hlc(1)), Admitted::Full);
+        gateway.give_up(Reason::Stopping, &mut Outcome::default());
+        assert_eq!(gateway.admit(&tell, &[], Some(sender(1)), Hlc(1), &mut Vec::new()), Admitted::Full);
+        assert!(gateway.unhandled().is_empty(), "{overflow:?}");
+    }
+}
+
 /// Returns a gateway with checkpoints, to which client 3 has announced a producer.
 fn gateway_with_producer(overflow: Overflow) -> (Arc<Segment>, DeviceGateway, Instance) {
     let retention = Retention { retained_bytes_max: 1 << 20, committed: HashSet::new(), epoch: 0 };
@@ -431,19 +475,14 @@ fn gateway_with_producer(overflow: Overflow) -> (Arc<Segment>, DeviceGateway, In
 }
 
 fn produce(gateway: &mut DeviceGateway, number: u32, produced: Produced) -> Admitted {
-    let sender = Sender { client: 3, connection: 1, number: number.into(), at: Instant::now(), again: false, asks: 0 };
-    gateway.admit_produced(&message(Kind::Tell, number), &[], produced, sender, Hlc(1))
+    gateway.admit_produced(&message(Kind::Tell, number), &[], produced, sender(number), Hlc(1))
 }
 
 #[test]
-fn a_producer_waits_whatever_the_policy_or_the_shortage() {
+fn a_producer_waits_whatever_the_policy() {
     for overflow in [Overflow::Block, Overflow::Reject, Overflow::DropNewest, Overflow::DropOldest] {
         let (_segment, mut gateway, by) = gateway_with_producer(overflow);
-        let first = Produced { by, offset: 0, is_shed: false };
-        assert_eq!(produce(&mut gateway, 1, Produced { is_shed: true, ..first }), Admitted::Full);
-        gateway.watch_memory(100);
-        assert_eq!(produce(&mut gateway, 1, first), Admitted::Full);
-        gateway.watch_memory(0);
+        let first = Produced { by, offset: 0 };
         let mut offer =
             |number: &u32| produce(&mut gateway, *number, Produced { offset: (number - 1).into(), ..first });
         let outcomes: Vec<Admitted> = [1, 2, 3, 4, SLOTS + 1].iter().map(&mut offer).collect();
@@ -455,7 +494,7 @@ fn a_producer_waits_whatever_the_policy_or_the_shortage() {
 #[test]
 fn a_duplicate_waits_for_a_checkpoint_even_if_none_comes_and_a_fenced_tell_is_not_consumed() {
     let (_segment, mut gateway, by) = gateway_with_producer(Overflow::Block);
-    let first = Produced { by, offset: 0, is_shed: false };
+    let first = Produced { by, offset: 0 };
     gateway.producers().of(by).unwrap().accept(shard_of(Key(1)), 0);
     assert_eq!(produce(&mut gateway, 1, Produced { by: Instance { client: 4, ..by }, ..first }), Admitted::Fenced);
     assert_eq!(gateway.uncovered(3, || true), None);

@@ -134,9 +134,7 @@ impl Device {
 
     /// Returns the percentage of its actor memory that the device uses, if it has dedicated memory.
     pub fn memory_percent(&self) -> Option<u64> {
-        let mut gateway = self.gateway.lock();
-        let used: u64 = gateway.readings().iter().map(|r| r.table_bytes).sum();
-        (used * 100).checked_div(gateway.link().segment().kernel().table_bytes_max.load(Relaxed))
+        self.gateway.lock().memory.allocated_percent()
     }
 
     /// Returns the device's metrics for monitoring.

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ringhold_cluster::state::State;
-use ringhold_kernels::message::{Reason, payload_bytes_max};
+use ringhold_kernels::message::payload_bytes_max;
 use ringhold_wire::network::BoxFuture;
 use ringhold_wire::wire::{Code, Failed, Owners, Request, Response, TypeLayout, admin};
 use tokio::time::{sleep, timeout};
@@ -126,10 +126,6 @@ impl Ingress for Standby {
 
     fn room(&self) -> BoxFuture<'_, ()> {
         Box::pin(std::future::pending())
-    }
-
-    fn refuse(&self, _: &Arc<Session>, _: &[u8], _: Reason) -> u64 {
-        unreachable!("only a drain refuses messages")
     }
 
     fn about(&self) -> About {

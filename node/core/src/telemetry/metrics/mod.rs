@@ -536,7 +536,7 @@ pub fn families(snapshot: &Snapshot) -> Vec<Family> {
         ("tell", shedding.tells),
         ("ask", shedding.asks),
     ];
-    let shed = counter::<()>("load_refused", "Requests refused for lack of resources", |()| None);
+    let shed = counter::<()>("load_refused", "Requests refused, or tells delayed, for lack of resources", |()| None);
     all.push(shed.family(refused.map(|(what, value)| (named("what", what), count(value)))));
     let not_handled = counter::<()>("messages_not_handled", "Messages that no actor handled", |()| None);
     let reasons = snapshot.unhandled.iter().map(|(reason, value)| (named("reason", &name_of(*reason)), count(*value)));

@@ -7,8 +7,8 @@ use std::sync::atomic::Ordering::Relaxed;
 use ringhold_kernels::id::{ActorId, TypeId};
 use ringhold_kernels::outbox::{Owners, shard_of};
 use ringhold_kernels::registry::{ActorType, Registry};
-use ringhold_kernels::ring_kernel::{Plan, THREADS_MIN};
-use ringhold_kernels::segment::{Segment, Shape};
+use ringhold_kernels::ring_kernel::Plan;
+use ringhold_kernels::segment::Segment;
 use ringhold_kernels::table::SLOT_BYTES;
 use ringhold_kernels::tenant::Tenant;
 
@@ -55,7 +55,7 @@ impl Room {
             imported,
             tenant: registry.tenant_of(imported),
             owners: segment.owners(),
-            kernel: (table_bytes > 0).then(|| plan_with(table_bytes, &registry, shape)),
+            kernel: (table_bytes > 0).then(|| Plan::with_table_bytes(table_bytes, &registry, shape)),
             actors: vec![vec![0; types]; shape.workers as usize],
             of_tenant: vec![0; types],
             last: None,
@@ -116,13 +116,13 @@ impl Room {
         Err(format!("with {created} new actors, tenant `{tenant}` would have {over}: raise the quota, or import fewer"))
     }
 
-    /// Each worker has its own index, which is full at three quarters, and allocates whole pages for each type.
+    /// Each worker has its own index, and allocates whole pages for each type.
     fn check_kernel(&self, plan: &Plan, created: u64) -> Result<(), String> {
         let pages_of = |(actors, of): (&u64, &ActorType)| actors.div_ceil(plan.page_bytes / self.slot_bytes(of));
         let pages: u64 =
             self.actors.iter().flat_map(|worker| worker.iter().zip(self.registry.types())).map(pages_of).sum();
         let fullest: u64 = self.actors.iter().map(|worker| worker.iter().sum()).max().unwrap_or(0);
-        let percent = (pages * 100 / u64::from(plan.pages)).max(fullest * 100 / u64::from(plan.index_slots / 4 * 3));
+        let percent = (pages * 100 / u64::from(plan.pages)).max(fullest * 100 / plan.actors_per_worker());
         match percent <= KERNEL_FILLED_PERCENT {
             true => Ok(()),
             false => Err(format!(
@@ -142,19 +142,4 @@ impl Room {
             _ => Ok(()),
         }
     }
-}
-
-/// Returns the plan of a ring kernel that reports this much memory for actors. Pages and index both grow with the
-/// device's memory, so their sum determines each.
-fn plan_with(table_bytes: u64, registry: &Registry, shape: &Shape) -> Plan {
-    let plan = |bytes| Plan::divide(bytes, THREADS_MIN, registry, shape);
-    let (mut low, mut high) = (0u64, 1 << 50);
-    while low < high {
-        let middle = low.midpoint(high);
-        match plan(middle).table_bytes(shape.workers) < table_bytes {
-            true => low = middle + 1,
-            false => high = middle,
-        }
-    }
-    plan(low)
 }
