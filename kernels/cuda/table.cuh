@@ -78,11 +78,11 @@ struct Table {
         pool.back_count++;
         leave_pool(pool);
     }
-    RH_MEMBER bool is_short_of_pages() const {
+    RH_MEMBER u32 pages_left() const {
         PagePool& pool = take_pool();
         const u32 left = shape::pages - pool.used + pool.back_count;
         leave_pool(pool);
-        return left < shape::pages / 4;
+        return left;
     }
 
     // Takes a freed slot. Returns null if there is none.

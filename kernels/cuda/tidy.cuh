@@ -39,17 +39,21 @@ RH_OUTLINE void give_back_all_pages() {
     }
 }
 
-// Takes the page with the fewest actors off the list of pages with free slots, if the other pages have room for its actors.
+// Takes the page with the fewest actors off the list of pages with free slots, if few pages are left and the others have room for its
+// actors. A page that is more than half full is worth moving only if the pool is nearly empty, because clients' tells wait then.
 // Returns its number plus one, or 0. Runs on the first thread.
 RH_OUTLINE u32 take_sparsest(u32 type_index) {
     Worker worker;
+    const u32 left = worker.table().pages_left();
+    if (left >= shape::pages / 4) return 0;
+    const bool is_urgent = left <= shape::pages / 32;
     Slab& slab = worker.table().slab(type_index);
     u32* sparsest = nullptr;
     u64 least = ~0ull, room = 0;
     for (u32* at = &slab.open; *at != 0; at = &worker.memory.page(*at - 1).next) {
         const Page& page = worker.memory.page(*at - 1);
         room += page.used - page.live;
-        if (*at != slab.newest && page.live < least && 2 * page.live <= page.used) {
+        if (*at != slab.newest && page.live < least && (is_urgent || 2 * page.live <= page.used)) {
             least = page.live;
             sparsest = at;
         }
@@ -100,7 +104,7 @@ RH_OUTLINE void tidy() {
         u32 slot_bytes = 0;
         with_type(type, [&](auto tag) { slot_bytes = slot_bytes_of<typename decltype(tag)::Actor>(); });
         for (u32 emptied = 0; emptied < emptied_max; emptied++) {
-            if (thread_index() == 0) part.next = worker.table().is_short_of_pages() ? take_sparsest(type) : 0;
+            if (thread_index() == 0) part.next = take_sparsest(type);
             sync_block();
             const u32 page = part.next;
             if (page == 0) break;

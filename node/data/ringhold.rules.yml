@@ -156,7 +156,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "The memory of device {{ $labels.device }} of {{ $labels.instance }} is {{ $value | humanizePercentage }} full"
-          description: "Once it is full, no more actors can be created there. `ringhold_type_memory_bytes` shows which actor types take the most."
+          description: "From 95 % on, clients' tells to it wait. `ringhold_type_memory_bytes` shows which actor types take the most."
           runbook: docs/runbooks/device-memory-grows.md
 
       - alert: RingholdDeviceMemoryFragmented

@@ -344,6 +344,61 @@ async fn tells_wait_while_small_actors_fill_a_gpus_index() {
     overfill(&SMALL_GPU.replace("33554432", "67000000"), 400_000, counter::Message::Add { amount: 1 }).await;
 }
 
+/// `Scatter` sends a message to every `step`-th cell from 1 on.
+const CELLS: &str = "#[ringhold::actor] pub mod cell {
+    pub struct State { pub words: [u64; 32] }
+    pub enum Message { Scatter { step: u64, stops: bool }, Touch { stops: bool } }
+    pub enum Reply { Done }
+    pub fn handle(state: &mut State, message: Message, ctx: &mut Context) {
+        match message {
+            Message::Scatter { step, stops } => {
+                state.words[0] += step;
+                if state.words[0] < 48_000 {
+                    ctx.send(id(state.words[0]), Message::Touch { stops });
+                    ctx.send(ctx.id(), Message::Scatter { step, stops });
+                } else {
+                    state.words[0] = 0;
+                }
+            }
+            Message::Touch { stops } => if stops { ctx.stop(); },
+        }
+        ctx.reply(Reply::Done);
+    }
+}";
+
+#[test]
+#[ignore = "slow"]
+fn tells_continue_once_actors_have_stopped_all_over_a_full_gpus_pages() {
+    let folder = tempfile::tempdir().unwrap();
+    let source = folder.path().join("cells.rs");
+    std::fs::write(&source, CELLS).unwrap();
+    let node =
+        Node::start_with(folder.path(), &format!("{SMALL_GPU}fallback = \"none\"\n[actors]\nsource = {source:?}\n"));
+    let run = |args: &[&str], deadline| {
+        let mut command = testkit::ringhold();
+        testkit::run(
+            command
+                .args(args)
+                .args(["--deadline", deadline, "--address", &node.address, "--data-dir"])
+                .arg(&node.folder),
+        )
+    };
+    let scatter = |step: u64, stops: bool| {
+        let message = serde_json::json!({"Scatter": {"step": step, "stops": stops}}).to_string();
+        assert_eq!(run(&["actor", "ask", "cell", "0", &message], "120s").0, 0);
+    };
+    let touch = |deadline| run(&["actor", "tell", "cell", "1", r#"{"Touch": {"stops": false}}"#], deadline);
+    scatter(1, false);
+    testkit::until("the tells to wait", || touch("1s").2.contains("no memory for more actors").then_some(()));
+    testkit::until("the last cell", || {
+        run(&["actor", "inspect", "cell", "0", "--json"], "120s").1.contains("\"words\":[0,").then_some(())
+    });
+    // Every page stays about three quarters full.
+    scatter(4, true);
+    let (code, _, stderr) = touch("120s");
+    assert_eq!(code, 0, "{stderr}");
+}
+
 /// The emulated device stands in for a GPU. A rod takes 8 KiB, and less than half of the 32 MiB is for actors.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow"]

@@ -467,6 +467,8 @@ impl Plan {
         let ms = Duration::from_millis;
         self.handler_time = ms(r.pick(&[100, 200]));
         self.clients_exit = true;
+        // Delegated asks have a deadline that is shorter than these queues.
+        self.hands = false;
         self.config.queues.ingress_slots = 16;
         self.config.queues.batch_messages = 1;
         self.config.queues.refuse_after = ms(200);

@@ -543,7 +543,8 @@ impl Client {
     /// [wait for durability](Client::make_durable).
     ///
     /// # Errors
-    /// The same as for [`Client::flush`].
+    /// The same as for [`Client::flush`]. It also fails if tells still wait after 10 s, or when their node stops: call `flush` first to
+    /// wait for longer.
     pub fn close(self) -> BoxFuture<'static, Result<(), Error>> {
         Box::pin(async move {
             let shared = self.shared();

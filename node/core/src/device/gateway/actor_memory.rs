@@ -19,8 +19,9 @@ use super::Journal;
 const SHORT_PERCENT: u64 = 90;
 /// From this use on, tells wait. The rest is reserved for actors that other actors create.
 const FULL_PERCENT: u64 = 95;
-/// The free slots of a page serve only its type, so tells also wait once this much of the memory is allocated.
-const ALLOCATED_FULL_PERCENT: u64 = 99;
+/// The free slots of a page serve only its type, so tells also wait while each worker has fewer free pages than this. One compaction
+/// returns more. The reserve is at most a hundredth of the memory.
+const RESERVED_PAGES: u64 = 2;
 
 /// The use of one device's memory for actors. A CPU device has no limit here, because it shares its node's memory.
 pub struct ActorMemory {
@@ -31,11 +32,14 @@ pub struct ActorMemory {
     /// The percentages that hold actors, and that are allocated to a type.
     used_percent: u64,
     allocated_percent: u64,
+    lacks_pages: bool,
     /// The bytes that may be charged before the device's counters are read again.
     credit_bytes: u64,
     /// How many of the charged messages the device's counters may not include yet, and the largest charge among them.
     unfinished: u64,
     largest_bytes: u64,
+    /// Whether the unfinished messages are those of a previous host, which may be of any type.
+    is_replaying: bool,
     /// The device's count of finished messages at the last reading.
     finished: u64,
     /// An actor's share of the memory, if its worker's index fills before the pages do.
@@ -52,9 +56,11 @@ impl ActorMemory {
             plan: None,
             used_percent: 0,
             allocated_percent: 0,
+            lacks_pages: false,
             credit_bytes: 0,
             unfinished: 0,
             largest_bytes: 0,
+            is_replaying: false,
             finished: 0,
             indexed_bytes: 0,
             last: None,
@@ -73,7 +79,15 @@ impl ActorMemory {
 
     /// Whether tells wait until actors are removed.
     pub fn is_full(&self) -> bool {
-        self.used_percent >= FULL_PERCENT || self.allocated_percent >= ALLOCATED_FULL_PERCENT
+        self.used_percent >= FULL_PERCENT || self.lacks_pages
+    }
+
+    /// Prepares for a new host, which counts from zero and creates the actors of the replayed messages again.
+    pub(super) fn begin_term(&mut self, journal: &Journal) {
+        self.credit_bytes = 0;
+        self.unfinished = journal.unsent();
+        self.is_replaying = self.unfinished > 0;
+        self.finished = 0;
     }
 
     /// Charges a message to an actor of this type.
@@ -105,7 +119,7 @@ impl ActorMemory {
         if !self.is_limited {
             return;
         }
-        // This also forgets the messages that a lost host has finished, or that have left with their shards.
+        // This also forgets the messages that the device does not count as finished.
         if journal.unsent() == 0 && link.is_quiet() {
             self.unfinished = 0;
             self.largest_bytes = 0;
@@ -137,16 +151,21 @@ impl ActorMemory {
         let used_bytes = table_bytes.saturating_sub(sum(|reading| reading.free_bytes)).max(index_bytes);
         self.used_percent = used_bytes * 100 / max_bytes;
         self.allocated_percent = allocated_bytes * 100 / max_bytes;
+        let reserved_bytes = (RESERVED_PAGES * u64::from(shape.workers) * plan.page_bytes).min(max_bytes / 100);
+        self.lacks_pages = table_bytes + reserved_bytes >= max_bytes;
         self.indexed_bytes = max_bytes.div_ceil(plan.actors_per_worker() * u64::from(shape.workers));
 
         // The count includes messages between actors, so it is exact only without those.
         let finished = sum(|reading| reading.finished + reading.moved);
         self.unfinished = self.unfinished.saturating_sub(finished.saturating_sub(self.finished));
         self.finished = finished;
-        // A new host handles messages again.
         self.unfinished = self.unfinished.max(sum(|reading| reading.ingress_waiting) + journal.unsent());
+        if self.is_replaying {
+            self.is_replaying = false;
+            self.largest_bytes = self.registry.types().iter().map(|of| self.actor_bytes(of.type_id)).max().unwrap_or(0);
+        }
         let waiting_bytes = self.unfinished * self.largest_bytes;
-        let free_bytes = if self.is_full() { 0 } else { max_bytes - allocated_bytes };
+        let free_bytes = if self.is_full() { 0 } else { max_bytes.saturating_sub(allocated_bytes) };
         self.credit_bytes = (free_bytes / 2).saturating_sub(waiting_bytes);
     }
 

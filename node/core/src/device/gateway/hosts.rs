@@ -100,11 +100,13 @@ impl DeviceGateway {
         self.has_host = true;
         self.broadcasts.forget_slice();
         if !self.journal.is_on() {
+            self.memory.begin_term(&self.journal);
             return self.link.begin_term();
         }
         suspects::write(self.link.segment(), &self.poison.suspects(), self.poison.take_careful());
         let term = self.link.begin_restored_term(self.journal.epoch());
         self.journal.rewind(&self.link);
+        self.memory.begin_term(&self.journal);
         term
     }
 
@@ -134,6 +136,7 @@ impl DeviceGateway {
         self.has_host = true;
         self.broadcasts.forget_slice();
         self.journal.rewind(&self.link);
+        self.memory.begin_term(&self.journal);
     }
 
     /// Records that a host crashed by its own fault while handling these messages. Returns the messages that will not

@@ -264,7 +264,7 @@ impl DeviceGateway {
         // A client does not learn in time that its tell was refused, so a lack of resources makes the tell wait.
         let is_client_tell = sender.is_some() && header.is(Kind::Tell);
         match self.closed {
-            Some(Reason::Stopping) if is_client_tell => return Admitted::Full,
+            Some(Reason::Stopping) if sender.is_some() && !is_ask(header) => return Admitted::Full,
             Some(reason) => return self.refuse(reason),
             None => {}
         }

@@ -450,7 +450,7 @@ fn an_overloaded_queue_refuses_asks_and_makes_tells_wait() {
 }
 
 #[test]
-fn every_kind_of_tell_waits_while_load_is_shed_or_the_device_stops() {
+fn tells_wait_while_load_is_shed_or_the_device_stops() {
     for overflow in [Overflow::Block, Overflow::Reject, Overflow::DropNewest, Overflow::DropOldest] {
         let (_segment, mut gateway, by) = gateway_with_producer(overflow);
         let (tell, shed) = (message(Kind::Tell, 1), Sender { is_shed: true, ..sender(1) });
@@ -459,7 +459,9 @@ fn every_kind_of_tell_waits_while_load_is_shed_or_the_device_stops() {
         assert_eq!(gateway.admit_keyed(&tell, &[], &keyed, shed, Hlc(1)), Admitted::Full);
         assert_eq!(gateway.admit_produced(&tell, &[], Produced { by, offset: 0 }, shed, Hlc(1)), Admitted::Full);
         gateway.give_up(Reason::Stopping, &mut Outcome::default());
-        assert_eq!(gateway.admit(&tell, &[], Some(sender(1)), Hlc(1), &mut Vec::new()), Admitted::Full);
+        for kind in [Kind::Tell, Kind::Every] {
+            assert_eq!(gateway.admit(&message(kind, 1), &[], Some(sender(1)), Hlc(1), &mut Vec::new()), Admitted::Full);
+        }
         assert!(gateway.unhandled().is_empty(), "{overflow:?}");
     }
 }
