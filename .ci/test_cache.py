@@ -80,13 +80,6 @@ def test_a_directory_with_other_files_is_refused(checkout, tmp_path):
     assert notes.exists()
 
 
-def test_the_binaries_of_releases_outlast_the_builds(checkout, tmp_path):
-    released = tmp_path / "cache/target/released-0123abcd"
-    released.write_bytes(os.urandom(41 << 20))
-    assert "Compiling" in run(checkout, RINGHOLD_CI_BUILDS_MIB="40").stderr
-    assert released.exists()
-
-
 def test_a_library_is_compiled_again_only_for_another_source_or_option(tmp_path):
     calls, compiler = tmp_path / "calls", tmp_path / "c++"
     # Its arguments are `-shared OPTION -o LIBRARY SOURCE`. It refuses an empty source.

@@ -31,8 +31,6 @@ jobs:
     steps:
       - uses: actions/checkout@v4
         with:
-          # The upgrade tests build earlier releases.
-          fetch-depth: 0
           persist-credentials: false
       - uses: actions/setup-node@v4
         with:

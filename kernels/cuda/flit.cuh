@@ -45,6 +45,9 @@ enum Reason : u8 {
     actor_stopped = 22,
     over_quota = 23,
     key_collision = 24,
+    fault_assertion = 25,
+    fault_overflow = 26,
+    fault_exception = 27,
 };
 
 // As in `kernels/actor/src/handler/asker.rs`: the type that answers and events go to, and the size of the trailer that ends

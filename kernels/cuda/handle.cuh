@@ -100,6 +100,9 @@ RH_OUTLINE void take_back(Slot& slot, u32 place, Fault fault, u32 out, u32 later
     const Reason reason = cause == division_by_zero      ? fault_division_by_zero
                           : cause == index_out_of_bounds ? fault_index_out_of_bounds
                           : cause == other_key           ? key_collision
+                          : cause == failed_assertion    ? fault_assertion
+                          : cause == overflowed          ? fault_overflow
+                          : cause == uncaught_exception  ? fault_exception
                                                          : fault_clamp_bounds;
     worker.reject(place, reason, fault);
 }

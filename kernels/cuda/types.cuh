@@ -118,7 +118,15 @@ RH_FN void each_asker(const Array<T, N>& items, const F& see) {
 // Why a handler could not continue: 0 if there was no fault. From the lowest bit on, it has 3 bits of the kind, 5 of the number of
 // the check, and 24 of the line: see `Site` in `kernels/actor/src/handler/cause.rs`.
 typedef u32 Fault;
-enum FaultKind : u32 { division_by_zero = 1, index_out_of_bounds = 2, clamp_bounds = 3, other_key = 4 };
+enum FaultKind : u32 {
+    division_by_zero = 1,
+    index_out_of_bounds = 2,
+    clamp_bounds = 3,
+    other_key = 4,
+    failed_assertion = 5,
+    overflowed = 6,
+    uncaught_exception = 7,
+};
 
 RH_FN Fault fault(FaultKind kind, u32 line, u32 check = 0) { return line << 8 | check << 3 | (u32)kind; }
 // A function, so that the compiler does not warn of unreachable code after `panic!`.

@@ -198,7 +198,7 @@ impl<A: Actor> TestedActor<A> {
     }
 
     fn fail(&self, fault: Fault) -> ! {
-        match self.fault_cause().filter(|_| fault.kind == FaultKind::ClampBounds) {
+        match self.fault_cause().filter(|_| fault.kind == FaultKind::Assertion) {
             Some(cause) => panic!("the handler faulted: {fault}: {cause}"),
             None => panic!("the handler faulted: {fault}"),
         }

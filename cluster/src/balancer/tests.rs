@@ -7,7 +7,7 @@ use ringhold_kernels::trial::Random;
 use super::*;
 use crate::control::{failover, replicas};
 use crate::placement::{self, DeviceLoad, Place};
-use crate::state::{AboutDevice, Admission, Cluster, Command, Device, Member, REBALANCES_SINCE};
+use crate::state::{AboutDevice, Admission, Cluster, Command, Device, Member, VERSION};
 
 const CLUSTER: [u8; 16] = [7; 16];
 const SHARDS: u32 = 256;
@@ -62,7 +62,7 @@ impl World {
             address: format!("10.0.0.{node}:7000"),
             zone: String::new(),
             release: "0.1.0".into(),
-            versions: (1, REBALANCES_SINCE),
+            versions: (1, VERSION),
             types: BTreeMap::new(),
             draining: false,
             lease_ms: 400,

@@ -76,10 +76,9 @@ pub(super) enum Request {
     /// only it stored.
     Forsake { node: NodeNumber },
     /// To any member: asks whether a starting node, which found `promises` on its disk, has lost any. `alone` is set if
-    /// the node knows of no other voter. The previous release does not know this request, and responds with a failure.
+    /// the node knows of no other voter.
     Started { node: u64, promises: Promises, alone: bool },
-    /// To the leader: replaces the member with the sender's number, whose log is lost, by the sender. Release 0.2.0 does not
-    /// know this request, and responds with a failure.
+    /// To the leader: replaces the member with the sender's number, whose log is lost, by the sender.
     Rejoin,
 }
 

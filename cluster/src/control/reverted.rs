@@ -170,19 +170,17 @@ impl Verification {
         let (links, within) = (&self.links, self.timing.election_min);
         let asked = others.iter().map(|(number, address)| {
             let request = &request;
-            async move { (*number, links.ask(*number, address, request, within).await) }
+            async move { links.ask(*number, address, request, within).await }
         });
         let (mut heard, mut leads) = (BTreeSet::new(), self.consensus.leader());
-        for (asked, answer) in join_all(asked).await {
+        for answer in join_all(asked).await {
             match answer {
                 Ok(Answer::Started { number, forgotten: Some(what), .. }) => return LogCheck::Forgotten(number, what),
                 Ok(Answer::Started { number, leader, forgotten: None }) => {
                     heard.insert(number);
                     leads = leader.or(leads);
                 }
-                // The previous release does not know this request.
-                Ok(_) => drop(heard.insert(asked)),
-                Err(_) => {}
+                Ok(_) | Err(_) => {}
             }
         }
         let all = others.keys().all(|number| heard.contains(number));

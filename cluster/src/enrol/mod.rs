@@ -6,10 +6,6 @@
 //! key, and otherwise asks another node to sign them. No private key leaves the new node. The new node receives the
 //! authority's private key only if its token grants that, and only from a member that has the key.
 //!
-//! Nodes of the previous release give the authority's key to every joining node, and need it themselves. So while any
-//! member runs that release, a new node of that release also receives the key. Afterwards such nodes can no longer
-//! join.
-//!
 //! [`enrol`] is the new node's side, and [`crate::peers::Peers::enrol`] is the cluster's.
 
 use std::fs;
@@ -29,42 +25,30 @@ use ringhold_wire::tls::{
 };
 use ringhold_wire::transport::{self, Lost};
 use ringhold_wire::wire::{
-    self, Close, ControlError, HANDSHAKE_DEADLINE, PEER_HELLO_BYTES_MAX, Preamble, REFUSAL_DEADLINE, StreamKind,
-    VERSION, VERSION_MIN,
+    self, Close, ControlError, HANDSHAKE_DEADLINE, Mismatch, PEER_HELLO_BYTES_MAX, Preamble, Protocol,
+    REFUSAL_DEADLINE, StreamKind,
 };
 use serde::{Deserialize, Serialize};
 use tokio::time::timeout;
 
-/// A new node's request. In every protocol version, it begins with the supported versions.
+/// A new node's request.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct EnrolRequest {
-    pub version_min: u16,
-    pub version_max: u16,
+    pub protocol: Protocol,
     /// A raw Ed25519 key.
     pub public_key: [u8; 32],
     /// The signature of [`proof_of`]. It proves that the new node has the private key, and is valid only on this
     /// connection.
     pub proof: Vec<u8>,
+    /// The public keys for the machine's other certificates, in hexadecimal.
+    pub operator_key: String,
+    pub client_key: String,
 }
 
-/// Two more public keys, in hexadecimal, which follow the request since version [`KEYS_SINCE`]. A node that speaks an
-/// earlier version stops reading after the request.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct MoreKeys {
-    pub operator: String,
-    pub client: String,
-}
-
-/// The first protocol version in which a new node generates all of its keys, and does not receive the authority's.
-pub(crate) const KEYS_SINCE: u16 = 7;
-
-/// The order of the variants never changes.
+/// `Refused` keeps its position, so that other releases can read it.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum EnrolAnswer {
     Refused(EnrolRefused),
-    /// Exchanged with nodes that speak only versions before [`KEYS_SINCE`].
-    Enrolled(Enrolled),
-    /// Sent to all other nodes.
     Certified(Certified),
 }
 
@@ -81,14 +65,6 @@ pub(crate) struct Certified {
     pub now_us: u64,
 }
 
-/// All fields are PEM.
-#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Enrolled {
-    pub authority: String,
-    pub authority_key: String,
-    pub certificate: String,
-}
-
 /// The record of an enrolment. Its serial numbers allow the certificates to be revoked if the machine is lost.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Enrolment {
@@ -101,18 +77,16 @@ pub struct Enrolment {
     pub client: Option<String>,
 }
 
-/// Why a node may not join, with the remedy. New variants are appended, and existing ones never change.
+/// Why a node may not join, with the remedy.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 pub enum EnrolRefused {
-    #[error(
-        "the new node speaks protocol versions {new_min} to {new_max} and the cluster's {node_min} to {node_max}: use \
-         the release that the cluster runs"
-    )]
-    Version { new_min: u16, new_max: u16, node_min: u16, node_max: u16 },
+    /// The new node has a newer protocol. This variant keeps its position.
+    #[error("{}", .new.explain_refusal("the new node", *.node))]
+    Version { new: Protocol, node: Protocol },
     #[error("the presented certificate is not a join token's. Create a token with `ringhold cluster token`")]
     NotAToken,
-    #[error("the join token has expired. Create another with `ringhold cluster token`")]
-    Expired,
+    #[error("the node is stopping. Use another")]
+    Stopping,
     #[error("the join token was not accepted: {0}")]
     NotAccepted(String),
     #[error(
@@ -120,12 +94,11 @@ pub enum EnrolRefused {
          certificate, with the name `{NODE_NAME}`, and configure that (`[tls]`): no token is needed then"
     )]
     NoAuthority(String),
-    #[error("the request is not valid: {0}")]
+    /// The new node has an older protocol, or its request is invalid. This variant keeps its position.
+    #[error("{0}")]
     Request(String),
     #[error("the node is not part of a cluster: there is nothing to join. Use the address of one that is")]
     Alone,
-    #[error("the node is stopping. Use another")]
-    Stopping,
     /// All times are in seconds since the Unix epoch. `now_s` is the responding node's clock.
     #[error(
         "the join token is valid from {} to {}, and the clock of the node that was asked says {}. Create another \
@@ -135,11 +108,20 @@ pub enum EnrolRefused {
     OutOfTime { now_s: u64, not_before_s: u64, not_after_s: u64 },
 }
 
+impl From<Mismatch> for EnrolRefused {
+    fn from(mismatch: Mismatch) -> EnrolRefused {
+        match mismatch {
+            Mismatch::Older(text) => EnrolRefused::Request(text),
+            Mismatch::Newer(new) => EnrolRefused::Version { new, node: Protocol::OWN },
+        }
+    }
+}
+
 impl EnrolRefused {
     /// Returns whether every node of the cluster would give the same answer.
     fn is_final(&self) -> bool {
         match self {
-            EnrolRefused::Version { .. } | EnrolRefused::NotAToken | EnrolRefused::Expired => true,
+            EnrolRefused::Version { .. } | EnrolRefused::NotAToken => true,
             EnrolRefused::NotAccepted(_) | EnrolRefused::Request(_) | EnrolRefused::OutOfTime { .. } => true,
             EnrolRefused::NoAuthority(_) | EnrolRefused::Alone | EnrolRefused::Stopping => false,
         }
@@ -222,9 +204,7 @@ pub fn enrol<'a>(
             // One at a time: two addresses of the same cluster would use the token twice.
             match ask(network, address, &connection.connection).await {
                 Ok(made) => {
-                    if let EnrolAnswer::Certified(Certified { now_us, .. }) = &made.answer {
-                        warn_of_clocks(now_us / 1_000_000, here_s());
-                    }
+                    warn_of_clocks(made.answer.now_us / 1_000_000, here_s());
                     store(network, token, address, made, folder)?;
                     return Ok(Outcome::Enrolled { by: address.into() });
                 }
@@ -294,7 +274,7 @@ struct NewKeys {
     node: String,
     operator: String,
     client: String,
-    answer: EnrolAnswer,
+    answer: Certified,
 }
 
 /// A connection with a join token, and the endpoint that it needs.
@@ -344,25 +324,25 @@ async fn ask(network: &Arc<dyn Network>, address: &str, connection: &Connection)
     let key = make_key(&**network).map_err(tls)?;
     let (operator, operator_key) = SigningRequest::of_role(Role::Operator, &**network).map_err(tls)?;
     let (client, client_key) = SigningRequest::of_role(Role::Client, &**network).map_err(tls)?;
-    let more = MoreKeys { operator: operator.public_key, client: client.public_key };
-    let answer = match timeout(ANSWER_DEADLINE, exchange(connection, &key, &more)).await {
-        Ok(answer) => answer.map_err(|e| match connection.close_reason().map(|reason| Lost::of(&reason)) {
-            // The request did not arrive: in TLS 1.3 this side may send before the peer has refused its certificate
-            // (RFC 8446 §4.4.2).
-            Some(reason) if reason.is_final() => not_asked(lost(&reason)),
-            reason => {
-                let why = reason.map_or(e.to_string(), |reason| lost(&reason));
-                Failed::Asked(Error::Lost { address: address.into(), why })
+    let answer =
+        match timeout(ANSWER_DEADLINE, exchange(connection, &key, operator.public_key, client.public_key)).await {
+            Ok(answer) => answer.map_err(|e| match connection.close_reason().map(|reason| Lost::of(&reason)) {
+                // The request did not arrive: in TLS 1.3 this side may send before the peer has refused its certificate
+                // (RFC 8446 §4.4.2).
+                Some(reason) if reason.is_final() => not_asked(lost(&reason)),
+                reason => {
+                    let why = reason.map_or(e.to_string(), |reason| lost(&reason));
+                    Failed::Asked(Error::Lost { address: address.into(), why })
+                }
+            })?,
+            Err(_) => {
+                let why = format!("no answer came within {} s", ANSWER_DEADLINE.as_secs());
+                return Err(Failed::Asked(Error::Lost { address: address.into(), why }));
             }
-        })?,
-        Err(_) => {
-            let why = format!("no answer came within {} s", ANSWER_DEADLINE.as_secs());
-            return Err(Failed::Asked(Error::Lost { address: address.into(), why }));
-        }
-    };
+        };
     connection.close(wire::Close::Done.code(), b"");
     match answer {
-        answer @ (EnrolAnswer::Enrolled(_) | EnrolAnswer::Certified(_)) => {
+        EnrolAnswer::Certified(answer) => {
             Ok(NewKeys { node: key.serialize_pem(), operator: operator_key, client: client_key, answer })
         }
         EnrolAnswer::Refused(refused) => Err(Failed::Asked(Error::Refused { address: address.into(), refused })),
@@ -384,13 +364,17 @@ fn lost(lost: &Lost) -> String {
     }
 }
 
-async fn exchange(connection: &Connection, key: &rcgen::KeyPair, more: &MoreKeys) -> Result<EnrolAnswer, ControlError> {
+async fn exchange(
+    connection: &Connection,
+    key: &rcgen::KeyPair,
+    operator_key: String,
+    client_key: String,
+) -> Result<EnrolAnswer, ControlError> {
     let public_key = <[u8; 32]>::try_from(key.der_bytes()).expect("an Ed25519 key has 32 bytes");
     let signed = key.sign(&proof_of(connection, &public_key)).map_err(|e| ControlError::Encode(e.to_string()))?;
-    let request = EnrolRequest { version_min: VERSION_MIN, version_max: VERSION, public_key, proof: signed };
+    let request = EnrolRequest { protocol: Protocol::OWN, public_key, proof: signed, operator_key, client_key };
     let (mut send, mut recv) = connection.open_bi().await?;
-    let request =
-        [&Preamble::new(StreamKind::Enrol).to_bytes()[..], &wire::encode(&request)?, &wire::encode(more)?].concat();
+    let request = [&Preamble::new(StreamKind::Enrol).to_bytes()[..], &wire::encode(&request)?].concat();
     send.write_all(&request).await.map_err(|_| ControlError::Reset)?;
     let _ = send.finish();
     wire::receive(&mut recv, PEER_HELLO_BYTES_MAX).await
@@ -434,28 +418,12 @@ pub(crate) fn proof_of(connection: &Connection, public_key: &[u8; 32]) -> [u8; 3
 fn store(network: &Arc<dyn Network>, token: &Token, address: &str, made: NewKeys, folder: &Path) -> Result<(), Error> {
     let unusable = |why: String| Error::Answer { address: address.into(), why };
     let issued = |certificate: String, key: String| tls::Issued { certificate, key };
-    let (authority, authority_key, pairs) = match made.answer {
-        EnrolAnswer::Certified(Certified { authority, authority_key, node, operator, client, .. }) => {
-            let pairs = [
-                (Role::Node, issued(node, made.node)),
-                (Role::Operator, issued(operator, made.operator)),
-                (Role::Client, issued(client, made.client)),
-            ];
-            (authority, authority_key, pairs)
-        }
-        // In the previous release, the new node issues the other certificates itself.
-        EnrolAnswer::Enrolled(Enrolled { authority, authority_key, certificate }) => {
-            let ours = Authority::handed(authority.clone(), &authority_key).map_err(|e| unusable(e.to_string()))?;
-            let issue = |role| ours.issue(role, &**network).map_err(|e| unusable(e.to_string()));
-            let pairs = [
-                (Role::Node, issued(certificate, made.node)),
-                (Role::Operator, issue(Role::Operator)?),
-                (Role::Client, issue(Role::Client)?),
-            ];
-            (authority, Some(authority_key), pairs)
-        }
-        EnrolAnswer::Refused(refused) => return Err(Error::Refused { address: address.into(), refused }),
-    };
+    let Certified { authority, authority_key, node, operator, client, .. } = made.answer;
+    let pairs = [
+        (Role::Node, issued(node, made.node)),
+        (Role::Operator, issued(operator, made.operator)),
+        (Role::Client, issued(client, made.client)),
+    ];
     let all = pem_certificates(&authority, Path::new("ca.pem")).map_err(|e| unusable(e.to_string()))?;
     if !all.iter().any(|certificate| **certificate == *token.authority()) {
         return Err(unusable("another authority than the token's issued them".into()));

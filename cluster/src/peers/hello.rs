@@ -1,17 +1,14 @@
 //! The handshake between two nodes, and the reasons for refusing it.
 
 use ringhold_wire::tls::NODE_NAME;
-use ringhold_wire::wire::{VERSION, VERSION_MIN};
+use ringhold_wire::wire::{Mismatch, Protocol};
 use serde::{Deserialize, Serialize};
 
 /// The first value on a connection between nodes, sent by the connecting node. The accepting node includes its own in
 /// the welcome.
-///
-/// In every protocol version, it begins with the supported versions: see [`ringhold_wire::wire`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PeerHello {
-    pub version_min: u16,
-    pub version_max: u16,
+    pub protocol: Protocol,
     /// The program and its version, for display: `ringhold 0.1.0`.
     pub release: String,
     /// The id of the cluster that the node belongs to or was told to join; `None` if it knows of none yet.
@@ -25,14 +22,7 @@ impl PeerHello {
     /// Creates the hello of a node of this build.
     pub fn new(release: impl Into<String>, node: PeerName) -> PeerHello {
         let (cluster, cluster_name) = (None, String::new());
-        PeerHello {
-            version_min: VERSION_MIN,
-            version_max: VERSION,
-            release: release.into(),
-            cluster,
-            cluster_name,
-            node,
-        }
+        PeerHello { protocol: Protocol::OWN, release: release.into(), cluster, cluster_name, node }
     }
 }
 
@@ -51,27 +41,19 @@ pub struct PeerName {
     pub address: String,
 }
 
-/// The response to a hello. The order of the variants never changes.
+/// The response to a hello. `Refused` keeps its position, so that other releases can read it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum PeerGreeting {
     Refused(PeerRefused),
-    Welcome {
-        /// The protocol version for the rest of the connection.
-        version: u16,
-        hello: PeerHello,
-    },
+    Welcome(PeerHello),
 }
 
 /// Why one node refuses another, with the remedy. The `Display` text is suitable for users on either side.
-///
-/// This type is exchanged between releases: new variants are appended, and existing ones never change.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 pub enum PeerRefused {
-    #[error(
-        "one node speaks protocol versions {caller_min} to {caller_max} and the other {node_min} to {node_max}: nodes \
-         of a cluster are at most one version apart. Bring the older one to a release in between first"
-    )]
-    Version { caller_min: u16, caller_max: u16, node_min: u16, node_max: u16 },
+    /// The caller has a newer protocol. This variant keeps its position.
+    #[error("{}", .caller.explain_refusal("the connecting node", *.node))]
+    Version { caller: Protocol, node: Protocol },
     #[error(
         "the presented certificate is not a node's: it does not contain the name `{NODE_NAME}`. Configure \
          one that was issued for a node (`node.pem`, not `client.pem`)"
@@ -101,7 +83,8 @@ pub enum PeerRefused {
     Stopping,
     #[error("the node is not part of a cluster: no other node may connect to it. Start it as a member of a cluster")]
     Alone,
-    #[error("the hello is not valid: {0}")]
+    /// The caller has an older protocol, or its hello is invalid. This variant keeps its position.
+    #[error("{0}")]
     Hello(String),
     /// A reason given by the node's [`PeerService`](super::PeerService).
     #[error("{0}")]
@@ -111,6 +94,15 @@ pub enum PeerRefused {
     Removed { number: u32, why: String },
 }
 
+impl From<Mismatch> for PeerRefused {
+    fn from(mismatch: Mismatch) -> PeerRefused {
+        match mismatch {
+            Mismatch::Older(text) => PeerRefused::Hello(text),
+            Mismatch::Newer(caller) => PeerRefused::Version { caller, node: Protocol::OWN },
+        }
+    }
+}
+
 fn cluster(id: &[u8; 16], name: &str) -> String {
     format!("`{name}` ({})", self::id(id))
 }
@@ -118,16 +110,6 @@ fn cluster(id: &[u8; 16], name: &str) -> String {
 /// Formats a node or cluster id for display.
 pub fn id(bytes: &[u8; 16]) -> String {
     bytes.iter().map(|byte| format!("{byte:02x}")).collect()
-}
-
-/// Returns the newest protocol version that both nodes support.
-pub(crate) fn version((min, max): (u16, u16), node: &PeerHello) -> Result<u16, PeerRefused> {
-    let version = max.min(node.version_max);
-    if version < min || version < node.version_min {
-        let (node_min, node_max) = (node.version_min, node.version_max);
-        return Err(PeerRefused::Version { caller_min: min, caller_max: max, node_min, node_max });
-    }
-    Ok(version)
 }
 
 /// Checks whether two nodes may communicate, based only on their hellos. Both sides call this. `caller` is the
@@ -165,29 +147,12 @@ mod tests {
     }
 
     #[test]
-    fn the_newest_version_that_both_speak_is_taken() {
-        let node = PeerHello { version_min: 4, version_max: 5, ..hello(1, 1, None) };
-        assert_eq!(version((4, 5), &node), Ok(5));
-        assert_eq!(version((3, 4), &node), Ok(4));
-        assert_eq!(version((5, 6), &node), Ok(5));
-        for (min, max) in [(2, 3), (6, 7)] {
-            let text = version((min, max), &node).unwrap_err().to_string();
-            assert!(text.contains(&format!("versions {min} to {max} and the other 4 to 5")), "{text}");
-        }
-    }
-
-    #[test]
-    fn a_hello_of_any_version_begins_with_its_versions() {
-        let bytes = wire::encode(&PeerHello { version_min: 300, version_max: 301, ..hello(1, 1, None) }).unwrap();
-        assert_eq!(wire::decode_beginning::<(u16, u16)>(&bytes[4..]).unwrap(), (300, 301));
-    }
-
-    #[test]
-    fn refusals_are_written_as_they_always_were() {
-        let stopping = wire::encode(&PeerGreeting::Refused(PeerRefused::Stopping)).unwrap();
-        assert_eq!(stopping, [2, 0, 0, 0, 0, 7]);
-        let version = PeerRefused::Version { caller_min: 1, caller_max: 2, node_min: 3, node_max: 4 };
-        assert_eq!(wire::encode(&PeerGreeting::Refused(version)).unwrap(), [6, 0, 0, 0, 0, 0, 1, 2, 3, 4]);
+    fn a_hello_begins_with_its_protocol_and_refusals_of_another_keep_their_encoding() {
+        let bytes = wire::encode(&hello(1, 1, None)).unwrap();
+        assert_eq!(Protocol::of_hello(&bytes[4..]).unwrap(), Protocol::OWN);
+        let encoded = |refused| wire::encode(&PeerGreeting::Refused(refused)).unwrap().split_off(4);
+        assert_eq!(encoded(PeerRefused::Version { caller: Protocol(1, 2), node: Protocol(3, 4) }), [0, 0, 1, 2, 3, 4]);
+        assert_eq!(encoded(Mismatch::Older("a".into()).into()), [0, 9, 1, b'a']);
     }
 
     #[test]

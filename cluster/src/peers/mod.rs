@@ -92,11 +92,6 @@ pub trait PeerService: Send + Sync + 'static {
         Box::pin(async { Err("no other node can be asked".into()) })
     }
 
-    /// Returns whether any member runs the previous release.
-    fn has_former_members(&self) -> bool {
-        false
-    }
-
     /// Returns whether the certificate with this serial number, without leading zeros, was revoked.
     fn is_revoked(&self, _serial: &[u8]) -> bool {
         false
@@ -219,7 +214,7 @@ impl Peers {
             };
             let (mut send, mut recv) = timeout_at(deadline, open_stream(&link, address)).await.map_err(was_late)??;
             let lost = |e: ControlError| CallError::Lost { address: address.into(), why: why(&link, &e) };
-            let asking = request::ask((&mut send, &mut recv), link.version, request);
+            let asking = request::ask((&mut send, &mut recv), request);
             match timeout_at(deadline, asking).await {
                 Ok(Ok(answer)) => answer.map_err(|text| CallError::Answered { address: address.into(), text }),
                 Ok(Err(e)) => Err(lost(e)),
@@ -248,7 +243,7 @@ impl Peers {
             let opening = async {
                 let link = self.link(Traffic::Data, address, Some(expect)).await?;
                 let (mut send, recv) = open_stream(&link, address).await?;
-                let preamble = Preamble { version: link.version, kind: StreamKind::PeerLane }.to_bytes();
+                let preamble = Preamble::new(StreamKind::PeerLane).to_bytes();
                 // Small requests are sent first.
                 let _ = send.set_priority(LANE_PRIORITY);
                 if let Err(e) = send.write_all(&preamble).await {
@@ -258,7 +253,7 @@ impl Peers {
                     };
                     return Err(CallError::Lost { address: address.into(), why: why(&link, &e) });
                 }
-                Ok(LaneStream::new(link.peer.node.clone(), link.version, send, recv))
+                Ok(LaneStream::new(link.peer.node.clone(), send, recv))
             };
             timeout(within, opening).await.map_err(late)?
         })

@@ -14,7 +14,7 @@ use ringhold_wire::network::{self, Network};
 use ringhold_wire::tls::NODE_NAME;
 use ringhold_wire::transport::{self, EXPIRED_THERE, Lost};
 use ringhold_wire::wire::{
-    self, Close, ControlError, PEER_HELLO_BYTES_MAX, PeerState, PeerStatus, Preamble, StreamKind, VERSION, VERSION_MIN,
+    self, Close, ControlError, PEER_HELLO_BYTES_MAX, PeerState, PeerStatus, Preamble, StreamKind,
 };
 use tokio::runtime::Handle;
 use tokio::sync::Notify;
@@ -54,15 +54,13 @@ pub(super) enum Traffic {
 pub(super) struct Link {
     pub connection: Connection,
     pub peer: PeerHello,
-    /// The protocol version of the connection.
-    pub version: u16,
     /// The number of received datagrams at the last check, and when a check last found new ones.
     heard: Mutex<(u64, Instant)>,
 }
 
 impl Link {
-    fn new(connection: Connection, peer: PeerHello, version: u16) -> Link {
-        Link { connection, peer, version, heard: Mutex::new((0, Instant::now())) }
+    fn new(connection: Connection, peer: PeerHello) -> Link {
+        Link { connection, peer, heard: Mutex::new((0, Instant::now())) }
     }
 
     /// Returns for how long nothing has arrived, as far as the checks show.
@@ -421,12 +419,12 @@ async fn connect_to(
     })?;
     let judged = match greeting {
         PeerGreeting::Refused(refused) => Err(refused),
-        PeerGreeting::Welcome { version, hello } => judge(&inner, &*service, &about, &hello, version, &connection)
-            .await
-            .map(|presence| (version, hello, presence)),
+        PeerGreeting::Welcome(hello) => {
+            judge(&inner, &*service, &about, &hello, &connection).await.map(|presence| (hello, presence))
+        }
     };
     match judged {
-        Ok((version, peer, presence)) => Ok(NewLink { link: Link::new(connection, peer, version), control, presence }),
+        Ok((peer, presence)) => Ok(NewLink { link: Link::new(connection, peer), control, presence }),
         Err(refused) => {
             if let PeerRefused::Cluster { node, .. } = &refused
                 && !super::is_revoked(&*service, &connection)
@@ -457,12 +455,8 @@ async fn judge(
     service: &dyn PeerService,
     about: &PeerHello,
     hello: &PeerHello,
-    version: u16,
     connection: &Connection,
 ) -> Result<Presence, PeerRefused> {
-    if !(VERSION_MIN..=VERSION).contains(&version) {
-        return Err(PeerRefused::Hello(format!("it chose version {version}, which was not offered")));
-    }
     if super::is_revoked(service, connection) {
         return Err(PeerRefused::Service(super::REVOKED.into()));
     }

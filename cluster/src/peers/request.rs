@@ -41,10 +41,9 @@ async fn write(send: &mut SendStream, head: Vec<u8>, body: Vec<u8>) -> Result<()
 /// Sends a request and reads the response. The caller sets the deadline, and resets the stream once it has passed.
 pub(super) async fn ask(
     (send, recv): (&mut SendStream, &mut RecvStream),
-    version: u16,
     request: Vec<u8>,
 ) -> Result<Result<Vec<u8>, String>, ControlError> {
-    let preamble = Preamble { version, kind: StreamKind::PeerRequest }.to_bytes();
+    let preamble = Preamble::new(StreamKind::PeerRequest).to_bytes();
     let written = write(send, preamble.to_vec(), request).await;
     if let Err(WriteError::ConnectionLost(e)) = written {
         return Err(e.into());
@@ -79,10 +78,10 @@ pub(super) async fn serve(
             return Err(Some(Fault::new(Close::TooSlow, "a stream's preamble did not come in time")));
         }
     }
-    let Preamble { version, kind } = parse(first, &counters)?;
+    let Preamble { kind, .. } = parse(first, &counters)?;
     if kind == StreamKind::PeerLane {
         let Some(service) = service.upgrade() else { return Ok(()) };
-        return service.take_lane(LaneStream::new(from.node.clone(), version, send, recv)).await.map_err(Some);
+        return service.take_lane(LaneStream::new(from.node.clone(), send, recv)).await.map_err(Some);
     }
     if kind != StreamKind::PeerRequest {
         bump(&counters.bad_preambles);

@@ -39,7 +39,7 @@ pub(super) async fn serve(
             bump(&counters.peers);
             pool::has_connected(inner, &admitted.peer.node.address);
             let _ = send.set_priority(control::CONTROL_PRIORITY);
-            let greeting = PeerGreeting::Welcome { version: admitted.version, hello: admitted.about };
+            let greeting = PeerGreeting::Welcome(admitted.about);
             wire::send(&mut send, &greeting).await.map_err(|_| None)?;
             transport::widen(connection);
             connection.set_max_concurrent_bi_streams(VarInt::from_u32(PEER_STREAMS_MAX + 1));
@@ -65,7 +65,6 @@ pub(super) async fn serve(
 }
 
 struct Admitted {
-    version: u16,
     about: PeerHello,
     peer: Arc<PeerHello>,
     presence: Presence,
@@ -73,7 +72,7 @@ struct Admitted {
 
 /// Validates a peer's certificate and hello.
 async fn admit(inner: &Inner, connection: &Connection, hello: &[u8]) -> Result<Admitted, PeerRefused> {
-    let invalid = |e: wire::ControlError| PeerRefused::Hello(e.to_string());
+    let invalid = |e: wire::ControlError| PeerRefused::Hello(format!("the hello is not valid: {e}"));
     if !tls::peer_bears(connection, NODE_NAME) {
         return Err(PeerRefused::Certificate);
     }
@@ -82,7 +81,7 @@ async fn admit(inner: &Inner, connection: &Connection, hello: &[u8]) -> Result<A
         return Err(PeerRefused::Service(super::REVOKED.into()));
     }
     let about = service.about();
-    let version = hello::version(wire::decode_beginning(hello).map_err(invalid)?, &about)?;
+    wire::Protocol::of_hello(hello).map_err(invalid)?.check("the connecting node")?;
     let peer: PeerHello = wire::decode(hello).map_err(invalid)?;
     hello::compare(&peer, &about).inspect_err(|refused| {
         if let PeerRefused::Cluster { caller, .. } = refused {
@@ -95,7 +94,7 @@ async fn admit(inner: &Inner, connection: &Connection, hello: &[u8]) -> Result<A
     if super::is_revoked(&*service, connection) {
         return Err(PeerRefused::Service(super::REVOKED.into()));
     }
-    Ok(Admitted { version, about, peer: Arc::new(peer), presence })
+    Ok(Admitted { about, peer: Arc::new(peer), presence })
 }
 
 /// Tells a node why it is refused, and closes its connection.

@@ -10,8 +10,6 @@ use ringhold_wire::wire::admin::TokenRecord;
 use super::tokens::{FACT, LENGTH_BYTES, TOKEN_KEPT_S};
 use super::{Outcome, State};
 
-/// The first version in which a cluster records access tokens.
-pub const RECORDS_TOKENS_SINCE: u16 = 5;
 /// The most records, so that a restored state fits into one entry of the log. Revoked tokens are dropped first, and then
 /// the tokens that expire soonest.
 const RECORDS_MAX: usize = 10_000;

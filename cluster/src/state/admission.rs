@@ -3,14 +3,9 @@
 use std::collections::BTreeSet;
 
 use super::{
-    AboutDevice, Admission, Device, DeviceNumber, Layout, Member, NodeNumber, Outcome, Refused, State, id_text,
+    AboutDevice, Admission, Device, DeviceNumber, Layout, Member, NodeNumber, Outcome, Refused, State, id_text, replay,
 };
 
-/// The first version in which a member may take over the address of another member, which has moved or is gone.
-const ADDRESSES_PASS_ON: u16 = 2;
-/// The first version in which nodes may have different versions of an actor type, provided that one can migrate the
-/// other's actors.
-const TYPES_CHANGE: u16 = 2;
 /// The maximum number of nodes in a cluster.
 pub const NODES_MAX: usize = 4_096;
 /// The maximum number of devices on a node.
@@ -135,8 +130,7 @@ impl State {
         if let Some(twice) = devices.iter().find(|device| !seen.insert(&device.name)) {
             return Err(Refused::SameDevice(twice.name.clone()));
         }
-        // A member may return without a type, because that is how one is removed. Nodes of earlier releases have no source file,
-        // so they never apply this rule.
+        // A member may return without a type, because that is how one is removed.
         let forgotten = if known.is_none() { self.forgotten_types(member) } else { Vec::new() };
         if !forgotten.is_empty() {
             return Err(Refused::MissingTypes(forgotten));
@@ -146,11 +140,11 @@ impl State {
             if there.name == member.name {
                 return Err(Refused::NameTaken { name: member.name.clone(), other: *other });
             }
-            if there.address == member.address && self.version() < Some(ADDRESSES_PASS_ON) {
+            if there.address == member.address && !self.has_reached(replay::ADDRESSES_PASS_ON) {
                 return Err(Refused::AddressTaken { address: member.address.clone(), other: *other });
             }
             let one_goes_on = member.cannot_go_on_from(there).is_none() || there.cannot_go_on_from(member).is_none();
-            if one_goes_on && self.version() >= Some(TYPES_CHANGE) {
+            if one_goes_on && self.has_reached(replay::TYPES_CHANGE) {
                 continue;
             }
             for (name, hash) in member.types() {

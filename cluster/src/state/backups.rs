@@ -7,8 +7,6 @@
 use super::tokens::FACT;
 use super::{NodeNumber, Outcome, State};
 
-/// The first version in which a cluster has scheduled backups.
-pub const SCHEDULES_BACKUPS_SINCE: u16 = 4;
 /// How long a claim lasts unless it is renewed.
 pub const BACKUP_CLAIM_US: u64 = 20_000_000;
 /// A timestamp further in the future than this comes from a wrong clock. It is ignored, because it would suspend

@@ -11,7 +11,7 @@ use super::{
     SwitchStep,
 };
 
-/// A change of the state.
+/// A change of the state. The Raft log stores the position of each variant, and the encodings of its fields.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Command {
     /// Founds the cluster. This is always the first command.

@@ -13,9 +13,6 @@ use super::entries::Prefix;
 use super::tokens::{FACT, LENGTH_BYTES};
 use super::{Outcome, Refused, Settings, State};
 
-/// The first version whose nodes read events from checkpoints.
-pub const EVENTS_SINCE: u16 = 6;
-
 const BYTES_KEY: Prefix = [FACT, 64];
 const VERSION_KEY: Prefix = [FACT, 65];
 /// The number of an entry is the consumer's id, and the content is an encoded [`Consumer`].
@@ -89,10 +86,6 @@ impl State {
     }
 
     pub(super) fn set_for_events(&mut self, name: &str, value: &str) -> Result<Outcome, Refused> {
-        // Nodes of earlier releases return this error, and all nodes must apply a command identically.
-        if self.version() < Some(EVENTS_SINCE) {
-            return Err(Refused::NoSuchSetting(name.into()));
-        }
         Settings::check(name, value)?;
         let key = if name == BYTES.name { BYTES_KEY } else { RETENTION_KEY };
         self.tokens.insert(key.into(), parse(name, value).expect("the value was checked"));

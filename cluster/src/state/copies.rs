@@ -10,14 +10,7 @@
 use ringhold_wire::settings::MIN_COPIES;
 
 use super::tokens::FACT;
-use super::{Outcome, Refused, Settings, State};
-
-/// The first version that has the setting, and in which nodes compare their replicas of a device.
-pub const COPIES_SINCE: u16 = 4;
-/// The first version whose nodes read checkpoints that contain only the changed timers and deferred asks.
-pub const AMENDS_PENDING_SINCE: u16 = 5;
-/// The first version whose nodes read packed checkpoints.
-pub const PACKS_SINCE: u16 = 6;
+use super::{Outcome, Refused, Settings, State, replay};
 
 const SETTING_KEY: [u8; 2] = [FACT, 1];
 const REACHED_KEY: [u8; 2] = [FACT, 2];
@@ -50,10 +43,6 @@ impl State {
 
     /// Sets `min_copies`. An operator's value takes effect immediately, even if commits then have to wait.
     pub(super) fn set_min_copies(&mut self, value: &str) -> Result<Outcome, Refused> {
-        // Nodes of earlier releases return this error, and all nodes must apply a command identically.
-        if self.version() < Some(COPIES_SINCE) {
-            return Err(Refused::NoSuchSetting(MIN_COPIES.name.into()));
-        }
         self.set_count(SETTING_KEY, parse(value)?);
         self.set_count(REACHED_KEY, self.min_copies_possible());
         Ok(Outcome::Done)
@@ -61,7 +50,7 @@ impl State {
 
     /// Gives a new cluster its replication settings, when its first node is admitted.
     pub(super) fn begin_copies(&mut self) {
-        if self.version() >= Some(COPIES_SINCE) {
+        if self.has_reached(replay::COPIES) {
             self.settings.replication_factor = NEW_REPLICATION_FACTOR;
             self.set_count(SETTING_KEY, NEW_MIN_COPIES);
         }

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use ringhold_wire::wire::admin::Place;
 use serde::{Deserialize, Serialize};
 
-use super::{COPIES_SINCE, DeviceNumber, NodeNumber, Outcome, Refused, State, SwitchStep};
+use super::{DeviceNumber, NodeNumber, Outcome, Refused, State, SwitchStep, replay};
 
 /// The maximum number of replicas of a device, excluding its own node. Replicas that are being replaced count until
 /// their successors are in sync.
@@ -144,7 +144,7 @@ impl State {
             };
             return Err(Refused::CannotBegin { device: *number, node: *to, why });
         }
-        let keeps_copy = !loses && self.version() >= Some(COPIES_SINCE);
+        let keeps_copy = !loses && self.has_reached(replay::COPIES);
         for (number, to) in devices {
             if let Some(device) = self.devices.get_mut(number) {
                 if !device.adopted {

@@ -6,11 +6,6 @@ use ringhold_wire::settings::idempotency::{self, BYTES_DEFAULT, RETENTION, RETEN
 use super::tokens::FACT;
 use super::{Outcome, Refused, Settings, State};
 
-/// The first version whose nodes accept idempotency keys, and read them from checkpoints.
-pub const IDEMPOTENCY_SINCE: u16 = 5;
-/// The first version whose nodes compare requests by their meaning, and accept the claim of a batch.
-pub const WHOLE_REQUESTS_SINCE: u16 = 6;
-
 const RETENTION_KEY: [u8; 2] = [FACT, 3];
 const BYTES_KEY: [u8; 2] = [FACT, 4];
 
@@ -27,10 +22,6 @@ impl State {
 
     /// Changes one of the two settings.
     pub(super) fn set_idempotency(&mut self, name: &str, value: &str) -> Result<Outcome, Refused> {
-        // Nodes of earlier releases return this error, and all nodes must apply a command identically.
-        if self.version() < Some(IDEMPOTENCY_SINCE) {
-            return Err(Refused::NoSuchSetting(name.into()));
-        }
         Settings::check(name, value)?;
         let key = if name == RETENTION.name { RETENTION_KEY } else { BYTES_KEY };
         self.tokens.insert(key.into(), idempotency::parse(name, value).expect("the value was checked"));

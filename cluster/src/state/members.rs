@@ -6,10 +6,6 @@ use serde::{Deserialize, Serialize};
 
 use super::{DeviceNumber, NodeNumber, Outcome, Refused, Shard, State};
 
-/// Nodes that read this version understand [labelled](ringhold_wire::labelled) messages, and leave the conversion of a message to its
-/// receiver if that can do it.
-pub const LABELS_SINCE: u16 = 6;
-
 /// Returns the pseudo-entry in a node's type list that declares that the node can migrate actors from this former
 /// layout of a type. Its name cannot collide with a real type's.
 pub fn former_type(name: &str, layout_hash: u64) -> (String, u64) {
@@ -78,7 +74,7 @@ impl Member {
         self.types().any(|(name, _)| self.types.contains_key(&from_source(name).0))
     }
 
-    /// Returns the hash of a type's handler code. Nodes of earlier releases record none.
+    /// Returns the hash of a type's handler code. Members that earlier releases have recorded have none.
     fn code_hash(&self, name: &str) -> Option<u64> {
         let prefix = code_prefix(name);
         let (entry, hash) = self.types.range(prefix.clone()..).next()?;

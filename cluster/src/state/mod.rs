@@ -17,6 +17,7 @@
 //! | the consumers of events | `consumers.rs` |
 //! | scheduled backups; accepted losses | `backups.rs`, `losses.rs` |
 //! | founding a cluster from the state of another | `restored.rs` |
+//! | the rules of earlier versions, for old entries of the log | `replay.rs` |
 
 use std::collections::BTreeMap;
 
@@ -42,57 +43,37 @@ mod members;
 mod program;
 mod rebalance;
 mod refused;
+mod replay;
 mod restored;
 mod shards;
 mod tenants;
 mod tokens;
 
-pub use access::RECORDS_TOKENS_SINCE;
 pub use admission::{DEVICES_MAX, NAME_BYTES_MAX, NODES_MAX, TYPES_MAX};
-pub use backups::{BACKUP_CLAIM_US, SCHEDULES_BACKUPS_SINCE};
+pub use backups::BACKUP_CLAIM_US;
 pub use command::{Admission, Command, Outcome};
-pub use consumers::{Consumer, ConsumerChange, EVENTS_SINCE, Opening};
-pub use copies::{AMENDS_PENDING_SINCE, COPIES_SINCE, PACKS_SINCE};
+pub use consumers::{Consumer, ConsumerChange, Opening};
 pub use devices::{AboutDevice, Device, REPLICAS_MAX};
-pub use idempotency::{IDEMPOTENCY_SINCE, WHOLE_REQUESTS_SINCE};
-pub use letters::DURABLE_LETTERS_SINCE;
 pub use losses::AcceptedLoss;
-pub use members::{LABELS_SINCE, Member, former_type, from_source, handler_code, source_text};
+pub use members::{Member, former_type, from_source, handler_code, source_text};
 pub use program::{
-    Activation, Deployment, NewRevision, NodeTypes, PROGRAM_SINCE, SwitchStep, apply_source, pack_lineage, sha256_of,
-    source_id, unpack_lineage,
+    Activation, Deployment, NewRevision, NodeTypes, SwitchStep, apply_source, pack_lineage, sha256_of, source_id,
+    unpack_lineage,
 };
-pub use rebalance::{REBALANCES_SINCE, Rebalance};
+pub use rebalance::Rebalance;
 pub use refused::{Layout, Refused};
 pub use restored::Unreadable;
 pub use ringhold_wire::numbers::{DeviceNumber, NodeNumber, Ranges, id_text, ranges};
 pub use ringhold_wire::settings::{REPLICATION_FACTOR_MAX, SETTINGS, Setting, Settings, placement};
 pub use ringhold_wire::wire::admin::Quota;
 pub use shards::Shard;
-pub use tenants::{REMOVES_TENANTS_SINCE, TENANTS_SINCE, Tenant};
-pub use tokens::{REVOKED_MAX, REVOKES_SINCE, TOKENS_MAX};
+pub use tenants::Tenant;
+pub use tokens::{REVOKED_MAX, TOKENS_MAX};
 
 /// The newest version of [`State`], [`Command`] and the control plane's messages that this build supports.
 ///
-/// A cluster runs in the newest version that all of its nodes can read, [`State::version`], whichever builds they run.
-/// So features of a newer version are neither sent nor used before the cluster has reached it, and [`State::apply`]
-/// never reads this constant.
-///
-/// Version 2 adds [`Command::Revoke`] and [`Command::SetTenant`], and lets an address pass from one member to another.
-/// Everything else is encoded as in version 1.
-///
-/// Version 3 adds the setting `rebalance`, [`Command::RemoveTenant`], [`Command::LimitTenant`], and a key range for
-/// [extension values](State::tokens) of later versions. Everything else is encoded as in version 2.
-///
-/// Version 4 adds the setting `min_copies`, [`Command::ClaimBackup`] and [`Command::ReleaseBackup`], and keeps the
-/// former node of a device [in sync](Device::in_sync) after a failover.
-///
-/// Version 5 adds [`Command::RecordTokens`] and the settings for idempotency keys, and lets checkpoints contain those
-/// keys, named producers and the messages of broadcasts.
-///
-/// Version 6 lets an idempotency key identify a batch, and lets checkpoints store the hash of a message's meaning with
-/// its key. It also adds [`Command::RunProgram`], [`Command::Activate`], [`Command::Switch`], [`Command::Consumer`] and
-/// the settings `deploy`, `dead_letter_bytes`, `event_bytes` and `event_retention`, and lets checkpoints contain dead letters and events.
+/// A cluster runs in the newest version that all of its members have recorded, [`State::version`], so [`State::apply`] never reads
+/// this constant. All versions so far have one encoding. `replay.rs` lists how their rules differ.
 pub const VERSION: u16 = 6;
 /// The oldest version that this build still reads. Logs and snapshots contain entries in old versions long after all
 /// nodes read a newer one, so a build reads every version before its own.
@@ -132,6 +113,7 @@ pub struct Cluster {
 impl State {
     /// Applies a command, or returns why it is refused and changes nothing.
     pub fn apply(&mut self, command: Command) -> Result<Outcome, Refused> {
+        self.check_version(&command)?;
         let outcome = self.execute(command)?;
         self.update_copies_reached();
         Ok(outcome)

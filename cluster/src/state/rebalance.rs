@@ -8,10 +8,7 @@ use std::fmt;
 use ringhold_wire::settings::REBALANCE;
 
 use super::tokens::FACT;
-use super::{Outcome, Refused, Settings, State};
-
-/// The first version that has the setting. Earlier releases do not know its name.
-pub const REBALANCES_SINCE: u16 = 3;
+use super::{Outcome, Refused, Settings, State, replay};
 
 const KEY: [u8; 2] = [FACT, 0];
 
@@ -52,10 +49,6 @@ impl State {
     }
 
     pub(super) fn set_rebalance(&mut self, value: &str) -> Result<Outcome, Refused> {
-        // Return the same error as nodes of earlier releases, while any of them are members.
-        if self.version() < Some(REBALANCES_SINCE) {
-            return Err(Refused::NoSuchSetting(REBALANCE.name.into()));
-        }
         match Rebalance::parse(value)? {
             Rebalance::Manual => drop(self.tokens.remove(&KEY[..])),
             Rebalance::Auto => drop(self.tokens.insert(KEY.into(), 0)),
@@ -66,7 +59,7 @@ impl State {
     /// Enables automatic rebalancing for a new cluster, whose first node has just been admitted and which had no
     /// devices before.
     pub(super) fn begin_rebalance(&mut self) {
-        if self.version() >= Some(REBALANCES_SINCE) {
+        if self.has_reached(replay::REBALANCING) {
             self.tokens.insert(KEY.into(), 0);
         }
     }

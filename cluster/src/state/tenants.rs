@@ -13,11 +13,6 @@ use ringhold_wire::tls::{DEFAULT_TENANT, check_tenant};
 use super::tokens::REVOKED;
 use super::{Outcome, Quota, Refused, State};
 
-/// The first version in which a cluster has tenants: an earlier release would let them use each other's actors.
-pub const TENANTS_SINCE: u16 = 2;
-/// The first version in which a tenant can be removed.
-pub const REMOVES_TENANTS_SINCE: u16 = 3;
-
 pub(super) const TENANT: u8 = 0xfe;
 const NAME: u8 = 0;
 const ACTORS: u8 = 1;
@@ -142,10 +137,6 @@ impl State {
     }
 
     fn tenant_to_remove(&self, number: u8) -> Result<Tenant, Refused> {
-        if self.version() < Some(REMOVES_TENANTS_SINCE) {
-            let why = "no tenant can be removed while the cluster has nodes of an earlier release";
-            return Err(Refused::BadTenant(why.into()));
-        }
         let tenant = self.tenants().into_iter().find(|tenant| tenant.number == number);
         tenant.ok_or_else(|| Refused::BadTenant("the cluster does not have this tenant any more".into()))
     }

@@ -4,7 +4,6 @@ use std::collections::BTreeSet;
 use std::ops::Range;
 
 use ringhold_wire::wire::admin::Place;
-use ringhold_wire::wire::agreed::Summary;
 
 use super::*;
 use crate::control::failover;
@@ -42,7 +41,7 @@ pub(super) fn admission(number: u8, devices: &[&str]) -> Admission {
     Admission { cluster: CLUSTER, number: None, member: member(number), devices, fresh: false }
 }
 
-fn admit(state: &mut State, number: u8, devices: &[&str]) -> Result<Outcome, Refused> {
+pub(super) fn admit(state: &mut State, number: u8, devices: &[&str]) -> Result<Outcome, Refused> {
     state.apply(Command::Admit(admission(number, devices)))
 }
 
@@ -594,7 +593,7 @@ fn nodes_with_two_versions_of_a_type_are_members_and_only_the_newer_one_takes_ov
 }
 
 /// Admits a node that supports the current version.
-fn admit_current(state: &mut State, number: u8) {
+pub(super) fn admit_current(state: &mut State, number: u8) {
     let member = Member { versions: (VERSION_MIN, VERSION), ..member(number) };
     state.apply(Command::Admit(Admission { member, ..admission(number, &["a"]) })).unwrap();
 }
@@ -608,28 +607,6 @@ fn three_in_sync() -> State {
         state.apply(in_sync(&state, 0, node, true)).unwrap();
     }
     state
-}
-
-#[test]
-fn clients_read_a_summary_from_the_encoded_state() {
-    let mut state = three_in_sync();
-    for member in state.nodes.values_mut() {
-        member.types.extend([("bank".into(), 7), former_type("bank", 6)]);
-        member.committed.insert("bank".into());
-    }
-    state.devices.get_mut(&0).unwrap().about.place.pci = Some("0000:3b:00.0".into());
-    let bytes = state.to_bytes().unwrap();
-    let summary = Summary::decode(&bytes).unwrap();
-    assert_eq!(state.cluster, Some(Cluster { id: summary.id, name: summary.name }));
-    assert!(summary.types.iter().map(|(name, hash)| (name.as_str(), *hash)).eq(state.types().into_keys()));
-    assert!(summary.devices.keys().eq(state.devices.keys()));
-    for (number, device) in &summary.devices {
-        let about = &state.devices[number].about;
-        assert_eq!((&device.name, &device.kind), (&about.name, &about.kind));
-        assert!(state.shards_of(*number).eq(device.shards.iter().copied()));
-    }
-    assert!(summary.devices.values().any(|device| !device.shards.is_empty()));
-    assert!(Summary::decode(&bytes[..40]).is_err());
 }
 
 #[test]

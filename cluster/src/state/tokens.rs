@@ -2,8 +2,6 @@
 
 use super::{Outcome, Refused, State};
 
-/// The first version in which a certificate can be revoked. An earlier release would continue to accept it.
-pub const REVOKES_SINCE: u16 = 2;
 /// The maximum number of used join tokens that are remembered.
 pub const TOKENS_MAX: usize = 65_536;
 /// The maximum number of revoked certificates that are remembered.

@@ -1,7 +1,7 @@
 //! Tells from two cluster ids whether one cluster has replaced the other in `cluster recover`.
 //!
 //! A recovered cluster derives its id from the id of the cluster that it replaces. Every handshake already carries the id, so clients
-//! and nodes recognize a replaced cluster without a request, whichever release its nodes run.
+//! and nodes recognize a replaced cluster without a request.
 //!
 //! | bytes | field | in a recovered cluster |
 //! |---|---|---|

@@ -58,8 +58,7 @@ pub enum Request {
     Announce(Claim),
     /// Removes the receiving shard's mark, if it is from an earlier epoch.
     Forget(Claim),
-    /// Returns the entry with this name, or `Done` if a producer could be created under it. It changes nothing. A node of release
-    /// b5156826 answers this and the next request with [`Code::InvalidRequest`].
+    /// Returns the entry with this name, or `Done` if a producer could be created under it. It changes nothing.
     Find { name: String },
     /// Returns the receiving shard's mark, and changes nothing.
     ReadMark(Claim),

@@ -13,7 +13,7 @@ pub fn span_text(ms: u64) -> String {
 pub fn span_ms(text: &str) -> Option<u64> {
     let digits = text.find(|c: char| !c.is_ascii_digit())?;
     let (number, unit) = text.split_at(digits);
-    // Days are read but never written, because earlier releases do not know them.
+    // Days are read but never written.
     let (_, unit_ms) = UNITS.into_iter().chain([("d", 86_400_000)]).find(|(name, _)| *name == unit)?;
     number.parse::<u64>().ok()?.checked_mul(unit_ms)
 }

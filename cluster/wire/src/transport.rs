@@ -191,7 +191,7 @@ pub fn client_config(network: &Arc<dyn Network>, identity: &Identity) -> Result<
 }
 
 /// The start of the first connection id of a control connection. The accepting node chooses a connection's thread before the
-/// handshake, when nothing else is known of the connection. Earlier releases ignore the mark.
+/// handshake, when nothing else is known of the connection.
 const CONTROL_MARK: [u8; 8] = *b"RHLDctrl";
 
 /// Marks the connections of this configuration as carrying only the control plane's requests.

@@ -26,7 +26,7 @@ pub enum Error {
     Run { program: PathBuf, why: io::Error },
     /// The command failed. The message is human-readable.
     #[error("{message}")]
-    Failed { code: i32, message: String },
+    Failed { code: i32, cause: Option<String>, message: String },
     #[error("`ringhold {command}` did not finish within {} s", LIMIT.as_secs())]
     TooSlow { command: String },
     #[error("`ringhold {command}` printed unexpected output: {text}")]
@@ -37,6 +37,11 @@ impl Error {
     /// Returns whether the user's configuration is invalid.
     pub fn is_usage(&self) -> bool {
         matches!(self, Error::Failed { code: USAGE, .. })
+    }
+
+    /// Returns whether the node runs a release with another protocol than the command.
+    pub fn is_incompatible(&self) -> bool {
+        matches!(self, Error::Failed { cause: Some(cause), .. } if cause == "incompatible")
     }
 }
 
@@ -56,7 +61,12 @@ impl Ringhold {
         let value: Value = serde_json::from_str(&text).map_err(|_| unexpected())?;
         match value["error"]["message"].as_str() {
             Some(message) => {
-                Err(Error::Failed { code: output.status.code().unwrap_or_default(), message: message.to_owned() })
+                let cause = value["error"]["code"].as_str().map(String::from);
+                Err(Error::Failed {
+                    code: output.status.code().unwrap_or_default(),
+                    cause,
+                    message: message.to_owned(),
+                })
             }
             None => serde_json::from_value(value).map_err(|_| unexpected()),
         }

@@ -4,9 +4,9 @@
 //! only the role `observe`.
 
 use k8s_openapi::api::apps::v1::Deployment;
-use k8s_openapi::api::core::v1::Service;
+use k8s_openapi::api::core::v1::{Pod, Service};
 use kube::Api;
-use kube::api::DeleteParams;
+use kube::api::{DeleteParams, ListParams};
 use serde_json::{Value, json};
 
 use crate::merge::merge;
@@ -14,6 +14,7 @@ use crate::objects::{CERTIFICATES, INSTANCE, Names, container_security, pod_secu
 use crate::reconcile::{Error, Round, gone};
 use crate::resource::{Gateway, Spec};
 
+const APPLICATION: &str = "ringhold-http";
 const PORT: u16 = 7481;
 const HTTPS: &str = "/etc/ringhold/https";
 /// How many nodes a gateway is told of. It learns the others from them.
@@ -27,7 +28,7 @@ impl Names {
 
     /// These differ from the nodes' labels, so that neither the nodes' service nor their disruption budget selects a gateway.
     fn gateway_labels(&self) -> Value {
-        json!({"app.kubernetes.io/name": "ringhold-http", INSTANCE: self.cluster})
+        json!({"app.kubernetes.io/name": APPLICATION, INSTANCE: self.cluster})
     }
 
     fn gateway_object(&self, kind: (&str, &str), spec: Value) -> Value {
@@ -49,15 +50,36 @@ impl Round<'_> {
         }
         // The service is created first and deleted last, so it shows whether anything is left.
         let services: Api<Service> = Api::namespaced(self.client.clone(), &names.namespace);
-        let deployments: Api<Deployment> = Api::namespaced(self.client.clone(), &names.namespace);
         let name = names.gateway();
         if services.get_opt(&name).await?.is_none_or(|there| self.check_ours("Service", &there).is_err()) {
             return Ok(());
         }
-        if deployments.get_opt(&name).await?.is_some_and(|there| self.check_ours("Deployment", &there).is_ok()) {
-            gone(deployments.delete(&name, &DeleteParams::default()).await)?;
-        }
+        self.stop_gateway().await?;
         gone(services.delete(&name, &DeleteParams::default()).await)
+    }
+
+    /// Creates the deployment again that [`Round::stop_gateway`] has deleted.
+    pub async fn resume_gateway(&self) -> Result<(), Error> {
+        let (names, name) = (&self.names, self.names.gateway());
+        let services: Api<Service> = Api::namespaced(self.client.clone(), &names.namespace);
+        let deployments: Api<Deployment> = Api::namespaced(self.client.clone(), &names.namespace);
+        let is_stopped = self.cluster.spec.gateway.is_some()
+            && deployments.get_opt(&name).await?.is_none()
+            && services.get_opt(&name).await?.is_some();
+        if is_stopped { self.gateway().await } else { Ok(()) }
+    }
+
+    /// Deletes the gateway's deployment. Returns whether its pods have exited.
+    pub async fn stop_gateway(&self) -> Result<bool, Error> {
+        let names = &self.names;
+        let deployments: Api<Deployment> = Api::namespaced(self.client.clone(), &names.namespace);
+        let there = deployments.get_opt(&names.gateway()).await?;
+        if there.is_some_and(|there| self.check_ours("Deployment", &there).is_ok()) {
+            gone(deployments.delete(&names.gateway(), &DeleteParams::default()).await)?;
+        }
+        let pods: Api<Pod> = Api::namespaced(self.client.clone(), &names.namespace);
+        let selector = format!("app.kubernetes.io/name={APPLICATION},{INSTANCE}={}", names.cluster);
+        Ok(pods.list(&ListParams::default().labels(&selector)).await?.items.is_empty())
     }
 }
 

@@ -11,6 +11,8 @@ pub struct Pod {
     pub is_running: bool,
     pub is_ready: bool,
     pub is_ending: bool,
+    /// The pod's image is to be replaced, and its node refuses the operator's protocol.
+    pub has_other_protocol: bool,
 }
 
 /// A member of the cluster, as its nodes report it.
@@ -42,6 +44,8 @@ pub struct Observed {
     pub pods: Vec<Pod>,
     /// `None` if no node responds, or there is no quorum.
     pub members: Option<Vec<Member>>,
+    /// The nodes' message, if they refuse the operator's protocol.
+    pub refusal: Option<String>,
     pub disks: Vec<Disk>,
     /// The pods whose nodes the operator has drained in order to restart or remove them. Excludes nodes that users have
     /// drained.
@@ -67,6 +71,8 @@ pub enum Step {
         ordinal: u32,
         member: Option<u32>,
     },
+    /// Stop the gateway, then restart all pods that are out of date at once, because their protocol changes.
+    RestartTogether,
     /// Cancel a node's drain after its restart, or because the node is no longer to be removed.
     Undrain {
         ordinal: u32,
@@ -116,6 +122,15 @@ impl Observed {
         let has_disk = |pod: &Pod| self.disks.iter().any(|disk| disk.ordinal == pod.ordinal);
         if let Some(pod) = self.pods.iter().find(|pod| !has_disk(pod) && !pod.is_running && !pod.is_ending) {
             return Step::ReplaceDisk(pod.ordinal);
+        }
+        if self.pods.iter().any(|pod| pod.has_other_protocol && !pod.is_ending) {
+            return Step::RestartTogether;
+        }
+        if self.pods.iter().any(|pod| pod.has_other_protocol) {
+            return Step::Wait("the nodes of the previous release to stop".into());
+        }
+        if let Some(refusal) = self.refusal.as_ref().filter(|_| self.pods.iter().all(|pod| !pod.is_ending)) {
+            return Step::Stuck(format!("the operator and `spec.image` must have the same protocol: {refusal}"));
         }
         if self.replicas < self.wanted {
             return Step::Resize(self.wanted);
@@ -217,13 +232,14 @@ mod tests {
             replicas: count,
             pods: (0..count).map(pod).collect(),
             members: Some((0..count).map(member).collect()),
+            refusal: None,
             disks: (0..count).map(|ordinal| Disk { ordinal, is_lost: false }).collect(),
             drained: Vec::new(),
         }
     }
 
     fn pod(ordinal: u32) -> Pod {
-        Pod { ordinal, is_current: true, is_running: true, is_ready: true, is_ending: false }
+        Pod { ordinal, is_current: true, is_running: true, is_ready: true, is_ending: false, has_other_protocol: false }
     }
 
     fn member(ordinal: u32) -> Member {
@@ -280,6 +296,11 @@ mod tests {
                         (one.is_draining, one.shards) = (true, 0);
                     }
                 }
+                Step::RestartTogether => {
+                    self.pods = self.pods.iter().map(|old| pod(old.ordinal)).collect();
+                    self.members = well(self.replicas).members;
+                    self.refusal = None;
+                }
                 Step::Undrain { ordinal, member } => {
                     self.members().iter_mut().find(|one| one.number == *member).unwrap().is_draining = false;
                     self.drained.retain(|drained| drained != ordinal);
@@ -318,6 +339,28 @@ mod tests {
         let restart = |ordinal| Step::Restart { ordinal, member: Some(ordinal + 1) };
         let back = |ordinal| Step::Undrain { ordinal, member: ordinal + 1 };
         assert_eq!(steps, [restart(2), back(2), restart(1), back(1), restart(0), back(0), Step::Rebalance]);
+    }
+
+    #[test]
+    fn nodes_of_another_protocol_restart_together_once_their_image_changes() {
+        let mut cluster = Observed { members: None, refusal: Some("protocol 10".into()), ..well(3) };
+        // A new operator may change the pods' template, which is no reason to stop the cluster.
+        cluster.pods.iter_mut().for_each(|pod| pod.is_current = false);
+        assert!(
+            matches!(cluster.next(), Step::Stuck(why) if why.contains("spec.image") && why.contains("protocol 10"))
+        );
+        cluster.pods.iter_mut().for_each(|pod| pod.has_other_protocol = true);
+        assert_eq!(cluster.until_settled(), [Step::RestartTogether]);
+    }
+
+    #[test]
+    fn an_interrupted_joint_restart_is_completed() {
+        let mut cluster = well(3);
+        cluster.members()[2].is_up = false;
+        cluster.pods[2] = Pod { is_current: false, is_ready: false, has_other_protocol: true, ..pod(2) };
+        assert_eq!(cluster.next(), Step::RestartTogether);
+        cluster.pods[2].is_ending = true;
+        assert!(matches!(cluster.next(), Step::Wait(_)));
     }
 
     #[test]

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use k8s_openapi::api::apps::v1::StatefulSet;
-use k8s_openapi::api::core::v1::{ConfigMap, PersistentVolumeClaim, Pod as KubePod};
+use k8s_openapi::api::core::v1::{ConfigMap, PersistentVolumeClaim, Pod as KubePod, PodSpec};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, Time};
 use k8s_openapi::jiff::Timestamp;
 use kube::api::{ApiResource, DeleteParams, DynamicObject, ListParams, Patch, PatchParams, Preconditions};
@@ -215,6 +215,9 @@ impl Names {
             Step::DeleteDisk(ordinal) => format!("deleting the disk of {}", self.pod(*ordinal)),
             Step::Shrink { ordinal, .. } => format!("removing {}", self.pod(*ordinal)),
             Step::Restart { ordinal, .. } => format!("restarting {}", self.pod(*ordinal)),
+            Step::RestartTogether => {
+                "restarting all nodes together, because the new release has another protocol".into()
+            }
             Step::Undrain { ordinal, .. } => format!("letting {} receive shards again", self.pod(*ordinal)),
             Step::Forget { member } => format!("removing the lost node {member} from the cluster"),
             Step::Rebalance => "rebalancing the shards".into(),
@@ -222,6 +225,16 @@ impl Names {
             Step::Settled => String::new(),
         }
     }
+}
+
+fn image_of(pod: Option<&PodSpec>) -> Option<&String> {
+    pod?.containers.iter().find(|container| container.name == "ringhold")?.image.as_ref()
+}
+
+/// Returns the address of a pod's node.
+fn address_of(pod: &KubePod) -> Option<String> {
+    let ip = pod.status.as_ref()?.pod_ip.as_ref()?;
+    Some(if ip.contains(':') { format!("[{ip}]:{PORT}") } else { format!("{ip}:{PORT}") })
 }
 
 /// Returns a stable hash of a value.
@@ -252,7 +265,10 @@ impl Round<'_> {
         let mut common = objects::common_config(names, self.cluster);
         // Configuration errors refer to this file by name.
         std::fs::write(self.folder(CONFIG), toml::to_string(&common)?)?;
-        let members = self.members(&pods).await?;
+        let (members, refusal) = match self.members(&pods).await {
+            Err(Error::Command(why)) if why.is_incompatible() => (None, Some(why.to_string())),
+            members => (members?, None),
+        };
         if let Some(members) = &members {
             status.id = Some(members.id.clone());
         }
@@ -298,11 +314,19 @@ impl Round<'_> {
         let applied = sets.get(&names.cluster).await?;
         let seen = applied.status.as_ref().and_then(|status| status.observed_generation);
         let newest = applied.status.as_ref().and_then(|status| status.update_revision.clone());
+        let template = applied.spec.as_ref().and_then(|set| set.template.spec.as_ref());
+        let mut observed_pods = Vec::new();
+        for pod in &pods {
+            let Some(observed) = self.observed(pod, newest.as_deref()) else { continue };
+            let has_other_protocol = observed.is_running && !observed.is_current && self.has_other_protocol(pod, template).await;
+            observed_pods.push(Pod { has_other_protocol, ..observed });
+        }
         let observed = Observed {
             wanted: spec.nodes,
             replicas,
-            pods: pods.iter().filter_map(|pod| self.observed(pod, newest.as_deref())).collect(),
+            pods: observed_pods,
             members: members.filter(|members| members.agreed).map(|members| self.observed_members(&members)),
+            refusal,
             disks,
             drained: status.drained.iter().filter_map(|pod| names.ordinal(pod)).collect(),
         };
@@ -310,6 +334,10 @@ impl Round<'_> {
         status.ready = observed.pods.iter().filter(|pod| pod.is_ready).count() as u32;
         if seen != applied.metadata.generation {
             return Ok(Step::Wait("the stateful set to be read".into()));
+        }
+        // After a joint restart, the gateway must not wait for a node that stays down.
+        if observed.members.is_some() && observed.pods.iter().all(|pod| pod.is_current) {
+            self.resume_gateway().await?;
         }
         let step = observed.next();
         if !matches!(step, Step::Wait(_) | Step::Stuck(_) | Step::Settled) {
@@ -341,6 +369,15 @@ impl Round<'_> {
                     }
                 }
                 self.delete_pod(&pods, *ordinal).await?;
+            }
+            Step::RestartTogether => {
+                // The gateway is a client, and must not send while its nodes stop.
+                if !self.stop_gateway().await? {
+                    return Ok(Step::Wait("the gateway to stop, before all nodes restart together".into()));
+                }
+                for pod in observed.pods.iter().filter(|pod| !pod.is_current) {
+                    self.delete_pod(&pods, pod.ordinal).await?;
+                }
             }
             Step::Undrain { ordinal, member } => {
                 self.ask::<Value>(&["node", "drain", &member.to_string(), "--undo"]).await?;
@@ -398,24 +435,38 @@ impl Round<'_> {
     /// Runs a command against the cluster's nodes, at the addresses that [`Round::members`] has found.
     pub async fn ask<T: serde::de::DeserializeOwned>(&self, args: &[&str]) -> Result<T, Error> {
         let addresses = std::fs::read_to_string(self.folder("addresses"))?;
-        let connect = ["--config", CONFIG, "--tls", "nodes", "--deadline", "10s", "--address", &addresses];
-        Ok(self.ringhold.run(self.folder.path(), &[args, &connect[..]].concat()).await?)
+        Ok(self.ask_at(&addresses, args).await?)
+    }
+
+    async fn ask_at<T: serde::de::DeserializeOwned>(
+        &self,
+        addresses: &str,
+        args: &[&str],
+    ) -> Result<T, command::Error> {
+        let connect = ["--config", CONFIG, "--tls", "nodes", "--deadline", "10s", "--address", addresses];
+        self.ringhold.run(self.folder.path(), &[args, &connect[..]].concat()).await
+    }
+
+    /// Returns whether a pod's image is to be replaced, and its node refuses the operator's protocol.
+    async fn has_other_protocol(&self, pod: &KubePod, template: Option<&PodSpec>) -> bool {
+        match address_of(pod).filter(|_| image_of(pod.spec.as_ref()) != image_of(template)) {
+            Some(address) => self.ask_at::<Value>(&address, &["status"]).await.is_err_and(|why| why.is_incompatible()),
+            None => false,
+        }
     }
 
     /// Returns the cluster status that the nodes report, or `None` if no node responds.
     ///
     /// # Errors
-    /// If the configuration is invalid. The command reads it before connecting.
+    /// If the configuration is invalid. The command reads it before connecting. Also if the nodes have another protocol.
     async fn members(&self, pods: &[KubePod]) -> Result<Option<ClusterStatus>, Error> {
-        let with_port = |ip: String| if ip.contains(':') { format!("[{ip}]:{PORT}") } else { format!("{ip}:{PORT}") };
-        let ips = pods.iter().filter_map(|pod| pod.status.as_ref()?.pod_ip.clone());
-        let addresses: Vec<String> = ips.map(with_port).collect();
+        let addresses: Vec<String> = pods.iter().filter_map(address_of).collect();
         // Before there is any pod, only the configuration is checked.
         let addresses = if addresses.is_empty() { "127.0.0.1:1".into() } else { addresses.join(",") };
         std::fs::write(self.folder("addresses"), addresses)?;
         match self.ask(&["cluster", "status"]).await {
             Ok(status) => Ok(Some(status)),
-            Err(Error::Command(why @ command::Error::Failed { .. })) if !why.is_usage() => {
+            Err(Error::Command(why @ command::Error::Failed { .. })) if !why.is_usage() && !why.is_incompatible() => {
                 tracing::debug!("{why}");
                 Ok(None)
             }
@@ -455,6 +506,7 @@ impl Round<'_> {
             is_running: node.is_some_and(|node| node.state.as_ref().is_some_and(|state| state.running.is_some())),
             is_ready,
             is_ending: pod.metadata.deletion_timestamp.is_some(),
+            has_other_protocol: false,
         })
     }
 

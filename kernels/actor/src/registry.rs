@@ -152,8 +152,8 @@ impl RunResult {
 
     /// Returns the fault, if the run ended in one.
     pub fn as_fault(self) -> Option<Fault> {
-        let kinds =
-            [FaultKind::DivisionByZero, FaultKind::IndexOutOfBounds, FaultKind::ClampBounds, FaultKind::KeyCollision];
+        use FaultKind::*;
+        let kinds = [DivisionByZero, IndexOutOfBounds, ClampBounds, KeyCollision, Assertion, Overflow, Exception];
         let kind = kinds.into_iter().find(|kind| *kind as u64 == self.0 & 7)?;
         Some(Fault { kind, line: (self.0 >> 8) as u32 })
     }

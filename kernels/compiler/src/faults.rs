@@ -19,6 +19,16 @@ pub struct Check {
     /// Tells apart the causes within a reported line, from 1.
     pub number: u8,
     pub cause: String,
+    pub kind: CheckKind,
+}
+
+/// The kind of fault that a failed [`Check`] reports.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum CheckKind {
+    Assertion,
+    Overflow,
+    /// Any check of a module that was translated from Python.
+    Exception,
 }
 
 impl Check {
@@ -33,11 +43,14 @@ pub fn as_cause(text: &str) -> String {
     text[..text.floor_char_boundary(CAUSE_BYTES_MAX)].replace(char::is_control, " ")
 }
 
-/// Numbers a module's checks. Call it again after changing the module's origins.
+/// Numbers a module's checks, and marks those of a translation as exceptions. Call it again after changing the module's origins.
 pub fn number_checks(module: &mut Module) {
     let mut checks = std::mem::take(&mut module.checks);
     let mut by_line: HashMap<u32, HashMap<&str, usize>> = HashMap::new();
     for check in &mut checks {
+        if !module.origins.is_empty() {
+            check.kind = CheckKind::Exception;
+        }
         let numbers = by_line.entry(module.reported_line(check.line)).or_default();
         let next = UNKNOWN_CHECK.min(numbers.len() + 1);
         check.number = *numbers.entry(&check.cause).or_insert(next) as u8;

@@ -166,7 +166,7 @@ class Codec:
             # The fault is from another revision of the class, in which this line was different.
             if exception[:1].isupper() and all(each.partition(":")[0] != exception for each in possible):
                 continue
-            # An earlier release's node or translation does not know the exception.
+            # An earlier release's stored translation does not know the exception.
             shown = error.cause if error.cause in possible else ", or\n".join(possible)
             text += f'\n  File "{at.file}", line {at.line}, in {function}\n    {at.text}\n{shown}'
         error.args = (text,)

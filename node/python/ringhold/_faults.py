@@ -11,7 +11,7 @@ from ._translate import Site
 from .errors import Fault
 
 _CAUSE_BYTES_MAX = 200
-_OTHER_CODE = "fault_clamp_bounds"
+_OTHER_CODE = "fault_exception"
 
 
 def fault_of(text: str, error: Exception, sites: Sequence[Site]) -> Fault:

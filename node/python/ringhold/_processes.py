@@ -321,7 +321,6 @@ class Processes:
         environment = {key: value for key, value in os.environ.items() if key != "NOTIFY_SOCKET"}
         # A node looks for NVRTC among this interpreter's packages.
         environment["PYTHONPATH"] = os.pathsep.join(map(str, sys.path))
-        # Unlike keys of the configuration, these do not make an older binary refuse to start.
         environment.setdefault("RINGHOLD_SHARE_GPU", "1")
         with contextlib.suppress(RuntimeError):
             environment.setdefault("RINGHOLD_KERNEL_CACHE", str(_binary.cache() / "kernels"))

@@ -20,9 +20,9 @@ use ringhold_client::client::{AskError, Client, Code, Error, Idempotent, Options
 use ringhold_wire::idempotency::check_key;
 use ringhold_wire::network::RealNetwork;
 use ringhold_wire::tls::{Files, Identity, Role};
+use ringhold_wire::wire::FormerMessage;
 use ringhold_wire::wire::NamedActor;
 use ringhold_wire::wire::program::DeploySource;
-use ringhold_wire::wire::query::FormerMessage;
 
 use crate::call::{Call, Spawned};
 use crate::process::{Local, Process};

@@ -137,7 +137,7 @@ def test_a_fault_names_its_line_and_undoes_the_message(cluster):
         account.deposit(2**62)
     expected = f'File "{__file__}", line {line}, in deposit\n    self.balance += cents\nOverflowError'
     assert "clamp" not in str(raised.value)
-    assert expected in str(raised.value) and raised.value.code == "fault_clamp_bounds"
+    assert expected in str(raised.value) and raised.value.code == "fault_exception"
     with pytest.raises(ringhold.Fault, match="in share\n.*\nZeroDivisionError") as raised:
         account.share(0)
     assert raised.value.code == "fault_division_by_zero" and account.balance == 2**62

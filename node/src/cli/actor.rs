@@ -8,7 +8,7 @@ use ringhold_kernels::json::{self, TypeNames};
 use ringhold_kernels::registry::Registry;
 use ringhold_kernels::schema::{Field, Type};
 use ringhold_wire::tls::DEFAULT_TENANT;
-use ringhold_wire::wire::query::TypeVersions;
+use ringhold_wire::wire::TypeVersions;
 use ringhold_wire::wire::{ActorState, ActorType, Busy, BusyOfTenants, NamedActor};
 use serde_json::{Value, json};
 use tokio::time::timeout;
@@ -46,7 +46,7 @@ pub fn types(globals: &Globals, name: Option<&str>, registry: &Registry, output:
 
 pub fn tell(globals: &Globals, args: &MessageArgs, tenant: Option<&str>, output: Output) -> Result<u8, Failure> {
     send(globals, args, tenant, output, async |admin, types, (to, key), payload| {
-        let is_committed = admin.may_be_committed(to.type_id).await?;
+        let is_committed = admin.is_committed(to.type_id).await?;
         match idempotent(admin, args) {
             Some(sender) => sender.tell_raw(to, payload).await.map_err(|error| as_reported(error, admin, args))?,
             None => admitted(admin, admin.client().tell_raw(to, payload)).await?,

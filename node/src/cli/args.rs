@@ -198,7 +198,8 @@ pub(super) enum NodeCommand {
 
     /// Check whether this binary can replace the one that a running node uses
     ///
-    /// Run this on the node's machine, with the node's configuration. The exit code is 4 if there is a problem.
+    /// Run this on the node's machine, with the node's configuration. The exit code is 4 if there is a problem, or if all
+    /// nodes must restart together.
     UpgradeCheck(SourceArgs),
 
     /// Stop giving shards to a node, so that it can be removed

@@ -63,7 +63,7 @@ pub fn backup(globals: &Globals, to: &Location, output: Output) -> Result<u8, Fa
 /// Restores a backup into a data directory.
 pub fn restore(globals: &Globals, from: &Location, types: Types, output: Output) -> Result<u8, Failure> {
     logs::start(&Log { level: logs::level_of_client(globals.verbose), format: Format::Text });
-    let config = config::load(globals.config.as_deref(), &config::overrides(globals))?;
+    let config = Config::load(globals.config.as_deref(), &config::overrides(globals))?;
     location::read(globals, from, BACKUP, |folder| restore_copy(&config, from, &folder, types, output))
 }
 

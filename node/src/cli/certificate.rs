@@ -14,6 +14,7 @@ use super::output::{Output, Table};
 use super::values::{path, time};
 use super::{Globals, config};
 use crate::client::admin::{CertificateRequest, Grant, Permission, Revoked};
+use crate::config::Config;
 use crate::runtime::time::utc;
 
 /// The certificate to issue.
@@ -88,7 +89,7 @@ pub fn issue(globals: &Globals, options: &Options, output: Output) -> Result<u8,
 
 /// Returns the directory that contains the certificate of the node on this machine.
 fn node_directory(globals: &Globals) -> Result<PathBuf, Failure> {
-    let config = config::load(globals.config.as_deref(), &config::overrides(globals))?;
+    let config = Config::load(globals.config.as_deref(), &config::overrides(globals))?;
     match &config.tls.certificate_file {
         Some(file) => {
             let what = format!("the node reads its certificate from {} (`[tls]`)", file.display());

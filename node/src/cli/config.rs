@@ -10,7 +10,7 @@ use super::Globals;
 use super::exit::{self, Failure};
 use super::output::Output;
 use super::types::{BuiltIn, SourceArgs, last_program};
-use crate::config::{Checks, Config, Error, NodeSettings, Overrides, Source};
+use crate::config::{Checks, Config, Error, Overrides, Source};
 use crate::node::preflight;
 
 pub fn default(output: Output) -> Result<u8, Failure> {
@@ -68,12 +68,7 @@ pub fn values(globals: &Globals) -> Result<Config, Failure> {
 }
 
 fn values_of(source: Option<Source>, globals: &Globals) -> Result<Config, Failure> {
-    Ok(NodeSettings::check_all(source, &overrides(globals), Checks::Values)?.into_config())
-}
-
-/// Loads the configuration, and checks that it suits this machine. Unlike [`Config::load`], this accepts a source file.
-pub fn load(file: Option<&Path>, overrides: &Overrides) -> Result<Config, Error> {
-    NodeSettings::load(file, overrides).map(NodeSettings::into_config)
+    Ok(Config::check_all(source, &overrides(globals), Checks::Values)?)
 }
 
 pub fn overrides(globals: &Globals) -> Overrides {

@@ -34,7 +34,7 @@ pub fn run(globals: &Globals, output: Output) -> Result<u8, Failure> {
     // A small kernel would interrupt the node's, which already shows that the GPU works.
     let is_in_use = |gpu| devices.iter().flatten().any(|device| device.backend == format!("cuda:{gpu}"));
     let depth = |gpu| if is_in_use(gpu) { Depth::Measure } else { Depth::Try };
-    let machine = globals.address.is_empty().then(|| Machine::inspect_to(depth));
+    let machine = globals.address.is_empty().then(|| Machine::inspect(depth));
     let value = json!({
         "machine": machine,
         "devices": devices.as_ref().ok().map(|devices| with_reasons(&json!({"devices": devices}), devices)["devices"].take()),

@@ -112,7 +112,7 @@ fn send(
     let work = async |admin: &Admin, types: &[ActorType], stop: &mut Stop| {
         let (found, bytes_max) = (find_type(types, &args.type_name)?, admin.client().welcome().payload_bytes_max);
         let payload = encode(found, &no_key(found), &message, &type_names(types), bytes_max)?;
-        let is_committed = admin.may_be_committed(found.type_id).await?;
+        let is_committed = admin.is_committed(found.type_id).await?;
         deliver(&Broadcast { admin, of: &found.schema, payload: &payload, is_committed }, stop).await
     };
     let tenant = args.of.tenant.as_deref();

@@ -12,7 +12,7 @@ use super::exit::Failure;
 use super::node::failed;
 use super::types::{BuiltIn, SourceArgs, last_known, last_program};
 use super::{Globals, config};
-use crate::config::{Actors, Config, NodeSettings, Overrides};
+use crate::config::{Actors, Config, Overrides};
 use crate::node::{Environment, Error, find_deployed, find_program};
 use crate::telemetry::health::report::Reporter;
 
@@ -39,8 +39,8 @@ pub(super) fn first_types(
     source: &SourceArgs,
     globals: &Globals,
     overrides: &Overrides,
-    load_settings: impl Fn(&Registry) -> Result<NodeSettings, Failure>,
-) -> Result<(FirstTypes, Option<NodeSettings>), Failure> {
+    load_settings: impl Fn(&Registry) -> Result<Config, Failure>,
+) -> Result<(FirstTypes, Option<Config>), Failure> {
     let decide = |registry| load_settings(&registry).map(|settings| (FirstTypes::Decided(registry), Some(settings)));
     let of_cluster = |unless_deployed| Ok((FirstTypes::OfCluster { unless_deployed }, None));
     let config = config::values(globals).ok();
@@ -78,7 +78,7 @@ pub(super) async fn with_program(
     unless_deployed: Option<Failure>,
     config: &Config,
     reporter: &Result<Reporter, Error>,
-    load_settings: impl Fn(&Registry) -> Result<NodeSettings, Failure>,
+    load_settings: impl Fn(&Registry) -> Result<Config, Failure>,
 ) -> Result<(Found, Environment), Failure> {
     let to_open = config.clone();
     let environment = match joined(spawn_blocking(move || Environment::real(&to_open))).await {
@@ -106,13 +106,13 @@ pub(super) async fn with_program(
 async fn load(
     built_in: &BuiltIn,
     source: Option<RevisionSource>,
-    load_settings: impl Fn(&Registry) -> Result<NodeSettings, Failure>,
+    load_settings: impl Fn(&Registry) -> Result<Config, Failure>,
 ) -> Result<Found, Failure> {
     let number = source.as_ref().map(|source| source.revision.number);
     let is_deployed = source.as_ref().is_some_and(|source| source.is_deployed);
     let built_in = built_in.clone();
     let registry = joined(spawn_blocking(|| built_in.with_revision(source))).await?;
-    let actors = load_settings(&registry)?.into_config().actors;
+    let actors = load_settings(&registry)?.actors;
     match (number, registry.source_text()) {
         (Some(number), Some(_)) => info!("the node runs revision {number} of its cluster's program"),
         (Some(number), None) => {

@@ -1,6 +1,6 @@
 //! `health`.
 
-use ringhold_wire::wire::{DeviceHealth, DeviceVerdict, Health, Refused, Verdict};
+use ringhold_wire::wire::{DeviceHealth, DeviceVerdict, Health, Refused, Severity, Verdict};
 use serde_json::json;
 
 use super::cluster::balance;
@@ -62,8 +62,8 @@ fn starting(waits_for: String) -> Health {
 
 /// Returns the health of a node that refuses clients because it drains: it answers, so it is live.
 fn draining() -> Health {
-    let ready = Verdict { ok: false, reasons: vec!["the node is draining".into()] };
-    Health { live: Verdict { ok: true, reasons: Vec::new() }, ready, devices: Vec::new() }
+    let findings = vec![(Severity::Error, "the node is draining".into())];
+    Health::new(Verdict { ok: true, reasons: Vec::new() }, findings, Vec::new())
 }
 
 /// Prints a verdict as the HTTP endpoint does.

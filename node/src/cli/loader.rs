@@ -46,9 +46,9 @@ impl SourceLoader {
             compiled.remove(0);
         }
         compiled.push(registry.clone());
-        let settings = preflight::load_settings(self.config_file.as_deref(), &self.overrides, &registry);
+        let settings = preflight::load(self.config_file.as_deref(), &self.overrides, &registry);
         let settings = settings.map_err(|why| Failed::new(Code::Conflict, why.to_string()))?;
-        Ok(Loaded::new(registry, settings.config()))
+        Ok(Loaded::new(registry, &settings))
     }
 }
 

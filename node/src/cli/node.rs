@@ -24,7 +24,7 @@ use super::types::{BuiltIn, SourceArgs};
 use super::{Globals, config};
 use crate::backup::Schedule;
 use crate::config::rule::span_ms;
-use crate::config::{Config, DeviceKind, Log, NodeSettings, Overrides};
+use crate::config::{Config, DeviceKind, Log, Overrides};
 use crate::device::cuda::{ALL_GPUS, Place};
 use crate::device::host;
 use crate::device::machine::{Depth, Machine};
@@ -56,19 +56,19 @@ pub(super) fn start(
     let invalid = |error: crate::config::Error| {
         // Scripts must be able to tell an invalid configuration from one that merely does not suit this machine or
         // binary.
-        let code = config::load(file, &overrides).map_or(exit::USAGE, |config| {
+        let code = Config::load(file, &overrides).map_or(exit::USAGE, |config| {
             log(&config);
             exit::FAILED
         });
         Failure { code, ..Failure::from(error) }
     };
-    let load_settings = |registry: &Registry| preflight::load_settings(file, &overrides, registry).map_err(invalid);
+    let load_settings = |registry: &Registry| preflight::load(file, &overrides, registry).map_err(invalid);
     let (types, settings) = first_types(&built_in, &source, globals, &overrides, load_settings)?;
     let mut settings = match settings {
         Some(settings) => settings,
         None => preflight::load_without_types(file, &overrides).map_err(invalid)?,
     };
-    let config = settings.config_mut();
+    let config = &mut settings;
     log(config);
     if let Some(killed_after) = std::env::var_os(STOP_TIMEOUT) {
         let drain_timeout = drain_timeout(config.node.drain_timeout, &killed_after.to_string_lossy())?;
@@ -135,7 +135,7 @@ pub(super) fn start(
                         return Ok(exit::OK);
                     }
                 };
-                settings.config_mut().actors = found.actors;
+                settings.actors = found.actors;
                 if source.file(globals).is_some() {
                     tracing::warn!(
                         "the node ignores `--actors` and `actors.source`, because its cluster runs a deployed revision: \
@@ -151,7 +151,7 @@ pub(super) fn start(
             overrides: overrides.clone(),
             compiled: Arc::default(),
         };
-        let loaded = Loaded::new(Arc::new(registry), settings.config());
+        let loaded = Loaded::new(Arc::new(registry), &settings);
         let deployer = Deployer::new(Box::new(loader), loaded, is_deployed);
         serve(Run { settings, deployer, opened, has_retried: false, signals, service }, reporter, output).await
     });
@@ -190,7 +190,7 @@ const TAKEN_OVER: &str =
 
 /// The inputs for starting and restarting a node.
 struct Run {
-    settings: NodeSettings,
+    settings: Config,
     deployer: Arc<Deployer>,
     /// The environment of the first start, if it was opened to find the program.
     opened: Option<Environment>,
@@ -234,8 +234,8 @@ async fn serve(mut run: Run, reporter: Result<Reporter, Error>, output: Output) 
         output::written()?;
     }
     // Clients and other nodes know it there.
-    run.settings.config_mut().node.listen = address;
-    run.settings.config_mut().health.listen = node.health_address();
+    run.settings.node.listen = address;
+    run.settings.health.listen = node.health_address();
     let mut patience = UNFIT_AFTER;
     loop {
         let (began, stores) = (Instant::now(), node.open_stores());
@@ -271,7 +271,7 @@ impl Run {
                 // Open the data directory before the port: if another process uses both, the directory gives the better
                 // error. A large store takes long to open, and must not block the only thread, which also runs the
                 // heartbeat.
-                let open = || tokio::task::block_in_place(|| Environment::real(settings.config()));
+                let open = || tokio::task::block_in_place(|| Environment::real(&settings));
                 let environment = opened.map_or_else(open, Ok)?;
                 let stores = OpenStores::of(&environment.storage);
                 let started = deployer.start(&settings, environment, reporter?).await?;
@@ -302,7 +302,7 @@ impl Run {
 
     /// Starts to report the health of the next start, which waits for this reason.
     fn report_again(&mut self, why: &str) -> Result<Reporter, Error> {
-        let mut reporter = reporter(self.settings.config())?;
+        let mut reporter = reporter(&self.settings)?;
         reporter.beat();
         reporter.reports().waits_for.set(why);
         self.service = Some(ServiceManager::tell(reporter.reports().clone()));
@@ -354,7 +354,7 @@ impl Run {
         if let Some(service) = service {
             service.serves();
         }
-        let _backups = Schedule::start(&node, self.settings.config())
+        let _backups = Schedule::start(&node, &self.settings)
             .map_err(|error| failed(&format!("cannot start scheduled backups: {error}")))?;
         let why = tokio::select! {
                    name = self.signals.next() => name,
@@ -397,7 +397,7 @@ impl Run {
                            }
                        }
                        if let Some(service) = service {
-                           service.drains(self.settings.config().node.drain_timeout);
+                           service.drains(self.settings.node.drain_timeout);
                        }
                        return tokio::select! {
                            _ = ending => Ok(Ended::Stopped),
@@ -408,7 +408,7 @@ impl Run {
                    }
                };
         info!("{why}: the node drains; another signal stops it immediately");
-        let drain_timeout = self.settings.config().node.drain_timeout;
+        let drain_timeout = self.settings.node.drain_timeout;
         if let Some(service) = service {
             service.drains(drain_timeout);
         }
@@ -496,7 +496,7 @@ fn inherited(fd: RawFd) -> Option<OwnedFd> {
 
 /// Reports this machine's GPUs to the node that started this process.
 pub fn gpu_probe(measured: Vec<String>) -> u8 {
-    let machine = Machine::inspect_to(|number| {
+    let machine = Machine::inspect(|number| {
         if measured.iter().any(|gpu| gpu == ALL_GPUS) {
             Depth::Try
         } else if measured.contains(&number.to_string()) {

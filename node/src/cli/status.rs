@@ -36,7 +36,6 @@ pub fn with_reasons(status: &impl serde::Serialize, devices: &[DeviceStatus]) ->
     let mut value = serde_json::to_value(status).expect("a status is maps with text for keys");
     for (json, device) in value["devices"].as_array_mut().into_iter().flatten().zip(devices) {
         let counts = device.unhandled.iter().map(|(reason, count)| (reason_word(*reason), json!(count)));
-        json["shares_gpu"] = device.shares_gpu().into();
         json["unhandled"] = Value::Object(counts.collect());
     }
     value
@@ -194,7 +193,7 @@ fn notes(device: &DeviceStatus) -> String {
         notes.push_str(&format!("{}: restarted; its last host: {}\n", device.name, device.detail));
     }
     let name = &device.name;
-    if device.shares_gpu() {
+    if device.shares_gpu {
         let backend = &device.backend;
         notes.push_str(&format!(
             "{name}: shares {backend}: its kernel runs in short launches, and not while it is idle\n"

@@ -60,7 +60,6 @@ async fn watch(admin: &Admin, options: &Options, output: Output, live: bool) -> 
     loop {
         let admin = admin.with_budget(admin.timeout());
         let (at_us, nodes) = admin.node_statuses().await?;
-        // Nodes of the first release do not report latencies.
         let latencies = admin.node_latencies().await.unwrap_or_default();
         let lately = since(&latencies, &before);
         before = latencies;

@@ -16,7 +16,7 @@ use super::output::printable;
 use super::values::path;
 use super::{Globals, checker, storage};
 use crate::client::Code;
-use crate::config::{Config, NodeSettings, Source};
+use crate::config::{Config, Source};
 use crate::membership::{LastView, StoppedMember};
 
 #[derive(Args, Clone, Debug, Default)]
@@ -106,10 +106,10 @@ impl SourceArgs {
 
     /// An option overrides the configuration, whose errors are reported when it is loaded.
     fn origin(&self, config: Option<&Source>) -> Origin {
-        let configured = config.filter(|_| !self.no_program).and_then(NodeSettings::source_file_in);
+        let configured = config.filter(|_| !self.no_program).and_then(Config::source_file_in);
         match self.actors.clone().or(configured) {
             Some(file) => Origin::File(file),
-            None if self.no_program || config.is_some_and(NodeSettings::ignores_program_in) => Origin::Nowhere,
+            None if self.no_program || config.is_some_and(Config::ignores_program_in) => Origin::Nowhere,
             None => Origin::Cluster,
         }
     }

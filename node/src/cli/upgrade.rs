@@ -1,68 +1,147 @@
-//! `node upgrade-check`: checks whether this binary can replace the one that a running node uses.
+//! `node upgrade-check`: checks whether this binary can replace the one that a running node uses, and whether the nodes can
+//! restart one at a time.
 
 use ringhold_cluster::state::{VERSION, VERSION_MIN};
 use ringhold_kernels::carry::differences;
 use ringhold_kernels::former::advice;
 use ringhold_kernels::registry::Registry;
-use ringhold_wire::wire::ActorType;
 use ringhold_wire::wire::admin::{LEASE, STATE_VERSION, Status};
-use serde_json::json;
+use ringhold_wire::wire::{ActorType, Protocol, Refused};
+use serde_json::{Value, json};
 
 use super::connect;
 use super::exit::{self, Failure};
 use super::output::{Output, counted};
 use super::{Globals, config};
+use crate::client::{self, admin::Admin};
 use crate::config::rule::span_ms;
 use crate::config::{Config, DeviceKind, Error, Source};
+use crate::membership::LastView;
 use crate::node::preflight;
 
 pub fn check(globals: &Globals, registry: &Registry, output: Output) -> Result<u8, Failure> {
     let source = globals.config.as_deref().map(Source::open).transpose()?;
     let loaded = preflight::load_checked(source, &config::overrides(globals), registry, preflight::check_beside);
-    let (config, mut problems) = match loaded {
-        Ok(settings) => (Some(settings.into_config()), Vec::new()),
+    let (config, problems) = match loaded {
+        Ok(config) => (Some(config), Vec::new()),
         Err(Error::Invalid(invalid)) => (None, invalid.problems.iter().map(ToString::to_string).collect()),
         Err(error) => return Err(error.into()),
     };
-    connect::run(globals, async |admin| {
-        let types = admin.actor_types().await?;
-        let status = admin.status().await?;
-        let (mut converted, mut replaced) = (Vec::new(), Vec::new());
-        for found in &types {
-            let name = &found.schema.name;
-            let is_known = registry.by_name(name).is_some_and(|now| now.version_of(found.layout_hash).is_some());
-            let messages = if is_known || found.actors > 0 { 0 } else { admin.stored_messages(found.type_id).await? };
-            match upgrade_path(found, messages, is_on_other_nodes(found, &status), registry) {
-                Ok(Path::Converted(from, to)) => converted.push((name, from, to)),
-                Ok(Path::Replaced) => replaced.push(name),
-                Ok(Path::Same | Path::Removed) => {}
-                Err(problem) => problems.push(problem),
-            }
+    let other_protocol = |error| match error {
+        client::Error::Refused { refused: Refused::Version { node, .. }, .. } => {
+            let view = LastView::at(&config::values(globals)?.node.data_dir);
+            Ok(Findings {
+                other_protocol: Some(node),
+                problems: recorded_problems(view, registry),
+                ..Findings::default()
+            })
         }
-        problems.extend(unknown_layouts(&status, &types, registry));
-        problems.extend(config.iter().flat_map(|config| not_admitted(config, &status)));
-        let changes = converted.iter().map(|(name, from, to)| json!({"type": name, "from": from, "to": to}));
-        let value = json!({
-            "ok": problems.is_empty(),
-            "problems": problems,
+        error => Err(error.into()),
+    };
+    let compare = async |admin: &Admin| compare(admin, config.as_ref(), registry).await;
+    let mut findings = connect::run_or(globals, |_| (), compare, other_protocol)?;
+    findings.problems.splice(..0, problems);
+    output.result(findings.json(), || findings.text());
+    Ok(if findings.can_roll() { exit::OK } else { exit::REFUSED })
+}
+
+#[derive(Default)]
+struct Findings {
+    /// The protocol of the running node, if it is not this binary's.
+    other_protocol: Option<Protocol>,
+    problems: Vec<String>,
+    /// The types that the node converts, each with its old and its new version.
+    converted: Vec<(String, u32, u32)>,
+    replaced: Vec<String>,
+}
+
+impl Findings {
+    fn can_roll(&self) -> bool {
+        self.problems.is_empty() && self.other_protocol.is_none()
+    }
+
+    fn json(&self) -> Value {
+        let changes = self.converted.iter().map(|(name, from, to)| json!({"type": name, "from": from, "to": to}));
+        json!({
+            "ok": self.can_roll(),
+            "restart": if self.other_protocol.is_some() { "joint" } else { "rolling" },
+            "problems": self.problems,
             "types_that_change": changes.collect::<Vec<_>>(),
-            "types_that_are_replaced": replaced,
-        });
-        output.result(value, || {
-            let changes = converted.iter().map(|(name, from, to)| format!("`{name}`: version {from} becomes {to}\n"));
-            let replaced = replaced.iter().map(|name| {
-                format!(
-                    "`{name}` has no actors, and gets an unrelated layout: the node will refuse its present clients\n"
-                )
-            });
-            let changes = changes.chain(replaced).collect::<String>();
-            match &problems[..] {
-                [] => format!("{changes}this binary is compatible with the node and its data\n"),
-                _ => format!("{changes}this binary is not compatible with the node:\n\n{}\n", problems.join("\n\n")),
-            }
-        });
-        Ok(if problems.is_empty() { exit::OK } else { exit::REFUSED })
-    })
+            "types_that_are_replaced": self.replaced,
+        })
+    }
+
+    fn text(&self) -> String {
+        let mut text = String::new();
+        for (name, from, to) in &self.converted {
+            text += &format!("`{name}`: version {from} becomes {to}\n");
+        }
+        for name in &self.replaced {
+            text += &format!(
+                "`{name}` has no actors, and gets an unrelated layout: the node will refuse its present clients\n"
+            );
+        }
+        if !self.problems.is_empty() {
+            text += &format!("this binary is not compatible with the node:\n\n{}\n\n", self.problems.join("\n\n"));
+        } else if self.other_protocol.is_some() {
+            text += "this binary is compatible with the node's configuration and actor types\n";
+        } else {
+            text += "this binary is compatible with the node and its data\n";
+        }
+        match self.other_protocol {
+            Some(node) => format!(
+                "{text}the upgrade needs a joint restart: the node runs {}, and this is {}. Stop the clients and all nodes, replace \
+                 the binaries, and start the nodes together\n",
+                node.describe(),
+                Protocol::OWN.describe()
+            ),
+            None => format!("{text}the protocol is the same, so the nodes can restart one at a time\n"),
+        }
+    }
+}
+
+/// Compares this binary and its configuration with a node of the same protocol.
+async fn compare(admin: &Admin, config: Option<&Config>, registry: &Registry) -> Result<Findings, Failure> {
+    let types = admin.actor_types().await?;
+    let status = admin.status().await?;
+    let mut findings = Findings::default();
+    for found in &types {
+        let name = &found.schema.name;
+        let is_known = registry.by_name(name).is_some_and(|now| now.version_of(found.layout_hash).is_some());
+        let messages = if is_known || found.actors > 0 { 0 } else { admin.stored_messages(found.type_id).await? };
+        match upgrade_path(found, messages, is_on_other_nodes(found, &status), registry) {
+            Ok(Path::Converted(from, to)) => findings.converted.push((name.clone(), from, to)),
+            Ok(Path::Replaced) => findings.replaced.push(name.clone()),
+            Ok(Path::Same | Path::Removed) => {}
+            Err(problem) => findings.problems.push(problem),
+        }
+    }
+    findings.problems.extend(unknown_layouts(&status, &types, registry));
+    findings.problems.extend(config.iter().flat_map(|config| not_admitted(config, &status)));
+    Ok(findings)
+}
+
+/// Compares this binary with the actor types that a node has recorded in its data directory. The node cannot be asked whether a type
+/// has actors, so every unknown layout is a problem.
+fn recorded_problems(view: Option<LastView>, registry: &Registry) -> Vec<String> {
+    let Some(member) = view.map(LastView::into_member) else {
+        return vec![
+            "cannot read the node's actor types from its data directory: run this on the node's machine, with its \
+                     configuration or `--data-dir`"
+                .into(),
+        ];
+    };
+    let types = member.known.state.nodes.get(&member.number).into_iter().flat_map(|own| own.types());
+    let unknown =
+        types.filter(|(name, hash)| registry.by_name(name).is_none_or(|now| now.version_of(**hash).is_none()));
+    unknown
+        .map(|(name, _)| {
+            format!(
+                "this binary does not know the node's layout of `{name}`. The node will not start if that type has actors or pending \
+                 messages: register it, or give its source file with `--actors`"
+            )
+        })
+        .collect()
 }
 
 /// The effect of starting this binary on one of the node's actor types.

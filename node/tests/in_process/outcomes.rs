@@ -6,6 +6,7 @@ use ringhold::client::admin::LetterFilter;
 use ringhold::client::{AskError, Client, Code, ManyError, Options, Reason};
 use ringhold::config::DeviceKind;
 use ringhold::node::Node;
+use ringhold::rt::FaultKind;
 use ringhold_cluster::state::{Command, Quota};
 use ringhold_wire::tls::{Authority, Permission, Role};
 use till::{Message, Reply};
@@ -156,7 +157,8 @@ fn a_test_learns_the_cause_of_a_fault() {
     let mut till = ringhold::testing::actor::<till::Actor>(1u64);
     let short = till.try_ask(Message::Transfer { to: 2, cents: 1 }).unwrap_err();
     assert_eq!(till.fault_cause(), Some(INSUFFICIENT));
-    assert_eq!(till.try_ask(Message::Transfer { to: 2, cents: i64::MIN }), Err(short), "the same kind and line");
+    let overflow = till.try_ask(Message::Transfer { to: 2, cents: i64::MIN }).unwrap_err();
+    assert_eq!((short.kind, overflow.kind, overflow.line), (FaultKind::Assertion, FaultKind::Overflow, short.line));
     assert_eq!(till.fault_cause(), Some("overflow"));
     till.tell(Message::Read);
     assert_eq!(till.fault_cause(), None);
@@ -185,11 +187,13 @@ async fn check_faults(bank: &Bank) {
     let client = &bank.operator;
     client.ask(1u64, Message::Deposit { cents: 1_000 }).await.unwrap();
     client.ask(2u64, Message::Freeze { is_frozen: true }).await.unwrap();
-    for (cents, cause) in [(1_001, INSUFFICIENT), (i64::MIN, "overflow")] {
+    for (cents, code, cause) in
+        [(1_001, Code::FaultAssertion, INSUFFICIENT), (i64::MIN, Code::FaultOverflow, "overflow")]
+    {
         // The second ask gets the stored outcome.
         for _ in 0..2 {
             let error = client.idempotent(cause).ask(1u64, Message::Transfer { to: 2, cents }).await.unwrap_err();
-            assert_eq!((error.code(), error.detail().cause), (Code::FaultClampBounds, Some(cause.into())));
+            assert_eq!((error.code(), error.detail().cause), (code, Some(cause.into())));
             assert!(error.detail().failed_at.is_none() && error.to_string().contains(cause), "{error}");
         }
     }
@@ -199,19 +203,19 @@ async fn check_faults(bank: &Bank) {
         let detail = client.ask(1u64, message).await.unwrap_err().detail();
         assert_eq!(
             (detail.failed_at, detail.cause),
-            (Some(("till 2".into(), Code::FaultClampBounds)), Some("frozen".into()))
+            (Some(("till 2".into(), Code::FaultAssertion)), Some("frozen".into()))
         );
     }
     client.tell(1u64, Message::Transfer { to: 2, cents: 3 }).await.unwrap();
-    assert_eq!(bank.letters().await, vec![(Code::FaultClampBounds, Some("frozen".into())); 3]);
+    assert_eq!(bank.letters().await, vec![(Code::FaultAssertion, Some("frozen".into())); 3]);
     assert_eq!(
         crate::testkit::device(client).await.unhandled,
-        [(Code::FaultClampBounds as u8, 2 + 3)],
+        [(Code::FaultAssertion as u8, 1 + 3), (Code::FaultOverflow as u8, 1)],
         "each counts once"
     );
     let error = client.settle_checked(PATIENCE).await.unwrap_err();
     let expected = "3 messages failed, most recently from till 1 to till 2: the handler faulted: frozen";
-    assert!(error.code() == Code::FaultClampBounds && error.to_string().starts_with(expected), "{error}");
+    assert!(error.code() == Code::FaultAssertion && error.to_string().starts_with(expected), "{error}");
     client.settle_checked(PATIENCE).await.expect("they were reported");
 
     client.ask(2u64, Message::Freeze { is_frozen: false }).await.unwrap();

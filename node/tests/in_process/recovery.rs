@@ -218,10 +218,10 @@ async fn an_actor_that_an_operator_finds_busy_and_stops_does_not_go_on_after_a_c
     let type_id = busy::id(0).type_id;
     let asked = Busy { type_id: None, limit: 2, all_nodes: true };
     let Response::Busy(found) = request(Request::Busy(asked)).await else { panic!("another answer") };
-    let mut keys: Vec<u64> = found.actors.iter().filter(|a| a.type_id == type_id).map(|a| a.key.0).collect();
+    let mut keys: Vec<u64> = found.actors.iter().filter(|(a, _)| a.type_id == type_id).map(|(a, _)| a.key.0).collect();
     keys.sort_unstable();
     assert_eq!(keys, [1, 2], "{found:?}");
-    assert!(found.actors.iter().all(|actor| actor.per_second > 1_000 && actor.device == "cpu0"), "{found:?}");
+    assert!(found.actors.iter().all(|(actor, _)| actor.per_second > 1_000 && actor.device == "cpu0"), "{found:?}");
     for (key, frees) in [(stopped, false), (deleted, true)] {
         let answer = request(Request::StopActor { type_id, key: key.into(), frees }).await;
         assert!(matches!(&answer, Response::StoppedActor(stopped) if stopped.not_run == 1), "{answer:?}");

@@ -24,7 +24,7 @@ use ringhold_kernels::outbox::shard_of;
 use ringhold_kernels::plain::Plain;
 use ringhold_kernels::schema::{Schema, Type};
 use ringhold_wire::counters::Counters;
-use ringhold_wire::frame::{FRAME_HEADER_BYTES, FrameHeader, client_id, session_and_number};
+use ringhold_wire::frame::{ClientMessage, FLAG_PACKED, FrameBuffer, FrameHeader, client_id, session_and_number};
 use ringhold_wire::network::{BoxFuture, Network, RealNetwork};
 use ringhold_wire::tls::{Authority, Identity, NODE_NAME, Role};
 use ringhold_wire::transport;
@@ -366,7 +366,10 @@ impl Requests for EchoIngress {
                 Request::Status => Response::Status(Box::default()),
                 Request::Settle { .. } => Response::Settled(Settled { settled: true, queued: 0, waited_ms: 0 }),
                 Request::Devices => std::future::pending().await,
-                _ => Response::Failed(wire::Failed::text("this node has nothing of the kind")),
+                _ => Response::Failed(wire::Failed::new(
+                    ringhold_wire::wire::Code::Unavailable,
+                    "this node has nothing of the kind",
+                )),
             }
         })
     }
@@ -472,8 +475,7 @@ pub async fn closed(connection: &Connection) -> (u64, String) {
 pub fn hello() -> Hello {
     let mut lane = wire::Lane { first: 1, ..wire::Lane::default() };
     RealNetwork.random(&mut lane.client);
-    let (version_min, version_max) = (wire::VERSION, wire::VERSION);
-    Hello { version_min, version_max, client: "raw".into(), cluster: None, types: vec![], admin: false, lane }
+    Hello { client: "raw".into(), lane, ..Hello::default() }
 }
 
 pub fn serve(
@@ -500,17 +502,22 @@ pub fn serve_as(
 
 /// Encodes a frame with these messages. Messages without a number are numbered starting from the mark.
 pub fn frame(mark: u64, messages: &[(Header, Vec<u8>)]) -> Vec<u8> {
-    let mut body = Vec::new();
-    for (number, (header, payload)) in (mark as u32 + 1..).zip(messages) {
-        let numbered = header.with_from(client_id(0, number));
-        let header = if header.from() == client_id(0, 0) { numbered } else { *header };
-        message::append(&mut body, &header, payload);
+    if messages.is_empty() {
+        return FrameHeader { flags: FLAG_PACKED, mark, ..FrameHeader::default() }.to_bytes().to_vec();
     }
-    let header = FrameHeader { len: body.len() as u32, count: messages.len() as u32, mark, ..FrameHeader::default() };
-    let mut bytes = header.to_bytes().to_vec();
-    assert_eq!(bytes.len(), FRAME_HEADER_BYTES);
-    bytes.extend(body);
-    bytes
+    let mut buffer = FrameBuffer::default();
+    for (number, (header, payload)) in (mark + 1..).zip(messages) {
+        let message = ClientMessage {
+            number,
+            heard: Hlc(header.hlc),
+            to: header.to(),
+            len: header.len,
+            kind: header.kind().unwrap(),
+        };
+        buffer.push_packed(&message, |to| to.copy_from_slice(payload));
+    }
+    buffer.seal(0, 0);
+    buffer.bytes().to_vec()
 }
 
 pub fn tell(value: u64) -> (Header, Vec<u8>) {

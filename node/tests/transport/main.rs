@@ -7,15 +7,13 @@
 //! - `peers` tests connections between nodes, on both networks.
 //! - `enrol` admits new nodes.
 //! - `access` tests the permissions of certificates.
-//! - `versions` tests clients and nodes of other releases.
-//! - `frozen` compiles the matches and literals that programs of released versions may contain.
+//! - `versions` tests clients of another protocol.
 //! - `speed` compares the transport with a bare quinn stream.
 
 mod access;
 mod batches;
 mod bounds;
 mod enrol;
-mod frozen;
 mod harness;
 mod memory;
 mod peers;

@@ -258,19 +258,12 @@ async fn a_node_of_another_cluster_is_refused_on_both_sides() {
 }
 
 #[tokio::test]
-async fn nodes_without_a_common_version_refuse_each_other() {
+async fn a_node_of_another_protocol_is_refused() {
     let (a, b) = pair();
-    (a.echo.hello.lock().version_min, a.echo.hello.lock().version_max) = (900, 901);
+    a.echo.hello.lock().protocol = wire::Protocol(6, 10);
     let text = refused(a.ask(&b, b"hello").await).to_string();
-    assert!(text.contains("versions 900 to 901") && text.contains("one version apart"), "{text}");
+    assert!(text.contains("Ringhold 0.3.0") && text.contains(env!("CARGO_PKG_VERSION")), "{text}");
     b.has_refused(1).await;
-    // A node that also supports the next version uses the current one.
-    let next = PeerHello { version_max: wire::VERSION + 1, version_min: wire::VERSION, ..b.echo.about() };
-    *b.echo.hello.lock() = next.clone();
-    *a.echo.hello.lock() = PeerHello { node: PeerName { id: [1; 16], ..next.node.clone() }, ..b.echo.about() };
-    a.echo.hello.lock().version_max = wire::VERSION;
-    sleep(Duration::from_millis(200)).await;
-    assert_eq!(a.ask(&b, b"hello").await.unwrap(), b"hello");
     // A hello that shares only its prefix with the current format.
     let mut strange = wire::encode(&(700u16, 701u16, [9u64; 5])).unwrap();
     strange.splice(0..4, ((strange.len() - 4) as u32).to_le_bytes());
@@ -280,7 +273,7 @@ async fn nodes_without_a_common_version_refuse_each_other() {
     send.write_all(&[&preamble[..], &strange].concat()).await.unwrap();
     let (code, reason) = closed(&connection).await;
     assert_eq!(code, Close::Refused as u64);
-    assert!(reason.contains("versions 700 to 701"), "{reason}");
+    assert!(reason.contains("a later release of Ringhold (protocol 701)"), "{reason}");
 }
 
 #[tokio::test]

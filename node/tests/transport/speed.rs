@@ -71,7 +71,7 @@ impl ClientLedger for Counting {}
 
 impl Requests for Counting {
     fn request(&self, _: Request) -> BoxFuture<'_, Response> {
-        Box::pin(async { Response::Failed(Failed::text("none")) })
+        Box::pin(async { Response::Failed(Failed::new(ringhold_wire::wire::Code::Unavailable, "none")) })
     }
 }
 

@@ -389,6 +389,6 @@ impl Site {
             self.state.lock().deployer = Some(deploys::deployer(registry, &config, found));
         }
         let deployer = self.state.lock().deployer.clone().expect("it was just made");
-        deployer.start(&config.into(), environment, reporter).await
+        deployer.start(&config, environment, reporter).await
     }
 }

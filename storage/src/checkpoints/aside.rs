@@ -1,7 +1,6 @@
 //! Copies the data of one device or replica into a new store, including its damage, before that data is overwritten.
 
 use std::path::Path;
-use std::sync::atomic::Ordering::SeqCst;
 
 use super::layout::{FORMAT_KEY, chunk_key, format_value};
 use super::{Checkpoints, Error, hold, keys, moves};
@@ -23,7 +22,7 @@ impl Checkpoints {
             Ok(None) | Err(blocks::Error::Damaged { .. }) => Ok(()),
             Err(error) => Err(error),
         };
-        to.put(FORMAT_KEY, &format_value(store.format.load(SeqCst)))?;
+        to.put(FORMAT_KEY, &format_value(store.format))?;
         // The chunks and log files of these checkpoints are not removed while they are listed here.
         let mut manifests = self.manifests();
         manifests.retain(|manifest| names.contains(&manifest.device));

@@ -1,6 +1,6 @@
 //! Reclaims space: compacts chains, prunes manifests that are no longer kept, and sweeps their chunks.
 
-use super::layout::{self, PACKED_FORMAT, chunk_key};
+use super::layout::{self, chunk_key};
 use super::{Checkpoints, Draft, Error, Manifest, Store, draft};
 use crate::blocks::hold;
 
@@ -41,7 +41,7 @@ impl Checkpoints {
     /// or whether a large snapshot dates from before an upgrade, so that readers cannot merge it by group.
     pub fn is_due(&self, device: &str) -> bool {
         let chain = hold(&self.0.catalog).chain_size(device).unwrap_or_default();
-        self.exceeds(device, 1) || chain.lacks_groups && chain.increments > 0 && self.format() >= PACKED_FORMAT
+        self.exceeds(device, 1) || chain.lacks_groups && chain.increments > 0
     }
 
     /// Returns whether the chain is so long that its compaction must not be postponed any more.

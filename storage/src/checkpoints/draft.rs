@@ -6,12 +6,12 @@ use std::sync::Arc;
 use ringhold_kernels::checkpoint::{self, Splitter};
 
 use super::layout::{
-    ABOUT, CHUNK_BYTES, PACKED_FORMAT, PartInfo, Place, UNGROUPED, chunk_key, chunk_name, encode_chunk, manifest_key,
+    ABOUT, CHUNK_BYTES, PartInfo, Place, UNGROUPED, chunk_key, chunk_name, encode_chunk, manifest_key,
 };
 use super::merge::Wanted;
 use super::mismatch::TypeCounts;
 use super::packing::{PACKED_FROM_BYTES, Packer};
-use super::{About, Error, LOG_FORMAT, Manifest, Mark, PARTS_MAX, Part, Store, logged};
+use super::{About, Error, Manifest, Mark, PARTS_MAX, Part, Store, logged};
 use crate::blocks::hold;
 
 /// A checkpoint that is being written. Dropping the draft discards its data.
@@ -86,12 +86,12 @@ impl Draft {
         let set = hold(&store.catalog).new_set();
         let (parts, counts) = Default::default();
         let reopened = store.blocks.reopened();
-        let in_memory = base.filter(|_| store.format() >= LOG_FORMAT || matches!(place, Placement::Nowhere)).map(|_| 0);
+        let in_memory = base.map(|_| 0);
         // A run on top of a large snapshot without groups would make readers remember all actors of that snapshot.
         let awaits_compaction =
             base.is_some() && hold(&store.catalog).chain_size(device).is_some_and(|chain| chain.lacks_groups);
-        let packed_from_bytes = (store.format() >= PACKED_FORMAT && !awaits_compaction)
-            .then(|| (PACKED_FROM_BYTES / store.blocks.threshold_divisor()) as u64);
+        let packed_from_bytes =
+            (!awaits_compaction).then(|| (PACKED_FROM_BYTES / store.blocks.threshold_divisor()) as u64);
         Draft {
             store,
             place,
@@ -249,7 +249,7 @@ impl Draft {
     /// Stores the full chunks of all parts. If `is_end` is set, also stores the final, partial chunks.
     fn store_chunks(&mut self, is_end: bool) -> Result<(), Error> {
         let blocks = &*self.store.blocks;
-        let compresses = self.store.format() >= LOG_FORMAT && !self.is_packed;
+        let compresses = !self.is_packed;
         for (number, part) in &mut self.parts {
             let ready = part.unstored.len() - if is_end { 0 } else { part.unstored.len() % CHUNK_BYTES };
             for chunk in part.unstored[..ready].chunks(CHUNK_BYTES) {

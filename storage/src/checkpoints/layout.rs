@@ -14,14 +14,9 @@ use super::Damage;
 use crate::blocks::VALUE_BYTES_MAX;
 use crate::commit_log::Location;
 
-/// The format of a new store.
-pub const FORMAT: u32 = PACKED_FORMAT;
-/// The first format with [packed](super::packing) checkpoints.
-pub(super) const PACKED_FORMAT: u32 = 4;
-/// The first format in which an increment need not contain all timers and deferred asks.
-pub const PENDING_FORMAT: u32 = 3;
-/// The first format with a commit log and compressed chunks.
-pub const LOG_FORMAT: u32 = 2;
+/// The format of a store. Format 2 has added the commit log and compressed chunks, format 3 increments that lack the unchanged timers
+/// and deferred asks, and format 4 [packed](super::packing) checkpoints.
+pub const FORMAT: u32 = 4;
 const MANIFEST_FORMAT: u32 = 1;
 /// The manifest of a packed checkpoint ends with the checkpoint's unpacked size.
 const PACKED_MANIFEST_FORMAT: u32 = 2;

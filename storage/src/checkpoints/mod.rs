@@ -45,7 +45,6 @@ mod tag;
 mod verify;
 
 use std::collections::BTreeMap;
-use std::sync::atomic::AtomicU32;
 use std::sync::{Arc, Mutex};
 
 use ringhold_kernels::checkpoint::Record;
@@ -60,7 +59,7 @@ pub use draft::{Draft, Written};
 pub use error::{Damage, Error};
 pub use history::{Changes, History, Past};
 pub(crate) use layout::{ABOUT, Reader};
-pub use layout::{About, DEVICE_NAME_BYTES_MAX, FORMAT, LOG_FORMAT, Manifest, PARTS_MAX, PENDING_FORMAT, Part, Type};
+pub use layout::{About, DEVICE_NAME_BYTES_MAX, FORMAT, Manifest, PARTS_MAX, Part, Type};
 use merge::Wanted;
 pub use mismatch::{Mismatch, mismatches};
 pub use pinned::{Following, Item, Pinned};
@@ -91,7 +90,7 @@ struct Store {
     log_files: Arc<dyn LogFiles>,
     logs: Mutex<BTreeMap<String, Arc<CommitLog>>>,
     /// The format number on the disk.
-    format: AtomicU32,
+    format: u32,
     options: Options,
     /// Held while manifests are written to `blocks`, or removed.
     manifests: Mutex<()>,

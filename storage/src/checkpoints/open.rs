@@ -2,7 +2,6 @@
 
 use std::collections::{BTreeMap, HashSet};
 use std::path::Path;
-use std::sync::atomic::Ordering::SeqCst;
 use std::sync::{Arc, Mutex};
 
 use super::catalog::Catalog;
@@ -17,8 +16,14 @@ type Found = (String, u64, Result<Manifest, String>);
 
 impl Checkpoints {
     /// Opens the store, or creates it if there is none. Removes the chunks of unfinished drafts.
+    ///
+    /// Earlier formats are subsets of [`FORMAT`], so such a store only gets the new number.
     pub fn open(blocks: Arc<dyn Blocks>, options: Options) -> Result<Checkpoints, Error> {
-        let store = Store::open(blocks, options)?;
+        let mut store = Store::open(blocks, options)?;
+        if store.format < FORMAT {
+            write_format(&*store.blocks)?;
+            store.format = FORMAT;
+        }
         let devices: Vec<String> = hold(&store.catalog).devices().cloned().collect();
         // An interrupted removal may have left some checkpoints and not others. That is not damage.
         devices.iter().for_each(|device| store.prune(device));
@@ -40,7 +45,7 @@ impl Checkpoints {
 
 impl Store {
     fn open(blocks: Arc<dyn Blocks>, options: Options) -> Result<Store, Error> {
-        let format = check_format(&*blocks)?.into();
+        let format = check_format(&*blocks)?;
         let log_files = blocks.log_files().unwrap_or_else(|| Arc::new(Pages::new(blocks.clone())));
         let mut logged: BTreeMap<String, Logged> = BTreeMap::new();
         let logs = commit_log::open(&log_files, |device, replayed| match logged.get_mut(device) {
@@ -67,45 +72,6 @@ impl Store {
         let logs = Mutex::new(logs.into_iter().map(|log| (log.name().to_string(), Arc::new(log))).collect());
         let (manifests, catalog) = (Mutex::default(), Mutex::new(catalog));
         Ok(Store { blocks, log_files, logs, format, options, manifests, catalog, listener: Mutex::default() })
-    }
-}
-
-impl Checkpoints {
-    /// Upgrades the store to the current [`FORMAT`], which earlier releases refuse to open. Until this call, the store
-    /// keeps writing its existing format, so that a rolling upgrade can be rolled back. Existing checkpoints need no
-    /// conversion.
-    pub fn upgrade_format(&self) -> Result<(), Error> {
-        self.upgrade_format_to(FORMAT)
-    }
-
-    /// Like [`Checkpoints::upgrade_format`], but goes no further than `format`.
-    pub fn upgrade_format_to(&self, format: u32) -> Result<(), Error> {
-        let (store, format) = (&*self.0, format.min(FORMAT));
-        // A repair writes the format number too.
-        let _manifests = hold(&store.manifests);
-        if store.format() < format {
-            let reopened = store.blocks.reopened();
-            store.blocks.put(FORMAT_KEY, &format_value(format))?;
-            store.blocks.sync()?;
-            store.check_open(reopened)?;
-            store.format.store(format, SeqCst);
-        }
-        Ok(())
-    }
-
-    /// Returns whether the store has yet to be [upgraded](Checkpoints::upgrade_format).
-    pub fn has_old_format(&self) -> bool {
-        self.format() < FORMAT
-    }
-
-    pub fn format(&self) -> u32 {
-        self.0.format()
-    }
-}
-
-impl Store {
-    pub(super) fn format(&self) -> u32 {
-        self.format.load(SeqCst)
     }
 }
 
@@ -172,8 +138,7 @@ fn check_format(blocks: &dyn Blocks) -> Result<u32, Error> {
     let found = match blocks.get(FORMAT_KEY)? {
         Some(value) => value,
         None if blocks.first_from(&[])?.is_none() => {
-            blocks.put(FORMAT_KEY, &format_value(FORMAT))?;
-            blocks.sync()?;
+            write_format(blocks)?;
             return Ok(FORMAT);
         }
         None => return Err(Error::Foreign("it has no format number".into())),
@@ -193,4 +158,9 @@ fn read_manifest(blocks: &dyn Blocks, device: &str, epoch: u64, key: &[u8]) -> R
         Some(base) if base >= epoch => Err(format!("its base, {base}, is not an earlier checkpoint")),
         _ => Ok(manifest),
     }
+}
+
+fn write_format(blocks: &dyn Blocks) -> Result<(), Error> {
+    blocks.put(FORMAT_KEY, &format_value(FORMAT))?;
+    Ok(blocks.sync()?)
 }

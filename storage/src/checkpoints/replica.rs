@@ -152,7 +152,6 @@ pub struct Sending {
     after: Option<Mark>,
     /// The parts that have not been sent completely, in reverse order. Filled for the first piece.
     unsent: Vec<Cursor>,
-    sends_blocks: bool,
     number: u32,
     ended: bool,
 }
@@ -160,11 +159,6 @@ pub struct Sending {
 impl Sending {
     pub fn mark(&self) -> Mark {
         Mark::of(&self.manifests[0])
-    }
-
-    /// Leaves the records of a packed checkpoint in their blocks. Releases before store format 4 cannot read such pieces.
-    pub fn keep_packed(&mut self) {
-        self.sends_blocks = true;
     }
 
     /// Returns the size in bytes. Merging may reduce it.
@@ -202,7 +196,7 @@ impl Sending {
             // The actors go first, because a cut must end the part in which they arrive.
             self.unsent.sort_by_key(|cursor| cursor.part().number >= UNGROUPED);
         }
-        let is_packed = self.sends_blocks && manifest.is_packed();
+        let is_packed = manifest.is_packed();
         let mut parts: Vec<(u32, Vec<u8>)> = Vec::new();
         let mut buffers = Buffers::default();
         let mut held = 0;
@@ -307,7 +301,6 @@ impl Checkpoints {
                 base: base_of,
                 after,
                 unsent: Vec::new(),
-                sends_blocks: false,
                 number: 0,
                 ended: false,
             });

@@ -2,11 +2,10 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
-use std::sync::atomic::Ordering::SeqCst;
 
 use super::catalog::Stored;
 use super::layout::{FORMAT_KEY, Place, chunk_key, format_value};
-use super::{Checkpoints, Damage, Error, FORMAT, Manifest, Store, replica_of};
+use super::{Checkpoints, Damage, Error, Manifest, Store, replica_of};
 use crate::blocks::{self, Reopening, hold};
 use crate::commit_log::{self, Window};
 use crate::scrub::Files;
@@ -73,12 +72,7 @@ impl ChainCheck {
     /// Checks the values that belong to no checkpoint, and returns all findings.
     pub fn finish(mut self) -> Result<Findings, Error> {
         let (store, name) = (&*self.store.0, self.findings.name.clone());
-        // An upgrade raises the format number on the disk before the one in memory, so accept any later one.
-        let mut has_format = false;
-        for format in store.format()..=FORMAT {
-            has_format = has_format || store.has_value(FORMAT_KEY, &format_value(format))?;
-        }
-        if !has_format {
+        if !store.has_value(FORMAT_KEY, &format_value(store.format))? {
             self.findings.metadata.push("the format number of the checkpoints is damaged".into());
         }
         self.findings.adoptions = store.damaged_adoptions(&name)?.iter().map(|(_, why)| why.to_string()).collect();
@@ -256,7 +250,7 @@ impl Store {
         let manifests = stored.filter_map(|(_, stored)| stored.manifest.as_ref());
         let values =
             manifests.filter(|manifest| manifest.is_in_blocks()).map(|manifest| (manifest.key(), manifest.to_value()));
-        values.chain([(FORMAT_KEY.to_vec(), format_value(self.format.load(SeqCst)))]).collect()
+        values.chain([(FORMAT_KEY.to_vec(), format_value(self.format))]).collect()
     }
 
     fn has_value(&self, key: &[u8], expected: &[u8]) -> Result<bool, Error> {

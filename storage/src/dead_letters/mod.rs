@@ -310,7 +310,7 @@ const FIXED_BYTES: usize = 8 + HEADER_BYTES + 1 + 4;
 const HAS_HISTORY: u8 = 0x80;
 /// Another such flag: a layout follows, before the history.
 const HAS_LAYOUT: u8 = 0x40;
-/// Separates the device's name from a detail. They share a field, so that an earlier release can read the letter after a rollback.
+/// Separates the device's name from a detail. They share a field of the stored encoding.
 const BEFORE_DETAIL: char = '\n';
 /// The fixed fields of a strike: `at_us`, `term`, and the length of `how`.
 const STRIKE_BYTES: usize = 8 + 8 + 4;

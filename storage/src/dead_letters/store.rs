@@ -408,7 +408,7 @@ impl Position {
     }
 
     fn to_bytes(&self) -> Vec<u8> {
-        // Earlier releases removed letters only from the front, and use the first word to tell which letters exist.
+        // The first word is the number of the oldest letter.
         let first = self.numbers.first().copied().unwrap_or(self.next);
         let counts = self.totals.by_reason.iter().flat_map(|(reason, count)| [*reason as u64, *count]);
         [first, self.next, self.totals.evicted].into_iter().chain(counts).flat_map(u64::to_le_bytes).collect()

@@ -192,7 +192,6 @@ fn a_replica_stores_only_whole_checkpoints_whatever_its_pieces_contain() {
 fn fuzz_pieces(source: &Checkpoints) {
     let mut pieces = Vec::new();
     for mut sending in source.lacks(DEVICE, None).unwrap() {
-        sending.keep_packed();
         while let Some(piece) = sending.next(200).unwrap() {
             pieces.push(piece.to_bytes());
         }

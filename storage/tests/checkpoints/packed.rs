@@ -5,7 +5,6 @@ use std::sync::Arc;
 
 use ringhold_kernels::checkpoint::{self, Cut, IDEMPOTENCY_KEYS, Record};
 use ringhold_kernels::id::{ActorId, Key, TypeId, shard_of};
-use ringhold_storage::backup::crc32;
 use ringhold_storage::blocks::{Blocks, InMemory};
 use ringhold_storage::checkpoints::{Checkpoints, Error, Manifest, Options, Part, Piece, Replica, Seen, replica_name};
 
@@ -20,12 +19,6 @@ type Actors = BTreeMap<(u32, u64), u64>;
 fn open(disk: InMemory) -> (Arc<InMemory>, Checkpoints) {
     let disk = Arc::new(disk);
     (disk.clone(), Checkpoints::open(disk, Options::default()).unwrap())
-}
-
-/// Marks an empty disk as a store of the last format without packing.
-fn with_format_3(disk: InMemory) -> InMemory {
-    disk.put(b"f", &[crc32(b"f\x03\0\0\0"), 3].map(u32::to_le_bytes).concat()).unwrap();
-    disk
 }
 
 fn accounts(count: u64) -> Actors {
@@ -74,13 +67,10 @@ fn visit(store: &Checkpoints, device: &str, epoch: u64) -> Actors {
 }
 
 /// Brings a replica up to date, and returns the sizes of the pieces.
-fn replicate(from: &Checkpoints, to: &Checkpoints, is_packed: bool) -> Vec<usize> {
+fn replicate(from: &Checkpoints, to: &Checkpoints) -> Vec<usize> {
     let mut replica = Replica::open(to, 0).unwrap();
     let mut sizes = Vec::new();
     for mut sending in from.lacks(DEVICE, replica.hear(1).unwrap()).unwrap() {
-        if is_packed {
-            sending.keep_packed();
-        }
         while let Some(piece) = sending.next(50_000).unwrap() {
             let bytes = piece.to_bytes();
             replica.take(1, Piece::from_bytes(&bytes).unwrap()).unwrap();
@@ -94,13 +84,10 @@ fn replicate(from: &Checkpoints, to: &Checkpoints, is_packed: bool) -> Vec<usize
 fn every_reader_sees_the_newest_states_in_any_mix_of_plain_packed_and_grouped_checkpoints() {
     for seed in 0..12 {
         let random = &mut Random::new(seed);
-        let (_, store) = open(with_format_3(InMemory::with_threshold_divisor([128, 1 << 14][random.below(2)])));
-        let replicas = [open(InMemory::with_threshold_divisor(256)).1, open(with_format_3(InMemory::default())).1];
+        let (_, store) = open(InMemory::with_threshold_divisor([128, 1 << 14][random.below(2)]));
+        let replicas = [open(InMemory::with_threshold_divisor(256)).1, open(InMemory::default()).1];
         let mut all = Actors::new();
         for epoch in 1..=10 {
-            if random.below(3) == 0 {
-                store.upgrade_format().unwrap();
-            }
             let mut changes = Actors::new();
             for _ in 0..[1, 60, 2_500][random.below(3)] {
                 let type_id = [TYPE, TYPE, TypeId(77), IDEMPOTENCY_KEYS][random.below(4)];
@@ -115,7 +102,7 @@ fn every_reader_sees_the_newest_states_in_any_mix_of_plain_packed_and_grouped_ch
             }
             check_readers(&store, epoch, &all);
             let replica = &replicas[random.below(2)];
-            replicate(&store, replica, random.below(2) == 0);
+            replicate(&store, replica);
             assert!(visit(replica, &replica_name(0), epoch) == all, "seed {seed}, epoch {epoch}");
         }
     }
@@ -149,8 +136,7 @@ fn an_account_takes_less_than_eight_bytes_on_the_disk_and_on_its_way_to_a_replic
     let manifest = commit(&store, 1, &accounts(60_000));
     assert!(manifest.has_runs() && manifest.bytes() > 60_000 * 48);
     assert!(disk.bytes_on_disk() < 60_000 * 8);
-    let sent = |is_packed| replicate(&store, &open(InMemory::default()).1, is_packed).iter().sum::<usize>();
-    assert!(sent(true) < 60_000 * 8 && sent(false) > 60_000 * 48);
+    assert!(replicate(&store, &open(InMemory::default()).1).iter().sum::<usize>() < 60_000 * 8);
 }
 
 #[test]
@@ -162,26 +148,9 @@ fn a_huge_record_travels_in_pieces_of_the_requested_size() {
     let mut draft = store.begin(DEVICE, 1, None).unwrap();
     draft.append(Part::Node, &record).unwrap();
     draft.commit(about(1)).unwrap();
-    for is_packed in [false, true] {
-        let (_, replica) = open(InMemory::default());
-        assert!(replicate(&store, &replica, is_packed).iter().all(|bytes| *bytes < 120_000));
-        assert!(crate::model::read(&replica, &replica_name(0), 1).unwrap().others == [(Part::Node, record.clone())]);
-    }
-}
-
-#[test]
-fn nothing_is_packed_before_the_upgrade_and_a_large_snapshot_is_compacted_once_after_it() {
-    let (_, store) = open(with_format_3(InMemory::default()));
-    let snapshot = commit(&store, 1, &accounts(30_000));
-    commit(&store, 2, &accounts(1));
-    assert!(snapshot.packed_bytes() == snapshot.bytes() && !store.is_due(DEVICE));
-    store.upgrade_format().unwrap();
-    assert!(store.is_due(DEVICE));
-    assert!(!commit(&store, 3, &accounts(25_000)).has_runs(), "no run is based on the old snapshot");
-    store.compact(DEVICE, &mut |_| ()).unwrap();
-    assert!(commit(&store, 4, &accounts(25_000)).has_runs());
-    assert!(store.manifest(DEVICE, 3).unwrap().has_runs() && !store.is_due(DEVICE));
-    assert!(visit(&store, DEVICE, 4) == accounts(30_000));
+    let (_, replica) = open(InMemory::default());
+    assert!(replicate(&store, &replica).iter().all(|bytes| *bytes < 120_000));
+    assert!(crate::model::read(&replica, &replica_name(0), 1).unwrap().others == [(Part::Node, record)]);
 }
 
 #[test]

@@ -12,7 +12,7 @@ use ringhold_storage::blocks::{Blocks, InMemory};
 use ringhold_storage::checkpoints::pending::{
     GONE, LATER, LATER_CHANGES, decode_asks, encode_ask, push_timers_replaced,
 };
-use ringhold_storage::checkpoints::{About, Checkpoints, Error, FORMAT, Options, Part, Replica, Taken, replica_name};
+use ringhold_storage::checkpoints::{About, Checkpoints, Error, Options, Part, Replica, Taken, replica_name};
 
 const DEVICE: &str = "cpu0";
 
@@ -104,22 +104,16 @@ fn changes_add_up_in_a_chain_a_compaction_and_a_replica_that_is_behind() {
 }
 
 #[test]
-fn a_chain_continues_through_each_upgrade_of_the_format() {
+fn a_store_of_an_earlier_format_gets_the_present_number_and_its_chain_continues() {
     let disk = Arc::new(InMemory::default());
-    disk.put(b"f", &[crc32fast::hash(b"f\x01\0\0\0"), 1].map(u32::to_le_bytes).concat()).unwrap();
     let of = |numbers: &[u64]| Pending {
         timers: numbers.iter().map(|number| (*number, 0)).collect(),
         asks: numbers.iter().map(|number| (*number, 0)).collect(),
     };
-    for (format, written, replaced_us, asks_kind, all) in [
-        (1, of(&[1, 2, 9]), u64::MAX, LATER, of(&[1, 2, 9])),
-        (2, of(&[2, 3]), u64::MAX, LATER, of(&[2, 3])),
-        (3, of(&[4]), 0, LATER_CHANGES, of(&[2, 3, 4])),
-        (FORMAT, of(&Vec::from_iter(5..500)), 0, LATER_CHANGES, of(&Vec::from_iter(2..500))),
-    ] {
-        open(disk.clone()).upgrade_format_to(format).unwrap();
-        commit(&open(disk.clone()), format.into(), &written, replaced_us, asks_kind);
-        let store = open(disk.clone());
-        assert_eq!((store.format(), restored(&store, DEVICE, format.into())), (format, all));
-    }
+    commit(&open(disk.clone()), 1, &of(&[2, 3]), u64::MAX, LATER);
+    let present = disk.get(b"f").unwrap();
+    disk.put(b"f", &[crc32fast::hash(b"f\x01\0\0\0"), 1].map(u32::to_le_bytes).concat()).unwrap();
+    commit(&open(disk.clone()), 2, &of(&[4]), 0, LATER_CHANGES);
+    assert_eq!(disk.get(b"f").unwrap(), present);
+    assert_eq!(restored(&open(disk), DEVICE, 2), of(&[2, 3, 4]));
 }

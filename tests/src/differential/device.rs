@@ -386,6 +386,8 @@ impl Answer {
             (Some(Kind::Error), Some(Reason::FaultDivisionByZero)) => FaultKind::DivisionByZero,
             (Some(Kind::Error), Some(Reason::FaultIndexOutOfBounds)) => FaultKind::IndexOutOfBounds,
             (Some(Kind::Error), Some(Reason::FaultClampBounds)) => FaultKind::ClampBounds,
+            (Some(Kind::Error), Some(Reason::FaultAssertion)) => FaultKind::Assertion,
+            (Some(Kind::Error), Some(Reason::FaultOverflow)) => FaultKind::Overflow,
             _ => return Err(self.describe()),
         };
         let Site { line, check } = Site::from_error(&self.payload).ok_or_else(|| self.describe())?;

@@ -116,8 +116,6 @@ pub struct Outbound {
     welcomed_by: Option<u64>,
     /// Whether numbered messages were dropped, and must be pushed again for the next stream.
     gave_up: bool,
-    /// Whether the peer can decode trace contexts.
-    pub traces: bool,
     /// The maximum number of bytes by which a message may grow when it is converted to the peer's version of its type.
     pub grows: usize,
 }
@@ -146,7 +144,6 @@ impl Outbound {
         if written >= FRAME_BYTES_TARGET || self.open.count() >= BATCH_MESSAGES_MAX {
             self.seal();
         }
-        let envelope = Envelope { trace: envelope.trace.filter(|_| self.traces), ..envelope };
         let before = self.open.len();
         self.open.push(envelope, header, payload);
         self.bytes += self.open.len() - before;

@@ -11,8 +11,6 @@ use crate::peers::PeerName;
 pub struct LaneStream {
     /// The peer's identity from the handshake.
     pub node: PeerName,
-    /// The protocol version of the connection.
-    pub version: u16,
     pub writer: LaneWriter,
     pub reader: LaneReader,
 }
@@ -26,8 +24,8 @@ pub struct LaneWriter(SendStream);
 pub struct LaneReader(RecvStream, FrameReader);
 
 impl LaneStream {
-    pub(crate) fn new(node: PeerName, version: u16, send: SendStream, recv: RecvStream) -> LaneStream {
-        LaneStream { node, version, writer: LaneWriter(send), reader: LaneReader(recv, FrameReader::default()) }
+    pub(crate) fn new(node: PeerName, send: SendStream, recv: RecvStream) -> LaneStream {
+        LaneStream { node, writer: LaneWriter(send), reader: LaneReader(recv, FrameReader::default()) }
     }
 }
 

@@ -10,9 +10,9 @@ use ringhold_wire::settings::DEPLOY;
 use ringhold_wire::wire;
 use serde::{Deserialize, Serialize};
 
-use super::{DEPLOYED, NewRevision, PROGRAM_SINCE, RUNS, SWITCH, source_id};
+use super::{DEPLOYED, NewRevision, RUNS, SWITCH, source_id};
 use crate::state::tokens::{FACT, LENGTH_BYTES};
-use crate::state::{Member, NodeNumber, Outcome, Refused, Settings, State, source_text};
+use crate::state::{Member, NodeNumber, Outcome, Refused, Settings, State, replay, source_text};
 
 const SETTING: [u8; 2] = [FACT, 6];
 
@@ -130,10 +130,6 @@ impl State {
     }
 
     pub(in crate::state) fn set_deploy(&mut self, value: &str) -> Result<Outcome, Refused> {
-        // Nodes of earlier releases return this error, and all nodes must apply a command identically.
-        if self.version() < Some(PROGRAM_SINCE) {
-            return Err(Refused::NoSuchSetting(DEPLOY.name.into()));
-        }
         Settings::check(DEPLOY.name, value)?;
         if value == "on" {
             self.tokens.insert(SETTING.into(), 0);
@@ -148,7 +144,7 @@ impl State {
 
     /// Allows deploys in a new cluster.
     pub(in crate::state) fn begin_deploys(&mut self) {
-        if self.version() >= Some(PROGRAM_SINCE) {
+        if self.has_reached(replay::DEPLOYS) {
             self.tokens.insert(SETTING.into(), 0);
         }
     }

@@ -34,8 +34,6 @@ use super::{Member, NodeNumber, State};
 pub use deploy::{Activation, Deployment, NodeTypes, SwitchStep};
 pub use lineage::{apply_source, pack_lineage, source_id, unpack_lineage};
 
-/// The first version in which a cluster keeps its program.
-pub const PROGRAM_SINCE: u16 = 6;
 const REVISIONS_MAX: usize = 10;
 /// The limit for all compressed texts, and also for all compressed schemas. Every node rewrites the agreed state whenever it
 /// changes, and a restored state must fit into one entry of the log.
@@ -208,9 +206,7 @@ impl State {
 
     /// Forgets the revision of a node that was removed, or has started without a source file.
     pub(super) fn forget_revision_of(&mut self, node: NodeNumber) {
-        if self.version() >= Some(PROGRAM_SINCE) {
-            self.remove_entry(RUNS, node.into());
-        }
+        self.remove_entry(RUNS, node.into());
     }
 
     /// Gives the first node of a new cluster this revision, and forgets the revisions of the previous nodes.

@@ -18,7 +18,7 @@ fn text(text: &str) -> NewRevision {
 fn start(state: &mut State, node: u8, new: Option<NewRevision>) {
     let mut admission = admission(node, &["cpu0"]);
     admission.cluster = state.cluster.as_ref().unwrap().id;
-    admission.member.versions = (1, PROGRAM_SINCE);
+    admission.member.versions = (1, crate::state::VERSION);
     admission.member.types.extend(new.as_ref().map(|_| from_source("bank.account")));
     state.apply(Command::Admit(admission)).unwrap();
     let (node, _) = state.by_id(&[node; 16]).unwrap();
@@ -191,7 +191,7 @@ fn activate(state: &mut State, activation: Activation) -> Result<(), Refused> {
 
 fn restart(state: &mut State, node: u8, source: &str) -> Result<(), Refused> {
     let mut admission = admission(node, &["cpu0"]);
-    admission.member.versions = (1, PROGRAM_SINCE);
+    admission.member.versions = (1, crate::state::VERSION);
     admission.member.types = types_of(source).types;
     state.apply(Command::Admit(admission)).map(drop)
 }

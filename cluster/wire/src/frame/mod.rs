@@ -38,7 +38,7 @@ use ringhold_actor::message::{self, HEADER_BYTES};
 
 pub use buffer::{FrameBuffer, Spare};
 pub use packed::Head;
-pub use packed::{Checked, ClientMessage, client_messages, readable_by, unpack};
+pub use packed::{Checked, ClientMessage, client_messages, unpack};
 pub use reader::{FrameReader, LaneError};
 
 pub const FRAME_HEADER_BYTES: usize = 32;
@@ -51,8 +51,7 @@ pub const MESSAGE_BYTES_MAX: usize = HEADER_BYTES + (u16::MAX as usize + 1);
 /// Any message still fits into a frame that is just under the target.
 const _: () = assert!(FRAME_BYTES_TARGET + MESSAGE_BYTES_MAX <= FRAME_BYTES_MAX);
 
-/// The version of the frame format: the protocol version that introduced it. Two sides with different protocol versions can read
-/// each other's frames if the format has not changed between them.
+/// The version of the frame format: the protocol version that introduced it.
 pub const FRAME_VERSION: u8 = 5;
 
 /// In frames to the client: the node is stopping. The client finishes its side of the lane, and keeps unsent messages for the
@@ -68,30 +67,20 @@ pub const FLAG_MOVED: u8 = 4;
 ///
 /// [`Kind::Trace`]: ringhold_actor::message::Kind::Trace
 pub const FLAG_TRACES: u8 = 8;
-/// In frames to the node: the messages are [packed].
+/// In every frame to the node: the messages are [packed].
 pub const FLAG_PACKED: u8 = 16;
 /// In frames to the client: a batch may widen its window. The node delays asks that find no room instead of refusing them, and can
 /// retain the largest replies to all of the client's asks.
 pub const FLAG_WIDE: u8 = 32;
 /// In frames to the client: `release` includes messages that are not durable and never will be, because their device has stopped.
 pub const FLAG_NOT_DURABLE: u8 = 64;
-/// The first protocol version with [`FLAG_NOT_DURABLE`].
-pub const NOT_DURABLE_SINCE: u16 = 10;
-/// The first protocol version with [`FLAG_WIDE`].
-pub const WIDE_SINCE: u16 = 9;
-/// The protocol version from which on nodes know [`FLAG_PACKED`], [`FLAG_TRACES`] and [`Kind::Trace`].
+/// A node reports each tell of a client that becomes a dead letter. The report travels among the answers: it has the kind
+/// `DeadLetter`, the tell's number, the reason and no payload. It may be repeated on a later session.
 ///
-/// [`Kind::Trace`]: ringhold_actor::message::Kind::Trace
-pub const PACKED_SINCE: u16 = 7;
-/// The protocol version from which on a node reports each tell of a client that becomes a dead letter. The report travels among the
-/// answers: it has the kind `DeadLetter`, the tell's number, the reason and no payload. It may be repeated on a later session.
-pub const REFUSALS_SINCE: u16 = 9;
-/// Takes the place of the reason in such a report if the tell has not failed, but waits because dead letters exceed their quota.
+/// This value takes the place of the reason if the tell has not failed, but waits because dead letters exceed their quota.
 pub const FULL_LETTERS: u8 = u8::MAX;
 /// Likewise for a tell or an ask that waits for another reason. The payload is text that explains the cause and the remedy.
 pub const DELAYED: u8 = u8::MAX - 1;
-/// The first protocol version with [`FULL_LETTERS`] and [`DELAYED`].
-pub const DELAYS_SINCE: u16 = 11;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct FrameHeader {
@@ -160,26 +149,13 @@ pub enum FrameError {
     Kind(u8),
     #[error("a payload of {len} bytes is over the limit of {max}")]
     Payload { len: u16, max: u32 },
-    #[error("a message's sender is not the client that sends it")]
-    Sender,
     #[error("a message sets fields that must be zero")]
     Message,
 }
 
 /// The names of the causes by which bad frames are counted, indexed by [`FrameError::cause`].
-pub const FRAME_ERROR_CAUSES: [&str; 11] = [
-    "version",
-    "reserved",
-    "too_large",
-    "count",
-    "sequence",
-    "truncated",
-    "overrun",
-    "kind",
-    "payload",
-    "sender",
-    "message",
-];
+pub const FRAME_ERROR_CAUSES: [&str; 10] =
+    ["version", "reserved", "too_large", "count", "sequence", "truncated", "overrun", "kind", "payload", "message"];
 
 impl FrameError {
     pub fn cause(&self) -> usize {
@@ -193,8 +169,7 @@ impl FrameError {
             FrameError::Overrun => 6,
             FrameError::Kind(_) => 7,
             FrameError::Payload { .. } => 8,
-            FrameError::Sender => 9,
-            FrameError::Message => 10,
+            FrameError::Message => 9,
         }
     }
 }

@@ -16,19 +16,12 @@
 //! | 2 | `LEAPS` | how many numbers before its own belong to messages on other lanes |
 //! | 8 | `HEARD` | the latest timestamp in any answer that the client had received. For [`Kind::Produced`]: its offset minus its number, wrapping |
 //! | its length | | the payload |
-//!
-//! Nodes before [`PACKED_SINCE`] read each message as [`message::append`] writes it, with the low 32 bits of its number as the key of
-//! `from`, and `heard` as its `hlc`.
 
-use bytes::Bytes;
 use ringhold_actor::hlc::Hlc;
 use ringhold_actor::id::{ActorId, Key, TypeId};
 use ringhold_actor::message::{self, HEADER_BYTES, Header, Kind};
 
-use super::{
-    FLAG_PACKED, FLAG_TRACES, FRAME_BYTES_MAX, FRAME_BYTES_TARGET, FRAME_HEADER_BYTES, FrameError, FrameHeader,
-    PACKED_SINCE, client_id, next_number,
-};
+use super::{FLAG_PACKED, FRAME_HEADER_BYTES, FrameError, FrameHeader, client_id};
 use crate::idempotency::Trailer;
 use crate::producer::{OFFSET_MAX, REQUEST_BYTES_MAX};
 use crate::trace::TRACE_BYTES;
@@ -44,9 +37,6 @@ const HEARD: u8 = 32;
 pub(super) const HEAD_BYTES_MAX: usize = 1 + 8 + 4 + 2 + 1 + 2 + 8;
 /// The most messages in a frame: a node unpacks a whole frame before it uses any of it.
 pub(super) const MESSAGES_MAX: u32 = 2048;
-/// A frame that is unpacked for an older node fits into a frame, too.
-const _: () =
-    assert!(FRAME_BYTES_TARGET + u16::MAX as usize + MESSAGES_MAX as usize * (HEADER_BYTES + 7) <= FRAME_BYTES_MAX);
 
 /// A message of a client, without its payload.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -261,28 +251,6 @@ pub fn client_messages(bytes: &[u8]) -> impl Iterator<Item = (ClientMessage, &[u
     frames(bytes).flat_map(|(header, body)| Messages::new(&header, body, same))
 }
 
-/// Returns a client's frames as nodes of an older version read them.
-pub fn readable_by(version: u16, frames_of: Bytes) -> Bytes {
-    if version >= PACKED_SINCE {
-        return frames_of;
-    }
-    let mut plain = Vec::with_capacity(2 * frames_of.len());
-    for (header, body) in frames(&frames_of) {
-        let start = plain.len();
-        plain.resize(start + FRAME_HEADER_BYTES, 0);
-        let mut count = 0;
-        for (message, payload) in Messages::new(&header, body, same).filter(|(message, _)| message.kind != Kind::Trace)
-        {
-            message::append(&mut plain, &message.header(0, message.heard), payload);
-            count += 1;
-        }
-        let len = (plain.len() - start - FRAME_HEADER_BYTES) as u32;
-        let header = FrameHeader { len, count, flags: header.flags & !(FLAG_TRACES | FLAG_PACKED), ..header };
-        plain[start..start + FRAME_HEADER_BYTES].copy_from_slice(&header.to_bytes());
-    }
-    plain.into()
-}
-
 /// The summary of a valid frame.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Checked {
@@ -314,13 +282,10 @@ pub fn unpack(
 ) -> Result<Checked, FrameError> {
     plain.clear();
     // No client sends 2^63 messages, and the numbers in such a frame could overflow.
-    if header.mark >> 63 != 0 {
+    if header.mark >> 63 != 0 || header.flags & FLAG_PACKED == 0 {
         return Err(FrameError::Reserved);
     }
     let mut checked = Checked { last: header.mark, ..Checked::default() };
-    if header.flags & FLAG_PACKED == 0 {
-        return unpack_plain(header, body, session, payload_bytes_max, type_for, plain);
-    }
     if header.count > MESSAGES_MAX {
         return Err(FrameError::Count);
     }
@@ -363,44 +328,5 @@ impl Checked {
         self.last = message.number;
         self.heard = self.heard.max(heard);
         Ok(())
-    }
-}
-
-/// Does the same for a frame of an older client.
-fn unpack_plain(
-    header: &FrameHeader,
-    body: &[u8],
-    session: u32,
-    payload_bytes_max: u32,
-    type_for: impl Fn(TypeId) -> TypeId,
-    plain: &mut Vec<u8>,
-) -> Result<Checked, FrameError> {
-    let mut checked = Checked { last: header.mark, ..Checked::default() };
-    let mut rest = body;
-    for _ in 0..header.count {
-        let (header, payload, after) = message::split_first(rest).ok_or(FrameError::Overrun)?;
-        rest = after;
-        let from = header.from();
-        if !from.is_client() || from.key.0 >> 32 != 0 {
-            return Err(FrameError::Sender);
-        }
-        let low = from.key.0 as u32;
-        if low == checked.last as u32 {
-            return Err(FrameError::Sequence { last: checked.last, got: checked.last });
-        }
-        let kind = header.kind().ok_or(FrameError::Kind(header.as_bytes()[6]))?;
-        let (number, heard) = (next_number(checked.last, low), Hlc(header.hlc));
-        let message = ClientMessage { number, heard, to: header.to(), len: header.len, kind };
-        // Fields that only nodes set must be zero.
-        if header != message.header(0, heard) {
-            return Err(FrameError::Message);
-        }
-        checked.take(&message, payload, payload_bytes_max)?;
-        let to = ActorId::new(type_for(message.to.type_id), message.to.key);
-        message::append(plain, &ClientMessage { to, ..message }.unpacked(session), payload);
-    }
-    match rest.is_empty() {
-        true => Ok(checked),
-        false => Err(FrameError::Count),
     }
 }

@@ -1,5 +1,5 @@
 use ringhold_actor::hlc::Hlc;
-use ringhold_actor::message::{Header, Kind, Reason};
+use ringhold_actor::message::{Header, Kind};
 
 use super::*;
 
@@ -53,7 +53,7 @@ fn mixed() -> Vec<(ClientMessage, Vec<u8>)> {
 }
 
 #[test]
-fn a_node_reads_what_a_client_packs_and_an_older_node_reads_it_too() {
+fn a_node_reads_what_a_client_packs() {
     let all = mixed();
     let mut buffer = FrameBuffer::default();
     for (message, payload) in &all {
@@ -67,40 +67,27 @@ fn a_node_reads_what_a_client_packs_and_an_older_node_reads_it_too() {
     assert_eq!(buffer.messages(), all.len() as u64);
     let packed = buffer.into_bytes(&Spare::default());
     assert!(client_messages(&packed).eq(all.iter().map(|(message, payload)| (*message, &payload[..]))));
-    for (version, flags) in [(PACKED_SINCE, FLAG_HURRY | FLAG_TRACES | FLAG_PACKED), (PACKED_SINCE - 1, FLAG_HURRY)] {
-        let mut expected = all.iter();
-        let mut plain = Vec::new();
-        for (header, body) in frames(&readable_by(version, packed.clone())) {
-            let checked = unpack(&header, body, 3, 65_535, |id| id, &mut plain).unwrap();
-            let mut rest = &plain[..];
-            let (mut first, mut last, mut asks, mut heard) = (None, header.mark, 0, Hlc(0));
-            while let Some((one, payload, after)) = message::split_first(rest) {
-                let (message, sent) = expected.next().unwrap();
-                let from = client_id(3, message.number as u32);
-                assert_eq!(one, Header::new(message.kind, message.to, from, message.len.into(), Hlc(0)));
-                assert_eq!(payload, sent);
-                first.get_or_insert(message.number);
-                (last, heard, rest) = (message.number, message.heard, after);
-                asks += u32::from(message.kind == Kind::Ask);
-            }
-            assert!(numbers_of(&plain, header.mark).last() == Some(last));
-            assert_eq!((header.mark + 1, header.release, header.flags), (first.unwrap(), 7, flags));
-            assert_eq!(checked, Checked { asks, last, heard, ..Checked::default() });
+    let flags = FLAG_HURRY | FLAG_TRACES | FLAG_PACKED;
+    let mut expected = all.iter();
+    let mut plain = Vec::new();
+    for (header, body) in frames(&packed) {
+        let checked = unpack(&header, body, 3, 65_535, |id| id, &mut plain).unwrap();
+        let mut rest = &plain[..];
+        let (mut first, mut last, mut asks, mut heard) = (None, header.mark, 0, Hlc(0));
+        while let Some((one, payload, after)) = message::split_first(rest) {
+            let (message, sent) = expected.next().unwrap();
+            let from = client_id(3, message.number as u32);
+            assert_eq!(one, Header::new(message.kind, message.to, from, message.len.into(), Hlc(0)));
+            assert_eq!(payload, sent);
+            first.get_or_insert(message.number);
+            (last, heard, rest) = (message.number, message.heard, after);
+            asks += u32::from(message.kind == Kind::Ask);
         }
-        assert_eq!(expected.next(), None);
+        assert!(numbers_of(&plain, header.mark).last() == Some(last));
+        assert_eq!((header.mark + 1, header.release, header.flags), (first.unwrap(), 7, flags));
+        assert_eq!(checked, Checked { asks, last, heard, ..Checked::default() });
     }
-}
-
-#[test]
-fn an_older_node_is_told_nothing_of_traces() {
-    let mut buffer = FrameBuffer::default();
-    buffer.push_packed(&ClientMessage { kind: Kind::Trace, ..tell(4, 24) }, |to| to.fill(1));
-    buffer.push_packed(&tell(5, 3), |to| to.fill(2));
-    buffer.seal(0, FLAG_TRACES);
-    let plain = readable_by(PACKED_SINCE - 1, buffer.into_bytes(&Spare::default()));
-    let frames = frames(&plain);
-    assert_eq!((frames[0].0.mark, frames[0].0.count, frames[0].0.flags), (3, 1, 0));
-    assert!(numbers_of(frames[0].1, 3).eq([5]));
+    assert_eq!(expected.next(), None);
 }
 
 #[test]
@@ -210,27 +197,7 @@ fn each_kind_of_bad_message_is_named() {
         Err(FrameError::Count),
         "too many for a frame"
     );
-
-    let plain = |headers: &[Header], count| {
-        let mut body = Vec::new();
-        headers.iter().for_each(|header| message::append(&mut body, header, &vec![1; header.len.into()]));
-        let header = FrameHeader { len: body.len() as u32, count, ..FrameHeader::default() };
-        unpack(&header, &body, 1, 16, |id| id, &mut Vec::new())
-    };
-    let header = |number, len| Header::new(Kind::Tell, TO, client_id(0, number), len, Hlc(0));
-    assert!(plain(&[header(1, 8), header(2, 8)], 2).is_ok());
-    assert_eq!(plain(&[header(1, 8), header(2, 8).with_kind(Kind::Reply)], 2), Err(FrameError::Kind(3)));
-    assert_eq!(plain(&[header(1, 17)], 1), Err(FrameError::Payload { len: 17, max: 16 }));
-    assert_eq!(plain(&[header(1, 8).with_from(TO)], 1), Err(FrameError::Sender));
-    assert_eq!(plain(&[header(1, 8).with_from(client_id(1, 1))], 1), Err(FrameError::Sender));
-    assert_eq!(plain(&[header(3, 8), header(3, 8)], 2), Err(FrameError::Sequence { last: 3, got: 3 }));
-    assert_eq!(plain(&[header(1, 8).with_to(ActorId::default())], 1), Err(FrameError::Message));
-    assert_eq!(plain(&[header(1, 8).with_reason(Reason::Poison)], 1), Err(FrameError::Message));
-    let mut lapped = header(1, 8);
-    lapped.lap = 1;
-    assert_eq!(plain(&[lapped], 1), Err(FrameError::Message));
-    assert_eq!(plain(&[header(1, 8)], 2), Err(FrameError::Overrun));
-    assert_eq!(plain(&[header(1, 8), header(2, 8)], 1), Err(FrameError::Count));
+    assert_eq!(packed(&[tell(1, 8)], &|header, _| header.flags = 0), Err(FrameError::Reserved), "not packed");
 }
 
 #[test]

@@ -59,7 +59,7 @@ impl Authority {
             let issued = Authority::open(folder, Role::Node)?.issue(Role::Node, network)?;
             replace_pair(folder, Role::Node, &issued, network)?;
         }
-        // A node runs without the other certificates. The last release issued none for operators.
+        // A node runs without the other certificates. The first release issued none for operators.
         for role in [Role::Operator, Role::Client] {
             if (is_missing(&role) || !holds_pair(folder, role)) && folder.join("ca.key").exists() {
                 let issued = Authority::open(folder, role).and_then(|ours| ours.issue(role, network));
@@ -152,7 +152,7 @@ impl Authority {
     }
 
     /// Rebuilds an authority that another node has handed over.
-    pub fn handed(certificate: String, key: &str) -> Result<Authority, Error> {
+    fn handed(certificate: String, key: &str) -> Result<Authority, Error> {
         let broken = |e: rcgen::Error| Error::Make { what: "the authority of the key".into(), detail: e.to_string() };
         let key = KeyPair::from_pem_and_sign_algo(key, &PKCS_ED25519).map_err(broken)?;
         Ok(Authority { folder: PathBuf::from("(as another node has it)"), certificate, key })

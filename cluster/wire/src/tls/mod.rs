@@ -422,7 +422,7 @@ mod tests {
         Authority::open_or_create(&folder, &RealNetwork).unwrap();
         assert_eq!(fs::read(folder.join("node.pem")).unwrap(), node);
         load(&folder, Role::Client).unwrap();
-        // A missing operator certificate, as from the last release, is issued as long as the authority's key is there.
+        // A missing operator certificate, as from the first release, is issued as long as the authority's key is there.
         fs::remove_file(folder.join("operator.pem")).unwrap();
         Authority::open_or_create(&folder, &RealNetwork).unwrap();
         load(&folder, Role::Operator).unwrap();

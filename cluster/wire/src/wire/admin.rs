@@ -3,10 +3,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
+use ringhold_actor::id::TypeId;
+use ringhold_actor::schema::Schema;
 use serde::{Deserialize, Serialize};
 
+use super::layouts::{FormerMessage, TypeVersions};
 use super::plan::{Move, Plan};
-use super::query;
+use super::program::{Deploy, DeployProgress, Deployed, Program, RevisionSource};
 use crate::numbers::{DeviceNumber, NodeNumber};
 use crate::tls::{Grant, SigningRequest};
 use crate::wire;
@@ -59,21 +62,41 @@ pub enum Request {
     SetTenant { name: String, quota: Quota },
     /// The tenants with their quotas and usage.
     Tenants,
-    /// The distribution of the shards, and the state of the leader's balancer. Only for nodes whose [`Status::settings`] have
-    /// `rebalance`.
+    /// The distribution of the shards, and the state of the leader's balancer.
     Balancing,
     /// Removes a tenant that has no actors.
     RemoveTenant { name: String },
     /// Counts the actors of the tenant with this number on the node's devices, for a removal that another node runs.
     TenantCount { number: u8 },
-    /// The state of the disks of all nodes. Only for nodes whose [`Status::settings`] have `min_copies`.
+    /// The state of the disks of all nodes.
     Disks,
-    /// The results of the node's own scrubbing. For the same nodes as `Disks`.
+    /// The results of the node's own scrubbing.
     Scrub,
     /// The recorded access tokens, as a quorum confirms them.
     AccessTokens,
-    /// Carries every newer query, so that this enum need not grow.
-    Query(#[serde(with = "query::envelope")] query::Request),
+    /// The version numbers of the node's actor types.
+    TypeVersions,
+    /// Whether an actor type has the grade `committed`.
+    IsCommitted(TypeId),
+    /// The [details](super::Detail) of a node's dead letters.
+    LetterDetails { node: NodeNumber, numbers: Vec<u64> },
+    /// The schema with this hash. If the connected node lacks it and `node` is set, it asks a node that runs this layout. If none
+    /// does, it asks `node`.
+    Schema { node: Option<NodeNumber>, layout_hash: u64 },
+    /// The messages of former versions that have only gained fields since.
+    FormerMessages,
+    /// How many queued messages and timers for an actor type the node's newest checkpoints contain.
+    StoredMessages(TypeId),
+    /// The devices of the cluster that own shards, and do not run.
+    StoppedDevices,
+    /// The revisions of the cluster's source file.
+    Program,
+    /// The text of a revision, by default of the current one.
+    ProgramSource(Option<u32>),
+    /// Activates a revision, once every node has compiled and checked it.
+    Deploy(Box<Deploy>),
+    /// How far the nodes have come with the deployed revision.
+    DeployProgress,
 }
 
 /// The answer to a [`Request`].
@@ -117,7 +140,19 @@ pub enum Response {
     /// `None` if the node makes no checkpoints.
     Scrub(Option<Scrub>),
     AccessTokens(Vec<TokenRecord>),
-    Query(query::Response),
+    TypeVersions(TypeVersions),
+    IsCommitted(bool),
+    /// The encoded details, by the numbers of their letters.
+    LetterDetails(BTreeMap<u64, String>),
+    Schema(Option<Box<Schema>>),
+    FormerMessages(Vec<FormerMessage>),
+    StoredMessages(u64),
+    /// The causes, by the numbers of the devices.
+    StoppedDevices(BTreeMap<DeviceNumber, String>),
+    Program(Program),
+    ProgramSource(Box<RevisionSource>),
+    Deploy(Box<Deployed>),
+    DeployProgress(DeployProgress),
 }
 
 /// The state of a cluster's disks.
@@ -421,6 +456,10 @@ pub struct BackupBegun {
     pub held_us: u64,
     /// The cluster's replicated state: see `State::to_bytes` in `ringhold-cluster`.
     pub state: Vec<u8>,
+    pub cluster_id: [u8; 16],
+    pub cluster_name: String,
+    /// The name and layout hash of each actor type on any node.
+    pub types: Vec<(String, u64)>,
     /// By number.
     pub devices: Vec<BackupDevice>,
 }
@@ -429,6 +468,9 @@ pub struct BackupBegun {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BackupDevice {
     pub device: DeviceNumber,
+    pub name: String,
+    pub kind: String,
+    pub shards: Vec<Range<u32>>,
     /// The node that runs it.
     pub node: NodeNumber,
     /// Its checkpoint, and when that was cut: microseconds since the Unix epoch. `None` if it has none.

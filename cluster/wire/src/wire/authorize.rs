@@ -3,7 +3,6 @@
 use ringhold_actor::id::TypeId;
 use ringhold_actor::tenant::Tenant;
 
-use super::compat::ONLY_TENANT;
 use super::{Code, EditRequest, Failed, OTHER_TENANTS, Reach, Request, events, table};
 use crate::tls::{DEFAULT_TENANT, Principal};
 
@@ -38,7 +37,7 @@ impl Request {
             Reach::Nodes => return Err(denied(format!("only nodes may {}", rule.what))),
             Reach::DefaultTenant if tenant != Tenant::DEFAULT => {
                 return Err(denied(format!(
-                    "{ONLY_TENANT}{DEFAULT_TENANT}` may {}, but your certificate belongs to `{}`",
+                    "only clients of the tenant `{DEFAULT_TENANT}` may {}, but your certificate belongs to `{}`",
                     rule.what, client.grant.tenant
                 )));
             }
@@ -58,7 +57,7 @@ impl Request {
                 "the node has no such actor type: `ringhold actor types` lists its types",
             )),
             Some((name, owner)) if owner != tenant && rule.reach == Reach::Own => Err(denied(format!(
-                "all tenants share the actors of `{name}` (actors.shared), so {ONLY_TENANT}{DEFAULT_TENANT}` may {}, and \
+                "all tenants share the actors of `{name}` (actors.shared), so only clients of the tenant `{DEFAULT_TENANT}` may {}, and \
                  without naming another tenant",
                 rule.what
             ))),
@@ -100,7 +99,7 @@ impl Request {
 pub fn other_tenant(client: &Principal, own: Tenant, named: &str, tenants: &impl Tenants) -> Result<Tenant, Failed> {
     OTHER_TENANTS.allows(client)?;
     if own != Tenant::DEFAULT {
-        return Err(denied(format!("{ONLY_TENANT}{DEFAULT_TENANT}` may name actors of another tenant")));
+        return Err(denied(format!("only clients of the tenant `{DEFAULT_TENANT}` may name actors of another tenant")));
     }
     match tenants.tenant(named).map_err(|why| Failed::new(Code::NotFound, why))? {
         // A cluster without tenants maps every certificate to the default tenant, but an explicit name is a mistake.
@@ -122,7 +121,7 @@ mod tests {
 
     use super::*;
     use crate::tls::{Grant, Permission};
-    use crate::wire::{CLUSTER_RULES, RULES, admin, decode_beginning, query};
+    use crate::wire::{CLUSTER_RULES, RULES, admin, decode_beginning};
 
     const SHOP: Tenant = Tenant(200);
     /// The id that the type of [`every_request`] has for the actors of [`SHOP`].
@@ -159,7 +158,6 @@ mod tests {
                 let mut bytes = [0; 128];
                 (bytes[0], bytes[at]) = (variant, value);
                 requests.extend(decode_beginning::<Request>(&bytes).ok());
-                requests.extend(decode_beginning::<query::Request>(&bytes).ok().map(Request::from));
                 requests.extend(decode_beginning::<events::Action>(&bytes).ok().map(Request::from));
             }
         }
@@ -192,26 +190,10 @@ mod tests {
             assert!(request.rule().needs == Permission::Observe || is_confined, "it may change anything: {text}");
             assert!(!text.contains("DeadLetters") && !text.starts_with("Busy"), "{text}");
             if let Request::Cluster(request) = request {
-                assert!(matches!(request, admin::Request::Query(_)), "{text}");
+                use admin::Request::{FormerMessages, IsCommitted, Schema, TypeVersions};
+                assert!(matches!(request, TypeVersions | IsCommitted(_) | Schema { .. } | FormerMessages), "{text}");
             }
         }
-    }
-
-    #[test]
-    fn clients_of_the_previous_release_recognise_every_denial_by_its_text() {
-        let mut denials = 0;
-        for role in [Permission::Observe, Permission::Operate] {
-            let grant = Grant { tenant: "shop".into(), role };
-            let client = Principal { subject: String::new(), grant, is_unnamed: false, serial: Vec::new() };
-            // No client sends the requests that are reserved for nodes.
-            for request in every_request().into_iter().filter(|request| request.rule().reach != Reach::Nodes) {
-                let Err(Failed { reason, text }) = request.authorize(&client, SHOP, &Type::Shared) else { continue };
-                assert_eq!(reason, Some(Code::Denied as u8), "{text}");
-                assert!(text.contains(" needs the role `") || text.contains("only clients of the tenant `"), "{text}");
-                denials += 1;
-            }
-        }
-        assert!(denials > 0);
     }
 
     #[test]

@@ -8,6 +8,7 @@
 use std::fmt;
 
 use ringhold_actor::message::Reason;
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 /// Whether a failed operation may be repeated unchanged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -75,7 +76,7 @@ codes! {
     4 FaultDivisionByZero "fault_division_by_zero" => Fault, 422 fault, 5, Useless;
     /// The handler used an index that is out of bounds.
     5 FaultIndexOutOfBounds "fault_index_out_of_bounds" => Fault, 422 fault, 5, Useless;
-    /// A check in the handler failed: an assertion, an overflow, or the bounds of `clamp`.
+    /// The handler called `clamp` with reversed bounds. Letters and outcomes that 0.3.0 has stored also have it for assertions, overflows and exceptions.
     6 FaultClampBounds "fault_clamp_bounds" => Fault, 422 fault, 5, Useless;
     /// A handler ran and gave no reply, or passed the ask on to an actor that could not take it.
     7 NoReply "no_reply" => Fault, 422 fault, 5, Unsafe;
@@ -113,8 +114,14 @@ codes! {
     23 OverQuota "over_quota" => Overloaded, 429 overloaded, 5, Safe;
     /// The key has the same 64-bit hash as the key of another actor.
     24 KeyCollision "key_collision" => Error, 409 conflict, 5, Useless;
+    /// An `assert!` failed, or the handler reached `panic!` or `unreachable!`.
+    25 FaultAssertion "fault_assertion" => Fault, 422 fault, 5, Useless;
+    /// The result of a `strict_` method does not fit its type.
+    26 FaultOverflow "fault_overflow" => Fault, 422 fault, 5, Useless;
+    /// A Python handler raised an exception.
+    27 FaultException "fault_exception" => Fault, 422 fault, 5, Useless;
 
-    /// The node runs another release, and gave no code that this one knows.
+    /// The node gave a code that this release does not know.
     64 Unknown "unknown" => Error, 409 conflict, 1, Unsafe;
     /// The certificate's role or tenant does not allow the request.
     65 Denied "denied" => Denied, 403 denied, 1, Useless;
@@ -124,7 +131,7 @@ codes! {
     67 NotFound "not_found" => Error, 409 conflict, 1, Useless;
     /// The state or configuration of the cluster does not allow the request.
     68 Conflict "conflict" => Error, 409 conflict, 1, Useless;
-    /// A node runs an earlier release that lacks the feature.
+    /// A node has not started since the cluster was upgraded.
     69 UpgradeRequired "upgrade_required" => Error, 409 conflict, 1, Useless;
     /// The request needs checkpoints, which are disabled.
     70 NoCheckpoints "no_checkpoints" => Error, 409 conflict, 1, Useless;
@@ -179,7 +186,7 @@ codes! {
     136 TooManySessions "too_many_sessions" => Overloaded, 503 unreachable, 3, Safe;
     /// The node or the client does not accept the other's certificate.
     137 Certificate "certificate" => Denied, 502 failed, 4, Useless;
-    /// The node has another protocol version or belongs to another cluster.
+    /// The node runs a release with another protocol, or belongs to another cluster.
     138 Incompatible "incompatible" => Error, 502 failed, 4, Useless;
     /// The client was built with another version of an actor type than the node.
     139 ClientLayout "client_layout" => Error, 503 unreachable, 4, Useless;
@@ -249,6 +256,18 @@ impl Code {
 impl From<Reason> for Code {
     fn from(reason: Reason) -> Code {
         Code::from_number(reason as u8).unwrap_or(Code::Unknown)
+    }
+}
+
+impl Serialize for Code {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.serialize_u8(*self as u8)
+    }
+}
+
+impl<'de> Deserialize<'de> for Code {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Code, D::Error> {
+        Ok(Code::from_number(u8::deserialize(deserializer)?).unwrap_or(Code::Unknown))
     }
 }
 

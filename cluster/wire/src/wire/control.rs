@@ -40,7 +40,7 @@ pub fn encode<T: Serialize>(value: &T) -> Result<Vec<u8>, ControlError> {
 }
 
 /// Decodes a value from the start of the bytes. Also returns how many bytes it takes.
-pub(super) fn decode_prefix<T: DeserializeOwned>(bytes: &[u8]) -> Result<(T, usize), ControlError> {
+fn decode_prefix<T: DeserializeOwned>(bytes: &[u8]) -> Result<(T, usize), ControlError> {
     bincode::serde::decode_from_slice(bytes, bincode_config()).map_err(|e| ControlError::Decode(e.to_string()))
 }
 
@@ -63,8 +63,7 @@ pub async fn send<T: Serialize>(stream: &mut SendStream, value: &T) -> Result<()
 
 /// Decodes the value at the start of these bytes, and ignores the rest.
 pub fn decode_beginning<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, ControlError> {
-    let decoded = bincode::serde::decode_from_slice(bytes, bincode_config());
-    decoded.map(|(value, _)| value).map_err(|e| ControlError::Decode(e.to_string()))
+    Ok(decode_prefix(bytes)?.0)
 }
 
 /// Reads one control value of at most `max` bytes. The caller sets the deadline.
@@ -109,8 +108,8 @@ mod tests {
     #[test]
     fn control_values_come_back_whole_and_refuse_leftovers() {
         let hello = Hello {
-            version_min: 1,
-            version_max: 1,
+            protocol: Default::default(),
+            tenant: None,
             client: "test".into(),
             cluster: None,
             types: vec![TypeLayout { name: "bank.account".into(), layout_hash: 7 }],

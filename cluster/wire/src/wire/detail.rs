@@ -1,12 +1,12 @@
 //! Where and why a message has failed, beyond its [`Code`].
 //!
-//! The error of an ask has one field for details, which clients of every release show as text. So a [`Detail`] is encoded as a phrase
-//! with a fixed grammar, and **that wording is part of the protocol**. Idempotency keys and dead letters store it too.
+//! The error of an ask has one field for details, which is text. So a [`Detail`] is encoded as a phrase with a fixed grammar.
+//! **That wording never changes**, because idempotency keys and dead letters store it.
 //!
 //! ```text
 //! line 12 of the actor's source: insufficient funds
 //! a handler has run, and the ask then failed at account 2 [code: over_quota]
-//! a handler has run, and the ask then failed at account 2 [code: fault_clamp_bounds], line 12 of the actor's source: frozen
+//! a handler has run, and the ask then failed at account 2 [code: fault_assertion], line 12 of the actor's source: frozen
 //! ```
 
 use std::fmt;
@@ -18,7 +18,7 @@ const CODE: &str = " [code: ";
 const LINE: &str = "line ";
 const SOURCE: &str = " of the actor's source";
 
-/// Where and why a message has failed. A field is `None` if it does not apply, or if the node runs an earlier release.
+/// Where and why a message has failed. A field is `None` if it does not apply.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Detail {

@@ -4,7 +4,7 @@ use quinn::RecvStream;
 use ringhold_actor::schema::Schema;
 use serde::{Deserialize, Serialize};
 
-use super::{Code, ControlError, HELLO_BYTES_MAX, VERSION, VERSION_MIN, decode, decode_beginning, receive_bytes};
+use super::{Code, ControlError, HELLO_BYTES_MAX, Mismatch, Protocol, decode, receive_bytes};
 
 #[cfg(doc)]
 use super::{ADMIN_SESSIONS_MAX, ASKS_MAX};
@@ -12,18 +12,17 @@ use super::{ADMIN_SESSIONS_MAX, ASKS_MAX};
 /// The first value that a client sends, on the control stream. If shards have moved and the client has to send other messages
 /// than it announced, it sends another hello on a second control stream: its session ends, and a new one starts on the same
 /// connection.
-///
-/// It begins with the two versions in every version of the protocol: see [`crate::wire`].
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Hello {
-    pub version_min: u16,
-    pub version_max: u16,
+    pub protocol: Protocol,
     /// The program and its version, for people: `ringhold 0.1.0`.
     pub client: String,
     /// The cluster that the client expects; `None` accepts any.
     pub cluster: Option<String>,
     /// The actor types the client was built with.
     pub types: Vec<TypeLayout>,
+    /// The tenant as whose client an operator connects; `None` for the tenant of the certificate.
+    pub tenant: Option<String>,
     /// An administrative session, which is admitted even if the node is full or sheds load: up to [`ADMIN_SESSIONS_MAX`] at a
     /// time.
     pub admin: bool,
@@ -31,14 +30,12 @@ pub struct Hello {
 }
 
 impl Hello {
-    /// Reads a client's hello. If it has no version in common with this build, only its versions are decoded, and the client is
-    /// refused for them.
+    /// Reads a client's hello. If it has another protocol, only that is decoded.
     pub async fn receive(stream: &mut RecvStream) -> Result<Hello, ControlError> {
         let bytes = receive_bytes(stream, HELLO_BYTES_MAX).await?;
-        let (version_min, version_max) = decode_beginning(&bytes)?;
-        match version_max < VERSION_MIN || version_min > VERSION {
-            true => Ok(Hello { version_min, version_max, ..Hello::default() }),
-            false => decode(&bytes),
+        match Protocol::of_hello(&bytes)? {
+            Protocol::OWN => decode(&bytes),
+            protocol => Ok(Hello { protocol, ..Hello::default() }),
         }
     }
 }
@@ -118,22 +115,7 @@ impl TypeLayout {
     pub fn of(schema: &Schema) -> TypeLayout {
         TypeLayout { name: schema.name.clone(), layout_hash: schema.layout_hash() }
     }
-
-    /// Creates the entry of [`Hello::types`] with which an operator connects as a client of another tenant. Every release must be
-    /// able to decode a hello, so it cannot get another field.
-    pub fn for_tenant(name: &str) -> TypeLayout {
-        TypeLayout { name: format!("{TENANT_PREFIX}{name}"), layout_hash: 0 }
-    }
-
-    /// Returns the name that was given to [`TypeLayout::for_tenant`].
-    pub fn tenant(&self) -> Option<&str> {
-        self.name.strip_prefix(TENANT_PREFIX).filter(|_| self.layout_hash == 0)
-    }
 }
-
-const TENANT_PREFIX: &str = "tenant ";
-/// The first protocol version with [`TypeLayout::for_tenant`].
-pub const TENANT_SINCE: u16 = 9;
 
 /// The answer to a hello.
 // There is only one for each connection, and it is short-lived.
@@ -146,7 +128,6 @@ pub enum Greeting {
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Welcome {
-    pub version: u16,
     pub node: NodeName,
     /// Where the client's session number is valid: the id of the cluster, or of a standalone node.
     pub home: String,
@@ -217,11 +198,9 @@ pub struct NodeName {
 /// Why a client is refused. `Display` is meant to be shown to users as it is.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 pub enum Refused {
-    #[error(
-        "the client speaks protocol versions {client_min} to {client_max} and the node {node_min} to {node_max}: \
-         use a client and a node of the same release"
-    )]
-    Version { client_min: u16, client_max: u16, node_min: u16, node_max: u16 },
+    /// The client has a newer protocol. This variant keeps its position.
+    #[error("{}", .client.explain_refusal("the client", *.node))]
+    Version { client: Protocol, node: Protocol },
     #[error("{}", layouts(.0))]
     Layout(Vec<LayoutMismatch>),
     #[error("the client asked for cluster `{wanted}`, and this node belongs to `{actual}`: check the address")]
@@ -232,7 +211,8 @@ pub enum Refused {
     Overloaded(String),
     #[error("the node is stopping: try again, or use another node")]
     Stopping,
-    #[error("the client's hello is not valid: {0}")]
+    /// The client has an older protocol, or its hello is invalid. This variant keeps its position.
+    #[error("{0}")]
     Hello(String),
     #[error("the node is still starting{}: wait, and try again", if .0.is_empty() { String::new() } else { format!(" ({})", .0) })]
     Starting(String),
@@ -245,7 +225,6 @@ pub enum Refused {
          (`client.pem` and `client.key`)"
     )]
     Token,
-    /// The reason for the refusal. Sent only to clients that speak version 7.
     #[error("the client's certificate is not accepted: {0}")]
     Certificate(String),
     /// The client detects this from the node's [`Welcome::home`]. Nodes never send it.
@@ -254,6 +233,15 @@ pub enum Refused {
          and lacks the writes made there. Stop that node, and check that the recovered cluster is running"
     )]
     ReplacedCluster { cluster: String, by: String },
+}
+
+impl From<Mismatch> for Refused {
+    fn from(mismatch: Mismatch) -> Refused {
+        match mismatch {
+            Mismatch::Older(text) => Refused::Hello(text),
+            Mismatch::Newer(client) => Refused::Version { client, node: Protocol::OWN },
+        }
+    }
 }
 
 impl Refused {
@@ -302,6 +290,13 @@ mod tests {
         let owners = Owners { shards: Owners::runs(nodes), ..Owners::default() };
         assert_eq!(owners.shards, [(2, 1), (1, 2), (3, 0), (1, 1)]);
         assert!(owners.of_shards().eq(nodes));
+    }
+
+    #[test]
+    fn refusals_of_another_protocol_keep_their_encoding() {
+        let encoded = |refused| crate::wire::encode(&Greeting::Refused(refused)).unwrap().split_off(4);
+        assert_eq!(encoded(Refused::Version { client: Protocol(1, 2), node: Protocol(3, 4) }), [1, 0, 1, 2, 3, 4]);
+        assert_eq!(encoded(Mismatch::Older("a".into()).into()), [1, 6, 1, b'a']);
     }
 
     #[test]

@@ -14,8 +14,6 @@ pub const RESPONSE_BYTES_MAX: usize = 16 << 20;
 pub const REQUESTS_MAX: u32 = 16;
 /// The most actor types in a client's hello.
 pub const TYPES_MAX: usize = 1_024;
-/// The most sessions that a node serves.
-pub const SESSIONS_MAX: usize = 1_024;
 /// The most administrative sessions beyond the node's limit, and while it sheds load.
 pub const ADMIN_SESSIONS_MAX: usize = 16;
 /// The most concurrent handshakes. Beyond this limit, a node first makes clients prove their address.

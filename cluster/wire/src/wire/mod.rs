@@ -23,53 +23,40 @@
 //!
 //! | idea | file |
 //! |---|---|
+//! | the protocol's version | `protocol.rs` |
 //! | limits and deadlines | `limits.rs` |
 //! | stream preambles and close codes | `preamble.rs`, `close.rs` |
 //! | the handshake with clients | `hello.rs` |
 //! | requests and responses | `request.rs`, `status.rs`, `letters.rs` |
-//! | error codes, and how they travel; errors of the previous release | `code.rs`, `failed.rs`; `compat.rs` |
+//! | error codes, and failed requests | `code.rs`, `failed.rs` |
 //! | the cause of a fault, and the actor at which an ask failed | `detail.rs` |
 //! | operators' requests about the cluster; plans for moving shards | `admin.rs`, `plan.rs` |
-//! | the request to which new queries are added | `query.rs` |
-//! | the revisions of the cluster's source file | `program.rs` |
+//! | the revisions of the cluster's source file; the versions of actor types | `program.rs`, `layouts.rs` |
 //! | tables of actors, and their changes | `table.rs` |
 //! | importing and deleting actors | `edit.rs` |
 //! | recent metrics, slow asks and traces | `recent.rs` |
 //! | who may make which request | `rules.rs`, `authorize.rs` |
 //! | values on a stream | `control.rs` |
 //!
-//! # Versions
-//!
-//! A build speaks the versions from [`VERSION_MIN`] to [`VERSION`]: its own and at least the previous one. So the nodes of a
-//! cluster, and its clients, can be upgraded one by one to the next release. The parts that two versions share do not change, and a side
-//! that speaks the older version is not sent anything that only the newer one has. Two sides without a common version refuse each
-//! other, and say which versions each of them speaks.
-//!
-//! The first stream's preamble and hello are encoded in the oldest version that the sender speaks, and the hello contains the
-//! range of versions. So a build also reads hellos of the version before its oldest one. The answer names the newest version that
-//! both sides speak. Everything after it on this connection uses that version, including the preambles of later streams. Three
-//! things never change: the preamble, the two versions at the start of a hello, and the content of a refusal.
-//!
 //! The replicated state of the cluster outlives connections, and has separate versions: see `ringhold_cluster::state::VERSION`.
 
 pub mod admin;
-pub mod agreed;
 mod authorize;
 mod close;
 mod code;
-pub mod compat;
 mod control;
 mod detail;
 mod edit;
 pub mod events;
 mod failed;
 mod hello;
+mod layouts;
 mod letters;
 mod limits;
 pub mod plan;
 mod preamble;
 pub mod program;
-pub mod query;
+mod protocol;
 pub mod receipt;
 pub mod recent;
 mod request;
@@ -85,17 +72,14 @@ pub use detail::*;
 pub use edit::*;
 pub use failed::*;
 pub use hello::*;
+pub use layouts::*;
 pub use letters::*;
 pub use limits::*;
 pub use preamble::*;
+pub use protocol::*;
 pub use request::*;
 pub use rules::*;
 pub use status::*;
 
 /// The TLS application protocol (ALPN). The handshake refuses peers with any other.
 pub const ALPN: &[u8] = b"ringhold/1";
-/// The version of everything in this directory and in [`crate::frame`]. Raise it with any change that an older peer would misread.
-pub const VERSION: u16 = 11;
-/// The oldest version that this build speaks: that of the first release.
-pub const VERSION_MIN: u16 = 6;
-const _: () = assert!(VERSION_MIN < VERSION);

@@ -1,6 +1,6 @@
 //! Stream preambles.
 
-use super::{VERSION, VERSION_MIN};
+use super::VERSION;
 
 /// The first 8 bytes of a stream, so that garbage is recognised before anything else is read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -29,17 +29,16 @@ pub enum StreamKind {
 }
 
 impl StreamKind {
-    /// Returns whether it is the first stream of a connection, whose hello contains the versions that the sender speaks.
+    /// Returns whether it is the first stream of a connection, whose hello contains the sender's protocol.
     pub const fn is_first(self) -> bool {
         matches!(self, StreamKind::Control | StreamKind::Peer | StreamKind::Enrol)
     }
 }
 
 impl Preamble {
-    /// Creates the preamble of a stream. The first stream of a connection uses the oldest version that this build speaks; a later
-    /// one uses this build's version, for a peer that speaks it too.
+    /// Creates the preamble of a stream.
     pub const fn new(kind: StreamKind) -> Preamble {
-        Preamble { version: if kind.is_first() { VERSION_MIN } else { VERSION }, kind }
+        Preamble { version: VERSION, kind }
     }
 
     pub fn to_bytes(self) -> [u8; PREAMBLE_BYTES] {
@@ -64,9 +63,9 @@ impl Preamble {
             (7, 0) => Ok(StreamKind::PeerLane),
             _ => Err(PreambleError::Kind(kind)),
         };
-        // A hello is accepted whatever the preamble's version: it contains the versions that the peer speaks, and is answered.
+        // A hello is accepted whatever the preamble's version: it gets a refusal that names both releases.
         let says_more = kind.is_ok_and(StreamKind::is_first);
-        if !says_more && !(VERSION_MIN..=VERSION).contains(&version) {
+        if !says_more && version != VERSION {
             return Err(PreambleError::Version(version));
         }
         let kind = kind?;
@@ -78,7 +77,7 @@ impl Preamble {
 pub enum PreambleError {
     #[error("a stream does not start with `RHLD`: the peer does not speak Ringhold's protocol")]
     Magic,
-    #[error("a stream has protocol version {0}; this node speaks {VERSION_MIN} to {VERSION}")]
+    #[error("a stream has protocol version {0}; this node speaks {VERSION}")]
     Version(u16),
     #[error("a stream has the unknown kind {0}")]
     Kind(u8),

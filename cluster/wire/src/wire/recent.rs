@@ -49,7 +49,7 @@ pub enum Query {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Response {
     pub found: Found,
-    /// Nodes whose part is missing: they did not respond, or run an earlier release.
+    /// Nodes whose part is missing: they did not respond.
     pub silent: Vec<SilentNode>,
 }
 

@@ -6,9 +6,9 @@ use serde::{Deserialize, Serialize};
 
 #[cfg(doc)]
 use super::Close;
-use super::{DeadLetters, DeviceStatus, Failed, Health, LetterFilter, LettersDone, Owners, Status, VERSION_MIN, admin};
+use super::{DeadLetters, DeviceStatus, Failed, Health, LetterFilter, LettersDone, Owners, Status, admin};
 
-/// A request from a client to a node, one per stream. This enum is frozen: add new queries to [`super::query`].
+/// A request from a client to a node, one per stream.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Request {
     Status,
@@ -84,8 +84,6 @@ pub enum Request {
         actor: NamedActor,
         request: ActorRequest,
     },
-    /// As [`Request::Busy`], with the tenant of each actor.
-    BusyOfTenants(Busy),
     /// Whose actors the client reaches.
     Tenancy,
     /// A request for a table of actors, or for its changes.
@@ -94,46 +92,12 @@ pub enum Request {
     Edit(super::EditRequest),
     /// The recent metrics, slow asks and traces that nodes keep in memory.
     Recent(super::recent::Request),
-    /// The last lines of the node's audit log, the newest first. Nodes of release 0.1 do not know it.
+    /// The last lines of the node's audit log, the newest first.
     Audit {
         /// Whether to read the separate log of issued certificates, which other changes never displace.
         issued_only: bool,
         limit: u32,
     },
-}
-
-impl Request {
-    /// Returns the first protocol version that has this request. An older node would close the connection on it.
-    pub const fn since(&self) -> u16 {
-        match self {
-            Request::Cluster(admin::Request::Query(_)) => super::query::SINCE,
-            Request::Table(super::table::Request::Events(_)) => 10,
-            Request::Cluster(admin::Request::AccessTokens) => 9,
-            Request::Table(super::table::Request::MayBroadcast | super::table::Request::BroadcastFailures { .. }) => 9,
-            Request::Table(super::table::Request::MayUseIdempotencyKeys | super::table::Request::MayUseProducers) => 9,
-            Request::OfActor { .. } | Request::BusyOfTenants(_) | Request::Cluster(admin::Request::Balancing) => 8,
-            Request::Cluster(admin::Request::Disks | admin::Request::Scrub) => 8,
-            Request::Tenancy | Request::Table(_) | Request::Edit(_) | Request::Recent(_) => 8,
-            Request::Audit { .. } => 8,
-            Request::Cluster(admin::Request::RemoveTenant { .. } | admin::Request::TenantCount { .. }) => 8,
-            Request::DeadLettersOf { .. }
-            | Request::Busy(_)
-            | Request::StopActor { .. }
-            | Request::Latencies
-            | Request::LogLevel { .. }
-            | Request::TenantUse
-            | Request::Cluster(
-                admin::Request::TokenForHolder { .. }
-                | admin::Request::Latencies
-                | admin::Request::Certificate(_)
-                | admin::Request::Revoke { .. }
-                | admin::Request::Revoked
-                | admin::Request::SetTenant { .. }
-                | admin::Request::Tenants,
-            ) => 7,
-            _ => VERSION_MIN,
-        }
-    }
 }
 
 /// Requests about the dead letters of any node: see the [`Request`]s with these names.
@@ -232,14 +196,13 @@ pub enum Response {
     Cluster(admin::Response),
     /// The backend that the device moves to.
     LeavingBackend(String),
-    Busy(BusyActors),
+    Busy(BusyOfTenants),
     StoppedActor(StoppedActor),
     Latencies(Latencies),
     /// The level before.
     LogLevel(String),
     /// By the tenant's number.
     TenantUse(Vec<(u8, TenantUse)>),
-    BusyOfTenants(BusyOfTenants),
     Tenancy(Tenancy),
     Table(super::table::Response),
     Edit(super::EditResponse),
@@ -292,19 +255,10 @@ pub struct Latencies {
 
 /// The answer to [`Request::Busy`].
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct BusyActors {
-    /// Sorted by load, the busiest first.
-    pub actors: Vec<BusyActor>,
-    /// Nodes that did not respond, so that their actors are missing.
-    pub silent: Vec<SilentNode>,
-}
-
-/// The answer to [`Request::BusyOfTenants`].
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BusyOfTenants {
-    /// Sorted by load, the busiest first. Each with the tenant whose actor it is; `None` if its node runs an earlier release.
+    /// Sorted by load, the busiest first. Each with the tenant whose actor it is, unless that was removed.
     pub actors: Vec<(BusyActor, Option<String>)>,
-    /// See [`BusyActors::silent`].
+    /// Nodes that did not respond, so that their actors are missing.
     pub silent: Vec<SilentNode>,
 }
 

@@ -6,11 +6,9 @@
 
 use std::fmt;
 
-use super::compat::NEEDS_ROLE;
 use super::events::Action;
 use super::{
-    ActorRequest, Code, EditRequest, EditScope, EditStep, Failed, LetterRequest, Request, admin, events, query, recent,
-    table,
+    ActorRequest, Code, EditRequest, EditScope, EditStep, Failed, LetterRequest, Request, admin, events, recent, table,
 };
 use crate::tls::{Permission, Principal};
 
@@ -90,7 +88,10 @@ impl fmt::Display for Denied {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Denied { rule: Rule { what, needs, .. }, has, is_unnamed } = self;
         let verb = if *is_unnamed { "names no role, and so has" } else { "has" };
-        write!(f, "permission denied: to {what}, a client{NEEDS_ROLE}{needs}`, but your certificate {verb} `{has}`. ")?;
+        write!(
+            f,
+            "permission denied: to {what}, a client needs the role `{needs}`, but your certificate {verb} `{has}`. "
+        )?;
         match needs {
             Permission::Operate => write!(
                 f,
@@ -191,9 +192,8 @@ rules! {
         Request::DeadLettersOf { request: request @ (LetterRequest::List { .. } | LetterRequest::Retry { .. } | LetterRequest::Drop { .. }), .. }
             => Request::from(request.clone()).rule(),
         Request::OfActor { actor, request: request @ (ActorRequest::Inspect | ActorRequest::StopActor { .. }) } => actor.by_id(*request).rule(),
-        Request::Table(table::Request::MayBroadcast | table::Request::MayUseIdempotencyKeys | table::Request::MayUseProducers | table::Request::BroadcastFailures { .. }) => Request::Settle { timeout_ms: 0 }.rule(),
+        Request::Table(table::Request::BroadcastFailures { .. }) => Request::Settle { timeout_ms: 0 }.rule(),
         Request::Tenancy => Request::ActorTypes.rule(),
-        Request::BusyOfTenants(busy) => Request::Busy(*busy).rule(),
     }
 }
 
@@ -209,9 +209,9 @@ rules! {
         admin::Request::Balancing => Rule::observe("read how shards are spread"),
         admin::Request::Disks => Rule::observe("read the state of the cluster's disks"),
         admin::Request::Scrub => Rule::observe("read the results of a node's scrubbing"),
-        admin::Request::Query(query::Request::Program) => Rule::observe("list the revisions of the program"),
-        admin::Request::Query(query::Request::ProgramSource(_)) => Rule::new("read the source of the program", Permission::Operate, false),
-        admin::Request::Query(query::Request::Deploy(_)) => Rule::operate("deploy a revision of the program"),
+        admin::Request::Program => Rule::observe("list the revisions of the program"),
+        admin::Request::ProgramSource(_) => Rule::new("read the source of the program", Permission::Operate, false),
+        admin::Request::Deploy(_) => Rule::operate("deploy a revision of the program"),
         admin::Request::Set { .. } => Rule::operate("change a setting"),
         admin::Request::Migrate { .. } => Rule::operate("move shards"),
         admin::Request::Drain { .. } => Rule::operate("drain a node"),
@@ -232,17 +232,14 @@ rules! {
         admin::Request::EndBackup { .. } => Rule::part_of("end a backup"),
     }
     through {
-        // Every client may learn that the node is too old for its query.
-        admin::Request::Query(query::Request::Unknown) => Request::Health.rule(),
-        admin::Request::Query(query::Request::DeployProgress) => admin::Request::Query(query::Request::Program).rule(),
-        admin::Request::Query(query::Request::TypeVersions) => Request::ActorTypes.rule(),
-        admin::Request::Query(query::Request::IsCommitted(_)) => Request::ActorTypes.rule(),
-        admin::Request::Query(query::Request::MayClaimBatches) => Request::ActorTypes.rule(),
-        admin::Request::Query(query::Request::Schema { .. }) => Request::ActorTypes.rule(),
-        admin::Request::Query(query::Request::FormerMessages) => Request::ActorTypes.rule(),
-        admin::Request::Query(query::Request::StoredMessages(_)) => Request::Cluster(admin::Request::Disks).rule(),
-        admin::Request::Query(query::Request::StoppedDevices) => Request::Cluster(admin::Request::Disks).rule(),
-        admin::Request::Query(query::Request::LetterDetails { .. }) => Request::DeadLetters { filter: Default::default(), limit: 0 }.rule(),
+        admin::Request::DeployProgress => admin::Request::Program.rule(),
+        admin::Request::TypeVersions => Request::ActorTypes.rule(),
+        admin::Request::IsCommitted(_) => Request::ActorTypes.rule(),
+        admin::Request::Schema { .. } => Request::ActorTypes.rule(),
+        admin::Request::FormerMessages => Request::ActorTypes.rule(),
+        admin::Request::StoredMessages(_) => Request::Cluster(admin::Request::Disks).rule(),
+        admin::Request::StoppedDevices => Request::Cluster(admin::Request::Disks).rule(),
+        admin::Request::LetterDetails { .. } => Request::DeadLetters { filter: Default::default(), limit: 0 }.rule(),
     }
 }
 
@@ -276,7 +273,6 @@ mod tests {
             missing::<LetterRequest>("LetterRequest", Request::PATTERNS),
             missing::<ActorRequest>("ActorRequest", Request::PATTERNS),
             missing::<admin::Request>("admin::Request", admin::Request::PATTERNS),
-            missing::<query::Request>("query::Request", admin::Request::PATTERNS),
         ];
         assert_eq!(missing.concat(), Vec::<String>::new(), "these requests have no rule of their own");
     }

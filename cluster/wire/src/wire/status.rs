@@ -75,6 +75,32 @@ pub struct Health {
     /// Whether it should receive work (readiness).
     pub ready: Verdict,
     pub devices: Vec<DeviceHealth>,
+    /// The reasons of `ready`, for programs.
+    pub findings: Vec<(Severity, String)>,
+}
+
+/// How serious one of a node's [findings](Health::findings) is.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Severity {
+    /// The node is not ready.
+    Error,
+    /// The node works, but not as intended.
+    Degraded,
+    /// The node works as configured, but data is at risk.
+    Warning,
+}
+
+impl Health {
+    /// Creates the health of a node, which is ready unless a finding is an error.
+    pub fn new(live: Verdict, findings: Vec<(Severity, String)>, devices: Vec<DeviceHealth>) -> Health {
+        let reasons = findings.iter().map(|(severity, text)| match severity {
+            Severity::Error => text.clone(),
+            Severity::Degraded => format!("degraded: {text}"),
+            Severity::Warning => format!("warning: {text}"),
+        });
+        let ok = findings.iter().all(|(severity, _)| *severity != Severity::Error);
+        Health { live, ready: Verdict { ok, reasons: reasons.collect() }, devices, findings }
+    }
 }
 
 /// Yes or no, with the reasons for a no, or the reservations about a yes.
@@ -144,6 +170,8 @@ pub struct DeviceStatus {
     pub backend: String,
     /// The backends that can run it, in order of preference.
     pub backends: Vec<BackendStatus>,
+    /// Whether it shares its GPU with other programs: its kernel runs in short launches, and not while it is idle.
+    pub shares_gpu: bool,
     pub state: DeviceState,
     /// An explanation of the state for people: since when, and why.
     pub detail: String,
@@ -183,15 +211,6 @@ pub struct DeviceStatus {
     pub checkpoints: Option<CheckpointStatus>,
     /// The number of shards that it owns.
     pub shards: u32,
-}
-
-impl DeviceStatus {
-    /// Returns whether the device shares its GPU with other programs: its kernel runs in short launches, and not while it is idle.
-    pub fn shares_gpu(&self) -> bool {
-        let is_shared =
-            |backend: &BackendStatus| backend.breaker == BreakerState::Closed && backend.why == BackendStatus::SHARED;
-        self.backends.iter().any(is_shared)
-    }
 }
 
 /// A device's checkpoints.
@@ -240,15 +259,10 @@ pub struct RecoveryStatus {
 pub struct BackendStatus {
     pub name: String,
     pub breaker: BreakerState,
-    /// Why its circuit breaker opened. If that is closed, this is empty or [`BackendStatus::SHARED`].
+    /// Why its circuit breaker opened. Empty if that is closed.
     pub why: String,
     /// The time until the next retry if the breaker is open; `None` if an operator has to fix the backend first.
     pub retry_ms: Option<u64>,
-}
-
-impl BackendStatus {
-    /// The `why` of the backend that runs a device, if the device shares its GPU.
-    pub const SHARED: &str = "shared";
 }
 
 /// The state of a backend's circuit breaker.

@@ -13,7 +13,7 @@ use ringhold_actor::id::SHARDS;
 use ringhold_actor::id::{TypeId, fnv1a};
 use serde::{Deserialize, Serialize};
 
-use super::{Code, Failed, Tagged};
+use super::{Code, Failed};
 use crate::numbers::{DeviceNumber, NodeNumber, Ranges};
 
 /// A request about tables, which may be repeated if its answer was lost. Snapshots and readers have random numbers, which only their client knows.
@@ -33,14 +33,8 @@ pub enum Request {
     Read { device: Device, query: Query, read: Read, tenant: u8 },
     /// Returns the page of a reader that has this number, from 1: the next, or the last once more.
     More { node: NodeNumber, reader: u64, page: u64 },
-    /// Whether every device can run broadcasts. A client asks before its first one.
-    MayBroadcast,
     /// The actors of the node that have not handled one of this client's broadcasts. It began with the message `first`, `age_ms` ago.
     BroadcastFailures { first: u64, age_ms: u64 },
-    /// Whether every node can store idempotency keys. A client asks before it sends its first one.
-    MayUseIdempotencyKeys,
-    /// Whether every node can store named producers.
-    MayUseProducers,
     /// A request about the consumers of events. It is never forwarded.
     Events(super::events::Request),
 }
@@ -88,35 +82,26 @@ pub struct Lacking {
     pub shards: Vec<Range<u32>>,
     /// For people. Programs use [`Lacking::code`].
     pub why: String,
+    code: Code,
 }
 
 impl Device {
     /// Reports that these shards of the device are temporarily unreadable.
     pub fn lacking(&self, shards: Vec<Range<u32>>, why: String) -> Lacking {
-        Lacking { device: self.name.clone(), node: self.node_name.clone(), shards, why }
+        Lacking { device: self.name.clone(), node: self.node_name.clone(), shards, why, code: Code::Incomplete }
     }
 
     /// Reports that these shards are missing from a snapshot because of this failure.
     pub fn left_out(&self, shards: Vec<Range<u32>>, cause: Failed) -> Lacking {
-        // `Lacking::code` assumes a temporary cause, so only the permanent one needs a tag.
-        let why = if cause.code() == Code::NoCheckpoints { Tagged(cause).into() } else { cause.text };
-        self.lacking(shards, why)
+        let code = if cause.code() == Code::NoCheckpoints { Code::NoCheckpoints } else { Code::Incomplete };
+        Lacking { code, ..self.lacking(shards, cause.text) }
     }
 }
 
 impl Lacking {
     /// Returns [`Code::NoCheckpoints`] if the device can never be read as it is configured, and otherwise [`Code::Incomplete`].
     pub fn code(&self) -> Code {
-        if self.cause().code() == Code::NoCheckpoints { Code::NoCheckpoints } else { Code::Incomplete }
-    }
-
-    /// Returns [`Lacking::why`] without the tag of its code.
-    pub fn message(&self) -> String {
-        self.cause().text
-    }
-
-    fn cause(&self) -> Failed {
-        Tagged::from(self.why.clone()).0
+        self.code
     }
 }
 
@@ -131,7 +116,7 @@ impl fmt::Display for Lacking {
             let more = if shards.len() > SHOWN_MAX { ",…" } else { "" };
             write!(f, " ({count} of {SHARDS} shards: {shown}{more})")?;
         }
-        write!(f, ": {}", self.message())
+        write!(f, ": {}", self.why)
     }
 }
 
@@ -307,8 +292,6 @@ mod tests {
         assert_eq!(permanent.to_string(), "device `cpu0` of node `a`: off");
         let temporary = device.left_out(Vec::new(), Failed::new(Code::Storage, "it makes no checkpoints now: full"));
         assert_eq!((temporary.code(), &*temporary.why), (Code::Incomplete, "it makes no checkpoints now: full"));
-        let of_earlier_release = device.lacking(Vec::new(), crate::wire::compat::NO_CHECKPOINTS.into());
-        assert_eq!(of_earlier_release.code(), Code::NoCheckpoints);
     }
 
     #[test]

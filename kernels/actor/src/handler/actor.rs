@@ -88,6 +88,7 @@ pub struct Fault {
 /// The kinds of faults, with the numbers by which devices report them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[repr(u8)]
+#[non_exhaustive]
 pub enum FaultKind {
     /// An integer was divided by zero.
     #[error("division by zero")]
@@ -95,12 +96,21 @@ pub enum FaultKind {
     /// An array index was negative or too large.
     #[error("index out of bounds")]
     IndexOutOfBounds = 2,
-    /// A check failed: an assertion, strict arithmetic, or the bounds of `clamp`.
-    #[error("failed assertion, overflow, or clamp with reversed bounds")]
+    /// The bounds of `clamp` were reversed.
+    #[error("clamp with reversed bounds")]
     ClampBounds = 3,
     /// The message is for another key with the same hash. The handler has not run, so there is no line.
     #[error("another actor's key has the same hash")]
     KeyCollision = 4,
+    /// An `assert!` failed, or the handler reached `panic!` or `unreachable!`.
+    #[error("failed assertion or panic")]
+    Assertion = 5,
+    /// The result of a `strict_` method does not fit its type.
+    #[error("overflow")]
+    Overflow = 6,
+    /// A handler that was translated from Python raised an exception.
+    #[error("uncaught exception")]
+    Exception = 7,
 }
 
 /// A handler's interface for replying, sending, emitting and logging. No method blocks or fails.

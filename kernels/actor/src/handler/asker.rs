@@ -7,7 +7,7 @@
 //!
 //! A reply has the layout of the type that was asked first, and nodes need that type to convert it. If an actor of another type
 //! answers, the low 32 bits of the receiver's [mixed key](Key::mix) are the asked type. Otherwise they are zero. Releases before
-//! 0.3.0 always write zero, and read only the key's shard.
+//! 0.3.0 have always stored zero.
 
 use std::marker::PhantomData;
 
@@ -153,7 +153,7 @@ pub fn answer(
     let mut payload = reply.to_vec();
     payload.extend(asker.key.0.to_le_bytes());
     payload.extend(match reason {
-        // A gateway of an earlier release passes the second byte on to its client, so that must not invite a retry.
+        // A handler has run, so the client's code must not invite a retry. The third byte has the cause.
         Some(reason) if reason.is_lack_of_room() => [kind as u8, Reason::NoReply as u8, reason as u8, 0],
         _ => [kind as u8, reason.map_or(0, |reason| reason as u8), 0, 0],
     });
@@ -251,7 +251,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_earlier_release_reads_a_refusal_as_no_reply() {
+    fn a_refusal_keeps_its_stored_encoding() {
         let actor = ActorId::new(TypeId(1), Key(1));
         let (header, payload) = answer(actor, actor, (Kind::Error, Some(Reason::OverQuota)), &[], Hlc(1));
         assert_eq!(payload[8..10], [Kind::Error as u8, Reason::NoReply as u8]);

@@ -21,14 +21,14 @@ impl Site {
     /// The number of a check whose cause is not known. It is the largest that fits beside the kind of a fault in one byte.
     pub const UNKNOWN_CHECK: u8 = 31;
 
-    /// Returns the payload of a device's error, such as `line 12:1`, or nothing if that exceeds `room`. It is text, because a node
-    /// of an earlier release passes it on to its client. It matches `answer_error` in `kernels/cuda/worker.cuh`.
+    /// Returns the payload of a device's error, such as `line 12:1`, or nothing if that exceeds `room`. It matches
+    /// `answer_error` in `kernels/cuda/worker.cuh`.
     pub fn to_error(self, room: usize) -> Vec<u8> {
         let text = format!("line {}:{}", self.line, self.check);
         if text.len() <= room { text.into_bytes() } else { Vec::new() }
     }
 
-    /// Decodes the payload of a device's error, also in the form that earlier releases write.
+    /// Decodes the payload of a device's error, also in the form that earlier releases have stored.
     pub fn from_error(payload: &[u8]) -> Option<Site> {
         let text = str::from_utf8(payload).ok()?.strip_prefix("line ")?;
         if let Some(line) = text.strip_suffix(" of the actor's source") {
@@ -44,7 +44,7 @@ impl Site {
         [a, b, c, d, self.check]
     }
 
-    /// Decodes the payload of a fault report. Earlier releases write only the line.
+    /// Decodes the payload of a fault report. Earlier releases have stored only the line.
     pub fn from_report(payload: &[u8]) -> Option<Site> {
         let (line, rest) = payload.split_first_chunk()?;
         Some(Site { line: u32::from_le_bytes(*line), check: rest.first().copied().unwrap_or(Site::UNKNOWN_CHECK) })
@@ -79,7 +79,9 @@ impl Causes {
             (Reason::FaultDivisionByZero, _) => "division by zero",
             (Reason::FaultIndexOutOfBounds, _) => "index out of bounds",
             (Reason::FaultClampBounds, 0) => "clamp with reversed bounds",
-            (Reason::FaultClampBounds, 1..Site::UNKNOWN_CHECK) => &self.checks.iter().find(|(at, _)| *at == site)?.1,
+            (_, 1..Site::UNKNOWN_CHECK) if reason.is_failed_check() => {
+                &self.checks.iter().find(|(at, _)| *at == site)?.1
+            }
             _ => return None,
         };
         Some(self.renamed.iter().find(|(from, _)| from == cause).map_or(cause, |(_, to)| to))
@@ -109,8 +111,8 @@ pub struct Abort {
 impl Abort {
     /// Fails unless an explicit check holds.
     #[inline(always)]
-    pub fn unless(holds: bool, line: u32, tag: u16) -> Result<(), Abort> {
-        if holds { Ok(()) } else { Err(Abort { kind: FaultKind::ClampBounds, tag, line }) }
+    pub fn unless(holds: bool, kind: FaultKind, line: u32, tag: u16) -> Result<(), Abort> {
+        if holds { Ok(()) } else { Err(Abort { kind, tag, line }) }
     }
 
     #[inline(always)]
@@ -146,6 +148,16 @@ mod tests {
         assert_eq!(Site::from_error(&site.to_error(13)), Some(site));
         assert_eq!(Site::from_error(&site.to_error(12)), None);
         assert_eq!(Site::from_report(&site.to_report()), Some(site));
+    }
+
+    #[test]
+    fn an_assertion_that_was_stored_with_the_reason_of_clamp_keeps_its_cause() {
+        let site = Site { line: 7, check: 1 };
+        let causes = Causes::new(vec![(site, "frozen".into())], Vec::new());
+        assert_eq!(
+            [Reason::FaultClampBounds, Reason::FaultAssertion].map(|of| causes.get(of, site)),
+            [Some("frozen"); 2]
+        );
     }
 
     #[test]

@@ -65,12 +65,6 @@ impl Key {
         Key(fnv1a(text.as_bytes()))
     }
 
-    /// Returns the text that this key packs, if it is printable ASCII of at least two characters.
-    pub fn as_name(self) -> Option<String> {
-        let text = self.text()?;
-        (text.len() >= 2 && text.bytes().all(|b| b.is_ascii_graphic())).then_some(text)
-    }
-
     /// Reads a key as a person writes it: a decimal number, plain text of at most eight bytes (a name), `hash:TEXT` (hashed),
     /// `group:G/M` ([`Key::near`]); or `number:N` and `name:TEXT`, which are never taken for anything else.
     ///

@@ -120,6 +120,7 @@ impl Kind {
 /// Why a message was not handled, or an ask not answered by its actor.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, thiserror::Error)]
 #[repr(u8)]
+#[non_exhaustive]
 pub enum Reason {
     /// The receiver's actor type is not registered.
     #[error("no such actor type is registered on the device")]
@@ -136,8 +137,8 @@ pub enum Reason {
     /// The handler used an index that was out of bounds.
     #[error("the handler's index was out of bounds")]
     FaultIndexOutOfBounds = 5,
-    /// A check in the handler failed: an assertion, strict arithmetic, or the bounds of `clamp`.
-    #[error("the handler failed an assertion, overflowed, or called clamp with reversed bounds")]
+    /// The handler called `clamp` with reversed bounds. In data of release 0.3.0 or earlier, it also stands for every other check.
+    #[error("a check in the handler failed")]
     FaultClampBounds = 6,
     /// The handler returned without answering the ask.
     #[error("the handler returned without a reply")]
@@ -193,6 +194,15 @@ pub enum Reason {
     /// The message's key has the same hash as the key of another actor.
     #[error("another actor's key has the same 64-bit hash: use another key, or delete that actor")]
     KeyCollision = 24,
+    /// An `assert!` failed, or the handler reached `panic!` or `unreachable!`.
+    #[error("the handler failed an assertion or panicked")]
+    FaultAssertion = 25,
+    /// The handler's arithmetic overflowed.
+    #[error("the handler's arithmetic overflowed")]
+    FaultOverflow = 26,
+    /// The Python handler raised an exception.
+    #[error("the handler raised an exception")]
+    FaultException = 27,
 }
 
 impl From<FaultKind> for Reason {
@@ -202,13 +212,16 @@ impl From<FaultKind> for Reason {
             FaultKind::IndexOutOfBounds => Reason::FaultIndexOutOfBounds,
             FaultKind::ClampBounds => Reason::FaultClampBounds,
             FaultKind::KeyCollision => Reason::KeyCollision,
+            FaultKind::Assertion => Reason::FaultAssertion,
+            FaultKind::Overflow => Reason::FaultOverflow,
+            FaultKind::Exception => Reason::FaultException,
         }
     }
 }
 
 impl Reason {
     /// All reasons, in the order of their numbers.
-    pub const ALL: [Reason; 24] = [
+    pub const ALL: [Reason; 27] = [
         Reason::UnknownType,
         Reason::Malformed,
         Reason::TooLarge,
@@ -233,11 +246,23 @@ impl Reason {
         Reason::Stopped,
         Reason::OverQuota,
         Reason::KeyCollision,
+        Reason::FaultAssertion,
+        Reason::FaultOverflow,
+        Reason::FaultException,
     ];
 
     /// Returns whether this reason is a handler's fault.
     pub fn is_fault(self) -> bool {
-        matches!(self, Reason::FaultDivisionByZero | Reason::FaultIndexOutOfBounds | Reason::FaultClampBounds)
+        matches!(self, Reason::FaultDivisionByZero | Reason::FaultIndexOutOfBounds) || self.is_failed_check()
+    }
+
+    /// Returns whether this reason is a fault whose cause says more than the reason.
+    #[doc(hidden)]
+    pub fn is_failed_check(self) -> bool {
+        matches!(
+            self,
+            Reason::FaultClampBounds | Reason::FaultAssertion | Reason::FaultOverflow | Reason::FaultException
+        )
     }
 
     /// Returns whether a worker gives this reason for a message that it has no room for. Clients call these safe to retry.

@@ -84,7 +84,6 @@ impl Type {
     }
 }
 
-// The hidden methods were public in earlier releases. New code matches on `Type::shape`.
 impl Struct {
     fn shape(&self) -> Shape<'_> {
         let built_in = match &self.fields[..] {

@@ -1,7 +1,4 @@
 //! Explicit faults: `assert!`, `panic!`, `unreachable!` and the `strict_` methods of integers.
-//!
-//! A kind of fault is stored in dead letters and is known to released clients, so these checks share the kind of `clamp` instead of
-//! adding one. Their causes tell them apart.
 
 use proc_macro2::{Span, TokenStream};
 use quote::quote_spanned;
@@ -13,7 +10,7 @@ use super::errors::At;
 use super::infer::Type;
 use super::inline::Expansion;
 use super::tree::Node;
-use crate::faults::{Check, as_cause};
+use crate::faults::{Check, CheckKind, as_cause};
 use crate::ir::{Builtin, ExprKind};
 
 pub fn is_check(call: &Macro) -> bool {
@@ -21,7 +18,7 @@ pub fn is_check(call: &Macro) -> bool {
 }
 
 /// Returns a statement that faults unless the condition is true.
-pub fn fault_unless(condition: TokenStream, cause: &str, span: Span) -> TokenStream {
+fn fault_unless(condition: TokenStream, cause: &str, span: Span) -> TokenStream {
     quote_spanned!(span=> __require(#condition, #cause);)
 }
 
@@ -58,8 +55,8 @@ impl Checker<'_, '_> {
         self.expand(expansion, quote_spanned!(span=> { #fault }))
     }
 
-    /// Checks the statement that [`fault_unless`] returns.
-    pub fn explicit_check(&mut self, condition: &Expr, cause: &str, span: Span) -> Node {
+    /// Checks a statement that faults unless its condition is true.
+    pub fn explicit_check(&mut self, condition: &Expr, kind: CheckKind, cause: &str, span: Span) -> Node {
         // A wrong type has been reported at the user's own expression.
         let condition = self.expr(condition, Hint::None);
         let cause = as_cause(cause);
@@ -67,7 +64,7 @@ impl Checker<'_, '_> {
             let condition = condition.finish(f);
             f.can_fault = true;
             let mut checks = f.world.checks.borrow_mut();
-            checks.push(Check { line: span.start().line as u32, number: 0, cause });
+            checks.push(Check { line: span.start().line as u32, number: 0, cause, kind });
             ExprKind::Builtin(Builtin::Check(checks.len() - 1), vec![condition])
         })
     }

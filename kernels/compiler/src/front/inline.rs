@@ -16,6 +16,7 @@
 //! | `__neutral(0)`, `__neutral(1)` | the initial value of a sum or a product |
 //! | `__checked(x)` | `x`, with its indexes checked |
 //! | `__require(x, "cause")` | a fault with this cause, unless `x` is true |
+//! | `__fits(x)` | an overflow, unless `x` is true |
 //!
 //! Every other index in generated code is in bounds, and is not checked. Generated code can also access the fields of `Ring`, `Map`
 //! and `Text`.
@@ -35,6 +36,7 @@ use super::expr::{integer_literal, is_unit_only};
 use super::infer::{Kind, Type};
 use super::sugar::written;
 use super::tree::{BlockNode, Node, PlaceNode, ProjectionNode, StatementNode};
+use crate::faults::CheckKind;
 use crate::ir::{ExprKind, Int, Local, Ty};
 use crate::layout;
 
@@ -237,7 +239,10 @@ impl Checker<'_, '_> {
                 })
             }
             ("__require", [condition, Expr::Lit(syn::ExprLit { lit: Lit::Str(cause), .. })]) => {
-                self.explicit_check(condition, &cause.value(), inline.method.span())
+                self.explicit_check(condition, CheckKind::Assertion, &cause.value(), inline.method.span())
+            }
+            ("__fits", [condition]) => {
+                self.explicit_check(condition, CheckKind::Overflow, "overflow", inline.method.span())
             }
             ("__checked", [value]) => {
                 let checking = Inline { checks_indexes: true, ..Inline::clone(&inline) };

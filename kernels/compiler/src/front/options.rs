@@ -247,8 +247,7 @@ impl Checker<'_, '_> {
         self.name(&mut expansion, "__a", a);
         self.name(&mut expansion, "__b", b);
         if kind == "strict" {
-            let fault = super::checks::fault_unless(fits, "overflow", span);
-            return self.expand(expansion, quote_spanned!(span=> { #fault __a.#wrapping(__b) }));
+            return self.expand(expansion, quote_spanned!(span=> { __fits(#fits); __a.#wrapping(__b) }));
         }
         self.expand(expansion, quote_spanned!(span=> if #fits { Some(__a.#wrapping(__b)) } else { None }))
     }

@@ -185,7 +185,7 @@ fn actor(module: &Module, plan: &Plan) -> TokenStream {
         quote!(const LOG_LINES: &'static [&'static str] = &[#(#lines),*];)
     });
     let checks = module.checks.iter().map(|check| {
-        let crate::faults::Check { line, number, cause } = check;
+        let crate::faults::Check { line, number, cause, .. } = check;
         let tag = check.tag();
         quote!(::ringhold::rt::Check { site: ::ringhold::rt::Site { line: #line, check: #number }, tag: #tag, cause: #cause })
     });

@@ -2,6 +2,7 @@
 
 use cranelift_codegen::ir::{InstBuilder, Value};
 use ringhold_actor::actor::FaultKind;
+use ringhold_compiler::faults::CheckKind;
 use ringhold_compiler::ir::{Builtin, Expr, ExprKind, Local};
 
 use super::builder::Builder;
@@ -33,7 +34,12 @@ impl<'m> Builder<'_, 'm> {
     pub fn explicit_check(&mut self, condition: &'m Expr, index: usize) -> Option<Val> {
         let holds = self.number(condition)?;
         let check = &self.actor.module.checks[index];
-        self.fault_at_check_unless(holds, FaultKind::ClampBounds, check.line, check.number);
+        let kind = match check.kind {
+            CheckKind::Assertion => FaultKind::Assertion,
+            CheckKind::Overflow => FaultKind::Overflow,
+            CheckKind::Exception => FaultKind::Exception,
+        };
+        self.fault_at_check_unless(holds, kind, check.line, check.number);
         Some(Val::Zero)
     }
 

@@ -43,7 +43,7 @@ fn try_run(program: Program, state: &mut [u64]) -> RunResult {
 fn a_fault_in_a_translation_reports_the_original_line() {
     let body = "\n//@ line 70 of a.py\nstate.n += 1;\n  //@ line 12 of a.py\n\nassert!(state.n == 0);\n//@ line 13\n";
     let program = compile("pub n: u64", "", body, Processor::This);
-    assert!(program.types[0].cuda_functions.contains("rh::fault(rh::clamp_bounds, 12u, 1u)"));
+    assert!(program.types[0].cuda_functions.contains("rh::fault(rh::uncaught_exception, 12u, 1u)"));
     assert_eq!(try_run(program, &mut [0]).as_fault().map(|fault| fault.line), Some(12));
 }
 

@@ -11,7 +11,7 @@ use ringhold_wire::network::BoxFuture;
 use ringhold_wire::tls::{self, NODE_NAME};
 use ringhold_wire::transport::{self, Lost};
 use ringhold_wire::wire::{
-    self, Close, ControlError, Greeting, Hello, Lane, Preamble, Refused, StreamKind, VERSION, VERSION_MIN, Welcome,
+    self, Close, ControlError, Greeting, Hello, Lane, Preamble, Protocol, Refused, StreamKind, Welcome,
 };
 use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 
@@ -289,8 +289,7 @@ async fn enter(
     };
     Visited::of(options).enter(address, &welcome.home).inspect_err(|_| connection.close(Close::Done.code(), b""))?;
     // The node may have stopped since its answer.
-    let preamble = Preamble { version: welcome.version, kind: StreamKind::Lane };
-    let lane = open(&connection, preamble).await.map_err(|e| not_open(options, address, &connection, &e))?;
+    let lane = open(&connection, StreamKind::Lane).await.map_err(|e| not_open(options, address, &connection, &e))?;
     Ok(Connected { connection, endpoint, address: address.into(), welcome, _control: control, lane })
 }
 
@@ -304,15 +303,13 @@ async fn greet(
     lane: &Lane,
     connection: &Connection,
 ) -> Result<((SendStream, RecvStream), Greeting), ControlError> {
-    let (mut send, mut recv) = open(connection, Preamble::new(StreamKind::Control)).await?;
-    // An older node would deliver the messages to the certificate's tenant, so it must refuse this client.
-    let names_tenant = options.types.iter().any(|entry| entry.tenant().is_some());
+    let (mut send, mut recv) = open(connection, StreamKind::Control).await?;
     let hello = Hello {
-        version_min: if names_tenant { wire::TENANT_SINCE } else { VERSION_MIN },
-        version_max: VERSION,
+        protocol: Protocol::OWN,
         client: options.name.clone(),
         cluster: options.cluster.clone(),
         types: options.types.clone(),
+        tenant: options.tenant.clone(),
         admin: options.admin,
         lane: lane.clone(),
     };
@@ -321,10 +318,10 @@ async fn greet(
     Ok(((send, recv), greeting))
 }
 
-/// Opens a stream. After the greeting, streams use the version that the node chose in it.
-pub(super) async fn open(connection: &Connection, first: Preamble) -> Result<(SendStream, RecvStream), ControlError> {
+/// Opens a stream.
+pub(super) async fn open(connection: &Connection, kind: StreamKind) -> Result<(SendStream, RecvStream), ControlError> {
     let (mut send, recv) = connection.open_bi().await?;
-    send.write_all(&first.to_bytes()).await.map_err(|e| match e {
+    send.write_all(&Preamble::new(kind).to_bytes()).await.map_err(|e| match e {
         quinn::WriteError::ConnectionLost(e) => ControlError::Connection(e),
         _ => ControlError::Reset,
     })?;

@@ -8,7 +8,6 @@ use std::time::Duration;
 
 use ringhold_actor::id::{ActorId, SHARDS, shard_of};
 use ringhold_actor::message::{Kind, Reason};
-use ringhold_wire::frame::REFUSALS_SINCE;
 use tokio::time::{Instant, timeout};
 
 use super::asked::Asked;
@@ -136,8 +135,7 @@ impl Delivery {
         } else if has_moved || shared.reconnects.load(Relaxed) != self.reconnects {
             Some("a connection was lost or shards moved meanwhile")
         } else {
-            let mut welcomes = outbox.links.iter().filter_map(|out| out.link.welcome());
-            welcomes.any(|welcome| welcome.version < REFUSALS_SINCE).then_some("a node runs an earlier release")
+            None
         }
     }
 

@@ -22,7 +22,7 @@ use super::many::LIMIT_MAX;
 use super::outbox::Outbox;
 use super::text::{counted, letter_text};
 use super::traces::CallerTrace;
-use super::{Client, Code, Detail, Error, OUTBOX_BYTES_MAX, Shared, link, refusal, retry};
+use super::{Client, Code, Detail, Error, OUTBOX_BYTES_MAX, Shared, link, refusal};
 
 /// How long a node may take to report a tick's failures.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(5);
@@ -69,8 +69,6 @@ type Reported = Mutex<BTreeMap<u64, Reason>>;
 /// A client's state for its broadcasts.
 #[derive(Default)]
 pub(super) struct Broadcasts {
-    /// Whether a node has confirmed that the cluster can run them.
-    are_allowed: bool,
     /// The running ticks, by the number of their first message.
     running: BTreeMap<u64, Weak<Reported>>,
 }
@@ -92,7 +90,7 @@ impl Client {
     /// is sent to all actors or to none, even if the future is dropped. [`Client::flush`] waits until the nodes have it.
     ///
     /// # Errors
-    /// The same as for [`Client::tell`]. The code is [`Code::UpgradeRequired`] while a node runs an earlier release.
+    /// The same as for [`Client::tell`].
     pub async fn tell_every<M: MessageOf>(&self, message: M) -> Result<(), Error> {
         self.tell_every_raw(M::Actor::TYPE, &self.without_key(message)?).await
     }
@@ -151,15 +149,6 @@ impl Client {
 
     async fn broadcast(&self, of: TypeId, payload: &[u8]) -> Result<Sent, Error> {
         let shared = self.shared();
-        if !shared.outbox.lock().broadcasts.are_allowed {
-            retry(
-                shared.options.stuck_after,
-                |_| false,
-                |left| self.request(Request::Table(table::Request::MayBroadcast), left),
-            )
-            .await?;
-            shared.outbox.lock().broadcasts.are_allowed = true;
-        }
         let full = |outbox: &Outbox| {
             outbox
                 .owners()

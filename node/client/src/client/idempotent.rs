@@ -1,7 +1,6 @@
 //! Asks and tells with an idempotency key.
 
 use std::collections::VecDeque;
-use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use ringhold_actor::actor::MessageOf;
@@ -11,15 +10,12 @@ use ringhold_actor::schema::Schema;
 use ringhold_actor::tenant::Tenant;
 use ringhold_wire::idempotency::{BatchHash, CLAIM, Trailer, batch_hash, check_key, digest};
 use ringhold_wire::network::BoxFuture;
-use ringhold_wire::wire::{Request, Response, admin, query, table};
 use tokio::time::{Instant, timeout_at};
 
 use super::asked::Asked;
 use super::many::LIMIT_MAX;
 use super::shared::Extra;
-use super::{
-    AskError, Client, Code, Error, Messages, Reply, full_key, invalid, refusal, retry, typed_name, write_message,
-};
+use super::{AskError, Client, Code, Error, Messages, Reply, full_key, invalid, refusal, typed_name, write_message};
 
 /// Few, because the batches of all HTTP requests share one client's slots for asks.
 const ROWS_IN_FLIGHT: usize = 256;
@@ -104,12 +100,9 @@ impl Idempotent {
         each: impl FnMut(Result<Vec<u8>, AskError>) -> Result<(), AskError>,
     ) -> Result<(), AskError> {
         let began = Instant::now();
-        self.check().await?;
+        check_key(&self.key).map_err(invalid)?;
         // No user's key begins with a control character.
         let prefix = [&[0][..], &digest(Tenant::DEFAULT, ActorId::default(), self.key.as_bytes())].concat();
-        if !self.may_claim().await? {
-            return self.send_rows(kind, &prefix, messages, began, each).await;
-        }
         let rows = (0..messages.rows()).map(|row| encode_row(messages, row));
         let hash = batch_hash(kind, schema, rows);
         let holder = Key(u64::from_le_bytes(*prefix.last_chunk().expect("a digest has 16 bytes")));
@@ -124,23 +117,6 @@ impl Idempotent {
             let _ = self.push(Trailer { key: &prefix, kind: CLAIM }, holder, hash.into(), began, &batch_name).await;
         }
         outcome
-    }
-
-    /// Returns whether the cluster accepts claims. During an upgrade, only the rows of a batch have keys.
-    async fn may_claim(&self) -> Result<bool, Error> {
-        let is_allowed = &self.client.shared().may_claim_batches;
-        if !is_allowed.load(Relaxed) {
-            let request = |left| self.client.request(query::Request::MayClaimBatches.into(), left);
-            match retry(self.deadline, |_| false, request).await {
-                Ok(Response::Cluster(admin::Response::Query(query::Response::MayClaimBatches(may)))) => {
-                    is_allowed.fetch_or(may, Relaxed);
-                }
-                Ok(other) => return Err(self.client.unexpected(&other)),
-                Err(error) if error.code() == Code::UpgradeRequired => {}
-                Err(error) => return Err(error),
-            }
-        }
-        Ok(is_allowed.load(Relaxed))
     }
 
     /// Stores the hash of a batch under its key, in the shard of `holder`.
@@ -193,20 +169,8 @@ impl Idempotent {
         name: &impl Fn() -> String,
     ) -> Result<Asked, AskError> {
         let began = Instant::now();
-        self.check().await?;
-        self.push(Trailer { key: self.key.as_bytes(), kind }, to, payload, began, name).await
-    }
-
-    /// Checks the key, and that all nodes know keys: one of an earlier release would close the connection after every resend.
-    async fn check(&self) -> Result<(), Error> {
         check_key(&self.key).map_err(invalid)?;
-        let is_allowed = &self.client.shared().may_use_idempotency_keys;
-        if !is_allowed.load(Relaxed) {
-            let request = |left| self.client.request(Request::Table(table::Request::MayUseIdempotencyKeys), left);
-            retry(self.deadline, |_| false, request).await?;
-            is_allowed.store(true, Relaxed);
-        }
-        Ok(())
+        self.push(Trailer { key: self.key.as_bytes(), kind }, to, payload, began, name).await
     }
 
     /// Sends a message whose deadline counts from `began`.

@@ -138,6 +138,9 @@ pub struct Options {
     pub network: Arc<dyn Network>,
     /// The actor types this program was built with; a node built with another layout refuses the client.
     pub types: Vec<TypeLayout>,
+    /// See `Options::act_for`.
+    #[doc(hidden)]
+    pub tenant: Option<String>,
     /// The cluster that the node must belong to; `None` accepts any.
     pub cluster: Option<String>,
     /// The name under which nodes list this client.
@@ -168,6 +171,7 @@ impl Options {
             identity,
             network: Arc::new(RealNetwork),
             types: Vec::new(),
+            tenant: None,
             cluster: None,
             name: format!("ringhold {}", env!("CARGO_PKG_VERSION")),
             ask_deadline: ASK_DEADLINE,
@@ -202,7 +206,7 @@ impl Options {
     #[doc(hidden)]
     pub fn act_for(&mut self, tenant: &str) {
         if self.identity.principal().is_none_or(|principal| principal.grant.tenant != tenant) {
-            self.types.push(TypeLayout::for_tenant(tenant));
+            self.tenant = Some(tenant.into());
         }
     }
 }

@@ -7,7 +7,7 @@ use std::time::Duration;
 use ringhold_actor::hlc::Hlc;
 use ringhold_actor::id::{ActorId, TypeId};
 use ringhold_actor::message::Kind;
-use ringhold_wire::frame::{ClientMessage, PACKED_SINCE};
+use ringhold_wire::frame::ClientMessage;
 use ringhold_wire::trace::TRACE_BYTES;
 use ringhold_wire::wire::{self, Denied, Failed, Owners, Welcome};
 
@@ -48,8 +48,6 @@ pub(super) struct Out {
     pub asks_max: u32,
     /// The link takes no more messages.
     pub over: bool,
-    /// Whether the node understands trace markers.
-    pub traces: bool,
     payload_bytes_max: usize,
     /// The size up to which a message needs no further check; -1 if every message needs one.
     unchecked_bytes_max: i64,
@@ -67,7 +65,6 @@ impl Out {
             unsent: Unsent::default(),
             asks_max: wire::ASKS_MAX,
             over: false,
-            traces: false,
             payload_bytes_max: 0,
             unchecked_bytes_max: -1,
             unknown: Vec::new(),
@@ -81,7 +78,6 @@ impl Out {
     fn like(other: &Out, link: Arc<Link>) -> Out {
         Out {
             asks_max: other.asks_max,
-            traces: other.traces,
             payload_bytes_max: other.payload_bytes_max,
             unchecked_bytes_max: other.unchecked_bytes_max,
             unknown: other.unknown.clone(),
@@ -94,7 +90,6 @@ impl Out {
     /// Records the limits and types in a node's welcome.
     pub fn learn(&mut self, welcome: &Welcome) {
         self.asks_max = welcome.asks_max.min(wire::ASKS_MAX);
-        self.traces = welcome.version >= PACKED_SINCE;
         self.payload_bytes_max = welcome.payload_bytes_max as usize;
         self.unknown = welcome.unknown_types.iter().map(|name| (TypeId::of(name), name.clone())).collect();
         self.known = welcome.types.clone();
@@ -165,9 +160,6 @@ impl Outbox {
     #[cold]
     fn say(&mut self, index: usize, to: ActorId, said: CallerTrace, number: u64) -> u64 {
         let out = &mut self.links[index];
-        if !out.traces {
-            return number;
-        }
         out.unsent.decides = true;
         let CallerTrace::Recorded(context) = said else { return number };
         let message = ClientMessage { number, heard: Hlc(0), to, len: TRACE_BYTES as u16, kind: Kind::Trace };

@@ -20,8 +20,6 @@ use super::{Client, Code, Error, refusal};
 const GRACE: Duration = Duration::from_secs(5);
 /// The pause before the nodes are asked again.
 const PAUSE: Duration = Duration::from_millis(2);
-/// The first version of the protocol whose nodes wait for each other.
-const WHOLE_CLUSTER_SINCE: u16 = 8;
 
 /// A link that retains messages, all of which its node has admitted.
 struct Admitted {
@@ -37,7 +35,7 @@ impl Client {
     /// handled, with all that follows from it, on every node. It is false if the actors were still busy at the limit, or if that
     /// cannot be known, because a node or a device with shards is down.
     ///
-    /// Pending timers do not count, nor do asks that actors keep. Nodes of an earlier release wait only for their own actors.
+    /// Pending timers do not count, nor do asks that actors keep.
     ///
     /// # Errors
     /// The same as for [`Client::flush`], or the reason why no node answered within the limit.
@@ -95,22 +93,15 @@ impl Client {
     /// Asks the nodes once. `sent` is the last message that must have been handled.
     async fn try_settle(&self, sent: u64, left: &impl Fn() -> Duration) -> Result<Settled, Error> {
         let before = self.admitted(sent);
-        let mut links: Vec<_> = self.shared().outbox.lock().connected().cloned().collect();
-        let sees_all = |link: &Arc<Link>| link.welcome().is_some_and(|welcome| welcome.version >= WHOLE_CLUSTER_SINCE);
-        if let Some(one) = links.iter().position(sees_all) {
-            links = vec![links.swap_remove(one)];
-        }
-        let mut all = Settled { settled: !links.is_empty(), ..Settled::default() };
-        for link in &links {
-            // With a timeout of zero, a node checks only itself.
-            let one = self.settle_at(link, left().max(Duration::from_millis(1)), left()).await?;
-            all.settled &= one.settled;
-            all.queued += one.queued;
-        }
+        let Some(asked) = self.shared().outbox.lock().connected().next().cloned() else {
+            return Ok(Settled::default());
+        };
+        // With a timeout of zero, a node checks only itself.
+        let mut all = self.settle_at(&asked, left().max(Duration::from_millis(1)), left()).await?;
         let Some(before) = before.filter(|_| all.settled) else { return Ok(Settled { settled: false, ..all }) };
         // The connection to a dead node seems to be open until something is sent on it.
         for Admitted { link, .. } in &before {
-            if !links.iter().any(|asked| asked.index == link.index) {
+            if link.index != asked.index {
                 all.settled &= self.settle_at(link, Duration::ZERO, left()).await?.settled;
             }
         }

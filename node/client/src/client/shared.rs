@@ -50,10 +50,6 @@ pub(super) struct Shared {
     pub heard: AtomicU64,
     /// How long messages may wait for others, in microseconds: see [`Client::gather`](super::Client::gather).
     pub gather_us: AtomicU64,
-    /// Whether a node has confirmed that the whole cluster knows idempotency keys.
-    pub may_use_idempotency_keys: AtomicBool,
-    /// Likewise for the claims of batches.
-    pub may_claim_batches: AtomicBool,
     /// Whether this client is the instance of a [producer](super::Producer).
     pub is_producer: AtomicBool,
     pub closing: AtomicBool,

@@ -83,7 +83,7 @@ pub fn failure_text(reason: Reason, text: &str) -> String {
         return format!("its handler has run, so do not repeat the ask. It then failed at {actor}: {there}");
     }
     match (detail.line, detail.cause) {
-        (Some(line), Some(cause)) if reason == Reason::FaultClampBounds => {
+        (Some(line), Some(cause)) if reason.is_failed_check() => {
             format!("the handler faulted: {cause} (line {line} of the actor's source)")
         }
         (Some(line), _) => format!("{reason} (line {line} of the actor's source)"),

@@ -1,6 +1,6 @@
 //! Copies the access tokens that this node issues from its audit log to the agreed state, where they outlast the node.
 //!
-//! A token can also be issued without a quorum, or before all nodes are upgraded. Its record then follows as soon as possible.
+//! A token can also be issued without a quorum. Its record then follows as soon as possible.
 
 use std::collections::BTreeSet;
 use std::path::PathBuf;
@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use ringhold_cluster::state::{Command, RECORDS_TOKENS_SINCE};
+use ringhold_cluster::state::Command;
 use ringhold_wire::network::joined;
 use ringhold_wire::tls::AccessToken;
 use ringhold_wire::wire::admin::TokenRecord;
@@ -36,13 +36,11 @@ pub(crate) struct TokenRecorder {
 
 impl TokenRecorder {
     /// Queues a record, and waits briefly until the cluster has it.
-    pub(super) async fn record(&self, cluster: &Cluster, token: TokenRecord) {
+    pub(super) async fn record(&self, token: TokenRecord) {
         let (recorded, is_recorded) = oneshot::channel();
         self.waiting.lock().push((token, recorded));
         self.added.notify_one();
-        if has_records(cluster) {
-            let _ = timeout(RECORD_TIMEOUT, is_recorded).await;
-        }
+        let _ = timeout(RECORD_TIMEOUT, is_recorded).await;
     }
 
     /// Records the tokens of the node's earlier runs, and then the queued ones. Never returns.
@@ -91,12 +89,8 @@ async fn unrecorded(cluster: &Cluster, data_dir: PathBuf) -> Vec<TokenRecord> {
 async fn propose(cluster: &Cluster, tokens: &[TokenRecord]) {
     for some in tokens.chunks(RECORDS_PER_COMMAND) {
         let command = || Command::RecordTokens { records: some.to_vec(), now_s: cluster.now_s().into() };
-        while !has_records(cluster) || ClusterAdmin(cluster).change(command()).await.is_err() {
+        while ClusterAdmin(cluster).change(command()).await.is_err() {
             sleep(RETRY_INTERVAL).await;
         }
     }
-}
-
-fn has_records(cluster: &Cluster) -> bool {
-    cluster.state().version() >= Some(RECORDS_TOKENS_SINCE)
 }

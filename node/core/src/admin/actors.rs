@@ -48,8 +48,6 @@ const COUNTED_FOR: Duration = Duration::from_millis(500);
 /// The most actors that a node reports, and how many candidates it measures for each of them.
 const BUSY_MAX: usize = 100;
 const COUNTED_OF_EACH: usize = 3;
-/// The first state version in which all nodes know [`Request::BusyOfTenants`].
-const TENANTS_NAMED_SINCE: u16 = 3;
 /// How long another node has to report its busiest actors.
 const BUSY_TIMEOUT: Duration = Duration::from_secs(3);
 
@@ -256,15 +254,11 @@ impl Actors {
             let cluster = &self.router.cluster;
             let state = cluster.state();
             let here = Busy { type_id, limit, all_nodes: false };
-            let names_tenants = state.version() >= Some(TENANTS_NAMED_SINCE);
-            let request = if names_tenants { Request::BusyOfTenants(here) } else { Request::Busy(here) };
             for (number, member) in state.nodes.iter().filter(|(number, _)| **number != cluster.number()) {
                 let (number, node, cluster) = (*number, member.name.clone(), cluster.clone());
-                let request = request.clone();
                 asked.spawn(async move {
-                    match peers::query(&cluster, number, request, BUSY_TIMEOUT).await {
-                        Ok(Response::BusyOfTenants(busy)) => Ok(busy.actors),
-                        Ok(Response::Busy(busy)) => Ok(busy.actors.into_iter().map(|actor| (actor, None)).collect()),
+                    match peers::query(&cluster, number, Request::Busy(here), BUSY_TIMEOUT).await {
+                        Ok(Response::Busy(busy)) => Ok(busy.actors),
                         Ok(_) => Err(SilentNode { node, why: unexpected().text }),
                         Err(failed) => Err(SilentNode { node, why: failed.text }),
                     }

@@ -84,7 +84,7 @@ impl Admin {
     /// Reports the distribution of the shards, and the state of the leader's balancer.
     pub(super) async fn balancing(&self, cluster: &Arc<Cluster>) -> Result<admin::Response, Failed> {
         let leader = cluster.control().leader().map(|leader| leader as NodeNumber);
-        // Automatic rebalancing is off while nodes of an earlier release remain, and such a leader does not know this request.
+        // Without automatic rebalancing, the leader has nothing to add.
         let asks = cluster.state().rebalance() == Rebalance::Auto;
         match leader.filter(|leader| asks && *leader != cluster.number()) {
             Some(leader) => {

@@ -5,10 +5,7 @@ use std::time::Duration;
 
 use ringhold_cluster::control::{self, Members};
 use ringhold_cluster::placement::settings::{Groups, Weights};
-use ringhold_cluster::state::{
-    Command, DURABLE_LETTERS_SINCE, EVENTS_SINCE, IDEMPOTENCY_SINCE, NodeNumber, PROGRAM_SINCE, REBALANCES_SINCE,
-    RECORDS_TOKENS_SINCE, REVOKES_SINCE, Refused, SETTINGS, State, TENANTS_SINCE, id_text, ranges,
-};
+use ringhold_cluster::state::{Command, NodeNumber, Refused, SETTINGS, State, id_text, ranges};
 use ringhold_wire::tls::{SigningRequest, hex, unhex};
 use ringhold_wire::wire::admin::{
     ActorType, Device, LEASE, Node, Owned, Request, Response, Revoked, Role, STATE_VERSION, Setting, Status,
@@ -48,20 +45,6 @@ impl ClusterAdmin<'_> {
             Request::Shards => Ok(Response::Shards(owned(&self.0.state()))),
             Request::Set { name, value } => {
                 check_references(&self.0.state(), &name, &value)?;
-                let since = match name.as_str() {
-                    "rebalance" => Some(REBALANCES_SINCE),
-                    "idempotency_retention" | "idempotency_bytes" => Some(IDEMPOTENCY_SINCE),
-                    "dead_letter_bytes" => Some(DURABLE_LETTERS_SINCE),
-                    "event_bytes" | "event_retention" => Some(EVENTS_SINCE),
-                    "deploy" => Some(PROGRAM_SINCE),
-                    _ => None,
-                };
-                if let Some(since) = since {
-                    self.require_version(
-                        since,
-                        "nothing was changed: nodes of an earlier release do not know the setting",
-                    )?;
-                }
                 self.change(Command::Set { name, value }).await
             }
             Request::Drain { node, draining } => self.change(Command::Drain { node, draining }).await,
@@ -71,13 +54,7 @@ impl ClusterAdmin<'_> {
             Request::TokenForHolder { valid_s } => self.token(valid_s, true).await,
             Request::Certificate(request) => self.certificate(request).await,
             Request::Revoke { serial, expires_s } => self.revoke(&serial, expires_s).await,
-            Request::SetTenant { name, quota } => {
-                self.require_version(
-                    TENANTS_SINCE,
-                    "nothing was changed: on nodes of an earlier release, tenants share all actors",
-                )?;
-                self.change(Command::SetTenant { name, quota }).await
-            }
+            Request::SetTenant { name, quota } => self.change(Command::SetTenant { name, quota }).await,
             Request::Revoked => {
                 let (state, now_s) = (self.0.state(), u64::from(self.0.now_s()));
                 let good_still = state.revoked().filter(|(_, expires_s)| *expires_s >= now_s);
@@ -85,26 +62,11 @@ impl ClusterAdmin<'_> {
                 Ok(Response::Revoked(revoked.collect()))
             }
             Request::AccessTokens => {
-                self.require_version(RECORDS_TOKENS_SINCE, "nodes of an earlier release do not share their tokens")?;
                 let state = self.0.control().read(CHANGE_TIMEOUT).await.map_err(|why| control_failure(&why))?;
                 Ok(Response::AccessTokens(state.access_tokens().collect()))
             }
-            // `Admin::about_cluster` answers these: it knows the node's devices.
-            Request::Statuses
-            | Request::Latencies
-            | Request::Tenants
-            | Request::RemoveTenant { .. }
-            | Request::TenantCount { .. }
-            | Request::Plan
-            | Request::Disks
-            | Request::Scrub
-            | Request::Loads
-            | Request::Balancing
-            | Request::Migrate { .. }
-            | Request::BackUp { .. }
-            | Request::BackupPart { .. }
-            | Request::Query(_)
-            | Request::EndBackup { .. } => Err(Failed::new(Code::Unavailable, "the node has no devices yet")),
+            // `Admin::about_cluster` answers the others: it knows the node's devices.
+            _ => Err(Failed::new(Code::Unavailable, "the node has no devices yet")),
         }
     }
 
@@ -128,6 +90,7 @@ impl ClusterAdmin<'_> {
     }
 
     pub(super) async fn change(&self, command: Command) -> Result<Response, Failed> {
+        self.require_version(&command)?;
         match self.0.control().propose(command, CHANGE_TIMEOUT).await {
             Ok(Ok(_)) => Ok(Response::Done),
             Ok(Err(refused)) => Err(refusal(&refused)),
@@ -170,22 +133,18 @@ impl ClusterAdmin<'_> {
         if serial.is_empty() {
             return Err(bad());
         }
-        self.require_version(
-            REVOKES_SINCE,
-            "nothing was revoked: nodes of an earlier release would still accept the certificate",
-        )?;
         self.change(Command::Revoke { serial, expires_s, now_s: self.0.now_s().into() }).await
     }
 
-    /// Checks that all members support this state version. `why` is the start of the error message.
-    pub(super) fn require_version(&self, version: u16, why: &str) -> Result<(), Failed> {
+    /// Refuses a command that the cluster accepts only once all members have started since an upgrade.
+    fn require_version(&self, command: &Command) -> Result<(), Failed> {
         let state = self.0.state();
-        let former = state.nodes.values().filter(|member| member.versions.1 < version);
-        let former: Vec<String> = former.map(|member| format!("`{}`", member.name)).collect();
-        if former.is_empty() {
+        let names: Vec<String> = state.not_upgraded(command).map(|member| format!("`{}`", member.name)).collect();
+        if names.is_empty() {
             return Ok(());
         }
-        Err(Failed::new(Code::UpgradeRequired, format!("{why}. Upgrade these first: {}", former.join(", "))))
+        let why = format!("these nodes have not started since the upgrade: {}. Start or remove them", names.join(", "));
+        Err(Failed::new(Code::UpgradeRequired, why).context("nothing was changed"))
     }
 
     async fn status(&self, within: Duration) -> Status {

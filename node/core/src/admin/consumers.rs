@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::SeqCst;
 use std::time::Duration;
 
-use ringhold_cluster::state::{Command, Consumer, ConsumerChange, EVENTS_SINCE, Opening, Refused};
+use ringhold_cluster::state::{Command, Consumer, ConsumerChange, Opening, Refused};
 use ringhold_kernels::id::{SHARDS, TypeId};
 use ringhold_kernels::tenant::Tenant;
 use ringhold_wire::wire::events::{
@@ -16,7 +16,7 @@ use ringhold_wire::wire::{self, Code, Failed, table};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout};
 
-use super::cluster::{CHANGE_TIMEOUT, ClusterAdmin};
+use super::cluster::CHANGE_TIMEOUT;
 use super::{Admin, control_failure, peers, refusal};
 use crate::device::Device;
 
@@ -67,8 +67,6 @@ impl Admin {
         let unknown =
             "cannot open the consumer: the node has no such actor type. `ringhold actor types` lists its types";
         let of = self.router.registry.get(type_id).ok_or_else(|| Failed::new(Code::UnknownType, unknown))?;
-        let why = "cannot open the consumer: nodes of an earlier release cannot store events";
-        ClusterAdmin(&self.router.cluster).require_version(EVENTS_SINCE, why)?;
         self.require_checkpoints()?;
         let type_name = of.schema.name.clone();
         let opening =

@@ -4,8 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use ringhold_wire::wire::admin::{self, Disks};
-use ringhold_wire::wire::compat::Severity;
-use ringhold_wire::wire::{Request, Response};
+use ringhold_wire::wire::{Request, Response, Severity};
 use tokio::task::JoinSet;
 
 use super::{Admin, peers};
@@ -13,16 +12,13 @@ use crate::telemetry::health::{disks, handlers};
 
 /// How long a node has to report its results.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(1);
-/// Nodes that read this version of the agreed state scrub, and know [`admin::Request::Scrub`].
-const SCRUBS_SINCE: u16 = 4;
 
 impl Admin {
     pub(super) async fn disks(&self) -> Disks {
         let cluster = &self.router.cluster;
         let (state, own) = (cluster.state(), cluster.number());
         let mut asked = JoinSet::new();
-        for (&node, _) in state.nodes.iter().filter(|(node, member)| **node != own && member.versions.1 >= SCRUBS_SINCE)
-        {
+        for node in state.nodes.keys().copied().filter(|node| *node != own) {
             let cluster = cluster.clone();
             asked.spawn(async move {
                 let ask = |request| peers::query(&cluster, node, request, REPORT_TIMEOUT);
@@ -32,20 +28,20 @@ impl Admin {
         let here = self.router.scrubs.read().map(|scrub| (own, scrub));
         // A node without checkpoints does not scrub, and its commits wait for nothing.
         let waiting = if here.is_some() { disks::waiting(&state, None) } else { Vec::new() };
-        let (mut scrubs, mut reasons) = (BTreeMap::from_iter(here), self.health().ready.reasons);
+        let (mut scrubs, mut findings) = (BTreeMap::from_iter(here), self.health().findings);
         for (node, (scrub, health)) in BTreeMap::from_iter(asked.join_all().await) {
             if let Ok(Response::Cluster(admin::Response::Scrub(Some(scrub)))) = scrub {
                 scrubs.insert(node, scrub);
             }
             if let Ok(Response::Health(health)) = health {
-                reasons.extend(health.ready.reasons);
+                findings.extend(health.findings);
             }
         }
         // Most warnings of a node follow from the agreed state, but only the node knows why its backups fail.
         let mut warnings = [disks::warnings(&state, None), handlers::warnings(&state)].concat();
-        for (severity, text) in reasons.iter().map(|reason| Severity::decode(reason)) {
-            if severity == Severity::Warning && !warnings.iter().any(|known| known == text) {
-                warnings.push(text.into());
+        for (severity, text) in findings {
+            if severity == Severity::Warning && !warnings.contains(&text) {
+                warnings.push(text);
             }
         }
         Disks { scrubs, warnings, waiting }

@@ -1,18 +1,32 @@
 //! Answers queries about the former layouts of actor types, and about the data that a change of layout would meet.
 
+use ringhold_cluster::state::NodeNumber;
 use ringhold_kernels::former::Version;
 use ringhold_kernels::id::TypeId;
 use ringhold_kernels::registry::{ActorType, Registry};
 use ringhold_kernels::schema::{Schema, Type, Variant};
 use ringhold_storage::checkpoints;
-use ringhold_wire::wire::query::FormerMessage;
-use ringhold_wire::wire::{Code, Failed};
+use ringhold_wire::wire::admin::{Request, Response};
+use ringhold_wire::wire::{Code, Failed, FormerMessage, TypeVersions};
 
-use super::Admin;
+use super::{Admin, peers};
 
 impl Admin {
+    /// Answers [`Request::Schema`].
+    pub(super) async fn find_schema(&self, node: Option<NodeNumber>, layout_hash: u64) -> Result<Response, Failed> {
+        let cluster = &self.router.cluster;
+        let schema = self.schema(layout_hash).await;
+        let state = cluster.state();
+        let runs_it = state.types().into_iter().find(|((_, hash), _)| *hash == layout_hash);
+        let other = node.map(|node| runs_it.map_or(node, |(_, nodes)| nodes[0]));
+        match other.filter(|other| schema.is_none() && *other != cluster.number()) {
+            Some(other) => peers::ask_about_cluster(cluster, other, Request::Schema { node: None, layout_hash }).await,
+            None => Ok(Response::Schema(schema.map(Box::new))),
+        }
+    }
+
     /// Returns the schema with this hash, if the node declares it or has ever run it.
-    pub(super) async fn schema(&self, layout_hash: u64) -> Option<Schema> {
+    async fn schema(&self, layout_hash: u64) -> Option<Schema> {
         for now in self.router.registry.types() {
             if let Some(former) = now.former(layout_hash) {
                 return Some(former.schema.clone());
@@ -43,6 +57,14 @@ impl Admin {
         }
         Ok(messages)
     }
+}
+
+pub(super) fn versions(registry: &Registry) -> TypeVersions {
+    let mut versions = TypeVersions::default();
+    for of in registry.types() {
+        versions.insert(of.type_id, of.layout_hash, of.version);
+    }
+    versions
 }
 
 /// Lists the messages that have gained fields, and that the node converts by setting those to zero.

@@ -15,7 +15,7 @@
 //! | removing a tenant | `tenant_removal.rs` |
 //! | recent metrics, slow asks and traces of all nodes | `recent.rs` |
 //! | the revisions of the source file; deploying one | `program.rs`, `deploy.rs` |
-//! | newer queries | `query.rs` |
+//! | the versions and schemas of actor types | `layouts.rs` |
 //! | the audit log; the records of access tokens | `audit.rs`, `access_tokens.rs` |
 //! | forwarding a request to another node | `peers.rs` |
 
@@ -32,7 +32,6 @@ mod letters;
 mod peers;
 mod placing;
 mod program;
-mod query;
 mod recent;
 mod removal;
 mod settle;
@@ -48,7 +47,7 @@ use ringhold_kernels::id::ActorId;
 use ringhold_kernels::link::TypeFigures;
 use ringhold_kernels::tenant::Tenant;
 use ringhold_wire::network::BoxFuture;
-use ringhold_wire::wire::{BusyActors, BusyOfTenants, Code, Failed, Health, LetterRequest, Request, Response, table};
+use ringhold_wire::wire::{Code, Failed, Health, LetterRequest, Request, Response, table};
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
@@ -134,7 +133,7 @@ impl Requests for Admin {
     }
 
     fn record_token(&self, token: ringhold_wire::wire::admin::TokenRecord) -> BoxFuture<'_, ()> {
-        Box::pin(self.token_recorder.record(&self.router.cluster, token))
+        Box::pin(self.token_recorder.record(token))
     }
 
     fn request(&self, request: Request) -> BoxFuture<'_, Response> {
@@ -155,17 +154,7 @@ impl Requests for Admin {
                         Err(failed) => Response::Failed(failed),
                     }
                 }
-                Request::Busy(asked) => match self.actors.busy(asked).await {
-                    Ok(BusyOfTenants { actors, silent }) => {
-                        let actors = actors.into_iter().map(|(actor, _)| actor).collect();
-                        Response::Busy(BusyActors { actors, silent })
-                    }
-                    Err(failed) => Response::Failed(failed),
-                },
-                Request::BusyOfTenants(asked) => match self.actors.busy(asked).await {
-                    Ok(busy) => Response::BusyOfTenants(busy),
-                    Err(failed) => Response::Failed(failed),
-                },
+                Request::Busy(asked) => self.actors.busy(asked).await.map_or_else(Response::Failed, Response::Busy),
                 // Unreachable for clients: the server rewrites `OfActor` to `Inspect` or `StopActor`, and answers the others.
                 Request::OfActor { .. } | Request::Tenancy | Request::Audit { .. } => {
                     Response::Failed(Failed::new(Code::InvalidRequest, "only clients may send this request"))

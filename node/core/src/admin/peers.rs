@@ -3,10 +3,13 @@
 use std::time::Duration;
 
 use ringhold_cluster::state::NodeNumber;
-use ringhold_wire::wire::{Code, Failed, Request, Response};
+use ringhold_wire::wire::{Code, Failed, Request, Response, admin};
 use tokio::time::timeout;
 
 use crate::membership::Cluster;
+
+/// How long another node may take for [`ask_about_cluster`].
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Sends a read-only request to another node. A [`Response::Failed`] is returned as an error.
 pub(super) async fn query(
@@ -22,7 +25,19 @@ pub(super) async fn query(
     }
 }
 
+/// Like [`query`], for a request about the cluster.
+pub(super) async fn ask_about_cluster(
+    cluster: &Cluster,
+    node: NodeNumber,
+    request: admin::Request,
+) -> Result<admin::Response, Failed> {
+    match query(cluster, node, Request::Cluster(request), ANSWER_TIMEOUT).await? {
+        Response::Cluster(answer) => Ok(answer),
+        _ => Err(unexpected()),
+    }
+}
+
 /// Returns the failure for a response of the wrong kind.
 pub(super) fn unexpected() -> Failed {
-    Failed::new(Code::Internal, "unexpected response from another node: check that both run the same release")
+    Failed::new(Code::Internal, "unexpected response from another node")
 }

@@ -14,9 +14,9 @@ use ringhold_wire::wire::admin::{self, Load, Migrated, NodePlan, NodeStatus};
 use ringhold_wire::wire::{Code, DeviceState, DeviceStatus, Failed, Request, Response, TenantUse};
 use tokio::task::JoinSet;
 
-use super::Admin;
 use super::cluster::ClusterAdmin;
 use super::peers::{self, unexpected};
+use super::{Admin, layouts, program};
 use crate::device::Device;
 use crate::membership::shards::ShardSet;
 use crate::membership::{Cluster, Purpose};
@@ -54,9 +54,28 @@ impl Admin {
                 self.snapshots.close_everywhere(id, Purpose::Backup);
                 Ok(admin::Response::Done)
             }
-            admin::Request::Query(query) => self.query(query).await.map(admin::Response::Query),
+            admin::Request::TypeVersions => Ok(admin::Response::TypeVersions(layouts::versions(&self.router.registry))),
+            admin::Request::IsCommitted(of) => {
+                let mut devices = self.router.devices().iter();
+                Ok(admin::Response::IsCommitted(devices.all(|device| device.gateway.lock().journal.commits(of))))
+            }
+            admin::Request::LetterDetails { node, .. } if node != cluster.number() => {
+                peers::ask_about_cluster(cluster, node, request).await
+            }
+            admin::Request::LetterDetails { numbers, .. } => {
+                self.letters.details(numbers).await.map(admin::Response::LetterDetails)
+            }
+            admin::Request::Schema { node, layout_hash } => self.find_schema(node, layout_hash).await,
+            admin::Request::FormerMessages => {
+                Ok(admin::Response::FormerMessages(layouts::former_messages(&self.router.registry)))
+            }
+            admin::Request::StoredMessages(of) => self.stored_messages(of).await.map(admin::Response::StoredMessages),
+            admin::Request::StoppedDevices => Ok(admin::Response::StoppedDevices(self.stopped_devices().await)),
             admin::Request::Remove { node } => self.remove(cluster, node).await,
-            request => ClusterAdmin(cluster).answer(request).await,
+            request => match program::answer(cluster, &request).await {
+                Some(answer) => answer,
+                None => ClusterAdmin(cluster).answer(request).await,
+            },
         }
     }
 
@@ -84,7 +103,7 @@ impl Admin {
         admin::Response::Statuses { at_us, nodes }
     }
 
-    /// Collects the latencies of all nodes. Nodes that do not answer or run an older release are left out.
+    /// Collects the latencies of all nodes. Nodes that do not answer are left out.
     async fn all_latencies(&self, cluster: &Arc<Cluster>) -> admin::Response {
         let mut asked = JoinSet::new();
         for node in cluster.state().nodes.keys().copied() {

@@ -13,8 +13,6 @@ use super::{Admin, peers};
 use crate::membership::Cluster;
 use crate::telemetry::recent::merge;
 
-/// The first state version whose nodes know [`Request::Recent`].
-const RECENT_SINCE: u16 = 3;
 /// How long another node has to answer.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(1);
 
@@ -25,13 +23,6 @@ impl Admin {
         let state = cluster.state();
         for (&number, member) in state.nodes.iter().filter(|(n, _)| request.all_nodes && **n != cluster.number()) {
             let (node, cluster) = (member.name.clone(), cluster.clone());
-            if member.versions.1 < RECENT_SINCE {
-                silent.push(SilentNode {
-                    node,
-                    why: "it runs an earlier release, which does not record recent activity".into(),
-                });
-                continue;
-            }
             asked.spawn(async move {
                 ask(cluster, number, request).await.map_err(|failed| SilentNode { node, why: failed.text })
             });

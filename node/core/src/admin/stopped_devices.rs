@@ -66,7 +66,7 @@ mod tests {
         };
         let devices = vec![device("slow", DeviceVerdict::Degraded), device("failed", DeviceVerdict::Down)];
         let verdict = Verdict { ok: true, reasons: Vec::new() };
-        let report = Ok(Health { live: verdict.clone(), ready: verdict, devices });
+        let report = Ok(Health::new(verdict, Vec::new(), devices));
         assert_eq!(why_stopped("slow", &report), None);
         assert_eq!(why_stopped("failed", &report).unwrap(), "the reason");
         assert!(why_stopped("cpu0@1", &report).unwrap().contains("has not started"));

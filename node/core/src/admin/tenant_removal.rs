@@ -6,7 +6,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use ringhold_cluster::state::{Command, REMOVES_TENANTS_SINCE, State, Tenant, ranges};
+use ringhold_cluster::state::{Command, State, Tenant, ranges};
 use ringhold_kernels::outbox::SHARDS;
 use ringhold_kernels::tenant::TENANTS_MAX;
 use ringhold_wire::tls::DEFAULT_TENANT;
@@ -57,10 +57,6 @@ impl Admin {
         }
         let cluster = ClusterAdmin(&self.router.cluster);
         let state = self.agreed().await.map_err(kept)?;
-        cluster.require_version(
-            REMOVES_TENANTS_SINCE,
-            "nothing was changed: nodes of an earlier release cannot remove a tenant",
-        )?;
         let Some(tenant) = state.tenants().into_iter().find(|tenant| tenant.name == name) else {
             return Err(Failed::new(
                 Code::NotFound,

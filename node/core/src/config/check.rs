@@ -11,13 +11,12 @@ use ringhold_storage::checkpoints::replica_of;
 
 use super::DEVICES_MAX;
 use super::rule::{Rule, quoted, span_text};
-use super::{Config, DeviceKind, Host, NodeSettings, Problem, Visitor};
+use super::{Config, DeviceKind, Host, Problem, Visitor};
 use crate::config::secret::redacted;
 
 /// Returns every problem with these values on this machine.
-pub fn check(settings: &NodeSettings) -> Vec<Problem> {
-    let config = settings.config();
-    let mut checker = Checker { problems: values(settings), ..Checker::default() };
+pub fn check(config: &Config) -> Vec<Problem> {
+    let mut checker = Checker { problems: values(config), ..Checker::default() };
     if checker.fine(["node.data_dir"; 2]) {
         checker.data_dir(&config.node.data_dir);
     }
@@ -26,10 +25,9 @@ pub fn check(settings: &NodeSettings) -> Vec<Problem> {
 }
 
 /// Returns the problems that do not depend on the machine.
-pub fn values(settings: &NodeSettings) -> Vec<Problem> {
-    let config = settings.config();
+pub fn values(config: &Config) -> Vec<Problem> {
     let mut checker = Checker::default();
-    settings.clone().visit(&mut checker);
+    config.clone().visit(&mut checker);
     checker.devices(config);
     checker.between_fields(config);
     checker.problems

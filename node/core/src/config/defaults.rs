@@ -43,6 +43,7 @@ impl Default for Device {
             cores: Cores::Auto,
             host: Host::Process,
             fallback: Fallback::Auto,
+            share: None,
         }
     }
 }
@@ -67,7 +68,15 @@ impl Default for Queues {
 
 impl Default for Actors {
     fn default() -> Actors {
-        Actors { threads_per_actor: 1_024, committed: Vec::new(), shared: Vec::new(), deadlines: BTreeMap::new() }
+        Actors {
+            source: None,
+            program: true,
+            fast: Vec::new(),
+            threads_per_actor: 1_024,
+            committed: Vec::new(),
+            shared: Vec::new(),
+            deadlines: BTreeMap::new(),
+        }
     }
 }
 

@@ -5,29 +5,8 @@ use super::location::LocationRule;
 use super::rule::{
     Address, AutoOr, Choice, HostPort, HostPorts, Name, Names, Optional, PathTo, PowerOfTwo, Range, Span, Spans, Url,
 };
-use super::{Device, DeviceKind, Fallback, Host, NodeSettings, Overflow, Visitor};
+use super::{Config, Device, DeviceKind, Fallback, Host, Overflow, Visitor};
 use crate::runtime::logs::{Format, Level};
-
-/// The fields of a `[[devices]]` table.
-#[derive(Default)]
-struct DeviceTable {
-    device: Device,
-    share: Option<bool>,
-}
-
-impl DeviceTable {
-    fn visit<V: Visitor>(&mut self, v: &mut V) {
-        self.device.visit(v);
-        v.field(
-            "share",
-            &mut self.share,
-            Optional(Choice(&[("on", true), ("off", false)]), "on"),
-            "on: the device leaves its GPU to other programs while it is idle, and takes less of its memory. off: its \
-             kernel never ends. A GPU that drives a display is always shared. Unset: on if the node's environment has \
-             RINGHOLD_SHARE_GPU=1.",
-        );
-    }
-}
 
 impl Device {
     fn visit<V: Visitor>(&mut self, v: &mut V) {
@@ -89,14 +68,21 @@ impl Device {
              device moves back once that GPU is available again. auto: an unused GPU, then the CPU. cpu: the CPU. \
              none: the device fails.",
         );
+        v.field(
+            "share",
+            &mut self.share,
+            Optional(Choice(&[("on", true), ("off", false)]), "on"),
+            "on: the device leaves its GPU to other programs while it is idle, and takes less of its memory. off: its \
+             kernel never ends. A GPU that drives a display is always shared. Unset: on if the node's environment has \
+             RINGHOLD_SHARE_GPU=1.",
+        );
     }
 }
 
-impl NodeSettings {
+impl Config {
     /// Visits every field, with its rule and its documentation.
     pub(super) fn visit<V: Visitor>(&mut self, v: &mut V) {
-        let NodeSettings { config, source_file, ignores_program, fast_types, shares_gpu } = self;
-        let node = &mut config.node;
+        let node = &mut self.node;
         v.section("node", "The node itself.");
         v.field("name", &mut node.name, Optional(Name, "node-1"), "A name for display. Unset: the host's name.");
         v.field(
@@ -159,7 +145,7 @@ impl NodeSettings {
              work.",
         );
 
-        let tls = &mut config.tls;
+        let tls = &mut self.tls;
         v.section(
             "tls",
             "Every connection uses mutual TLS. Set all three, or none: then the node creates a certificate authority \
@@ -184,19 +170,15 @@ impl NodeSettings {
             "The private key of the node's certificate. PEM.",
         );
 
-        let table = |(index, device)| DeviceTable { device, share: shares_gpu.get(&index).copied() };
-        let mut tables: Vec<_> = config.devices.0.drain(..).enumerate().map(table).collect();
         v.sections(
             "devices",
             "What runs the actors: one [[devices]] table for each device, at least one. `devices=\"auto\"`, before any \
              section, stands for one table of kind auto.",
-            &mut tables,
-            DeviceTable::visit,
+            &mut self.devices.0,
+            Device::visit,
         );
-        *shares_gpu = tables.iter().enumerate().filter_map(|(index, table)| Some((index, table.share?))).collect();
-        config.devices.0 = tables.into_iter().map(|table| table.device).collect();
 
-        let queues = &mut config.queues;
+        let queues = &mut self.queues;
         let slots = PowerOfTwo::new(16, 1 << 20);
         v.section(
             "queues",
@@ -277,27 +259,27 @@ impl NodeSettings {
         v.section("actors", "Settings for all actors.");
         v.field(
             "source",
-            source_file,
+            &mut self.actors.source,
             Optional(PathTo, "/etc/ringhold/actors.rs"),
             "A Rust file with actor types, which the node compiles when it starts: see docs/source-files.md. They replace \
              the sample types, and are `committed`. `--actors` overrides it.",
         );
         v.field(
             "program",
-            ignores_program,
-            Choice(&[("on", false), ("off", true)]),
+            &mut self.actors.program,
+            Choice(&[("on", true), ("off", false)]),
             "On: a node without a source file runs the one that its cluster keeps: see docs/program.md. Off: it runs only \
              the types of its binary, as with `--no-program`.",
         );
         v.field(
             "fast",
-            fast_types,
+            &mut self.actors.fast,
             Names,
             "The actor types of the source file that have the grade `fast` instead. The same on all nodes of a cluster.",
         );
         v.field(
             "threads_per_actor",
-            &mut config.actors.threads_per_actor,
+            &mut self.actors.threads_per_actor,
             Range::new(1, 1_024),
             "The most GPU threads that the registered actor types may use for one actor: a node whose types ask for \
              more does not start. A CPU device runs each handler on one thread.",
@@ -305,7 +287,7 @@ impl NodeSettings {
 
         v.field(
             "committed",
-            &mut config.actors.committed,
+            &mut self.actors.committed,
             Names,
             "The actor types of grade `committed`: their replies, and their messages to other devices, are sent only \
              once a checkpoint with everything that led to them is on disk. Other compiled-in types are `fast`. The \
@@ -314,7 +296,7 @@ impl NodeSettings {
 
         v.field(
             "shared",
-            &mut config.actors.shared,
+            &mut self.actors.shared,
             Names,
             "The actor types whose actors are shared by all tenants. Each tenant has separate actors of all other \
              types: see docs/tenants.md. The same on all nodes of a cluster.",
@@ -322,13 +304,13 @@ impl NodeSettings {
 
         v.field(
             "deadlines",
-            &mut config.actors.deadlines,
+            &mut self.actors.deadlines,
             Spans { each: Span::new(100, 3_600_000), example: "bank.account" },
             "How long a worker may hold one message of an actor type, if that is not supervision.stalled_after: longer \
              for types that work for long, shorter for types that never do.",
         );
 
-        let checkpoints = &mut config.checkpoints;
+        let checkpoints = &mut self.checkpoints;
         v.section(
             "checkpoints",
             "Checkpoints restore a device's actors after a crash or a restart: see docs/recovery.md.",
@@ -380,11 +362,11 @@ impl NodeSettings {
         );
 
         v.section("limits", "Limits on the node's resources.");
-        v.field("sessions", &mut config.limits.sessions, Range::new(1, 1_024), "Clients connected at a time.");
+        v.field("sessions", &mut self.limits.sessions, Range::new(1, 1_024), "Clients connected at a time.");
 
         v.field(
             "memory_bytes",
-            &mut config.limits.memory_bytes,
+            &mut self.limits.memory_bytes,
             Optional(Range::new(64 << 20, 1 << 50), "17179869184"),
             "The memory that the node and its device hosts may use, in bytes. From 80 % of it on, load is shed in the \
              order that docs/overload.md describes. Unset: the limit of the container or the unit that the node runs \
@@ -394,20 +376,20 @@ impl NodeSettings {
         v.section("backup", "Scheduled backups of the whole cluster: see docs/backup.md.");
         v.field(
             "destination",
-            &mut config.backup.destination,
+            &mut self.backup.destination,
             Optional(LocationRule, "s3://bucket/prefix"),
             "Where the backups are stored. S3 needs the usual AWS_* variables in the node's environment. Of the nodes \
              that have a destination, one makes each backup. Unset: this node makes none.",
         );
         v.field(
             "interval",
-            &mut config.backup.interval,
+            &mut self.backup.interval,
             Span::new(1_000, 8_760 * 3_600_000),
             "The cluster makes one backup in each such interval, counted from the Unix epoch.",
         );
         v.field(
             "kept",
-            &mut config.backup.kept,
+            &mut self.backup.kept,
             Range::new(1, 100_000),
             "How many scheduled backups are kept. Older ones are deleted after each good one.",
         );
@@ -415,7 +397,7 @@ impl NodeSettings {
         v.section("dead_letters", "Messages that were not handled, with the reason: see `ringhold deadletter`.");
         v.field(
             "kept",
-            &mut config.dead_letters.kept,
+            &mut self.dead_letters.kept,
             Range::new(0, 1_000_000),
             "How many of the newest are kept; all are counted. Durable letters are all kept: see `dead_letter_bytes`.",
         );
@@ -423,7 +405,7 @@ impl NodeSettings {
         v.section("health", "Monitoring from outside: see docs/health.md and docs/metrics.md.");
         v.field(
             "listen",
-            &mut config.health.listen,
+            &mut self.health.listen,
             Optional(Address, "127.0.0.1:7480"),
             "Where the node's health and metrics are served over HTTP (TCP), without authentication: /live, /ready, \
              /serving, /devices and /metrics. Unset: nowhere.",
@@ -432,19 +414,19 @@ impl NodeSettings {
         v.section("telemetry", "Metrics and traces for OpenTelemetry: see docs/traces.md.");
         v.field(
             "otlp",
-            &mut config.telemetry.otlp,
+            &mut self.telemetry.otlp,
             Optional(Url, "http://127.0.0.1:4318"),
             "The collector that metrics and traces are sent to, by OTLP over HTTP. Unset: the one that OpenTelemetry's \
              standard environment variables name, if any. Those variables override this section.",
         );
         v.field(
             "traced_one_in",
-            &mut config.telemetry.traced_one_in,
+            &mut self.telemetry.traced_one_in,
             Range::new(0, 1_000_000_000),
             "Starts a trace for one in this many untraced client messages. 0: none.",
         );
 
-        let supervision = &mut config.supervision;
+        let supervision = &mut self.supervision;
         v.section("supervision", "How the node supervises its devices.");
         v.field(
             "stalled_after",
@@ -483,7 +465,7 @@ impl NodeSettings {
         );
         v.field("breaker_retry_max", &mut supervision.breaker_retry_max, Span::new(1, 86_400_000), "… up to this.");
 
-        let log = &mut config.log;
+        let log = &mut self.log;
         v.section(
             "log",
             "Logs go to stderr. A log that is not read blocks nothing: lines are dropped, and the log says how many.",

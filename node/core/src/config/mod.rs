@@ -1,19 +1,19 @@
 //! A node's configuration: one TOML file, in which every field has a default.
 //!
-//! Each field is declared once, in `NodeSettings::visit`, with its rule and its documentation. Reading, checking and printing
+//! Each field is declared once, in `Config::visit`, with its rule and its documentation. Reading, checking and printing
 //! (`ringhold config default`) are passes over that declaration, so they cannot disagree. A file is checked as a whole:
-//! [`NodeSettings::load`] returns every problem, each with field, value, rule and fix.
+//! [`Config::load`] returns every problem, each with field, value, rule and fix.
 
 mod check;
 mod cores;
 mod defaults;
 mod fields;
+mod load;
 mod location;
 mod print;
 mod read;
 #[doc(hidden)]
 pub mod rule;
-mod settings;
 #[doc(hidden)]
 mod source;
 mod typed;
@@ -21,23 +21,22 @@ mod typed;
 use std::collections::BTreeMap;
 use std::fmt;
 use std::net::{Ipv4Addr, SocketAddr};
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::time::Duration;
 
 pub use crate::runtime::logs::{Format, Level, Log};
 pub use cores::{CoreList, Cores};
+#[doc(hidden)]
+pub use load::Checks;
 pub use location::{Location, S3Url};
 pub use ringhold_wire::secret;
 #[doc(hidden)]
-pub use settings::Checks;
-pub use settings::NodeSettings;
-#[doc(hidden)]
 pub use source::Source;
 
-use ringhold_kernels::registry::Registry;
 use rule::Rule;
 
-/// The configuration of a node. `Config::default()` works as it is. Newer keys are in [`NodeSettings`].
+/// The configuration of a node. `Config::default()` works as it is. Later releases add fields, so end a
+/// struct literal with `..Default::default()`.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Config {
     pub node: Node,
@@ -101,6 +100,8 @@ pub struct Device {
     pub cores: Cores,
     pub host: Host,
     pub fallback: Fallback,
+    /// Whether it leaves its GPU to other programs while it is idle. `None` follows `RINGHOLD_SHARE_GPU`.
+    pub share: Option<bool>,
 }
 
 /// The backend that a device fails over to if its GPU fails.
@@ -173,6 +174,12 @@ pub enum Overflow {
 
 #[derive(Clone, Debug, PartialEq)]
 pub struct Actors {
+    /// The file with the node's actor types. Only the command line compiles it.
+    pub source: Option<PathBuf>,
+    /// Whether a node without a source file runs the one that its cluster keeps.
+    pub program: bool,
+    /// The names of the source file's types that are not `committed`.
+    pub fast: Vec<String>,
     pub threads_per_actor: u32,
     /// The names of the actor types whose output is sent only once it is durable. All other types are `fast`.
     pub committed: Vec<String>,
@@ -286,19 +293,12 @@ impl Config {
 
     /// Returns this configuration as a file that documents every field.
     pub fn to_toml(&self) -> String {
-        print::print(self.clone().into())
-    }
-
-    /// Like [`NodeSettings::load`], but drops the newer keys. It refuses `actors.source`, which only the command line uses.
-    pub fn load(file: Option<&Path>, overrides: &Overrides) -> Result<Config, Error> {
-        let source = file.map(Source::open).transpose()?;
-        let unused = |settings: &NodeSettings| settings.unused_source_file(&Registry::new()).into_iter().collect();
-        NodeSettings::check_all(source, overrides, Checks::Also(&unused)).map(NodeSettings::into_config)
+        print::print(self.clone())
     }
 
     /// Returns every problem with these values on this machine.
     pub fn check(&self) -> Vec<Problem> {
-        check::check(&self.clone().into())
+        check::check(self)
     }
 }
 

@@ -3,18 +3,18 @@
 use std::fmt::Write;
 
 use super::rule::Rule;
-use super::{NodeSettings, Visitor};
+use super::{Config, Visitor};
 
 const WIDTH: usize = 96;
 
-pub fn print(mut settings: NodeSettings) -> String {
+pub fn print(mut config: Config) -> String {
     let mut printer = Printer(String::new());
     printer.comment(
         "The configuration of a Ringhold node. Every field is optional; here each has its default, and those \
          that have none are commented out. Check a file with `ringhold config check FILE`, use it with \
          `ringhold node start --config FILE`.",
     );
-    settings.visit(&mut printer);
+    config.visit(&mut printer);
     printer.0
 }
 

@@ -8,7 +8,7 @@ use toml::Spanned;
 use toml::de::{DeTable, DeValue};
 
 use super::rule::Rule;
-use super::{NodeSettings, Problem, Visitor, typed};
+use super::{Config, Problem, Visitor, typed};
 use crate::config::secret::{redacted, redacted_part};
 
 /// The line on which each field is set.
@@ -31,7 +31,7 @@ impl Lines {
 }
 
 /// Reads the fields that the text sets. A field that cannot be read keeps its value, and is reported as a problem.
-pub fn read(text: &str, settings: &mut NodeSettings, problems: &mut Vec<Problem>) -> Lines {
+pub fn read(text: &str, config: &mut Config, problems: &mut Vec<Problem>) -> Lines {
     let (document, errors) = DeTable::parse_recoverable(text);
     for error in errors {
         let line = error.span().map(|span| line_at(text, span.start));
@@ -41,7 +41,7 @@ pub fn read(text: &str, settings: &mut NodeSettings, problems: &mut Vec<Problem>
         }
     }
     let mut known = FieldNames::default();
-    NodeSettings::default().visit(&mut known);
+    Config::default().visit(&mut known);
     let mut reader = Reader {
         text,
         document: document.get_ref(),
@@ -53,7 +53,7 @@ pub fn read(text: &str, settings: &mut NodeSettings, problems: &mut Vec<Problem>
         lines: Lines::default(),
         problems,
     };
-    settings.visit(&mut reader);
+    config.visit(&mut reader);
     reader.finish_table();
     reader.unknown_sections();
     reader.lines

@@ -1,4 +1,7 @@
 use std::fs;
+use std::path::Path;
+
+use ringhold_kernels::registry::Registry;
 
 use super::*;
 
@@ -23,8 +26,7 @@ fn load(text: &str) -> Result<Config, Error> {
 }
 
 fn load_bytes(bytes: &[u8], checks: Checks<'_>) -> Result<Config, Error> {
-    NodeSettings::check_all(Some(Source { file: None, bytes: bytes.into() }), &Overrides::default(), checks)
-        .map(NodeSettings::into_config)
+    Config::check_all(Some(Source { file: None, bytes: bytes.into() }), &Overrides::default(), checks)
 }
 
 fn says(text: &str, expected: &[&str]) {
@@ -43,8 +45,8 @@ fn the_printed_default_is_the_default() {
 fn each_device_has_its_own_share() {
     let text = "[[devices]]\n[[devices]]\nshare = \"on\"\n[[devices]]\nshare = \"off\"\n";
     let source = Source { file: None, bytes: text.into() };
-    let settings = NodeSettings::check_all(Some(source), &Overrides::default(), Checks::Values).unwrap();
-    assert_eq!([0, 1, 2].map(|device| settings.shares_gpu(device)), [None, Some(true), Some(false)]);
+    let settings = Config::check_all(Some(source), &Overrides::default(), Checks::Values).unwrap();
+    assert_eq!([0, 1, 2].map(|device| settings.devices.0[device].share), [None, Some(true), Some(false)]);
     assert!(problems("[[devices]]\nshare = \"yes\"\n")[0].contains("devices[0].share"));
 }
 
@@ -97,6 +99,9 @@ fn every_field_is_printed_documented_and_read_back() {
             batch_delay: Duration::from_millis(2),
         },
         actors: Actors {
+            source: Some("actors.rs".into()),
+            program: false,
+            fast: vec!["meter".into()],
             threads_per_actor: 32,
             committed: vec!["account".into()],
             shared: vec!["rates".into()],
@@ -364,10 +369,9 @@ fn what_would_keep_a_node_from_starting_is_found_before() {
          deadlines = {{ zebra = \"5s\" }}\n",
         foreign.display().to_string()
     );
-    let Err(Error::Invalid(invalid)) = load_bytes(
-        text.as_bytes(),
-        Checks::Also(&|settings| crate::node::preflight::check(settings.config(), &registry)),
-    ) else {
+    let Err(Error::Invalid(invalid)) =
+        load_bytes(text.as_bytes(), Checks::Also(&|settings| crate::node::preflight::check(settings, &registry)))
+    else {
         panic!("no node starts with that")
     };
     let fields: Vec<(&str, Option<usize>)> = invalid.problems.iter().map(|p| (p.field.as_str(), p.line)).collect();
@@ -392,9 +396,7 @@ fn what_would_keep_a_node_from_starting_is_found_before() {
     }
     // A client that only connects to the node does not need a configuration that could start it.
     assert_eq!(load_bytes(text.as_bytes(), Checks::Values).unwrap().node.listen.port(), 7420);
-    assert!(
-        load_bytes(b"", Checks::Also(&|settings| crate::node::preflight::check(settings.config(), &registry))).is_ok()
-    );
+    assert!(load_bytes(b"", Checks::Also(&|settings| crate::node::preflight::check(settings, &registry))).is_ok());
 }
 
 #[test]
@@ -482,16 +484,16 @@ fn a_program_that_embeds_a_node_refuses_a_source_file() {
 }
 
 #[tokio::test]
-async fn newer_keys_are_kept_and_an_embedded_node_does_not_ignore_its_source_file() {
+async fn an_embedded_node_does_not_ignore_its_source_file() {
     let folder = tempfile::tempdir().unwrap();
     let path = folder.path().join("node.toml");
     std::fs::write(&path, "[actors]\nsource = \"meters.rs\"\nfast = [\"meter\"]\nthreads_per_actor = 7").unwrap();
-    let settings = NodeSettings::load(Some(&path), &Overrides::default()).unwrap();
-    assert_eq!(settings.source_file(), Some(Path::new("meters.rs")));
-    assert_eq!(settings.fast_types(), ["meter"]);
-    assert_eq!(settings.config().actors.threads_per_actor, 7);
+    let settings = Config::load(Some(&path), &Overrides::default()).unwrap();
+    assert_eq!(settings.actors.source.as_deref(), Some(Path::new("meters.rs")));
+    assert_eq!(settings.actors.fast, ["meter"]);
+    assert_eq!(settings.actors.threads_per_actor, 7);
 
     let (environment, _) = crate::node::Environment::in_memory().unwrap();
-    let error = crate::node::Node::start_with(&settings, Registry::new(), environment).await.err().unwrap().to_string();
+    let error = crate::node::Node::start(&settings, Registry::new(), environment).await.err().unwrap().to_string();
     assert!(error.contains("actors.source") && error.contains("only by the command line"), "{error}");
 }

@@ -39,8 +39,6 @@ use crate::migration::Migrator;
 use rows::{RowBatch, RowLayout};
 use staging::{BatchId, NotStaged, Origin, Staging};
 
-/// The first state version in which all nodes know edits.
-const EDITS_SINCE: u16 = 3;
 /// About how many copies of a batch a node has while it imports it.
 const BATCH_COPIES: u64 = 4;
 /// The longest that unavailable shards are retried, whatever a client asks for.
@@ -86,11 +84,6 @@ impl Edits {
                 "the node has no such actor type: `ringhold actor types` lists them",
             )));
         };
-        if self.router.cluster.state().version() < Some(EDITS_SINCE) {
-            let why =
-                "a node of the cluster runs an earlier release, which cannot import or delete actors: upgrade it first";
-            return Err(NotStaged::Refused(Failed::new(Code::UpgradeRequired, why)));
-        }
         // The client then repeats the request, eventually at another node.
         let check_running = || if self.is_draining() { Err(NotStaged::NotNow(STOPPING.into())) } else { Ok(()) };
         check_running()?;

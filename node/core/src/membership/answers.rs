@@ -10,10 +10,9 @@ use ringhold_cluster::enrol::Enrolment;
 use ringhold_cluster::fault::Fault;
 use ringhold_cluster::peers::lane::LaneStream;
 use ringhold_cluster::peers::{CallError, PeerHello, PeerName, PeerRefused, PeerService};
-use ringhold_cluster::state::{self, Admission, Command, Member, NodeNumber, Outcome, Refused, State, id_text};
+use ringhold_cluster::state::{Admission, Command, Member, NodeNumber, Outcome, Refused, State, id_text};
 use ringhold_wire::network::BoxFuture;
 use ringhold_wire::tls::SigningRequest;
-use ringhold_wire::wire::Tagged;
 use serde_json::json;
 
 use super::calls::call;
@@ -78,7 +77,6 @@ impl PeerService for Cluster {
             let is_for_actors = matches!(
                 message,
                 Message::MigrationRequest(_)
-                    | Message::Backup(_)
                     | Message::Request(_)
                     | Message::Table(_)
                     | Message::Snapshot(_)
@@ -132,11 +130,6 @@ impl PeerService for Cluster {
         })
     }
 
-    fn has_former_members(&self) -> bool {
-        let version = self.control.get().and_then(|control| control.state().version());
-        version.is_some_and(|version| version < state::REVOKES_SINCE)
-    }
-
     fn is_revoked(&self, serial: &[u8]) -> bool {
         self.control.get().is_some_and(|control| control.state().has_revoked(serial))
     }
@@ -164,10 +157,6 @@ impl Cluster {
                     _ => Err("the node is starting".into()),
                 }
             }
-            Message::Backup(asked) => match self.inlet.get().and_then(Weak::upgrade) {
-                Some(inlet) => Ok(Reply::Backup(inlet.backing(asked).await.map_err(Tagged))),
-                None => Err("the node is starting".into()),
-            },
             Message::Snapshot(request) => match self.inlet.get().and_then(Weak::upgrade) {
                 Some(inlet) => Ok(Reply::Snapshot(inlet.snapshot(request).await)),
                 None => Err("the node is starting".into()),
@@ -193,7 +182,7 @@ impl Cluster {
                 None => Err("the node is starting".into()),
             },
             Message::Issue(wanted) => match self.control.get() {
-                Some(_) => Ok(Reply::Issued(self.issue_for(&from, wanted).map_err(Tagged))),
+                Some(_) => Ok(Reply::Issued(self.issue_for(&from, wanted))),
                 None => Err("the node is starting".into()),
             },
             Message::Heard => Ok(Reply::Heard(self.leads().then(|| self.heard_here().into_iter().collect()))),

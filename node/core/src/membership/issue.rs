@@ -7,8 +7,7 @@ use std::time::Duration;
 use ringhold_cluster::peers::PeerName;
 use ringhold_cluster::state::{Member, NodeNumber, State};
 use ringhold_wire::tls::{self, Authority, SigningRequest, Token, hex, serial_of_pem};
-use ringhold_wire::wire::admin;
-use ringhold_wire::wire::{Code, Failed, Request, Response, Tagged};
+use ringhold_wire::wire::{Code, Failed};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use tokio::task::JoinSet;
@@ -20,10 +19,6 @@ use crate::membership::protocol::{Message, Reply};
 /// The timeouts for another node to report whether it has the key, and to issue a certificate or token.
 const HAS_KEY_TIMEOUT: Duration = Duration::from_secs(1);
 const ISSUE_TIMEOUT: Duration = Duration::from_secs(2);
-/// The first version of the agreed state in which nodes answer [`Issue`]. In earlier releases, every node has the key.
-const ANSWERS_SINCE: u16 = 2;
-/// The first version of the agreed state in which nodes can hand over the authority's key.
-const HANDED_OVER_SINCE: u16 = 3;
 
 /// A request to a node that may have the authority's key.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -37,7 +32,6 @@ pub enum Issue {
         for_holder: bool,
     },
     /// Asks for the authority's key itself, because the receiver has the only copy and is about to be removed.
-    /// Supported since version [`HANDED_OVER_SINCE`].
     Key,
 }
 
@@ -197,16 +191,11 @@ impl Cluster {
         if own == leaving {
             return self.heir(state).await.map(KeyStays::With).ok_or(by_hand);
         }
-        if member.versions.1 < HANDED_OVER_SINCE {
-            return Err(format!(
-                "{by_hand}. It runs an earlier release, which does not hand the key over automatically"
-            ));
-        }
         let kept = match self.call_member(state, leaving, &Message::Issue(Issue::Key), ISSUE_TIMEOUT).await {
             Ok(Reply::Issued(Ok(Issued::Key(Secret(key))))) => {
                 tls::keep_key(&self.options.identity, &key, &*self.options.network).map_err(|why| why.to_string())
             }
-            Ok(Reply::Issued(Err(Tagged(why)))) => Err(why.text),
+            Ok(Reply::Issued(Err(why))) => Err(why.text),
             Ok(_) => Err("its answer was unexpected".into()),
             Err(why) => Err(why.to_string()),
         };
@@ -220,8 +209,7 @@ impl Cluster {
 
     /// Returns another member that answers and could fetch the authority's key from this node.
     async fn heir(&self, state: &State) -> Option<NodeNumber> {
-        let others = state.nodes.iter().filter(|(number, _)| **number != self.number());
-        for (number, _) in others.filter(|(_, member)| member.versions.1 >= HANDED_OVER_SINCE) {
+        for number in state.nodes.keys().filter(|number| **number != self.number()) {
             if self.call_member(state, *number, &Message::Present, HAS_KEY_TIMEOUT).await.is_ok() {
                 return Some(*number);
             }
@@ -234,28 +222,9 @@ impl Cluster {
         let Holders { has_it, silent } = self.holders().await;
         let mut failed = Vec::new();
         for member in has_it {
-            let asked = match (&wanted, answers(&member)) {
-                (_, true) => self.call(&member.address, &Message::Issue(wanted.clone()), ISSUE_TIMEOUT).await,
-                // Older releases issue tokens on request, but certificates only in exchange for a token.
-                (Issue::Token { valid_s, for_holder: false }, false) => {
-                    let token = Request::Cluster(admin::Request::Token { valid_s: *valid_s });
-                    self.call(&member.address, &Message::Request(Box::new(token)), ISSUE_TIMEOUT).await
-                }
-                (_, false) => {
-                    failed.push(format!("node `{}` has it, but runs an older release: upgrade it first", member.name));
-                    continue;
-                }
-            };
-            match asked {
+            match self.call(&member.address, &Message::Issue(wanted.clone()), ISSUE_TIMEOUT).await {
                 Ok(Reply::Issued(Ok(issued))) => return Ok(issued),
-                Ok(Reply::Issued(Err(Tagged(why)))) => failed.push(format!("node `{}`: {why}", member.name)),
-                Ok(Reply::Response(response)) => match *response {
-                    Response::Cluster(admin::Response::Token { text, expires_s }) => {
-                        return Ok(Issued::Token { text, expires_s });
-                    }
-                    Response::Failed(why) => failed.push(format!("node `{}`: {why}", member.name)),
-                    _ => failed.push(format!("unexpected response from node `{}`", member.name)),
-                },
+                Ok(Reply::Issued(Err(why))) => failed.push(format!("node `{}`: {why}", member.name)),
                 Ok(_) => failed.push(format!("unexpected response from node `{}`", member.name)),
                 Err(why) => failed.push(why.to_string()),
             }
@@ -281,9 +250,8 @@ impl Cluster {
     async fn holders(&self) -> Holders {
         let (state, own) = (self.state(), self.number());
         let others = state.nodes.iter().filter(|(number, _)| **number != own);
-        let (former, present): (Vec<_>, Vec<_>) = others.partition(|(_, member)| !answers(member));
         let mut asked = JoinSet::new();
-        for (number, member) in present {
+        for (number, member) in others {
             let (peers, number, member) = (self.peers.clone(), *number, member.clone());
             asked.spawn(async move {
                 let has_it =
@@ -302,7 +270,6 @@ impl Cluster {
         }
         has_it.sort_by_key(|(number, _)| *number);
         silent.sort();
-        has_it.extend(former.into_iter().map(|(number, member)| (*number, member.clone())));
         Holders { has_it: has_it.into_iter().map(|(_, member)| member).collect(), silent }
     }
 }
@@ -313,12 +280,8 @@ fn not_issued(error: tls::Error) -> Failed {
 
 /// The other members that have, or may have, the authority's key.
 struct Holders {
-    /// The members that have the key. Members on an older release come last, because they support fewer requests.
+    /// The members that have the key.
     has_it: Vec<Member>,
     /// Names and addresses of the members that did not answer.
     silent: Vec<String>,
-}
-
-fn answers(member: &Member) -> bool {
-    member.versions.1 >= ANSWERS_SINCE
 }

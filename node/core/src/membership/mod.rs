@@ -56,7 +56,7 @@ pub use join::{has_stored_devices, is_member, keep_devices, record_store_damage}
 pub(crate) use last_view::adopted_devices;
 pub use last_view::{LastView, refuse_lost_log};
 pub(crate) use program::{StoredProgram, stored_program};
-pub use protocol::{BackupRequest, BackupResponse, MigrationRequest, MigrationResponse, PinnedDevice, Stage};
+pub use protocol::{MigrationRequest, MigrationResponse, PinnedDevice, Stage};
 pub use protocol::{
     Purpose, Reached, SnapshotRequest, SnapshotResponse, SnapshotStep, StepReached, TableRequest, TableResponse,
 };
@@ -165,9 +165,6 @@ pub trait Inlet: Send + Sync {
 
     /// Answers a migration request from another node.
     fn moving(&self, node: NodeNumber, asked: MigrationRequest) -> BoxFuture<'_, Result<MigrationResponse, String>>;
-
-    /// Answers a backup request in the form of release 0.1.
-    fn backing(&self, asked: BackupRequest) -> BoxFuture<'_, Result<BackupResponse, Failed>>;
 
     /// Answers the coordinator of a snapshot.
     fn snapshot(&self, request: SnapshotRequest) -> BoxFuture<'_, Result<SnapshotResponse, Failed>>;

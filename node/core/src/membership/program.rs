@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use ringhold_cluster::state::{Command, NewRevision, PROGRAM_SINCE};
+use ringhold_cluster::state::{Command, NewRevision};
 use ringhold_kernels::registry::Registry;
 use ringhold_storage::raft_log::RaftLog;
 use ringhold_wire::wire::program::RevisionSource;
@@ -47,13 +47,7 @@ pub(crate) fn stored_program(log: &RaftLog, view: Option<LastView>) -> Result<St
 }
 
 impl Cluster {
-    /// Returns whether all nodes run a release that keeps the program.
-    pub(crate) fn keeps_program(&self) -> bool {
-        self.state().version() >= Some(PROGRAM_SINCE)
-    }
-
-    /// Records the registry's source file, if it has one. Waits for a quorum, and until the cluster
-    /// [keeps its program](Cluster::keeps_program).
+    /// Records the registry's source file, if it has one. Waits for a quorum.
     pub(crate) async fn record_program(&self, registry: &Registry) {
         let author = format!("node {}", self.known.lock().name);
         let Some(new) = NewRevision::of(registry, author, self.options.network.wall_us()) else {
@@ -68,10 +62,6 @@ impl Cluster {
         let node = self.number();
         loop {
             let seen = self.changes();
-            if !self.keeps_program() {
-                self.changed(seen).await;
-                continue;
-            }
             if self.state().has_recorded(node, &new) || self.state().deployed_revision().is_some() {
                 // Commands beside the running node read its revision from the view.
                 self.store_view().await;
@@ -99,7 +89,7 @@ impl Cluster {
         let state = self.state_for_joining(cluster_name).await?;
         let own = self.number();
         let has_source = state.nodes.get(&own).is_some_and(|member| member.has_source());
-        if has_source && self.keeps_program() && state.current_revision().is_none() {
+        if has_source && state.current_revision().is_none() {
             return Err(self.is_starting());
         }
         Ok(state.current_source())

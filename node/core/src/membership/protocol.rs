@@ -29,8 +29,6 @@ pub enum Message {
     Replica { device: DeviceNumber, term: u64, asked: ReplicaRequest },
     /// Sent by a node that takes part in a migration.
     MigrationRequest(MigrationRequest),
-    /// Sent by the node that makes a backup.
-    Backup(BackupRequest),
     /// Asks whether the node with this number was removed, as far as the receiver knows.
     WasRemoved(NodeNumber),
     /// Asks for a certificate or token, which requires the authority's key.
@@ -38,13 +36,13 @@ pub enum Message {
     /// Asks whether the receiver serves clients. Sent by a node that cannot serve, and looks for nodes to take over its
     /// devices.
     Serves,
-    /// Sent by a node that takes a snapshot or forwards a table request. Requires version 3 of the agreed state.
+    /// Sent by a node that takes a snapshot or forwards a table request.
     Table(TableRequest),
-    /// Sent by the coordinator of a snapshot. Requires version 4 of the agreed state.
+    /// Sent by the coordinator of a snapshot.
     Snapshot(SnapshotRequest),
-    /// Asks for the source file that a new node is to run. A node of an earlier release answers with an error.
+    /// Asks for the source file that a new node is to run.
     Program { cluster_name: String },
-    /// Sent by the coordinator of a deploy. Requires version 6 of the agreed state.
+    /// Sent by the coordinator of a deploy.
     Deploy(DeployRequest),
 }
 
@@ -89,34 +87,6 @@ pub struct Reached {
     pub chains: Vec<PinnedDevice>,
 }
 
-/// A backup request of release 0.1, which [`SnapshotRequest`] replaces: see `snapshot/legacy.rs`. `id` identifies the
-/// backup.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum BackupRequest {
-    /// Pauses all commits of the node's devices until [`BackupRequest::Release`], or until a timeout of a few seconds.
-    Hold { id: u64 },
-    /// Pins the newest checkpoint of each device. Sent once all nodes have paused their commits.
-    Pin { id: u64 },
-    /// Resumes commits, and asks whether they stayed paused since `Hold`.
-    Release { id: u64 },
-    /// Fetches item `number` of a device's pinned checkpoint.
-    Part { id: u64, device: DeviceNumber, number: u64 },
-    /// Ends the backup and unpins its checkpoints.
-    End { id: u64 },
-}
-
-/// The answer to a [`BackupRequest`].
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum BackupResponse {
-    Holds,
-    Pinned(Vec<PinnedDevice>),
-    /// True if nothing was committed since `Hold`.
-    Released(bool),
-    /// `None` after the last item.
-    Part(#[serde(with = "serde_bytes")] Option<Vec<u8>>),
-    Ended,
-}
-
 /// A device whose newest checkpoint is pinned.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PinnedDevice {
@@ -129,24 +99,11 @@ pub struct PinnedDevice {
     pub bytes: u64,
 }
 
-/// A request between nodes for tables and snapshots: see `query/`. `id` identifies one attempt to take a
-/// snapshot.
+/// A request between nodes for tables and snapshots: see `query/`.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub enum TableRequest {
     /// Asks the leader for a snapshot.
-    Lead {
-        within_ms: u64,
-        tenant: u8,
-    },
-    Step {
-        id: u64,
-        step: SnapshotStep,
-    },
-    /// Ends an attempt. Its pinned checkpoints are kept as `snapshots`, each given by its id and its tenant.
-    End {
-        id: u64,
-        snapshots: Vec<(u64, u8)>,
-    },
+    Lead { within_ms: u64, tenant: u8 },
     /// A client's request that this node has to answer.
     Client(Box<wire::table::Request>),
 }
@@ -154,11 +111,7 @@ pub enum TableRequest {
 /// The answer to a [`TableRequest`].
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub enum TableResponse {
-    Led(Result<wire::table::Snapshot, wire::Tagged>),
-    /// `None` while the step is in progress.
-    Reached(Result<Option<StepReached>, wire::Tagged>),
-    /// The snapshots for which the node has no room.
-    Refused(Vec<u64>),
+    Led(Result<wire::table::Snapshot, wire::Failed>),
     Client(Result<wire::table::Response, wire::Failed>),
 }
 
@@ -169,7 +122,6 @@ pub enum SnapshotStep {
     Hold,
     Cut,
     Pin,
-    /// Only in a [`SnapshotRequest`].
     Release,
 }
 
@@ -252,9 +204,8 @@ pub enum Reply {
     Response(Box<wire::Response>),
     Replica(ReplicaResponse),
     MigrationResponse(Result<MigrationResponse, String>),
-    Backup(Result<BackupResponse, wire::Tagged>),
     WasRemoved(bool),
-    Issued(Result<Issued, wire::Tagged>),
+    Issued(Result<Issued, wire::Failed>),
     Serves(bool),
     Table(TableResponse),
     Snapshot(Result<SnapshotResponse, wire::Failed>),

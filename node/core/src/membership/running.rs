@@ -145,10 +145,10 @@ impl Cluster {
         }
     }
 
-    /// Upgrades the store's format when that is due, and deletes replicas that the cluster no longer wants here. Never returns.
+    /// Deletes replicas that the cluster no longer wants here. Never returns.
     async fn maintain_store(&self) {
         let Some(held) = &self.options.held else { return std::future::pending().await };
-        tokio::join!(held.upgrade_format(self.control()), held.forget_unwanted(self.control()));
+        held.forget_unwanted(self.control()).await;
     }
 
     /// Closes connections to nodes whose certificates are revoked, and calls `end_sessions` to do the same for clients.

@@ -4,15 +4,12 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use ringhold_cluster::control::failover;
-use ringhold_cluster::state::{Member, NodeNumber};
+use ringhold_cluster::state::NodeNumber;
 use tokio::task::JoinSet;
 
 use super::Cluster;
 use super::calls::call;
 use super::protocol::{Message, Reply};
-
-/// The first version of the agreed state in which nodes answer [`Message::Serves`].
-const ANSWERS_SINCE: u16 = 3;
 
 impl Cluster {
     /// Returns whether every local device that owns shards could fail over to a node that has a complete replica and
@@ -24,9 +21,8 @@ impl Cluster {
         let run: Vec<_> = state.devices_of(own).filter(|(number, _)| has_shards(*number)).collect();
         let others: BTreeSet<NodeNumber> = run.iter().flat_map(|(_, device)| device.in_sync.iter().copied()).collect();
         let mut asked = JoinSet::new();
-        let answers = |member: &&Member| member.versions.1 >= ANSWERS_SINCE;
         for number in others.into_iter().filter(|other| *other != own) {
-            let Some(member) = state.nodes.get(&number).filter(answers).cloned() else { continue };
+            let Some(member) = state.nodes.get(&number).cloned() else { continue };
             let (peers, address) = (self.peers.clone(), self.control().address_of(number.into(), &member.address));
             asked.spawn(async move {
                 let answer = call(&peers, &address, Some(member.id), &Message::Serves, within).await;

@@ -118,8 +118,6 @@ impl Ingress for Router {
         let new = session.sends_now();
         // The first ask takes the slow path, which samples its latency.
         let mut has_asked = false;
-        // The cluster's state version, once a message needs it.
-        let mut version = None;
         // Lock once for each run of messages to one device.
         while let Some((first, _, _)) = split_first(rest)
             && !full
@@ -173,10 +171,8 @@ impl Ingress for Router {
                 }
                 // A resent ask is not new load. Its client may already have the answer, and would not see a refusal.
                 let shed = if sender.again { Level::Nothing } else { shed };
-                let keyed = key.map(|key| {
-                    let version = *version.get_or_insert_with(|| self.cluster.state().version());
-                    Keyed::new(key, session.tenant(), &header, payload, present_us(&*self.network)).in_version(version)
-                });
+                let keyed =
+                    key.map(|key| Keyed::new(key, session.tenant(), &header, payload, present_us(&*self.network)));
                 let produced = offset.map(|offset| Produced { by: session.instance(), offset });
                 let is_request = header.is(Kind::ProducerRequest);
                 let before = gateway.last_stamp();

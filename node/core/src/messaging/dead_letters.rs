@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::SeqCst};
 
 use parking_lot::Mutex;
-use ringhold_cluster::state::{DURABLE_LETTERS_SINCE, State};
+use ringhold_cluster::state::State;
 use ringhold_kernels::id::TypeId;
 use ringhold_kernels::registry::Registry;
 use ringhold_storage::dead_letters::{self, DeadLetters};
@@ -53,9 +53,7 @@ impl DeadLetterSink {
 
     /// Applies the cluster's settings to a device's durable letters, and publishes them. Call it before the device's first host starts.
     pub fn maintain(&self, device: &Device, state: &State) {
-        if state.version() >= Some(DURABLE_LETTERS_SINCE) {
-            device.gateway.lock().allow_durable_letters(state.dead_letter_bytes(), &self.shared_types);
-        }
+        device.gateway.lock().allow_durable_letters(state.dead_letter_bytes(), &self.shared_types);
         self.publish(device);
     }
 

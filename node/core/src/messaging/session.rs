@@ -22,7 +22,7 @@ use ringhold_kernels::hlc::Hlc;
 use ringhold_kernels::message::{Header, Kind, Reason};
 use ringhold_kernels::tenant::Tenant;
 use ringhold_wire::counters::{Counters, bump};
-use ringhold_wire::frame::{DELAYS_SINCE, FrameBuffer, REFUSALS_SINCE, session_and_number, whole_number};
+use ringhold_wire::frame::{FrameBuffer, session_and_number, whole_number};
 use ringhold_wire::tls::Principal;
 use ringhold_wire::wire::{ANSWER_BYTES_MAX, Close, Code, Hello, SessionStatus, Welcome};
 use tokio::sync::Notify;
@@ -44,12 +44,11 @@ use traces::Traces;
 
 /// The error for a client whose certificate was revoked.
 pub(crate) const REVOKED: &str = "the client's certificate was revoked: have an operator issue another";
+/// The reason for closing a client's connection after its certificate was revoked or its tenant was added.
+pub(crate) const RIGHTS_CHANGED: &str = "what the client's certificate allows has just changed";
 
 /// The maximum length of the client name that is stored with a slow ask.
 pub(crate) const CLIENT_CHARS_MAX: usize = 64;
-
-/// The first version whose clients know [`Reason::OverQuota`].
-const OVER_QUOTA_SINCE: u16 = 7;
 
 /// One session of a client. It lasts from a hello until the next hello on the same connection, or until the connection
 /// closes.
@@ -80,8 +79,6 @@ pub struct Session {
     opened: Instant,
     asks_max: i64,
     payload_bytes_max: usize,
-    /// The protocol version that the client and the node use.
-    pub(crate) version: u16,
     counters: Arc<Counters>,
     /// The types for which the client uses a former version.
     former: FormerTypes,
@@ -154,7 +151,6 @@ impl Session {
             opened: Instant::now(),
             asks_max: i64::from(welcome.asks_max),
             payload_bytes_max: welcome.payload_bytes_max as usize,
-            version: welcome.version,
             counters: sessions.counters().clone(),
             former,
             outgoing: Mutex::default(),
@@ -259,8 +255,7 @@ impl Session {
     pub(crate) fn report_delay(&self, message: &Header, code: u8, text: impl FnOnce() -> Option<String>) {
         // The message is offered again and again.
         let sender = message.from().key.0;
-        if self.version >= DELAYS_SINCE
-            && self.delayed.load(SeqCst) != sender
+        if self.delayed.load(SeqCst) != sender
             && let Some(text) = text()
         {
             self.delayed.store(sender, SeqCst);
@@ -461,7 +456,7 @@ impl Session {
 
     fn report(&self, report: &Header, payload: &[u8]) {
         let mut outgoing = self.outgoing.lock();
-        if self.version >= REFUSALS_SINCE && !outgoing.closed {
+        if !outgoing.closed {
             outgoing.frames.push(report, payload);
             outgoing.reports += 1;
             self.writer.notify_one();
@@ -474,9 +469,8 @@ impl Session {
     fn push_over_quota(&self, frames: &mut FrameBuffer, header: &Header) {
         let text = self.tenants.over_quota(self.tenant);
         let text = &text.as_bytes()[..text.len().min(self.payload_bytes_max)];
-        let reason = if self.version >= OVER_QUOTA_SINCE { Reason::OverQuota } else { Reason::Overloaded };
         let told = Header::new(Kind::Error, header.to(), header.from(), text.len(), Hlc(header.hlc));
-        frames.push(&told.with_reason(reason), text);
+        frames.push(&told.with_reason(Reason::OverQuota), text);
     }
 
     /// Counts asks before the gateways see them, so that no answer can come first.

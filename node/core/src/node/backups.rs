@@ -5,7 +5,7 @@ use std::sync::atomic::Ordering::{Relaxed, SeqCst};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use ringhold_cluster::state::{BACKUP_CLAIM_US, Command, SCHEDULES_BACKUPS_SINCE, id_text};
+use ringhold_cluster::state::{BACKUP_CLAIM_US, Command, id_text};
 use ringhold_wire::wire::{self, Code, Failed, admin};
 use tokio::runtime::Handle;
 use tokio::task::JoinSet;
@@ -58,9 +58,6 @@ impl Coordinator {
             let is_taken = state.backup_claimant(at_us).is_some_and(|claimant| claimant != node);
             if is_taken || !state.is_backup_due(at_us, interval_us) || router.draining.load(SeqCst) {
                 return Ok(None);
-            }
-            if state.version() < Some(SCHEDULES_BACKUPS_SINCE) {
-                return Err(Failed::new(Code::UpgradeRequired, "some nodes run an earlier release: upgrade them"));
             }
             propose(&router, Command::ClaimBackup { node, now_us: at_us }).await?;
             let state = router

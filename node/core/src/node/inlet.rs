@@ -9,8 +9,7 @@ use ringhold_wire::network::BoxFuture;
 use ringhold_wire::wire::Failed;
 
 use crate::membership::{
-    BackupRequest, BackupResponse, Inlet, MigrationRequest, MigrationResponse, SnapshotRequest, SnapshotResponse,
-    TableRequest, TableResponse,
+    Inlet, MigrationRequest, MigrationResponse, SnapshotRequest, SnapshotResponse, TableRequest, TableResponse,
 };
 use crate::messaging::{Router, lanes};
 use crate::migration::Migrator;
@@ -36,10 +35,6 @@ impl Inlet for PeerInlet {
         Box::pin(self.migrator.clone().answer_moving(node, asked))
     }
 
-    fn backing(&self, asked: BackupRequest) -> BoxFuture<'_, Result<BackupResponse, Failed>> {
-        Box::pin(self.snapshots.answer_legacy_backup(asked))
-    }
-
     fn snapshot(&self, request: SnapshotRequest) -> BoxFuture<'_, Result<SnapshotResponse, Failed>> {
         self.snapshots.answer(request)
     }
@@ -63,14 +58,24 @@ mod tests {
 
     use super::*;
     use crate::config::{self, Config};
+    use crate::membership::{Purpose, Reached, SnapshotStep};
     use crate::node::{Environment, Node};
 
     const PATIENCE: Duration = Duration::from_secs(120);
 
+    async fn step(inlet: &dyn Inlet, id: u64, step: SnapshotStep) -> Result<Reached, Failed> {
+        loop {
+            let request = SnapshotRequest::Step { id, purpose: Purpose::Backup, step };
+            if let SnapshotResponse::Reached(Some(reached)) = inlet.snapshot(request).await? {
+                return Ok(reached);
+            }
+        }
+    }
+
     /// Holds the node for a new backup, and returns its id. A busy machine may need several attempts.
     async fn hold(inlet: &dyn Inlet, first_id: u64) -> u64 {
         for id in first_id..first_id + 20 {
-            if inlet.backing(BackupRequest::Hold { id }).await == Ok(BackupResponse::Holds) {
+            if step(inlet, id, SnapshotStep::Still).await.is_ok() && step(inlet, id, SnapshotStep::Hold).await.is_ok() {
                 return id;
             }
         }
@@ -79,7 +84,7 @@ mod tests {
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
     #[ignore = "slow"]
-    async fn a_coordinator_of_the_previous_release_gets_a_backup_and_cannot_hold_the_node_forever() {
+    async fn a_coordinator_gets_a_backup_and_cannot_hold_the_node_forever() {
         let data = tempfile::tempdir().unwrap();
         let device = config::Device {
             kind: config::DeviceKind::Cpu,
@@ -98,18 +103,18 @@ mod tests {
         let id = hold(inlet, 100).await;
         assert!(timeout(Duration::ZERO, device.checkpointing.hold()).await.is_err(), "no checkpoint may begin");
         drop(timeout(PATIENCE, device.checkpointing.hold()).await.expect("an abandoned hold expires"));
-        assert_eq!(inlet.backing(BackupRequest::Pin { id }).await.unwrap_err().code(), Code::Unavailable);
-        assert_eq!(inlet.backing(BackupRequest::Release { id }).await.unwrap_err().code(), Code::Unavailable);
+        for late in [SnapshotStep::Pin, SnapshotStep::Release] {
+            assert_eq!(step(inlet, id, late).await.unwrap_err().code(), Code::Unavailable);
+        }
 
         let id = hold(inlet, 200).await;
-        let pinned = inlet.backing(BackupRequest::Pin { id }).await.unwrap();
-        assert!(matches!(&pinned, BackupResponse::Pinned(devices) if devices.len() == 1), "{pinned:?}");
-        assert_eq!(inlet.backing(BackupRequest::Release { id }).await, Ok(BackupResponse::Released(true)));
+        assert_eq!(step(inlet, id, SnapshotStep::Pin).await.unwrap().chains.len(), 1);
+        step(inlet, id, SnapshotStep::Release).await.unwrap();
         drop(timeout(PATIENCE, device.checkpointing.hold()).await.expect("checkpoints resume"));
-        let part = BackupRequest::Part { id, device: device.number, number: 0 };
-        assert!(matches!(inlet.backing(part).await, Ok(BackupResponse::Part(_))));
-        assert_eq!(inlet.backing(BackupRequest::End { id }).await, Ok(BackupResponse::Ended));
-        assert_eq!(inlet.backing(part).await.unwrap_err().code(), Code::NotFound);
+        let part = SnapshotRequest::Part { id, device: device.number, number: 0 };
+        assert!(matches!(inlet.snapshot(part.clone()).await, Ok(SnapshotResponse::Part(_))));
+        inlet.snapshot(SnapshotRequest::Close { id, purpose: Purpose::Backup }).await.unwrap();
+        assert_eq!(inlet.snapshot(part).await.unwrap_err().code(), Code::NotFound);
         drop(device);
         node.drain().await;
     }

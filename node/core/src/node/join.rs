@@ -188,20 +188,12 @@ pub(super) fn spawn_membership_tasks(
     });
 }
 
-/// Records the node's source file before a device stores data in its layouts. During an upgrade from a release that keeps no
-/// program, a task records it later.
+/// Records the node's source file before a device stores data in its layouts.
 pub(super) async fn record_program(
     cluster: &Arc<Cluster>,
-    registry: &Arc<Registry>,
+    registry: &Registry,
     reporter: &Reporter,
-    tasks: &CriticalTasks,
 ) -> Result<(), Error> {
-    if !cluster.keeps_program() {
-        let cluster = cluster.clone();
-        let registry = registry.clone();
-        tasks.spawn("records the node's source file", async move { cluster.record_program(&registry).await });
-        return Ok(());
-    }
     let waits_for = &reporter.reports().waits_for;
     waits_for.set("it waits for the cluster to record its source file");
     tokio::select! {

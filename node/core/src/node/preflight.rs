@@ -14,27 +14,20 @@ use ringhold_wire::tls::{Files, Identity, Role};
 
 use super::environment::kernel_cache;
 use crate::config::rule::{Names, Rule, quoted};
-use crate::config::{
-    Checks, Config, CoreList, Cores, Device, DeviceKind, Error, Invalid, NodeSettings, Overrides, Problem, Source,
-};
+use crate::config::{Checks, Config, CoreList, Cores, Device, DeviceKind, Error, Invalid, Overrides, Problem, Source};
 use crate::device::{cuda, sharing, topology};
 
 /// Loads a configuration like [`Config::load`], and checks whether a node with these actor types can start with it.
 /// GPUs are left to [`check_gpus`], because their driver may be slow to answer.
 pub fn load(file: Option<&Path>, overrides: &Overrides, registry: &Registry) -> Result<Config, Error> {
-    load_settings(file, overrides, registry).map(NodeSettings::into_config)
-}
-
-/// Like [`load`], but keeps the newer keys.
-pub fn load_settings(file: Option<&Path>, overrides: &Overrides, registry: &Registry) -> Result<NodeSettings, Error> {
     let source = file.map(Source::open).transpose()?;
     load_checked(source, overrides, registry, check_without_gpus)
 }
 
-/// Like [`load_settings`], for a node that does not know its actor types yet.
-pub fn load_without_types(file: Option<&Path>, overrides: &Overrides) -> Result<NodeSettings, Error> {
-    let check = |settings: &NodeSettings| [check_of_machine(settings.config()), addresses(settings.config())].concat();
-    NodeSettings::check_all(file.map(Source::open).transpose()?, overrides, Checks::Also(&check))
+/// Like [`load`], for a node that does not know its actor types yet.
+pub fn load_without_types(file: Option<&Path>, overrides: &Overrides) -> Result<Config, Error> {
+    let check = |config: &Config| [check_of_machine(config), addresses(config)].concat();
+    Config::check_all(file.map(Source::open).transpose()?, overrides, Checks::Also(&check))
 }
 
 /// Loads a configuration that `check` finds no problem in. The types of a source file are added to `actors.committed`, unless
@@ -45,11 +38,11 @@ pub fn load_checked(
     overrides: &Overrides,
     registry: &Registry,
     check: fn(&Config, &Registry) -> Vec<Problem>,
-) -> Result<NodeSettings, Error> {
-    let all = |settings: &NodeSettings| [check(settings.config(), registry), source_types(settings, registry)].concat();
-    let mut settings = NodeSettings::check_all(source, overrides, Checks::Also(&all))?;
-    settings.commit_source_types(registry);
-    Ok(settings)
+) -> Result<Config, Error> {
+    let all = |config: &Config| [check(config, registry), source_types(config, registry)].concat();
+    let mut config = Config::check_all(source, overrides, Checks::Also(&all))?;
+    config.commit_source_types(registry);
+    Ok(config)
 }
 
 /// Checks whether the configured GPUs can run their devices. `file` is the configuration file, for error messages.
@@ -124,14 +117,14 @@ fn unknown_names(field: &str, names: &Vec<String>, registry: &Registry) -> Optio
 }
 
 /// Finds a source file that the registry lacks, and a type with two grades.
-fn source_types(settings: &NodeSettings, registry: &Registry) -> Vec<Problem> {
-    let fast = settings.fast_types().to_vec();
-    let twice = fast.iter().find(|name| settings.config().actors.committed.contains(name)).map(|name| {
+fn source_types(config: &Config, registry: &Registry) -> Vec<Problem> {
+    let fast = &config.actors.fast;
+    let twice = fast.iter().find(|name| config.actors.committed.contains(name)).map(|name| {
         let fix = format!("remove {} from one of the two", quoted(name));
-        problem("actors.fast", Names.write(&fast).unwrap_or_default(), "not in actors.committed", fix)
+        problem("actors.fast", Names.write(fast).unwrap_or_default(), "not in actors.committed", fix)
     });
-    let unloaded = settings.unused_source_file(registry);
-    unloaded.into_iter().chain(unknown_names("actors.fast", &fast, registry).or(twice)).collect()
+    let unloaded = config.unused_source_file(registry);
+    unloaded.into_iter().chain(unknown_names("actors.fast", fast, registry).or(twice)).collect()
 }
 
 fn threads(config: &Config, registry: &Registry) -> Option<Problem> {

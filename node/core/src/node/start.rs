@@ -14,7 +14,7 @@ use tokio::time::Instant;
 
 use crate::admin::Admin;
 use crate::admin::audit::{Audit, By, Change};
-use crate::config::{self, Config, NodeSettings};
+use crate::config::{self, Config};
 use crate::device::Outlet;
 use crate::device::host::{Devices, Planned};
 use crate::device::scrub::Scrubber;
@@ -46,55 +46,34 @@ use super::{ControlGuard, Environment, Error, Node, Storage, export};
 impl Node {
     /// Starts a node, and waits until its devices are up and its server is listening.
     pub fn start(config: &Config, registry: Registry, environment: Environment) -> BoxFuture<'_, Result<Node, Error>> {
-        Box::pin(async move { Node::start_with(&config.clone().into(), registry, environment).await })
-    }
-
-    /// Like [`Node::start`], with the keys that [`Config`] lacks.
-    pub fn start_with(
-        settings: &NodeSettings,
-        registry: Registry,
-        environment: Environment,
-    ) -> BoxFuture<'_, Result<Node, Error>> {
         Box::pin(async move {
-            let mut reporter = reporter(settings.config())?;
+            let mut reporter = reporter(config)?;
             if reporter.address().is_some() {
                 reporter.beat();
             }
-            Node::start_reporting(settings, Arc::new(registry), environment, reporter).await
+            Node::start_for(None, config, Arc::new(registry), environment, reporter).await
         })
-    }
-
-    /// Like `start`, for a node whose health is already being reported.
-    #[doc(hidden)]
-    pub fn start_reporting(
-        settings: &NodeSettings,
-        registry: Arc<Registry>,
-        environment: Environment,
-        reporter: Reporter,
-    ) -> BoxFuture<'_, Result<Node, Error>> {
-        Node::start_for(None, settings, registry, environment, reporter)
     }
 
     /// With a deployer, the node takes part in deploys. If one begins, the node may be returned before its devices are up.
     pub(super) fn start_for(
         deployer: Option<Arc<Deployer>>,
-        settings: &NodeSettings,
+        config: &Config,
         registry: Arc<Registry>,
         environment: Environment,
         mut reporter: Reporter,
     ) -> BoxFuture<'_, Result<Node, Error>> {
         Box::pin(async move {
-            if let Some(problem) = settings.unused_source_file(&registry) {
+            if let Some(problem) = config.unused_source_file(&registry) {
                 return Err(Error::Failed(format!("cannot start the node: {problem}")));
             }
-            let config = settings.config();
             check_actor_types(config, &registry)?;
             let Environment { network, devices: makers, storage } = environment;
             let configured = config.devices.0.clone();
-            let sharing = Sharing::of(settings);
+            let sharing = Sharing::of(&config.devices);
             let planned = match deployer.as_ref().and_then(|deployer| deployer.take_planned()) {
                 Some(planned) => planned,
-                None => plan_devices(config, &sharing, &*makers, &storage)?,
+                None => plan_devices(config, &*makers, &storage)?,
             };
             let decided = config::Devices(planned.iter().map(|planned| planned.device.clone()).collect());
             let config = &Config { devices: decided, ..config.clone() };
@@ -126,7 +105,7 @@ impl Node {
             let numbers = join_cluster(config, &storage, &cluster, &server, &reporter, gone).await?;
             // From here on the other nodes know that this one is available, however long its devices take.
             spawn_membership_tasks(config, &storage, &cluster, server.sessions(), &tasks);
-            record_program(&cluster, &registry, &reporter, &tasks).await?;
+            record_program(&cluster, &registry, &reporter).await?;
             if is_deployed {
                 let (registry, store) = (registry.clone(), storage.checkpoints.clone());
                 on(&*storage.jobs, move || store.map_or(Ok(()), |store| check_own_types(&store, &registry))).await?;
@@ -299,17 +278,12 @@ impl Node {
 }
 
 /// Decides which devices the node runs.
-fn plan_devices(
-    config: &Config,
-    sharing: &Sharing,
-    makers: &dyn Devices,
-    storage: &Storage,
-) -> Result<Vec<Planned>, Error> {
-    let mut planned = makers.plan_with(&config.devices, sharing)?;
+fn plan_devices(config: &Config, makers: &dyn Devices, storage: &Storage) -> Result<Vec<Planned>, Error> {
+    let mut planned = makers.plan(&config.devices)?;
     if let Some(devices) =
         storage.checkpoints.as_ref().and_then(|s| as_they_were(&config.devices, &planned, &s.devices()))
     {
-        planned = makers.plan_with(&devices, sharing)?;
+        planned = makers.plan(&devices)?;
     }
     Ok(planned)
 }

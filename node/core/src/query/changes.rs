@@ -11,8 +11,8 @@ use std::time::Duration;
 use ringhold_cluster::jobs::on;
 use ringhold_cluster::state::{DeviceNumber, State, ranges};
 use ringhold_storage::checkpoints::{Changes, Error, Mark, Scan, Seen};
+use ringhold_wire::wire::Code;
 use ringhold_wire::wire::table::{Device, Page, Part, Position, Run};
-use ringhold_wire::wire::{Code, compat};
 use tokio::sync::OwnedMutexGuard;
 use tokio::time::timeout;
 
@@ -24,8 +24,6 @@ use crate::membership::shards::ShardSet;
 
 /// How long a request waits for a checkpoint in progress. After that, nothing is new.
 const CHECKPOINT_TIMEOUT: Duration = Duration::from_millis(200);
-/// The first state version in which all nodes can forward [`Part::Names`].
-const NAMES_SINCE: u16 = 4;
 
 /// See [`Read::Changes`](ringhold_wire::wire::table::Read::Changes).
 pub(super) struct Asked {
@@ -63,7 +61,7 @@ impl Tables {
         let device = self.router.routes.present().find(|device| device.number == named.number);
         let device = device.ok_or_else(|| NoPage::Unavailable("the device is not running on that node".into()))?;
         if !device.checkpointing.is_on() {
-            let why = named.lacking(Vec::new(), compat::NO_CHECKPOINTS.into());
+            let why = named.lacking(Vec::new(), "it makes no checkpoints: set checkpoints.enabled".into());
             return Err(NoPage::refused(Code::NoCheckpoints, format!("cannot read the changes of {why}")));
         }
         let (known, none) = (shards_of(&since.shards), ShardSet::from_iter([]));
@@ -113,7 +111,7 @@ impl Tables {
         let mut new: ShardSet = shards_of(wanted).iter().filter(|shard| generation(*shard).is_some()).collect();
         let (type_id, until) = (reader.selector.type_id, committed.chain.mark());
         let since = Mark { epoch: *epoch, at_us: *at_us };
-        let has_names = reader.selector.has_names() && state.version() >= Some(NAMES_SINCE);
+        let has_names = reader.selector.has_names();
         let past = if has_names { history.past(since, until) } else { None };
         match history.changes(type_id, since, until) {
             Some(checkpoints) if !reader.known.is_empty() && past.is_some() == has_names => {

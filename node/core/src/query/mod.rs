@@ -8,10 +8,8 @@
 //! | which actors a query selects | `selector.rs` |
 //! | reading the table of a device, and its changes, page by page | `reader.rs`, `rows.rs`, `changes.rs` |
 //! | the text of deleted keys | `names.rs` |
-//! | whether clients may send a message to every actor of a type | `broadcasts.rs` |
 
 mod changes;
-mod features;
 mod names;
 mod reader;
 mod rows;
@@ -25,7 +23,7 @@ use ringhold_cluster::jobs::Jobs;
 use ringhold_cluster::state::NodeNumber;
 use ringhold_wire::network::BoxFuture;
 use ringhold_wire::wire::table::{Device, Page, Query, Read, Request, Response};
-use ringhold_wire::wire::{Code, Failed, Tagged};
+use ringhold_wire::wire::{Code, Failed};
 use tokio::sync::{Mutex, oneshot};
 use tokio::task::JoinSet;
 
@@ -38,8 +36,6 @@ use rows::TableReader;
 use selector::Selector;
 use sessions::TableSessions;
 
-/// The first state version in which all nodes know tables.
-const TABLES_SINCE: u16 = 3;
 /// How long another node may take for a page of a table, which then fails, and for a page of changes, which is requested again.
 const PAGE_TIMEOUT: Duration = Duration::from_secs(20);
 const CHANGES_TIMEOUT: Duration = Duration::from_secs(4);
@@ -64,10 +60,6 @@ impl Tables {
     /// Answers a client, whose tenant the server has written into the request.
     pub(crate) async fn request(&self, request: Request) -> Result<Response, Failed> {
         let state = self.router.cluster.state();
-        if state.version() < Some(TABLES_SINCE) {
-            let why = "some nodes of the cluster run an earlier release, which has no tables: upgrade them first";
-            return Err(Failed::new(Code::UpgradeRequired, why));
-        }
         let (node, within) = match &request {
             Request::Snapshot { within_ms, tenant } => {
                 return self
@@ -80,9 +72,6 @@ impl Tables {
                 self.tell_all(request);
                 return Ok(Response::Done);
             }
-            Request::MayBroadcast => return features::check_broadcasts(&state).map(|()| Response::Done),
-            Request::MayUseIdempotencyKeys => return features::check_idempotency_keys(&state).map(|()| Response::Done),
-            Request::MayUseProducers => return features::check_producers(&state).map(|()| Response::Done),
             // The server and the node's admin answer these.
             Request::BroadcastFailures { .. } | Request::Events(_) => {
                 return Err(Failed::new(Code::InvalidRequest, "only clients may send this request"));
@@ -126,12 +115,8 @@ impl Tables {
     pub(crate) fn answer(&self, asked: TableRequest) -> BoxFuture<'_, TableResponse> {
         Box::pin(async move {
             match asked {
-                TableRequest::Lead { within_ms, tenant } => TableResponse::Led(
-                    self.snapshots.lead(Duration::from_millis(within_ms), tenant).await.map_err(Tagged),
-                ),
-                TableRequest::Step { id, step } => self.snapshots.answer_legacy_step(id, step).await,
-                TableRequest::End { id, snapshots } => {
-                    TableResponse::Refused(self.snapshots.end_attempt(id, &snapshots))
+                TableRequest::Lead { within_ms, tenant } => {
+                    TableResponse::Led(self.snapshots.lead(Duration::from_millis(within_ms), tenant).await)
                 }
                 TableRequest::Client(request) => TableResponse::Client(match self.answer_here(*request).await {
                     Ok(response) => Ok(response),
@@ -161,13 +146,7 @@ impl Tables {
                 let reader = self.sessions.reader(reader)?;
                 return self.read_page(reader, page).await.map(Response::Page);
             }
-            Request::Snapshot { .. }
-            | Request::Devices
-            | Request::MayBroadcast
-            | Request::MayUseIdempotencyKeys
-            | Request::MayUseProducers
-            | Request::Events(_)
-            | Request::BroadcastFailures { .. } => {
+            Request::Snapshot { .. } | Request::Devices | Request::Events(_) | Request::BroadcastFailures { .. } => {
                 return Err(NoPage::refused(Code::InvalidRequest, "only the client's own node answers this request"));
             }
         }

@@ -4,7 +4,7 @@ use quinn::{Connection, SendStream};
 use ringhold_kernels::tenant::Tenant;
 use ringhold_wire::counters::{Counters, bump};
 use ringhold_wire::tls::{self, Grant, JOIN_NAME, Permission, Principal};
-use ringhold_wire::wire::{self, Close, Greeting, Hello, LayoutMismatch, Refused, VERSION, VERSION_MIN, Welcome};
+use ringhold_wire::wire::{self, Close, Greeting, Hello, LayoutMismatch, Refused, Welcome};
 use tokio::time::timeout;
 
 use super::{Services, Shared};
@@ -13,48 +13,31 @@ use crate::messaging::clients::{Arrival, Named, NumberTaken};
 use crate::messaging::session::REVOKED;
 
 /// Returns the holder of the certificate that a client presents.
-pub(super) fn principal(connection: &Connection, hello: &Hello) -> Result<Principal, Refused> {
+pub(super) fn principal(connection: &Connection) -> Result<Principal, Refused> {
     if tls::peer_bears(connection, JOIN_NAME) {
         return Err(Refused::Token);
     }
-    tls::principal(connection).map_err(|why| not_accepted(hello, why))
-}
-
-/// Returns why a certificate is not accepted, in a form that the client's version can read.
-fn not_accepted(hello: &Hello, why: String) -> Refused {
-    if hello.version_max >= 7 {
-        Refused::Certificate(why)
-    } else {
-        Refused::Hello(format!("its certificate is not accepted: {why}"))
-    }
+    tls::principal(connection).map_err(Refused::Certificate)
 }
 
 /// Returns the client's tenant. If the hello names another one, the session has the rights of an ordinary client of that tenant.
 fn enter_tenant(hello: &Hello, principal: &mut Principal, catalog: &Catalog) -> Result<Tenant, String> {
     let own = catalog.tenant(&principal.grant.tenant)?;
-    let Some(named) = hello.types.iter().find_map(|entry| entry.tenant()) else { return Ok(own) };
+    let Some(named) = &hello.tenant else { return Ok(own) };
     tls::check_tenant(named)?;
     let tenant = wire::other_tenant(principal, own, named, catalog).map_err(|refused| refused.text)?;
     principal.grant = Grant { tenant: named.into(), role: Permission::Use };
     Ok(tenant)
 }
 
-/// Checks a hello against this node's versions, actor types and limits, and admits or refuses the client.
+/// Checks a hello against this node's protocol, actor types and limits, and admits or refuses the client.
 pub(super) fn admit_client(
     hello: &Hello,
     principal: &mut Principal,
     shared: &Shared,
 ) -> Result<(Welcome, Arrival, Tenant), Refused> {
     let counters = &shared.counters;
-    if hello.version_max < VERSION_MIN || hello.version_min > VERSION {
-        bump(&counters.refused_version);
-        return Err(Refused::Version {
-            client_min: hello.version_min,
-            client_max: hello.version_max,
-            node_min: VERSION_MIN,
-            node_max: VERSION,
-        });
-    }
+    hello.protocol.check("the client").inspect_err(|_| bump(&counters.refused_version))?;
     let Services { ingress, ledger, catalog, shedder, .. } = shared.services();
     let about = ingress.about();
     let home = about.home;
@@ -62,7 +45,7 @@ pub(super) fn admit_client(
     let former = catalog.former_types(&hello.types);
     let mut mismatches = Vec::new();
     let mut unknown_types = Vec::new();
-    for t in hello.types.iter().filter(|entry| entry.tenant().is_none()) {
+    for t in &hello.types {
         match node_hash(&t.name) {
             None => unknown_types.push(t.name.clone()),
             Some(node) if node != t.layout_hash && !former.has(&t.name) => {
@@ -82,20 +65,24 @@ pub(super) fn admit_client(
     // Any node serves an administrator's requests. But a lane with messages would keep replacing the client's own lane to this node.
     let may_administer = hello.admin && !(is_for_other_node && (hello.lane.first > 1 || hello.lane.again > 0));
     let refused = if ingress.is_revoked(&principal.serial) {
-        Some(not_accepted(hello, REVOKED.into()))
+        Some(Refused::Certificate(REVOKED.into()))
     } else if let Err(why) = &tenant {
-        Some(not_accepted(hello, why.clone()))
+        Some(Refused::Certificate(why.clone()))
     } else if shared.draining.is_set() {
         Some(Refused::Stopping)
     } else if ingress.stands_by() && (!hello.admin || hello.lane.first > 1 || hello.lane.again > 0) {
         // This node knows nothing of earlier messages now, and their client must not take them for lost.
         Some(Refused::Starting(shared.waits_for.with_time()))
     } else if hello.types.len() > wire::TYPES_MAX {
-        Some(Refused::Hello(format!("it names {} actor types; the limit is {}", hello.types.len(), wire::TYPES_MAX)))
+        Some(Refused::Hello(format!(
+            "the client names {} actor types; the limit is {}",
+            hello.types.len(),
+            wire::TYPES_MAX
+        )))
     } else if hello.lane.waiting.len() > wire::ASKS_MAX as usize || hello.lane.first == 0 {
         let (asks, first) = (hello.lane.waiting.len(), hello.lane.first);
         Some(Refused::Hello(format!(
-            "its lane begins with message {first} and {asks} asks wait; messages count from 1, and the limit is {}",
+            "the client's lane begins with message {first} and {asks} asks wait; messages count from 1, and the limit is {}",
             wire::ASKS_MAX
         )))
     } else if let Some(wanted) = hello.cluster.as_ref().filter(|wanted| **wanted != about.node.cluster) {
@@ -123,7 +110,6 @@ pub(super) fn admit_client(
         Refused::NumberTaken(named.map_or(0, |named| named.number))
     })?;
     let welcome = Welcome {
-        version: VERSION.min(hello.version_max),
         node: about.node,
         home: home.id,
         number: home.number,

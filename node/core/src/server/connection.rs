@@ -98,7 +98,7 @@ fn refused_handshake(lost: &Lost, from: SocketAddr, shared: &Shared) {
 
 /// The kind of peer, according to its first stream.
 enum First {
-    Client(Greeted),
+    Client(Box<Greeted>),
     Peer(SendStream, RecvStream),
     /// A node that is joining.
     Newcomer(SendStream, RecvStream),
@@ -128,7 +128,7 @@ async fn greet(connection: Connection, is_control: bool, shared: &Arc<Shared>) {
                 bump(&counters.bad_preambles);
                 Err(Some(Fault::new(Close::Preamble, "only nodes may open a control connection")))
             }
-            StreamKind::Control => Ok(First::Client(Greeted::receive(send, recv, counters).await?)),
+            StreamKind::Control => Ok(First::Client(Box::new(Greeted::receive(send, recv, counters).await?))),
             StreamKind::Peer => Ok(First::Peer(send, recv)),
             StreamKind::Enrol => Ok(First::Newcomer(send, recv)),
             StreamKind::Request | StreamKind::Lane | StreamKind::PeerRequest | StreamKind::PeerLane => {
@@ -143,7 +143,7 @@ async fn greet(connection: Connection, is_control: bool, shared: &Arc<Shared>) {
     };
     match greeted {
         Ok(First::Client(greeted)) => {
-            let (mut streams, mut next) = (JoinSet::new(), Some(greeted));
+            let (mut streams, mut next) = (JoinSet::new(), Some(*greeted));
             while let Some(greeted) = next {
                 next = client(&connection, greeted, &mut streams, shared).await;
             }
@@ -188,7 +188,7 @@ async fn client(
     shared: &Arc<Shared>,
 ) -> Option<Greeted> {
     let counters = &shared.counters;
-    let mut principal = match principal(connection, &hello) {
+    let mut principal = match principal(connection) {
         Ok(principal) => principal,
         Err(refused) => {
             bump(&counters.refused_hello);
@@ -273,7 +273,7 @@ fn begin_session(
     // A revocation or a change of tenant since the admission closed only the sessions that existed at that time.
     let principal = session.principal();
     if ingress.is_revoked(&principal.serial) || catalog.tenant(&principal.grant.tenant) != Ok(session.tenant()) {
-        session.dismiss(Fault::new(Close::Again, wire::compat::RIGHTS_CHANGED));
+        session.dismiss(Fault::new(Close::Again, crate::messaging::session::RIGHTS_CHANGED));
     }
     // Again, for a device that has started here meanwhile and knows the client's earlier connection.
     ledger.detach(arrival.client, arrival.connection);

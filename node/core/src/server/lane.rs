@@ -10,7 +10,7 @@ use ringhold_kernels::message::{self, Kind};
 use ringhold_wire::counters::bump;
 use ringhold_wire::frame::{
     self, FLAG_HURRY, FLAG_MOVED, FLAG_NOT_DURABLE, FLAG_PACKED, FLAG_STOPPING, FLAG_TRACES, FLAG_WIDE,
-    FRAME_HEADER_BYTES, FrameBuffer, FrameError, FrameReader, LaneError, NOT_DURABLE_SINCE, WIDE_SINCE,
+    FRAME_HEADER_BYTES, FrameBuffer, FrameError, FrameReader, LaneError,
 };
 use ringhold_wire::wire::{self, Close};
 use tokio::time::{Instant, timeout, timeout_at};
@@ -217,7 +217,7 @@ async fn write(
     let mut buffer = FrameBuffer::default();
     let (mut sent, mut answers_by) = ((0, 0, 0), None);
     let mut last_frame_had_answers = false;
-    let is_wide = session.version >= WIDE_SINCE && shared.services().ingress.allows_wide_batches();
+    let is_wide = shared.services().ingress.allows_wide_batches();
     loop {
         // Read before the buffer is swapped: if no ask is pending, the buffer has all the answers there will be. A client that
         // goes to another node asks for the others when it is back.
@@ -260,7 +260,7 @@ async fn write(
         // Checked after the answers were taken from the buffer. Answers produced under the lease may be sent at any later time;
         // answers produced after it expired must wait, however long this task was delayed.
         wait_for_lease(shared).await;
-        let is_stranded = session.version >= NOT_DURABLE_SINCE && sent.1 < now.1.min(session.stranded.load(SeqCst));
+        let is_stranded = sent.1 < now.1.min(session.stranded.load(SeqCst));
         let flags = if is_stranded { flags | FLAG_NOT_DURABLE } else { flags };
         buffer.seal_answers(now.0, now.1, if is_wide { flags | FLAG_WIDE } else { flags });
         send.write_all(buffer.bytes()).await?;

@@ -51,7 +51,6 @@ pub struct Options {
     pub listen: SocketAddr,
     pub identity: Identity,
     pub network: Arc<dyn Network>,
-    /// At most [`wire::SESSIONS_MAX`] makes sense.
     pub sessions_max: usize,
     /// Serves other nodes that connect; without it, none are admitted.
     pub peers: Option<Peers>,

@@ -62,7 +62,7 @@ pub(super) async fn request(
             return Ok(());
         }
     };
-    if let Request::Cluster(admin::Request::Query(wire::query::Request::Deploy(deploy))) = &mut request {
+    if let Request::Cluster(admin::Request::Deploy(deploy)) = &mut request {
         deploy.author.clone_from(&session.principal().subject);
     }
     let actor = names(&request, typed, catalog);
@@ -70,9 +70,7 @@ pub(super) async fn request(
     let change = rule.is_audited.then(|| {
         let what = match &request {
             Request::Edit(edit) => audited::describe(edit, &shared.services().catalog),
-            Request::Cluster(admin::Request::Query(wire::query::Request::Deploy(deploy))) => {
-                audited::describe_deploy(deploy)
-            }
+            Request::Cluster(admin::Request::Deploy(deploy)) => audited::describe_deploy(deploy),
             request => serde_json::to_value(request).unwrap_or_else(|_| rule.what.into()),
         };
         let mut change = Change::begin(shared.audit.get().cloned(), shared.network.wall_us(), &by, what);
@@ -85,12 +83,9 @@ pub(super) async fn request(
         | Request::Devices
         | Request::Health
         | Request::ActorTypes
-        | Request::Cluster(admin::Request::Query(
-            wire::query::Request::TypeVersions
-            | wire::query::Request::IsCommitted(_)
-            | wire::query::Request::MayClaimBatches
-            | wire::query::Request::FormerMessages,
-        )) => shared.services().requests.request(request).await,
+        | Request::Cluster(
+            admin::Request::TypeVersions | admin::Request::IsCommitted(_) | admin::Request::FormerMessages,
+        ) => shared.services().requests.request(request).await,
         Request::Tenancy => Response::Tenancy(shared.services().catalog.tenancy(session.tenant())),
         Request::Audit { issued_only, limit } => audit_lines(shared, issued_only, limit).await,
         Request::Owners => Response::Owners(shared.services().ingress.owners()),
@@ -98,13 +93,9 @@ pub(super) async fn request(
             let failures = shared.sessions.broadcast_failures(session, first, age_ms);
             Response::Table(wire::table::Response::BroadcastFailures(failures))
         }
-        Request::Table(
-            wire::table::Request::MayBroadcast
-            | wire::table::Request::MayUseIdempotencyKeys
-            | wire::table::Request::MayUseProducers
-            | wire::table::Request::Keep { .. }
-            | wire::table::Request::Close { .. },
-        ) => shared.services().requests.request(request).await,
+        Request::Table(wire::table::Request::Keep { .. } | wire::table::Request::Close { .. }) => {
+            shared.services().requests.request(request).await
+        }
         // Consumers wait all the time, and must not take each other's turns. The streams of a connection limit these requests.
         Request::Table(wire::table::Request::Events(events::Request {
             action: Action::Read { .. } | Action::Ack { .. },
@@ -127,9 +118,7 @@ pub(super) async fn request(
             Response::Cluster(admin::Response::Token { text, .. }) => {
                 change.add("issued", text.parse().ok().map(|token: Token| hex(&token.serial())).into());
             }
-            Response::Cluster(admin::Response::Query(wire::query::Response::Deploy(deployed)))
-                if deployed.revision.number > 0 =>
-            {
+            Response::Cluster(admin::Response::Deploy(deployed)) if deployed.revision.number > 0 => {
                 change.add("revision", deployed.revision.number.into());
             }
             _ => {}

@@ -7,7 +7,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use ringhold_cluster::state::{DeviceNumber, NodeNumber, State};
+use ringhold_cluster::state::{DeviceNumber, NodeNumber, State, ranges};
 use ringhold_storage::checkpoints::Checkpoints;
 use ringhold_wire::wire::admin::{BackupBegun, BackupDevice};
 use ringhold_wire::wire::{Code, Failed};
@@ -18,7 +18,7 @@ use super::round::Round;
 use super::{Snapshots, unexpected};
 use crate::membership::{PinnedDevice, Purpose, SnapshotRequest, SnapshotResponse, SnapshotStep as Step};
 
-/// How long a node or the quorum may take to answer. A node of release 0.1 answers `Hold` only once it has completed the step.
+/// How long a node or the quorum may take to answer.
 const CALL_TIMEOUT: Duration = Duration::from_secs(3);
 const _: () = assert!(IDLE_TIMEOUT.as_secs() < CALL_TIMEOUT.as_secs());
 /// How long reading a part may take.
@@ -104,12 +104,23 @@ impl Snapshots {
         self.step_everywhere(round, Step::Release).await?;
         let held_us = began.elapsed().as_micros() as u64;
 
+        let identity = state.cluster.clone().expect("a running node's cluster has been founded");
+        let types = state.types().into_keys().map(|(name, layout_hash)| (name.into(), layout_hash)).collect();
         let mut agreed = State::clone(&state);
         // The used join tokens may be many, and a restored cluster does not need them.
         agreed.forget_tokens();
         let state = agreed.to_bytes().map_err(|why| Failed::new(Code::Internal, why.to_string()))?;
         tracing::info!(devices = devices.len(), held_us, "a backup has begun");
-        Ok(BackupBegun { id: round.id, at_us, held_us, state, devices })
+        Ok(BackupBegun {
+            id: round.id,
+            at_us,
+            held_us,
+            state,
+            cluster_id: identity.id,
+            cluster_name: identity.name,
+            types,
+            devices,
+        })
     }
 
     /// Takes a step that every node must complete. The error lists the reason of each node that dropped out.
@@ -180,17 +191,21 @@ fn all_pinned(
     has_nothing: impl Fn(NodeNumber) -> bool,
 ) -> Result<Vec<BackupDevice>, Failed> {
     let of = |(number, device): (&DeviceNumber, &ringhold_cluster::state::Device)| {
+        let described = |checkpoint, bytes| BackupDevice {
+            device: *number,
+            name: device.about.name.clone(),
+            kind: device.about.kind.clone(),
+            shards: ranges(state.shards_of(*number)),
+            node: device.node,
+            checkpoint,
+            bytes,
+        };
         if has_nothing(device.node) {
-            return Ok(BackupDevice { device: *number, node: device.node, checkpoint: None, bytes: 0 });
+            return Ok(described(None, 0));
         }
         let by = pinned.get(&device.node).and_then(|of_it| of_it.iter().find(|pinned| pinned.device == *number));
         match by.filter(|pinned| pinned.term == device.term) {
-            Some(pinned) => Ok(BackupDevice {
-                device: *number,
-                node: device.node,
-                checkpoint: pinned.checkpoint,
-                bytes: pinned.bytes,
-            }),
+            Some(pinned) => Ok(described(pinned.checkpoint, pinned.bytes)),
             None => Err(Failed::new(
                 Code::Unavailable,
                 format!(

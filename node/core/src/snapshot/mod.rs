@@ -24,11 +24,9 @@
 //! | snapshots for tables, which the leader coordinates | `tables.rs` |
 //! | snapshots for backups, which any node coordinates | `backup.rs` |
 //! | the pinned checkpoints, and when they expire | `pins.rs`, `garbage.rs` |
-//! | the requests of release 0.1 | `legacy.rs` |
 
 mod backup;
 pub(crate) mod garbage;
-mod legacy;
 mod participant;
 pub(crate) mod pins;
 mod round;
@@ -50,8 +48,6 @@ use crate::migration::Migrator;
 use pins::PinStore;
 pub(crate) use tables::described;
 
-/// The first state version in which all nodes know [`Message::Snapshot`].
-const SNAPSHOT_REQUESTS_SINCE: u16 = 4;
 /// How long a node may take to confirm that it has closed a snapshot.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(4);
 
@@ -116,9 +112,6 @@ impl Snapshots {
         let cluster = &self.router.cluster;
         if node == cluster.number() {
             return self.answer(request).await;
-        }
-        if cluster.state().version() < Some(SNAPSHOT_REQUESTS_SINCE) {
-            return self.ask_legacy(node, request, limit).await;
         }
         match self.call(node, Message::Snapshot(request), limit).await? {
             Reply::Snapshot(answer) => answer,

@@ -9,7 +9,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use ringhold_cluster::jobs::on;
 use ringhold_cluster::state::{DeviceNumber, ranges};
-use ringhold_wire::wire::{Code, Failed, compat};
+use ringhold_wire::wire::{Code, Failed};
 use tokio::sync::{OwnedMutexGuard, OwnedRwLockWriteGuard, watch};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
@@ -69,11 +69,7 @@ impl Snapshots {
     /// Requests a step. Returns `None` if the node has not completed it yet.
     pub(super) async fn take_step(&self, id: u64, purpose: Purpose, step: Step) -> Result<Option<Reached>, Failed> {
         if !self.migrator.makes_checkpoints() {
-            let why = match purpose {
-                Purpose::Table => compat::NO_CHECKPOINTS,
-                Purpose::Backup => "the node makes no checkpoints (checkpoints.enabled)",
-            };
-            return Err(Failed::new(Code::NoCheckpoints, why));
+            return Err(Failed::new(Code::NoCheckpoints, "it makes no checkpoints: set checkpoints.enabled"));
         }
         let mut progress = {
             let mut attempts = self.attempts.0.lock();
@@ -250,8 +246,8 @@ impl Participant {
     async fn stop_moves(&self) -> Result<OwnedRwLockWriteGuard<()>, Failed> {
         // A backup waits longer, so that the balancer's consecutive moves cannot starve it.
         let (limit, why) = match self.purpose {
-            Purpose::Table => (MOVES_TIMEOUT, MOVES.to_owned()),
-            Purpose::Backup => (IDLE_TIMEOUT, format!("{}: try again", compat::SHARDS_MOVE)),
+            Purpose::Table => (MOVES_TIMEOUT, MOVES),
+            Purpose::Backup => (IDLE_TIMEOUT, "shards are about to move on that node: try again"),
         };
         match timeout(limit, self.node.migrator.moves.clone().write_owned()).await {
             Ok(guard) if !self.node.router.moving.is_under_way() => Ok(guard),

@@ -6,7 +6,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use ringhold_cluster::state::{DeviceNumber, NodeNumber, State, ranges};
 use ringhold_wire::wire::table::{Device, Snapshot};
-use ringhold_wire::wire::{Code, Failed, compat};
+use ringhold_wire::wire::{Code, Failed};
 use tokio::sync::oneshot;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, sleep_until};
@@ -47,7 +47,7 @@ impl Snapshots {
     pub(crate) async fn for_tables(&self, within: Duration, tenant: u8) -> Result<Snapshot, Failed> {
         self.request_from_leader(within, tenant).await.map_err(|failed| {
             let code = if failed.code() == Code::TooManySnapshots { failed.code() } else { Code::SnapshotUnavailable };
-            Failed::new(code, failed.text).context(compat::NO_SNAPSHOT)
+            Failed::new(code, failed.text).context("no snapshot was taken")
         })
     }
 
@@ -90,7 +90,7 @@ impl Snapshots {
         }
         let request = Message::Table(TableRequest::Lead { within_ms: within.as_millis() as u64, tenant });
         match self.call(leader, request, within + 2 * PIN_TIMEOUT).await {
-            Ok(Reply::Table(TableResponse::Led(taken))) => Ok(taken.map_err(Failed::from)),
+            Ok(Reply::Table(TableResponse::Led(taken))) => Ok(taken),
             Ok(_) => Ok(Err(unexpected())),
             Err(failed) => Err(failed.context("cannot ask the leader")),
         }
@@ -185,10 +185,7 @@ impl Snapshots {
         let refused = self.end(round, snapshots).await;
         for (id, Waiter { answer, .. }) in served {
             let own = if refused.contains(&id) {
-                let why = format!(
-                    "the tenant has {SNAPSHOTS_MAX} {}: close one, or try again in a moment",
-                    compat::OPEN_ALREADY
-                );
+                let why = format!("the tenant has {SNAPSHOTS_MAX} open already: close one, or try again in a moment");
                 Err(Failed::new(Code::TooManySnapshots, why))
             } else {
                 taken.clone().map(|snapshot| Snapshot { id, ..snapshot })

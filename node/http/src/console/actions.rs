@@ -356,7 +356,7 @@ async fn revoke(console: &Console, serial: &str) -> Result<Preview, Error> {
     }
     let serial = hex(&bytes);
     let revoked = console.nodes.any(|admin| async move { admin.revoked().await }).await?;
-    // Nodes of an earlier release keep no record, and must not prevent a revocation.
+    // A node that cannot list its records must not prevent a revocation.
     let issued = console.nodes.issued_certificates().await.map(|(issued, _)| issued).unwrap_or_default();
     let holder = issued.iter().find(|one| one.serial == serial);
     let which = match holder {

@@ -12,8 +12,8 @@ use ringhold_client::client::{Code, Error};
 use ringhold_wire::network::{Network, RealNetwork};
 use ringhold_wire::time::utc;
 use ringhold_wire::tls::{DEFAULT_TENANT, Permission, Principal};
+use ringhold_wire::wire::Severity;
 use ringhold_wire::wire::admin::LEASE;
-use ringhold_wire::wire::compat::Severity;
 use serde_json::{Value, json};
 use tokio::sync::Mutex;
 use tokio::time::Instant;
@@ -231,12 +231,11 @@ impl Sample {
                 );
                 silent.push((text, Some(node.number)));
             }
-            for reason in self.health.answered.get(&node.number).iter().flat_map(|health| &health.ready.reasons) {
+            for finding in self.health.answered.get(&node.number).iter().flat_map(|health| &health.findings) {
                 // A problem that every node reports belongs to the cluster, and not to any of them.
                 let answered = &self.health.answered;
-                let is_common =
-                    answered.len() > 1 && answered.values().all(|other| other.ready.reasons.contains(reason));
-                let (severity, text) = Severity::decode(reason);
+                let is_common = answered.len() > 1 && answered.values().all(|other| other.findings.contains(finding));
+                let (severity, text) = finding;
                 let problem = if is_common {
                     (format!("{text} (reported by all nodes)"), None)
                 } else {

@@ -234,7 +234,7 @@ class Code:
         is_assigned = Write((value.code,), Effect.REPLACES) in writes
         return self.hold(value, variables=is_assigned)
 
-    def may_fault(self, cause: str, code: str = "fault_clamp_bounds") -> None:
+    def may_fault(self, cause: str, code: str = "fault_exception") -> None:
         """Records that the current line can fault."""
         self.module.sites[Site(self.location, self.function, code, cause)] = None
 

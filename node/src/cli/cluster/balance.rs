@@ -18,7 +18,7 @@ use crate::client::admin::report::{over_share, setting, stopped_shards, verdict}
 pub(super) fn status(globals: &Globals, output: Output) -> Result<u8, Failure> {
     connect::run(globals, async |admin| {
         let status = admin.status().await?;
-        let balance = balance(admin, &status).await;
+        let balance = admin.balance().await.ok();
         let mut value = status_json(&status);
         value["rebalance"] = balance.as_ref().map_or(Value::Null, |balance| json!(balance));
         Ok(show(&status, output, value, &|| status_text(&status, &facts(&status, balance.as_ref()))))
@@ -29,21 +29,13 @@ pub(super) fn status(globals: &Globals, output: Output) -> Result<u8, Failure> {
 pub async fn health(admin: &Admin) -> Result<(Verdict, DiskHealth), Failure> {
     let status = admin.status().await?;
     let (balance, disks, stopped) =
-        tokio::join!(balance(admin, &status), disks::health(admin, &status), admin.stopped_devices());
-    let mut reasons = verdict(&status, balance.as_ref()).reasons;
+        tokio::join!(admin.balance(), disks::health(admin, &status), admin.stopped_devices());
+    let mut reasons = verdict(&status, balance.as_ref().ok()).reasons;
     match stopped {
         Ok(stopped) => reasons.extend(stopped_shards(&status, &stopped)),
         Err(why) => reasons.push(format!("cannot find out whether all devices run: {why}")),
     }
     Ok((Verdict { ok: reasons.is_empty(), reasons }, disks))
-}
-
-/// Fetches the distribution of shards. Returns `None` if the node runs an earlier release, or its leader does not
-/// answer.
-async fn balance(admin: &Admin, status: &Status) -> Option<Balance> {
-    // A node without the setting would close the connection.
-    setting(status, "rebalance")?;
-    admin.balance().await.ok()
 }
 
 /// Returns the lines about balancing in `cluster status`.
@@ -107,8 +99,6 @@ mod tests {
         let failed = vec![FailedMove { from: 1, to: 2, why: "no".into(), times: 3, again_ms: 20_000 }];
         let fails = of(Balancing { auto: true, failed, ..Balancing::default() });
         assert!(!verdict(&status("auto"), Some(&fails)).ok);
-        let former = Status { settings: vec![], ..status("auto") };
-        assert!(verdict(&former, None).ok && facts(&former, None).is_empty(), "a node of an earlier release");
     }
 
     #[test]

@@ -18,12 +18,8 @@ pub struct DiskHealth {
     pub scrubs: Vec<Value>,
 }
 
-/// Asks for the state of the disks. A node of an earlier release reports nothing.
+/// Asks for the state of the disks.
 pub(super) async fn health(admin: &Admin, status: &Status) -> DiskHealth {
-    // A node without the setting would close the connection.
-    if !status.settings.iter().any(|setting| setting.name == "min_copies") {
-        return DiskHealth::default();
-    }
     match admin.disks().await {
         Ok(disks) => describe(status, disks),
         Err(_) => {

@@ -70,7 +70,7 @@ pub fn run(command: &ClusterCommand, globals: &Globals, types: BuiltIn, output: 
 
 /// Creates a cluster whose first node uses the data directory.
 fn init(globals: &Globals, output: Output) -> Result<u8, Failure> {
-    let config = config::load(globals.config.as_deref(), &config::overrides(globals))?;
+    let config = Config::load(globals.config.as_deref(), &config::overrides(globals))?;
     let failed = |error: &dyn ToString| Failure::new(exit::FAILED, error.to_string());
     let storage = Storage::open(&config, &RealNetwork).map_err(|e| failed(&e))?;
     let id = found(&config, &storage, &RealNetwork).map_err(|e| failed(&e))?;

@@ -12,7 +12,7 @@ use super::loader::Loader;
 use super::report::with_details;
 use crate::cli::exit::Failure;
 use crate::cli::output::{counted, printable};
-use crate::cli::tables::waiting::{note, on_thread};
+use crate::cli::tables::waiting::on_thread;
 use crate::client::{Client, Code, Producer, ProducerProgress};
 
 /// A load with `--producer`.
@@ -36,10 +36,7 @@ pub struct Compared {
 impl<'a> Resume<'a> {
     /// Reads the producer's state, and changes nothing.
     pub async fn read(client: &'a Client, name: &'a str, is_after_restore: bool) -> Result<Resume<'a>, Failure> {
-        let before = client.producer_progress(name).await?.unwrap_or_else(|| {
-            note("a node runs an earlier release, so only a real run compares the file with the producer's earlier loads");
-            ProducerProgress::default()
-        });
+        let before = client.producer_progress(name).await?;
         Ok(Resume { client, name, is_after_restore, before })
     }
 

@@ -25,12 +25,12 @@ pub struct Ahead {
 /// Finds the producers of the client's tenant that may have sent to this type since the backup.
 pub async fn find(client: &Client, backed_up: &[Stored], type_id: TypeId) -> Result<Vec<Ahead>, Failure> {
     let listed = match client.producers().await {
-        Err(error) if matches!(error.code(), Code::UpgradeRequired | Code::NoCheckpoints) => Vec::new(),
+        Err(error) if error.code() == Code::NoCheckpoints => Vec::new(),
         listed => listed?,
     };
     let mut ahead = Vec::new();
     for producer in listed {
-        let now = client.producer_progress(&producer.name).await?.unwrap_or_default();
+        let now = client.producer_progress(&producer.name).await?;
         let file = Fingerprint::decode(&now.fingerprint).filter(|file| file.type_id.is_some());
         // A producer that was deleted and created again has other offsets.
         let is_same = |then: &&Stored| then.name == producer.name && now.created.is_none_or(|at| at == then.created);

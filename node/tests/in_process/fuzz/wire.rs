@@ -9,7 +9,7 @@ use ringhold_kernels::actor::Actor;
 use ringhold_kernels::hlc::Hlc;
 use ringhold_kernels::message::{self, Kind};
 use ringhold_kernels::schema::{Schema, Type};
-use ringhold_wire::frame::{self, ClientMessage, FRAME_HEADER_BYTES, FrameBuffer, FrameHeader, PACKED_SINCE};
+use ringhold_wire::frame::{self, ClientMessage, FRAME_HEADER_BYTES, FrameBuffer, FrameHeader};
 use ringhold_wire::trace::TraceContext;
 use ringhold_wire::wire::{self, Greeting, Hello, Request, Response};
 use serde::Serialize;
@@ -96,11 +96,8 @@ fn a_frame_of_a_client_is_refused_or_has_whole_messages_with_increasing_numbers(
         buffer.push_packed(&message, |to| to.copy_from_slice(&payload));
     }
     buffer.seal(0, 0);
-    let frames =
-        [PACKED_SINCE - 1, PACKED_SINCE].map(|version| frame::readable_by(version, buffer.bytes().to_vec().into()));
     fuzzer::run(30_000, |mutator| {
-        let frame = &frames[mutator.below(2)];
-        let Some((header, body)) = mutated_frame(mutator, frame) else { return false };
+        let Some((header, body)) = mutated_frame(mutator, buffer.bytes()) else { return false };
         let mut plain = Vec::new();
         let Ok(checked) = frame::unpack(&header, &body, 5, 64, |type_id| type_id, &mut plain) else { return false };
         assert_eq!(count_messages(&plain), header.count);
@@ -114,7 +111,6 @@ fn a_frame_of_a_client_is_refused_or_has_whole_messages_with_increasing_numbers(
 fn a_batch_of_another_node_is_refused_or_read_alike_by_both_readers() {
     let frames = [false, true].map(|has_envelopes| {
         let mut lane = Outbound::default();
-        lane.traces = true;
         for number in 1..7 {
             let (header, payload) = message(Kind::Tell, number);
             let numbered = Some(Numbered { from: 1, to: 2, number }).filter(|_| has_envelopes && number != 3);

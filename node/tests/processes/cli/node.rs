@@ -15,9 +15,9 @@ use ringhold_kernels::schema::{Enum, Field, Schema, Struct, Type, Variant};
 use ringhold_wire::network::{BoxFuture, RealNetwork};
 use ringhold_wire::tls::{Authority, Files, Identity, Role};
 use ringhold_wire::wire::{
-    ActorState, ActorType, BusyActor, BusyOfTenants, ClockStatus, DeadLetter, DeadLetters, DeviceHealth, DeviceState,
-    DeviceStatus, DeviceVerdict, Failed, Health, Latencies, LetterStrike, LettersDone, NodeName, NodeState, Request,
-    Response, SilentNode, Status, StoppedActor, TypeLayout, Verdict, WorkerStatus,
+    ActorState, ActorType, BusyActor, BusyOfTenants, ClockStatus, Code, DeadLetter, DeadLetters, DeviceHealth,
+    DeviceState, DeviceStatus, DeviceVerdict, Failed, Health, Latencies, LetterStrike, LettersDone, NodeName,
+    NodeState, Request, Response, SilentNode, Status, StoppedActor, TypeLayout, Verdict, WorkerStatus, admin,
 };
 use serde_json::{Value, json};
 
@@ -150,11 +150,16 @@ impl Requests for Script {
         };
         let to = ActorId::new(TypeId::of("account"), key("bob"));
         let response = match request {
-            Request::Cluster(ringhold_wire::wire::admin::Request::Query(_)) => {
-                Response::Failed(Failed::new(ringhold::client::Code::UpgradeRequired, "the node is too old"))
+            Request::Cluster(admin::Request::TypeVersions) => {
+                Response::Cluster(admin::Response::TypeVersions(Default::default()))
             }
-            Request::Cluster(_) | Request::Owners => Response::Failed(Failed::text("the node stands alone")),
-            Request::LeaveBackend { .. } => Response::Failed(Failed::text("there is nothing to fall back to")),
+            Request::Cluster(admin::Request::IsCommitted(_)) => Response::Cluster(admin::Response::IsCommitted(true)),
+            Request::Cluster(_) | Request::Owners => {
+                Response::Failed(Failed::new(Code::Unavailable, "the node stands alone"))
+            }
+            Request::LeaveBackend { .. } => {
+                Response::Failed(Failed::new(Code::Unavailable, "there is nothing to fall back to"))
+            }
             Request::Status => Response::Status(Box::new(Status {
                 node: self.about().node,
                 state: NodeState::Running,
@@ -167,9 +172,11 @@ impl Requests for Script {
             Request::Latencies => Response::Latencies(Latencies::default()),
             Request::LogLevel { level } => Response::LogLevel(level),
             Request::Tenancy | Request::Table(_) | Request::Edit(_) => {
-                Response::Failed(Failed::text("the node has no tables"))
+                Response::Failed(Failed::new(Code::Unavailable, "the node has no tables"))
             }
-            Request::Recent(_) | Request::Audit { .. } => Response::Failed(Failed::text("the node remembers nothing")),
+            Request::Recent(_) | Request::Audit { .. } => {
+                Response::Failed(Failed::new(Code::Unavailable, "the node remembers nothing"))
+            }
             Request::TenantUse => Response::TenantUse(Vec::new()),
             Request::ActorTypes => Response::ActorTypes(schemas().map(actor_type).into()),
             Request::Inspect { type_id, key: k } if Key::from(k) == key("alice") => {
@@ -222,6 +229,7 @@ impl Requests for Script {
             Request::Health => Response::Health(Health {
                 live: Verdict { ok: true, reasons: vec![] },
                 ready: Verdict { ok: false, reasons: vec!["the node is draining".into()] },
+                findings: Vec::new(),
                 devices: vec![DeviceHealth {
                     name: "cpu0".into(),
                     state: DeviceState::Running,
@@ -229,7 +237,7 @@ impl Requests for Script {
                     reason: "on the CPU".into(),
                 }],
             }),
-            Request::BusyOfTenants(asked) => {
+            Request::Busy(asked) => {
                 assert!(asked.all_nodes && asked.limit == 10);
                 let busy = |key: Key, per_second| BusyActor {
                     type_id: TypeId::of("account"),
@@ -240,7 +248,7 @@ impl Requests for Script {
                 };
                 let silent = SilentNode { node: "node-2".into(), why: "it has not answered".into() };
                 let actors = vec![(busy(key("alice"), 1_234), Some("shop".into())), (busy(Key(7), 5), None)];
-                Response::BusyOfTenants(BusyOfTenants { actors, silent: vec![silent] })
+                Response::Busy(BusyOfTenants { actors, silent: vec![silent] })
             }
             Request::StopActor { key: k, frees, .. } if Key::from(k) == key("alice") => {
                 Response::StoppedActor(StoppedActor { device: "cpu0".into(), not_run: u64::from(!frees) })
@@ -250,8 +258,7 @@ impl Requests for Script {
             | Request::Retry { .. }
             | Request::Drain { .. }
             | Request::DeadLettersOf { .. }
-            | Request::Busy(_)
-            | Request::OfActor { .. } => Response::Failed(Failed::text("not here")),
+            | Request::OfActor { .. } => Response::Failed(Failed::new(Code::Unavailable, "not here")),
         };
         Box::pin(std::future::ready(response))
     }

@@ -3,14 +3,10 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::sync::RwLock;
-use std::sync::mpsc::{self, TryRecvError};
-use std::thread;
 
-use ringhold_kernels::trial::skipped;
 use serde_json::{Value, json};
 
-use super::{Ran, run, scratch};
+use super::{run, scratch};
 use crate::testkit::{self, Node};
 
 const CONFIG: &str =
@@ -186,112 +182,4 @@ fn tenants_and_revoked_certificates_outlive_an_upgrade() {
     assert!(shown("tenant").contains("\"shop\""), "{}", shown("tenant"));
     assert!(shown("revoked").contains("6f1792b3818ca3a68a6547c2bc66e0ef"), "{}", shown("revoked"));
     node.stop();
-}
-
-/// A node of the cluster being upgraded. It restarts at the same address.
-struct Member {
-    name: String,
-    folder: PathBuf,
-    /// `127.0.0.1:0` before its first start.
-    listen: String,
-}
-
-impl Member {
-    fn start(&mut self, mut binary: Command, arguments: &[&str]) -> Node {
-        let config = CONFIG.replace("\"a\"", &format!("\"{}\"", self.name));
-        fs::create_dir_all(&self.folder).unwrap();
-        fs::write(self.folder.join("node.toml"), config).unwrap();
-        let command = binary.args(["node", "start", "--json", "--config", "node.toml", "--data-dir", "data"]);
-        let command = command.args(["--listen", &self.listen]).args(arguments).current_dir(&self.folder);
-        let node = Node::spawn(command, self.folder.join("log"), self.folder.clone()).unwrap();
-        self.listen = node.address.clone();
-        node
-    }
-}
-
-/// `RINGHOLD_RELEASED` names the last release's binary, which `.ci/run` builds.
-#[test]
-#[ignore = "needs the last release"]
-fn a_cluster_of_the_last_release_is_upgraded_node_by_node_while_its_clients_go_on() {
-    let Some(released) = std::env::var_os("RINGHOLD_RELEASED") else {
-        return skipped("RINGHOLD_RELEASED does not name the last release's binary");
-    };
-    let (released, folder) = (|| Command::new(&released), scratch());
-    let member =
-        |name: &str| Member { name: name.into(), folder: folder.path().join(name), listen: "127.0.0.1:0".into() };
-    let mut members = ["a", "b", "c"].map(member);
-    let data = members[0].folder.join("data");
-    let mut nodes = vec![members[0].start(released(), &[])];
-    let first = members[0].listen.clone();
-    // The commands use whichever node answers.
-    let to = |at: &str| ["--address", at, "--data-dir", data.to_str().unwrap(), "--deadline", "20s"].map(String::from);
-    let old = |at: &str, arguments: &[&str]| {
-        Ran::of(released().args(arguments).args(to(at)).current_dir(folder.path()), arguments)
-    };
-    for member in &mut members[1..] {
-        let token = folder.path().join("token");
-        fs::write(&token, old(&first, &["cluster", "token"]).ends(0).stdout).unwrap();
-        nodes.push(member.start(released(), &["--join", &first, "--token", token.to_str().unwrap()]));
-    }
-    old(&first, &["cluster", "rebalance", "--yes"]).ends(0);
-    let all = members.iter().map(|member| member.listen.as_str()).collect::<Vec<_>>().join(",");
-
-    const KEYS: u64 = 20;
-    // A command exits with code 3, before sending anything, if the node that it asks for the actor types stops at that
-    // moment. So the sender is not given the address of a node that is restarting.
-    let serving = RwLock::new(all.clone());
-    let sent = thread::scope(|scope| {
-        // Dropping `upgrading` stops the sender, also if an assertion fails.
-        let (upgrading, upgraded) = mpsc::channel::<()>();
-        let (old, serving) = (&old, &serving);
-        let sending = scope.spawn(move || {
-            let mut sent = 0;
-            while upgraded.try_recv() == Err(TryRecvError::Empty) {
-                let key = (sent % KEYS).to_string();
-                old(&serving.read().unwrap(), &["actor", "tell", "counter", &key, "{\"Add\": {\"amount\": 1}}"])
-                    .ends(0);
-                sent += 1;
-            }
-            sent
-        });
-        let now = |arguments: &[&str]| {
-            let ran = Ran::of(testkit::ringhold().args(arguments).args(to(&all)).current_dir(folder.path()), arguments);
-            ran.ends(0)
-        };
-        for number in [2, 1, 0] {
-            let id = (number + 1).to_string();
-            let at = to(&members[number].listen);
-            let check = ["node", "upgrade-check", "--config", "node.toml"];
-            let mut checked = testkit::ringhold();
-            checked.args(check).args(at).current_dir(&members[number].folder);
-            Ran::of(&mut checked, &check).ends(0).prints("is compatible with the node and its data");
-            now(&["node", "drain", &id]);
-            now(&["cluster", "rebalance", "--yes"]);
-            let others: Vec<_> = all.split(',').filter(|at| *at != members[number].listen).collect();
-            *serving.write().unwrap() = others.join(",");
-            // The drain of b5156826 or earlier times out if the node retires a stand-in device at that moment.
-            testkit::until("no stand-in device", || {
-                let status = old(&members[number].listen, &["status", "--json"]).ends(0).json();
-                (status["devices"].as_array().unwrap().len() == 1).then_some(())
-            });
-            nodes.remove(number).stop();
-            nodes.insert(number, members[number].start(testkit::ringhold(), &[]));
-            *serving.write().unwrap() = all.clone();
-            now(&["node", "drain", &id, "--undo"]);
-        }
-        now(&["cluster", "rebalance", "--yes"]);
-        drop(upgrading);
-        sending.join().unwrap()
-    });
-    let count = |key: u64| {
-        let arguments = ["actor", "ask", "counter", &key.to_string(), "\"Read\"", "--json"];
-        let ran = Ran::of(testkit::ringhold().args(arguments).args(to(&all)), &arguments).ends(0);
-        ran.json()["Count"]["count"].as_u64().unwrap()
-    };
-    assert!(sent > KEYS);
-    // A backup is refused for a moment after shards have moved.
-    testkit::until("the last release's client makes a backup", || {
-        (old(&all, &["cluster", "backup", "backup"]).code == 0).then_some(())
-    });
-    assert_eq!((0..KEYS).map(count).sum::<u64>(), sent);
 }

@@ -4,9 +4,8 @@ use std::cell::RefCell;
 use std::fs;
 use std::path::Path;
 
-use ringhold::client::{Client, Code, Options};
+use ringhold::client::{Client, Options};
 use ringhold::shipped::account;
-use ringhold_wire::wire::query;
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::json;
 
@@ -67,17 +66,6 @@ fn its_types_replace_the_samples_and_are_committed() {
     fault.ends(5).says("divided by zero").says("line 9");
     node.kill();
     assert_eq!(used(&Node::start_with(folder.path(), &config), 1), 6);
-}
-
-#[tokio::test]
-async fn a_query_of_a_later_release_is_refused_and_the_connection_stays_open() {
-    let folder = scratch();
-    let node = Node::start_with(folder.path(), "");
-    let client = node.client().await;
-    let refused = client.request(query::Request::Unknown.into(), testkit::PATIENCE).await.unwrap_err();
-    assert_eq!(refused.code(), Code::UpgradeRequired, "{refused}");
-    client.request(query::Request::TypeVersions.into(), testkit::PATIENCE).await.unwrap();
-    assert_eq!(client.stats().reconnects, 0);
 }
 
 #[tokio::test]

@@ -47,13 +47,11 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// The directory that holds the nodes of a test.
 struct Place {
     folder: tempfile::TempDir,
-    /// The binary that the nodes run.
-    binary: PathBuf,
 }
 
 impl Place {
     fn new() -> Place {
-        Place { folder: tempfile::tempdir().unwrap(), binary: env!("CARGO_BIN_EXE_ringhold").into() }
+        Place { folder: tempfile::tempdir().unwrap() }
     }
 
     fn folder(&self, name: &str) -> PathBuf {
@@ -86,7 +84,7 @@ impl Place {
         // Reuse the node's previous address, if it has one, because the other nodes know that address.
         let listen = std::fs::read_to_string(self.folder(&format!("{name}.address")));
         let listen = listen.unwrap_or_else(|_| free_address().to_string());
-        let mut command = Command::new(&self.binary);
+        let mut command = ringhold();
         command.stdin(Stdio::null());
         command.args(["node", "start", "--json", "--listen", &listen, "--data-dir"]).arg(self.folder(name));
         command.arg("--config").arg(config).args(more);
@@ -99,7 +97,7 @@ impl Place {
         let started = Node::spawn(&mut self.command(name, more), log, self.folder(name));
         let node = started.unwrap_or_else(|why| panic!("{name} did not start: {why}"));
         std::fs::write(self.folder(&format!("{name}.address")), &node.address).unwrap();
-        if founds && self.binary == Path::new(env!("CARGO_BIN_EXE_ringhold")) {
+        if founds {
             // Most tests decide for themselves which shards move and when.
             node.json(&["cluster", "settings", "rebalance=manual"]);
         }

@@ -2,10 +2,8 @@
 
 use std::fs;
 
-use ringhold_kernels::trial::skipped;
 use serde_json::json;
 
-use super::upgrade::RELEASED;
 use super::*;
 
 /// It differs from the sample of the same name in its layout, and in doubling each amount.
@@ -171,39 +169,4 @@ fn a_configuration_is_checked_against_the_program_that_the_node_finds() {
     configure("b", "tally");
     let b = place.start("b", &["--join", &a.address, "--token", token.to_str().unwrap()]);
     assert_eq!(revisions(&b), json!([["node a", ["a", "b"]]]));
-}
-
-#[test]
-#[ignore = "needs the last release"]
-fn a_cluster_of_the_last_release_keeps_its_program_once_all_nodes_are_upgraded() {
-    let Some(released) = std::env::var_os(RELEASED) else {
-        return skipped(format!("{RELEASED} names no binary of the last release"));
-    };
-    let mut place = Place::new();
-    let new = std::mem::replace(&mut place.binary, released.into());
-    let a = place.start_from("a", FIRST, &[]);
-    assert_eq!(add_one(&a), 2);
-    assert!(a.fails(&["program"]).contains("earlier release"));
-
-    place.binary = new;
-    let token = place.token("b", &a);
-    let joining = ["--join", &a.address, "--token", token.to_str().unwrap()];
-    let refused = place.refused("b", &joining);
-    assert!(refused.contains("--actors"), "{refused}");
-    let b = place.start_from("b", FIRST, &joining);
-    assert!(b.fails(&["program"]).contains("earlier release"));
-
-    a.stop();
-    let a = place.start_from("a", FIRST, &[]);
-    testkit::until("both nodes have recorded the file", || (revisions(&a)[0][1] == json!(["a", "b"])).then_some(()));
-    a.stop();
-    let a = place.start("a", &[]);
-    assert_eq!(add_one(&a), 4);
-
-    // Its operators must first allow deploys.
-    let file = place.source(&second());
-    assert!(a.fails(&["deploy", &file]).contains("deploying is turned off"));
-    a.json(&["cluster", "settings", "deploy=on"]);
-    a.json(&["deploy", &file]);
-    assert_eq!(add_one(&a), 7);
 }

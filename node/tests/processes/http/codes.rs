@@ -18,20 +18,10 @@ use serde_json::{Value, json};
 use super::{Http, command};
 use crate::testkit::{self, PATIENCE};
 
-/// Returns each refusal with the code that it must get: those of this release, of release 0.1 and of a later one.
+/// Returns a refusal for each code that nodes send.
 fn refusals() -> Vec<(Failed, Code)> {
     let sent_by_nodes = Code::ALL.iter().filter(|code| **code < Code::InvalidArgument);
-    let mut refusals: Vec<_> = sent_by_nodes.map(|&code| (Failed::new(code, "refused"), code)).collect();
-    let older = [
-        ("to drain a node needs the role `operate`, and the certificate that was shown has `use`", Code::Denied),
-        ("only clients of the tenant `default` may name actors of another tenant", Code::Denied),
-        ("no snapshot was taken: the leader is stopping: try again", Code::SnapshotUnavailable),
-        ("no snapshot was taken: the tenant has 32 open already: close one", Code::TooManySnapshots),
-        ("there is no log level `loud`", Code::Unknown),
-    ];
-    refusals.extend(older.map(|(text, code)| (Failed::text(text), code)));
-    refusals.push((Failed { reason: Some(127), text: "a new kind of refusal".into() }, Code::Unknown));
-    refusals
+    sent_by_nodes.map(|&code| (Failed::new(code, "refused"), code)).collect()
 }
 
 /// Answers the inspection of the account `n` with refusal `n`.

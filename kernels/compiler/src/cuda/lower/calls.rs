@@ -1,6 +1,7 @@
 //! Operators, calls and built-in methods as C++.
 
 use super::*;
+use crate::faults::CheckKind;
 
 impl Lower<'_> {
     pub(super) fn binary(&mut self, op: BinOp, of: &Ty, [a, b]: [Value; 2], right: &Expr, line: u32) -> Value {
@@ -173,7 +174,12 @@ impl Lower<'_> {
             Check(index) => {
                 let check = &self.module.checks[index];
                 let site = format!("{}u, {}u", self.module.reported_line(check.line), check.number);
-                self.put(format!("if (rh::is_false({})) return rh::fault(rh::clamp_bounds, {site});", values[0].text));
+                let kind = match check.kind {
+                    CheckKind::Assertion => "failed_assertion",
+                    CheckKind::Overflow => "overflowed",
+                    CheckKind::Exception => "uncaught_exception",
+                };
+                self.put(format!("if (rh::is_false({})) return rh::fault(rh::{kind}, {site});", values[0].text));
                 return Some(Value::unit());
             }
             Sqrt => "sqrt",

@@ -1,6 +1,7 @@
 //! Operators, calls and built-in methods as Rust. Arithmetic wraps, and operations that can fault are checked.
 
 use super::*;
+use crate::faults::CheckKind;
 
 impl Emitter<'_> {
     /// `a op b`, both of type `of` (but for the right side of shifts).
@@ -161,7 +162,12 @@ impl Emitter<'_> {
                 let check = &self.module.checks[index];
                 let line = check.line;
                 let tag = check.tag();
-                quote_spanned!(span=> ::ringhold::rt::Abort::unless(#(#values,)* #line, #tag)?)
+                let kind = match check.kind {
+                    CheckKind::Assertion => quote_spanned!(span=> Assertion),
+                    CheckKind::Overflow => quote_spanned!(span=> Overflow),
+                    CheckKind::Exception => quote_spanned!(span=> Exception),
+                };
+                quote_spanned!(span=> ::ringhold::rt::Abort::unless(#(#values,)* ::ringhold::rt::FaultKind::#kind, #line, #tag)?)
             }
             FloatAbs => inherent("abs"),
             Sqrt => inherent("sqrt"),

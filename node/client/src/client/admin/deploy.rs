@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use ringhold_actor::schema::lineage::Edits;
 use ringhold_wire::wire::program::{Deploy, DeployProgress, DeploySource, Deployed, NodeProgress, Unconverted};
-use ringhold_wire::wire::{Code, Failed, query};
+use ringhold_wire::wire::{Code, Failed, admin};
 use tokio::time::{Instant, sleep};
 
 use super::{Admin, Error};
@@ -28,8 +28,8 @@ impl Admin {
         let request = self.deploy_request(source, edits, false).await?;
         let mut unknown_since: Option<Instant> = None;
         loop {
-            let error = match query!(self.within(PREPARE_TIMEOUT), request.clone(), Deploy) {
-                Ok(deployed) => return deployed.map(|deployed| *deployed).ok_or_else(earlier_release),
+            let error = match self.send_deploy(request.clone()).await {
+                Ok(deployed) => return Ok(deployed),
                 Err(error) => error,
             };
             if matches!(error, Error::ConnectionLost { .. } | Error::Timeout { .. })
@@ -56,7 +56,12 @@ impl Admin {
     #[doc(hidden)]
     pub async fn check_deploy(&self, source: DeploySource, edits: Edits) -> Result<Deployed, Error> {
         let request = self.deploy_request(source, edits, true).await?;
-        query!(self.within(PREPARE_TIMEOUT), request, Deploy)?.map(|checked| *checked).ok_or_else(earlier_release)
+        self.send_deploy(request).await
+    }
+
+    async fn send_deploy(&self, request: admin::Request) -> Result<Deployed, Error> {
+        let patient = self.within(PREPARE_TIMEOUT);
+        call_cluster!(patient, request, admin::Response::Deploy(deployed) => *deployed)
     }
 
     async fn deploy_request(
@@ -64,12 +69,12 @@ impl Admin {
         source: DeploySource,
         edits: Edits,
         is_check: bool,
-    ) -> Result<query::Request, Error> {
+    ) -> Result<admin::Request, Error> {
         let mut id = [0; 8];
         self.client.shared().options.network.random(&mut id);
         let replaces = self.deploy_progress().await?.revision;
         let deploy = Deploy { id: u64::from_le_bytes(id), replaces, source, edits, is_check, author: String::new() };
-        Ok(query::Request::Deploy(Box::new(deploy)))
+        Ok(admin::Request::Deploy(Box::new(deploy)))
     }
 
     /// Waits until every node runs a deployed revision or is down, until one has failed, or until `limit` has passed. Returns the
@@ -99,7 +104,7 @@ impl Admin {
     }
 
     async fn deploy_progress(&self) -> Result<DeployProgress, Error> {
-        query!(self, query::Request::DeployProgress, DeployProgress)?.ok_or_else(earlier_release)
+        call_cluster!(self, admin::Request::DeployProgress, admin::Response::DeployProgress(progress) => progress)
     }
 }
 
@@ -175,8 +180,4 @@ pub fn unconverted_lines(all: &[Unconverted]) -> Vec<String> {
 /// Returns whether a node's answer may be due to the restart of the cluster.
 fn is_transient(error: &Error) -> bool {
     matches!(error.code(), Code::OutcomeUnknown | Code::NoQuorum | Code::Unavailable | Code::Internal)
-}
-
-fn earlier_release() -> Error {
-    refusal(Code::UpgradeRequired, "cannot deploy: a node runs an earlier release. Upgrade all nodes first")
 }

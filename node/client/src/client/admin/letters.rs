@@ -11,7 +11,7 @@ use std::fmt;
 use ringhold_actor::schema::Schema;
 use ringhold_wire::frame::session_and_number;
 use ringhold_wire::labelled;
-use ringhold_wire::wire::{DeadLetters, LETTERS_MAX, LetterRequest, Request, Response, Welcome, query};
+use ringhold_wire::wire::{DeadLetters, LETTERS_MAX, LetterRequest, Request, Response, Welcome, admin};
 use serde::Serialize;
 use serde_json::{Value, json};
 use tokio::task::JoinSet;
@@ -157,8 +157,10 @@ impl Admin {
     /// Returns the schema with this hash, if it can be found. `node` is the one that has data in that layout.
     #[doc(hidden)]
     pub async fn schema(&self, node: Option<NodeNumber>, layout_hash: u64) -> Option<Schema> {
-        let schema = query!(self, query::Request::Schema { node, layout_hash }, Schema);
-        Some(*schema.ok()???)
+        match self.call(Request::Cluster(admin::Request::Schema { node, layout_hash })).await {
+            Ok(Response::Cluster(admin::Response::Schema(schema))) => schema.map(|schema| *schema),
+            _ => None,
+        }
     }
 
     /// Returns the details of the faults among a node's letters, by number. A node that does not answer has none.
@@ -169,8 +171,12 @@ impl Admin {
         if numbers.is_empty() {
             return BTreeMap::new();
         }
-        let details = query!(self, query::Request::LetterDetails { node, numbers }, LetterDetails);
-        details.ok().flatten().into_iter().flatten().map(|(number, text)| (number, Detail::parse(&text))).collect()
+        match self.call(Request::Cluster(admin::Request::LetterDetails { node, numbers })).await {
+            Ok(Response::Cluster(admin::Response::LetterDetails(details))) => {
+                details.into_iter().map(|(number, text)| (number, Detail::parse(&text))).collect()
+            }
+            _ => BTreeMap::new(),
+        }
     }
 
     /// Lists those of the newest dead letters that these clients have sent. `with_actors` adds the letters from actors since the

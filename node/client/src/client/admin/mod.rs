@@ -35,21 +35,6 @@ macro_rules! call_cluster {
     };
 }
 
-/// Sends a query, and returns the value of the response with this name, or `None` if the node's release lacks the query.
-macro_rules! query {
-    ($admin:expr, $query:expr, $name:ident) => {{
-        use ringhold_wire::wire::{Code, Response, admin};
-        match $admin.call($query.into()).await {
-            Ok(Response::Cluster(admin::Response::Query(ringhold_wire::wire::query::Response::$name(value)))) => {
-                Ok(Some(value))
-            }
-            Ok(other) => Err($admin.client.unexpected(&other)),
-            Err(error) if error.code() == Code::UpgradeRequired => Ok(None),
-            Err(error) => Err(error),
-        }
-    }};
-}
-
 mod audit;
 pub mod backup;
 mod certificates;
@@ -66,12 +51,14 @@ pub mod report;
 mod resilience;
 mod shards;
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use ringhold_actor::id::TypeId;
 use ringhold_wire::network::BoxFuture;
-use ringhold_wire::wire::{ActorRequest, Request, Response, admin, query, recent};
+use ringhold_wire::wire::{ActorRequest, FormerMessage, Request, Response, TypeVersions, admin, recent};
 use tokio::time::Instant;
 
 use super::{Client, Error};
@@ -192,36 +179,32 @@ impl Admin {
     }
 
     /// Returns the version numbers of the connected node's actor types.
-    pub(super) async fn type_versions(&self) -> Result<query::TypeVersions, Error> {
-        call!(
-            self,
-            query::Request::TypeVersions.into(),
-            Response::Cluster(admin::Response::Query(query::Response::TypeVersions(versions))) => versions
-        )
+    pub(super) async fn type_versions(&self) -> Result<TypeVersions, Error> {
+        call_cluster!(self, admin::Request::TypeVersions, admin::Response::TypeVersions(versions) => versions)
     }
 
-    /// Returns whether an actor type may have the grade `committed`. A node of an earlier release does not say.
+    /// Returns whether an actor type has the grade `committed`.
     #[doc(hidden)]
-    pub async fn may_be_committed(&self, of: ringhold_actor::id::TypeId) -> Result<bool, Error> {
-        Ok(query!(self, query::Request::IsCommitted(of), IsCommitted)?.unwrap_or(true))
+    pub async fn is_committed(&self, of: TypeId) -> Result<bool, Error> {
+        call_cluster!(self, admin::Request::IsCommitted(of), admin::Response::IsCommitted(is) => is)
     }
 
-    /// Lists the messages of former versions that have only gained fields since. A node of an earlier release lists none.
+    /// Lists the messages of former versions that have only gained fields since.
     #[doc(hidden)]
-    pub async fn former_messages(&self) -> Result<Vec<query::FormerMessage>, Error> {
-        Ok(query!(self, query::Request::FormerMessages, FormerMessages)?.unwrap_or_default())
+    pub async fn former_messages(&self) -> Result<Vec<FormerMessage>, Error> {
+        call_cluster!(self, admin::Request::FormerMessages, admin::Response::FormerMessages(messages) => messages)
     }
 
-    /// Counts the queued messages and timers for a type in the connected node's checkpoints. A node of an earlier release counts none.
+    /// Counts the queued messages and timers for a type in the connected node's checkpoints.
     #[doc(hidden)]
-    pub async fn stored_messages(&self, of: ringhold_actor::id::TypeId) -> Result<u64, Error> {
-        Ok(query!(self, query::Request::StoredMessages(of), StoredMessages)?.unwrap_or_default())
+    pub async fn stored_messages(&self, of: TypeId) -> Result<u64, Error> {
+        call_cluster!(self, admin::Request::StoredMessages(of), admin::Response::StoredMessages(count) => count)
     }
 
-    /// Returns the devices that own shards and do not run, each with the cause. A node of an earlier release reports none.
+    /// Returns the devices that own shards and do not run, each with the cause.
     #[doc(hidden)]
-    pub async fn stopped_devices(&self) -> Result<std::collections::BTreeMap<u16, String>, Error> {
-        Ok(query!(self, query::Request::StoppedDevices, StoppedDevices)?.unwrap_or_default())
+    pub async fn stopped_devices(&self) -> Result<BTreeMap<DeviceNumber, String>, Error> {
+        call_cluster!(self, admin::Request::StoppedDevices, admin::Response::StoppedDevices(devices) => devices)
     }
 
     /// Returns the client's tenant, and the other tenants that it may name.
@@ -231,33 +214,18 @@ impl Admin {
 
     /// Returns the state of an actor, without sending it a message.
     pub async fn inspect(&self, actor: NamedActor) -> Result<ActorState, Error> {
-        call!(self, self.actor_request(actor, ActorRequest::Inspect), Response::Inspected(state) => state)
+        call!(self, Request::OfActor { actor, request: ActorRequest::Inspect }, Response::Inspected(state) => state)
     }
 
     /// Stops an actor: its timers and messages to itself become dead letters. `delete` also deletes its state.
     pub async fn stop_actor(&self, actor: NamedActor, delete: bool) -> Result<StoppedActor, Error> {
-        let request = self.actor_request(actor, ActorRequest::StopActor { frees: delete });
+        let request = Request::OfActor { actor, request: ActorRequest::StopActor { frees: delete } };
         call!(self, request, Response::StoppedActor(stopped) => stopped)
     }
 
     /// Returns the actors that currently handle the most messages.
     pub async fn busy_actors(&self, which: Busy) -> Result<BusyOfTenants, Error> {
-        if self.node_supports(&Request::BusyOfTenants(which)) {
-            return call!(self, Request::BusyOfTenants(which), Response::BusyOfTenants(busy) => busy);
-        }
-        let busy = call!(self, Request::Busy(which), Response::Busy(busy) => busy)?;
-        Ok(BusyOfTenants { actors: busy.actors.into_iter().map(|actor| (actor, None)).collect(), silent: busy.silent })
-    }
-
-    /// Builds a request about an actor. Older nodes accept only ids, which suffice for the client's own tenant.
-    fn actor_request(&self, actor: NamedActor, request: ActorRequest) -> Request {
-        let by_id = actor.tenant.is_none().then(|| actor.by_id(request));
-        let named = Request::OfActor { actor, request };
-        by_id.filter(|_| !self.node_supports(&named)).unwrap_or(named)
-    }
-
-    fn node_supports(&self, request: &Request) -> bool {
-        self.client.welcome().version >= request.since()
+        call!(self, Request::Busy(which), Response::Busy(busy) => busy)
     }
 
     fn call(&self, request: Request) -> BoxFuture<'_, Result<Response, Error>> {

@@ -1,8 +1,8 @@
 //! Reads the cluster's program.
 
 use ringhold_wire::time::utc;
+use ringhold_wire::wire::admin;
 use ringhold_wire::wire::program::{Program, Revision, RevisionSource, RevisionType};
-use ringhold_wire::wire::{Code, Failed, query};
 use serde_json::{Value, json};
 
 use super::{Admin, Error};
@@ -11,21 +11,14 @@ impl Admin {
     /// Returns the revisions of the cluster's source file, and the nodes that run them.
     #[doc(hidden)]
     pub async fn program(&self) -> Result<Program, Error> {
-        query!(self, query::Request::Program, Program)?.ok_or_else(earlier_release)
+        call_cluster!(self, admin::Request::Program, admin::Response::Program(program) => program)
     }
 
     /// Returns a revision with its text. The default is the current revision.
     #[doc(hidden)]
     pub async fn program_source(&self, revision: Option<u32>) -> Result<RevisionSource, Error> {
-        let source = query!(self, query::Request::ProgramSource(revision), ProgramSource)?;
-        source.map(|source| *source).ok_or_else(earlier_release)
+        call_cluster!(self, admin::Request::ProgramSource(revision), admin::Response::ProgramSource(source) => *source)
     }
-}
-
-fn earlier_release() -> Error {
-    let text =
-        "cannot read the program: a node runs an earlier release, which does not keep it. Upgrade all nodes first";
-    Error::Failed(Failed::new(Code::UpgradeRequired, text))
 }
 
 /// Describes a program for the command line and the console.

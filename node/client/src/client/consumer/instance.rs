@@ -9,7 +9,7 @@ use ringhold_actor::id::{SHARDS, TypeId};
 use ringhold_actor::schema::Schema;
 use ringhold_wire::wire::events::{Action, Claim, Page, Position, Response};
 use ringhold_wire::wire::receipt::Receipt;
-use ringhold_wire::wire::{self, admin, query};
+use ringhold_wire::wire::{self, admin};
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
@@ -44,7 +44,7 @@ impl Instance {
     pub async fn open(parent: &Client, type_id: TypeId, name: &str) -> Result<Arc<Instance>, Error> {
         let mut options = parent.options_for_sibling();
         // Events are converted here, so the nodes need not support this program's layouts.
-        options.types.retain(|layout| layout.tenant().is_some());
+        options.types.clear();
         // Any node accepts an administrator's link, but only a shard's owner has its events.
         options.admin = false;
         let mut random = [0; 8];
@@ -94,15 +94,10 @@ impl Instance {
     /// Asks the node of this link for the schema of a layout in which it stores events.
     pub async fn schema(&self, link: &Link, layout_hash: u64) -> Result<Option<Schema>, Error> {
         let node = self.client.shared().outbox.lock().routes.nodes()[link.index].number;
-        let request = query::Request::Schema { node: Some(node), layout_hash };
-        match self.ask(link, request.into(), PAGE_TIMEOUT).await {
-            Ok(wire::Response::Cluster(admin::Response::Query(query::Response::Schema(schema)))) => {
-                Ok(schema.map(|schema| *schema))
-            }
-            Ok(other) => Err(self.client.unexpected(&other)),
-            // During a rolling upgrade, nodes do not forward the query to each other.
-            Err(error) if error.code() == Code::UpgradeRequired => Err(refusal(Code::Unavailable, error)),
-            Err(error) => Err(error),
+        let request = wire::Request::Cluster(admin::Request::Schema { node: Some(node), layout_hash });
+        match self.ask(link, request, PAGE_TIMEOUT).await? {
+            wire::Response::Cluster(admin::Response::Schema(schema)) => Ok(schema.map(|schema| *schema)),
+            other => Err(self.client.unexpected(&other)),
         }
     }
 

@@ -44,13 +44,12 @@ impl Client {
     /// connections, and stays usable if this client is closed.
     ///
     /// # Errors
-    /// The same as for [`Client::connect`] and [`EventBatch::ack`]: it waits for all shards. Also [`Code::TooManyConsumers`],
-    /// [`Code::NoCheckpoints`] and [`Code::UpgradeRequired`].
+    /// The same as for [`Client::connect`] and [`EventBatch::ack`]: it waits for all shards. Also [`Code::TooManyConsumers`] and
+    /// [`Code::NoCheckpoints`].
     ///
     /// [`Code::ConsumerFenced`]: super::Code::ConsumerFenced
     /// [`Code::TooManyConsumers`]: super::Code::TooManyConsumers
     /// [`Code::NoCheckpoints`]: super::Code::NoCheckpoints
-    /// [`Code::UpgradeRequired`]: super::Code::UpgradeRequired
     pub async fn consumer<A: Actor>(&self, name: &str) -> Result<Consumer<A>, Error> {
         let (to, queue) = mpsc::channel(1);
         let tasks = self.start_consumer(A::schema(), name, to).await?;

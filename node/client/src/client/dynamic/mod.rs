@@ -13,7 +13,7 @@ use ringhold_actor::message::payload_bytes_max;
 use ringhold_actor::schema::{Schema, Type};
 use ringhold_actor::suggest;
 use ringhold_wire::tls::{DEFAULT_TENANT, check_tenant};
-use ringhold_wire::wire::query::TypeVersions;
+use ringhold_wire::wire::TypeVersions;
 use ringhold_wire::wire::{ActorState, ActorType, Tenancy};
 use serde_json::{Value, json};
 
@@ -150,10 +150,7 @@ pub async fn type_versions(
     known: impl Fn(&ActorType) -> Option<u32>,
 ) -> Result<TypeVersions, Error> {
     if types.iter().any(|of| known(of).is_none()) {
-        match admin.type_versions().await {
-            Err(error) if error.code() == Code::UpgradeRequired => {}
-            answer => return answer,
-        }
+        return admin.type_versions().await;
     }
     let mut versions = TypeVersions::default();
     for of in types {

@@ -48,6 +48,7 @@ pub fn ranges_json(shards: &[Range<u32>]) -> Value {
 
 /// Describes the devices that cannot be read.
 pub fn lacking_json(lacking: &[Lacking]) -> Value {
-    let one = |of: &Lacking| json!({"device": of.device, "node": of.node, "shards": ranges_json(&of.shards), "why": of.message()});
+    let one =
+        |of: &Lacking| json!({"device": of.device, "node": of.node, "shards": ranges_json(&of.shards), "why": of.why});
     lacking.iter().map(one).collect()
 }

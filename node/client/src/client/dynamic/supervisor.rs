@@ -216,7 +216,7 @@ impl Supervisor {
         Session::open(&self.options(), PROBE_TIMEOUT).await.map(Arc::new)
     }
 
-    /// Opens a session with new types, unless a node would refuse it. During a rolling upgrade, only the old types suit all nodes.
+    /// Opens a session with new types, unless a node would refuse it. During a rolling restart with changed types, only the old types suit all nodes.
     async fn upgrade(&self, types: Vec<ActorType>) -> Option<Session> {
         for (_, address) in self.members() {
             let options = Options { addresses: vec![address], types: layouts(&types), ..self.options.clone() };

@@ -132,12 +132,6 @@ impl Link {
         self.state.lock().connection.clone()
     }
 
-    /// Returns the connection and its protocol version.
-    fn spoken(&self) -> Option<(Connection, u16)> {
-        let state = self.state.lock();
-        Some((state.connection.clone()?, state.welcome.as_ref()?.version))
-    }
-
     fn joined(&self, connected: &Connected) {
         self.wanted.store(false, SeqCst);
         *self.state.lock() = State {
@@ -214,8 +208,6 @@ pub(super) async fn connect_first(options: Options) -> Result<(Arc<Shared>, Sess
         room: Notify::new(),
         wants_room: AtomicBool::new(false),
         gather_us: AtomicU64::new(0),
-        may_use_idempotency_keys: AtomicBool::new(false),
-        may_claim_batches: AtomicBool::new(false),
         is_producer: AtomicBool::new(false),
         changed: Notify::new(),
         unconfirmed_lost: Default::default(),

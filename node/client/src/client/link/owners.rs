@@ -30,7 +30,7 @@ async fn ask_nodes(shared: &Arc<Shared>, except: Option<usize>, round: usize, co
         let others = outbox.links.iter().zip(outbox.routes.nodes());
         let others = others.filter(|(out, node)| Some(out.link.index) != except && node.address.is_some());
         let others: Vec<Arc<Link>> = others.map(|(out, _)| out.link.clone()).collect();
-        let live: Vec<(Connection, u16)> = others.iter().filter_map(|link| link.spoken()).collect();
+        let live: Vec<Connection> = others.iter().filter_map(|link| link.connection()).collect();
         (live, others, outbox.routes.version())
     };
     if let Some(other) = others.get(round % others.len().max(1)).filter(|_| live.is_empty()) {
@@ -38,8 +38,8 @@ async fn ask_nodes(shared: &Arc<Shared>, except: Option<usize>, round: usize, co
     }
     let mut asked = JoinSet::new();
     let (first, count) = (round % live.len().max(1), live.len().min(count));
-    for (connection, version) in live.into_iter().cycle().skip(first).take(count) {
-        asked.spawn(async move { (ask_owners(&connection, version).await, connection) });
+    for connection in live.into_iter().cycle().skip(first).take(count) {
+        asked.spawn(async move { (ask_owners(&connection).await, connection) });
     }
     let mut limit = OWNERS_TIMEOUT;
     while let Ok(Some(answer)) = timeout(limit, asked.join_next()).await {
@@ -56,12 +56,7 @@ async fn ask_nodes(shared: &Arc<Shared>, except: Option<usize>, round: usize, co
 
 /// Polls for a newer table while this link's node owes an answer and is silent. Other nodes take over a dead node's
 /// actors before its connection times out.
-pub(super) async fn ask_while_silent(
-    shared: &Arc<Shared>,
-    link: &Link,
-    (connection, version): (&Connection, u16),
-    frames: &AtomicU64,
-) {
+pub(super) async fn ask_while_silent(shared: &Arc<Shared>, link: &Link, connection: &Connection, frames: &AtomicU64) {
     // How often others were asked since the last frame, and since the node last answered anything.
     let (mut before, mut silent, mut gone) = (0, 0, 0);
     let mut pause = SILENT_AFTER;
@@ -75,7 +70,7 @@ pub(super) async fn ask_while_silent(
         }
         if gone % OWN_POLL_ROUNDS == 0 {
             let limit = UNRESPONSIVE_INTERVAL.max(connection.rtt() * 3);
-            if let Ok(Some(_)) = timeout(limit, ask_owners(connection, version)).await {
+            if let Ok(Some(_)) = timeout(limit, ask_owners(connection)).await {
                 // The node is alive, and its actors are just slow; or it is cut off from the others.
                 ask_others(shared, link, silent, 1).await;
                 (silent, gone) = (silent + 1, 0);
@@ -121,9 +116,9 @@ pub(in crate::client) enum Refreshed {
 /// Fetches and applies the table of the node that gets the client's requests. A client that sends no messages would otherwise never
 /// learn of new nodes.
 pub(in crate::client) async fn refresh_owners(shared: &Arc<Shared>) -> Option<Refreshed> {
-    let (connection, version) = shared.outbox.lock().connected().find_map(|link| link.spoken())?;
+    let connection = shared.outbox.lock().connected().find_map(|link| link.connection())?;
     let received = connection.stats().udp_rx.datagrams;
-    let Some(owners) = ask_owners(&connection, version).await else {
+    let Some(owners) = ask_owners(&connection).await else {
         let is_silent = connection.close_reason().is_none() && connection.stats().udp_rx.datagrams == received;
         return is_silent.then_some(Refreshed::Silent(connection));
     };
@@ -132,8 +127,8 @@ pub(in crate::client) async fn refresh_owners(shared: &Arc<Shared>) -> Option<Re
 }
 
 /// Asks a node for the shard owners.
-pub(super) async fn ask_owners(connection: &Connection, version: u16) -> Option<Owners> {
-    match timeout(OWNERS_TIMEOUT, exchange(connection, version, &Request::Owners)).await {
+pub(super) async fn ask_owners(connection: &Connection) -> Option<Owners> {
+    match timeout(OWNERS_TIMEOUT, exchange(connection, &Request::Owners)).await {
         Ok(Ok(Response::Owners(owners))) => Some(owners),
         _ => None,
     }

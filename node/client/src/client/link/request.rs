@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use quinn::Connection;
 use ringhold_wire::transport::Lost;
-use ringhold_wire::wire::{self, Code, ControlError, Failed, Preamble, Request, Response, StreamKind, table};
+use ringhold_wire::wire::{self, ControlError, Request, Response, StreamKind, table};
 
 use super::Link;
 use crate::client::connect::open;
@@ -27,18 +27,14 @@ pub(in crate::client) fn request_name(request: &Request) -> &'static str {
         Request::Owners => "the shard owners",
         Request::Cluster(_) => "cluster information",
         Request::LeaveBackend { .. } => "a device's fallback",
-        Request::Busy(_) | Request::BusyOfTenants(_) => "its busiest actors",
+        Request::Busy(_) => "its busiest actors",
         Request::StopActor { .. } => "stopping an actor",
         Request::OfActor { actor, .. } if actor.tenant.is_some() => "actors of other tenants",
         Request::OfActor { .. } => "an actor by its name",
         Request::Edit(_) => "importing or deleting actors",
         Request::Latencies => "how long messages take",
         Request::LogLevel { .. } => "a change of its log level",
-        Request::Table(table::Request::MayBroadcast | table::Request::BroadcastFailures { .. }) => {
-            "messages to every actor"
-        }
-        Request::Table(table::Request::MayUseIdempotencyKeys) => "idempotency keys",
-        Request::Table(table::Request::MayUseProducers) => "producers",
+        Request::Table(table::Request::BroadcastFailures { .. }) => "messages to every actor",
         Request::Table(table::Request::Events(_)) => "consumers of events",
         Request::Tenancy | Request::Table(_) => "tables of actors",
         Request::Recent(_) => "recent metrics, slow asks and traces",
@@ -55,23 +51,12 @@ pub(in crate::client) async fn request(shared: &Shared, request: &Request) -> Re
 
 /// Sends a request on its own stream to the node of this link.
 pub(in crate::client) async fn request_at(link: &Link, request: &Request) -> Result<Response, Error> {
-    let (spoken, address) = (link.spoken(), link.address());
+    let address = link.address();
     let doing = request_name(request);
-    let Some((connection, version)) = spoken else {
+    let Some(connection) = link.connection() else {
         return Err(Error::ConnectionLost { address, doing, lost: Lost::Here, unconfirmed: 0 });
     };
-    // Release 0.1 speaks the same protocol version, but would close the connection on this request.
-    let is_unknown = matches!(request, Request::Audit { .. })
-        && link.welcome().is_some_and(|welcome| welcome.node.version.starts_with("0.1."));
-    if version < request.since() || is_unknown {
-        return Err(Error::Failed(Failed::new(
-            Code::UpgradeRequired,
-            format!(
-                "the node at {address} runs an earlier release, which has no requests for {doing}: upgrade it first"
-            ),
-        )));
-    }
-    exchange(&connection, version, request).await.map_err(|e| match (e, connection.close_reason()) {
+    exchange(&connection, request).await.map_err(|e| match (e, connection.close_reason()) {
         (ControlError::Connection(e), _) | (_, Some(e)) => {
             Error::ConnectionLost { address, doing, lost: Lost::of(&e), unconfirmed: 0 }
         }
@@ -79,12 +64,8 @@ pub(in crate::client) async fn request_at(link: &Link, request: &Request) -> Res
     })
 }
 
-pub(super) async fn exchange(
-    connection: &Connection,
-    version: u16,
-    request: &Request,
-) -> Result<Response, ControlError> {
-    let (mut send, mut recv) = open(connection, Preamble { version, kind: StreamKind::Request }).await?;
+pub(super) async fn exchange(connection: &Connection, request: &Request) -> Result<Response, ControlError> {
+    let (mut send, mut recv) = open(connection, StreamKind::Request).await?;
     wire::send(&mut send, request).await?;
     let _ = send.finish();
     wire::receive(&mut recv, wire::RESPONSE_BYTES_MAX).await

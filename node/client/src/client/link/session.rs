@@ -8,8 +8,8 @@ use std::time::Duration;
 use quinn::{Connection, RecvStream, SendStream};
 use ringhold_actor::message::{self, Header, Kind, Reason};
 use ringhold_wire::frame::{
-    FLAG_HURRY, FLAG_MOVED, FLAG_NOT_DURABLE, FLAG_STOPPING, FLAG_TRACES, FLAG_WIDE, FRAME_HEADER_BYTES, FrameBuffer,
-    FrameError, FrameHeader, FrameReader, LaneError, Spare, client_messages, readable_by, whole_number,
+    FLAG_HURRY, FLAG_MOVED, FLAG_NOT_DURABLE, FLAG_PACKED, FLAG_STOPPING, FLAG_TRACES, FLAG_WIDE, FRAME_HEADER_BYTES,
+    FrameBuffer, FrameError, FrameHeader, FrameReader, LaneError, Spare, client_messages, whole_number,
 };
 use ringhold_wire::transport::Lost;
 use ringhold_wire::wire::{Close, Code};
@@ -41,10 +41,10 @@ pub(super) enum SessionEnd {
 /// Writes and reads until the session ends. If only the messages to carry have changed, the connection stays open.
 pub(super) async fn run(shared: &Arc<Shared>, link: &Arc<Link>, session: &mut Session) -> SessionEnd {
     let generation = session.generation;
-    let Connected { connection, welcome, lane: (send, recv), .. } = &mut session.connected;
+    let Connected { connection, lane: (send, recv), .. } = &mut session.connected;
     let stopping = AtomicBool::new(false);
     let write = async {
-        let written = write(shared, link, (generation, welcome.version), send, &stopping).await;
+        let written = write(shared, link, generation, send, &stopping).await;
         // The reader sees the same end, but later: after the last answers.
         if let Err(e) = written {
             tracing::debug!("the lane can no longer be written: {e}");
@@ -53,7 +53,7 @@ pub(super) async fn run(shared: &Arc<Shared>, link: &Arc<Link>, session: &mut Se
     };
     let frames = AtomicU64::new(0);
     let read = read(shared, link, generation, recv, &stopping, &frames);
-    let silent = ask_while_silent(shared, link, (connection, welcome.version), &frames);
+    let silent = ask_while_silent(shared, link, connection, &frames);
     let restart = async {
         while link.retained.lock().generation() == generation {
             link.restart.notified().await;
@@ -82,7 +82,7 @@ pub(super) async fn run(shared: &Arc<Shared>, link: &Arc<Link>, session: &mut Se
             reason: "the node is stopping".into(),
         }),
         Ok(Read::Moved) => {
-            if let Some(owners) = ask_owners(connection, welcome.version).await {
+            if let Some(owners) = ask_owners(connection).await {
                 learn(shared, connection, &owners);
             }
             SessionEnd::Moved
@@ -161,7 +161,7 @@ impl Reached {
         let settled = shared.asks.lock().settled();
         let is_new = settled > std::mem::replace(&mut self.released, settled);
         let hurries = shared.durability.is_awaited() && self.last > 0 && !link.retained.lock().is_empty();
-        let flags = if hurries { FLAG_HURRY } else { 0 };
+        let flags = FLAG_PACKED | if hurries { FLAG_HURRY } else { 0 };
         let header = FrameHeader { flags, mark: self.last, release: settled, ..FrameHeader::default() };
         (hurries || (is_new && self.last_ask > 0)).then(|| header.to_bytes())
     }
@@ -170,7 +170,7 @@ impl Reached {
 async fn write(
     shared: &Shared,
     link: &Link,
-    (generation, version): (u64, u16),
+    generation: u64,
     send: &mut SendStream,
     stopping: &AtomicBool,
 ) -> Result<(), quinn::WriteError> {
@@ -194,7 +194,7 @@ async fn write(
         if stopping.load(SeqCst) {
             break;
         }
-        send.write_chunk(readable_by(version, frames)).await?;
+        send.write_chunk(frames).await?;
     }
     while !stopping.load(SeqCst) {
         gather(shared, link).await;
@@ -205,7 +205,7 @@ async fn write(
         match next(shared, link, generation, &mut buffer, &spare, &mut reached) {
             Next::Write(frames) => {
                 shared.wake_for_room();
-                send.write_chunk(readable_by(version, frames)).await?;
+                send.write_chunk(frames).await?;
             }
             Next::Wait => tokio::select! {
                 biased;

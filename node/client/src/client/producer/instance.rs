@@ -6,14 +6,14 @@ use std::sync::atomic::Ordering::SeqCst;
 use ringhold_actor::id::{ActorId, Key, SHARDS, TypeId};
 use ringhold_actor::message::Kind;
 use ringhold_wire::producer::{Claim, DIRECTORY_SHARD, Request, Response, encode};
-use ringhold_wire::wire::{self, decode, table};
+use ringhold_wire::wire::decode;
 use tokio::time::Instant;
 
 use crate::client::asked::Asked;
 use crate::client::many::LIMIT_MAX;
 use crate::client::outbox::Outbox;
 use crate::client::shared::Extra;
-use crate::client::{AskError, Client, Error, retry};
+use crate::client::{AskError, Client, Error};
 
 /// The receivers of requests need a type that is not a client's. No gateway reads it.
 const RECEIVER_TYPE: TypeId = TypeId(1);
@@ -25,9 +25,6 @@ pub(super) struct Instance {
 impl Instance {
     /// Connects like `parent`, but first to the nodes that it is connected to.
     pub async fn connect(parent: &Client) -> Result<Instance, Error> {
-        // A node of an earlier release would close the connection after every resend.
-        let request = |left| parent.request(wire::Request::Table(table::Request::MayUseProducers), left);
-        retry(parent.shared().options.ask_deadline, |_| false, request).await?;
         let client = Client::connect(parent.options_for_sibling()).await?;
         client.shared().is_producer.store(true, SeqCst);
         Ok(Instance { client })

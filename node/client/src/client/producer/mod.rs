@@ -70,8 +70,8 @@ impl Client {
     /// connections, so its messages are not ordered with this client's before [`Producer::flush`].
     ///
     /// # Errors
-    /// The same as for [`Client::connect`] and [`Client::flush`]: it waits for all shards. Also [`Code::TooManyProducers`],
-    /// [`Code::NoCheckpoints`] and [`Code::UpgradeRequired`].
+    /// The same as for [`Client::connect`] and [`Client::flush`]: it waits for all shards. Also [`Code::TooManyProducers`] and
+    /// [`Code::NoCheckpoints`].
     pub fn producer<'a>(&'a self, name: &'a str) -> BoxFuture<'a, Result<Producer, Error>> {
         Box::pin(async move {
             check_name(name).map_err(invalid)?;
@@ -106,9 +106,9 @@ impl Client {
         })
     }
 
-    /// Reads the state of a producer without fencing its instance. Returns `None` if a node's release cannot report it.
+    /// Reads the state of a producer without fencing its instance.
     #[doc(hidden)]
-    pub fn producer_progress<'a>(&'a self, name: &'a str) -> BoxFuture<'a, Result<Option<ProducerProgress>, Error>> {
+    pub fn producer_progress<'a>(&'a self, name: &'a str) -> BoxFuture<'a, Result<ProducerProgress, Error>> {
         Box::pin(async move {
             check_name(name).map_err(invalid)?;
             let instance = Instance::connect(self).await?;
@@ -123,10 +123,7 @@ impl Client {
                     _ => Err(instance.unexpected()),
                 }
             };
-            let progress = match read.await {
-                Err(error) if error.code() == Code::InvalidRequest => None,
-                progress => Some(progress?),
-            };
+            let progress = read.await?;
             instance.client.close().await.map(|()| progress)
         })
     }

@@ -12,7 +12,7 @@ use futures_util::StreamExt;
 use futures_util::future::join_all;
 use futures_util::stream::FuturesUnordered;
 use ringhold_cluster::state::{
-    Activation, Command, Member, NAME_BYTES_MAX, NewRevision, NodeNumber, NodeTypes, PROGRAM_SINCE, Refused, State,
+    Activation, Command, Member, NAME_BYTES_MAX, NewRevision, NodeNumber, NodeTypes, Refused, State,
 };
 use ringhold_kernels::registry::SourceText;
 use ringhold_wire::wire::program::{Deploy, DeployProgress, DeploySource, Deployed, NodeProgress, TypePlan};
@@ -90,11 +90,7 @@ async fn attempt(cluster: &Cluster, request: &Deploy, is_last: bool) -> Result<D
 }
 
 async fn read(cluster: &Cluster) -> Result<Arc<State>, Failed> {
-    let state = cluster.control().read(QUORUM_TIMEOUT).await.map_err(|why| control_failure(&why))?;
-    if state.version() < Some(PROGRAM_SINCE) {
-        return Err(Failed::new(Code::UpgradeRequired, "some nodes run an earlier release: upgrade them first"));
-    }
-    Ok(state)
+    cluster.control().read(QUORUM_TIMEOUT).await.map_err(|why| control_failure(&why))
 }
 
 fn failure(refused: Refused) -> Failed {

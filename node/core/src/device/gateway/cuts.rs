@@ -141,9 +141,9 @@ impl DeviceGateway {
         self.pending.later.allow_amendment(epoch, self.journal.epoch());
     }
 
-    /// Begins a checkpoint. It is an increment if it has a `base`, and may then amend the records of clients if it `may_amend`.
-    pub(crate) fn begin_checkpoint(&mut self, base: Option<u64>, may_amend: bool) {
-        self.pending.clients.begin_checkpoint(base.filter(|_| may_amend));
+    /// Begins a checkpoint. It is an increment if it has a `base`.
+    pub(crate) fn begin_checkpoint(&mut self, base: Option<u64>) {
+        self.pending.clients.begin_checkpoint(base);
         self.pending.records.begin_checkpoint(base.is_none());
     }
 

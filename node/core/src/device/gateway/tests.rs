@@ -52,7 +52,7 @@ fn message(kind: Kind, ticket: u32) -> Header {
 /// Closes a cut at which the device has consumed and sent nothing. Returns the node's part of the checkpoint.
 fn close(gateway: &mut DeviceGateway, epoch: u64, out: &mut Outcome) -> Vec<u8> {
     let mut part = Vec::new();
-    gateway.begin_checkpoint(None, false);
+    gateway.begin_checkpoint(None);
     gateway.close_cut(&[Cut { epoch, ..Cut::default() }], None, &mut part, out);
     gateway.write_shard_records("cpu0", 1);
     part
@@ -60,7 +60,7 @@ fn close(gateway: &mut DeviceGateway, epoch: u64, out: &mut Outcome) -> Vec<u8> 
 
 /// Closes a cut whose output the test has put into the journal. Returns the shard records.
 fn close_journal(gateway: &mut DeviceGateway, cut: Cut) -> Vec<u8> {
-    gateway.begin_checkpoint(None, false);
+    gateway.begin_checkpoint(None);
     let DeviceGateway { link, journal, shards, pending, lanes, .. } = gateway;
     pending.records.note();
     let context = journal::CutContext { link, shards, lanes, moving: None, asks: &pending.asks, adopted: 0 };

@@ -34,7 +34,7 @@ use tokio::task::{JoinHandle, block_in_place};
 
 use super::cuda::{self, Failed, Place};
 use super::exit_reason::ExitReason;
-use super::sharing::{self, Sharing};
+use super::sharing;
 use super::supervisor::Over;
 use crate::config::{self, DeviceKind};
 use crate::runtime::logs;
@@ -128,11 +128,6 @@ pub trait Devices: Send + Sync {
         Ok(devices.0.iter().map(decided).collect())
     }
 
-    /// Works like [`Devices::plan`], and leaves more memory on the GPUs that are shared.
-    fn plan_with(&self, devices: &config::Devices, _: &Sharing) -> Result<Vec<Planned>, super::Error> {
-        self.plan(devices)
-    }
-
     /// Returns how much memory the node may use, with its device hosts, if its machine sets a limit.
     fn memory_limit(&self) -> Option<Limit> {
         None
@@ -176,14 +171,10 @@ impl Devices for RealDevices {
     }
 
     fn plan(&self, devices: &config::Devices) -> Result<Vec<Planned>, super::Error> {
-        self.plan_with(devices, &Sharing::default())
-    }
-
-    fn plan_with(&self, devices: &config::Devices, sharing: &Sharing) -> Result<Vec<Planned>, super::Error> {
         // This waits until the driver has started. The node's other tasks continue meanwhile, if the runtime has
         // several threads.
         let many_threads = Handle::try_current().is_ok_and(|now| now.runtime_flavor() == RuntimeFlavor::MultiThread);
-        let plan = || cuda::plan_with(devices, sharing);
+        let plan = || cuda::plan(devices);
         Ok(if many_threads { block_in_place(plan) } else { plan() })
     }
 

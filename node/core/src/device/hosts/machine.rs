@@ -103,19 +103,9 @@ pub enum Depth {
 }
 
 impl Machine {
-    /// Inspects this machine, and measures the GPUs' free memory if `free` is set. Programs of earlier releases call this.
-    pub fn look(free: bool) -> Machine {
-        Machine::inspect(|_| free)
-    }
-
-    /// Works like [`Machine::look`], and measures the free memory of the GPUs whose numbers satisfy `free`.
-    pub fn inspect(free: impl Fn(usize) -> bool) -> Machine {
-        Machine::inspect_to(|number| if free(number) { Depth::Measure } else { Depth::Describe })
-    }
-
     /// Inspects this machine, and each GPU as thoroughly as `depth` says for its number. This loads NVIDIA's libraries into the
     /// process, if they are installed.
-    pub fn inspect_to(depth: impl Fn(usize) -> Depth) -> Machine {
+    pub fn inspect(depth: impl Fn(usize) -> Depth) -> Machine {
         let cores = std::thread::available_parallelism().map_or(1, |n| n.get());
         let driver = Driver::open();
         let gpus = driver.as_ref().map_err(Clone::clone).and_then(Driver::gpus);

@@ -5,7 +5,7 @@
 
 use std::ffi::OsStr;
 
-use crate::config::{Device, DeviceKind, NodeSettings};
+use crate::config::{Device, DeviceKind, Devices};
 
 /// The variable that makes the devices of a node share their GPUs, unless they set `share`.
 pub const VARIABLE: &str = "RINGHOLD_SHARE_GPU";
@@ -15,11 +15,10 @@ pub const VARIABLE: &str = "RINGHOLD_SHARE_GPU";
 pub struct Sharing(Vec<(Device, bool)>);
 
 impl Sharing {
-    /// Reads the settings and the variable. The node has checked the variable at its start.
-    pub fn of(settings: &NodeSettings) -> Sharing {
-        let tables = settings.config().devices.0.iter().cloned().enumerate();
-        let asks = |index| settings.shares_gpu(index).unwrap_or(is_requested() == Ok(true));
-        Sharing(tables.map(|(index, table)| (table, asks(index))).collect())
+    /// Reads the tables and the variable. The node has checked the variable at its start.
+    pub fn of(tables: &Devices) -> Sharing {
+        let asks = |table: &Device| table.share.unwrap_or(is_requested() == Ok(true));
+        Sharing(tables.0.iter().map(|table| (table.clone(), asks(table))).collect())
     }
 
     /// Returns whether a planned device is asked to share its GPU. The devices on one GPU share it if any of their tables says so.

@@ -14,8 +14,7 @@ use ringhold_kernels::ring_kernel::relaunch;
 use ringhold_kernels::segment::{Segment, Shape};
 use ringhold_kernels::telemetry::Pulse;
 use ringhold_wire::wire::{
-    BackendStatus, BreakerState, CheckpointStatus, ClockStatus, DeviceKind, DeviceState, DeviceStatus, WorkerState,
-    WorkerStatus,
+    BreakerState, CheckpointStatus, ClockStatus, DeviceKind, DeviceState, DeviceStatus, WorkerState, WorkerStatus,
 };
 
 use crate::config;
@@ -190,11 +189,9 @@ impl Device {
         let report = self.report.lock();
         let running = report.state == DeviceState::Running;
         let per_second = self.rate.lock().per_second(self.origin.elapsed(), totals.finished);
-        let (shape, mut backends) = (segment.shape(), report.backends.clone());
-        let current = backends.iter_mut().find(|of| of.name == backend && of.breaker == BreakerState::Closed);
-        if let Some(current) = current.filter(|_| relaunch::returns(&segment)) {
-            current.why = BackendStatus::SHARED.into();
-        }
+        let (shape, backends) = (segment.shape(), report.backends.clone());
+        let is_closed = backends.iter().any(|of| of.name == backend && of.breaker == BreakerState::Closed);
+        let shares_gpu = is_closed && relaunch::returns(&segment);
         let sum = |f: fn(&Reading) -> u64| readings.iter().map(f).sum::<u64>();
         let age_ms = |r: &Reading| at_us.saturating_sub(r.beat_us) / 1000;
         DeviceStatus {
@@ -207,6 +204,7 @@ impl Device {
             },
             backend,
             backends,
+            shares_gpu,
             state: report.state,
             detail: report.detail.clone(),
             pid: report.pid,

@@ -6,7 +6,7 @@ use std::sync::atomic::Ordering::SeqCst;
 
 use ringhold_cluster::control::failover;
 use ringhold_cluster::jobs::on;
-use ringhold_cluster::state::{COPIES_SINCE, Command, Device, DeviceNumber, NodeNumber, State};
+use ringhold_cluster::state::{Command, Device, DeviceNumber, NodeNumber, State};
 use ringhold_storage::raft_log::{self, RaftLog};
 use tokio::time::sleep;
 
@@ -130,11 +130,6 @@ impl Joining<'_> {
                 Ok(best) if failover::choose(state, own, &BTreeSet::from([best]), false).contains_key(&number) => {
                     found.insert(number, best);
                 }
-                Ok(best) if state.nodes[&best].versions.1 < COPIES_SINCE => waits.push(format!(
-                    "node `{}` to be upgraded: it has the best replica of device {number}, but its release can neither \
-                     run nor send it",
-                    state.nodes[&best].name
-                )),
                 // That node has older versions of actor types, so the device stays here. A stand-in fetches its replica
                 // when it starts.
                 Ok(_) if device.adopted => {}

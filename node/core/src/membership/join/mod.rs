@@ -237,9 +237,7 @@ impl<'a> Joining<'a> {
             let mut waits = "for the cluster's log".to_owned();
             // A node that has just joined is already in the cluster's log, and only has to wait for that entry.
             if let Some(answers) = control.rejoining() {
-                waits = format!(
-                    "for a leader of a later release than 0.2.0 to accept its new Raft log. The other nodes answer: {answers}{MOVED}"
-                );
+                waits = format!("for the leader to accept its new Raft log. The other nodes answer: {answers}{MOVED}");
             } else if is_known || belongs.founder {
                 self.compare_copies().await?;
                 self.let_devices_go().await?;

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use ringhold_cluster::failpoint;
 use ringhold_cluster::jobs::on;
-use ringhold_cluster::state::{AcceptedLoss, COPIES_SINCE, DeviceNumber, NodeNumber, State};
+use ringhold_cluster::state::{AcceptedLoss, DeviceNumber, NodeNumber, State};
 use ringhold_storage::accepted_loss;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep_until};
@@ -94,12 +94,6 @@ impl Comparison {
                 Patience::None
             };
             let mut best = position::choose((own, &position), &self.answers, others.len(), patience);
-            // Nodes of earlier releases neither confirm nor send copies, so a device that fails over must trust an
-            // intact local copy.
-            let looks_good = position.mark().is_some() && position.damage.is_none();
-            if device.adopted && looks_good && state.version() < Some(COPIES_SINCE) {
-                best = Some(own);
-            }
             failpoint!(Failpoint::TrustsOwnDisk => best = Some(own));
             // A salvage that has failed halfway leaves a copy that looks intact.
             if self.accepted.is_some() && best == Some(own) {
@@ -224,9 +218,7 @@ impl Comparison {
     ) {
         for node in nodes.iter().copied().filter(|node| !self.answers.contains_key(node)) {
             let Some(member) = state.nodes.get(&node) else { continue };
-            let asked =
-                if member.versions.1 >= COPIES_SINCE { ReplicaRequest::Position } else { ReplicaRequest::Newest };
-            let message = Message::Replica { device: self.device, term: self.term, asked };
+            let message = Message::Replica { device: self.device, term: self.term, asked: ReplicaRequest::Position };
             let (peers, id) = (cluster.peers.clone(), member.id);
             let control = cluster.control();
             let address = control.address_of(node.into(), &member.address);
@@ -241,7 +233,6 @@ impl Comparison {
                 }
                 let answer = match reply {
                     Ok(Reply::Replica(ReplicaResponse::Position(position))) => Ok(position),
-                    Ok(Reply::Replica(ReplicaResponse::Has(newest))) => Ok(Position::at(newest)),
                     Ok(_) => Err("unexpected response".into()),
                     Err(why) => Err(why.to_string()),
                 };

@@ -52,15 +52,14 @@ pub enum ReplicaRequest {
         #[serde(with = "serde_bytes")]
         bytes: Vec<u8>,
     },
-    /// Confirms that the replica is up to date if its newest checkpoint is the given one. This request and the
-    /// following ones are sent only to nodes that support version 4 of the agreed state.
+    /// Confirms that the replica is up to date if its newest checkpoint is the given one.
     Confirm(Option<(u64, u64)>),
     /// Asks the node to check its copy, and to report its [`Position`].
     Position,
     /// Asks for one item of the data missing from a copy whose newest checkpoint is `has`. Items are numbered from 0,
     /// and must be requested in order.
     Fetch { has: Option<(u64, u64)>, item: u64 },
-    /// Like `Fetch`, for the intact part of a damaged copy. Release 0.2.0 knows neither this request nor the next.
+    /// Like `Fetch`, for the intact part of a damaged copy.
     Salvage { has: Option<(u64, u64)>, item: u64 },
     /// Asks the node to set its copy aside, because an operator has accepted a loss at this time. The response is `Whole`
     /// once the copy may be overwritten, and `Some` if it may not.

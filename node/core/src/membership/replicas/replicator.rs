@@ -10,8 +10,8 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use ringhold_cluster::failpoint;
 use ringhold_cluster::jobs::Jobs;
-use ringhold_cluster::state::{AMENDS_PENDING_SINCE, COPIES_SINCE, Command, Device, DeviceNumber, NodeNumber, State};
-use ringhold_storage::checkpoints::{Checkpoints, Mark, PENDING_FORMAT};
+use ringhold_cluster::state::{Command, Device, DeviceNumber, NodeNumber, State};
+use ringhold_storage::checkpoints::{Checkpoints, Mark};
 use ringhold_wire::backoff::Backoff;
 use tokio::sync::Notify;
 use tokio::task::JoinSet;
@@ -82,16 +82,6 @@ impl Replicator {
         let (known, made, changed, ending, gone) = Default::default();
         let (compactor, name) = (Compactor::new(store.clone(), jobs.clone(), name), name.into());
         Arc::new(Replicator { cluster, device, name, store, jobs, known, made, changed, ending, gone, compactor })
-    }
-
-    /// Returns whether every node could start the device from checkpoints that amend the records of clients.
-    pub fn all_read_amendments(&self) -> bool {
-        self.cluster.state().version() >= Some(COPIES_SINCE)
-    }
-
-    /// The same for timers and deferred asks.
-    pub(crate) fn all_read_pending_changes(&self) -> bool {
-        self.cluster.state().version() >= Some(AMENDS_PENDING_SINCE) && self.store.format() >= PENDING_FORMAT
     }
 
     /// Resolves once every in-sync replica stores the device's newest checkpoint, which must already be durable here.

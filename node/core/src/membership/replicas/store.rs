@@ -12,12 +12,8 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use ringhold_cluster::control::Control;
 use ringhold_cluster::jobs::{Jobs, on};
-use ringhold_cluster::state::{
-    AMENDS_PENDING_SINCE, AcceptedLoss, COPIES_SINCE, DeviceNumber, NodeNumber, PACKS_SINCE, State,
-};
-use ringhold_storage::checkpoints::{
-    Checkpoints, Error, FORMAT, LOG_FORMAT, Mark, PENDING_FORMAT, Piece, Pinned, Replica, Taken, replica_name,
-};
+use ringhold_cluster::state::{AcceptedLoss, DeviceNumber, NodeNumber, State};
+use ringhold_storage::checkpoints::{Checkpoints, Error, Mark, Piece, Pinned, Replica, Taken, replica_name};
 use tokio::time::sleep;
 
 use super::position::Position;
@@ -122,11 +118,6 @@ impl ReplicaStore {
         on(&*self.jobs, move || job(std::mem::take(&mut *arriving).replica.map_or(0, |replica| replica.term()))).await
     }
 
-    /// Returns whether the store has a checkpoint under this name.
-    pub fn has(&self, name: &str) -> bool {
-        self.store.newest(name).is_some()
-    }
-
     /// Returns the devices in `devices` that had never had a replica here when the node started.
     ///
     /// # Errors
@@ -222,29 +213,6 @@ impl ReplicaStore {
 
     fn copy(&self, device: DeviceNumber) -> Arc<StoredCopy> {
         self.copies.lock().entry(device).or_default().clone()
-    }
-
-    /// Upgrades the format of the node's checkpoints once no node of an earlier release is left. Until then, this node
-    /// may be rolled back to that release.
-    pub async fn upgrade_format(&self, control: &Control) {
-        while self.store.has_old_format() {
-            let seen = control.changes();
-            let format = match control.state().version() {
-                Some(PACKS_SINCE..) => FORMAT,
-                Some(AMENDS_PENDING_SINCE..) => PENDING_FORMAT,
-                Some(COPIES_SINCE..) => LOG_FORMAT,
-                _ => 0,
-            };
-            if format <= self.store.format() {
-                control.changed(seen).await;
-                continue;
-            }
-            let store = self.store.clone();
-            if let Err(why) = on(&*self.jobs, move || store.upgrade_format_to(format)).await {
-                tracing::warn!("cannot upgrade the format of the checkpoints: {why}");
-                sleep(POLL_INTERVAL).await;
-            }
-        }
     }
 
     /// Periodically deletes replicas that are no longer assigned to this node. Runs for as long as the node does.

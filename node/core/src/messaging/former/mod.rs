@@ -8,7 +8,7 @@ use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 
 use parking_lot::Mutex;
-use ringhold_cluster::state::{LABELS_SINCE, Member};
+use ringhold_cluster::state::Member;
 use ringhold_kernels::asker::{fail_answer, mark_answer, read_answer};
 use ringhold_kernels::former::{NotConverted, Version};
 use ringhold_kernels::hlc::Hlc;
@@ -27,12 +27,10 @@ pub struct FormerTypes {
     registry: Arc<Registry>,
     /// The peer's layout hash for each such type, by type id.
     had: HashMap<TypeId, u64>,
-    /// Whether the peer is a node that can keep labelled messages.
-    takes_labels: bool,
-    /// The types that such a node lacks. Messages to them are labelled, because it could not record their layout.
+    /// The types that the peer lacks, if it is a node. Messages to them are labelled, because it could not record their layout.
     missing: HashSet<TypeId>,
     /// The actor type that each of the client's asks was sent to, by ask number. An actor of another type may send the
-    /// answer, in which a node of an earlier release does not name the asked type.
+    /// answer, and a stored one does not always name the asked type.
     asked: Mutex<HashMap<u32, TypeId>>,
 }
 
@@ -48,22 +46,14 @@ impl FormerTypes {
 
     /// Returns the conversions for the messages that a node sends to this one.
     pub fn from_node(sender: &Member, registry: &Arc<Registry>) -> FormerTypes {
-        // A node of an earlier release converts whatever it can, in both directions.
-        let is_left = |name: &str| sender.versions.1 >= LABELS_SINCE || !converts_ours(sender, name, registry);
-        FormerTypes::of(layouts(sender).filter(|(name, _)| is_left(name)), registry)
+        FormerTypes::of(layouts(sender), registry)
     }
 
     /// Returns the conversions for the messages that this node sends to another.
     pub fn to_node(receiver: &Member, registry: &Arc<Registry>) -> FormerTypes {
         let theirs = layouts(receiver).filter(|(name, _)| !converts_ours(receiver, name, registry));
-        let takes_labels = receiver.versions.1 >= LABELS_SINCE;
-        let missing =
-            registry.types().iter().filter(|of| takes_labels && !receiver.types.contains_key(&of.schema.name));
-        FormerTypes {
-            takes_labels,
-            missing: missing.map(|of| of.type_id).collect(),
-            ..FormerTypes::of(theirs, registry)
-        }
+        let missing = registry.types().iter().filter(|of| !receiver.types.contains_key(&of.schema.name));
+        FormerTypes { missing: missing.map(|of| of.type_id).collect(), ..FormerTypes::of(theirs, registry) }
     }
 
     /// Returns whether the client uses a former version of this type.
@@ -121,25 +111,19 @@ impl FormerTypes {
     }
 
     /// Converts the payload of a message between actors to the other node's version. Returns `None` if it is unchanged.
-    ///
-    /// # Errors
-    /// The other node's version has no such message, and its release cannot keep a labelled one.
-    pub fn message_for_then(&self, header: &Header, payload: &[u8]) -> Option<Result<Vec<u8>, NotConverted>> {
+    pub fn message_for_then(&self, header: &Header, payload: &[u8]) -> Option<Vec<u8>> {
         if header.is_for_gateway() {
-            return self.answer_for_then(header, payload).map(Ok);
+            return self.answer_for_then(header, payload);
         }
         let now = self.registry.get(header.to().type_id)?;
         if self.missing.contains(&now.type_id) {
-            return Some(Ok(label(now.layout_hash, payload)));
+            return Some(label(now.layout_hash, payload));
         }
         let then = self.version(now.type_id)?;
-        if self.takes_labels && labelled::split(payload).is_some() {
+        if labelled::split(payload).is_some() {
             return None;
         }
-        Some(match convert_back(then, &now.schema, payload) {
-            Err(_) if self.takes_labels => Ok(label(now.layout_hash, payload)),
-            converted => converted,
-        })
+        Some(convert_back(then, &now.schema, payload).unwrap_or_else(|_| label(now.layout_hash, payload)))
     }
 
     fn answer_for_then(&self, header: &Header, payload: &[u8]) -> Option<Vec<u8>> {

@@ -104,7 +104,7 @@ fn an_answer_from_another_type_is_converted_between_nodes_as_a_reply_of_the_aske
     };
     let (header, cents) = answer(&price::Reply::Is { cents: 1_250 }.to_bytes());
     let (_, dimes) = answer(&price::v2::Reply::Is { dimes: 125 }.to_bytes());
-    assert_eq!(old.message_for_then(&header, &cents), Some(Ok(dimes.clone())));
+    assert_eq!(old.message_for_then(&header, &cents), Some(dimes.clone()));
     let received = old.message(&header, &dimes).unwrap();
     assert_eq!(read_answer(&header, &received).unwrap().0.version(), Some(2));
 }
@@ -190,7 +190,7 @@ impl Node {
         let formers = of.formers.iter().map(|former| former_type(&of.schema.name, former.layout_hash));
         let types = formers.chain([(of.schema.name.clone(), of.layout_hash)]).collect();
         let (id, incarnation, name, address, zone, release, draining, lease_ms, committed) = Default::default();
-        let versions = (1, LABELS_SINCE);
+        let versions = (1, 1);
         let member =
             Member { id, incarnation, name, address, zone, release, versions, types, draining, lease_ms, committed };
         Node { member, registry: Arc::new(registry) }
@@ -201,11 +201,11 @@ impl Node {
     }
 
     /// Returns the payload that the other node's device gets.
-    fn send(&self, to: &Node, message: &[u8]) -> Result<Vec<u8>, NotConverted> {
+    fn send(&self, to: &Node, message: &[u8]) -> Vec<u8> {
         let header = Header::new(Kind::Tell, first::id(1u64), first::id(2u64), message.len(), Hlc(1));
         let sent = FormerTypes::to_node(&to.member, &self.registry).message_for_then(&header, message);
-        let sent = sent.unwrap_or(Ok(message.to_vec()))?;
-        Ok(FormerTypes::from_node(&self.member, &to.registry).message(&header, &sent).unwrap_or(sent))
+        let sent = sent.unwrap_or(message.to_vec());
+        FormerTypes::from_node(&self.member, &to.registry).message(&header, &sent).unwrap_or(sent)
     }
 }
 
@@ -216,33 +216,21 @@ fn a_message_between_nodes_is_converted_once_even_if_each_declares_the_version_o
         (forward::Message::Deposit { cents: 5 }.to_bytes(), first::Message::Deposit { cents: 5 }.to_bytes());
     let freeze = forward::Message::Freeze.to_bytes();
     for old in [Node::of::<first::Actor>(), Node::of::<rolled_back::Actor>()] {
-        assert_eq!(new.send(&old, &now), Ok(then.clone()));
-        assert_eq!(old.send(&new, &then), Ok(now.clone()));
-        assert_eq!(new.send(&old, &freeze), Ok(new.labelled(&freeze)));
-        assert_eq!(old.send(&new, &new.labelled(&freeze)), Ok(new.labelled(&freeze)));
+        assert_eq!(new.send(&old, &now), then.clone());
+        assert_eq!(old.send(&new, &then), now.clone());
+        assert_eq!(new.send(&old, &freeze), new.labelled(&freeze));
+        assert_eq!(old.send(&new, &new.labelled(&freeze)), new.labelled(&freeze));
     }
-    assert_eq!(new.send(&Node::of::<clerk::Actor>(), &now), Ok(new.labelled(&now)), "it lacks the type");
-}
-
-#[test]
-fn a_node_of_an_earlier_release_converts_in_both_directions_and_gets_no_labels() {
-    let earlier = |node: Node| Member { versions: (1, LABELS_SINCE - 1), ..node.member };
-    let new = Node::of::<forward::Actor>();
-    let converting = earlier(Node::of::<rolled_back::Actor>());
-    assert!(FormerTypes::to_node(&converting, &new.registry).is_empty());
-    assert!(FormerTypes::from_node(&converting, &new.registry).is_empty());
-    assert!(FormerTypes::to_node(&earlier(Node::of::<clerk::Actor>()), &new.registry).is_empty());
-    let old = Node { member: earlier(Node::of::<first::Actor>()), ..Node::of::<first::Actor>() };
-    assert!(new.send(&old, &forward::Message::Freeze.to_bytes()).is_err());
+    assert_eq!(new.send(&Node::of::<clerk::Actor>(), &now), new.labelled(&now), "it lacks the type");
 }
 
 #[test]
 fn a_field_whose_meaning_a_function_changes_is_not_sent_back_by_its_name() {
     let (new, old) = (Node::of::<rescaled::Actor>(), Node::of::<first::Actor>());
     let withdrawal = rescaled::Message::Withdraw { cents: 50 }.to_bytes();
-    assert_eq!(new.send(&old, &withdrawal), Ok(first::Message::Withdraw { cents: 50 }.to_bytes()));
+    assert_eq!(new.send(&old, &withdrawal), first::Message::Withdraw { cents: 50 }.to_bytes());
     let deposit = rescaled::Message::Deposit { cents: 50 }.to_bytes();
-    assert_eq!(new.send(&old, &deposit), Ok(new.labelled(&deposit)));
+    assert_eq!(new.send(&old, &deposit), new.labelled(&deposit));
 }
 
 #[ringhold::actor(version = 129)]

@@ -11,7 +11,7 @@ use ringhold_cluster::peers::lane::{
 };
 use ringhold_cluster::state::SwitchStep;
 use ringhold_kernels::message::{Header, Reason};
-use ringhold_wire::frame::{FrameHeader, LaneError, PACKED_SINCE};
+use ringhold_wire::frame::{FrameHeader, LaneError};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
 
@@ -56,7 +56,6 @@ async fn write(
     mut writer: LaneWriter,
     lease: Option<Lease>,
     former: &FormerTypes,
-    refused: impl Fn(Vec<Undelivered>),
 ) -> Result<std::convert::Infallible, LaneError> {
     loop {
         let next = lane.out.lock().next_to_write();
@@ -67,20 +66,10 @@ async fn write(
                 if let Some(lease) = &lease {
                     lease.held().await;
                 }
-                let (header, body) = match former.is_empty() {
-                    true => (header, body),
-                    false => {
-                        let mut letters = Vec::new();
-                        let converted = with_payloads(header, &body, |header, payload| {
-                            let converted = former.message_for_then(header, payload)?;
-                            Some(converted.unwrap_or_else(|_| {
-                                letters.push(Undelivered::new(header, payload, Reason::Malformed));
-                                Vec::new()
-                            }))
-                        });
-                        refused(letters);
-                        converted
-                    }
+                let (header, body) = if former.is_empty() {
+                    (header, body)
+                } else {
+                    with_payloads(header, &body, |header, payload| former.message_for_then(header, payload))
                 };
                 writer.write(header, body).await?;
             }
@@ -151,27 +140,23 @@ impl LaneSender {
         }
         let address = self.router.cluster.control().address_of(lane.node.into(), &member.address);
         let opened = self.router.cluster.peers().open_lane(&address, member.id, OPEN_TIMEOUT).await;
-        let LaneStream { node, version, writer, mut reader } = opened.map_err(|e| e.to_string())?;
+        let LaneStream { node, writer, mut reader } = opened.map_err(|e| e.to_string())?;
         let former = self
             .router
             .former_types_of(lane.node, node.incarnation, FormerTypes::to_node)
             .ok_or("it has just started")?;
         let first = timeout(OPEN_TIMEOUT, reader.next()).await.map_err(|_| "it did not report what it has received")?;
         match first.map_err(|e| e.to_string())? {
-            Some((header, body)) => {
-                lane.out.lock().traces = version >= PACKED_SINCE;
-                self.resume(node.incarnation, &header, body)
-            }
+            Some((header, body)) => self.resume(node.incarnation, &header, body),
             None => return Err("it is not accepting messages".into()),
         }
         .map_err(|e| e.to_string())?;
         self.waiting.0.clear();
         lane.flows.store(true, SeqCst);
-        let refused = |letters| self.router.settle_undelivered("", letters);
         tokio::select! {
             biased;
             ended = self.read_acks(reader) => ended,
-            ended = write(lane, writer, self.router.cluster.lease(), &former, refused) => ended.map_err(|e| e.to_string()),
+            ended = write(lane, writer, self.router.cluster.lease(), &former) => ended.map_err(|e| e.to_string()),
         }
     }
 

@@ -194,7 +194,7 @@ impl Sessions {
             if is_revoked(&session.principal.serial) {
                 session.dismiss(Fault::new(Close::Again, REVOKED));
             } else if tenant_number(&session.principal.grant.tenant) != Ok(session.tenant.0) {
-                session.dismiss(Fault::new(Close::Again, ringhold_wire::wire::compat::RIGHTS_CHANGED));
+                session.dismiss(Fault::new(Close::Again, super::RIGHTS_CHANGED));
             }
         }
     }

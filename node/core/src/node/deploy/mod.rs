@@ -23,7 +23,7 @@ use ringhold_wire::wire::program::RevisionSource;
 use tokio::time::Instant;
 
 use super::{Environment, Error, Node};
-use crate::config::{self, Config, NodeSettings};
+use crate::config::{self, Config};
 use crate::device::host::Planned;
 use crate::membership;
 use crate::membership::protocol::NotJoined;
@@ -135,21 +135,20 @@ impl Deployer {
     /// If the node cannot start for a reason that no deploy can remove.
     pub fn start<'a>(
         self: &'a Arc<Deployer>,
-        settings: &'a NodeSettings,
+        config: &'a Config,
         environment: Environment,
         reporter: Reporter,
     ) -> BoxFuture<'a, Result<Option<Node>, Error>> {
         Box::pin(async move {
             self.memory.lock().is_up = false;
             if std::mem::take(&mut self.memory.lock().stands_by) {
-                standby::stand_by(self, settings.config(), environment, &reporter).await?;
+                standby::stand_by(self, config, environment, &reporter).await?;
                 return Ok(None);
             }
             let Some(loaded) = self.load_wanted().await? else { return Ok(None) };
             let id = loaded.id();
-            let mut settings = settings.clone();
-            *settings.config_mut() = loaded.configure(settings.config());
-            match Node::start_for(Some(self.clone()), &settings, loaded.registry, environment, reporter).await {
+            let config = loaded.configure(config);
+            match Node::start_for(Some(self.clone()), &config, loaded.registry, environment, reporter).await {
                 Ok(node) => {
                     if node.cluster.state().switch_step(node.cluster.number()).is_none() {
                         self.record_start();

@@ -7,7 +7,7 @@ use std::time::Duration;
 use ringhold_cluster::state::State;
 use ringhold_kernels::message::payload_bytes_max;
 use ringhold_wire::network::BoxFuture;
-use ringhold_wire::wire::{Code, Failed, Owners, Request, Response, TypeLayout, admin};
+use ringhold_wire::wire::{Code, Failed, Owners, Request, Response, TypeLayout};
 use tokio::time::{sleep, timeout};
 
 use super::{Deployer, Preparer, RETRY_AFTER_MIN, StartFailure};
@@ -107,12 +107,12 @@ impl Requests for Standby {
     fn request(&self, request: Request) -> BoxFuture<'_, Response> {
         Box::pin(async move {
             let answer = match &request {
-                Request::Cluster(admin::Request::Query(query)) => answer_about_program(&self.cluster, query).await,
+                Request::Cluster(request) => answer_about_program(&self.cluster, request).await,
                 _ => None,
             };
             let unavailable = || Err(Failed::new(Code::Unavailable, format!("the node runs no devices: {}", self.why)));
             match answer.unwrap_or_else(unavailable) {
-                Ok(answer) => Response::Cluster(admin::Response::Query(answer)),
+                Ok(answer) => Response::Cluster(answer),
                 Err(failed) => Response::Failed(failed),
             }
         })

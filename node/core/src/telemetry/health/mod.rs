@@ -16,8 +16,9 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::{Duration, Instant};
 
 use ringhold_cluster::jobs::Jobs;
-use ringhold_wire::wire::compat::Severity;
-use ringhold_wire::wire::{BreakerState, DeviceHealth, DeviceState, DeviceStatus, DeviceVerdict, Health, Verdict};
+use ringhold_wire::wire::{
+    BreakerState, DeviceHealth, DeviceState, DeviceStatus, DeviceVerdict, Health, Severity, Verdict,
+};
 
 use report::Report;
 
@@ -114,17 +115,16 @@ fn judge(facts: &Facts) -> Health {
     let interrupted = facts.interrupted.iter();
     against.extend(interrupted.map(|why| format!("the node cannot take part in consensus: {why}")));
     against.extend(facts.certificate_expired.clone());
-    let ok = against.is_empty();
     // These problems are reported, but the node is still ready.
     let degraded = devices.iter().filter(|device| device.verdict == DeviceVerdict::Degraded);
     let degraded = degraded.map(|device| format!("device `{}`: {}", device.name, device.reason));
     let letters = facts.letters_failed.iter().map(|why| format!("dead letters wait in memory: {why}"));
     let others = facts.spread.iter().chain(&facts.clock_differs).cloned();
     let damage = facts.damage.iter().map(|damage| format!("stored data is damaged: {damage}"));
-    let degraded = degraded.chain(letters).chain(others).chain(damage).map(|why| Severity::Degraded.encode(why));
-    let warnings = facts.warnings.iter().map(|why| Severity::Warning.encode(why));
-    let reasons = against.into_iter().chain(degraded).chain(warnings).collect();
-    Health { live, ready: Verdict { ok, reasons }, devices }
+    let degraded = degraded.chain(letters).chain(others).chain(damage).map(|why| (Severity::Degraded, why));
+    let warnings = facts.warnings.iter().map(|why| (Severity::Warning, why.clone()));
+    let errors = against.into_iter().map(|why| (Severity::Error, why));
+    Health::new(live, errors.chain(degraded).chain(warnings).collect(), devices)
 }
 
 /// Returns the reason why a running device is degraded, if any. `memory` is its memory usage in percent.

@@ -9,7 +9,7 @@ use std::net::SocketAddr;
 use std::sync::{Arc, OnceLock};
 
 use ringhold_cluster::jobs::Blocking;
-use ringhold_wire::wire::{Health, Verdict};
+use ringhold_wire::wire::{Health, Severity, Verdict};
 use tokio::task::JoinSet;
 
 use super::Pulse;
@@ -53,9 +53,8 @@ impl Reports {
             true => "the node is starting".into(),
             false => format!("the node is starting: {waits_for}"),
         };
-        let not_yet = Verdict { ok: false, reasons: vec![reason] };
-        let health = Health { live: self.pulse.live(), ready: not_yet.clone(), devices: Vec::new() };
-        Report { health, serving: not_yet }
+        let health = Health::new(self.pulse.live(), vec![(Severity::Error, reason)], Vec::new());
+        Report { serving: health.ready.clone(), health }
     }
 }
 

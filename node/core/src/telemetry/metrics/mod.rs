@@ -546,11 +546,8 @@ pub fn families(snapshot: &Snapshot) -> Vec<Family> {
     let transport = counter::<()>("transport_events", "Events of the transport", |()| None);
     all.push(transport.family(status.transport.iter().map(|c| (named("event", &c.name), count(c.value)))));
     let build = vec![("version", status.node.version.clone()), ("cluster", status.node.cluster.clone())];
-    // The second name is kept for compatibility with the first releases.
-    for name in ["build_info", "build"] {
-        let about = gauge::<()>(name, None, "The node's version and the name of its cluster; always 1", |()| None);
-        all.push(about.family([(build.clone(), Some(1.0))]));
-    }
+    let about = gauge::<()>("build_info", None, "The node's version and the name of its cluster; always 1", |()| None);
+    all.push(about.family([(build, Some(1.0))]));
     all.retain(|family| !family.points.is_empty());
     all
 }

@@ -22,11 +22,10 @@ use std::time::Duration;
 
 use ringhold_actor::hlc::Hlc;
 use ringhold_backup::{AGREED, Sum, Writer};
-use ringhold_wire::numbers::{id_text, ranges};
+use ringhold_wire::numbers::id_text;
 use ringhold_wire::time::utc;
 use ringhold_wire::wire;
 use ringhold_wire::wire::admin::{BackupBegun, BackupDevice, Request, Response};
-use ringhold_wire::wire::agreed::Summary;
 
 use super::{Admin, DeviceNumber, NodeNumber};
 use crate::client::{self, Code, blocking, refusal};
@@ -193,10 +192,9 @@ fn describe(
     state: Sum,
     sums: &BTreeMap<DeviceNumber, Sum>,
 ) -> Result<Contents, Error> {
-    let Summary { id, name, types, devices } =
-        Summary::decode(&begun.state).map_err(|why| protocol(&why.to_string()))?;
-    let device = |&BackupDevice { device: number, node, checkpoint, .. }: &BackupDevice| {
-        let (about, sum) = (devices.get(&number)?, sums.get(&number)?);
+    let device = |about: &BackupDevice| {
+        let BackupDevice { device: number, node, checkpoint, .. } = *about;
+        let sum = sums.get(&number)?;
         let (epoch, cut_at_us) = checkpoint.unzip();
         Some(OfDevice {
             number,
@@ -205,7 +203,7 @@ fn describe(
             node,
             epoch,
             cut_at_us,
-            shards: ranges(about.shards.iter().copied()).into_iter().map(|range| [range.start, range.end]).collect(),
+            shards: about.shards.iter().map(|range| [range.start, range.end]).collect(),
             file: file_of(number),
             bytes: sum.bytes,
             crc32: hex(sum.crc32),
@@ -213,20 +211,24 @@ fn describe(
     };
     Ok(Contents {
         format: FORMAT,
-        cluster: OfCluster { name, id: id_text(&id) },
+        cluster: OfCluster { name: begun.cluster_name.clone(), id: id_text(&begun.cluster_id) },
         release: release.into(),
         at: utc(begun.at_us),
         at_us: begun.at_us,
         hlc: Hlc::at_us(begun.at_us).0,
         held_us: begun.held_us,
         state: StateFile { file: STATE.into(), bytes: state.bytes, crc32: hex(state.crc32) },
-        types: types.into_iter().map(|(name, hash)| OfType { name, layout_hash: format!("{hash:016x}") }).collect(),
+        types: begun
+            .types
+            .iter()
+            .map(|(name, hash)| OfType { name: name.clone(), layout_hash: format!("{hash:016x}") })
+            .collect(),
         devices: begun.devices.iter().map(device).collect::<Option<_>>().ok_or_else(|| protocol("unknown device"))?,
     })
 }
 
 fn protocol(why: &str) -> Error {
-    refusal(Code::Protocol, format!("cannot read the node's backup ({why}): use a client of its release")).into()
+    refusal(Code::Protocol, format!("cannot read the node's backup: {why}")).into()
 }
 
 /// A file that is being written. Its writes do not block the runtime.

@@ -112,11 +112,6 @@ impl ProbedGpu {
 /// Plans a node's devices by resolving everything that the configuration leaves open: kinds, GPUs, the workers on each
 /// GPU, and each device's fallbacks.
 pub fn plan(devices: &config::Devices) -> Vec<Planned> {
-    plan_with(devices, &Sharing::default())
-}
-
-/// Works like [`plan`], and leaves more memory on the GPUs that are shared.
-pub fn plan_with(devices: &config::Devices, sharing: &Sharing) -> Vec<Planned> {
     let on_a_gpu = |device: &config::Device| match device.kind {
         DeviceKind::Auto => device.host == Host::Process,
         kind => kind == DeviceKind::Cuda,
@@ -127,7 +122,7 @@ pub fn plan_with(devices: &config::Devices, sharing: &Sharing) -> Vec<Planned> {
         budgeted.map(|device| if device.kind == DeviceKind::Auto { ALL_GPUS.into() } else { device.gpu.to_string() });
     let timeout = probe_timeout(devices, gpus_in(Path::new(topology::SYSTEM)));
     let probed = if devices.0.iter().any(on_a_gpu) { probe(measured.collect(), timeout) } else { Probed::default() };
-    let mut planned = decide(devices, sharing, &probed, &topology::of_this_process());
+    let mut planned = decide(devices, &probed, &topology::of_this_process());
     settle_cores(&mut planned, Path::new(topology::SYSTEM), &topology::allowed());
     take_turns(&planned, &probed).iter().for_each(|why| warn!("{why}"));
     planned
@@ -186,7 +181,7 @@ fn take_turns(planned: &[Planned], probed: &Probed) -> Vec<String> {
 const WORKERS_UNSEEN: u32 = 32;
 
 /// `cpus` is the location of devices without a GPU.
-fn decide(devices: &config::Devices, sharing: &Sharing, probed: &Probed, cpus: &placement::Place) -> Vec<Planned> {
+fn decide(devices: &config::Devices, probed: &Probed, cpus: &placement::Place) -> Vec<Planned> {
     // A GPU with a display is chosen automatically only if there is no other.
     let has_other = probed.gpus.iter().any(|gpu| gpu.usable && !gpu.kernel_timeout);
     let is_chosen = |gpu: &ProbedGpu| gpu.usable && !(gpu.kernel_timeout && has_other);
@@ -202,6 +197,7 @@ fn decide(devices: &config::Devices, sharing: &Sharing, probed: &Probed, cpus: &
         }
     }
     let planned = config::Devices(planned);
+    let sharing = Sharing::of(devices);
     let idle = usable().filter(|gpu| sharers(&planned, *gpu) == 0).collect::<Vec<u32>>();
     planned.0.iter().map(|device| one(device, sharing.is_asked_of(device), &planned, &idle, probed, cpus)).collect()
 }

@@ -18,7 +18,7 @@ fn cpus() -> placement::Place {
 
 fn decided(devices: Vec<config::Device>, gpus: Vec<ProbedGpu>) -> Vec<Planned> {
     let no_gpus = gpus.is_empty().then(|| "there is no driver".to_string());
-    decide(&config::Devices(devices), &Sharing::default(), &Probed { gpus, no_gpus, driver_fails: false }, &cpus())
+    decide(&config::Devices(devices), &Probed { gpus, no_gpus, driver_fails: false }, &cpus())
 }
 
 fn planned(devices: Vec<config::Device>, gpus: Vec<ProbedGpu>) -> Vec<(String, u32, Option<u32>)> {

@@ -25,8 +25,6 @@ const REST_BYTES: u64 = 1 << 20;
 const AGREE_TIMEOUT: Duration = Duration::from_secs(3);
 const PROPOSALS_MAX: usize = 3;
 const PROPOSAL_INTERVAL: Duration = Duration::from_millis(100);
-/// From this version of the agreed state on, every node sends its adoptions again to a replica that has withdrawn.
-const RESENDS_SINCE: u16 = 4;
 
 impl Scrubber {
     /// Rewrites the files of the checkpoints, and returns whether values were lost. The replicas in those files are
@@ -109,7 +107,7 @@ impl Scrubber {
             return Ok(());
         }
         self.withdraw(device).await?;
-        if has_damaged_adoptions && self.cluster.state().version() >= Some(RESENDS_SINCE) {
+        if has_damaged_adoptions {
             self.change_replica(device, move |store| store.forget_damaged_adoptions(&replica_name(device))).await?;
         }
         if !is_intact? {

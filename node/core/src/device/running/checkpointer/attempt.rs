@@ -176,8 +176,6 @@ impl Checkpointer {
         let leaving = switch.as_mut().and_then(|switch| switch.leaving.take());
         let whole =
             *self.whole_next.lock() || self.stale.load(SeqCst) || self.needs_full() || (leaving.is_some() && !switches);
-        let may_amend = self.options.copies.as_ref().is_none_or(|copies| copies.all_read_amendments());
-        let may_amend_pending = self.options.copies.as_ref().is_none_or(|copies| copies.all_read_pending_changes());
         let cut_us = device.network.steady_us();
         let (epoch, base, ring_pairs, down) = {
             let mut gateway = device.gateway.lock();
@@ -192,7 +190,7 @@ impl Checkpointer {
                     gateway.link().ask_switch(epoch, whole, &switch.owners);
                     switch.down(gateway.link(), epoch)
                 }
-                None if may_amend_pending && !whole => {
+                None if !whole => {
                     gateway.ask_changes(epoch);
                     VecDeque::new()
                 }
@@ -207,7 +205,7 @@ impl Checkpointer {
             *self.whole_next.lock() = true;
             gateway.journal.expect_checkpoint(epoch, began, self.figures.lock().took);
             let base = (!whole).then_some(base);
-            gateway.begin_checkpoint(base, may_amend);
+            gateway.begin_checkpoint(base);
             (epoch, base, gateway.link().ring_pairs(), down)
         };
         let parts = (0..ring_pairs).map(|_| Collecting::default()).collect();

@@ -16,7 +16,6 @@ mod tests;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use ringhold_cluster::state::WHOLE_REQUESTS_SINCE;
 use ringhold_kernels::hlc::Hlc;
 use ringhold_kernels::id::{TypeId, shard_of};
 use ringhold_kernels::message::{Header, Kind, Reason};
@@ -51,17 +50,11 @@ pub struct Keyed<'a> {
     payload: &'a [u8],
     tenant: Tenant,
     now_us: u64,
-    may_use_meaning: bool,
 }
 
 impl<'a> Keyed<'a> {
     pub fn new(key: &[u8], tenant: Tenant, header: &Header, payload: &'a [u8], now_us: u64) -> Keyed<'a> {
-        Keyed { digest: digest(tenant, header.to(), key), payload, tenant, now_us, may_use_meaning: true }
-    }
-
-    /// Adapts to the cluster's state version. Nodes of earlier versions compare the bytes of messages.
-    pub fn in_version(self, version: Option<u16>) -> Keyed<'a> {
-        Keyed { may_use_meaning: version >= Some(WHOLE_REQUESTS_SINCE), ..self }
+        Keyed { digest: digest(tenant, header.to(), key), payload, tenant, now_us }
     }
 }
 
@@ -251,7 +244,7 @@ impl IdempotencyKeys {
         let serial = self.next_serial(shard_of(to.key));
         let asker = header.from().key.0;
         let outcome = if header.is(Kind::Ask) { Outcome::Running { asker, of: to.type_id } } else { Outcome::Told };
-        let request = Request::new(&self.registry, header, keyed.payload, keyed.may_use_meaning);
+        let request = Request::new(&self.registry, header, keyed.payload);
         self.changes.admit(serial);
         self.put(keyed.digest, Entry { serial, request, tenant: keyed.tenant, outcome }, Vec::new());
     }

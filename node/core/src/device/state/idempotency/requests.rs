@@ -20,14 +20,14 @@ pub(super) struct Request {
 }
 
 impl Request {
-    pub(super) fn new(registry: &Registry, header: &Header, payload: &[u8], may_use_meaning: bool) -> Request {
+    pub(super) fn new(registry: &Registry, header: &Header, payload: &[u8]) -> Request {
         // Without a layout, no repeat is compared with the message.
         let of = registry.get(header.to().type_id).filter(|_| !is_unconverted(registry, header, payload));
         let layout = of.map_or(0, |of| of.layout_hash as Layout);
         if header.is(CLAIM) {
             return Request { hash: claimed_hash(payload), layout, is_by_meaning: true };
         }
-        let Some(of) = of.filter(|_| may_use_meaning) else {
+        let Some(of) = of else {
             return Request { hash: message_hash(payload), layout, is_by_meaning: false };
         };
         let mut meaning = Vec::new();

@@ -282,22 +282,23 @@ fn one_start_with_a_wrong_clock_forgets_no_key() {
 }
 
 #[test]
-fn a_record_has_the_released_format_until_all_nodes_compare_meanings() {
+fn a_stored_record_that_hashes_the_bytes_of_its_message_is_recognised() {
     let mut registry = Registry::new();
     crate::shipped::register(&mut registry).unwrap();
     let of = registry.by_name("counter").unwrap();
     let payload = vec![0; of.message_bytes];
     let header = Header::new(Kind::Tell, ActorId::new(of.type_id, Key(1)), client_id(3, 1), payload.len(), Hlc(0));
     let registry = Arc::new(registry);
-    for (version, is_released) in [(5, true), (6, false)] {
-        let keys = &mut IdempotencyKeys::new(registry.clone(), true);
+    // Without the type, a node can only hash the bytes, as release 0.2.0 always did.
+    for (writer, is_by_bytes) in [(Arc::default(), true), (registry.clone(), false)] {
+        let keys = &mut IdempotencyKeys::new(writer, true);
         let keyed = Keyed::new(b"a", Tenant::DEFAULT, &header, &payload, NOW_US);
-        keys.insert(&keyed.in_version(Some(version)), &header);
+        keys.insert(&keyed, &header);
         keys.note(false);
         let bytes = written(keys, true);
         let record = checkpoint::records(&bytes).next().unwrap().unwrap();
         let Record::Actor { handled, state, .. } = record else { panic!("a key is stored as an actor") };
-        assert_eq!([handled == message_hash(&payload), state[18] == 0], [is_released; 2]);
+        assert_eq!([handled == message_hash(&payload), state[18] == 0], [is_by_bytes; 2]);
         let restored = &mut IdempotencyKeys::new(registry.clone(), true);
         restored.restore(&record, Origin::Checkpoint).unwrap();
         assert_eq!(restored.check(&keyed, &header, false, Hlc(1)), Verdict::Answer(receipt(&header, Hlc(1)), vec![]));

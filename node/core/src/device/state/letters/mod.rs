@@ -35,7 +35,7 @@ pub struct Letters {
     /// The memory of all letters, and the part of it for those that wait for their checkpoint.
     bytes: TenantBytes,
     held_bytes: BTreeMap<Tenant, u64>,
-    /// The quota of each tenant. `None` while the cluster has nodes that cannot read these records.
+    /// The quota of each tenant. `None` until the node has applied the cluster's settings.
     bytes_max: Option<u64>,
     barriers: Barriers,
 }

@@ -3,8 +3,7 @@
 use std::time::Duration;
 
 use ringhold_cluster::jobs::on;
-use ringhold_cluster::peers::CallError;
-use ringhold_cluster::state::{COPIES_SINCE, NodeNumber, PACKS_SINCE};
+use ringhold_cluster::state::NodeNumber;
 use ringhold_storage::checkpoints::{self, Checkpoints, Mark, Sending};
 use tokio::time::Instant;
 
@@ -95,8 +94,7 @@ impl Replicator {
         let asked = ReplicaRequest::SetAside { accepted_s: loss.at_s };
         let message = Message::Replica { device: self.device, term: device.term, asked };
         match self.cluster.call_member(&state, node, &message, SILENT_MAX).await {
-            // The node has just answered another request, so it refuses this one only if its release does not know it.
-            Ok(Reply::Replica(ReplicaResponse::Whole)) | Err(CallError::Answered { .. }) => Ok(()),
+            Ok(Reply::Replica(ReplicaResponse::Whole)) => Ok(()),
             Ok(_) => Err("it cannot set its former copy aside".into()),
             Err(why) => Err(why.to_string()),
         }
@@ -132,9 +130,6 @@ impl Replicator {
         }
         for mut sending in lacks {
             let mark = sending.mark();
-            if self.cluster.state().version() >= Some(PACKS_SINCE) {
-                sending.keep_packed();
-            }
             loop {
                 let next =
                     |sending: &mut Sending| sending.next(PIECE_BYTES).map(|piece| piece.map(|piece| piece.to_bytes()));
@@ -201,8 +196,7 @@ impl Replicator {
                 }
             }
         }
-        let compares = self.cluster.state().nodes.get(&node).is_some_and(|member| member.versions.1 >= COPIES_SINCE);
-        if compares && !is_confirmed {
+        if !is_confirmed {
             let confirm = ReplicaRequest::Confirm(has.map(|mark| (mark.epoch, mark.at_us)));
             if self.ask(node, confirm).await.map_err(failed)? != ReplicaResponse::Whole {
                 return Err(failed("its newest checkpoint has changed, so its position is queried again".into()));

@@ -1,0 +1,116 @@
+//! The rules of earlier versions of the state, under which old entries of the Raft log are replayed.
+//!
+//! A node applies its log again at every start, and a small cluster may never have taken a snapshot. Each entry must have the effect
+//! that it had when it was written. Without these rules, a replay would give an old cluster the defaults of a new one.
+//!
+//! After an upgrade, [`State::version`] stays old until the last member has been admitted again or removed.
+
+use ringhold_wire::settings::{DEPLOY, MIN_COPIES, REBALANCE, events, idempotency, letters};
+
+use super::{Command, Member, Refused, State};
+
+/// A member may take over the address of another member, which has moved or is gone.
+pub(super) const ADDRESSES_PASS_ON: u16 = 2;
+/// Nodes may have different versions of an actor type, provided that one can migrate the other's actors.
+pub(super) const TYPES_CHANGE: u16 = 2;
+/// Tenants can be removed.
+const TENANT_REMOVAL: u16 = 3;
+/// The setting `rebalance` exists, and is `auto` in a new cluster.
+pub(super) const REBALANCING: u16 = 3;
+/// The setting `min_copies` exists, a new cluster has replicas, and a device's former node stays in sync after a failover.
+pub(super) const COPIES: u16 = 4;
+/// The settings for idempotency keys exist.
+const IDEMPOTENCY: u16 = 5;
+/// The settings for dead letters, events and deploys exist, and a new cluster allows deploys.
+pub(super) const DEPLOYS: u16 = 6;
+
+impl State {
+    /// Returns whether the rules of this version apply.
+    pub(super) fn has_reached(&self, version: u16) -> bool {
+        self.version() >= Some(version)
+    }
+
+    /// Refuses a command that the cluster's version does not have.
+    pub(super) fn check_version(&self, command: &Command) -> Result<(), Refused> {
+        if first_version(command).is_none_or(|version| self.has_reached(version)) {
+            return Ok(());
+        }
+        Err(match command {
+            Command::Set { name, .. } => Refused::NoSuchSetting(name.clone()),
+            _ => Refused::BadTenant("no tenant can be removed until all nodes have started since the upgrade".into()),
+        })
+    }
+
+    /// Returns the members that must start, or be removed, before the cluster accepts this command.
+    pub fn not_upgraded(&self, command: &Command) -> impl Iterator<Item = &Member> {
+        let needed = first_version(command);
+        self.nodes.values().filter(move |member| Some(member.versions.1) < needed)
+    }
+}
+
+/// Returns the first version that accepts a command, or `None` if every version does.
+fn first_version(command: &Command) -> Option<u16> {
+    let settings = [
+        (REBALANCE.name, REBALANCING),
+        (MIN_COPIES.name, COPIES),
+        (idempotency::RETENTION.name, IDEMPOTENCY),
+        (idempotency::BYTES.name, IDEMPOTENCY),
+        (letters::BYTES.name, DEPLOYS),
+        (events::BYTES.name, DEPLOYS),
+        (events::RETENTION.name, DEPLOYS),
+        (DEPLOY.name, DEPLOYS),
+    ];
+    match command {
+        Command::Set { name, .. } => settings.into_iter().find(|(known, _)| known == name).map(|(_, version)| version),
+        Command::RemoveTenant { .. } | Command::LimitTenant { .. } => Some(TENANT_REMOVAL),
+        _ => None,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use ringhold_wire::tls::Permission;
+    use serde::de::DeserializeOwned;
+    use serde::de::value::{Error, StrDeserializer};
+
+    use super::*;
+    use crate::state::ConsumerChange;
+    use crate::state::tests::{admit, admit_current, founded};
+
+    /// Returns the names of an enum's variants, in the order of their encodings.
+    fn variants<T: DeserializeOwned + std::fmt::Debug>() -> String {
+        // The error lists them: "unknown variant `?`, expected one of `A`, `B`".
+        let error = T::deserialize(StrDeserializer::<Error>::new("?")).unwrap_err().to_string();
+        error.split('`').skip(3).step_by(2).collect::<Vec<_>>().join(" ")
+    }
+
+    /// New variants go to the end.
+    #[test]
+    fn the_enums_in_log_entries_keep_the_positions_of_their_variants() {
+        let commands = "Found Admit Drain Remove Move Set Replicate InSync GiveUp UseToken Retire Restore Ended Lose Revoke SetTenant \
+                        RemoveTenant LimitTenant ClaimBackup ReleaseBackup RecordTokens RunProgram Activate Switch Consumer";
+        for (found, stored) in [
+            (variants::<Command>(), commands),
+            (variants::<ConsumerChange>(), "Open Ready Delete"),
+            (variants::<crate::state::SwitchStep>(), "Serving Holding Stopped Dead"),
+            (variants::<Permission>(), "observe use operate"),
+        ] {
+            assert!(found.starts_with(stored), "{found}");
+        }
+    }
+
+    #[test]
+    fn a_newer_setting_waits_for_the_members_that_have_not_started_since_the_upgrade() {
+        let mut state = founded();
+        admit(&mut state, 1, &["a"]).unwrap();
+        admit(&mut state, 2, &["a"]).unwrap();
+        let set = |name: &str, value: &str| Command::Set { name: name.into(), value: value.into() };
+        admit_current(&mut state, 1);
+        assert!(state.not_upgraded(&set("deploy", "on")).eq([&state.nodes[&2]]));
+        assert_eq!(state.apply(set("deploy", "on")), Err(Refused::NoSuchSetting("deploy".into())));
+        assert_eq!(state.not_upgraded(&set("replication_factor", "2")).count(), 0);
+        admit_current(&mut state, 2);
+        assert!(!state.allows_deploys(), "an upgraded cluster keeps its settings");
+        state.apply(set("deploy", "on")).unwrap();
+    }
+}

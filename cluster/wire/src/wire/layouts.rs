@@ -1,0 +1,32 @@
+//! The versions of actor types, as a node reports them to clients.
+
+use std::collections::BTreeMap;
+
+use ringhold_actor::id::TypeId;
+use serde::{Deserialize, Serialize};
+
+use super::ActorType;
+
+/// A variant of a former version's message. It is converted by setting the fields that it lacks to zero.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct FormerMessage {
+    pub type_id: TypeId,
+    pub name: String,
+    /// The names of the fields that it had.
+    pub fields: Vec<String>,
+}
+
+/// Version numbers by type and layout hash.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct TypeVersions(BTreeMap<(TypeId, u64), u32>);
+
+impl TypeVersions {
+    pub fn insert(&mut self, type_id: TypeId, layout_hash: u64, version: u32) {
+        self.0.insert((type_id, layout_hash), version);
+    }
+
+    /// Returns the version of the type, if it has this layout.
+    pub fn get(&self, of: &ActorType) -> Option<u32> {
+        self.0.get(&(of.type_id, of.layout_hash)).copied()
+    }
+}
