@@ -3,23 +3,23 @@
 //! | topic | file |
 //! |---|---|
 //! | the state that outlives a start, and the choice of the next start | `mod.rs` |
+//! | the phases of a node, and the events that change them | `phase.rs` |
 //! | compiling and checking a revision while the old one serves | `prepare.rs` |
 //! | stopping together with the other nodes | `switch.rs` |
 //! | staying in the cluster without devices | `standby.rs` |
 
+mod phase;
 mod prepare;
 mod standby;
 mod switch;
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use parking_lot::Mutex;
 use ringhold_cluster::state::{Refused, apply_source, sha256_of, source_id};
 use ringhold_kernels::registry::{Registry, SourceText};
 use ringhold_wire::network::BoxFuture;
 use ringhold_wire::wire::Failed;
-use ringhold_wire::wire::program::RevisionSource;
 use tokio::time::Instant;
 
 use super::{Environment, Error, Node};
@@ -28,11 +28,8 @@ use crate::device::host::Planned;
 use crate::membership;
 use crate::membership::protocol::NotJoined;
 use crate::telemetry::health::report::Reporter;
+use phase::{Event, Phase, StartFailure};
 pub(super) use prepare::Preparer;
-
-/// How long a node stands by before it retries its start. The time doubles with each failure.
-const RETRY_AFTER_MIN: Duration = Duration::from_secs(5);
-const RETRY_AFTER_MAX: Duration = Duration::from_secs(160);
 
 /// Compiles source files. This crate has no compiler.
 pub trait Loader: Send + Sync {
@@ -84,47 +81,17 @@ struct Memory {
     loaded: Loaded,
     /// Whether `loaded` is a deployed revision.
     is_deployed: bool,
-    /// The deployed revision, if it has yet to be loaded.
-    wanted: Option<RevisionSource>,
-    /// The devices of the start before a switch. Planning them again would take long, and could give the GPUs other memory budgets
-    /// than their kernels were compiled for.
-    planned: Option<Vec<Planned>>,
-    /// Whether the node stands by before its next start.
-    stands_by: bool,
-    failure: Option<StartFailure>,
-    has_started: bool,
-    is_up: bool,
+    phase: Phase,
+    has_been_up: bool,
     /// Whether the last switch ran out of time before all messages were safe.
     is_stop_incomplete: bool,
-    /// When the node stopped serving clients for a switch, and how long that lasted the last time.
-    paused_at: Option<Instant>,
-    pause: Option<Duration>,
-}
-
-/// Why a deployed revision does not start.
-#[derive(Clone)]
-struct StartFailure {
-    id: String,
-    why: String,
-    retry_after: Duration,
 }
 
 impl Deployer {
     /// `is_deployed` tells whether the types of the first start are those of a deployed revision.
     pub fn new(loader: Box<dyn Loader>, loaded: Loaded, is_deployed: bool) -> Arc<Deployer> {
-        let memory = Memory {
-            loaded,
-            is_deployed,
-            wanted: None,
-            planned: None,
-            stands_by: false,
-            failure: None,
-            has_started: false,
-            is_up: false,
-            is_stop_incomplete: false,
-            paused_at: None,
-            pause: None,
-        };
+        let memory =
+            Memory { loaded, is_deployed, phase: Phase::default(), has_been_up: false, is_stop_incomplete: false };
         Arc::new(Deployer { loader, prepared: Default::default(), memory: Mutex::new(memory) })
     }
 
@@ -140,9 +107,10 @@ impl Deployer {
         reporter: Reporter,
     ) -> BoxFuture<'a, Result<Option<Node>, Error>> {
         Box::pin(async move {
-            self.memory.lock().is_up = false;
-            if std::mem::take(&mut self.memory.lock().stands_by) {
+            self.step(Event::Begins);
+            if matches!(self.memory.lock().phase, Phase::StandingBy(_)) {
                 standby::stand_by(self, config, environment, &reporter).await?;
+                self.step(Event::StandbyEnds);
                 return Ok(None);
             }
             let Some(loaded) = self.load_wanted().await? else { return Ok(None) };
@@ -151,7 +119,7 @@ impl Deployer {
             match Node::start_for(Some(self.clone()), &config, loaded.registry, environment, reporter).await {
                 Ok(node) => {
                     if node.cluster.state().switch_step(node.cluster.number()).is_none() {
-                        self.record_start();
+                        self.step(Event::ComesUp);
                     }
                     Ok(Some(node))
                 }
@@ -162,17 +130,19 @@ impl Deployer {
 
     /// Returns the types for the next start, or `None` if the node is to stand by instead.
     async fn load_wanted(&self) -> Result<Option<Loaded>, Error> {
-        let wanted = self.memory.lock().wanted.clone();
+        let wanted = self.memory.lock().phase.next_start().and_then(|next| next.wanted.clone());
         if let Some(wanted) = wanted {
             let number = wanted.revision.number;
-            let source = SourceText::from(wanted);
+            let source = SourceText::from(*wanted);
             let id = id_of(&source);
             match self.load(source, true).await {
                 Ok(loaded) => {
+                    self.step(Event::Wants(None));
                     let mut memory = self.memory.lock();
-                    (memory.loaded, memory.is_deployed, memory.wanted) = (loaded, true, None);
+                    memory.loaded = loaded;
+                    memory.is_deployed = true;
                 }
-                Err(failed) if self.memory.lock().has_started => {
+                Err(failed) if self.memory.lock().has_been_up => {
                     self.record_failure(id, failed.text);
                     return Ok(None);
                 }
@@ -210,9 +180,9 @@ impl Deployer {
                 tracing::warn!(
                     "the node restarts with the deployed revision {number}, which replaces its own actor types"
                 );
-                self.memory.lock().wanted = Some(*source);
+                self.step(Event::Wants(Some(source)));
             }
-            Error::Cluster(Refusal(Refused::Switching)) => self.memory.lock().stands_by = true,
+            Error::Cluster(Refusal(Refused::Switching)) => self.step(Event::OthersSwitch),
             Error::Checkpoints(_) | Error::Device(_) | Error::GivenUp(..) | Error::NotUp(_) if self.runs_deployed() => {
                 self.record_failure(id, error.to_string());
             }
@@ -221,23 +191,20 @@ impl Deployer {
         Ok(())
     }
 
-    fn record_start(&self) {
+    fn step(&self, event: Event) {
         let mut memory = self.memory.lock();
-        (memory.has_started, memory.is_up, memory.failure) = (true, true, None);
-        memory.pause = memory.paused_at.take().map(|since| since.elapsed());
+        memory.has_been_up |= matches!(event, Event::ComesUp);
+        memory.phase = std::mem::take(&mut memory.phase).step(event, Instant::now());
     }
 
     fn record_failure(&self, id: String, why: String) {
-        let mut memory = self.memory.lock();
-        let before = memory.failure.as_ref().filter(|failure| failure.id == id);
-        let retry_after = before.map_or(RETRY_AFTER_MIN, |failure| RETRY_AFTER_MAX.min(failure.retry_after * 2));
+        self.step(Event::Fails { id, why });
+        let StartFailure { why, retry_after, .. } = self.memory.lock().phase.failure().expect("it was just recorded");
         tracing::error!(
             "cannot start the deployed revision: {why}. The node tries again in {} s. `ringhold deploy --rollback` returns to the \
              previous revision",
             retry_after.as_secs()
         );
-        memory.failure = Some(StartFailure { id, why, retry_after });
-        memory.stands_by = true;
     }
 
     pub(super) fn runs_deployed(&self) -> bool {
@@ -245,6 +212,6 @@ impl Deployer {
     }
 
     pub(super) fn take_planned(&self) -> Option<Vec<Planned>> {
-        self.memory.lock().planned.take()
+        self.memory.lock().phase.next_start()?.planned.take()
     }
 }

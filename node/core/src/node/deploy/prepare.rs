@@ -16,6 +16,7 @@ use ringhold_wire::wire::{ActorType, Code, Failed};
 use tokio::time::{Instant, sleep};
 
 use super::Deployer;
+use super::phase::Phase;
 use crate::config::Config;
 use crate::device::cuda::sharers;
 use crate::device::host::{Devices, Kernel, Planned, workers};
@@ -197,19 +198,17 @@ impl Preparer {
     }
 
     fn progress(&self, id: &str) -> NodeProgress {
-        let (failure, pause, is_stop_incomplete, has_text, is_up) = {
-            let memory = self.deployer.memory.lock();
-            let has_text = memory.loaded.id() == id;
-            (memory.failure.clone(), memory.pause, memory.is_stop_incomplete, has_text, memory.is_up)
+        let (failure, up_after, is_stop_incomplete, has_text) = {
+            let mut memory = self.deployer.memory.lock();
+            let up_after = if let Phase::Up { pause } = memory.phase { Some(pause) } else { None };
+            (memory.phase.failure(), up_after, memory.is_stop_incomplete, memory.loaded.id() == id)
         };
         if let Some(failure) = failure.filter(|failure| failure.id == id) {
             return NodeProgress::Failed(failure.why);
         }
         let starting = || NodeProgress::Waits("it is starting".into());
         let Some(router) = self.router().filter(|_| has_text) else { return starting() };
-        if !is_up {
-            return obstacle(&router).unwrap_or_else(starting);
-        }
+        let Some(pause) = up_after else { return obstacle(&router).unwrap_or_else(starting) };
         let runs = |number| router.routes.place_of(number).is_some_and(|place| router.devices()[place].is_running());
         let state = self.cluster.state();
         let Some((number, device)) = state.devices_of(self.cluster.number()).find(|(number, _)| !runs(*number)) else {

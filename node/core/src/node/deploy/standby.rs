@@ -10,7 +10,8 @@ use ringhold_wire::network::BoxFuture;
 use ringhold_wire::wire::{Code, Failed, Owners, Request, Response, TypeLayout};
 use tokio::time::{sleep, timeout};
 
-use super::{Deployer, Preparer, RETRY_AFTER_MIN, StartFailure};
+use super::phase::{Event, RETRY_AFTER_MIN, StartFailure};
+use super::{Deployer, Preparer};
 use crate::admin::answer_about_program;
 use crate::config::Config;
 use crate::device::sharing::Sharing;
@@ -36,8 +37,8 @@ pub(super) async fn stand_by(
     reporter: &Reporter,
 ) -> Result<(), Error> {
     let (registry, failure) = {
-        let memory = deployer.memory.lock();
-        (memory.loaded.registry.clone(), memory.failure.clone())
+        let mut memory = deployer.memory.lock();
+        (memory.loaded.registry.clone(), memory.phase.failure())
     };
     let why = match &failure {
         Some(failure) => format!("it cannot start the deployed revision: {}", failure.why),
@@ -74,7 +75,8 @@ pub(super) async fn stand_by(
         }
         server.open(services, Default::default());
         let _ = timeout(retry_after, cluster.until(|state| may_start(state, failure.as_ref()))).await;
-        deployer.memory.lock().wanted = cluster.state().current_source().filter(|source| source.is_deployed);
+        let deployed = cluster.state().current_source().filter(|source| source.is_deployed);
+        deployer.step(Event::Wants(deployed.map(Box::new)));
     };
     tokio::select! {
         biased;

@@ -8,6 +8,7 @@ use ringhold_cluster::state::{State, SwitchStep};
 use ringhold_wire::network::BoxFuture;
 use tokio::time::{Instant, sleep, timeout};
 
+use super::phase::{Event, Phase};
 use crate::messaging::SETTLE_INTERVAL;
 use crate::node::Node;
 use crate::node::drain::STOP_TIMEOUT;
@@ -44,13 +45,8 @@ impl Node {
             if let Some(wanted) = &wanted {
                 tracing::info!("the node switches to revision {}", wanted.revision.number);
             }
-            let was_up = {
-                let mut memory = preparer.deployer.memory.lock();
-                memory.wanted = wanted;
-                memory.planned = Some(preparer.planned.clone());
-                memory.paused_at.get_or_insert_with(Instant::now);
-                std::mem::take(&mut memory.is_up)
-            };
+            preparer.deployer.step(Event::Switches { wanted: wanted.map(Box::new), planned: preparer.planned.clone() });
+            let was_up = matches!(preparer.deployer.memory.lock().phase, Phase::Switching { was_up: true, .. });
             // A device that has not come up may never make its last checkpoint.
             let limit = if was_up { self.drain_timeout.max(STEP_TIMEOUT_MIN) } else { self.drain_timeout };
             tokio::select! {

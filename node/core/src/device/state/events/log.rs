@@ -163,6 +163,7 @@ impl Log {
             self.occupied.remove(shard);
         }
         if queue.readers.is_empty() {
+            assert!(queue.batches.is_empty(), "no consumer needs the events of a queue that is removed");
             self.queues[shard] = None;
         }
     }
@@ -226,7 +227,14 @@ impl Log {
     /// Adds each consumer's shards and unacknowledged events to its backlog. It visits every batch once, however many consumers need it.
     pub fn count_unacknowledged(&self, backlogs: &mut BTreeMap<u64, Backlog>) {
         let mut readers = Vec::new();
-        for (_, queue) in self.queues() {
+        let batches = self.queues().flat_map(|(_, queue)| queue.batches.values());
+        debug_assert_eq!(
+            self.bytes,
+            batches.map(Batch::memory_bytes).sum::<u64>(),
+            "the quota counts every batch once"
+        );
+        for (shard, queue) in self.queues() {
+            assert!(queue.batches.is_empty() || self.occupied.contains(shard), "readers find every batch");
             readers.clone_from(&queue.readers);
             readers.sort_by_key(|reader| Reverse(reader.position));
             let mut end = u64::MAX;

@@ -149,7 +149,10 @@ impl Events {
         let mut spare_bytes: usize = self.spare.iter().map(Vec::capacity).sum();
         for (_, first, batch) in &mut self.staged {
             let shard = first.shard();
+            let next_before = self.next[shard];
             *first = Serial::new(take_numbers(&mut self.next[shard], batch.count, now_us), shard);
+            debug_assert!(batch.count > 0, "a batch contains events");
+            debug_assert!(first.at_us() >= next_before.max(log::POSITIONS + 1), "the numbers of a shard's events grow");
             let exact = batch.events.clone();
             let mut buffer = std::mem::replace(&mut batch.events, exact);
             spare_bytes += buffer.capacity();
