@@ -102,7 +102,7 @@ impl Balancer {
     /// Returns the next action. Must not be called while a move is in progress.
     pub fn look(&mut self, now: Duration, seen: &Seen<'_>) -> Next {
         self.flapping.observe(now, seen.state);
-        if seen.state.rebalance() == Rebalance::Manual {
+        if seen.state.settings.rebalance == Rebalance::Manual {
             *self = Balancer { moved: self.moved, flapping: std::mem::take(&mut self.flapping), ..Balancer::default() };
             return Next::Nothing;
         }
@@ -181,7 +181,7 @@ impl Balancer {
 
     /// Returns the balancer's status.
     pub fn report(&self, now: Duration, state: &State) -> Balancing {
-        let auto = state.rebalance() == Rebalance::Auto;
+        let auto = state.settings.rebalance == Rebalance::Auto;
         let failed = self.failed.iter().map(|((from, to), failed)| FailedMove {
             from: *from,
             to: *to,

@@ -126,7 +126,7 @@ impl World {
             Next::Move(each) => self.make(each),
         }
         let shown = self.balancer.report(self.now, &self.state);
-        assert_eq!(shown.auto, self.state.rebalance() == Rebalance::Auto);
+        assert_eq!(shown.auto, self.state.settings.rebalance == Rebalance::Auto);
     }
 
     /// Lets replicas catch up.

@@ -121,7 +121,7 @@ impl Dialect {
     }
 }
 
-/// So far all versions are encoded alike, and only the number differs.
+/// Only the encoding of the state differs between versions, and that identifies itself.
 fn encode<T: Serialize>(version: u16, value: &T) -> io::Result<Vec<u8>> {
     let mut bytes = version.to_le_bytes().to_vec();
     bincode::serde::encode_into_std_write(value, &mut bytes, config()).map_err(io::Error::other)?;

@@ -1,56 +1,38 @@
 //! The records of the gateway's access tokens, so that any quorum can list them and revoke them by name.
 //!
-//! Each encoded record is a key of the [token map](State::tokens), and its expiry is the value. A record grants nothing: a token is
-//! valid without one.
+//! A record grants nothing: a token is valid without one.
 
 use ringhold_wire::tls::unhex;
-use ringhold_wire::wire;
 use ringhold_wire::wire::admin::TokenRecord;
 
-use super::tokens::{FACT, LENGTH_BYTES, TOKEN_KEPT_S};
+use super::tokens::TOKEN_KEPT_S;
 use super::{Outcome, State};
 
 /// The most records, so that a restored state fits into one entry of the log. Revoked tokens are dropped first, and then
 /// the tokens that expire soonest.
 const RECORDS_MAX: usize = 10_000;
 
-const RECORD: [u8; 2] = [FACT, 32];
-
 impl State {
     /// Returns the recorded access tokens. Some may have expired, or be revoked.
     pub fn access_tokens(&self) -> impl Iterator<Item = TokenRecord> {
-        self.records().filter_map(|(key, _)| decode(key))
+        self.access_tokens.values().cloned()
     }
 
-    pub(super) fn record_tokens(&mut self, records: &[TokenRecord], now_s: u64) -> Outcome {
-        for record in records {
-            let Ok(encoded) = wire::encode(record) else { continue };
-            self.tokens.insert([&RECORD[..], &encoded[LENGTH_BYTES..]].concat(), record.expires_s);
-        }
-        self.tokens
-            .retain(|key, expires_s| !key.starts_with(&RECORD) || expires_s.saturating_add(TOKEN_KEPT_S) > now_s);
-        if self.records().count() > RECORDS_MAX {
-            let mut all: Vec<_> =
-                self.records().map(|(key, expires_s)| (!self.is_of_revoked(key), *expires_s, key.clone())).collect();
-            all.sort();
-            for (_, _, key) in &all[..all.len() - RECORDS_MAX] {
-                self.tokens.remove(key);
+    pub(super) fn record_tokens(&mut self, records: Vec<TokenRecord>, now_s: u64) -> Outcome {
+        self.access_tokens.extend(records.into_iter().map(|record| (record.serial.clone(), record)));
+        self.access_tokens.retain(|_, record| record.expires_s.saturating_add(TOKEN_KEPT_S) > now_s);
+        if self.access_tokens.len() > RECORDS_MAX {
+            let is_valid = |serial: &str| !unhex(serial).is_some_and(|serial| self.has_revoked(&serial));
+            let ranked =
+                self.access_tokens.iter().map(|(serial, record)| (is_valid(serial), record.expires_s, serial.clone()));
+            let mut ranked: Vec<_> = ranked.collect();
+            ranked.sort();
+            for (_, _, serial) in &ranked[..ranked.len() - RECORDS_MAX] {
+                self.access_tokens.remove(serial);
             }
         }
         Outcome::Done
     }
-
-    fn is_of_revoked(&self, key: &[u8]) -> bool {
-        decode(key).and_then(|record| unhex(&record.serial)).is_some_and(|serial| self.has_revoked(&serial))
-    }
-
-    fn records(&self) -> impl Iterator<Item = (&Vec<u8>, &u64)> {
-        self.tokens.range(RECORD.to_vec()..).take_while(|(key, _)| key.starts_with(&RECORD))
-    }
-}
-
-fn decode(key: &[u8]) -> Option<TokenRecord> {
-    wire::decode(&key[RECORD.len()..]).ok()
 }
 
 #[cfg(test)]

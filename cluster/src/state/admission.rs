@@ -74,9 +74,7 @@ impl State {
         }
         self.admit_to_deployment(number);
         if is_new_cluster {
-            self.begin_deploys();
-            self.begin_rebalance();
-            self.begin_copies();
+            self.begin_settings();
         }
         if self.shards.iter().all(|shard| shard.owner.is_none()) {
             self.deal(&numbers, |_| true);

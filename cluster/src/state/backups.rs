@@ -1,10 +1,10 @@
 //! The state of scheduled backups: when the last successful one began, and which node is taking the next.
 //!
 //! A node claims the next backup for a short time, and renews the claim while it works. So only one node at a time
-//! takes a backup, and another takes over if that node dies. The values are stored in the [token map](State::tokens),
-//! so the state's encoding is unchanged.
+//! takes a backup, and another takes over if that node dies.
 
-use super::tokens::FACT;
+use serde::{Deserialize, Serialize};
+
 use super::{NodeNumber, Outcome, State};
 
 /// How long a claim lasts unless it is renewed.
@@ -13,14 +13,18 @@ pub const BACKUP_CLAIM_US: u64 = 20_000_000;
 /// backups until then.
 const AHEAD_MAX_US: u64 = 300_000_000;
 
-const LAST_GOOD_US: [u8; 2] = [FACT, 16];
-const CLAIMED_BY: [u8; 2] = [FACT, 17];
-const CLAIMED_AT_US: [u8; 2] = [FACT, 18];
+/// Times are in microseconds since the Unix epoch.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Backups {
+    pub last_good_us: Option<u64>,
+    /// The node that takes the next backup, and when it last renewed its claim.
+    pub claim: Option<(NodeNumber, u64)>,
+}
 
 impl State {
     /// Returns when the last successful scheduled backup began, in microseconds since the Unix epoch.
     pub fn last_backup_us(&self) -> Option<u64> {
-        self.tokens.get(&LAST_GOOD_US[..]).copied()
+        self.backups.last_good_us
     }
 
     /// Returns whether the current interval has no backup yet. Intervals are counted from the Unix epoch.
@@ -32,35 +36,22 @@ impl State {
 
     /// Returns the node whose claim is valid at this time.
     pub fn backup_claimant(&self, now_us: u64) -> Option<NodeNumber> {
-        let (node, at_us) = (*self.tokens.get(&CLAIMED_BY[..])?, *self.tokens.get(&CLAIMED_AT_US[..])?);
+        let (node, at_us) = self.backups.claim?;
         let valid = at_us.saturating_sub(AHEAD_MAX_US)..at_us.saturating_add(BACKUP_CLAIM_US);
-        NodeNumber::try_from(node).ok().filter(|_| valid.contains(&now_us))
+        valid.contains(&now_us).then_some(node)
     }
 
     pub(super) fn claim_backup(&mut self, node: NodeNumber, now_us: u64) -> Outcome {
         if self.backup_claimant(now_us).is_none_or(|claimant| claimant == node) {
-            self.tokens.insert(CLAIMED_BY.to_vec(), u64::from(node));
-            self.tokens.insert(CLAIMED_AT_US.to_vec(), now_us);
+            self.backups.claim = Some((node, now_us));
         }
         Outcome::Done
     }
 
     pub(super) fn release_backup(&mut self, node: NodeNumber, good_us: Option<u64>) -> Outcome {
-        if self.tokens.get(&CLAIMED_BY[..]) == Some(&u64::from(node)) {
-            self.tokens.remove(&CLAIMED_BY[..]);
-            self.tokens.remove(&CLAIMED_AT_US[..]);
-        }
-        if let Some(at_us) = good_us {
-            self.tokens.insert(LAST_GOOD_US.to_vec(), at_us);
-        }
+        self.backups.claim.take_if(|(claimant, _)| *claimant == node);
+        self.backups.last_good_us = good_us.or(self.backups.last_good_us);
         Outcome::Done
-    }
-
-    /// A cluster that is founded from the state of another has no backup yet.
-    pub(super) fn forget_backups(&mut self) {
-        for key in [LAST_GOOD_US, CLAIMED_BY, CLAIMED_AT_US] {
-            self.tokens.remove(&key[..]);
-        }
     }
 }
 

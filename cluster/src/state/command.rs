@@ -7,8 +7,8 @@ use ringhold_wire::wire::admin::TokenRecord;
 use serde::{Deserialize, Serialize};
 
 use super::{
-    AboutDevice, Activation, Cluster, ConsumerChange, DeviceNumber, Member, NewRevision, NodeNumber, Quota, State,
-    SwitchStep,
+    AboutDevice, AcceptedLoss, Activation, Cluster, ConsumerChange, DeviceNumber, Member, NewRevision, NodeNumber,
+    Quota, State, SwitchStep,
 };
 
 /// A change of the state. The Raft log stores the position of each variant, and the encodings of its fields.
@@ -78,6 +78,8 @@ pub enum Command {
     Switch { node: NodeNumber, run: u64, revision: u32, step: SwitchStep },
     /// Opens, completes or deletes a consumer of events.
     Consumer(ConsumerChange),
+    /// Records that an operator has accepted a loss.
+    AcceptLoss(AcceptedLoss),
 }
 
 /// A node's request for admission.

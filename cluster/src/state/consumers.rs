@@ -1,23 +1,14 @@
-//! The consumers of events, and the settings for events. The shards store the consumers' positions.
+//! The consumers of events. The shards store the consumers' positions.
 //!
 //! Every change increases the list's version. A consumer's id is the version that created it, so a device can tell a deleted consumer
 //! from one that its node has not heard of yet.
 
 use ringhold_kernels::id::TypeId;
-use ringhold_wire::settings::events::{BYTES, BYTES_DEFAULT, UNLIMITED_MS, parse};
-use ringhold_wire::wire;
 use ringhold_wire::wire::events::{CONSUMERS_MAX, Claim};
 use serde::{Deserialize, Serialize};
 
-use super::entries::Prefix;
-use super::tokens::{FACT, LENGTH_BYTES};
-use super::{Outcome, Refused, Settings, State};
+use super::{Outcome, Refused, State};
 
-const BYTES_KEY: Prefix = [FACT, 64];
-const VERSION_KEY: Prefix = [FACT, 65];
-/// The number of an entry is the consumer's id, and the content is an encoded [`Consumer`].
-const CONSUMER: Prefix = [FACT, 66];
-const RETENTION_KEY: Prefix = [FACT, 67];
 /// How many versions a restored or recovered cluster skips. Its checkpoints may be newer than its state.
 const SKIPPED_VERSIONS: u64 = 1 << 20;
 
@@ -56,16 +47,16 @@ pub enum ConsumerChange {
 impl State {
     /// Returns the consumers of all tenants, by id.
     pub fn consumers(&self) -> impl Iterator<Item = Consumer> {
-        self.entries(CONSUMER).filter_map(|entry| wire::decode(entry.content).ok())
+        self.consumers.values().cloned()
     }
 
     pub fn has_consumers(&self) -> bool {
-        self.entries(CONSUMER).next().is_some()
+        !self.consumers.is_empty()
     }
 
     /// Returns the version of the list of consumers: 0 if the cluster never had one.
     pub fn consumers_version(&self) -> u64 {
-        self.tokens.get(&VERSION_KEY[..]).copied().unwrap_or(0)
+        self.consumers_version
     }
 
     /// Looks up a tenant's consumer.
@@ -75,30 +66,13 @@ impl State {
         })
     }
 
-    /// Returns the setting `event_bytes`.
-    pub fn event_bytes(&self) -> u64 {
-        self.tokens.get(&BYTES_KEY[..]).copied().unwrap_or(BYTES_DEFAULT)
-    }
-
-    /// Returns the setting `event_retention`, unless it is unlimited.
-    pub fn event_retention_ms(&self) -> Option<u64> {
-        self.tokens.get(&RETENTION_KEY[..]).copied().filter(|ms| *ms != UNLIMITED_MS)
-    }
-
-    pub(super) fn set_for_events(&mut self, name: &str, value: &str) -> Result<Outcome, Refused> {
-        Settings::check(name, value)?;
-        let key = if name == BYTES.name { BYTES_KEY } else { RETENTION_KEY };
-        self.tokens.insert(key.into(), parse(name, value).expect("the value was checked"));
-        Ok(Outcome::Done)
-    }
-
     pub(super) fn change_consumer(&mut self, change: ConsumerChange) -> Result<Outcome, Refused> {
         match change {
             ConsumerChange::Open(opening) => self.open_consumer(opening)?,
             ConsumerChange::Ready(id) => {
-                let found = self.consumers().find(|consumer| consumer.claim.consumer == id && !consumer.is_ready);
-                if let Some(consumer) = found {
-                    self.store_consumer(&Consumer { is_ready: true, ..consumer });
+                if let Some(consumer) = self.consumers.get_mut(&id).filter(|consumer| !consumer.is_ready) {
+                    consumer.is_ready = true;
+                    self.raise_consumers_version(1);
                 }
             }
             ConsumerChange::Delete(id) => self.remove_consumers(|consumer| consumer.claim.consumer == id),
@@ -116,12 +90,13 @@ impl State {
                 Consumer { claim: Claim { consumer: epoch, epoch }, is_ready: false, opening }
             }
         };
-        self.store_consumer(&consumer);
+        self.consumers.insert(consumer.claim.consumer, consumer);
+        self.raise_consumers_version(1);
         Ok(())
     }
 
     fn check_room_for_consumer(&self, tenant: u8) -> Result<(), Refused> {
-        if self.removed_tenants().iter().any(|removed| removed.number == tenant) {
+        if self.removed_tenants.contains_key(&tenant) {
             return Err(Refused::BadTenant("the tenant was removed from the cluster".into()));
         }
         let count = self.consumers().filter(|consumer| consumer.opening.tenant == tenant).count();
@@ -132,19 +107,10 @@ impl State {
         Ok(())
     }
 
-    fn store_consumer(&mut self, consumer: &Consumer) {
-        let encoded = wire::encode(consumer).expect("names are short");
-        self.remove_entry(CONSUMER, consumer.claim.consumer);
-        self.insert_entry(CONSUMER, consumer.claim.consumer, &encoded[LENGTH_BYTES..], 0);
-        self.raise_consumers_version(1);
-    }
-
     pub(super) fn remove_consumers(&mut self, matches: impl Fn(&Consumer) -> bool) {
-        let removed: Vec<Consumer> = self.consumers().filter(matches).collect();
-        for consumer in removed {
-            self.remove_entry(CONSUMER, consumer.claim.consumer);
-            self.raise_consumers_version(1);
-        }
+        let before = self.consumers.len();
+        self.consumers.retain(|_, consumer| !matches(consumer));
+        self.raise_consumers_version((before - self.consumers.len()) as u64);
     }
 
     /// Makes the consumers that only the checkpoints know count as deleted.
@@ -153,7 +119,7 @@ impl State {
     }
 
     fn raise_consumers_version(&mut self, by: u64) {
-        self.tokens.insert(VERSION_KEY.into(), self.consumers_version().saturating_add(by));
+        self.consumers_version = self.consumers_version.saturating_add(by);
     }
 }
 

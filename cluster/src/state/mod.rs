@@ -11,21 +11,18 @@
 //! | the commands, and why one is refused | `command.rs`, `refused.rs` |
 //! | nodes and their actor types; how a node is admitted | `members.rs`, `admission.rs` |
 //! | devices, replicas and failover; the owners of shards | `devices.rs`, `shards.rs` |
-//! | settings | [`ringhold_wire::settings`], `rebalance.rs`, `copies.rs` |
+//! | settings | [`ringhold_wire::settings`], `settings.rs`, `copies.rs` |
 //! | join tokens and revoked certificates; access tokens; tenants | `tokens.rs`, `access.rs`, `tenants.rs` |
 //! | the revisions of the source file, and deploys | `program/` |
 //! | the consumers of events | `consumers.rs` |
 //! | scheduled backups; accepted losses | `backups.rs`, `losses.rs` |
 //! | founding a cluster from the state of another | `restored.rs` |
+//! | the encoding, also that of earlier versions | `stored.rs` |
 //! | the rules of earlier versions, for old entries of the log | `replay.rs` |
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
-use ringhold_wire::settings::events::{BYTES as EVENT_BYTES, RETENTION as EVENT_RETENTION, UNLIMITED};
-use ringhold_wire::settings::idempotency::{BYTES, RETENTION};
-use ringhold_wire::settings::letters::BYTES as LETTER_BYTES;
-use ringhold_wire::settings::{DEPLOY, MIN_COPIES, REBALANCE};
-use ringhold_wire::time::span_text;
+use ringhold_wire::wire::admin::TokenRecord;
 use serde::{Deserialize, Serialize};
 
 mod access;
@@ -35,17 +32,15 @@ mod command;
 mod consumers;
 mod copies;
 mod devices;
-mod entries;
-mod idempotency;
-mod letters;
 mod losses;
 mod members;
 mod program;
-mod rebalance;
 mod refused;
 mod replay;
 mod restored;
+mod settings;
 mod shards;
+mod stored;
 mod tenants;
 mod tokens;
 
@@ -60,27 +55,28 @@ pub use program::{
     Activation, Deployment, NewRevision, NodeTypes, SwitchStep, apply_source, pack_lineage, sha256_of, source_id,
     unpack_lineage,
 };
-pub use rebalance::Rebalance;
 pub use refused::{Layout, Refused};
-pub use restored::Unreadable;
 pub use ringhold_wire::numbers::{DeviceNumber, NodeNumber, Ranges, id_text, ranges};
-pub use ringhold_wire::settings::{REPLICATION_FACTOR_MAX, SETTINGS, Setting, Settings, placement};
+pub use ringhold_wire::settings::{REPLICATION_FACTOR_MAX, Rebalance, SETTINGS, Setting, Settings, placement};
 pub use ringhold_wire::wire::admin::Quota;
 pub use shards::Shard;
+pub use stored::Unreadable;
 pub use tenants::Tenant;
 pub use tokens::{REVOKED_MAX, TOKENS_MAX};
 
 /// The newest version of [`State`], [`Command`] and the control plane's messages that this build supports.
 ///
 /// A cluster runs in the newest version that all of its members have recorded, [`State::version`], so [`State::apply`] never reads
-/// this constant. All versions so far have one encoding. `replay.rs` lists how their rules differ.
-pub const VERSION: u16 = 6;
+/// this constant. Version 7 has changed the encoding of the state.
+pub const VERSION: u16 = 7;
 /// The oldest version that this build still reads. Logs and snapshots contain entries in old versions long after all
 /// nodes read a newer one, so a build reads every version before its own.
 pub const VERSION_MIN: u16 = 1;
 
 /// What the cluster has agreed on.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+// The traits are implemented in `stored.rs`.
+#[serde(remote = "Self")]
 pub struct State {
     /// `None` before the cluster is founded.
     pub cluster: Option<Cluster>,
@@ -89,12 +85,23 @@ pub struct State {
     /// Indexed by shard number.
     pub shards: Vec<Shard>,
     pub settings: Settings,
-    /// The token map. It maps the serial numbers of used join tokens to their expiry, in seconds since the Unix epoch,
-    /// and remembers them for some time after they expire.
-    ///
-    /// Three prefix bytes mark other entries: revoked certificates with their expiry, the [tenants](State::tenants),
-    /// and extension values that later versions add.
-    pub tokens: BTreeMap<Vec<u8>, u64>,
+    /// The serial numbers of used join tokens, with their expiry in seconds since the Unix epoch.
+    pub used_tokens: BTreeMap<Vec<u8>, u64>,
+    /// Likewise for revoked certificates.
+    revoked: BTreeMap<Vec<u8>, u64>,
+    /// By serial number.
+    access_tokens: BTreeMap<String, TokenRecord>,
+    tenants: BTreeMap<u8, Tenant>,
+    /// The names of removed tenants.
+    removed_tenants: BTreeMap<u8, String>,
+    /// The most copies that all devices with shards have had at once, or 0 before that is known: see `copies.rs`.
+    copies_reached: u32,
+    backups: backups::Backups,
+    losses: BTreeSet<AcceptedLoss>,
+    program: program::StoredProgram,
+    /// By id.
+    consumers: BTreeMap<u64, Consumer>,
+    consumers_version: u64,
     /// How often each node was declared dead. Nodes that never were are omitted.
     given_up: BTreeMap<NodeNumber, u64>,
     last_node: NodeNumber,
@@ -114,7 +121,7 @@ impl State {
     /// Applies a command, or returns why it is refused and changes nothing.
     pub fn apply(&mut self, command: Command) -> Result<Outcome, Refused> {
         self.check_version(&command)?;
-        let outcome = self.execute(command)?;
+        let outcome = self.execute(replay::present_form(command))?;
         self.update_copies_reached();
         Ok(outcome)
     }
@@ -137,17 +144,7 @@ impl State {
                 }
                 self.move_shards(&shards, from, to, at_s)
             }
-            Command::Set { name, value } if name == REBALANCE.name => self.set_rebalance(&value),
-            Command::Set { name, value } if name == MIN_COPIES.name => self.set_min_copies(&value),
-            Command::Set { name, value } if name == RETENTION.name || name == BYTES.name => {
-                self.set_idempotency(&name, &value)
-            }
-            Command::Set { name, value } if name == LETTER_BYTES.name => self.set_dead_letter_bytes(&value),
-            Command::Set { name, value } if name == EVENT_BYTES.name || name == EVENT_RETENTION.name => {
-                self.set_for_events(&name, &value)
-            }
-            Command::Set { name, value } if name == DEPLOY.name => self.set_deploy(&value),
-            Command::Set { name, value } => Ok(self.settings.set(&name, &value).map(|()| Outcome::Done)?),
+            Command::Set { name, value } => self.set(&name, &value),
             Command::Replicate { device, replicas } => self.replicate(device, replicas),
             Command::InSync { device, term, changes, node, in_sync } => {
                 self.in_sync(device, (term, changes), node, in_sync)
@@ -170,7 +167,7 @@ impl State {
             Command::LimitTenant { number, actors } => self.limit_tenant(number, actors),
             Command::ClaimBackup { node, now_us } => Ok(self.claim_backup(node, now_us)),
             Command::ReleaseBackup { node, good_us } => Ok(self.release_backup(node, good_us)),
-            Command::RecordTokens { records, now_s } => Ok(self.record_tokens(&records, now_s)),
+            Command::RecordTokens { records, now_s } => Ok(self.record_tokens(records, now_s)),
             Command::RunProgram { node, run, revision } => {
                 self.nodes.get(&node).ok_or(Refused::NoSuchNode(node))?;
                 self.is_last_start(node, run)?;
@@ -180,6 +177,7 @@ impl State {
                 Ok(Outcome::Done)
             }
             Command::Consumer(change) => self.change_consumer(change),
+            Command::AcceptLoss(loss) => Ok(self.accept_loss(loss)),
             Command::Activate(activation) => self.activate(*activation),
             Command::Switch { node, run, revision, step } => {
                 self.is_last_start(node, run)?;
@@ -188,21 +186,6 @@ impl State {
                 }
                 Ok(Outcome::Done)
             }
-        }
-    }
-
-    /// Returns the value of a setting as text; `None` if there is no such setting.
-    pub fn setting(&self, name: &str) -> Option<String> {
-        match name {
-            _ if name == REBALANCE.name => Some(self.rebalance().to_string()),
-            _ if name == MIN_COPIES.name => Some(self.min_copies_setting().to_string()),
-            _ if name == RETENTION.name => Some(span_text(self.idempotency_retention_ms())),
-            _ if name == BYTES.name => Some(self.idempotency_bytes().to_string()),
-            _ if name == LETTER_BYTES.name => Some(self.dead_letter_bytes().to_string()),
-            _ if name == EVENT_BYTES.name => Some(self.event_bytes().to_string()),
-            _ if name == EVENT_RETENTION.name => Some(self.event_retention_ms().map_or(UNLIMITED.into(), span_text)),
-            _ if name == DEPLOY.name => Some(if self.allows_deploys() { "on" } else { "off" }.into()),
-            _ => self.settings.get(name),
         }
     }
 

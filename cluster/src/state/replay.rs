@@ -5,8 +5,7 @@
 //!
 //! After an upgrade, [`State::version`] stays old until the last member has been admitted again or removed.
 
-use ringhold_wire::settings::{DEPLOY, MIN_COPIES, REBALANCE, events, idempotency, letters};
-
+use super::stored::old_loss;
 use super::{Command, Member, Refused, State};
 
 /// A member may take over the address of another member, which has moved or is gone.
@@ -48,20 +47,24 @@ impl State {
     }
 }
 
+/// Translates the command with which versions up to 6 recorded a loss.
+pub(super) fn present_form(command: Command) -> Command {
+    match &command {
+        Command::UseToken { serial, .. } => old_loss(serial).map_or(command, Command::AcceptLoss),
+        _ => command,
+    }
+}
+
 /// Returns the first version that accepts a command, or `None` if every version does.
 fn first_version(command: &Command) -> Option<u16> {
-    let settings = [
-        (REBALANCE.name, REBALANCING),
-        (MIN_COPIES.name, COPIES),
-        (idempotency::RETENTION.name, IDEMPOTENCY),
-        (idempotency::BYTES.name, IDEMPOTENCY),
-        (letters::BYTES.name, DEPLOYS),
-        (events::BYTES.name, DEPLOYS),
-        (events::RETENTION.name, DEPLOYS),
-        (DEPLOY.name, DEPLOYS),
-    ];
     match command {
-        Command::Set { name, .. } => settings.into_iter().find(|(known, _)| known == name).map(|(_, version)| version),
+        Command::Set { name, .. } => match name.as_str() {
+            "rebalance" => Some(REBALANCING),
+            "min_copies" => Some(COPIES),
+            "idempotency_retention" | "idempotency_bytes" => Some(IDEMPOTENCY),
+            "dead_letter_bytes" | "event_bytes" | "event_retention" | "deploy" => Some(DEPLOYS),
+            _ => None,
+        },
         Command::RemoveTenant { .. } | Command::LimitTenant { .. } => Some(TENANT_REMOVAL),
         _ => None,
     }
@@ -88,7 +91,8 @@ mod tests {
     #[test]
     fn the_enums_in_log_entries_keep_the_positions_of_their_variants() {
         let commands = "Found Admit Drain Remove Move Set Replicate InSync GiveUp UseToken Retire Restore Ended Lose Revoke SetTenant \
-                        RemoveTenant LimitTenant ClaimBackup ReleaseBackup RecordTokens RunProgram Activate Switch Consumer";
+                        RemoveTenant LimitTenant ClaimBackup ReleaseBackup RecordTokens RunProgram Activate Switch Consumer \
+                        AcceptLoss";
         for (found, stored) in [
             (variants::<Command>(), commands),
             (variants::<ConsumerChange>(), "Open Ready Delete"),
@@ -110,7 +114,7 @@ mod tests {
         assert_eq!(state.apply(set("deploy", "on")), Err(Refused::NoSuchSetting("deploy".into())));
         assert_eq!(state.not_upgraded(&set("replication_factor", "2")).count(), 0);
         admit_current(&mut state, 2);
-        assert!(!state.allows_deploys(), "an upgraded cluster keeps its settings");
+        assert!(!state.settings.deploy, "an upgraded cluster keeps its settings");
         state.apply(set("deploy", "on")).unwrap();
     }
 }

@@ -2,67 +2,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use ringhold_wire::wire;
-
-use super::{Cluster, Command, DeviceNumber, NodeNumber, Outcome, Refused, State, VERSION, VERSION_MIN};
-
-/// The version number that an encoded state carries. Later versions have only added extension values, which version 3
-/// can store, so version 3 clients can still back up a newer cluster.
-const ENCODED_AS: u16 = 3;
-
-/// Why bytes cannot be read as a state.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum Unreadable {
-    #[error(
-        "the cluster's state has version {0}, and this build of Ringhold reads {VERSION_MIN} to {VERSION}: use the \
-         release that wrote it"
-    )]
-    OtherVersion(u16),
-    #[error("cannot read the cluster's state: {0}")]
-    Bad(String),
-}
+use super::{Cluster, Command, DeviceNumber, NodeNumber, Outcome, Refused, State};
 
 impl State {
-    /// Encodes the version, then the state.
-    ///
-    /// # Errors
-    /// If the state exceeds the size limit for messages between nodes.
-    pub fn to_bytes(&self) -> Result<Vec<u8>, wire::ControlError> {
-        let mut bytes = wire::encode(self)?;
-        // Replaces the length, which is not needed.
-        bytes.splice(..4, ENCODED_AS.to_le_bytes());
-        Ok(bytes)
-    }
-
-    /// Decodes the output of `to_bytes`.
-    ///
-    /// # Errors
-    /// If the bytes are not a valid state, or have a version that this build does not support.
-    pub fn from_bytes(bytes: &[u8]) -> Result<State, Unreadable> {
-        let (version, bytes) = bytes.split_first_chunk().ok_or_else(|| Unreadable::Bad("it is empty".into()))?;
-        let state: State = match u16::from_le_bytes(*version) {
-            VERSION_MIN..=VERSION => wire::decode(bytes).map_err(|e| Unreadable::Bad(e.to_string()))?,
-            other => return Err(Unreadable::OtherVersion(other)),
-        };
-        state.check().map_err(|why| Unreadable::Bad(why.into()))?;
-        Ok(state)
-    }
-
-    /// Checks the invariants that a cluster founded from this state relies on.
-    fn check(&self) -> Result<(), &'static str> {
-        if self.shards.iter().filter_map(|shard| shard.owner).any(|owner| !self.devices.contains_key(&owner)) {
-            return Err("a shard belongs to an unknown device");
-        }
-        if self.devices.keys().any(|device| *device >= self.next_device) {
-            return Err("a device has a number that was never assigned");
-        }
-        let of_devices = self.devices.values().flat_map(|device| [device.term, device.changes]);
-        if self.shards.iter().map(|shard| shard.term).chain(of_devices).any(|count| count > u64::MAX / 2) {
-            return Err("a term is out of range");
-        }
-        Ok(())
-    }
-
     /// Returns the initial state of a new cluster that takes over this cluster's devices. All devices belong to the new
     /// cluster's first node, as if their nodes had been declared dead. That node has yet to join, and there are no
     /// other members.
@@ -87,7 +29,7 @@ impl State {
         let founder = self.next_node();
         self.pass_program_to(founder, self.current_revision());
         (self.nodes, self.given_up) = Default::default();
-        self.forget_backups();
+        self.backups = Default::default();
         self.forget_unlisted_consumers();
         for (number, device) in &mut self.devices {
             if !device.adopted {
@@ -136,6 +78,7 @@ mod tests {
 
     use super::super::{AboutDevice, Admission, Member, ranges};
     use super::*;
+    use crate::state::{Unreadable, VERSION, VERSION_MIN};
 
     fn admission(cluster: [u8; 16], node: u8, fresh: bool) -> Command {
         let member = Member {
@@ -188,7 +131,7 @@ mod tests {
         assert!((0..3).all(|device| state.devices[&device].in_sync == BTreeSet::from([1])));
         let grown = before.shards.iter().zip(&state.shards).all(|(before, now)| now.term == before.term + 1);
         assert!(grown, "what comes from before counts no more");
-        assert_eq!((state.settings.voters_max, state.tokens.contains_key(&vec![1])), (3, false));
+        assert_eq!((state.settings.voters_max, state.used_tokens.contains_key(&vec![1])), (3, false));
         assert!(state.has_revoked(&[5]), "a certificate that was revoked is not good again");
         assert!(!state.was_removed(2), "others get the numbers that follow");
     }
@@ -207,7 +150,7 @@ mod tests {
         assert_eq!(recovered.next_node(), 4);
         let mut state = State::default();
         state.apply(recovered.into()).unwrap();
-        assert!(state.tokens.contains_key(&vec![1]), "a used token lets no other node in");
+        assert!(state.used_tokens.contains_key(&vec![1]), "a used token lets no other node in");
         let admitted = state.apply(admission([8; 16], 4, false)).unwrap();
         assert_eq!(admitted, Outcome::Admitted { node: 4, devices: vec![3] });
         assert!((1..=3).all(|node| state.was_removed(node)));

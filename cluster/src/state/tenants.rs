@@ -1,28 +1,16 @@
 //! The tenants that share a cluster, and their quotas.
 //!
-//! Like revoked certificates, tenants are stored in the [token map](State::tokens), so that the state is encoded as in
-//! earlier versions. A key consists of a prefix byte, the tenant's number and a field id. For the name field, the name
-//! follows.
-//!
 //! A removed tenant leaves a tombstone with its number and name. Checkpoints and messages identify an actor's tenant
 //! only by number, so a number must never be reused.
 
 use ringhold_kernels::tenant::TENANTS_MAX;
 use ringhold_wire::tls::{DEFAULT_TENANT, check_tenant};
+use serde::{Deserialize, Serialize};
 
-use super::tokens::REVOKED;
 use super::{Outcome, Quota, Refused, State};
 
-pub(super) const TENANT: u8 = 0xfe;
-const NAME: u8 = 0;
-const ACTORS: u8 = 1;
-const MEMORY: u8 = 2;
-const MESSAGES: u8 = 3;
-/// The tombstone field. It stores the name, and replaces all other fields.
-const REMOVED: u8 = 4;
-
 /// A tenant other than the default one.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Tenant {
     /// Starts at 1, and is never reused.
     pub number: u8,
@@ -33,41 +21,21 @@ pub struct Tenant {
 impl State {
     /// Returns the tenants, by number.
     pub fn tenants(&self) -> Vec<Tenant> {
-        let mut tenants: Vec<Tenant> = Vec::new();
-        for (key, value) in self.tokens.range(vec![TENANT]..vec![REVOKED]) {
-            let [_, number, field, name @ ..] = &key[..] else { continue };
-            if *field == NAME {
-                let name = String::from_utf8_lossy(name).into_owned();
-                tenants.push(Tenant { number: *number, name, quota: Quota::default() });
-            }
-            // The name comes first.
-            let Some(tenant) = tenants.last_mut() else { continue };
-            match *field {
-                ACTORS => tenant.quota.actors = Some(*value),
-                MEMORY => tenant.quota.memory_bytes = Some(*value),
-                MESSAGES => tenant.quota.messages_per_s = Some(*value),
-                _ => {}
-            }
-        }
-        tenants
+        self.tenants.values().cloned().collect()
     }
 
     /// Returns the removed tenants, ordered by number. Their quota is zero actors.
     pub fn removed_tenants(&self) -> Vec<Tenant> {
         let quota = Quota { actors: Some(0), ..Quota::default() };
-        let removed = self.tokens.range(vec![TENANT]..vec![REVOKED]).filter_map(|(key, _)| match &key[..] {
-            [_, number, REMOVED, name @ ..] => {
-                Some(Tenant { number: *number, name: String::from_utf8_lossy(name).into_owned(), quota })
-            }
-            _ => None,
-        });
-        removed.collect()
+        self.removed_tenants
+            .iter()
+            .map(|(number, name)| Tenant { number: *number, name: name.clone(), quota })
+            .collect()
     }
 
     /// Returns the highest number that a tenant has or had; 0 if the cluster never had one.
     fn last_tenant(&self) -> u8 {
-        let last = self.tokens.range(vec![TENANT]..vec![REVOKED]).next_back();
-        last.and_then(|(key, _)| key.get(1).copied()).unwrap_or(0)
+        self.tenants.keys().chain(self.removed_tenants.keys()).copied().max().unwrap_or(0)
     }
 
     /// Returns the number of the tenant that a certificate names. The default tenant's number is 0. A cluster that has
@@ -76,11 +44,10 @@ impl State {
     /// # Errors
     /// If the cluster has or had tenants, and `name` is not a current one.
     pub fn tenant_number(&self, name: &str) -> Result<u8, String> {
-        let tenants = self.tenants();
-        match tenants.iter().find(|tenant| tenant.name == name) {
+        match self.tenants.values().find(|tenant| tenant.name == name) {
             Some(tenant) => Ok(tenant.number),
             None if name == DEFAULT_TENANT || self.last_tenant() == 0 => Ok(0),
-            None if self.removed_tenants().iter().any(|removed| removed.name == name) => {
+            None if self.removed_tenants.values().any(|removed| removed == name) => {
                 Err(format!("the tenant `{name}` was removed from the cluster"))
             }
             None => Err(format!("the cluster has no tenant `{name}`: `ringhold cluster tenant {name}` adds it")),
@@ -95,28 +62,20 @@ impl State {
             )));
         }
         check_tenant(name).map_err(Refused::BadTenant)?;
-        let tenants = self.tenants();
         let next = self.last_tenant() + 1;
-        let number = tenants.iter().find(|tenant| tenant.name == name).map_or(next, |tenant| tenant.number);
+        let number = self.tenants.values().find(|tenant| tenant.name == name).map_or(next, |tenant| tenant.number);
         if usize::from(number) >= TENANTS_MAX {
             let what = "the tenants of a cluster, the default one and removed ones included,".into();
             return Err(Refused::TooMany { what, count: u64::from(number) + 1, most: TENANTS_MAX as u64 });
         }
-        self.tokens.insert([&[TENANT, number, NAME], name.as_bytes()].concat(), 0);
-        for (field, limit) in [(ACTORS, quota.actors), (MEMORY, quota.memory_bytes), (MESSAGES, quota.messages_per_s)] {
-            let key = vec![TENANT, number, field];
-            match limit {
-                Some(limit) => drop(self.tokens.insert(key, limit)),
-                None => drop(self.tokens.remove(&key)),
-            }
-        }
+        self.tenants.insert(number, Tenant { number, name: name.into(), quota });
         Ok(Outcome::Done)
     }
 
     /// Replaces a tenant with its tombstone. The state does not track actors, so the proposer verifies that the tenant
     /// has none while its quota is zero. That check is valid only if the quota is still zero.
     pub(super) fn remove_tenant(&mut self, number: u8) -> Result<Outcome, Refused> {
-        if self.removed_tenants().iter().any(|removed| removed.number == number) {
+        if self.removed_tenants.contains_key(&number) {
             return Ok(Outcome::Done);
         }
         let Tenant { name, quota, .. } = self.tenant_to_remove(number)?;
@@ -125,8 +84,8 @@ impl State {
             return Err(Refused::BadTenant(why));
         }
         self.remove_consumers(|consumer| consumer.opening.tenant == number);
-        self.tokens.retain(|key, _| !key.starts_with(&[TENANT, number]));
-        self.tokens.insert([&[TENANT, number, REMOVED], name.as_bytes()].concat(), 0);
+        self.tenants.remove(&number);
+        self.removed_tenants.insert(number, name);
         Ok(Outcome::Done)
     }
 
@@ -137,7 +96,7 @@ impl State {
     }
 
     fn tenant_to_remove(&self, number: u8) -> Result<Tenant, Refused> {
-        let tenant = self.tenants().into_iter().find(|tenant| tenant.number == number);
+        let tenant = self.tenants.get(&number).cloned();
         tenant.ok_or_else(|| Refused::BadTenant("the cluster does not have this tenant any more".into()))
     }
 }

@@ -363,7 +363,7 @@ fn settings_are_checked() {
     state.apply(Command::Admit(Admission { member, ..admission(1, &[]) })).unwrap();
     let set = |name: &str, value: &str| Command::Set { name: name.into(), value: value.into() };
     for setting in SETTINGS {
-        let value = state.setting(setting.name).expect("each has a value");
+        let value = state.settings.get(setting.name).expect("each has a value");
         state.apply(set(setting.name, &value)).unwrap();
     }
     state.apply(set("voters_max", "3")).unwrap();
@@ -381,10 +381,13 @@ fn settings_are_checked() {
     for (name, wrong) in [("retention", "999ms"), ("retention", "366d"), ("retention", "5"), ("bytes", "-1")] {
         assert!(matches!(state.apply(set(&format!("idempotency_{name}"), wrong)), Err(Refused::BadSetting { .. })));
     }
-    assert_eq!((state.setting("idempotency_retention").unwrap(), state.idempotency_bytes()), ("168h".into(), 0));
+    assert_eq!(
+        (state.settings.get("idempotency_retention").unwrap(), state.settings.idempotency_bytes),
+        ("168h".into(), 0)
+    );
     state.apply(set("dead_letter_bytes", "1000")).unwrap();
     assert!(matches!(state.apply(set("dead_letter_bytes", "1kB")), Err(Refused::BadSetting { .. })));
-    assert_eq!(state.setting("dead_letter_bytes").unwrap(), "1000");
+    assert_eq!(state.settings.get("dead_letter_bytes").unwrap(), "1000");
     assert_eq!(state.apply(set("voters", "3")), Err(Refused::NoSuchSetting("voters".into())));
 }
 
@@ -400,12 +403,12 @@ fn a_token_is_good_once_and_until_it_expires() {
     assert_eq!(state.apply(token(1, 100, 52)), Err(Refused::TokenUsed));
     let day = 24 * 3_600;
     state.apply(token(4, 2 * day, day + 100)).unwrap();
-    assert!(state.tokens.keys().eq(&[[3u8], [4]]), "what expired a day ago is forgotten");
+    assert!(state.used_tokens.keys().eq(&[[3u8], [4]]), "what expired a day ago is forgotten");
     // When the map is full, all expired tokens are forgotten.
-    state.tokens.extend((0..TOKENS_MAX as u32).map(|n| (n.to_be_bytes().to_vec(), day + 200)));
+    state.used_tokens.extend((0..TOKENS_MAX as u32).map(|n| (n.to_be_bytes().to_vec(), day + 200)));
     state.apply(token(5, 2 * day, day + 200)).unwrap();
-    assert!(state.tokens.keys().eq(&[[4u8], [5]]));
-    state.tokens.extend((0..TOKENS_MAX as u32).map(|n| (n.to_be_bytes().to_vec(), day + 202)));
+    assert!(state.used_tokens.keys().eq(&[[4u8], [5]]));
+    state.used_tokens.extend((0..TOKENS_MAX as u32).map(|n| (n.to_be_bytes().to_vec(), day + 202)));
     assert!(matches!(state.apply(token(6, 2 * day, day + 201)), Err(Refused::TooMany { .. })), "it is bounded");
 }
 
@@ -613,7 +616,7 @@ fn three_in_sync() -> State {
 fn min_copies_is_in_force_once_it_was_reached_and_no_failure_lowers_it() {
     let mut state = founded();
     admit_current(&mut state, 1);
-    assert_eq!((state.settings.replication_factor, state.min_copies_setting(), state.min_copies()), (3, 2, 1));
+    assert_eq!((state.settings.replication_factor, state.settings.min_copies, state.min_copies()), (3, 2, 1));
     admit_current(&mut state, 2);
     assert_eq!(state.min_copies(), 1, "the new node has nothing yet, and may never come up");
 
@@ -637,7 +640,7 @@ fn min_copies_is_limited_by_the_replication_factor() {
     state.apply(set("min_copies", "3")).unwrap();
     assert_eq!(state.min_copies(), 3, "an operator's value is in force at once");
     state.apply(set("replication_factor", "1")).unwrap();
-    assert_eq!((state.min_copies_setting(), state.min_copies()), (3, 1));
+    assert_eq!((state.settings.min_copies, state.min_copies()), (3, 1));
     for wrong in ["0", "4", "two", ""] {
         assert!(matches!(state.apply(set("min_copies", wrong)), Err(Refused::BadSetting { .. })));
         assert!(Settings::check("min_copies", wrong).is_err());

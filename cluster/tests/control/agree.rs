@@ -23,7 +23,7 @@ async fn every_node_takes_commands_and_all_see_them() {
         }
     }
     let state = converged(&nodes).await;
-    assert_eq!(state.tokens.len(), 9);
+    assert_eq!(state.used_tokens.len(), 9);
     let roles: Vec<Role> = nodes.iter().map(|node| node.status().role).collect();
     assert_eq!(roles.iter().filter(|role| **role == Role::Leader).count(), 1, "{roles:?}");
 }
@@ -141,7 +141,7 @@ async fn a_node_that_was_away_gets_what_it_missed() {
     world.heal();
     nodes.push(away);
     let state = converged(&nodes).await;
-    assert_eq!(state.tokens.len(), 14);
+    assert_eq!(state.used_tokens.len(), 14);
     let status = nodes[2].status();
     assert_eq!(status.snapshot, None, "it got entries: {status:?}");
 

@@ -16,7 +16,7 @@ async fn twenty_nodes_have_five_voters_and_all_learn_everything() {
         proposed(node, token(n)).await.unwrap();
     }
     let state = converged(&nodes).await;
-    assert_eq!((state.tokens.len(), state.nodes.len()), (20, 20));
+    assert_eq!((state.used_tokens.len(), state.nodes.len()), (20, 20));
     let leader = leader_of(&nodes).await;
     sleep(Duration::from_secs(1)).await;
     let heard = leader.heard();

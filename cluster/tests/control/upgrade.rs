@@ -43,7 +43,7 @@ async fn nodes_are_upgraded_one_after_the_other_and_what_is_newer_begins_with_th
             }
         }
         let state = converged(&nodes).await;
-        assert_eq!((state.version(), state.tokens.len()), (Some(2), 36), "seed {seed}");
+        assert_eq!((state.version(), state.used_tokens.len()), (Some(2), 36), "seed {seed}");
 
         // From now on, a node of the former release can neither join nor rejoin.
         world.install(4, FORMER);

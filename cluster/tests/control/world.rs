@@ -307,7 +307,7 @@ pub fn token(n: u64) -> Command {
 }
 
 pub fn has_token(state: &State, n: u64) -> bool {
-    state.tokens.contains_key(n.to_be_bytes().as_slice())
+    state.used_tokens.contains_key(n.to_be_bytes().as_slice())
 }
 
 /// Starts a cluster of `count` nodes, founded by the first, and waits until its voter set is stable.

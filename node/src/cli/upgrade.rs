@@ -1,7 +1,7 @@
 //! `node upgrade-check`: checks whether this binary can replace the one that a running node uses, and whether the nodes can
 //! restart one at a time.
 
-use ringhold_cluster::state::{VERSION, VERSION_MIN};
+use ringhold_cluster::state::{Member, VERSION, VERSION_MIN};
 use ringhold_kernels::carry::differences;
 use ringhold_kernels::former::advice;
 use ringhold_kernels::registry::Registry;
@@ -13,10 +13,11 @@ use super::connect;
 use super::exit::{self, Failure};
 use super::output::{Output, counted};
 use super::{Globals, config};
+use crate::admin::recorded_status;
 use crate::client::{self, admin::Admin};
 use crate::config::rule::span_ms;
 use crate::config::{Config, DeviceKind, Error, Source};
-use crate::membership::LastView;
+use crate::membership::{LastView, StoppedMember};
 use crate::node::preflight;
 
 pub fn check(globals: &Globals, registry: &Registry, output: Output) -> Result<u8, Failure> {
@@ -32,7 +33,7 @@ pub fn check(globals: &Globals, registry: &Registry, output: Output) -> Result<u
             let view = LastView::at(&config::values(globals)?.node.data_dir);
             Ok(Findings {
                 other_protocol: Some(node),
-                problems: recorded_problems(view, registry),
+                problems: recorded_problems(view, config.as_ref(), registry),
                 ..Findings::default()
             })
         }
@@ -95,6 +96,7 @@ impl Findings {
                 node.describe(),
                 Protocol::OWN.describe()
             ),
+            None if !self.can_roll() => text,
             None => format!("{text}the protocol is the same, so the nodes can restart one at a time\n"),
         }
     }
@@ -121,27 +123,25 @@ async fn compare(admin: &Admin, config: Option<&Config>, registry: &Registry) ->
     Ok(findings)
 }
 
-/// Compares this binary with the actor types that a node has recorded in its data directory. The node cannot be asked whether a type
-/// has actors, so every unknown layout is a problem.
-fn recorded_problems(view: Option<LastView>, registry: &Registry) -> Vec<String> {
-    let Some(member) = view.map(LastView::into_member) else {
-        return vec![
-            "cannot read the node's actor types from its data directory: run this on the node's machine, with its \
-                     configuration or `--data-dir`"
-                .into(),
-        ];
+/// Compares this binary and its configuration with the cluster that a node has recorded in its data directory. The node cannot be
+/// asked whether a type has actors, so every unknown layout is a problem.
+fn recorded_problems(view: Option<LastView>, config: Option<&Config>, registry: &Registry) -> Vec<String> {
+    let Some(StoppedMember { number, known, .. }) = view.map(LastView::into_member) else {
+        let why = "cannot compare the actor types and devices: the data directory has no file `MEMBER`. Run this on the node's machine, \
+                   with its configuration. Release 0.2.0 and earlier ones do not write that file";
+        return vec![why.into()];
     };
-    let types = member.known.state.nodes.get(&member.number).into_iter().flat_map(|own| own.types());
-    let unknown =
-        types.filter(|(name, hash)| registry.by_name(name).is_none_or(|now| now.version_of(**hash).is_none()));
-    unknown
-        .map(|(name, _)| {
-            format!(
+    let mut problems = Vec::new();
+    for (name, layout_hash) in known.state.nodes.get(&number).into_iter().flat_map(Member::types) {
+        if registry.by_name(name).is_none_or(|now| now.version_of(*layout_hash).is_none()) {
+            problems.push(format!(
                 "this binary does not know the node's layout of `{name}`. The node will not start if that type has actors or pending \
                  messages: register it, or give its source file with `--actors`"
-            )
-        })
-        .collect()
+            ));
+        }
+    }
+    problems.extend(config.iter().flat_map(|config| not_admitted(config, &recorded_status(&known.state, number))));
+    problems
 }
 
 /// The effect of starting this binary on one of the node's actor types.

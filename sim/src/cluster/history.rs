@@ -56,7 +56,7 @@ impl Seen {
     pub fn of(state: &State) -> Seen {
         let shards = state.shards.iter().take(SHARDS as usize).map(|shard| (shard.owner, shard.term)).collect();
         let token = |serial: &Vec<u8>| Some(u64::from_be_bytes(serial.as_slice().try_into().ok()?));
-        Seen { shards, tokens: state.tokens.keys().filter_map(token).collect() }
+        Seen { shards, tokens: state.used_tokens.keys().filter_map(token).collect() }
     }
 }
 
@@ -72,7 +72,7 @@ pub fn digest(state: &State) -> u64 {
     }
     state.nodes.keys().for_each(|node| state.times_given_up(*node).hash(&mut hasher));
     state.shards.iter().for_each(|shard| (shard.owner, shard.term).hash(&mut hasher));
-    (state.settings.voters_max, &state.tokens).hash(&mut hasher);
+    (state.settings.voters_max, &state.used_tokens).hash(&mut hasher);
     hasher.finish()
 }
 

@@ -6,17 +6,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use ringhold_wire::settings::DEPLOY;
-use ringhold_wire::wire;
 use serde::{Deserialize, Serialize};
 
-use super::{DEPLOYED, NewRevision, RUNS, SWITCH, source_id};
-use crate::state::tokens::{FACT, LENGTH_BYTES};
-use crate::state::{Member, NodeNumber, Outcome, Refused, Settings, State, replay, source_text};
+use super::{NewRevision, source_id};
+use crate::state::{Member, NodeNumber, Outcome, Refused, State, source_text};
 
-const SETTING: [u8; 2] = [FACT, 6];
-
-/// How far a node has come in leaving the revision that a deploy has replaced. The agreed state stores these numbers.
+/// How far a node has come in leaving the revision that a deploy has replaced.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum SwitchStep {
     /// It may not know of the deploy yet.
@@ -64,14 +59,9 @@ pub struct Deployment {
 }
 
 impl State {
-    /// Returns the setting `deploy`.
-    pub fn allows_deploys(&self) -> bool {
-        self.tokens.contains_key(&SETTING[..])
-    }
-
     /// Returns the revision that all nodes must run, if a deploy has chosen one.
     pub fn deployed_revision(&self) -> Option<u32> {
-        self.entries(DEPLOYED).next().map(|entry| entry.number as u32)
+        self.program.deployed.as_ref().map(|(revision, _)| *revision)
     }
 
     /// Returns the [`source_id`] of the deployed revision.
@@ -81,19 +71,18 @@ impl State {
     }
 
     /// Returns the record of the deployed revision.
-    pub fn deployment(&self) -> Option<Deployment> {
-        wire::decode(self.entries(DEPLOYED).next()?.content).ok()
+    pub fn deployment(&self) -> Option<&Deployment> {
+        self.program.deployed.as_ref().map(|(_, deployment)| deployment)
     }
 
     /// Returns the step of a node that has not been admitted since the last deploy.
     pub fn switch_step(&self, node: NodeNumber) -> Option<SwitchStep> {
-        let steps = [SwitchStep::Serving, SwitchStep::Holding, SwitchStep::Stopped, SwitchStep::Dead];
-        steps.get(self.entry(SWITCH, node.into())?.value as usize).copied()
+        self.program.switch.get(&node).copied()
     }
 
     /// Returns whether all nodes have reached a step.
     pub fn all_have_reached(&self, step: SwitchStep) -> bool {
-        self.entries(SWITCH).all(|entry| entry.value >= step as u64)
+        self.program.switch.values().all(|reached| *reached >= step)
     }
 
     /// Returns whether some node may still run a revision that a deploy has replaced.
@@ -108,7 +97,7 @@ impl State {
 
     /// Checks that a deploy may replace this deployed revision now.
     pub fn check_deploy(&self, replaces: Option<u32>) -> Result<(), Refused> {
-        if !self.allows_deploys() {
+        if !self.settings.deploy {
             return Err(Refused::DeploysOff);
         }
         if self.deployed_revision() != replaces {
@@ -129,24 +118,13 @@ impl State {
         }
     }
 
-    pub(in crate::state) fn set_deploy(&mut self, value: &str) -> Result<Outcome, Refused> {
-        Settings::check(DEPLOY.name, value)?;
-        if value == "on" {
-            self.tokens.insert(SETTING.into(), 0);
-        } else if self.is_switching() {
+    /// Lets each node run its own source file again.
+    pub(in crate::state) fn end_deployment(&mut self) -> Result<(), Refused> {
+        if self.is_switching() {
             return Err(Refused::Switching);
-        } else {
-            self.tokens.remove(&SETTING[..]);
-            self.remove_entries(DEPLOYED);
         }
-        Ok(Outcome::Done)
-    }
-
-    /// Allows deploys in a new cluster.
-    pub(in crate::state) fn begin_deploys(&mut self) {
-        if self.has_reached(replay::DEPLOYS) {
-            self.tokens.insert(SETTING.into(), 0);
-        }
+        self.program.deployed = None;
+        Ok(())
     }
 
     pub(in crate::state) fn activate(&mut self, activation: Activation) -> Result<Outcome, Refused> {
@@ -160,14 +138,12 @@ impl State {
         }
         let number = self.newest_revision().saturating_add(1);
         let rollback = if is_rollback { Some(number) } else { self.current_revision() };
-        let encoded = wire::encode(&Deployment { id, rollback, types, plan }).expect("it is smaller than its command");
-        self.remove_entries(DEPLOYED);
-        self.insert_entry(DEPLOYED, number.into(), &encoded[LENGTH_BYTES..], 0);
+        self.program.deployed = Some((number, Deployment { id, rollback, types, plan }));
         self.add_revision(number, revision);
         let admitted: Vec<_> = self.nodes.keys().copied().filter(|node| self.switch_step(*node).is_none()).collect();
         for node in admitted {
             let step = if self.devices_of(node).next().is_some() { SwitchStep::Serving } else { SwitchStep::Dead };
-            self.insert_entry(SWITCH, node.into(), &[], step as u64);
+            self.program.switch.insert(node, step);
         }
         self.complete_switch();
         Ok(Outcome::Done)
@@ -177,7 +153,7 @@ impl State {
     pub(in crate::state) fn advance_switch(&mut self, node: NodeNumber, step: SwitchStep) {
         let was_awaited = self.awaits_stop_of(node);
         if self.switch_step(node).is_some_and(|before| before < step) {
-            self.insert_entry(SWITCH, node.into(), &[], step as u64);
+            self.program.switch.insert(node, step);
         }
         if was_awaited {
             self.complete_switch();
@@ -187,28 +163,26 @@ impl State {
     /// Forgets the step of a node that was removed.
     pub(in crate::state) fn leave_switch(&mut self, node: NodeNumber) {
         self.advance_switch(node, SwitchStep::Dead);
-        self.remove_entry(SWITCH, node.into());
+        self.program.switch.remove(&node);
     }
 
     /// Records that a node has been admitted, and so runs the deployed revision if there is one.
     pub(in crate::state) fn admit_to_deployment(&mut self, node: NodeNumber) {
-        self.remove_entry(SWITCH, node.into());
+        assert!(!self.is_switching(), "a node is admitted only after all nodes have left the previous revision");
+        self.program.switch.remove(&node);
         if let Some(revision) = self.deployed_revision() {
-            self.insert_entry(RUNS, node.into(), &[], revision.into());
+            self.program.runs.insert(node, revision);
         }
     }
 
     /// Once all nodes have stopped, gives every member the types that it will start with. Otherwise the types of a dead node could
     /// keep the others from being admitted, or from taking over its devices.
     fn complete_switch(&mut self) {
-        let Some((revision, deployment)) = self.deployed_revision().zip(self.deployment()) else { return };
         if self.is_switching() {
             return;
         }
-        self.remove_entries(RUNS);
-        for node in Vec::from_iter(self.nodes.keys().copied()) {
-            self.insert_entry(RUNS, node.into(), &[], revision.into());
-        }
+        let Some((revision, deployment)) = &self.program.deployed else { return };
+        self.program.runs = self.nodes.keys().map(|node| (*node, *revision)).collect();
         for member in self.nodes.values_mut() {
             member.types.clone_from(&deployment.types.types);
             member.committed.clone_from(&deployment.types.committed);

@@ -6,7 +6,9 @@ use ringhold_kernels::schema::lineage::Lineage;
 use ringhold_wire::wire::{self, Code, Failed};
 
 use super::{COMPRESSED_BYTES_MAX, compress, decompress};
-use crate::state::tokens::LENGTH_BYTES;
+
+/// The length that precedes an encoded value. A lineage is stored without it.
+const LENGTH_BYTES: usize = 4;
 
 /// Encodes and compresses a lineage. Its oldest layouts are left out until it fits into the agreed state.
 ///

@@ -1,23 +1,10 @@
 //! The cluster's program: the last revisions of the source file, the layouts that its types have had, and the revision that each
 //! node runs.
-//!
-//! They are entries of the [token map](State::tokens), so backups and recoveries carry them without another format. A key consists
-//! of a prefix, a big-endian number, and the content:
-//!
-//! | prefix | number | content | value |
-//! |---|---|---|---|
-//! | `REVISION` | the revision | an encoded [`Revision`] | 0 |
-//! | `SOURCE` | the revision | its compressed text | 0 |
-//! | `SCHEMA` | a layout hash | the compressed schema, in JSON | the first revision that had it |
-//! | `LINEAGE` | the last deployed revision | its [packed](pack_lineage) lineage | 0 |
-//! | `RUNS` | a node | | its revision |
-//! | `DEPLOYED` | the deployed revision | an encoded [`Deployment`] | 0 |
-//! | `SWITCH` | a node that has yet to start the deployed revision | | its [`SwitchStep`] |
 
 mod deploy;
 mod lineage;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use ring::digest::{SHA256, digest};
 use ringhold_kernels::json::{schema_from_text, schema_to_text};
@@ -25,11 +12,10 @@ use ringhold_kernels::registry::{ActorType, Registry, SourceText};
 use ringhold_kernels::schema::Schema;
 use ringhold_wire::tls::hex;
 use ringhold_wire::wire::program::{Program, Revision, RevisionSource, RevisionType};
-use ringhold_wire::wire::{self, Code, Failed};
+use ringhold_wire::wire::{Code, Failed};
 use serde::{Deserialize, Serialize};
+use serde_bytes::ByteBuf;
 
-use super::entries::Prefix;
-use super::tokens::{FACT, LENGTH_BYTES};
 use super::{Member, NodeNumber, State};
 pub use deploy::{Activation, Deployment, NodeTypes, SwitchStep};
 pub use lineage::{apply_source, pack_lineage, source_id, unpack_lineage};
@@ -41,13 +27,22 @@ const COMPRESSED_BYTES_MAX: usize = 1 << 20;
 /// A damaged length must not exhaust the memory.
 const DECOMPRESSED_BYTES_MAX: usize = 16 << 20;
 
-const REVISION: Prefix = [FACT, 48];
-const SOURCE: Prefix = [FACT, 49];
-const SCHEMA: Prefix = [FACT, 50];
-const RUNS: Prefix = [FACT, 51];
-const DEPLOYED: Prefix = [FACT, 52];
-const SWITCH: Prefix = [FACT, 53];
-const LINEAGE: Prefix = [FACT, 54];
+/// The program in the agreed state.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct StoredProgram {
+    /// By number, each with its compressed text.
+    pub revisions: BTreeMap<u32, (Revision, ByteBuf)>,
+    /// By layout hash: the first revision that had the layout, and its compressed schema in JSON.
+    pub schemas: BTreeMap<u64, (u32, ByteBuf)>,
+    /// The last deployed revision, and its [packed](pack_lineage) lineage.
+    pub lineage: Option<(u32, ByteBuf)>,
+    /// The revision of each node.
+    pub runs: BTreeMap<NodeNumber, u32>,
+    /// The deployed revision, and the record of its deploy.
+    pub deployed: Option<(u32, Deployment)>,
+    /// The nodes that have yet to start the deployed revision.
+    pub switch: BTreeMap<NodeNumber, SwitchStep>,
+}
 
 /// Returns the hash that identifies the text of a revision.
 pub fn sha256_of(text: &str) -> String {
@@ -117,7 +112,7 @@ impl State {
         Program {
             current: self.current_revision(),
             is_deployed: self.deployed_revision().is_some(),
-            revisions: self.revisions().collect(),
+            revisions: self.revisions().cloned().collect(),
             nodes: self.nodes.iter().filter_map(named).collect(),
         }
     }
@@ -131,8 +126,7 @@ impl State {
     pub fn recorded_revision(&self, node: NodeNumber) -> Option<u32> {
         // The first node of a restored cluster has its revision before it is admitted.
         let has_source = self.nodes.get(&node).map_or(self.nodes.is_empty(), Member::has_source);
-        let revision = self.entry(RUNS, node.into()).filter(|_| has_source)?.value;
-        self.entry(REVISION, revision).map(|_| revision as u32)
+        self.program.runs.get(&node).copied().filter(|number| has_source && self.program.revisions.contains_key(number))
     }
 
     /// Returns the revision for a node that starts without a file. Unless one is deployed, a member keeps its revision, so that a
@@ -153,14 +147,14 @@ impl State {
 
     /// Returns a kept revision with its text.
     pub fn source(&self, revision: u32) -> Option<RevisionSource> {
-        let text = String::from_utf8(decompress(self.entry(SOURCE, revision.into())?.content)?).ok()?;
+        let text = String::from_utf8(decompress(&self.program.revisions.get(&revision)?.1)?).ok()?;
         let is_deployed = self.deployed_revision() == Some(revision);
         let lineage = self.lineage(revision).to_vec();
         Some(RevisionSource { revision: self.revision(revision)?, text, is_deployed, lineage })
     }
 
     fn lineage(&self, revision: u32) -> &[u8] {
-        self.entry(LINEAGE, revision.into()).map_or(&[], |entry| entry.content)
+        self.program.lineage.as_ref().filter(|(of, _)| *of == revision).map_or(&[], |(_, lineage)| lineage)
     }
 
     /// Like [`State::source`], for a user's request. The default is the current revision.
@@ -169,6 +163,14 @@ impl State {
     /// If the cluster does not keep that revision.
     pub fn find_source(&self, revision: Option<u32>) -> Result<RevisionSource, Failed> {
         revision.or_else(|| self.current_revision()).and_then(|number| self.source(number)).ok_or_else(|| {
+            if let Some(number) =
+                revision.or_else(|| self.current_revision()).filter(|number| self.revision(*number).is_some())
+            {
+                return Failed::new(
+                    Code::Storage,
+                    format!("cannot read the source: the text of revision {number} is damaged"),
+                );
+            }
             let kept: Vec<String> = self.revisions().map(|revision| revision.number.to_string()).collect();
             let why = match (revision, kept.join(", ")) {
                 (_, kept) if kept.is_empty() => "the cluster keeps no program".into(),
@@ -181,7 +183,7 @@ impl State {
 
     /// Returns a layout that a type of the program has had, even in a revision that is no longer kept.
     pub fn schema(&self, layout_hash: u64) -> Option<Schema> {
-        schema_from_text(&decompress(self.entry(SCHEMA, layout_hash)?.content)?)
+        schema_from_text(&decompress(&self.program.schemas.get(&layout_hash)?.1)?)
     }
 
     /// Returns whether a node has recorded that it runs this text.
@@ -196,26 +198,23 @@ impl State {
         let founder = self.next_node();
         let deployed = self.deployed_revision().and_then(|number| self.revision(number));
         if deployed.as_ref().map(|revision| &revision.sha256) != new.as_ref().map(|new| &new.revision.sha256) {
-            self.remove_entries(DEPLOYED);
+            self.program.deployed = None;
         }
         match new {
             Some(new) => self.run_program(founder, new),
-            None => self.remove_entry(RUNS, founder.into()),
+            None => self.forget_revision_of(founder),
         }
     }
 
     /// Forgets the revision of a node that was removed, or has started without a source file.
     pub(super) fn forget_revision_of(&mut self, node: NodeNumber) {
-        self.remove_entry(RUNS, node.into());
+        self.program.runs.remove(&node);
     }
 
     /// Gives the first node of a new cluster this revision, and forgets the revisions of the previous nodes.
     pub(super) fn pass_program_to(&mut self, founder: NodeNumber, revision: Option<u32>) {
-        self.remove_entries(RUNS);
-        self.remove_entries(SWITCH);
-        if let Some(revision) = revision {
-            self.insert_entry(RUNS, founder.into(), &[], revision.into());
-        }
+        self.program.runs = revision.map(|revision| (founder, revision)).into_iter().collect();
+        self.program.switch.clear();
     }
 
     /// Records that a node runs a text. A return to an earlier text that no node runs any more is a new revision.
@@ -225,7 +224,7 @@ impl State {
         let same = self.revisions().filter(|revision| revision.sha256 == new.revision.sha256).last();
         let same = same.map(|revision| revision.number).filter(|number| *number == newest || in_use.contains(number));
         let number = same.unwrap_or(newest.saturating_add(1));
-        self.insert_entry(RUNS, node.into(), &[], number.into());
+        self.program.runs.insert(node, number);
         if same.is_none() {
             self.add_revision(number, new);
         }
@@ -233,71 +232,64 @@ impl State {
 
     /// Returns 0 if there is none.
     fn newest_revision(&self) -> u32 {
-        self.entries(REVISION).last().map_or(0, |entry| entry.number as u32)
+        self.program.revisions.last_key_value().map_or(0, |(number, _)| *number)
     }
 
     fn add_revision(&mut self, number: u32, NewRevision { revision, source, schemas, lineage }: NewRevision) {
-        let encoded = wire::encode(&Revision { number, ..revision }).expect("it is smaller than its command");
-        self.insert_entry(REVISION, number.into(), &encoded[LENGTH_BYTES..], 0);
-        self.insert_entry(SOURCE, number.into(), &source, 0);
+        self.program.revisions.insert(number, (Revision { number, ..revision }, source.into()));
         if !lineage.is_empty() {
-            self.remove_entries(LINEAGE);
-            self.insert_entry(LINEAGE, number.into(), &lineage, 0);
+            self.program.lineage = Some((number, lineage.into()));
         }
-        for (layout_hash, schema) in &schemas {
-            if self.entry(SCHEMA, *layout_hash).is_none() {
-                self.insert_entry(SCHEMA, *layout_hash, schema, number.into());
-            }
+        let needed = schemas.iter().map(|(layout_hash, _)| *layout_hash).collect();
+        for (layout_hash, schema) in schemas {
+            self.program.schemas.entry(layout_hash).or_insert((number, schema.into()));
         }
         self.drop_old_revisions();
-        self.drop_old_schemas(&schemas.iter().map(|(layout_hash, _)| *layout_hash).collect());
+        self.drop_old_schemas(&needed);
     }
 
     /// Drops the oldest revisions beyond the limits. A revision in use is dropped only if all others are in use too.
     fn drop_old_revisions(&mut self) {
         let mut in_use = self.revisions_in_use();
         in_use.extend(self.deployed_revision().into_iter().chain(self.deployment().and_then(|now| now.rollback)));
-        let mut numbers: Vec<u64> = self.entries(REVISION).map(|entry| entry.number).collect();
-        numbers.sort_by_key(|number| in_use.contains(&(*number as u32)));
+        let revisions = &mut self.program.revisions;
+        let mut numbers: Vec<u32> = revisions.keys().copied().collect();
+        numbers.sort_by_key(|number| in_use.contains(number));
         for number in numbers {
-            let is_too_large = self.bytes_of(SOURCE) > COMPRESSED_BYTES_MAX && !in_use.contains(&(number as u32));
-            if is_too_large || self.entries(REVISION).count() > REVISIONS_MAX {
-                self.remove_entry(REVISION, number);
-                self.remove_entry(SOURCE, number);
+            let bytes: usize = revisions.values().map(|(_, source)| source.len()).sum();
+            let is_too_large = bytes > COMPRESSED_BYTES_MAX && !in_use.contains(&number);
+            if is_too_large || revisions.len() > REVISIONS_MAX {
+                revisions.remove(&number);
             }
         }
     }
 
     /// Drops the oldest schemas beyond the limit, except for the `needed` ones.
     fn drop_old_schemas(&mut self, needed: &BTreeSet<u64>) {
-        let mut bytes = self.bytes_of(SCHEMA);
-        let unneeded = self.entries(SCHEMA).filter(|entry| !needed.contains(&entry.number));
-        let oldest_first: BTreeSet<_> =
-            unneeded.map(|entry| (entry.value, entry.number, entry.content.len())).collect();
+        let schemas = &mut self.program.schemas;
+        let mut bytes: usize = schemas.values().map(|(_, schema)| schema.len()).sum();
+        let unneeded = schemas.iter().filter(|(layout_hash, _)| !needed.contains(layout_hash));
+        let oldest_first: BTreeSet<_> = unneeded.map(|(hash, (first, schema))| (*first, *hash, schema.len())).collect();
         for (_, layout_hash, length) in oldest_first {
             if bytes <= COMPRESSED_BYTES_MAX {
                 break;
             }
-            self.remove_entry(SCHEMA, layout_hash);
+            schemas.remove(&layout_hash);
             bytes -= length;
         }
     }
 
     fn revisions_in_use(&self) -> BTreeSet<u32> {
-        self.entries(RUNS).filter_map(|entry| self.recorded_revision(entry.number as NodeNumber)).collect()
+        self.program.runs.keys().filter_map(|node| self.recorded_revision(*node)).collect()
     }
 
-    fn revisions(&self) -> impl Iterator<Item = Revision> {
-        self.entries(REVISION).filter_map(|entry| wire::decode(entry.content).ok())
+    fn revisions(&self) -> impl Iterator<Item = &Revision> {
+        self.program.revisions.values().map(|(revision, _)| revision)
     }
 
     /// Returns a kept revision.
     pub fn revision(&self, number: u32) -> Option<Revision> {
-        wire::decode(self.entry(REVISION, number.into())?.content).ok()
-    }
-
-    fn bytes_of(&self, prefix: Prefix) -> usize {
-        self.entries(prefix).map(|entry| entry.content.len()).sum()
+        self.program.revisions.get(&number).map(|(revision, _)| revision.clone())
     }
 }
 

@@ -83,7 +83,7 @@ fn a_node_that_has_started_without_a_source_file_gets_none() {
     let unnamed = state.find_source(None).unwrap_err();
     assert!(unnamed.code() == Code::NotFound && unnamed.text.ends_with("these revisions: 1"), "{unnamed}");
     assert_eq!(state.find_source(Some(1)).unwrap().text, "old");
-    assert_eq!(state.entries(RUNS).count(), 0, "a later start with a file must not find them");
+    assert_eq!(state.program.runs.len(), 0, "a later start with a file must not find them");
 }
 
 #[test]
@@ -107,10 +107,10 @@ fn ten_revisions_are_kept_with_those_in_use_and_all_layouts() {
         );
     }
     assert_eq!(numbers(&state), [1, 7, 8, 9, 10, 11, 12, 13, 14, 15]);
-    assert_eq!(state.entries(SOURCE).count(), REVISIONS_MAX);
+    assert_eq!(state.program.revisions.len(), REVISIONS_MAX);
     assert_eq!(state.source(1).unwrap().text, "first");
     assert_eq!(state.find_source(Some(6)).unwrap_err().code(), Code::NotFound);
-    let layouts: Vec<_> = state.entries(SCHEMA).map(|entry| (entry.number, entry.value)).collect();
+    let layouts: Vec<_> = state.program.schemas.iter().map(|(hash, (first, _))| (*hash, u64::from(*first))).collect();
     assert_eq!(layouts, (2..=15).map(|turn| (turn, turn)).chain([(99, 2)]).collect::<Vec<_>>());
 }
 
@@ -123,7 +123,7 @@ fn large_texts_and_schemas_displace_the_oldest() {
     }
     assert_eq!(numbers(&state), [6, 7, 8]);
     assert_eq!(state.source(8).unwrap().text, incompressible(8, 256 << 10));
-    assert!(state.entries(SCHEMA).map(|entry| entry.number).eq([92, 93]));
+    assert!(state.program.schemas.keys().copied().eq([92, 93]));
 
     // Even nodes that all run different texts leave room for the rest of a restored state.
     for node in 2..=14 {
@@ -157,14 +157,10 @@ fn a_restored_or_recovered_cluster_continues_with_the_newest_revision_in_use() {
 }
 
 #[test]
-fn damaged_entries_are_not_read() {
+fn a_damaged_text_is_reported() {
     let mut state = running(&[(1, "old")]);
-    state.remove_entry(SOURCE, 1);
-    state.insert_entry(SOURCE, 1, &[0xff; 9], 0);
-    state.insert_entry(SCHEMA, 5, &compress(b"{}"), 1);
-    state.insert_entry(REVISION, 2, &[0xff], 0);
-    state.tokens.insert(RUNS.to_vec(), 1);
-    assert_eq!((state.source(1), state.schema(5), numbers(&state)), (None, None, vec![1]));
+    state.program.revisions.get_mut(&1).unwrap().1 = vec![0xff; 9].into();
+    assert_eq!((state.find_source(None).unwrap_err().code(), numbers(&state)), (Code::Storage, vec![1]));
 }
 
 /// Returns the types of a node that runs this text.

@@ -85,7 +85,7 @@ impl Admin {
     pub(super) async fn balancing(&self, cluster: &Arc<Cluster>) -> Result<admin::Response, Failed> {
         let leader = cluster.control().leader().map(|leader| leader as NodeNumber);
         // Without automatic rebalancing, the leader has nothing to add.
-        let asks = cluster.state().rebalance() == Rebalance::Auto;
+        let asks = cluster.state().settings.rebalance == Rebalance::Auto;
         match leader.filter(|leader| asks && *leader != cluster.number()) {
             Some(leader) => {
                 match timeout(ANSWER_TIMEOUT, self.ask_other(cluster, leader, admin::Request::Balancing)).await {

@@ -155,11 +155,7 @@ impl ClusterAdmin<'_> {
         let state = read.as_ref().map_or_else(|_| control.state(), Clone::clone);
         let figures = control.status();
         let leader = figures.leader;
-        let (name, id) = state.cluster.as_ref().map(|c| (c.name.clone(), id_text(&c.id))).unwrap_or_default();
         Status {
-            name,
-            id,
-            asked: self.0.number(),
             leader: leader.map(|leader| leader as NodeNumber),
             term: figures.term,
             agreed: read.is_ok(),
@@ -167,11 +163,8 @@ impl ClusterAdmin<'_> {
             last_log: figures.last_log.unwrap_or(0),
             applied: figures.applied.unwrap_or(0),
             snapshot: figures.snapshot.unwrap_or(0),
-            shards: state.shards.len() as u32,
             nodes: nodes(&state, &figures.members, leader, &heard),
-            devices: devices(&state),
-            types: types(&state),
-            settings: settings(&state),
+            ..recorded_status(&state, self.0.number())
         }
     }
 
@@ -187,6 +180,23 @@ impl ClusterAdmin<'_> {
             Ok(Reply::Heard(Some(heard))) => heard.into_iter().collect(),
             _ => BTreeMap::new(),
         }
+    }
+}
+
+/// Returns the part of a cluster's status that its agreed state contains, as the node `asked` reports it.
+#[doc(hidden)]
+pub fn recorded_status(state: &State, asked: NodeNumber) -> Status {
+    let (name, id) = state.cluster.as_ref().map(|c| (c.name.clone(), id_text(&c.id))).unwrap_or_default();
+    Status {
+        name,
+        id,
+        asked,
+        shards: state.shards.len() as u32,
+        nodes: nodes(state, &Members::default(), None, &BTreeMap::new()),
+        devices: devices(state),
+        types: types(state),
+        settings: settings(state),
+        ..Status::default()
     }
 }
 
@@ -269,7 +279,7 @@ fn types(state: &State) -> Vec<ActorType> {
 fn settings(state: &State) -> Vec<Setting> {
     let settings = SETTINGS.iter().map(|setting| Setting {
         name: setting.name.into(),
-        value: state.setting(setting.name).unwrap_or_default(),
+        value: state.settings.get(setting.name).unwrap_or_default(),
         about: setting.about.into(),
         rule: setting.rule.into(),
     });
@@ -291,7 +301,7 @@ fn of_configurations(state: &State) -> impl Iterator<Item = Setting> {
         (
             STATE_VERSION,
             version,
-            "The version of the cluster's replicated state. It increases once all nodes run a newer release.",
+            "The version of the cluster's replicated state. It increases once all nodes have started after an upgrade.",
             "one that the release of each node reads",
         ),
     ];

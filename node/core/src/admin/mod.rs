@@ -61,6 +61,7 @@ use crate::telemetry::health::{self, Pulse};
 use crate::telemetry::recent::Recent;
 use crate::telemetry::snapshot;
 use actors::Actors;
+pub use cluster::recorded_status;
 pub(crate) use cluster::{control_failure, refusal};
 use letters::Letters;
 pub(crate) use program::answer as answer_about_program;

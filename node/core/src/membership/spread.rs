@@ -66,7 +66,7 @@ impl Spread {
             ));
         }
         if let Some(share) = self.share_of(own).filter(|_| lasts(self.uneven_since, UNEVEN_FOR)) {
-            let what_to_do = match self.state.rebalance() {
+            let what_to_do = match self.state.settings.rebalance {
                 Rebalance::Manual => "`ringhold cluster rebalance` spreads them",
                 Rebalance::Auto => "`ringhold cluster status` says why they do not move",
             };

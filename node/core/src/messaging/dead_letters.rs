@@ -53,7 +53,7 @@ impl DeadLetterSink {
 
     /// Applies the cluster's settings to a device's durable letters, and publishes them. Call it before the device's first host starts.
     pub fn maintain(&self, device: &Device, state: &State) {
-        device.gateway.lock().allow_durable_letters(state.dead_letter_bytes(), &self.shared_types);
+        device.gateway.lock().allow_durable_letters(state.settings.dead_letter_bytes, &self.shared_types);
         self.publish(device);
     }
 

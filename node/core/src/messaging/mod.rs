@@ -181,8 +181,8 @@ impl Router {
 
     /// Applies the cluster's settings to the idempotency keys of all devices, and lets old keys expire.
     pub(crate) fn maintain_idempotency_keys(&self, state: &State) {
-        let retention_us = state.idempotency_retention_ms().saturating_mul(1_000);
-        let limits = Limits { bytes_max: state.idempotency_bytes(), retention_us };
+        let retention_us = state.settings.idempotency_retention_ms.saturating_mul(1_000);
+        let limits = Limits { bytes_max: state.settings.idempotency_bytes, retention_us };
         let clocks = Clocks { wall_us: self.network.wall_us(), steady_us: self.network.steady_us() };
         let mut out = Outcome::default();
         for device in self.routes.present() {

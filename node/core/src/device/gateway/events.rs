@@ -25,11 +25,11 @@ impl DeviceGateway {
             return;
         }
         let events = &mut self.pending.records.events;
-        events.set_quota(state.event_bytes());
+        events.set_quota(state.settings.event_bytes);
         events.learn(state.consumers_version(), || state.consumers().collect());
         let is_open = open_shards(&self.link, self.moving.as_ref());
         events.follow_consumers(is_open, self.moving.is_none(), now_us);
-        if let Some(retention_ms) = state.event_retention_ms() {
+        if let Some(retention_ms) = state.settings.event_retention_ms {
             events.expire(retention_ms, now_us);
         }
         events.warn_if_full(now_us);

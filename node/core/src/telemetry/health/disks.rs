@@ -22,7 +22,7 @@ pub fn warnings(state: &State, node: Option<NodeNumber>) -> Vec<String> {
     let alone = with_shards(state, node).filter(|device| device.in_sync.len() < 2).map(|device| {
         format!("replies of `committed` types on {} depend on one disk now: no replica is in sync", name(state, device))
     });
-    alone.chain((state.min_copies_setting() < 2).then(|| allowed.into())).collect()
+    alone.chain((state.settings.min_copies < 2).then(|| allowed.into())).collect()
 }
 
 /// Returns a message for each device that has too few in-sync replicas to commit, for `node` or for all nodes.

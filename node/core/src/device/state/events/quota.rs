@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use ringhold_cluster::state::Opening;
 use ringhold_kernels::id::{ActorId, TypeId, shard_of};
 use ringhold_kernels::tenant::Tenant;
-use ringhold_wire::settings::events::BYTES_DEFAULT;
+use ringhold_wire::settings::EVENT_BYTES;
 
 use super::log::Log;
 use super::{Events, FIRST_US};
@@ -75,7 +75,7 @@ impl Events {
         let Some(log) = self.logs.get_mut(&emitter.type_id).filter(|log| log.queue(shard).is_some()) else {
             return Fate::Discarded;
         };
-        if log.held_bytes > self.quota.bytes_max.max(BYTES_DEFAULT).saturating_mul(HELD_QUOTAS) {
+        if log.held_bytes > self.quota.bytes_max.max(EVENT_BYTES).saturating_mul(HELD_QUOTAS) {
             *self.unheld.entry((emitter.type_id, shard)).or_default() += 1;
             self.quota.dropped += 1;
             return Fate::Lost;

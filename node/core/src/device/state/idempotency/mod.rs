@@ -22,7 +22,7 @@ use ringhold_kernels::message::{Header, Kind, Reason};
 use ringhold_kernels::registry::Registry;
 use ringhold_kernels::tenant::Tenant;
 use ringhold_wire::idempotency::{CLAIM, Digest, digest};
-use ringhold_wire::settings::idempotency::BYTES_DEFAULT;
+use ringhold_wire::settings::IDEMPOTENCY_BYTES;
 use ringhold_wire::wire::Code;
 
 use super::lanes::Payload;
@@ -132,7 +132,7 @@ impl Entry {
 impl IdempotencyKeys {
     pub(super) fn new(registry: Arc<Registry>, makes_checkpoints: bool) -> IdempotencyKeys {
         let changes = Changes::new(makes_checkpoints);
-        IdempotencyKeys { registry, bytes_max: BYTES_DEFAULT, changes, ..IdempotencyKeys::default() }
+        IdempotencyKeys { registry, bytes_max: IDEMPOTENCY_BYTES, changes, ..IdempotencyKeys::default() }
     }
 
     /// Returns the number of keys, and the largest share of the quota that a tenant uses.

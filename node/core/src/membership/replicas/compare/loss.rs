@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use ringhold_cluster::jobs::on;
-use ringhold_cluster::state::{AcceptedLoss, NodeNumber, Refused, State};
+use ringhold_cluster::state::{AcceptedLoss, Command, NodeNumber, State};
 use ringhold_storage::accepted_loss;
 use ringhold_wire::time::utc;
 use tokio::task::JoinSet;
@@ -105,10 +105,8 @@ impl Comparison {
 
 /// Records the loss in the agreed state, and waits until this node knows of it.
 async fn record(cluster: &Cluster, loss: AcceptedLoss) -> Result<(), String> {
-    match cluster.control().propose(loss.command(), AGREE_TIMEOUT).await.map_err(|why| why.to_string())? {
-        Ok(_) | Err(Refused::TokenUsed) => {
-            cluster.control().read(AGREE_TIMEOUT).await.map(drop).map_err(|why| why.to_string())
-        }
+    match cluster.control().propose(Command::AcceptLoss(loss), AGREE_TIMEOUT).await.map_err(|why| why.to_string())? {
+        Ok(_) => cluster.control().read(AGREE_TIMEOUT).await.map(drop).map_err(|why| why.to_string()),
         Err(refused) => Err(refused.to_string()),
     }
 }
