@@ -49,14 +49,19 @@ mod columns;
 #[cfg(feature = "demo")]
 #[doc(hidden)]
 pub mod demo;
+mod exit;
 #[doc(hidden)]
 pub mod export;
 #[doc(hidden)]
 pub mod gpu_check;
+mod load;
 mod progress;
 mod s3;
+mod source;
 pub mod testing;
+mod values;
 mod web;
+mod webhook;
 
 #[doc(hidden)]
 pub use ringhold_client::rt;

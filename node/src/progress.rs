@@ -103,3 +103,8 @@ fn bar(total: u64, Unit { text, what }: Unit) -> ProgressBar {
     bar.set_style(style);
     bar
 }
+
+/// Prints a line on stderr. If that is closed, the line is lost.
+pub fn note(line: &str) {
+    let _ = writeln!(std::io::stderr(), "{line}");
+}

@@ -14,7 +14,6 @@ use serde_json::{Value, json};
 use tokio::time::timeout;
 
 use super::connect;
-use super::exit::{self, Failure};
 use super::output::{Output, Table, counted, number};
 use super::stop::Stop;
 use super::{ActorArgs, Globals, MessageArgs, StopArgs, TenantArgs};
@@ -24,6 +23,7 @@ use crate::client::dynamic::{
     type_names, with_name,
 };
 use crate::client::{AskError, Code, Error, Idempotent};
+use crate::exit::{self, Failure};
 
 pub fn types(globals: &Globals, name: Option<&str>, registry: &Registry, output: Output) -> Result<u8, Failure> {
     connect::run(globals, async |admin| {

@@ -10,9 +10,10 @@ use clap_complete::Shell;
 use super::load::args::TellArgs;
 use super::tables::args::{ChangesArgs, CountArgs, DeleteArgs, ExportArgs, ImportArgs, ListArgs, RestoreArgs};
 use super::types::SourceArgs;
-use super::values::{location, path, time};
-use super::{certificate, cluster, events, exit, gpu_check, http, producer, top};
+use super::{certificate, cluster, events, gpu_check, http, producer, top};
 use crate::config::{Location, rule};
+use crate::exit;
+use crate::values::{location, path, time};
 
 /// Actors that live on GPUs: runs nodes, and talks to them.
 #[derive(Parser)]
@@ -519,7 +520,7 @@ pub(super) struct MessageArgs {
     pub message: String,
 
     /// Make the command safe to repeat: the actor handles only the first message with this key
-    #[arg(long, value_name = "TEXT", value_parser = super::values::idempotency_key)]
+    #[arg(long, value_name = "TEXT", value_parser = crate::values::idempotency_key)]
     pub idempotency_key: Option<String>,
 }
 

@@ -7,7 +7,6 @@ use std::time::{Duration, Instant};
 use ringhold_wire::network::{Network, RealNetwork};
 use serde_json::json;
 
-use super::exit::{self, Failure};
 use super::output::{Output, bytes, counted};
 use super::types::Types;
 use super::{Globals, config, connect, location};
@@ -15,6 +14,7 @@ use crate::admin::audit::{Audit, By, Change};
 use crate::backup::{self, Error};
 use crate::client;
 use crate::config::{Config, Format, Location, Log};
+use crate::exit::{self, Failure};
 use crate::progress::{Progress, Unit};
 use crate::runtime::logs;
 use crate::runtime::time::utc;

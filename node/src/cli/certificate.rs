@@ -9,13 +9,13 @@ use ringhold_wire::tls::{self, DEFAULT_TENANT, Token, TokenError, check_tenant, 
 use serde_json::json;
 
 use super::connect;
-use super::exit::{self, Failure};
 use super::output::{Output, Table};
-use super::values::{path, time};
 use super::{Globals, config};
 use crate::client::admin::{CertificateRequest, Grant, Permission, Revoked};
 use crate::config::Config;
+use crate::exit::{self, Failure};
 use crate::runtime::time::utc;
+use crate::values::{path, time};
 
 /// The certificate to issue.
 #[derive(Args)]

@@ -6,10 +6,10 @@ use ringhold_kernels::message::slot_bytes_for;
 use ringhold_source::Declared;
 use serde_json::{Value, json};
 
-use super::checker;
-use super::exit::{self, Failure};
 use super::output::{Output, Table, number, printable};
 use crate::config::Config;
+use crate::exit::{self, Failure};
+use crate::source::checker;
 
 pub fn run(path: &Path, output: Output) -> Result<u8, Failure> {
     let ((actors, _), file) = (checker::check(path)?, path.display().to_string());

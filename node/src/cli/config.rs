@@ -7,11 +7,12 @@ use ringhold_storage::owner::Handover;
 use serde_json::{Value, json};
 
 use super::Globals;
-use super::exit::{self, Failure};
 use super::output::Output;
-use super::types::{BuiltIn, SourceArgs, last_program};
+use super::types::{SourceArgs, last_program};
 use crate::config::{Checks, Config, Error, Overrides, Source};
+use crate::exit::{self, Failure};
 use crate::node::preflight;
+use crate::source::BuiltIn;
 
 pub fn default(output: Output) -> Result<u8, Failure> {
     let text = Config::default().to_toml();

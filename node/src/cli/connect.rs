@@ -13,12 +13,12 @@ use ringhold_wire::wire::TypeLayout;
 use tokio::runtime::Runtime;
 use tokio::time::{Instant, timeout};
 
-use super::exit::{self, Failure};
 use super::{Globals, config};
 use crate::client::admin::{ActorType, Admin};
 use crate::client::dynamic::find_type;
 use crate::client::{Client, Code, Error, Options, in_trace};
 use crate::config::{Format, Log};
+use crate::exit::{self, Failure};
 use crate::runtime::logs;
 
 /// The environment variable in which a calling program names the trace that the command belongs to.

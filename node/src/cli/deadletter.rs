@@ -2,11 +2,11 @@
 
 use serde_json::{Value, json};
 
-use super::exit::{self, Failure};
 use super::output::{Output, Table, counted, number};
 use super::{DeadLetterCommand, Globals, LetterArgs, WhichLetters, connect};
 use crate::client::admin::{Admin, DeadLetterList, LetterFilter, ListedLetter};
 use crate::client::dynamic::{DecodedLetter, letter_filter, parse_reason};
+use crate::exit::{self, Failure};
 use crate::runtime::time::utc;
 
 pub fn run(command: &DeadLetterCommand, globals: &Globals, output: Output) -> Result<u8, Failure> {

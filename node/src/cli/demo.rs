@@ -3,10 +3,10 @@
 use ringhold_kernels::registry::Registry;
 
 use super::Globals;
-use super::exit::{self, Failure};
 use super::output::Output;
 use crate::config::{Format, Log};
 use crate::demo::{self, Error, Options};
+use crate::exit::{self, Failure};
 use crate::runtime::logs;
 
 pub fn run(options: &Options, globals: &Globals, registry: Registry, output: Output) -> Result<u8, Failure> {

@@ -9,10 +9,10 @@ use tokio::time::{Instant, sleep};
 
 use super::Globals;
 use super::connect;
-use super::exit::{self, Failure};
 use super::output::{Output, Table, bytes};
 use super::status::{devices_text, with_reasons};
 use crate::device::machine::{Depth, Found, Machine};
+use crate::exit::{self, Failure};
 
 /// How long to look for a node that the user has not named.
 const IMPLICIT_NODE_TIMEOUT: Duration = Duration::from_secs(1);

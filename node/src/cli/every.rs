@@ -8,13 +8,13 @@ use serde_json::json;
 
 use super::actor::{admitted, durable, message};
 use super::args::EveryArgs;
-use super::exit::{self, Failure};
 use super::output::{Output, counted};
 use super::stop::Stop;
 use super::{Globals, connect};
 use crate::client::Code;
 use crate::client::admin::{ActorType, Admin};
 use crate::client::dynamic::{encode, find_type, no_key, type_names};
+use crate::exit::{self, Failure};
 
 /// An encoded message for every actor of a type.
 struct Broadcast<'a> {

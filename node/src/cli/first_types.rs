@@ -8,12 +8,13 @@ use ringhold_wire::wire::program::RevisionSource;
 use tokio::task::spawn_blocking;
 use tracing::info;
 
-use super::exit::Failure;
 use super::node::failed;
-use super::types::{BuiltIn, SourceArgs, last_known, last_program};
+use super::types::{SourceArgs, last_known, last_program};
 use super::{Globals, config};
 use crate::config::{Actors, Config, Overrides};
+use crate::exit::Failure;
 use crate::node::{Environment, Error, find_deployed, find_program};
+use crate::source::BuiltIn;
 use crate::telemetry::health::report::Reporter;
 
 /// The types of a node, as far as they are known before it opens its data directory.

@@ -10,15 +10,15 @@ use clap::Args;
 use serde::Serialize;
 use serde_json::{Map, Value, json};
 
-use super::exit::{self, Failure};
 use super::output::{self, Output, counted, printable};
-use super::values::time;
+use crate::exit::{self, Failure};
 use crate::gpu_check::correctness::Checked;
 use crate::gpu_check::device::TIMEOUT;
 use crate::gpu_check::figure::Figure;
 use crate::gpu_check::kernel::Launches;
 use crate::gpu_check::steps::{self, Event};
 use crate::gpu_check::{latency, speed};
+use crate::values::time;
 
 /// The medians of "Predicted speed" in `docs/internals/ring-kernel.md`, in the units of the figures.
 const PREDICTED: [(&str, f64); 6] = [

@@ -5,11 +5,11 @@ use serde_json::json;
 
 use super::cluster::balance;
 use super::connect;
-use super::exit::{self, Failure};
 use super::output::{Output, Table};
 use super::{Globals, HealthOf};
 use crate::client::Error;
 use crate::client::admin::Admin;
+use crate::exit::{self, Failure};
 use crate::telemetry::health::report::Reports;
 
 pub fn run(globals: &Globals, of: HealthOf, output: Output) -> Result<u8, Failure> {

@@ -5,10 +5,10 @@ use std::path::PathBuf;
 use tokio::runtime::Runtime;
 
 use super::backup::progress;
-use super::exit::{self, Failure};
 use super::signals::Signals;
 use super::{Globals, connect};
 use crate::config::{Format, Location, Log};
+use crate::exit::{self, Failure};
 use crate::runtime::logs;
 use crate::s3::{self, Layout, Staging, Upload};
 

@@ -1,14 +1,13 @@
 //! The command line.
 //!
 //! With `--json`, stdout always receives exactly one JSON value, even after a failure. Logs and error messages go to
-//! stderr in either case. `exit.rs` lists the exit codes.
+//! stderr in either case. `crate::exit` lists the exit codes.
 
 mod actor;
 mod args;
 mod backup;
 mod certificate;
 mod check;
-mod checker;
 mod cluster;
 mod config;
 mod connect;
@@ -16,25 +15,23 @@ mod deadletter;
 #[cfg(feature = "demo")]
 mod demo;
 mod deploy;
-#[cfg(test)]
-mod deployed;
 mod devices;
 mod events;
 mod every;
-mod exit;
 mod first_types;
 mod gpu_check;
 mod health;
 mod http;
 mod left_out;
 mod load;
-mod loader;
 mod location;
 mod node;
 mod output;
 mod producer;
 mod program;
 mod recover;
+#[cfg(test)]
+mod shipped_files;
 mod signals;
 mod status;
 mod stop;
@@ -43,7 +40,6 @@ mod tables;
 mod top;
 mod types;
 mod upgrade;
-mod values;
 
 use std::io::{Write, stderr};
 use std::process::ExitCode;
@@ -53,14 +49,15 @@ use ringhold_kernels::registry::Registry;
 
 use crate::config::secret::redacted;
 use crate::device::{cuda, host};
+use crate::exit::{self, Failure};
 use crate::runtime::logs;
+use crate::source::{BuiltIn, checker};
 use args::{
     ActorArgs, ActorCommand, Cli, ClusterCommand, Command, ConfigCommand, DeadLetterCommand, DevicesCommand, Globals,
     HealthOf, LetterArgs, MessageArgs, NodeCommand, StopArgs, StorageCommand, TenantArgs, WhichLetters,
 };
-use exit::Failure;
 use output::Output;
-use types::{BuiltIn, SourceArgs, last_program};
+use types::{SourceArgs, last_program};
 
 /// Runs the command that the process's arguments name, with these actor types. `--actors` adds those of a source file.
 ///

@@ -15,12 +15,10 @@ use tokio::task::spawn_blocking;
 use tokio::time::{Instant, sleep, timeout};
 use tracing::info;
 
-use super::exit::{self, Failure};
 use super::first_types::{FirstTypes, first_types, with_program};
-use super::loader::SourceLoader;
 use super::output::{self, Output};
 use super::signals::Signals;
-use super::types::{BuiltIn, SourceArgs};
+use super::types::SourceArgs;
 use super::{Globals, config};
 use crate::backup::Schedule;
 use crate::config::rule::span_ms;
@@ -28,9 +26,12 @@ use crate::config::{Config, DeviceKind, Log, Overrides};
 use crate::device::cuda::{ALL_GPUS, Place};
 use crate::device::host;
 use crate::device::machine::{Depth, Machine};
+use crate::exit::{self, Failure};
 use crate::node::deploy::{Deployer, Loaded};
 use crate::node::{Environment, Error, Node, OpenStores, preflight, reporter};
 use crate::runtime::logs;
+use crate::source::BuiltIn;
+use crate::source::deployed::SourceLoader;
 use crate::telemetry::health::report::Reporter;
 use crate::telemetry::health::systemd::ServiceManager;
 

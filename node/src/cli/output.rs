@@ -9,10 +9,10 @@ use serde_json::{Value, json};
 use tokio::io::Interest;
 use tokio::io::unix::AsyncFd;
 
-use super::exit::{self, Failure};
 pub use crate::client::text::{bytes, counted, fine_span, number, span};
 pub use crate::columns::{Table, printable};
 use crate::config::secret::redacted;
+use crate::exit::{self, Failure};
 use crate::runtime::logs;
 
 /// How a command prints: for programs or for people.

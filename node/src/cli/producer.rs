@@ -3,12 +3,12 @@
 use clap::Subcommand;
 use serde_json::json;
 
-use super::exit::{self, Failure};
 use super::output::{Output, Table, number, printable};
-use super::values::producer_name;
 use super::{Globals, connect};
 use crate::client::{Options, ProducerInfo};
+use crate::exit::{self, Failure};
 use crate::runtime::time::utc;
+use crate::values::producer_name;
 
 #[derive(Subcommand)]
 pub(super) enum Command {

@@ -7,15 +7,16 @@ use ringhold_cluster::state::State;
 use ringhold_wire::wire::program::{Program, RevisionSource};
 
 use super::backup::BACKUP;
-use super::exit::{self, Failure};
 use super::output::{Output, Table, printable};
 use super::types::last_known;
-use super::{Globals, config, connect, location, values};
+use super::{Globals, config, connect, location};
 use crate::backup;
 use crate::client::admin::program::{nodes_of, program_json, source_json};
 use crate::client::{self, Code};
 use crate::config::Location;
+use crate::exit::{self, Failure};
 use crate::runtime::time::utc;
+use crate::values;
 
 /// Starts the comments in which the Python package's `deploy` stores each line of the original file.
 const PYTHON_LINE: &str = "//@ python ";

@@ -11,13 +11,13 @@ use ringhold_wire::tls::{Files, Identity, Role};
 use serde_json::{Value, json};
 
 use super::backup::progress_of;
-use super::exit::{self, Failure};
 use super::output::{Output, Table, counted, number};
 use super::types::Types;
 use super::{Globals, config, connect};
 use crate::admin::audit::{Audit, By, Change};
 use crate::backup::{LeftDevice, NotRecovered, Remains, Survivors};
 use crate::config::{Config, Format, Log};
+use crate::exit::{self, Failure};
 use crate::membership::fence;
 use crate::runtime::logs;
 use crate::runtime::time::utc;

@@ -5,7 +5,7 @@ use std::time::Duration;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::time::Instant;
 
-use super::exit::{self, Failure};
+use crate::exit::{self, Failure};
 
 /// Signals within this time of a request to stop are the same request. `timeout`, shells and service managers send one to a
 /// process and then to its whole group.

@@ -8,9 +8,9 @@ use serde_json::{Value, json};
 
 use super::Globals;
 use super::connect;
-use super::exit::{self, Failure};
 use super::output::{Output, Table, bytes, counted, fine_span, number, span};
 use crate::client::text::{reason_text, reason_word};
+use crate::exit::{self, Failure};
 
 /// `node log`.
 pub fn log(globals: &Globals, level: &str, output: Output) -> Result<u8, Failure> {

@@ -11,11 +11,11 @@ use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::sync::watch;
 
 use crate::cli::connect;
-use crate::cli::exit::{self, Failure};
 use crate::cli::output::Output;
 use crate::cli::signals::SAME_REQUEST;
-use crate::cli::tables::waiting::note;
 use crate::client::Code;
+use crate::exit::{self, Failure};
+use crate::progress::note;
 
 const SIGNALS: [i32; 8] = [
     libc::SIGINT,

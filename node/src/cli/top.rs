@@ -11,17 +11,17 @@ use tokio::time::{Instant, sleep_until};
 
 use super::Globals;
 use super::connect;
-use super::exit::{self, Failure};
 use super::output::{self, Output, Table, bytes, fine_span, number, span};
 use crate::client::admin::Admin;
 use crate::client::admin::report::{NodeLatencies, quantile, since, waits};
+use crate::exit::{self, Failure};
 use crate::runtime::time::utc;
 
 /// How often and how long to show it.
 #[derive(clap::Args)]
 pub struct Options {
     /// The time between updates
-    #[arg(long, value_name = "TIME", default_value = "1s", value_parser = super::values::time)]
+    #[arg(long, value_name = "TIME", default_value = "1s", value_parser = crate::values::time)]
     every: Duration,
 
     /// Exit after this many updates [default: run until interrupted]

@@ -10,13 +10,13 @@ use ringhold_wire::wire::{ActorType, Protocol, Refused};
 use serde_json::{Value, json};
 
 use super::connect;
-use super::exit::{self, Failure};
 use super::output::{Output, counted};
 use super::{Globals, config};
 use crate::admin::recorded_status;
 use crate::client::{self, admin::Admin};
 use crate::config::rule::span_ms;
 use crate::config::{Config, DeviceKind, Error, Source};
+use crate::exit::{self, Failure};
 use crate::membership::{LastView, StoppedMember};
 use crate::node::preflight;
 

@@ -7,12 +7,12 @@ use serde_json::{Value, json};
 
 use super::super::Globals;
 use super::super::connect;
-use super::super::exit::Failure;
 use super::super::output::{Output, counted, span};
 use super::disks::{self, DiskHealth};
 use super::{show, status_json, status_text};
 use crate::client::admin::Admin;
 use crate::client::admin::report::{over_share, setting, stopped_shards, verdict};
+use crate::exit::Failure;
 
 /// Shows the cluster's status.
 pub(super) fn status(globals: &Globals, output: Output) -> Result<u8, Failure> {

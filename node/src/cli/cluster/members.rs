@@ -6,10 +6,10 @@ use serde_json::json;
 
 use crate::cli::Globals;
 use crate::cli::connect;
-use crate::cli::exit::{self, Failure};
 use crate::cli::output::{Output, counted};
 use crate::client::admin::report::is_silent;
 use crate::client::admin::{Resilience, find_node};
+use crate::exit::{self, Failure};
 
 pub fn drain(globals: &Globals, which: &str, draining: bool, output: Output) -> Result<u8, Failure> {
     connect::run(globals, async |admin| {

@@ -21,16 +21,16 @@ use ringhold_wire::wire::admin::{Device, Role, Status};
 use serde_json::{Value, json};
 
 use super::connect;
-use super::exit::{self, Failure};
 use super::output::{Output, Table, bytes, counted, number};
-use super::types::BuiltIn;
 use super::{ClusterCommand, Globals, backup, certificate, config, recover, tables};
 use crate::client::admin::report::{deleted_replicas, node_state, setting, unreachable_shards};
 use crate::client::admin::{JoinToken, check_settings};
 use crate::config::Config;
 use crate::device::topology;
+use crate::exit::{self, Failure};
 use crate::node::{Storage, found};
 use crate::runtime::time::utc;
+use crate::source::BuiltIn;
 pub use members::{drain, remove};
 use shards::{migrate, plan, rebalance, shards};
 

@@ -10,12 +10,12 @@ use tokio::time::sleep;
 
 use super::super::Globals;
 use super::super::connect;
-use super::super::exit::{self, Failure};
 use super::super::output::{Output, Table, number};
 use crate::client::admin::report::setting;
 use crate::client::admin::{MoveError, NodePlan, Owned, Rebalanced};
 use crate::client::dynamic::ranges_json;
 use crate::client::text::migration;
+use crate::exit::{self, Failure};
 use crate::progress::{Progress, Unit};
 
 /// How often the progress of a migration is redrawn.

@@ -5,12 +5,12 @@ use serde_json::json;
 
 use crate::cli::Globals;
 use crate::cli::connect;
-use crate::cli::exit::{self, Failure};
 use crate::cli::output::{Output, Table, bytes, number};
 use crate::client::admin::Admin;
 use crate::client::admin::report::{effect_of_adding, effect_of_removing};
 use crate::client::admin::{Tenant, Tenants, check_tenant_name};
 use crate::client::text::{Limit, count_limit, size_limit, with_limits};
+use crate::exit::{self, Failure};
 
 /// A tenant, and its quotas.
 #[derive(Args)]

@@ -10,11 +10,13 @@ use ringhold_kernels::schema::lineage::Edits;
 use ringhold_wire::wire::program::{DeployProgress, DeploySource, Deployed, NodeProgress};
 use serde_json::{Value, json};
 
-use super::exit::{self, Failure};
 use super::output::{Output, counted, printable};
-use super::{Globals, checker, connect, values};
+use super::{Globals, connect};
 use crate::client::Code;
 use crate::client::admin::deploy::{check_progress, outlast_deploy, unconverted};
+use crate::exit::{self, Failure};
+use crate::source::checker;
+use crate::values;
 
 #[derive(Args)]
 pub(super) struct Options {

@@ -2,20 +2,19 @@
 //! [`Command`] and its arguments are the text of `--help`.
 
 mod run;
-mod webhook;
 
 use clap::{Args, Subcommand};
 use ringhold_wire::wire::events::check_name;
 use serde_json::{Value, json};
 
-use super::exit::{self, Failure};
 use super::output::{Output, Table, number, printable, span};
 use super::{Globals, connect};
 use crate::client::dynamic::{consumer_json, find_type};
 use crate::client::{ConsumerInfo, Options};
+use crate::exit::{self, Failure};
 use crate::runtime::time::utc;
+use crate::webhook::{Webhook, WebhookArgs};
 use run::Sink;
-use webhook::{Webhook, WebhookArgs};
 
 #[derive(Subcommand)]
 pub(super) enum Command {

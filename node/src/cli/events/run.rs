@@ -10,16 +10,17 @@ use rustix::fs::{FileType, fdatasync, fstat};
 use serde_json::{Value, json};
 use tokio::time::{sleep, timeout};
 
-use super::webhook::Webhook;
 use super::{Named, Running};
-use crate::cli::exit::{self, Failure};
 use crate::cli::output::{self, Output, counted};
 use crate::cli::tables::cursor::unread;
-use crate::cli::tables::waiting::{note, on_thread, print, until_signal};
+use crate::cli::tables::waiting::{on_thread, print, until_signal};
 use crate::cli::{Globals, connect};
 use crate::client::admin::Admin;
 use crate::client::dynamic::{event_json, find_type, gap_json, type_names};
 use crate::client::{Client, Code, EventBatch, Options, Untyped};
+use crate::exit::{self, Failure};
+use crate::progress::note;
+use crate::webhook::Webhook;
 
 /// With `--until-empty`, how long there must be no batch before the backlog is looked up.
 const QUIET_INTERVAL: Duration = Duration::from_millis(100);

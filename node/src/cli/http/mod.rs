@@ -11,12 +11,13 @@ use ringhold_kernels::registry::Registry;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use serde_json::json;
 
-use super::exit::{self, Failure};
 use super::output::Output;
 use super::signals::Signals;
-use super::{Globals, actor, connect, values};
+use super::{Globals, actor, connect};
 use crate::config::{Format, Level, Log, rule};
+use crate::exit::{self, Failure};
 use crate::runtime::logs;
+use crate::values;
 
 #[derive(Args)]
 pub struct Options {

@@ -9,16 +9,16 @@ use ringhold_wire::network::{Network, RealNetwork};
 use ringhold_wire::tls::{AccessToken, DEFAULT_TENANT};
 use serde_json::json;
 
-use crate::cli::exit::{self, Failure};
 use crate::cli::output::{Output, Table};
-use crate::cli::values::{path, time};
 use crate::cli::{Globals, connect};
 use crate::client::admin::nodes::Nodes;
 use crate::client::admin::{Admin, Grant, IssuedCertificate, Permission, TokenRequest};
 use crate::client::dynamic::check_other_tenant;
 use crate::client::text::explain;
 use crate::client::{self, Code};
+use crate::exit::{self, Failure};
 use crate::runtime::time::utc;
+use crate::values::{path, time};
 
 /// The number of hexadecimal digits in the serial numbers that Ringhold issues.
 const SERIAL_DIGITS: usize = 32;

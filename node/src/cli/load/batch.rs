@@ -5,9 +5,9 @@ use std::sync::Arc;
 
 use tokio::sync::mpsc;
 
-use super::loader::{Encoded, Loader};
-use crate::cli::exit::Failure;
 use crate::cli::tables::waiting::on_thread;
+use crate::exit::Failure;
+use crate::load::loader::{Encoded, Loader};
 
 /// The most rows and bytes in a batch.
 const ROWS_MAX: usize = 8_192;

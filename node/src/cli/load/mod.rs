@@ -6,23 +6,8 @@
 
 pub mod args;
 mod batch;
-mod columns;
-mod decimal;
-pub mod fingerprint;
-mod header;
-mod input;
-mod keys;
-mod loader;
-mod number;
-mod objects;
 mod report;
 mod resume;
-mod survey;
-mod table;
-#[cfg(test)]
-mod tests;
-mod time;
-mod value;
 
 use std::convert::Infallible;
 use std::path::Path;
@@ -35,25 +20,27 @@ use ringhold_table::Row;
 use serde_json::json;
 use tokio::time::{sleep, timeout};
 
-use super::exit::{self, Failure};
 use super::output::{self, Output, counted};
 use super::stop::Stop;
 use super::tables::args::ImportArgs;
 use super::tables::import::{check_rights, options, outcome, source};
 use super::tables::scope::Scope;
-use super::tables::waiting::{note, on_thread};
+use super::tables::waiting::on_thread;
 use super::{ActorArgs, Globals, MessageArgs, actor, backup, connect};
 use crate::client::Client;
 use crate::client::admin::{ActorType, Admin};
 use crate::client::delivery::Delivery;
 use crate::client::dynamic::{find_type, type_names};
 use crate::client::{Code, Edited, Existing, Import, ImportOptions, Options, Producer};
+use crate::exit::{self, Failure};
+use crate::load::columns::Target;
+use crate::load::input::Input;
+use crate::load::loader::{Checked, Encoded, Loader};
+use crate::load::options::FileArgs;
 use crate::progress::Unit;
-use args::{FileArgs, TellArgs};
+use crate::progress::note;
+use args::TellArgs;
 use batch::{Batch, each_batch};
-use columns::Target;
-use input::Input;
-use loader::{Checked, Encoded, Loader};
 use report::Refused;
 use resume::Resume;
 

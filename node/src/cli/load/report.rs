@@ -4,12 +4,12 @@ use std::collections::BTreeMap;
 
 use serde_json::{Value, json};
 
-use super::input::{Input, Place};
-use super::loader::{Loader, PROBLEMS_SHOWN_MAX};
-use crate::cli::exit::{self, Failure};
 use crate::cli::output::{counted, number};
 use crate::client::delivery::Delivery;
 use crate::client::{Code, Reason};
+use crate::exit::{self, Failure};
+use crate::load::input::{Input, Place};
+use crate::load::loader::{Loader, PROBLEMS_SHOWN_MAX};
 
 /// How many ranges of refused rows the JSON lists.
 const RANGES_MAX: usize = 10_000;

@@ -7,13 +7,13 @@ use std::sync::Arc;
 use ringhold_kernels::schema::Schema;
 use serde_json::json;
 
-use super::fingerprint::{Fingerprint, Hashes};
-use super::loader::Loader;
 use super::report::with_details;
-use crate::cli::exit::Failure;
 use crate::cli::output::{counted, printable};
 use crate::cli::tables::waiting::on_thread;
 use crate::client::{Client, Code, Producer, ProducerProgress};
+use crate::exit::Failure;
+use crate::load::fingerprint::{Fingerprint, Hashes};
+use crate::load::loader::Loader;
 
 /// A load with `--producer`.
 pub struct Resume<'a> {

@@ -12,8 +12,8 @@ use serde_json::json;
 use super::{config_of_existing_directory, failed, member};
 use crate::admin::audit::{Audit, By, Change};
 use crate::cli::Globals;
-use crate::cli::exit::{self, Failure};
 use crate::cli::output::Output;
+use crate::exit::{self, Failure};
 use crate::membership::LastView;
 
 /// How long `accept-loss` waits for the report of a running node, and how often it looks.

@@ -22,19 +22,20 @@ use ringhold_storage::raft_log::RaftLog;
 use ringhold_wire::network::{Network, RealNetwork};
 use serde_json::{Value, json};
 
-use super::exit::{self, Failure};
 use super::output::{Output, Table, bytes, counted, number};
-use super::types::{BuiltIn, last_program};
+use super::types::last_program;
 use super::{ActorArgs, Globals, StorageCommand, config, left_out, location};
 use crate::admin::audit::{Audit, By, Change};
 use crate::client::admin::backup::{self, StagedDirectory};
 use crate::client::dynamic::check_owner;
 use crate::config::{Config, Format, Location, Log};
+use crate::exit::{self, Failure};
 use crate::membership::{StoppedMember, stopped_member};
 use crate::progress::{Progress, Unit};
 use crate::runtime::logs;
 use crate::runtime::time::utc;
 use crate::s3::Layout;
+use crate::source::BuiltIn;
 pub use damage::rejoin;
 
 /// Commands that finish sooner show no progress.

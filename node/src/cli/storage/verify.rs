@@ -18,8 +18,8 @@ use serde_json::{Value, json};
 
 use super::{Store, config_of_existing_directory, failed, json_of, on_disk, progress, row};
 use crate::cli::Globals;
-use crate::cli::exit::{self, Failure};
 use crate::cli::output::{Output, Table, counted};
+use crate::exit::{self, Failure};
 use crate::membership::{LastView, has_stored_devices, refuse_lost_log, stopped_member};
 
 pub(super) fn run(globals: &Globals, output: Output) -> Result<u8, Failure> {

@@ -7,11 +7,11 @@ use std::ops::Range;
 use ringhold_kernels::id::TypeId;
 use serde_json::{Value, json};
 
-use crate::cli::exit::Failure;
-use crate::cli::load::fingerprint::Fingerprint;
 use crate::cli::output::{number, printable};
 use crate::client::{Client, Code};
 use crate::device::producers::Stored;
+use crate::exit::Failure;
+use crate::load::fingerprint::Fingerprint;
 
 /// A producer that is ahead of a backup.
 pub struct Ahead {

@@ -6,10 +6,10 @@ use clap::{ArgGroup, Args, ValueEnum};
 use ringhold_table::CsvText;
 
 use crate::cli::TenantArgs;
-use crate::cli::load::args::FileArgs;
-use crate::cli::values::{location, path};
 use crate::client::Start;
 use crate::config::Location;
+use crate::load::options::FileArgs;
+use crate::values::{location, path};
 
 #[derive(Args)]
 pub struct FilterArgs {

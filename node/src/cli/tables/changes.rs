@@ -15,15 +15,16 @@ use super::args::{ChangesArgs, Format};
 use super::cells::cell;
 use super::cursor::CursorFile;
 use super::scope::Scope;
-use super::waiting::{note, print, until_signal};
+use super::waiting::{print, until_signal};
 use super::{format, parse_columns, parse_filter};
 use crate::cli::Globals;
 use crate::cli::connect;
-use crate::cli::exit::{self, Failure};
 use crate::cli::output::{self, Output, printable};
 use crate::client::admin::Admin;
 use crate::client::dynamic::{KEYS, KeyRows, ranges_json, with_keys};
 use crate::client::{Change, Changes, Cursor, Start, TableError, Untyped};
+use crate::exit::{self, Failure};
+use crate::progress::note;
 
 /// How often a cursor is stored that has advanced without a line of output. One that is too old would begin with the whole table.
 const QUIET_PROGRESS_INTERVAL: Duration = Duration::from_secs(5);

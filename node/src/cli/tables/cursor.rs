@@ -12,8 +12,8 @@ use std::path::{Path, PathBuf};
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::fs::{FileType, fstat};
 
-use crate::cli::exit::{self, Failure};
 use crate::client::Cursor;
+use crate::exit::{self, Failure};
 
 /// Longer than any cursor.
 const CURSOR_BYTES_MAX: u64 = 1 << 20;

@@ -8,11 +8,11 @@ use super::scope::{IfLacking, Scope};
 use super::waiting::{confirm, edit};
 use super::{finished, parse_filter};
 use crate::cli::connect;
-use crate::cli::exit::{self, Failure};
 use crate::cli::output::{Output, counted, printable};
 use crate::cli::{ActorArgs, Globals, StopArgs, actor};
 use crate::client::Snapshot;
 use crate::client::admin::Admin;
+use crate::exit::{self, Failure};
 
 /// Types, each with a number of actors.
 type Counts<'a> = Vec<(&'a Schema, u64)>;

@@ -10,10 +10,10 @@ use super::scope::{IfLacking, Scope};
 use super::{parse_filter, progress};
 use crate::backup::OfCluster;
 use crate::cli::connect;
-use crate::cli::exit::{self, Failure};
 use crate::cli::output::{Output, counted};
 use crate::cli::{Globals, location};
 use crate::client::Snapshot;
+use crate::exit::{self, Failure};
 use crate::export::{Draft, MANIFEST, Manifest, Origin};
 use crate::s3::Layout;
 

@@ -12,14 +12,14 @@ use super::scope::Scope;
 use super::waiting::{confirm, edit, interruptible};
 use super::{finished, progress};
 use crate::cli::connect;
-use crate::cli::exit::{self, Failure};
-use crate::cli::load::args::FileArgs;
 use crate::cli::output::{Output, counted, number, printable};
 use crate::cli::{Globals, load, location};
 use crate::client::{Edited, Existing, ImportOptions};
 use crate::config::Location;
+use crate::exit::{self, Failure};
 use crate::export::rows::RowFile;
 use crate::export::{Export, MANIFEST, Manifest};
+use crate::load::options::FileArgs;
 use crate::runtime::time::utc;
 
 pub fn import(globals: &Globals, args: &ImportArgs, output: Output) -> Result<u8, Failure> {

@@ -12,10 +12,10 @@ use super::waiting::print;
 use super::{format, lacking_json, lacking_text, parse_columns, parse_filter, parse_order};
 use crate::cli::Globals;
 use crate::cli::connect;
-use crate::cli::exit::{self, Failure};
 use crate::cli::output::{self, Output, counted, number};
 use crate::client::{Lacking, Snapshot};
 use crate::config::secret::redacted;
+use crate::exit::{self, Failure};
 use crate::runtime::logs;
 
 /// How many rows a table for people has without `--limit`.

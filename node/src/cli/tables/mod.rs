@@ -21,10 +21,10 @@ use ringhold_table::{Filter, Order, Selection};
 use serde_json::{Value, json};
 
 use super::backup;
-use super::exit::{self, Failure};
 use super::output::{Output, number};
 use crate::client::dynamic::lacking_json;
 use crate::client::{Code, EditError, Edited, Lacking, TableError};
+use crate::exit::{self, Failure};
 use crate::progress::Unit;
 use args::{CsvArgs, Format};
 pub use changes::changes;

@@ -22,12 +22,12 @@ use super::waiting::{confirm, interruptible, on_thread};
 use crate::backup::{self, BackedUp, Verified};
 use crate::cli::backup::{BACKUP, progress};
 use crate::cli::connect;
-use crate::cli::exit::{self, Failure};
 use crate::cli::output::{Output, counted, number, printable};
 use crate::cli::{Globals, location};
 use crate::client::{Client, Edited, Existing};
 use crate::config::Location;
 use crate::device::producers::Producers;
+use crate::exit::{self, Failure};
 use crate::export::rows::{RowFile, RowWriter};
 use crate::runtime::time::utc;
 

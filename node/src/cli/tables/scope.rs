@@ -9,11 +9,11 @@ use ringhold_wire::wire::{ActorType, Tenancy};
 use tokio::time::timeout;
 
 use super::waiting::interruptible;
-use crate::cli::exit::Failure;
 use crate::cli::output::{counted, printable};
 use crate::client::admin::Admin;
 use crate::client::dynamic::{check_other_tenant, find_type, type_names};
 use crate::client::{Client, Snapshot, Table, TableError, Untyped};
+use crate::exit::Failure;
 
 /// How long to wait for the nodes to release a snapshot. Otherwise the snapshot expires.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(2);

@@ -1,13 +1,13 @@
 //! Waits that a signal interrupts, and that keep the connection to the node alive.
 
-use std::io::{IsTerminal, Write, stderr, stdout};
+use std::io::{IsTerminal, stdout};
 use std::thread;
 
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::oneshot;
 
-use crate::cli::exit::{self, Failure};
 use crate::cli::output::{self, Output};
+use crate::exit::{self, Failure};
 
 /// Does the work. Returns `None` if SIGINT or SIGTERM comes first.
 pub async fn until_signal<T>(work: impl Future<Output = Result<T, Failure>>) -> Result<Option<T>, Failure> {
@@ -63,9 +63,4 @@ pub async fn print(lines: Vec<u8>) -> Result<(), Failure> {
         Ok(())
     })
     .await
-}
-
-/// Prints a line on stderr. If that is closed, the line is lost.
-pub fn note(line: &str) {
-    let _ = writeln!(stderr(), "{line}");
 }

@@ -4,9 +4,9 @@ use ringhold_kernels::id::{FullKey, Key, KeyType};
 use ringhold_kernels::json;
 use ringhold_kernels::suggest::excerpt;
 
-use super::args::KeyFormat;
 use super::input::{Cell, Input, Place, Problem};
 use super::number::{self, Mark, Number};
+use super::options::KeyFormat;
 use super::survey::Tally;
 use super::value::{Style, null_word};
 

@@ -1,14 +1,14 @@
-//! Values on the command line.
+//! Parsers for the values of options.
 
 use std::path::PathBuf;
 
 use clap::builder::{PathBufValueParser, TypedValueParser};
 
-pub(super) use crate::client::text::duration as time;
+pub use crate::client::text::duration as time;
 use crate::config::{Location, rule};
 
 /// Parses a local path. Rejects a URL, which would become a directory named after its scheme.
-pub(super) fn path() -> impl TypedValueParser<Value = PathBuf> {
+pub fn path() -> impl TypedValueParser<Value = PathBuf> {
     expanded_path().try_map(|path| {
         let is_url =
             path.to_string_lossy().contains("://") && !matches!(Location::parse(&path), Ok(Location::Local(_)));
@@ -17,7 +17,7 @@ pub(super) fn path() -> impl TypedValueParser<Value = PathBuf> {
 }
 
 /// Parses a local path or an `s3://` URL.
-pub(super) fn location() -> impl TypedValueParser<Value = Location> {
+pub fn location() -> impl TypedValueParser<Value = Location> {
     expanded_path().try_map(|path| Location::parse(&path))
 }
 

@@ -6,11 +6,11 @@ use ringhold_kernels::id::KeyType;
 use ringhold_kernels::schema::Shape;
 use ringhold_kernels::suggest::excerpt;
 
-use super::args::KeyFormat;
 use super::columns::Binding;
 use super::decimal::Decimals;
 use super::input::{Cell, Input, Place, Problem};
 use super::keys::KeyCells;
+use super::options::KeyFormat;
 use super::table::is_numeric;
 use super::value::{Style, is_text, null_word, without_option};
 

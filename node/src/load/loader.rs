@@ -9,16 +9,17 @@ use ringhold_kernels::schema::Type;
 use ringhold_kernels::suggest::excerpt;
 use serde_json::{Value, json};
 
-use super::args::FileArgs;
 use super::columns::{Binding, LISTED_MAX, Target, folded};
 use super::input::{CELL_BYTES_MAX, Cell, Input, LINE_BYTES_MAX, Place, Problem, Record, TEXT_BYTES_PER_BYTE};
+use super::options::FileArgs;
 use super::survey::{Formats, Slot, Survey};
 use super::table::{Repeats, Table};
 use super::value::{Style, is_text, without_option};
 use super::{header, keys, objects};
-use crate::cli::exit::Failure;
-use crate::cli::output::{counted, number, printable};
 use crate::client::Code;
+use crate::client::text::{counted, number};
+use crate::columns::printable;
+use crate::exit::Failure;
 
 /// How many mistakes an error describes.
 pub const PROBLEMS_SHOWN_MAX: usize = 10;

@@ -20,7 +20,7 @@ use ringhold_kernels::id::TypeId;
 use ringhold_kernels::schema::Schema;
 
 use super::loader::Loader;
-use crate::cli::exit::Failure;
+use crate::exit::Failure;
 
 const PARTS_MAX: u64 = 256;
 const MAGIC: &[u8; 8] = b"ringload";

@@ -6,9 +6,9 @@ use std::ops::ControlFlow;
 
 use csv::{Reader, ReaderBuilder, StringRecord};
 
-use super::args::{FileArgs, Format};
 use super::columns::folded;
 use super::input::{COLUMNS_MAX, Cell, Place, Problem, Record};
+use super::options::{FileArgs, Format};
 
 /// How databases write null.
 pub const BACKSLASH_NULL: &str = "\\N";

@@ -15,9 +15,10 @@ use ringhold_source::{Declared, Program, Refusal, SOURCE_BYTES_MAX, STACK_BYTES}
 use rustix::process::{Resource, Rlimit, Signal, getrlimit, setrlimit};
 use serde_json::json;
 
-use super::exit::{self, Failure};
-use super::output::{counted, number, printable};
 use crate::client::Code;
+use crate::client::text::{counted, number};
+use crate::columns::printable;
+use crate::exit::{self, Failure};
 use crate::runtime::program::own_program;
 
 /// The first argument of the child process.

@@ -12,12 +12,12 @@ use ringhold_kernels::schema::Schema;
 use ringhold_wire::producer::FINGERPRINT_BYTES_MAX;
 use serde_json::{Value, json};
 
-use super::args::FileArgs;
 use super::columns::Target;
 use super::fingerprint::{Fingerprint, Hashes};
 use super::input::{CELL_BYTES_MAX, Input, LINE_BYTES_MAX};
 use super::loader::Loader;
 use super::number::Mark;
+use super::options::FileArgs;
 use crate::shipped::account;
 
 #[ringhold::actor(key = Text<40>)]

@@ -22,10 +22,10 @@ use ringhold_wire::tls::hex;
 use rustls::RootCertStore;
 use tokio::time::timeout;
 
-use crate::cli::exit::{self, Failure};
-use crate::cli::output::{counted, span};
-use crate::cli::tables::waiting::note;
-use crate::cli::values::{path, time};
+use crate::client::text::{counted, span};
+use crate::exit::{self, Failure};
+use crate::progress::note;
+use crate::values::{path, time};
 use crate::web;
 
 const BACKOFF: Backoff = Backoff { first: Duration::from_millis(250), longest: Duration::from_secs(30) };

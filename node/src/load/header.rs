@@ -1,8 +1,8 @@
 //! Finds the header of a table, and checks that the lines above it are no data.
 
-use super::args::{FileArgs, Format};
 use super::columns::folded;
 use super::input::{Place, Problem};
+use super::options::{FileArgs, Format};
 use super::table::{Dialect, Table, is_numeric};
 
 const DELIMITERS: [u8; 4] = *b",;\t|";

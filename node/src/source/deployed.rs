@@ -9,9 +9,9 @@ use ringhold_wire::network::{BoxFuture, joined};
 use ringhold_wire::wire::{Code, Failed};
 use tokio::task::spawn_blocking;
 
-use super::exit::Failure;
-use super::types::{BuiltIn, LEAVE_DEPLOYED};
+use super::{BuiltIn, LEAVE_DEPLOYED};
 use crate::config::Overrides;
+use crate::exit::Failure;
 use crate::node::deploy::{Loaded, Loader};
 use crate::node::preflight;
 
@@ -20,7 +20,7 @@ const KEPT_MAX: usize = 2;
 
 /// Compiles a text beside the binary's types, and reads the configuration file again.
 #[derive(Clone)]
-pub(super) struct SourceLoader {
+pub struct SourceLoader {
     /// `None` if the node ignores its cluster's program.
     pub built_in: Option<BuiltIn>,
     pub config_file: Option<PathBuf>,

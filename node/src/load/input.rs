@@ -6,8 +6,8 @@ use std::path::Path;
 
 use serde::de::IgnoredAny;
 
-use crate::cli::exit::Failure;
-use crate::cli::output::number;
+use crate::client::text::number;
+use crate::exit::Failure;
 
 /// The limits of a line or JSON object, and of a cell that is read. Each grows with the size of the value that it becomes, so that
 /// the largest states can be listed and loaded again.

@@ -5,7 +5,7 @@ use ringhold_kernels::json::TypeNames;
 use ringhold_kernels::schema::{Field, Schema, Shape, Type};
 use ringhold_kernels::suggest::{self, excerpt};
 
-use super::args::{FileArgs, KeyFormat};
+use super::options::{FileArgs, KeyFormat};
 use super::table::is_numeric;
 
 /// The columns that tables have beside the fields.

@@ -8,9 +8,9 @@ use ringhold_kernels::time::Kind;
 use ringhold_table::CsvText;
 use serde_json::Value;
 
-use super::args::{FileArgs, KeyFormat};
 use super::input::Cell;
 use super::number::{self, Mark, Number};
+use super::options::{FileArgs, KeyFormat};
 use super::table::{BACKSLASH_NULL, Table};
 use super::time;
 
