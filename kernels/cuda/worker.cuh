@@ -337,7 +337,7 @@ struct Worker {
         return owner == owner_away ? to_away : owner;
     }
 
-    // Answers an asker through the gateway that knows it. The reply is zeroed, and the caller writes it. `other` is the type
+    // Answers an asker through the dispatcher that knows it. The reply is zeroed, and the caller writes it. `other` is the type
     // that was asked, if the reply comes from an actor of another type.
     RH_MEMBER Message* answer_asker(ActorId asker, ActorId from, Kind kind, Reason reason, u32 len, u32 other = 0) {
         Message* message = send(to_away, tell, (Reason)0, make_id(answers_type, key_with_type(asker.type - 1u, other)), from,

@@ -111,9 +111,9 @@ impl<'a> Record<'a> {
         matches!(self, Record::Actor { id, .. } if id.type_id == DEAD_LETTERS)
     }
 
-    /// Returns whether the record is stored among the actors, but belongs to their gateway.
+    /// Returns whether the record is stored among the actors, but belongs to their dispatcher.
     #[inline]
-    pub fn is_gateway_state(&self) -> bool {
+    pub fn is_dispatcher_state(&self) -> bool {
         matches!(self, Record::Actor { id, .. } if reserved::is_shard_record(id.type_id))
     }
 

@@ -1,7 +1,7 @@
 //! The contents of a device's file in a backup. [`ringhold_backup`] defines its frames.
 //!
 //! A device's frames are [`Item`]s. The chain of its newest checkpoint comes first, oldest first, with each checkpoint
-//! in the form in which it is sent to a replica. The device's adoptions follow. Unlike an [`export`](crate::export),
+//! in the form in which it is sent to a replica. The device's adoptions follow. Unlike an [`archive`](crate::archive),
 //! which requires a stopped node, a backup can be taken while the device runs, and includes adoptions.
 
 use std::io::{self, Read};

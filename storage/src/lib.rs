@@ -6,20 +6,20 @@
 //!   snapshots behind the narrow trait [`blocks::Blocks`], in sled or in memory.
 //! - [`raft_log::RaftLog`] stores the cluster's Raft log, on the same trait.
 //! - [`scrub`] finds and repairs damage in the checkpoints and the Raft log while they are in use.
-//! - [`export`] writes checkpoints to a file and reads them back, and [`backup`] does so for a running cluster.
+//! - [`archive`] writes checkpoints to a file and reads them back, and [`backup`] does so for a running cluster.
 //! - [`kernels::Kernels`] caches compiled GPU code.
 //!
 //! This layer knows the message format, but nothing of networks, devices or clocks. Time and randomness are passed in
 //! as arguments.
 
 pub mod accepted_loss;
+pub mod archive;
 pub mod backup;
 pub mod blocks;
 pub mod checkpoints;
 pub mod commit_log;
 pub mod dead_letters;
 mod deferred_sync;
-pub mod export;
 pub mod folder;
 pub mod kernels;
 mod opening;

@@ -4,7 +4,7 @@
 //! kind (u8). So a key is routed, retained and resent with its message, and needs no room in a device's slots.
 //!
 //! A batch first *claims* its key with a message of the kind [`CLAIM`], whose payload is a hash of all rows. A claim reaches no actor.
-//! The gateway stores and answers it like a tell, so it refuses another batch before any row is sent.
+//! The dispatcher stores and answers it like a tell, so it refuses another batch before any row is sent.
 
 use ring::digest::{Context, SHA256};
 use ringhold_actor::id::ActorId;

@@ -55,9 +55,9 @@ impl Router {
     pub fn ring_pair_of_record(&self, record: &Record<'_>) -> Option<usize> {
         let ring_pair = |key| ring_pair_of(&self.owners, self.ring_pairs, key);
         match record {
-            _ if record.is_gateway_state() => None,
+            _ if record.is_dispatcher_state() => None,
             Record::Actor { id, .. } => ring_pair(id.key),
-            Record::Queued { header, .. } if header.is_for_gateway() => None,
+            Record::Queued { header, .. } if header.is_for_dispatcher() => None,
             Record::Queued { header, .. } => ring_pair(header.to().key),
             // A timer is kept by its sender's worker, so it follows its sender.
             Record::Timer { header, .. } => ring_pair(header.from().key),

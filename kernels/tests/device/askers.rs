@@ -120,7 +120,7 @@ fn told(bench: &mut Bench) -> Vec<(u64, Result<clerk::Reply, Reason>)> {
     bench.run_until_quiet();
     while bench.collect() > 0 {}
     let answer = |(header, payload): (Header, Vec<u8>)| {
-        let (header, payload) = match header.is_for_gateway() {
+        let (header, payload) = match header.is_for_dispatcher() {
             true => read_answer(&header, &payload).map(|(header, reply)| (header, reply.to_vec())).unwrap(),
             false => (header, payload),
         };

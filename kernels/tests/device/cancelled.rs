@@ -66,7 +66,7 @@ fn a_cancelled_timer_creates_no_actor() {
             bench.push(Kind::Ask, lease::id(key), key, lease::Message::Abandon);
         }
         assert_eq!(actors(&mut bench), 0, "{engine:?}");
-        let answers = bench.answers.iter().filter(|(header, _)| header.is_for_gateway());
+        let answers = bench.answers.iter().filter(|(header, _)| header.is_for_dispatcher());
         let reasons: Vec<_> =
             answers.map(|(header, payload)| read_answer(header, payload).unwrap().0.reason()).collect();
         assert_eq!(reasons, [Some(Reason::NoReply); 40], "{engine:?}");

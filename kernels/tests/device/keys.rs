@@ -103,11 +103,11 @@ fn ask<M: MessageOf>(bench: &mut Bench, key: impl AsKey, message: M) -> Result<<
     bench.answers.clear();
     bench.link.push(&Header::new(Kind::Ask, to, from, payload.len(), Hlc(0)), &payload).unwrap();
     bench.run_until_quiet();
-    // The answer to a forwarded ask is addressed to the gateway, and has its asker behind it.
+    // The answer to a forwarded ask is addressed to the dispatcher, and has its asker behind it.
     let is_answer = |header: &Header| !header.is(Kind::DeadLetter) && !header.is_handed_on();
     let (header, payload) = bench.answers.iter().find(|(header, _)| is_answer(header)).expect("an ask has an answer");
     let (header, payload) = match ringhold_kernels::asker::read_answer(header, payload) {
-        Some(answer) if header.is_for_gateway() => answer,
+        Some(answer) if header.is_for_dispatcher() => answer,
         _ => (*header, &payload[..]),
     };
     if header.is(Kind::Reply) { Ok(Plain::from_bytes(payload).unwrap()) } else { Err(header.reason().unwrap()) }

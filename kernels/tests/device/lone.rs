@@ -348,7 +348,7 @@ fn a_forwarded_ask_between_tells_keeps_its_place() {
             let mix = peer::Message::Mix { to: pair.to, between: Between::Forwarded, again: 1 };
             pair.bench.push(Kind::Ask, pair.from, 5, mix);
             pair.bench.run_until_quiet();
-            let answers = pair.bench.answers.iter().filter(|(header, _)| header.is_for_gateway());
+            let answers = pair.bench.answers.iter().filter(|(header, _)| header.is_for_dispatcher());
             let replies: Vec<_> = answers
                 .map(|(header, payload)| peer::Reply::from_bytes(read_answer(header, payload).unwrap().1).unwrap())
                 .collect();

@@ -77,7 +77,7 @@ fn an_asker_that_is_dropped_from_a_large_state_is_told_so_unless_a_fault_undoes_
             bench.push(Kind::Ask, id, 5, message);
             bench.run_until_quiet();
             while bench.collect() > 0 {}
-            bench.answers.iter().filter(|(header, _)| header.is_for_gateway()).count()
+            bench.answers.iter().filter(|(header, _)| header.is_for_dispatcher()).count()
         };
         assert_eq!(told_after(lobby::Message::Wait { seat: 299 }), 0);
         assert_eq!(told_after(lobby::Message::Evict { seat: 299, by: 0 }), 0);

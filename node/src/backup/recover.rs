@@ -14,8 +14,8 @@ use ringhold_storage::blocks::Reopening;
 use ringhold_storage::checkpoints::replica_name;
 use ringhold_storage::folder::write_durably;
 use ringhold_storage::raft_log::RaftLog;
-use ringhold_wire::lineage;
 use ringhold_wire::network::Network;
+use ringhold_wire::succession;
 
 use super::remains::{Error, LeftNode, Remains, terms};
 use crate::membership;
@@ -53,7 +53,7 @@ impl Remains {
             }
         }
         let has_authority = self.take_authority()?;
-        let id = lineage::successor(&self.newest_id(), network);
+        let id = succession::successor(&self.newest_id(), network);
         let cluster = Cluster { id, name: self.cluster().0.into() };
         let mut state = self.state.clone().for_recovered_cluster(cluster, &terms(&self.devices));
         state.begin_with_program(self.program.clone());

@@ -15,8 +15,8 @@ use ringhold_storage::blocks::{self, Reopening};
 use ringhold_storage::checkpoints::{self, Checkpoints, replica_name};
 use ringhold_storage::folder::{self, DataFolder};
 use ringhold_storage::raft_log::{self, RaftLog};
-use ringhold_wire::lineage::{self, ClusterId};
 use ringhold_wire::network::{Network, RealNetwork};
+use ringhold_wire::succession::{self, ClusterId};
 
 use crate::config::DEVICES_MAX;
 use crate::device::switch::Carried;
@@ -218,7 +218,7 @@ impl Remains {
     /// The running nodes have a quorum, alone or together with the stopped ones, or belong to a recovered cluster.
     pub fn check_running(&self, running: &[Reached]) -> Result<(), Error> {
         let (name, id) = (self.cluster().0.to_string(), self.id());
-        if let Some(node) = running.iter().find(|node| lineage::replaces(&node.cluster, &id)) {
+        if let Some(node) = running.iter().find(|node| succession::replaces(&node.cluster, &id)) {
             return Err(Error::AlreadyRecovered { name, id: id_text(&node.cluster), address: node.address.clone() });
         }
         let running: Vec<&Reached> = running.iter().filter(|node| node.cluster == id).collect();
@@ -234,7 +234,7 @@ impl Remains {
 
     /// Returns the id of the newest cluster that the recovered one replaces: this cluster, or one that has fenced its nodes.
     pub(super) fn newest_id(&self) -> ClusterId {
-        let newer = |a, b| if lineage::replaces(&b, &a) { b } else { a };
+        let newer = |a, b| if succession::replaces(&b, &a) { b } else { a };
         self.successors().map(|successor| successor.cluster).fold(self.id(), newer)
     }
 
@@ -383,7 +383,7 @@ impl LeftNode {
     ) -> Result<u64, Error> {
         let (mut actors, mut has_adopted) = (HashSet::<ActorId>::new(), 0);
         let mut count = |record: &Record<'_>| match record {
-            _ if record.is_gateway_state() => {}
+            _ if record.is_dispatcher_state() => {}
             Record::Actor { id, .. } if state.owner_of(shard_of(id.key)) == Some(number) => drop(actors.insert(*id)),
             _ => {}
         };

@@ -3,8 +3,8 @@
 use ringhold_cluster::state::{DeviceNumber, State};
 use ringhold_kernels::checkpoint::Record;
 use ringhold_kernels::outbox::shard_of;
+use ringhold_storage::archive::Archived;
 use ringhold_storage::checkpoints::{self, Checkpoints};
-use ringhold_storage::export::Exported;
 
 use super::output::counted;
 use crate::membership::StoppedMember;
@@ -83,18 +83,18 @@ fn have(shards: usize) -> String {
 /// Lists the data that a node will lack if it starts with these newly imported checkpoints.
 pub fn of_import(
     store: &Checkpoints,
-    imported: &[Exported],
+    imported: &[Archived],
     member: &Result<Option<StoppedMember>, String>,
 ) -> Result<Vec<String>, checkpoints::Error> {
     let Ok(Some(member)) = member else { return Ok(Vec::new()) };
     let (state, mut lacks) = (&member.known.state, Vec::new());
-    for Exported { device, epoch, at_us, .. } in imported {
+    for Archived { device, epoch, at_us, .. } in imported {
         let Some((_, number)) = member.devices.iter().find(|(name, _)| name == device) else { continue };
         let mut elsewhere = 0;
         store.visit(device, *epoch, |_, record, _| {
             let has_moved = |key| state.owner_of(shard_of(key)) != Some(*number);
             elsewhere += u64::from(
-                matches!(record, Record::Actor { id, .. } if has_moved(id.key) && !record.is_gateway_state()),
+                matches!(record, Record::Actor { id, .. } if has_moved(id.key) && !record.is_dispatcher_state()),
             );
             Ok::<_, checkpoints::Error>(())
         })?;

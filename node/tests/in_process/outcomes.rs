@@ -277,6 +277,6 @@ async fn messages_are_not_called_durable_if_their_device_fails_before_a_commit()
     bank.disk.fill_after(0);
     client.tell(1u64, Message::Deposit { cents: 1 }).await.unwrap();
     client.flush().await.unwrap();
-    bank.node.router().devices()[0].gateway.lock().give_up(Reason::NoDevice, &mut Default::default());
+    bank.node.router().devices()[0].dispatcher.lock().give_up(Reason::NoDevice, &mut Default::default());
     assert_eq!(client.make_durable().await.unwrap_err().code(), Code::ConnectionLost);
 }

@@ -41,8 +41,8 @@ pub type Log = Arc<Mutex<Vec<(Operation, ClientOutcome)>>>;
 pub fn durable_letters(router: &Router, filter: &dead_letters::Filter) -> Vec<DeadLetter> {
     let mut found = Vec::new();
     for device in router.devices() {
-        let mut gateway = device.gateway.lock();
-        let letters = gateway.letters();
+        let mut dispatcher = device.dispatcher.lock();
+        let letters = dispatcher.letters();
         found.extend(letters.find(filter).into_iter().filter_map(|number| letters.get(number)));
     }
     found

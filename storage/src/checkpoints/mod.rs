@@ -168,7 +168,7 @@ impl Checkpoints {
         let chain = self.chain(device, epoch)?;
         let mut has_actors = [false; SHARDS];
         self.0.visit(&chain, Wanted::Ungrouped, &mut |_| (), &mut |part, record, bytes| match record {
-            Record::Actor { id, .. } if !record.is_gateway_state() => {
+            Record::Actor { id, .. } if !record.is_dispatcher_state() => {
                 has_actors[shard_of(id.key)] = true;
                 Ok(())
             }

@@ -7,7 +7,7 @@ use ringhold_kernels::id::{ActorId, Key, TypeId};
 use ringhold_storage::blocks::{Blocks, InMemory, VALUE_BYTES_MAX};
 use ringhold_storage::checkpoints::{Checkpoints, Error, Options, Part, Piece, Replica, Taken, replica_name};
 use ringhold_storage::commit_log::PAGE_KEY_PREFIX;
-use ringhold_storage::{backup, export};
+use ringhold_storage::{archive, backup};
 use uuid::Uuid;
 
 use crate::fuzzer::{self, Mutator};
@@ -239,7 +239,7 @@ fn a_backup_file_restores_only_whole_checkpoints() {
 #[test]
 fn a_storage_export_imports_only_whole_checkpoints() {
     let mut file = Vec::new();
-    export::write(&filled().1, Uuid::nil(), &[(DEVICE.into(), NEWEST)], true, &mut file, &mut |_| ()).unwrap();
+    archive::write(&filled().1, Uuid::nil(), &[(DEVICE.into(), NEWEST)], true, &mut file, &mut |_| ()).unwrap();
     // The head without its checksum, then each frame as its kind and its content.
     let (mut items, mut rest) = (vec![file[..36].to_vec()], &file[40..]);
     while let Some((head, after)) = rest.split_first_chunk::<12>() {
@@ -250,8 +250,8 @@ fn a_storage_export_imports_only_whole_checkpoints() {
     assert_eq!(export_file(&items), file);
     fuzzer::run(4_000, |mutator| {
         let file = mutated_export(mutator, items.clone());
-        let (store, looked) = (empty(), export::look(&mut &file[..], &mut |_| ()));
-        let imported = export::import(&store, &mut &file[..], &mut |_| ());
+        let (store, looked) = (empty(), archive::look(&mut &file[..], &mut |_| ()));
+        let imported = archive::import(&store, &mut &file[..], &mut |_| ());
         store.devices().iter().for_each(|device| read_all(&store, device).unwrap());
         looked.is_ok() && imported.is_ok()
     });

@@ -2,10 +2,10 @@
 
 extern crate ringhold_kernels as ringhold;
 
+mod archives;
 mod crash;
 mod damage;
 mod disk;
-mod exported;
 mod flow;
 mod fuzz;
 #[path = "../fuzzer/mod.rs"]

@@ -1,6 +1,6 @@
 //! The right to answer an ask, which an actor can forward or keep for later.
 //!
-//! A forwarded ask is a tell with the asker appended to its message. The answer goes to the gateway of the device that owns the
+//! A forwarded ask is a tell with the asker appended to its message. The answer goes to the dispatcher of the device that owns the
 //! actor that was asked first, because the client waits there. The answer is a tell to the type [`ANSWERS`], which has no actors,
 //! in that actor's shard. A trailer after the reply holds the kind of answer and its recipient. So both travel like any other
 //! message between actors, with the same ordering and the same behaviour on failures.
@@ -141,7 +141,7 @@ pub fn decode_trailer(behind: &[u8; TRAILER_BYTES]) -> ActorId {
     )
 }
 
-/// Builds the message that carries an answer to its gateway.
+/// Builds the message that carries an answer to its dispatcher.
 #[doc(hidden)]
 pub fn answer(
     from: ActorId,
@@ -216,16 +216,16 @@ pub fn read_answer<'a>(header: &Header, payload: &'a [u8]) -> Option<(Header, &'
 }
 
 impl Header {
-    /// Returns whether this is for the gateway of the device that owns the shard, rather than for an actor: see [`read_answer`]
+    /// Returns whether this is for the dispatcher of the device that owns the shard, rather than for an actor: see [`read_answer`]
     /// and [`crate::event`].
-    pub fn is_for_gateway(&self) -> bool {
+    pub fn is_for_dispatcher(&self) -> bool {
         self.to().type_id == ANSWERS
     }
 
     /// Returns the actor type whose `Reply` this reply or answer message contains.
     #[doc(hidden)]
     pub fn reply_type(&self) -> TypeId {
-        type_in_key(self.to().key).filter(|_| self.is_for_gateway()).unwrap_or(self.from().type_id)
+        type_in_key(self.to().key).filter(|_| self.is_for_dispatcher()).unwrap_or(self.from().type_id)
     }
 
     /// Returns the type of the actor that has made this answer to a client, which has asked the actor `asked`.
@@ -235,7 +235,7 @@ impl Header {
         type_in_key(self.from().key).filter(|_| is_deferred).unwrap_or(self.from().type_id)
     }
 
-    /// Builds the notice that tells the gateway that the answer to a client's ask may come later, and from any actor.
+    /// Builds the notice that tells the dispatcher that the answer to a client's ask may come later, and from any actor.
     pub(crate) fn handed_on(asked: &Header, stamp: Hlc) -> Header {
         Header::new(Kind::Reply, asked.from(), asked.to(), 0, stamp).with_reason(Reason::NoReply)
     }
@@ -277,7 +277,7 @@ mod tests {
     }
 
     #[test]
-    fn an_answer_finds_the_gateway_of_the_actor_that_was_asked_and_then_its_client() {
+    fn an_answer_finds_the_dispatcher_of_the_actor_that_was_asked_and_then_its_client() {
         for key in 0..500 {
             let (actor, client) = (ActorId::new(TypeId(7), Key(key)), ActorId::new(TypeId::CLIENT, Key(key << 32 | 5)));
             let asker = of_client(&Header::new(Kind::Ask, actor, client, 0, Hlc(1)));
@@ -286,7 +286,7 @@ mod tests {
             let other = ActorId::new(TypeId(9), Key(1));
             let (header, payload) = answer(other, asker, (Kind::Error, Some(Reason::NoReply)), b"text", Hlc(2));
             assert_eq!(shard_of(header.to().key), shard_of(actor.key));
-            assert!(header.is_for_gateway() && !header.is_handed_on());
+            assert!(header.is_for_dispatcher() && !header.is_handed_on());
             let (header, reply) = read_answer(&header, &payload).unwrap();
             assert_eq!((header.to(), header.reason(), reply), (client, Some(Reason::NoReply), &b"text"[..]));
             assert_eq!(shard_of(header.from().key), shard_of(actor.key));

@@ -24,7 +24,7 @@ impl<'a> Event<'a> {
     /// Decodes a message. Returns `None` if the message is not an event.
     #[inline]
     pub fn read(header: &Header, payload: &'a [u8]) -> Option<Event<'a>> {
-        if !header.is_for_gateway() || !header.is(Kind::Tell) {
+        if !header.is_for_dispatcher() || !header.is(Kind::Tell) {
             return None;
         }
         let (body, &[.., kind, _, _, key_bytes]) = payload.split_last_chunk::<TRAILER_BYTES>()?;

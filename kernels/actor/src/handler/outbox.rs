@@ -417,7 +417,7 @@ impl Outbox {
         self.done.0 & (RunFlags::ASKED | RunFlags::REPLIED | RunFlags::HANDED_ON).0 == RunFlags::ASKED.0
     }
 
-    /// Answers an asker through the gateway that knows it.
+    /// Answers an asker through the dispatcher that knows it.
     #[cold]
     pub fn answer(&mut self, from: ActorId, asker: ActorId, what: (Kind, Option<Reason>), reply: &[u8]) {
         self.answer_for(None, from, asker, what, reply);
@@ -491,9 +491,9 @@ impl Outbox {
         }
     }
 
-    /// Returns the queue for a message that was in flight. A message for a gateway goes to the node.
+    /// Returns the queue for a message that was in flight. A message for a dispatcher goes to the node.
     pub fn queue_of(&mut self, header: &Header) -> &mut Queue {
-        if header.is_for_gateway() { &mut self.away } else { self.queue_for(header.to().key) }
+        if header.is_for_dispatcher() { &mut self.away } else { self.queue_for(header.to().key) }
     }
 
     #[cold]

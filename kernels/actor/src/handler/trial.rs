@@ -188,7 +188,7 @@ fn record(mut outbox: Outbox) -> Outcome {
                 events.push([value, key].concat());
                 return true;
             }
-            if let Some((answer, reply)) = read_answer(header, payload).filter(|_| header.is_for_gateway()) {
+            if let Some((answer, reply)) = read_answer(header, payload).filter(|_| header.is_for_dispatcher()) {
                 answers.extend(answer.is(Kind::Reply).then(|| reply.to_vec()));
                 return true;
             }

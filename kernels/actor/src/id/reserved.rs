@@ -5,7 +5,7 @@
 
 use super::TypeId;
 
-/// The receiver of an [answer](crate::asker) or an [event](crate::event). Messages to it are for a gateway.
+/// The receiver of an [answer](crate::asker) or an [event](crate::event). Messages to it are for a dispatcher.
 pub const ANSWERS: TypeId = TypeId(u32::MAX);
 
 /// Marks a [timer](crate::timer::Timer) inside a state or a message.

@@ -80,7 +80,7 @@ pub enum Kind {
     Keyed = 10,
     /// A tell of a named producer, with its offset. Only frames contain it: the node unpacks it as a tell.
     Produced = 11,
-    /// A request about named producers, which the gateway of the receiver's shard answers. No device sees it.
+    /// A request about named producers, which the dispatcher of the receiver's shard answers. No device sees it.
     ProducerRequest = 12,
 }
 

@@ -1,6 +1,6 @@
 //! Runs a broadcast.
 //!
-//! A client sends one message of the kind [`Kind::Every`] to each shard. The gateway gives them one sender and one stamp. The
+//! A client sends one message of the kind [`Kind::Every`] to each shard. The dispatcher gives them one sender and one stamp. The
 //! worker gathers consecutive ones that differ only in their shard, and then passes once over the type's slots in memory order. Each
 //! actor in those shards runs an ordinary tell, so faults, dead letters and poison strikes name that actor.
 //!
@@ -203,7 +203,7 @@ impl Worker {
         let mut ran = self.sweep_batch(&mut sweep);
         if sweep.pass.as_ref().is_none_or(|pass| pass.cursor.is_at_end()) {
             self.cuts.meeting.sweeping.fetch_sub(1, Relaxed);
-            // The gateway waits for the end, and then reads the sweep's cost from the counters.
+            // The dispatcher waits for the end, and then reads the sweep's cost from the counters.
             self.report(false);
             self.ingress.publish();
             self.segment.worker(self.index).ingress.0.sweeping.store(0, Release);

@@ -77,7 +77,7 @@ pub(super) enum Pushed {
     Not,
 }
 
-/// The part of an answered message that only the gateway reads, so that it need not fit a slot.
+/// The part of an answered message that only the dispatcher reads, so that it need not fit a slot.
 #[derive(Clone, Copy, Default)]
 pub(super) struct Extra {
     pub bytes: usize,

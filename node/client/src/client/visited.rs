@@ -3,12 +3,12 @@
 use std::sync::{Arc, Weak};
 
 use parking_lot::Mutex;
-use ringhold_wire::lineage::{self, ClusterId};
 use ringhold_wire::network::Network;
+use ringhold_wire::succession::{self, ClusterId};
 
 use super::{Error, Options};
 
-/// The newest cluster of each [family](lineage) that a client has connected to. Clones share the record.
+/// The newest cluster of each [family](succession) that a client has connected to. Clones share the record.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Visited(Arc<Mutex<Vec<(ClusterId, String)>>>);
 
@@ -32,12 +32,12 @@ impl Visited {
     /// # Errors
     /// If the client has used a related cluster, and this one did not replace it: it lacks writes that were acknowledged there.
     pub(super) fn enter(&self, address: &str, home: &str) -> Result<(), Error> {
-        let Some(id) = lineage::parse(home) else { return Ok(()) };
+        let Some(id) = succession::parse(home) else { return Ok(()) };
         let mut visited = self.0.lock();
-        match visited.iter_mut().find(|(known, _)| lineage::are_related(known, &id)) {
+        match visited.iter_mut().find(|(known, _)| succession::are_related(known, &id)) {
             None => visited.push((id, home.into())),
             Some((known, _)) if *known == id => {}
-            Some(newest) if lineage::replaces(&id, &newest.0) => *newest = (id, home.into()),
+            Some(newest) if succession::replaces(&id, &newest.0) => *newest = (id, home.into()),
             Some((_, by)) => return Err(Error::replaced_cluster(address, home, by)),
         }
         Ok(())

@@ -29,7 +29,7 @@ use tokio::time::{Instant, sleep, timeout, timeout_at};
 use super::peers::{self, unexpected};
 use crate::device::Device;
 use crate::device::checkpointer;
-use crate::device::gateway::Admitted;
+use crate::device::dispatcher::Admitted;
 use crate::messaging::own_asks::{Answer, OwnAsks};
 use crate::messaging::{OWN_SESSION, Router, SETTLE_INTERVAL};
 use crate::runtime::tracer::SpanKind;
@@ -131,8 +131,8 @@ impl Actors {
         let segment = self
             .router
             .routes
-            .gateway_of(id)
-            .map(|(_, mut gateway)| gateway.link().segment().clone())
+            .dispatcher_of(id)
+            .map(|(_, mut dispatcher)| dispatcher.link().segment().clone())
             .ok_or_else(moved)?;
         let (awaited, receive) = Awaited::new(&self.router.own_asks, segment);
         let header = Header::new(Kind::Inspect, id, client_id(OWN_SESSION, awaited.ticket), 4, self.router.now());
@@ -141,9 +141,9 @@ impl Actors {
         let mut letters = vec![];
         let device = loop {
             let (device, admitted) = {
-                let (device, mut gateway) = self.router.routes.gateway_of(id).ok_or_else(moved)?;
-                let admitted = gateway.admit(&header, &word.to_le_bytes(), None, self.router.now(), &mut letters);
-                gateway.link().ring();
+                let (device, mut dispatcher) = self.router.routes.dispatcher_of(id).ok_or_else(moved)?;
+                let admitted = dispatcher.admit(&header, &word.to_le_bytes(), None, self.router.now(), &mut letters);
+                dispatcher.link().ring();
                 (device, admitted)
             };
             match admitted {
@@ -316,7 +316,7 @@ impl Actors {
     async fn watch(&self, type_id: Option<TypeId>) -> HashMap<ActorId, u32> {
         let mut seen = HashMap::new();
         let segments: Vec<Arc<Segment>> =
-            self.router.routes.present().map(|device| device.gateway.lock().link().segment().clone()).collect();
+            self.router.routes.present().map(|device| device.dispatcher.lock().link().segment().clone()).collect();
         let until = Instant::now() + WATCHED_FOR;
         while Instant::now() < until {
             for segment in &segments {

@@ -132,7 +132,7 @@ impl Admin {
     fn backlogs(&self, tenant: Tenant) -> Vec<Backlog> {
         let now_us = self.router.network.wall_us();
         let devices = self.router.routes.present();
-        devices.flat_map(|device| device.gateway.lock().events().backlogs(tenant, now_us)).collect()
+        devices.flat_map(|device| device.dispatcher.lock().events().backlogs(tenant, now_us)).collect()
     }
 
     /// Returns the next events of all devices, as soon as there are any.
@@ -148,7 +148,7 @@ impl Admin {
             let devices = self.devices_for_consumers()?;
             let mut page = Page::default();
             for device in &devices {
-                device.gateway.lock().read_events(instance, &cursor, PAGE_BYTES / devices.len(), &mut page)?;
+                device.dispatcher.lock().read_events(instance, &cursor, PAGE_BYTES / devices.len(), &mut page)?;
             }
             // Without its lease, the node may not know the last acknowledgements.
             self.require_service()?;
@@ -165,7 +165,7 @@ impl Admin {
         self.require_service()?;
         let mut waiting = Vec::new();
         for device in self.devices_for_consumers()? {
-            let (shards, barrier) = device.gateway.lock().ack_events(instance, positions)?;
+            let (shards, barrier) = device.dispatcher.lock().ack_events(instance, positions)?;
             if !shards.is_empty() {
                 device.checkpointing.hurry();
                 waiting.push((device, shards, barrier));
@@ -175,8 +175,9 @@ impl Admin {
         let mut durable = Vec::new();
         loop {
             let committed = self.router.commits.notified();
-            let is_durable =
-                |(device, _, barrier): &mut (&Arc<Device>, _, _)| device.gateway.lock().events().is_durable(*barrier);
+            let is_durable = |(device, _, barrier): &mut (&Arc<Device>, _, _)| {
+                device.dispatcher.lock().events().is_durable(*barrier)
+            };
             durable.extend(waiting.extract_if(.., is_durable).flat_map(|(_, shards, _)| shards));
             if waiting.is_empty() || Instant::now() >= until || self.require_service().is_err() {
                 return Ok(durable);

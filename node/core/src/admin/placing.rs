@@ -57,7 +57,7 @@ impl Admin {
             admin::Request::TypeVersions => Ok(admin::Response::TypeVersions(layouts::versions(&self.router.registry))),
             admin::Request::IsCommitted(of) => {
                 let mut devices = self.router.devices().iter();
-                Ok(admin::Response::IsCommitted(devices.all(|device| device.gateway.lock().journal.commits(of))))
+                Ok(admin::Response::IsCommitted(devices.all(|device| device.dispatcher.lock().journal.commits(of))))
             }
             admin::Request::LetterDetails { node, .. } if node != cluster.number() => {
                 peers::ask_about_cluster(cluster, node, request).await
@@ -267,7 +267,7 @@ impl Admin {
                 shards: busier(
                     status.handled_per_s,
                     &self.router.shards().owned_by(device.index),
-                    &device.gateway.lock().journal.recent_by_shard(),
+                    &device.dispatcher.lock().journal.recent_by_shard(),
                 ),
             }
         };

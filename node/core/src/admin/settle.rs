@@ -136,11 +136,11 @@ impl Admin {
         let all: ShardSet = (0..SHARDS).collect();
         let waits = router.routes.is_starting_devices()
             || router.routes.present().any(|device| {
-                has_failed(device, &state) || device.gateway.lock().journal.unnumbered.has_deferred(&all)
+                has_failed(device, &state) || device.dispatcher.lock().journal.unnumbered.has_deferred(&all)
             });
         let here = router.settle(Duration::ZERO, || false).await;
         if knows && !waits && here.settled && router.lanes.are_empty() && self.secure_sent(&state) {
-            Ok(router.routes.present().map(|device| device.gateway.lock().totals().finished).sum())
+            Ok(router.routes.present().map(|device| device.dispatcher.lock().totals().finished).sum())
         } else {
             Err(NotIdle { queued: here.queued })
         }
@@ -153,11 +153,11 @@ impl Admin {
         let others: Vec<DeviceNumber> = others.collect();
         let mut is_secure = true;
         for device in self.router.routes.present() {
-            let gateway = device.gateway.lock();
-            if state.devices.keys().any(|from| gateway.covered_from(*from) < gateway.lanes.taken(*from)) {
+            let dispatcher = device.dispatcher.lock();
+            if state.devices.keys().any(|from| dispatcher.covered_from(*from) < dispatcher.lanes.taken(*from)) {
                 device.checkpointing.hurry();
             }
-            is_secure &= others.iter().all(|to| gateway.lanes.kept_after(*to, 0).next().is_none());
+            is_secure &= others.iter().all(|to| dispatcher.lanes.kept_after(*to, 0).next().is_none());
         }
         is_secure
     }

@@ -16,11 +16,11 @@ impl Admin {
 
     pub(super) fn latencies(&self) -> Latencies {
         let waits = self.router.routes.present().map(|device| {
-            let timings = device.gateway.lock().timings();
+            let timings = device.dispatcher.lock().timings();
             (device.name.clone(), timings.waits.buckets.to_vec())
         });
         let windows = self.router.routes.present().filter_map(|device| {
-            let window = device.gateway.lock().queues.flow().window()?;
+            let window = device.dispatcher.lock().queues.flow().window()?;
             Some((device.name.clone(), window))
         });
         Latencies {

@@ -185,7 +185,7 @@ impl Admin {
             if !runs() {
                 continue;
             }
-            let segment = device.gateway.lock().link().segment().clone();
+            let segment = device.dispatcher.lock().link().segment().clone();
             let of = &segment.tenants().of[usize::from(number)];
             let ([actors_max, _], [actors, _]) = (of.may_have(), of.has());
             if runs() {

@@ -1,10 +1,10 @@
-//! One device, as the node sees it: a gateway for messages, a task that delivers the device's output, and a task that
-//! keeps its host running. Start with [`Device`] and [`gateway::DeviceGateway`].
+//! One device, as the node sees it: a dispatcher for messages, a task that delivers the device's output, and a task that
+//! keeps its host running. Start with [`Device`] and [`dispatcher::Dispatcher`].
 //!
 //! The directories are layers, which `docs/internals/architecture.md` lists. Other code does not see them: it uses the
 //! paths that this file exports, and so do released programs.
 
-pub mod gateway;
+pub mod dispatcher;
 mod hosts;
 mod operations;
 mod running;

@@ -1,6 +1,6 @@
 //! Fences a cluster that `cluster recover` has replaced.
 //!
-//! A node learns that its cluster was replaced from the [cluster id](lineage) in a handshake with another node,
+//! A node learns that its cluster was replaced from the [cluster id](succession) in a handshake with another node,
 //! whichever side opened the connection. The node records the successor beside its Raft log, stops, and refuses to
 //! start again. Only nodes can cause this, because a handshake requires a node certificate.
 //!
@@ -16,8 +16,8 @@ use parking_lot::Mutex;
 use ringhold_cluster::peers::{PeerHello, PeerName, PeerRefused, PeerService, Peers};
 use ringhold_cluster::state::{NodeNumber, id_text};
 use ringhold_storage::raft_log::RaftLog;
-use ringhold_wire::lineage::{self, ClusterId};
 use ringhold_wire::network::{BoxFuture, Network};
+use ringhold_wire::succession::{self, ClusterId};
 use ringhold_wire::tls::Identity;
 use ringhold_wire::wire::{Request, Response, admin};
 use serde::de::DeserializeOwned;
@@ -107,7 +107,7 @@ impl Cluster {
     /// Fences this node if the node at `address` belongs to a cluster that has replaced its own.
     pub(super) fn fence_if_replaced_by(&self, cluster: ClusterId, address: &str) {
         let own = self.known.lock().belongs.as_ref().map(|belongs| belongs.cluster);
-        if own.is_some_and(|own| lineage::replaces(&cluster, &own)) {
+        if own.is_some_and(|own| succession::replaces(&cluster, &own)) {
             self.fence.successor.get_or_init(|| Successor { cluster, address: address.into() });
             self.fence.found.set();
         }

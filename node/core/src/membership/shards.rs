@@ -1,6 +1,6 @@
 //! This node's view of which device owns each shard.
 //!
-//! The cluster agrees on the owners (`table.rs`). The router, the gateways and the segments of new hosts look them up
+//! The cluster agrees on the owners (`table.rs`). The router, the dispatchers and the segments of new hosts look them up
 //! in [`Shards`]. If a device's checkpoints contain state of shards that another device owns, that state is ignored.
 
 use std::sync::atomic::{AtomicBool, AtomicU16, AtomicU32, Ordering::Relaxed};
@@ -195,7 +195,7 @@ impl Shards {
         (0..SHARDS).filter(|shard| self.of_shard(*shard) == device).collect()
     }
 
-    /// Transfers shards to another device of this node. The caller holds the locks of both devices' gateways.
+    /// Transfers shards to another device of this node. The caller holds the locks of both devices' dispatchers.
     pub fn give(&self, shards: &ShardSet, to: u16) {
         let number = self.own.read().get(usize::from(to)).copied();
         for shard in shards.iter() {
@@ -209,7 +209,7 @@ impl Shards {
     }
 
     /// Transfers shards from a remote device to the local device `to`. `term` returns each shard's new term. The caller
-    /// holds the lock of that device's gateway.
+    /// holds the lock of that device's dispatcher.
     pub fn take(&self, shards: &ShardSet, to: u16, term: impl Fn(usize) -> u32) {
         self.give(shards, to);
         shards.iter().for_each(|shard| self.terms[shard].store(term(shard), Relaxed));
@@ -217,7 +217,7 @@ impl Shards {
 
     /// Transfers shards from the local device `from` to the device `number`, which was on another node when the cluster
     /// agreed on the move. If that device has since started on this node, it already owns the shards. The caller holds
-    /// the lock of the gateway of `from`.
+    /// the lock of the dispatcher of `from`.
     pub fn give_elsewhere(&self, shards: &ShardSet, from: u16, number: u16) {
         for shard in shards.iter().filter(|shard| self.of_shard(*shard) == from) {
             self.numbers[shard].store(number, Relaxed);

@@ -1,4 +1,4 @@
-//! Admits client messages to the devices' gateways.
+//! Admits client messages to the devices' dispatchers.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering::SeqCst;
@@ -21,7 +21,7 @@ use super::shed_policy::Level;
 use super::{Router, SETTLE_INTERVAL};
 use crate::config::Overflow;
 use crate::device::Device;
-use crate::device::gateway::{Admitted, DeviceGateway, Produced, Sender};
+use crate::device::dispatcher::{Admitted, Dispatcher, Produced, Sender};
 use crate::device::idempotency::Keyed;
 use crate::device::lanes::ALWAYS_RETAINED_BYTES;
 use crate::device::stamps::present_us;
@@ -48,8 +48,8 @@ fn as_refused(header: Header) -> Header {
 }
 
 /// Explains that a message waits for the slowest consumer. Returns `None` if the events only wait for their checkpoint.
-fn full_events(gateway: &DeviceGateway, header: &Header, session: &Session) -> Option<String> {
-    let consumer = gateway.events().slowest_consumer(header.to().type_id)?;
+fn full_events(dispatcher: &Dispatcher, header: &Header, session: &Session) -> Option<String> {
+    let consumer = dispatcher.events().slowest_consumer(header.to().type_id)?;
     let consumer = if consumer.tenant == session.tenant().0 {
         format!("the consumer `{}` of `{}`", consumer.name, consumer.type_name)
     } else {
@@ -67,17 +67,17 @@ impl Router {
         &self,
         session: &Session,
         device: &Device,
-        gateway: &DeviceGateway,
+        dispatcher: &Dispatcher,
         header: &Header,
         sender: &Sender,
     ) {
-        if gateway.waits_for_letters(header) {
+        if dispatcher.waits_for_letters(header) {
             session.report_delay(header, FULL_LETTERS, || Some(String::new()));
-        } else if gateway.waits_for_events(header) {
-            session.report_delay(header, DELAYED, || full_events(gateway, header, session));
+        } else if dispatcher.waits_for_events(header) {
+            session.report_delay(header, DELAYED, || full_events(dispatcher, header, session));
         } else if header.is(Kind::Tell) {
             session.report_delay(header, DELAYED, || {
-                let shortage = self.shortage(device, gateway, header, sender)?;
+                let shortage = self.shortage(device, dispatcher, header, sender)?;
                 self.shedder.count_waiting_tell();
                 Some(format!("Tells wait because {shortage}"))
             });
@@ -85,17 +85,17 @@ impl Router {
     }
 
     /// Describes the resource that a tell waits for, with the remedy.
-    fn shortage(&self, device: &Device, gateway: &DeviceGateway, tell: &Header, sender: &Sender) -> Option<String> {
+    fn shortage(&self, device: &Device, dispatcher: &Dispatcher, tell: &Header, sender: &Sender) -> Option<String> {
         let node = &self.name.name;
         let device = &device.name;
         if sender.is_shed {
             Some(format!("node `{node}` is overloaded: {}. See `ringhold health`", self.shedder.why()))
-        } else if gateway.memory.is_full() {
+        } else if dispatcher.memory.is_full() {
             Some(format!(
                 "device `{device}` of node `{node}` has no memory for more actors: delete actors, move shards away, or raise its \
                  `memory_bytes`"
             ))
-        } else if gateway.is_overloaded(tell, sender.at) {
+        } else if dispatcher.is_overloaded(tell, sender.at) {
             Some(format!(
                 "the queue of device `{device}` on node `{node}` stays full: `ringhold actor busy` shows the busiest actors"
             ))
@@ -135,7 +135,7 @@ impl Ingress for Router {
                 continue;
             };
             let device = &self.devices()[number];
-            let mut gateway = device.gateway.lock();
+            let mut dispatcher = device.dispatcher.lock();
             let mut unknown = None;
             let is_plain = |header: &Header| {
                 self.routes.device_of(header.to()) == Some(number)
@@ -143,7 +143,7 @@ impl Ingress for Router {
             };
             loop {
                 if shed == Level::Nothing {
-                    rest = gateway.admit_run(rest, &new, began, now, |header| {
+                    rest = dispatcher.admit_run(rest, &new, began, now, |header| {
                         (has_asked || !header.is(Kind::Ask)) && is_plain(header)
                     });
                 }
@@ -175,57 +175,58 @@ impl Ingress for Router {
                     key.map(|key| Keyed::new(key, session.tenant(), &header, payload, present_us(&*self.network)));
                 let produced = offset.map(|offset| Produced { by: session.instance(), offset });
                 let is_request = header.is(Kind::ProducerRequest);
-                let before = gateway.last_stamp();
+                let before = dispatcher.last_stamp();
                 let admitted = match LoadShedder::pass(shed, &header) {
                     Ok(ref header) => {
-                        let mut admit = |gateway: &mut DeviceGateway| match (&keyed, produced) {
-                            (Some(keyed), _) => gateway.admit_keyed(header, payload, keyed, sender, now),
-                            (_, Some(produced)) => gateway.admit_produced(header, payload, produced, sender, now),
+                        let mut admit = |dispatcher: &mut Dispatcher| match (&keyed, produced) {
+                            (Some(keyed), _) => dispatcher.admit_keyed(header, payload, keyed, sender, now),
+                            (_, Some(produced)) => dispatcher.admit_produced(header, payload, produced, sender, now),
                             _ if is_request => {
-                                gateway.admit_producer_request(header, payload, session.instance(), sender, now)
+                                dispatcher.admit_producer_request(header, payload, session.instance(), sender, now)
                             }
-                            _ => gateway.admit(header, payload, Some(sender), now, &mut letters),
+                            _ => dispatcher.admit(header, payload, Some(sender), now, &mut letters),
                         };
-                        let admitted = admit(&mut gateway);
+                        let admitted = admit(&mut dispatcher);
                         if admitted == Admitted::Full {
                             // Request a wake-up, then try once more, because room that was freed in between triggers no
                             // wake-up.
                             device.pump.want_room();
-                            gateway.want_room();
-                            admit(&mut gateway)
+                            dispatcher.want_room();
+                            admit(&mut dispatcher)
                         } else {
                             admitted
                         }
                     }
                     // A resent message that was already handled must not be reported as refused.
-                    Err(reason) => gateway.turn_away(&as_refused(sent), sender, reason, now),
+                    Err(reason) => dispatcher.turn_away(&as_refused(sent), sender, reason, now),
                 };
                 // A duplicate is already being traced.
                 if let Some((origin, came_ns)) = traced
                     && matches!(admitted, Admitted::Taken | Admitted::Answered(_))
-                    && gateway.last_stamp() != before
+                    && dispatcher.last_stamp() != before
                 {
                     let mut stamped = header;
-                    stamped.hlc = gateway.last_stamp().0;
+                    stamped.hlc = dispatcher.last_stamp().0;
                     self.name_spans(&stamped, payload);
-                    session.follow(&header, gateway.last_stamp(), origin, came_ns);
+                    session.follow(&header, dispatcher.last_stamp(), origin, came_ns);
                 }
                 match admitted {
                     Admitted::Taken => {}
                     Admitted::Answered(answer) => session.answer(answer.0, &answer.1),
                     Admitted::Refused(reason) => {
                         self.shedder.count(reason);
-                        let again_in = gateway.again_in().map(|again_in| format!("again in {} s", again_in.as_secs()));
+                        let again_in =
+                            dispatcher.again_in().map(|again_in| format!("again in {} s", again_in.as_secs()));
                         let header = if keyed.is_some() { as_refused(sent) } else { header };
                         self.turn_away(&header, payload, reason, again_in.as_deref(), &mut letters);
                     }
                     Admitted::Full => {
                         failpoint!(Failpoint::RefusesTellsWhenStopping => if self.draining.load(SeqCst) && header.is(Kind::Tell) {
-                            gateway.turn_away(&header, sender, Reason::Stopping, now);
+                            dispatcher.turn_away(&header, sender, Reason::Stopping, now);
                             self.turn_away(&header, payload, Reason::Stopping, None, &mut letters);
                             continue;
                         });
-                        self.report_delay(session, device, &gateway, &header, &sender);
+                        self.report_delay(session, device, &dispatcher, &header, &sender);
                         full = true;
                         break;
                     }
@@ -241,9 +242,9 @@ impl Ingress for Router {
                 }
                 rest = after;
             }
-            gateway.link().ring();
-            device.checkpointing.hurry_if_wanted(&gateway);
-            drop(gateway);
+            dispatcher.link().ring();
+            device.checkpointing.hurry_if_wanted(&dispatcher);
+            drop(dispatcher);
             if let Some(number) = unknown {
                 self.ledger.resend_answers(session, number + 1, [number].into());
             }
@@ -271,7 +272,7 @@ impl Ingress for Router {
 
     fn allows_wide_batches(&self) -> bool {
         // All devices have the same policy.
-        let blocks = |device: &Device| device.gateway.lock().queues.flow().policy().overflow == Overflow::Block;
+        let blocks = |device: &Device| device.dispatcher.lock().queues.flow().policy().overflow == Overflow::Block;
         payload_bytes_max(self.slot_bytes as usize) <= ALWAYS_RETAINED_BYTES
             && self.devices().iter().next().is_some_and(|device| blocks(device))
     }

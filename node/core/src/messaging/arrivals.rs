@@ -85,7 +85,7 @@ impl Arrivals {
         Some(all.remove(at).transfer)
     }
 
-    /// Returns whether the cluster has agreed that a device of this node owns shards whose pending asks its gateway has
+    /// Returns whether the cluster has agreed that a device of this node owns shards whose pending asks its dispatcher has
     /// yet to take over. `map` is the node's own map of shards.
     pub fn is_taking_over(&self, map: &Shards, cluster: &Cluster) -> bool {
         self.0.lock().iter().any(|Arriving { shards, transfer: Transfer { target, .. }, .. }| {

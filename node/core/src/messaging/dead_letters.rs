@@ -13,7 +13,7 @@ use ringhold_wire::tls::DEFAULT_TENANT;
 
 use super::Router;
 use crate::device::Device;
-use crate::device::gateway::{OVERFLOW_QUOTAS, Undelivered};
+use crate::device::dispatcher::{OVERFLOW_QUOTAS, Undelivered};
 
 /// Turns undelivered tells into dead letters. Each is either stored or counted as lost.
 pub(crate) struct DeadLetterSink {
@@ -44,7 +44,7 @@ impl DeadLetterSink {
     /// Takes over the durable letters that the devices have restored. Call it before any other letter takes a number.
     pub fn begin(&self, devices: &[Arc<Device>], state: &State) {
         for device in devices {
-            self.store.take_numbers(0, device.gateway.lock().letters().unused_number(self.id));
+            self.store.take_numbers(0, device.dispatcher.lock().letters().unused_number(self.id));
         }
         for device in devices {
             self.maintain(device, state);
@@ -53,13 +53,13 @@ impl DeadLetterSink {
 
     /// Applies the cluster's settings to a device's durable letters, and publishes them. Call it before the device's first host starts.
     pub fn maintain(&self, device: &Device, state: &State) {
-        device.gateway.lock().allow_durable_letters(state.settings.dead_letter_bytes, &self.shared_types);
+        device.dispatcher.lock().allow_durable_letters(state.settings.dead_letter_bytes, &self.shared_types);
         self.publish(device);
     }
 
     /// Numbers the device's new durable letters, so that they can be listed.
     pub fn publish(&self, device: &Device) {
-        device.gateway.lock().letters().publish(self.id, &*self.store);
+        device.dispatcher.lock().letters().publish(self.id, &*self.store);
     }
 
     /// Returns the store, to read or remove dead letters.
@@ -111,10 +111,10 @@ impl Router {
     pub(crate) fn letter_quota_warnings(&self) -> Vec<String> {
         let mut warnings = Vec::new();
         for device in self.routes.present() {
-            let mut gateway = device.gateway.lock();
-            let ratio = gateway.letters().quota_ratio();
-            let Some(tenant) = gateway.letters().largest_tenant().filter(|_| ratio > 1.0) else { continue };
-            drop(gateway);
+            let mut dispatcher = device.dispatcher.lock();
+            let ratio = dispatcher.letters().quota_ratio();
+            let Some(tenant) = dispatcher.letters().largest_tenant().filter(|_| ratio > 1.0) else { continue };
+            drop(dispatcher);
             let named = self.cluster.state().tenants().into_iter().find(|named| named.number == tenant.0);
             let tenant = named.map_or(DEFAULT_TENANT.into(), |named| named.name);
             let overflows =
@@ -131,7 +131,7 @@ impl Router {
 
     /// Returns the number of dead letters that the node keeps now.
     pub(crate) fn letters_kept(&self) -> u64 {
-        let durable: u64 = self.routes.present().map(|device| device.gateway.lock().letters().count()).sum();
+        let durable: u64 = self.routes.present().map(|device| device.dispatcher.lock().letters().count()).sum();
         durable + self.letters.store.count()
     }
 }

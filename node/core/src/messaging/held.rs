@@ -19,7 +19,7 @@ pub(crate) struct MovingShards {
     /// The shards that a local device is about to receive.
     pub arriving: Arrivals,
     /// The moves for which this node's devices number no messages, by id. Includes moves that this node leads. Locked before any
-    /// gateway.
+    /// dispatcher.
     pub undecided: Mutex<Vec<(u64, ShardSet)>>,
 }
 

@@ -41,7 +41,7 @@ impl LoadShedder {
     }
 
     /// Returns the header with which a client's message may be admitted at this level, or the reason for refusing the
-    /// message. Only asks and inspects are refused: tells wait in the gateway, and broadcasts create no actors.
+    /// message. Only asks and inspects are refused: tells wait in the dispatcher, and broadcasts create no actors.
     #[inline]
     pub fn pass(level: Level, header: &Header) -> Result<Header, Reason> {
         if level < Level::Creation || !header.is(Kind::Ask) && !header.is(Kind::Inspect) {
@@ -93,9 +93,9 @@ impl LoadShedder {
         let LoadShedder { now, sessions, tells, asks, .. } = self;
         let (level, now) = (self.level(), now.lock().clone());
         let (tells, asks) = (tells.load(Relaxed), asks.load(Relaxed));
-        // The devices themselves refuse asks that would create an actor. Subtract the gateways' refusals to get
+        // The devices themselves refuse asks that would create an actor. Subtract the dispatchers' refusals to get
         // that count.
-        let refused = devices.iter().filter_map(|d| d.gateway.lock().unhandled().get(&Reason::Overloaded).copied());
+        let refused = devices.iter().filter_map(|d| d.dispatcher.lock().unhandled().get(&Reason::Overloaded).copied());
         let creations = refused.sum::<u64>().saturating_sub(asks);
         Shedding {
             level: match level {
@@ -120,7 +120,7 @@ pub(crate) async fn run(router: Arc<Router>, memory_max: Option<Limit>, looked: 
     let (origin, mut policy) = (Instant::now(), ShedPolicy::default());
     loop {
         for device in router.routes.present() {
-            device.gateway.lock().poll_memory();
+            device.dispatcher.lock().poll_memory();
         }
         let state = router.cluster.state();
         // Removed tenants keep a quota of zero actors, which stops their messages that are still in flight.

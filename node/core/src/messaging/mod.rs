@@ -1,4 +1,4 @@
-//! Routes messages from clients to the gateways of devices, and answers from devices to the client or task that waits
+//! Routes messages from clients to the dispatchers of devices, and answers from devices to the client or task that waits
 //! for them.
 
 mod admission;
@@ -39,8 +39,8 @@ use ringhold_wire::wire::{NodeName, Settled};
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
+use crate::device::dispatcher::{Outcome, Undelivered};
 use crate::device::faults::FaultReport;
-use crate::device::gateway::{Outcome, Undelivered};
 use crate::device::idempotency::{Clocks, Limits};
 use crate::device::scrub::ScrubReport;
 use crate::device::table::DeviceTable;
@@ -51,7 +51,7 @@ use crate::runtime::tracer::Tracer;
 use catalog::Catalog;
 use dead_letters::DeadLetterSink;
 use ingress::ClientLedger;
-use ledger::GatewayLedger;
+use ledger::DispatcherLedger;
 use load_shedder::LoadShedder;
 use own_asks::OwnAsks;
 use routes::Routes;
@@ -71,7 +71,7 @@ pub struct Router {
     /// The state of migrations that another node leads.
     pub(crate) moving: held::MovingShards,
     pub(crate) sessions: Arc<Sessions>,
-    pub(crate) ledger: Arc<GatewayLedger>,
+    pub(crate) ledger: Arc<DispatcherLedger>,
     pub(crate) letters: DeadLetterSink,
     /// The number of devices that have failed over to this node.
     pub(crate) takeovers: AtomicU64,
@@ -80,7 +80,7 @@ pub struct Router {
     pub(crate) network: Arc<dyn Network>,
     /// Refuses load while the node is short of memory or capacity.
     pub(crate) shedder: Arc<LoadShedder>,
-    /// Wakes the sessions that wait for room in a gateway or a lane.
+    /// Wakes the sessions that wait for room in a dispatcher or a lane.
     room: Notify,
     /// Wakes the tasks that wait for the devices to become idle.
     idle: Notify,
@@ -128,8 +128,8 @@ impl Router {
         let Parts { name, registry, slot_bytes, shared_types, devices, shards, sessions, letters, network, cluster } =
             parts;
         for (from, to) in pairs(&devices) {
-            let taken = to.gateway.lock().lanes.taken(from.number);
-            from.gateway.lock().lanes.skip(to.number, taken);
+            let taken = to.dispatcher.lock().lanes.taken(from.number);
+            from.dispatcher.lock().lanes.skip(to.number, taken);
         }
         let id = fnv1a(name.id.as_bytes()) ^ u64::from(cluster.number());
         let letters = DeadLetterSink::new(letters, id, registry.clone(), shared_types.clone(), network.clone());
@@ -139,7 +139,7 @@ impl Router {
             own_asks: OwnAsks::new(&*network),
             lanes: lanes::Lanes::new(&registry),
             catalog: Arc::new(Catalog::new(registry.clone(), shared_types, cluster.clone())),
-            ledger: Arc::new(GatewayLedger::new(routes.clone(), sessions.clone())),
+            ledger: Arc::new(DispatcherLedger::new(routes.clone(), sessions.clone())),
             letters,
             name,
             registry,
@@ -186,7 +186,7 @@ impl Router {
         let clocks = Clocks { wall_us: self.network.wall_us(), steady_us: self.network.steady_us() };
         let mut out = Outcome::default();
         for device in self.routes.present() {
-            device.gateway.lock().maintain_keys(limits, clocks, &mut out);
+            device.dispatcher.lock().maintain_keys(limits, clocks, &mut out);
         }
         if !out.answers.is_empty() {
             self.deliver(&out.answers);
@@ -197,7 +197,7 @@ impl Router {
     pub(crate) fn follow_consumers(&self, state: &State) {
         let now_us = self.network.wall_us();
         for device in self.routes.present() {
-            device.gateway.lock().follow_consumers(state, now_us);
+            device.dispatcher.lock().follow_consumers(state, now_us);
         }
     }
 
@@ -205,7 +205,7 @@ impl Router {
     pub(crate) fn forget_removed_tenants(&self, state: &State) {
         let removed: Vec<_> = state.removed_tenants().iter().map(|tenant| Tenant(tenant.number)).collect();
         for device in self.routes.present().filter(|_| !removed.is_empty()) {
-            device.gateway.lock().remove_tenants(&removed);
+            device.dispatcher.lock().remove_tenants(&removed);
         }
     }
 
@@ -217,8 +217,8 @@ impl Router {
         for answer in letters.extract_if(.., |l| l.header.to().is_client() && !l.header.is(Kind::DeadLetter)) {
             append(&mut answers, &answer.header, &answer.payload);
         }
-        // Drop answers whose gateway cannot be found. The asker then waits until its deadline.
-        letters.retain(|l| !l.header.is_for_gateway());
+        // Drop answers whose dispatcher cannot be found. The asker then waits until its deadline.
+        letters.retain(|l| !l.header.is_for_dispatcher());
         let (asks, letters): (Vec<_>, Vec<_>) =
             letters.into_iter().partition(|l| l.header.is(Kind::Ask) || l.header.is(Kind::Inspect));
         for Undelivered { header, reason, .. } in asks {
@@ -271,8 +271,8 @@ impl Router {
 
     /// Releases the messages that `from` retains for `to` and that a checkpoint of `to` covers.
     fn release_covered(&self, from: &Device, to: &Device) {
-        let covered = to.gateway.lock().covered_from(from.number);
-        from.gateway.lock().lanes.cover(to.number, covered);
+        let covered = to.dispatcher.lock().covered_from(from.number);
+        from.dispatcher.lock().lanes.cover(to.number, covered);
     }
 
     /// Delivers answers to client sessions, or to the tasks that made the node's own asks.
@@ -299,12 +299,12 @@ impl Router {
             if !timeout.is_zero() {
                 self.devices().iter().for_each(|device| device.want_idle());
             }
-            // If the node is idle twice with nothing handled in between, no message was in flight between two gateways.
+            // If the node is idle twice with nothing handled in between, no message was in flight between two dispatchers.
             let first = self.quiet();
             let settled = first.is_some() && first == self.quiet();
             let waited = started.elapsed();
             if settled || waited >= timeout || gives_up() {
-                let queued = self.devices().iter().map(|d| d.gateway.lock().queued()).sum();
+                let queued = self.devices().iter().map(|d| d.dispatcher.lock().queued()).sum();
                 return Settled { settled, queued, waited_ms: waited.as_millis() as u64 };
             }
             let _ = tokio::time::timeout(SETTLE_INTERVAL, idle).await;

@@ -10,7 +10,7 @@ use ringhold_kernels::message::Header;
 use ringhold_kernels::outbox::shard_of;
 
 use crate::device::Device;
-use crate::device::gateway::DeviceGateway;
+use crate::device::dispatcher::Dispatcher;
 use crate::device::table::DeviceTable;
 use crate::membership::Cluster;
 use crate::membership::shards::Shards;
@@ -54,14 +54,14 @@ impl Routes {
         Some(self.cluster.owner(shard_of(to.key))? == self.cluster.number())
     }
 
-    /// Returns the device that owns an actor's shard, and its gateway, locked; `None` if another node owns the shard.
-    /// The shard does not move while the gateway is locked.
-    pub fn gateway_of(&self, to: ActorId) -> Option<(&Device, MutexGuard<'_, DeviceGateway>)> {
+    /// Returns the device that owns an actor's shard, and its dispatcher, locked; `None` if another node owns the shard.
+    /// The shard does not move while the dispatcher is locked.
+    pub fn dispatcher_of(&self, to: ActorId) -> Option<(&Device, MutexGuard<'_, Dispatcher>)> {
         loop {
             let number = self.device_of(to)?;
-            let gateway = self.devices[number].gateway.lock();
+            let dispatcher = self.devices[number].dispatcher.lock();
             if self.device_of(to) == Some(number) {
-                return Some((&self.devices[number], gateway));
+                return Some((&self.devices[number], dispatcher));
             }
         }
     }

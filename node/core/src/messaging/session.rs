@@ -33,7 +33,7 @@ use super::former::FormerTypes;
 use super::observed::Observed;
 use super::slowest::Answered;
 use super::tenants::Tenants;
-use crate::device::gateway::NewMessages;
+use crate::device::dispatcher::NewMessages;
 use crate::device::producers::Instance;
 use crate::runtime::signal::Signal;
 use crate::runtime::tracer::Origin;
@@ -473,12 +473,12 @@ impl Session {
         frames.push(&told.with_reason(Reason::OverQuota), text);
     }
 
-    /// Counts asks before the gateways see them, so that no answer can come first.
+    /// Counts asks before the dispatchers see them, so that no answer can come first.
     pub(crate) fn expect_answers(&self, asks: u32) {
         self.asks_waiting.fetch_add(i64::from(asks), SeqCst);
     }
 
-    /// Reverts [`Session::expect_answers`] for asks that do not reach the gateways after all.
+    /// Reverts [`Session::expect_answers`] for asks that do not reach the dispatchers after all.
     pub(crate) fn expect_fewer(&self, asks: u32) {
         self.asks_waiting.fetch_sub(i64::from(asks), SeqCst);
     }

@@ -49,8 +49,8 @@ impl Tenants {
         for device in routes.present() {
             let owned = routes.shards().owned_by(device.index).len();
             shards += owned;
-            let mut gateway = device.gateway.lock();
-            let segment = gateway.link().segment();
+            let mut dispatcher = device.dispatcher.lock();
+            let segment = dispatcher.link().segment();
             for state::Tenant { number, quota, .. } in &agreed {
                 segment.limit_tenant(Tenant(*number), part(quota.actors, owned), part(quota.memory_bytes, owned));
             }

@@ -159,10 +159,10 @@ impl Migrator {
             if stops() {
                 return Err(STOPS.into());
             }
-            let mut gateway = target.gateway.lock();
-            gateway.journal.unnumbered.defer(*id, shards);
-            adoption = gateway.adoptions.taken() + 1;
-            drop(gateway);
+            let mut dispatcher = target.dispatcher.lock();
+            dispatcher.journal.unnumbered.defer(*id, shards);
+            adoption = dispatcher.adoptions.taken() + 1;
+            drop(dispatcher);
             self.router.moving.arriving.begin(*id, shards.clone(), target.clone(), adoption);
         }
         self.router.moving.held.lock().begin(*id, shards.clone());
@@ -231,21 +231,21 @@ impl Migrator {
             let is_beginning = {
                 // Admit all held messages before any new ones.
                 let mut held = self.router.moving.held.lock();
-                let mut gateway = target.gateway.lock();
+                let mut dispatcher = target.dispatcher.lock();
                 // A host that is starting uses the old table, and admits nothing for the shards.
-                let is_beginning = target.is_beginning(&mut gateway);
+                let is_beginning = target.is_beginning(&mut dispatcher);
                 if !is_beginning {
                     let term = |shard: usize| state.shards[shard].term as u32;
-                    gateway.take_over(shards, target.index, term, adoption, &bytes, arrived.clone());
+                    dispatcher.take_over(shards, target.index, term, adoption, &bytes, arrived.clone());
                     for (envelope, header, payload) in held.release(id) {
                         match envelope.numbered {
-                            None => gateway.pass_on(&header, &payload, &mut letters),
+                            None => dispatcher.pass_on(&header, &payload, &mut letters),
                             // The message was numbered for the source device, so the source node must accept it first.
                             Some(numbered) if numbered.to != target.number => others.push((envelope, header, payload)),
                             Some(numbered) => {
                                 if !self.router.let_in_numbered(
                                     &target,
-                                    &mut gateway,
+                                    &mut dispatcher,
                                     numbered,
                                     &header,
                                     &payload,
@@ -274,11 +274,11 @@ impl Migrator {
             tracing::warn!(device = target.name, "shards have arrived, but the checkpoint failed: {e}");
         }
         {
-            let mut gateway = target.gateway.lock();
-            gateway.adoptions.mark_taken(adoption);
+            let mut dispatcher = target.dispatcher.lock();
+            dispatcher.adoptions.mark_taken(adoption);
             // If the target's host has exited, the next host starts with the shards, and then handles the messages
             // admitted in the meantime.
-            gateway.open_shards();
+            dispatcher.open_shards();
         }
         self.decide(id);
         Outlet::room(&*self.router);
@@ -299,7 +299,7 @@ impl Migrator {
             };
             // If the target's workers were parking messages for the shards, let them send again.
             let away = table_of(target, shards, |_| AWAY);
-            if (target.is_quiesced() || target.gateway.lock().link().segment().owners() != away)
+            if (target.is_quiesced() || target.dispatcher.lock().link().segment().owners() != away)
                 && let Err(e) = target.switch(&*self.router, &mut Switch::new(away)).await
             {
                 tracing::warn!(device = target.name, "shards have not arrived, and the checkpoint failed: {e}");

@@ -16,7 +16,7 @@ use tokio::time::{Instant, sleep};
 use super::{
     Error, Migrator, Moved, POLL_INTERVAL, REMEMBERED_MAX, incarnation, movable, others, table_of, table_with, taken,
 };
-use crate::device::gateway::{DeviceGateway, Left, Outcome};
+use crate::device::dispatcher::{Dispatcher, Left, Outcome};
 use crate::device::switch::{Carried, LeavingPart, Switch};
 use crate::device::{Device, Outlet};
 use crate::membership::shards::{ELSEWHERE, ShardSet};
@@ -253,14 +253,14 @@ impl Move<'_> {
         {
             let _still = self.source.checkpointing.hold().await;
             // Make a checkpoint first, because the next one would number some of the shards' messages.
-            if self.source.gateway.lock().journal.unnumbered.has_decided() {
+            if self.source.dispatcher.lock().journal.unnumbered.has_decided() {
                 self.checkpoint().await?;
             }
             // Once the pump is held, every message that it took earlier has reached its destination, or is held here
             // for another move.
             let _carry = self.source.pump.hold();
             let mut held = self.router.moving.held.lock();
-            self.source.gateway.lock().prepare_to_leave(&self.shards, held.take_from(&self.shards));
+            self.source.dispatcher.lock().prepare_to_leave(&self.shards, held.take_from(&self.shards));
         }
         let (until, state) = (Instant::now() + HOLD_TIMEOUT, self.cluster.state());
         let runs = others(&state, self.cluster).filter_map(|node| Some((node, incarnation(&state, node)?)));
@@ -316,7 +316,7 @@ impl Move<'_> {
         taken(&target).await?;
         let parked = table_of(&target, &self.shards, |_| PARKED);
         self.cut(&target, &mut Switch::new(parked)).await?;
-        let adopted = target.gateway.lock().adoptions.taken();
+        let adopted = target.dispatcher.lock().adoptions.taken();
         Ok(adopted + 1)
     }
 
@@ -328,16 +328,16 @@ impl Move<'_> {
         self.checkpoint().await?;
         let leaves_node = self.here.is_none();
         let mut asks = {
-            let mut gateway = self.source.gateway.lock();
-            self.before = Some(gateway.link().segment().owners());
-            gateway.close_shards(leaves_node);
-            gateway.asks(leaves_node)
+            let mut dispatcher = self.source.dispatcher.lock();
+            self.before = Some(dispatcher.link().segment().owners());
+            dispatcher.close_shards(leaves_node);
+            dispatcher.asks(leaves_node)
         };
         self.closed = Some(Instant::now());
         taken(&self.source).await?;
         let until = Instant::now() + HANDLED_TIMEOUT;
         loop {
-            self.source.gateway.lock().leave_out_handled(&mut asks);
+            self.source.dispatcher.lock().leave_out_handled(&mut asks);
             match asks.is_empty() {
                 true => return Ok(()),
                 false if Instant::now() >= until => return Err(Error::TooBusy(self.source.name.clone())),
@@ -374,8 +374,8 @@ impl Move<'_> {
         let arrived = table_with(target, &self.shards);
         let gone = table_of(&self.source, &self.shards, |_| AWAY);
         let answers = {
-            let (mut source, mut gateway) = both_gateways(&self.source, target);
-            source.hand_over(&mut gateway, target.index, adoption, &carried.0, gone.clone(), arrived.clone())
+            let (mut source, mut dispatcher) = both_dispatchers(&self.source, target);
+            source.hand_over(&mut dispatcher, target.index, adoption, &carried.0, gone.clone(), arrived.clone())
         };
         let mut letters = Vec::new();
         for (header, payload) in answers {
@@ -389,17 +389,17 @@ impl Move<'_> {
                 tracing::warn!(device = target.name, "shards have arrived, but the checkpoint failed: {e}");
             }
             {
-                let mut gateway = target.gateway.lock();
-                gateway.adoptions.mark_taken(adoption);
+                let mut dispatcher = target.dispatcher.lock();
+                dispatcher.adoptions.mark_taken(adoption);
                 // If the target's host has exited, the next host starts with the shards, and then handles the messages
                 // admitted in the meantime.
-                gateway.open_shards();
+                dispatcher.open_shards();
             }
             Outlet::room(self.router);
             switch.opened.unwrap_or_else(Instant::now)
         };
         let opened = match self.source.is_quiesced() {
-            // Messages that the source sends to the shards before they reopen are blocked at the target's gateway.
+            // Messages that the source sends to the shards before they reopen are blocked at the target's dispatcher.
             true => tokio::join!(biased; arrives, self.go_on(gone)).0,
             false => {
                 let opened = arrives.await;
@@ -417,7 +417,7 @@ impl Move<'_> {
     async fn arrive_there(&mut self) -> Instant {
         let gone = table_of(&self.source, &self.shards, |_| AWAY);
         let (router, index) = (self.router, self.source.index);
-        let leave = || self.source.gateway.lock().hand_over_elsewhere(index, self.to, gone.clone());
+        let leave = || self.source.dispatcher.lock().hand_over_elsewhere(index, self.to, gone.clone());
         // The target node may have died since, and the target device may have failed over to this node or a third one.
         match router.routes.place_of(self.to) {
             None => router.lanes.push_first(router.node_of(self.to).unwrap_or(self.node), leave),
@@ -471,7 +471,7 @@ impl Move<'_> {
         {
             // Hold the pump, so that these messages follow the ones that it is handling, and precede all later output.
             let _carry = self.source.pump.hold();
-            self.source.gateway.lock().call_off(&mut out);
+            self.source.dispatcher.lock().call_off(&mut out);
             self.router.carry(&self.source, &mut out);
         }
         if let Some(target) = &self.here {
@@ -479,7 +479,7 @@ impl Move<'_> {
                 target.cancel_adoption(adoption).await;
             }
             let away = table_of(target, &self.shards, |_| AWAY);
-            if (target.is_quiesced() || target.gateway.lock().link().segment().owners() != away)
+            if (target.is_quiesced() || target.dispatcher.lock().link().segment().owners() != away)
                 && let Err(e) = self.cut(target, &mut Switch::new(away)).await
             {
                 tracing::warn!(device = target.name, "shards have not arrived, and the checkpoint failed: {e}");
@@ -506,17 +506,17 @@ fn places(state: &State) -> BTreeMap<DeviceNumber, NodeNumber> {
     state.devices.iter().map(|(number, device)| (*number, device.node)).collect()
 }
 
-/// Locks the gateways of the source and the target, in the order in which all gateways are locked.
-fn both_gateways<'a>(
+/// Locks the dispatchers of the source and the target, in the order in which all dispatchers are locked.
+fn both_dispatchers<'a>(
     source: &'a Device,
     target: &'a Device,
-) -> (MutexGuard<'a, DeviceGateway>, MutexGuard<'a, DeviceGateway>) {
+) -> (MutexGuard<'a, Dispatcher>, MutexGuard<'a, Dispatcher>) {
     if source.index < target.index {
-        let source = source.gateway.lock();
-        (source, target.gateway.lock())
+        let source = source.dispatcher.lock();
+        (source, target.dispatcher.lock())
     } else {
-        let target = target.gateway.lock();
-        (source.gateway.lock(), target)
+        let target = target.dispatcher.lock();
+        (source.dispatcher.lock(), target)
     }
 }
 

@@ -11,11 +11,11 @@
 //!
 //! The comments here use the step numbers of `docs/internals/protocols.md`. In step 2 the target's workers begin to
 //! *park* the messages that their actors send to the shards, and in step 4 the source's workers do the same. Other
-//! nodes hold back their messages for the shards, and do not [number](crate::device::gateway::Unnumbered::defer) them.
+//! nodes hold back their messages for the shards, and do not [number](crate::device::dispatcher::Unnumbered::defer) them.
 //! In step 6 the cluster agrees that the target owns the shards. Until then, any failure cancels the move.
 //!
 //! If both devices are on one node, that node's router holds nothing back. Its messages for the shards are blocked at
-//! the source's gateway and move with the shards.
+//! the source's dispatcher and move with the shards.
 //!
 //! **Which devices wait.** Only the source and the target suspend their periodic checkpoints, from the cut that parks
 //! or closes the shards until the shards have arrived. All other devices continue. Several moves can run at once if
@@ -216,9 +216,9 @@ impl Migrator {
     fn decide(&self, id: u64) {
         self.router.moving.undecided.lock().retain(|(other, _)| *other != id);
         for device in self.router.routes.present() {
-            let mut gateway = device.gateway.lock();
-            gateway.journal.unnumbered.decide(id);
-            device.checkpointing.hurry_if_wanted(&gateway);
+            let mut dispatcher = device.dispatcher.lock();
+            dispatcher.journal.unnumbered.decide(id);
+            device.checkpointing.hurry_if_wanted(&dispatcher);
         }
     }
 
@@ -257,13 +257,13 @@ async fn run(mut tasks: UnboundedReceiver<Task>) {
 
 /// Returns the owner table of a device's workers, with the entries of these shards replaced by `owner`.
 fn table_of(device: &Device, shards: &ShardSet, mut owner: impl FnMut(usize) -> Owner) -> Owners {
-    let now = device.gateway.lock().link().segment().owners();
+    let now = device.dispatcher.lock().link().segment().owners();
     Owners::from_fn(|shard| if shards.contains(shard) { owner(shard) } else { now.of_shard(shard) })
 }
 
 /// Returns the owner table of a device's workers, with these shards distributed over the workers round robin.
 fn table_with(device: &Device, shards: &ShardSet) -> Owners {
-    let (mut next, workers) = (0, device.gateway.lock().link().segment().shape().workers as usize);
+    let (mut next, workers) = (0, device.dispatcher.lock().link().segment().shape().workers as usize);
     table_of(device, shards, |_| {
         next += 1;
         ((next - 1) % workers) as Owner
@@ -293,10 +293,10 @@ fn movable(device: &Device) -> Result<(), Error> {
 /// Waits until a device's workers have accepted everything admitted so far.
 async fn taken(device: &Device) -> Result<(), Error> {
     let until = Instant::now() + TAKEN_TIMEOUT;
-    let mut taken = device.gateway.lock().queues.end();
+    let mut taken = device.dispatcher.lock().queues.end();
     loop {
         movable(device)?;
-        if device.gateway.lock().has_taken(&mut taken) {
+        if device.dispatcher.lock().has_taken(&mut taken) {
             return Ok(());
         }
         if Instant::now() >= until {

@@ -4,7 +4,7 @@
 //! After that, there may still be messages to or from it that the receiver has not made durable. The sender retains
 //! each such message until a checkpoint covers it. Messages are numbered for the owner of their shard, so once neither
 //! side retains any, none will be retained again, provided that the other nodes know the current owners. Then only the
-//! host process and the replicas remain, and both are removed. The device's entry in the node's table, and its gateway,
+//! host process and the replicas remain, and both are removed. The device's entry in the node's table, and its dispatcher,
 //! stay for as long as the node runs.
 
 use std::collections::BTreeMap;
@@ -164,6 +164,6 @@ impl Migrator {
 
     /// Returns how many messages devices of this node retain for a device.
     fn keeps(&self, device: DeviceNumber) -> u64 {
-        self.router.routes.present().map(|own| own.gateway.lock().keeps_for(device) as u64).sum()
+        self.router.routes.present().map(|own| own.dispatcher.lock().keeps_for(device) as u64).sum()
     }
 }

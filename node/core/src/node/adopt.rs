@@ -153,7 +153,7 @@ impl DeviceAdopter {
         router.settle_undelivered(&made.device.name, letters);
         made.device.release_taken_over(&*router);
         let outlet: Arc<dyn Outlet> = router.clone();
-        let epoch = made.device.gateway.lock().journal.epoch();
+        let epoch = made.device.dispatcher.lock().journal.epoch();
         if let Some(tasks) = self.tasks.upgrade() {
             self.maker.run(made, &outlet, &tasks);
         }
@@ -183,11 +183,11 @@ fn make(
 fn introduce(router: &Router, device: &Device) {
     for other in router.devices() {
         for (from, to) in [(&**other, device), (device, &**other)] {
-            let taken = to.gateway.lock().lanes.taken(from.number);
-            from.gateway.lock().lanes.skip(to.number, taken);
+            let taken = to.dispatcher.lock().lanes.taken(from.number);
+            from.dispatcher.lock().lanes.skip(to.number, taken);
         }
     }
-    let mut gateway = device.gateway.lock();
-    let clients = gateway.clients();
+    let mut dispatcher = device.dispatcher.lock();
+    let clients = dispatcher.clients();
     router.sessions.remember(clients.clients(), clients.forgotten(), router.network.steady_us());
 }

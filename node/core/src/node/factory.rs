@@ -17,7 +17,7 @@ use tokio::task::AbortHandle;
 use crate::config::{Config, Device as DeviceConfig, DeviceKind};
 use crate::device::checkpointer;
 use crate::device::cuda::sharers;
-use crate::device::gateway::Retention;
+use crate::device::dispatcher::Retention;
 use crate::device::host::{Devices, Planned, workers};
 use crate::device::sharing::Sharing;
 use crate::device::supervise::Backend;
@@ -144,7 +144,7 @@ impl DeviceFactory {
         store: &Checkpoints,
     ) -> Result<(checkpointer::Options, Retention), Error> {
         // The comparison of the replicas has verified the chain, so this reads only the checkpoints that it then fetched.
-        // Restoring the gateway reads the others, and fails on later damage.
+        // Restoring the dispatcher reads the others, and fails on later damage.
         let found = store.latest_again(device)?;
         // The next attempt compares the replicas again.
         if let Some(damage) = found.passed_over.first() {

@@ -26,7 +26,6 @@ mod data_directory;
 pub mod deploy;
 mod drain;
 mod environment;
-pub mod export;
 mod factory;
 mod inlet;
 mod join;
@@ -35,6 +34,7 @@ pub mod preflight;
 mod program;
 mod returning_devices;
 mod start;
+pub mod telemetry;
 mod types;
 mod unfit;
 
@@ -163,7 +163,7 @@ pub struct Node {
     /// The cluster that the node belongs to.
     cluster: Arc<Cluster>,
     /// Exports telemetry for as long as the node lives.
-    _telemetry: Option<export::Exporter>,
+    _telemetry: Option<telemetry::Exporter>,
     storage: Storage,
     drain_timeout: Duration,
     /// Takes part in deploys, unless the node is embedded in a program.

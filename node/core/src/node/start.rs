@@ -41,7 +41,7 @@ use super::inlet::PeerInlet;
 use super::join::{check_checkpoints, join_cluster, member, name, record_program, spawn_membership_tasks};
 use super::returning_devices::as_they_were;
 use super::types::{by_type, check_actor_types, check_own_types, check_stored_types};
-use super::{ControlGuard, Environment, Error, Node, Storage, export};
+use super::{ControlGuard, Environment, Error, Node, Storage, telemetry};
 
 impl Node {
     /// Starts a node, and waits until its devices are up and its server is listening.
@@ -397,12 +397,12 @@ fn start_telemetry(
     admin: &Arc<Admin>,
     reporter: &mut Reporter,
     tasks: &CriticalTasks,
-) -> Option<export::Exporter> {
+) -> Option<telemetry::Exporter> {
     let pulse = reporter.reports().pulse.clone();
     let (looked_at, beats) = (router.clone(), pulse.clone());
     let read = reader(router, admin, &pulse);
     reporter.opened(Box::new(move || health::node::report(&looked_at, &beats)), read.clone());
-    let telemetry = export::start(config, router, read);
+    let telemetry = telemetry::start(config, router, read);
     if telemetry.is_some() || router.registry.types().iter().any(|actor| !actor.log_lines.is_empty()) {
         tasks.spawn("follows traced messages", traces::follow(router.clone()));
     }

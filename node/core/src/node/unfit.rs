@@ -70,7 +70,7 @@ impl Node {
         loop {
             sleep(POLL_INTERVAL).await;
             let busy = self.router.routes.present().filter(|device| device.checkpointing.is_busy());
-            let busy: Vec<_> = busy.map(|device| (device.number, device.gateway.lock().journal.epoch())).collect();
+            let busy: Vec<_> = busy.map(|device| (device.number, device.dispatcher.lock().journal.epoch())).collect();
             let log_waits = self.cluster.control().log_write_pending_for().is_some_and(|pending| pending >= SLOW_SYNC);
             let mut waits = log_waits || busy.iter().any(|checkpoint| before.contains(checkpoint));
             failpoint!(Failpoint::IgnoresHungDisk => waits = false);

@@ -9,7 +9,7 @@ use ringhold_kernels::table::Slot;
 use ringhold_kernels::tenant::Tenant;
 use ringhold_wire::wire::{ActorType, NodeState, Status};
 
-use crate::device::gateway::DeviceGateway;
+use crate::device::dispatcher::Dispatcher;
 use crate::messaging::Router;
 
 /// Returns the node's status, `uptime` after its start. The server fills in its address.
@@ -49,13 +49,13 @@ pub fn actor_types(router: &Router) -> Vec<ActorType> {
 
 /// Returns a tenant's counters for each actor type, in the order of [`actor_types`].
 pub(crate) fn tenant_counts(router: &Router, tenant: Tenant) -> Vec<TypeFigures> {
-    sum_over_devices(router, |gateway| gateway.tenant_counts(tenant))
+    sum_over_devices(router, |dispatcher| dispatcher.tenant_counts(tenant))
 }
 
-fn sum_over_devices(router: &Router, counts: impl Fn(&DeviceGateway) -> Vec<TypeFigures>) -> Vec<TypeFigures> {
+fn sum_over_devices(router: &Router, counts: impl Fn(&Dispatcher) -> Vec<TypeFigures>) -> Vec<TypeFigures> {
     let mut sums = vec![TypeFigures::default(); router.registry.types().len()];
     for device in router.devices() {
-        let counts = counts(&device.gateway.lock());
+        let counts = counts(&device.dispatcher.lock());
         sums.iter_mut().zip(&counts).for_each(|(sum, counts)| sum.add(counts));
     }
     sums
@@ -63,7 +63,7 @@ fn sum_over_devices(router: &Router, counts: impl Fn(&DeviceGateway) -> Vec<Type
 
 /// Returns each actor type with all counters of the node's devices, and the memory size of one actor.
 pub(super) fn type_figures(router: &Router) -> Vec<(ActorType, TypeFigures, u64)> {
-    let figures = sum_over_devices(router, DeviceGateway::type_counts);
+    let figures = sum_over_devices(router, Dispatcher::type_counts);
     let types = router.registry.types().iter().zip(figures);
     types
         .map(|(t, figures)| {

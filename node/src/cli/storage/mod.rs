@@ -14,9 +14,9 @@ use ringhold_kernels::checkpoint::Record;
 use ringhold_kernels::id::{ActorId, TypeId};
 use ringhold_kernels::json::{self, TypeNames};
 use ringhold_kernels::registry::Registry;
+use ringhold_storage::archive;
 use ringhold_storage::blocks::{self, ReadOnly, Sled};
 use ringhold_storage::checkpoints::{self, About, Checkpoints, Found, Looked, Manifest};
-use ringhold_storage::export;
 use ringhold_storage::folder::{DataFolder, VERSION_FILE};
 use ringhold_storage::raft_log::RaftLog;
 use ringhold_wire::network::{Network, RealNetwork};
@@ -263,7 +263,7 @@ fn show(store: &Store, device: &str, epoch: u64, registry: &Registry, output: Ou
         match record {
             _ if record.is_idempotency_key() => keys += 1,
             _ if record.is_dead_letter() => letters += 1,
-            _ if record.is_gateway_state() => {}
+            _ if record.is_dispatcher_state() => {}
             Record::Actor { id, handled, faults, state } => {
                 let found = types.entry(id.type_id).or_default();
                 found.actors += 1;
@@ -527,7 +527,7 @@ fn export_to(store: &Store, file: &Path, device: Option<&str>) -> Result<Written
     let mut out = BufWriter::new(written);
     let lacks = omissions(store, |member| left_out::of_export(&store.checkpoints, &chosen, device.is_none(), member))?;
     let (id, whole) = (store.folder.node_id(), lacks.is_empty());
-    export::write(&store.checkpoints, id, &chosen, whole, &mut out, &mut progress(total, "written"))
+    archive::write(&store.checkpoints, id, &chosen, whole, &mut out, &mut progress(total, "written"))
         .map_err(|error| at(&error))?;
     let written = out.into_inner().map_err(|error| at(error.error()))?;
     written.as_file().sync_all().map_err(|e| at(&e))?;
@@ -542,7 +542,7 @@ fn import(globals: &Globals, from: &Location, file: &Path, yes: bool, output: Ou
     let read = |error: &dyn ToString| failed(format!("cannot import {}: {}", file.display(), error.to_string()));
     let open = || File::open(file).map(BufReader::new).map_err(|error| read(&error));
     let length = std::fs::metadata(file).map_err(|error| read(&error))?.len();
-    let contents = export::look(&mut open()?, &mut progress(length, "read")).map_err(|error| read(&error))?;
+    let contents = archive::look(&mut open()?, &mut progress(length, "read")).map_err(|error| read(&error))?;
     let data_dir = config::values(globals)?.node.data_dir;
     // No node may start from a new directory whose import was interrupted.
     let staged = match StagedDirectory::for_node(&data_dir) {
@@ -570,7 +570,7 @@ fn import(globals: &Globals, from: &Location, file: &Path, yes: bool, output: Ou
     let what = json!({"Import": {"file": from.to_string(), "replaced": replaced}});
     let audit = Arc::new(Audit::open(store.folder.path()));
     let change = Change::begin(Some(audit), RealNetwork.wall_us(), &By::Here, what);
-    let imported = export::import(&store.checkpoints, &mut open()?, &mut progress(total, "written"));
+    let imported = archive::import(&store.checkpoints, &mut open()?, &mut progress(total, "written"));
     change.end(imported.as_ref().map(drop).map_err(|error| error.to_string()));
     imported.map_err(|error| read(&error))?;
     let mut lacks = omissions(&store, |member| left_out::of_import(&store.checkpoints, &contents.checkpoints, member))?;
@@ -588,7 +588,7 @@ fn import(globals: &Globals, from: &Location, file: &Path, yes: bool, output: Ou
         .collect();
     let value = json!({"node": contents.node_id.to_string(), "checkpoints": imported, "lacks": lacks});
     output.result(value, || {
-        let line = |found: &export::Exported| {
+        let line = |found: &archive::Archived| {
             format!("{}: checkpoint {}, cut at {} UTC\n", found.device, found.epoch, utc(found.at_us))
         };
         contents.checkpoints.iter().map(line).collect()
@@ -597,7 +597,7 @@ fn import(globals: &Globals, from: &Location, file: &Path, yes: bool, output: Ou
 }
 
 /// Describes the checkpoints that an import replaces.
-fn replaced(store: &Store, found: &export::Exported) -> Option<String> {
+fn replaced(store: &Store, found: &archive::Archived) -> Option<String> {
     let looked = store.checkpoints.looked();
     let epochs: Vec<u64> = looked.iter().filter(|old| old.device == found.device).map(|old| old.epoch).collect();
     let (first, last) = (epochs.first()?, epochs.last()?);

@@ -174,7 +174,7 @@ async fn a_device_that_is_taken_over_during_a_move_defers_its_messages_until_the
     let moving: ShardSet = [shard].into_iter().collect();
     let defers = |number: u16| {
         let device = b.router().devices().iter().find(|device| device.number == number).unwrap();
-        device.gateway.lock().journal.unnumbered.has_deferred(&moving)
+        device.dispatcher.lock().journal.unnumbered.has_deferred(&moving)
     };
     a.migrator().migrate_to(moving.clone(), 2).await.unwrap();
     until(&b, "the shard is on c", |control| control.state().shards[shard].owner == Some(2) && !defers(1)).await;

@@ -2,7 +2,7 @@
 //!
 //! Every part of records becomes a sequence of [blocks](block). The actors and their removals move to separate parts: to
 //! [`UNGROUPED`] if there are few, and otherwise to [runs](run). All other records keep their part and their order. That
-//! includes shard records, so that a gateway can be restored without reading any actor.
+//! includes shard records, so that a dispatcher can be restored without reading any actor.
 
 pub(super) mod block;
 pub(super) mod run;

@@ -15,7 +15,7 @@ use crate::client::outbox::Outbox;
 use crate::client::shared::Extra;
 use crate::client::{AskError, Client, Error};
 
-/// The receivers of requests need a type that is not a client's. No gateway reads it.
+/// The receivers of requests need a type that is not a client's. No dispatcher reads it.
 const RECEIVER_TYPE: TypeId = TypeId(1);
 
 pub(super) struct Instance {

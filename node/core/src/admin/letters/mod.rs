@@ -81,10 +81,10 @@ impl Letters {
         for device in self.router.routes.present() {
             // The checkpoint in progress may precede the letters.
             let mut commits_left = 2;
-            let mut epoch = device.gateway.lock().journal.epoch();
-            while commits_left > 0 && device.hurry_for_letters(&device.gateway.lock()) && Instant::now() < deadline {
+            let mut epoch = device.dispatcher.lock().journal.epoch();
+            while commits_left > 0 && device.hurry_for_letters(&device.dispatcher.lock()) && Instant::now() < deadline {
                 sleep(SETTLE_INTERVAL).await;
-                let before = std::mem::replace(&mut epoch, device.gateway.lock().journal.epoch());
+                let before = std::mem::replace(&mut epoch, device.dispatcher.lock().journal.epoch());
                 commits_left -= u32::from(epoch != before);
             }
         }
@@ -101,13 +101,13 @@ impl Letters {
         let Listed { numbers, mut letters } = self.read(filter.clone(), limit).await?;
         let mut places: Vec<(u64, Place)> = numbers.into_iter().map(|number| (number, Place::Store)).collect();
         for device in self.router.routes.present() {
-            let numbers = device.gateway.lock().letters().find(&filter);
+            let numbers = device.dispatcher.lock().letters().find(&filter);
             places.extend(numbers.into_iter().map(|number| (number, Place::Device(device.clone()))));
         }
         places.sort_by_key(|(number, _)| Reverse(*number));
         for (number, place) in places.iter().take(limit) {
             if let Place::Device(device) = place {
-                letters.extend(device.gateway.lock().letters().get(*number).map(|letter| (*number, letter)));
+                letters.extend(device.dispatcher.lock().letters().get(*number).map(|letter| (*number, letter)));
             }
         }
         letters.sort_by_key(|(number, _)| Reverse(*number));

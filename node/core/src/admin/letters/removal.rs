@@ -13,7 +13,7 @@ use tokio::time::{Instant, sleep};
 
 use super::{DISK_TIMEOUT, Letters, Place, RETRIED_AT_ONCE, from_wire, layout};
 use crate::device::Device;
-use crate::device::gateway::Admitted;
+use crate::device::dispatcher::Admitted;
 use crate::messaging::shed_policy::Level;
 use crate::messaging::{OWN_SESSION, SETTLE_INTERVAL};
 
@@ -46,7 +46,7 @@ impl Progress {
     async fn finish(self, matching: usize, verb: &str) -> Result<LettersDone, Failed> {
         let deadline = Instant::now() + DISK_TIMEOUT;
         let mut waiting: Vec<_> =
-            self.changed.values().map(|device| (device, device.gateway.lock().letters().barrier())).collect();
+            self.changed.values().map(|device| (device, device.dispatcher.lock().letters().barrier())).collect();
         while let Some((device, _)) = waiting.first() {
             if Instant::now() >= deadline {
                 let why = device.commits_nothing().unwrap_or_else(|| "see `ringhold health`".into());
@@ -62,7 +62,7 @@ impl Progress {
                 device.checkpointing.hurry();
             }
             sleep(SETTLE_INTERVAL).await;
-            waiting.retain(|(device, barrier)| !device.gateway.lock().letters().is_durable(*barrier));
+            waiting.retain(|(device, barrier)| !device.dispatcher.lock().letters().is_durable(*barrier));
         }
         let left = self.left.into_iter().map(|(reason, count)| (reason as u8, count)).collect();
         Ok(LettersDone { matching: matching as u64, done: self.done, left })
@@ -82,7 +82,7 @@ impl Letters {
                     stored.insert(*number);
                     continue;
                 };
-                let dropped = until_taken(deadline, || device.gateway.lock().drop_letter(*number)).await;
+                let dropped = until_taken(deadline, || device.dispatcher.lock().drop_letter(*number)).await;
                 if dropped.is_ok() {
                     progress.wait_for(device);
                 }
@@ -135,13 +135,13 @@ impl Letters {
         deadline: Instant,
         progress: &mut Progress,
     ) -> Result<(), Reason> {
-        let letter = device.gateway.lock().letters().get(number).ok_or(Reason::NoDevice)?;
+        let letter = device.dispatcher.lock().letters().get(number).ok_or(Reason::NoDevice)?;
         let payload = layout::message(&letter, &self.router.registry)?;
         let header = self.header(&letter, &payload)?;
         let offer = || {
-            let mut gateway = device.gateway.lock();
-            let admitted = gateway.retry_letter(number, &header, &payload, self.router.now());
-            gateway.link().ring();
+            let mut dispatcher = device.dispatcher.lock();
+            let admitted = dispatcher.retry_letter(number, &header, &payload, self.router.now());
+            dispatcher.link().ring();
             admitted
         };
         until_taken(deadline, offer).await?;
@@ -159,16 +159,16 @@ impl Letters {
         let payload = layout::message(letter, &self.router.registry)?;
         let header = self.header(letter, &payload)?;
         let offer = || {
-            let Some((device, mut gateway)) = self.router.routes.gateway_of(header.to()) else {
+            let Some((device, mut dispatcher)) = self.router.routes.dispatcher_of(header.to()) else {
                 return Some(self.send_away(&header, &payload).map_or_else(Admitted::Refused, |()| Admitted::Taken));
             };
             let mut letters = Vec::new();
-            let admitted = gateway.admit(&header, &payload, None, self.router.now(), &mut letters);
-            gateway.link().ring();
-            if admitted == Admitted::Taken && gateway.journal.commits(header.to().type_id) {
+            let admitted = dispatcher.admit(&header, &payload, None, self.router.now(), &mut letters);
+            dispatcher.link().ring();
+            if admitted == Admitted::Taken && dispatcher.journal.commits(header.to().type_id) {
                 progress.wait_for(&self.router.devices()[usize::from(device.index)]);
             }
-            drop(gateway);
+            drop(dispatcher);
             self.router.settle_undelivered(&device.name, letters);
             Some(admitted)
         };
@@ -205,7 +205,7 @@ impl Letters {
     }
 }
 
-/// Calls `offer` until the gateway has room. `None` means that the letter has moved to another device.
+/// Calls `offer` until the dispatcher has room. `None` means that the letter has moved to another device.
 async fn until_taken(deadline: Instant, mut offer: impl FnMut() -> Option<Admitted>) -> Result<(), Reason> {
     loop {
         match offer().ok_or(Reason::NoDevice)? {

@@ -25,13 +25,13 @@ pub(crate) struct Condition {
 impl Device {
     /// Returns whether the output of an actor type waits for a checkpoint.
     pub(crate) fn commits(&self, type_id: TypeId) -> bool {
-        self.gateway.lock().journal.commits(type_id)
+        self.dispatcher.lock().journal.commits(type_id)
     }
 
     /// Returns the device's condition. Only one task may call this.
     pub(crate) fn condition(&self) -> Condition {
         let now_us = self.network.steady_us();
-        let readings = self.gateway.lock().readings();
+        let readings = self.dispatcher.lock().readings();
         let busy = readings.iter().filter(|r| r.pulse == Pulse::Busy && r.hand_type != 0);
         let busiest = busy.min_by_key(|r| r.beat_us).map(|r| {
             (

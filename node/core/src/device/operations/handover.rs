@@ -29,7 +29,7 @@ impl Device {
     /// Prepares for the node's shutdown. Workers now accept client asks even if their queues are long, because the
     /// queues may never get shorter. Commits stop waiting for replicas if the node has no lease.
     pub fn will_end(&self) {
-        self.gateway.lock().link().segment().node().asks.fetch_add(1, SeqCst);
+        self.dispatcher.lock().link().segment().node().asks.fetch_add(1, SeqCst);
         if let Some(copies) = self.checkpointing.replicator() {
             copies.end();
         }
@@ -38,7 +38,7 @@ impl Device {
     /// Holds all output from now on. Earlier output has been delivered once this returns.
     pub fn hold_to_end(&self) {
         let _carry = self.pump.hold();
-        self.gateway.lock().journal.hold_to_end();
+        self.dispatcher.lock().journal.hold_to_end();
     }
 
     /// Makes the last checkpoint, after [`Device::hold_to_end`]. If the host has just exited, the checkpoint is made
@@ -96,7 +96,7 @@ impl Device {
         outlet: Arc<dyn Outlet>,
     ) -> Result<(), Error> {
         let _one = checkpointer.one.lock().await;
-        self.gateway.lock().journal.set_last(true);
+        self.dispatcher.lock().journal.set_last(true);
         match checkpointer.checkpoint(&self, &*outlet, None).await {
             Ok(()) => {}
             // The checkpoint is not replicated, but the next start still resumes from it.
@@ -104,7 +104,7 @@ impl Device {
                 tracing::warn!(device = self.name, "the last checkpoint: {alone}");
             }
             Err(failed) => {
-                self.gateway.lock().journal.set_last(false);
+                self.dispatcher.lock().journal.set_last(false);
                 return Err(failed);
             }
         }

@@ -33,13 +33,13 @@ impl Device {
     pub(crate) async fn flush(&self, limit: Duration) -> Result<(), String> {
         let (checkpointer, until) = (self.checkpointing.required(), Instant::now() + limit);
         let (needed, wanted) = {
-            let gateway = self.gateway.lock();
-            let needed = gateway.journal.covering_epoch();
-            (needed, if gateway.retained_bytes() > 0 { checkpointer.next_epoch.load(SeqCst) } else { needed })
+            let dispatcher = self.dispatcher.lock();
+            let needed = dispatcher.journal.covering_epoch();
+            (needed, if dispatcher.retained_bytes() > 0 { checkpointer.next_epoch.load(SeqCst) } else { needed })
         };
         checkpointer.wanted_epoch.fetch_max(wanted, SeqCst);
         loop {
-            let epoch = self.gateway.lock().journal.epoch();
+            let epoch = self.dispatcher.lock().journal.epoch();
             if epoch >= wanted && !checkpointer.needs_full() {
                 return Ok(());
             }
@@ -66,14 +66,14 @@ impl Device {
         flow: impl Future<Output = ()>,
     ) -> Result<(), Error> {
         {
-            let mut gateway = self.gateway.lock();
-            if gateway.journal.holds_to_end() {
+            let mut dispatcher = self.dispatcher.lock();
+            if dispatcher.journal.holds_to_end() {
                 return Err(Error::HostEnded);
             }
             let mut holds = true;
             failpoint!(Failpoint::CutsApart => holds = false);
             if holds {
-                gateway.journal.hold_all();
+                dispatcher.journal.hold_all();
             }
         }
         let (holding, (released, is_released)) = (Holding { device: self, outlet }, oneshot::channel::<()>());
@@ -103,11 +103,11 @@ impl Device {
     pub(crate) fn committed(&self, _one: &OwnedMutexGuard<()>) -> Result<Option<Committed>, Error> {
         let checkpointer = self.checkpointing.required();
         let (epoch, shards) = {
-            let gateway = self.gateway.lock();
-            if gateway.adoptions.missing_after().is_some() {
+            let dispatcher = self.dispatcher.lock();
+            if dispatcher.adoptions.missing_after().is_some() {
                 return Ok(None);
             }
-            (gateway.journal.epoch(), self.shards.owned_by(self.index))
+            (dispatcher.journal.epoch(), self.shards.owned_by(self.index))
         };
         Ok(Some(Committed { chain: checkpointer.options.store.chain_of(&checkpointer.stored_as, epoch)?, shards }))
     }

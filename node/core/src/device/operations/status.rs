@@ -18,7 +18,7 @@ use ringhold_wire::wire::{
 };
 
 use crate::config;
-use crate::device::gateway::Totals;
+use crate::device::dispatcher::Totals;
 use crate::device::running::Device;
 
 /// The backpressure signals of a device.
@@ -114,11 +114,11 @@ impl Device {
         // Messages that wait for a quiesced device are not rejected.
         let running = self.is_running() || self.is_quiesced();
         let (shape, waiting, retained, retained_max) = {
-            let mut gateway = self.gateway.lock();
+            let mut dispatcher = self.dispatcher.lock();
             // Messages that wait for a running device are merely in flight.
-            let waiting = if running { 0 } else { gateway.queued() };
-            let shape = *gateway.link().segment().shape();
-            (shape, waiting, gateway.retained_bytes() as u64, gateway.journal.bytes_max() as u64)
+            let waiting = if running { 0 } else { dispatcher.queued() };
+            let shape = *dispatcher.link().segment().shape();
+            (shape, waiting, dispatcher.retained_bytes() as u64, dispatcher.journal.bytes_max() as u64)
         };
         DeviceSignals {
             name: self.name.clone(),
@@ -133,20 +133,20 @@ impl Device {
 
     /// Returns the percentage of its actor memory that the device uses, if it has dedicated memory.
     pub fn memory_percent(&self) -> Option<u64> {
-        self.gateway.lock().memory.allocated_percent()
+        self.dispatcher.lock().memory.allocated_percent()
     }
 
     /// Returns the device's metrics for monitoring.
     pub fn figures(&self) -> DeviceFigures {
         let now_us = self.network.wall_us();
-        let mut gateway = self.gateway.lock();
-        let (readings, totals, timings) = (gateway.readings(), gateway.totals(), gateway.timings());
-        let segment = gateway.link().segment().clone();
-        let unhandled = gateway.unhandled().clone();
-        let (window, slowed) = (gateway.queues.flow().window(), gateway.queues.flow().slowed());
-        let idempotency_keys = gateway.idempotency_keys().usage();
-        let durable_letters = (gateway.letters().count(), gateway.letters().quota_ratio());
-        drop(gateway);
+        let mut dispatcher = self.dispatcher.lock();
+        let (readings, totals, timings) = (dispatcher.readings(), dispatcher.totals(), dispatcher.timings());
+        let segment = dispatcher.link().segment().clone();
+        let unhandled = dispatcher.unhandled().clone();
+        let (window, slowed) = (dispatcher.queues.flow().window(), dispatcher.queues.flow().slowed());
+        let idempotency_keys = dispatcher.idempotency_keys().usage();
+        let durable_letters = (dispatcher.letters().count(), dispatcher.letters().quota_ratio());
+        drop(dispatcher);
         let report = self.report.lock();
         let in_hand = readings.iter().filter(|r| r.pulse == Pulse::Busy && r.hand_hlc != 0);
         DeviceFigures {
@@ -175,17 +175,17 @@ impl Device {
     /// Returns the device's current status.
     pub fn status(&self) -> DeviceStatus {
         let at_us = self.network.wall_us();
-        let mut gateway = self.gateway.lock();
-        let (readings, totals) = (gateway.readings(), gateway.totals());
-        let unhandled = gateway.unhandled().iter().map(|(reason, count)| (*reason as u8, *count)).collect();
-        let queued = gateway.queued();
-        let retained_bytes = gateway.retained_bytes() as u64;
-        let segment = gateway.link().segment().clone();
+        let mut dispatcher = self.dispatcher.lock();
+        let (readings, totals) = (dispatcher.readings(), dispatcher.totals());
+        let unhandled = dispatcher.unhandled().iter().map(|(reason, count)| (*reason as u8, *count)).collect();
+        let queued = dispatcher.queued();
+        let retained_bytes = dispatcher.retained_bytes() as u64;
+        let segment = dispatcher.link().segment().clone();
         let (backend, serving) = {
             let serving = self.serving.lock();
             (serving.name.clone(), serving.kind)
         };
-        drop(gateway);
+        drop(dispatcher);
         let report = self.report.lock();
         let running = report.state == DeviceState::Running;
         let per_second = self.rate.lock().per_second(self.origin.elapsed(), totals.finished);

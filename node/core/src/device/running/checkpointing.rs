@@ -8,7 +8,7 @@ use ringhold_storage::checkpoints::Checkpoints;
 use tokio::sync::OwnedMutexGuard;
 
 use super::checkpointer::{Checkpointer, Error, Figures};
-use crate::device::gateway::DeviceGateway;
+use crate::device::dispatcher::Dispatcher;
 use crate::membership::Replicator;
 
 /// The checkpointer of a device, if it has one. Without one, requests do nothing and no checkpoint is ever in progress.
@@ -83,9 +83,9 @@ impl Checkpointing {
         }
     }
 
-    /// Requests an immediate checkpoint if the gateway needs one.
-    pub fn hurry_if_wanted(&self, gateway: &DeviceGateway) {
-        if let Some(checkpointer) = self.get().filter(|_| gateway.wants_checkpoint()) {
+    /// Requests an immediate checkpoint if the dispatcher needs one.
+    pub fn hurry_if_wanted(&self, dispatcher: &Dispatcher) {
+        if let Some(checkpointer) = self.get().filter(|_| dispatcher.wants_checkpoint()) {
             checkpointer.early.notify_one();
         }
     }
@@ -102,7 +102,7 @@ impl Checkpointing {
         self.get().is_some_and(|checkpointer| checkpointer.one.try_lock().is_err())
     }
 
-    /// Returns whether output that was held for a checkpoint has left the gateway but has not been delivered yet.
+    /// Returns whether output that was held for a checkpoint has left the dispatcher but has not been delivered yet.
     pub(super) fn is_releasing(&self) -> bool {
         self.get().is_some_and(|checkpointer| checkpointer.releasing.load(SeqCst))
     }

@@ -5,7 +5,7 @@ use ringhold_wire::log_limit::LogLimit;
 use ringhold_wire::trace::TraceContext;
 
 use super::Device;
-pub use crate::device::gateway::FaultReport;
+pub use crate::device::dispatcher::FaultReport;
 
 /// Each line of an actor's source has its own log rate limit.
 pub(super) type FaultLog = LogLimit<(TypeId, u32)>;

@@ -38,9 +38,9 @@ pub use pump::Batches;
 use pump::Pump;
 use quiesce::Quiescence;
 use rate::Rate;
-use restore::RestoredGateway;
+use restore::RestoredDispatcher;
 
-use super::gateway::{DeviceGateway, Outcome, Retention, flow_control};
+use super::dispatcher::{Dispatcher, Outcome, Retention, flow_control};
 use super::hosts::host::NodeBell;
 use super::hosts::{Backend, Error};
 use super::transfer::former::UnconvertedCounts;
@@ -61,13 +61,13 @@ pub struct Device {
     pub index: u16,
     /// The device's number in lanes between devices: the number that its cluster assigned, or else its index.
     pub number: u16,
-    pub gateway: Mutex<DeviceGateway>,
+    pub dispatcher: Mutex<Dispatcher>,
     /// The map from shards to devices.
     pub(super) shards: Arc<Shards>,
     pub checkpointing: Checkpointing,
     pub(crate) pump: Pump,
     pub(super) lifecycle: Lifecycle,
-    /// If both are needed, lock the gateway first.
+    /// If both are needed, lock the dispatcher first.
     pub(super) quiescence: Quiescence,
     pub(super) serving: Mutex<Serving>,
     pub(super) registry: Arc<Registry>,
@@ -123,7 +123,7 @@ pub trait Outlet: Send + Sync {
     /// Delivers answers, messages for other devices and dead letters, and leaves the buffers empty.
     fn carry(&self, from: &Device, out: &mut Outcome);
 
-    /// Called when a gateway may have room again.
+    /// Called when a dispatcher may have room again.
     fn room(&self);
 
     /// Called when a checkpoint of the device is durable.
@@ -157,7 +157,7 @@ pub struct About {
     /// The flow control policy for new client messages.
     pub flow: flow_control::Policy,
     pub batches: Batches,
-    /// The checkpoint options and the gateway's retention settings, if the device makes checkpoints.
+    /// The checkpoint options and the dispatcher's retention settings, if the device makes checkpoints.
     pub keeps: Option<(checkpointer::Options, Retention)>,
     /// The map from shards to devices.
     pub shards: Arc<Shards>,
@@ -174,16 +174,16 @@ impl Device {
         let (options, retention) = keeps.unzip();
         let epoch = retention.as_ref().map_or(0, |retention: &Retention| retention.epoch);
         let owners = shards.deal(index, backend.shape.workers as usize);
-        let mut gateway =
-            DeviceGateway::new(backend.link(&name, registry, &owners)?, flow, retention, shards.clone(), registry);
+        let mut dispatcher =
+            Dispatcher::new(backend.link(&name, registry, &owners)?, flow, retention, shards.clone(), registry);
         let restored = match &options {
             Some(options) if epoch > 0 => {
                 let own = shards.owned_by(index);
-                restore::restore_gateway(options, &kept_as, epoch, registry, &own, &mut gateway, &*network)
+                restore::restore_dispatcher(options, &kept_as, epoch, registry, &own, &mut dispatcher, &*network)
             }
             _ => Ok(Default::default()),
         };
-        let RestoredGateway { out, is_stale, unconverted } =
+        let RestoredDispatcher { out, is_stale, unconverted } =
             restored.map_err(|e| Error::Checkpoint(name.clone(), e))?;
         let device = Device {
             checkpointing: Checkpointing::new(
@@ -197,7 +197,7 @@ impl Device {
             index,
             number,
             shards,
-            gateway: Mutex::new(gateway),
+            dispatcher: Mutex::new(dispatcher),
             serving: Mutex::new(Serving {
                 name: backend.name.clone(),
                 kind: backend.kind,
@@ -241,7 +241,7 @@ impl Device {
     pub fn leave(&self) -> bool {
         let can = !self.serving.lock().switches;
         if can {
-            self.gateway.lock().link().stop_at_once();
+            self.dispatcher.lock().link().stop_at_once();
         }
         can
     }
@@ -264,8 +264,8 @@ impl Device {
 
     /// Whether the device has no actors, and no unfinished messages to or from it.
     pub fn has_nothing(&self) -> bool {
-        let mut gateway = self.gateway.lock();
-        !self.pump.is_carrying() && gateway.is_quiet() && gateway.has_nothing()
+        let mut dispatcher = self.dispatcher.lock();
+        !self.pump.is_carrying() && dispatcher.is_quiet() && dispatcher.has_nothing()
     }
 
     /// Resolves once the device has no host any more, after [`Device::stop`].
@@ -275,16 +275,16 @@ impl Device {
 
     /// If the device is idle and none of its output is in flight, returns the number of messages handled so far.
     pub fn quiet(&self) -> Option<u64> {
-        let mut gateway = self.gateway.lock();
-        self.hurry_for_letters(&gateway);
+        let mut dispatcher = self.dispatcher.lock();
+        self.hurry_for_letters(&dispatcher);
         let releases = self.checkpointing.is_releasing();
-        let has_output = self.pump.is_carrying() || releases || gateway.journal.closes_output();
-        (!has_output && gateway.is_quiet()).then(|| gateway.totals().finished)
+        let has_output = self.pump.is_carrying() || releases || dispatcher.journal.closes_output();
+        (!has_output && dispatcher.is_quiet()).then(|| dispatcher.totals().finished)
     }
 
     /// Requests a checkpoint if durable letters wait for one. Returns whether they do.
-    pub(crate) fn hurry_for_letters(&self, gateway: &DeviceGateway) -> bool {
-        let holds_letters = gateway.journal.holds_letters();
+    pub(crate) fn hurry_for_letters(&self, dispatcher: &Dispatcher) -> bool {
+        let holds_letters = dispatcher.journal.holds_letters();
         if holds_letters && !self.checkpointing.is_busy() {
             self.checkpointing.hurry();
         }
@@ -293,7 +293,7 @@ impl Device {
 
     /// Points the trace reader at the device's current segment.
     pub fn follow_traces(&self) {
-        let segment = self.gateway.lock().link().segment().clone();
+        let segment = self.dispatcher.lock().link().segment().clone();
         let mut traces = self.traces.lock();
         if traces.as_ref().is_none_or(|(followed, _)| !Arc::ptr_eq(followed, &segment)) {
             *traces = Some((segment, trace::Reader::default()));
@@ -349,7 +349,7 @@ impl Device {
 
     /// Returns the compiler's progress while the device's host compiles its kernel.
     pub(crate) fn compiling(&self) -> Option<u32> {
-        self.gateway.lock().link().compiling()
+        self.dispatcher.lock().link().compiling()
     }
 
     /// Whether the device runs on a fallback instead of its configured backend.
@@ -414,8 +414,8 @@ impl Device {
 
     /// Whether the device's host is up and not known to have exited.
     pub(crate) fn has_running_host(&self) -> bool {
-        let mut gateway = self.gateway.lock();
-        gateway.has_host() && gateway.link().is_running()
+        let mut dispatcher = self.dispatcher.lock();
+        dispatcher.has_host() && dispatcher.link().is_running()
     }
 
     /// Returns the id of the device's host process, if the device is running in one.

@@ -1,4 +1,4 @@
-//! The task that takes a device's output out of its gateway and delivers it.
+//! The task that takes a device's output out of its dispatcher and delivers it.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
@@ -8,7 +8,7 @@ use parking_lot::{Mutex, MutexGuard};
 use tokio::time::timeout;
 
 use super::{Device, Outlet};
-use crate::device::gateway::Outcome;
+use crate::device::dispatcher::Outcome;
 use crate::device::hosts::host::NodeBell;
 
 /// A batch of output leaves a device once it has `messages` messages, or after `delay`.
@@ -20,11 +20,11 @@ pub struct Batches {
 
 /// The state that the pump task shares with other tasks that deliver the device's output or wait for it.
 pub(crate) struct Pump {
-    /// Held from taking messages out of the gateway until they have been delivered.
+    /// Held from taking messages out of the dispatcher until they have been delivered.
     order: Mutex<()>,
-    /// Whether the task has taken, or is about to take, messages out of the gateway that are not delivered yet.
+    /// Whether the task has taken, or is about to take, messages out of the dispatcher that are not delivered yet.
     carrying: AtomicBool,
-    /// Whether a sender is waiting for room at the gateway.
+    /// Whether a sender is waiting for room at the dispatcher.
     wants_room: AtomicBool,
     batches: Batches,
     /// Output that was held for the checkpoint that the device starts from, until it is released.
@@ -37,13 +37,13 @@ impl Pump {
         Pump { order: Mutex::default(), carrying, wants_room, batches, restored: Mutex::new(restored) }
     }
 
-    /// Waits until all messages taken out of the gateway are delivered, and prevents other tasks from taking more until
-    /// the guard is dropped. Call this before locking the gateway.
+    /// Waits until all messages taken out of the dispatcher are delivered, and prevents other tasks from taking more until
+    /// the guard is dropped. Call this before locking the dispatcher.
     pub fn hold(&self) -> MutexGuard<'_, ()> {
         self.order.lock()
     }
 
-    /// Asks for a call of [`Outlet::room`] once the gateway may have room again.
+    /// Asks for a call of [`Outlet::room`] once the dispatcher may have room again.
     pub fn want_room(&self) {
         self.wants_room.store(true, SeqCst);
     }
@@ -70,9 +70,9 @@ impl Device {
     /// does not come for a worker that has already parked.
     pub(crate) fn want_idle(&self) {
         self.pump.want_room();
-        let mut gateway = self.gateway.lock();
-        gateway.want_room();
-        gateway.link().ring();
+        let mut dispatcher = self.dispatcher.lock();
+        dispatcher.want_room();
+        dispatcher.link().ring();
     }
 
     /// Delivers the device's output to `outlet`, for as long as the node runs.
@@ -82,12 +82,12 @@ impl Device {
             self.pump.carrying.store(true, SeqCst);
             let carry = self.pump.hold();
             let (collected, room) = {
-                let mut gateway = self.gateway.lock();
-                let collected = gateway.collect(&mut out);
-                gateway.let_in();
+                let mut dispatcher = self.dispatcher.lock();
+                let collected = dispatcher.collect(&mut out);
+                dispatcher.let_in();
                 // The bell that woke this task may have rung for the records of a cut.
                 self.checkpointing.wake_collector();
-                self.checkpointing.hurry_if_wanted(&gateway);
+                self.checkpointing.hurry_if_wanted(&dispatcher);
                 (collected, self.pump.wants_room.swap(false, SeqCst))
             };
             if collected > 0 {
@@ -120,9 +120,9 @@ impl Device {
 
     /// Returns the bell to wait for, unless a worker already has `messages` output messages ready.
     fn parked(&self, messages: u32) -> Option<Arc<dyn NodeBell>> {
-        let mut gateway = self.gateway.lock();
+        let mut dispatcher = self.dispatcher.lock();
         // The link and the bell belong to the same segment: the segment is replaced under this lock, and then the old
         // bell rings.
-        gateway.link().park(messages).then(|| self.serving.lock().bell.clone())
+        dispatcher.link().park(messages).then(|| self.serving.lock().bell.clone())
     }
 }

@@ -25,7 +25,7 @@ use tokio::time::{Instant, sleep};
 
 use super::checkpointer::{Checkpointer, Error};
 use super::{Device, Outlet};
-use crate::device::gateway::{DeviceGateway, Outcome};
+use crate::device::dispatcher::{Dispatcher, Outcome};
 use crate::device::hosts::supervisor::State;
 use crate::device::transfer::switch::Switch;
 
@@ -115,7 +115,7 @@ impl Quiescence {
         *self.cause.lock()
     }
 
-    /// Records that the host has exited as requested. The caller has locked the gateway.
+    /// Records that the host has exited as requested. The caller has locked the dispatcher.
     pub fn mark_quiesced(&self) {
         *self.phase.lock() = Phase::Quiesced;
     }
@@ -150,13 +150,13 @@ impl Drop for Holding<'_> {
 }
 
 impl Device {
-    /// Releases the output that [`Journal::hold_all`](crate::device::gateway::Journal::hold_all) has held, unless it is also
+    /// Releases the output that [`Journal::hold_all`](crate::device::dispatcher::Journal::hold_all) has held, unless it is also
     /// held for another reason.
     pub(in crate::device) fn release_held(&self, outlet: &dyn Outlet) {
         let mut out = Outcome::default();
         // Hold the pump, so that this output follows the messages that the pump is delivering.
         let _carry = self.pump.hold();
-        self.gateway.lock().release_held(&mut out);
+        self.dispatcher.lock().release_held(&mut out);
         outlet.carry(self, &mut out);
     }
 
@@ -166,9 +166,9 @@ impl Device {
         matches!(*self.quiescence.phase.lock(), Phase::Quiesced | Phase::Resuming)
     }
 
-    /// Whether a host is starting that has read its table and is not up yet. The caller has locked the gateway.
-    pub(crate) fn is_beginning(&self, gateway: &mut DeviceGateway) -> bool {
-        let begins = gateway.has_host() && !gateway.link().is_running() || self.quiescence.is_resuming();
+    /// Whether a host is starting that has read its table and is not up yet. The caller has locked the dispatcher.
+    pub(crate) fn is_beginning(&self, dispatcher: &mut Dispatcher) -> bool {
+        let begins = dispatcher.has_host() && !dispatcher.link().is_running() || self.quiescence.is_resuming();
         begins && !self.lifecycle.has_ended()
     }
 
@@ -189,7 +189,7 @@ impl Device {
             (true, true) => Ok(()),
             (false, true) => self.quiesce_host(checkpointer, outlet, switch).await,
             (true, false) => self.resume_host(outlet, switch).await,
-            (false, false) if self.gateway.lock().link().segment().owners() == switch.owners => {
+            (false, false) if self.dispatcher.lock().link().segment().owners() == switch.owners => {
                 // The host has used this table all along.
                 switch.done = true;
                 Ok(())
@@ -211,7 +211,7 @@ impl Device {
         outlet: &dyn Outlet,
         switch: &mut Switch,
     ) -> Result<(), Error> {
-        self.gateway.lock().journal.hold_all();
+        self.dispatcher.lock().journal.hold_all();
         let holding = Holding { device: self, outlet };
         let mut cut = Switch::new(switch.owners.clone());
         cut.leaving = switch.leaving.take();
@@ -232,7 +232,7 @@ impl Device {
         self.quiescence.changed.notify_one();
         loop {
             {
-                let gateway = self.gateway.lock();
+                let dispatcher = self.dispatcher.lock();
                 let mut phase = self.quiescence.phase.lock();
                 if *phase == Phase::Quiesced {
                     return Ok(());
@@ -241,7 +241,7 @@ impl Device {
                     *phase = Phase::No;
                     return Err(Error::HostEnded);
                 }
-                if !gateway.has_host() {
+                if !dispatcher.has_host() {
                     // The host has already exited. The next host starts from this checkpoint once the caller allows it.
                     *phase = Phase::No;
                     return Ok(());
@@ -270,14 +270,14 @@ impl Device {
     /// # Errors
     /// If that host exits before it is up. Its successor starts in the same way.
     async fn resume_host(&self, outlet: &dyn Outlet, switch: &mut Switch) -> Result<(), Error> {
-        self.gateway.lock().link().set_owners(switch.owners.clone());
+        self.dispatcher.lock().link().set_owners(switch.owners.clone());
         self.start_next_host().await;
         if !self.has_running_host() {
             return Err(Error::HostEnded);
         }
         switch.done = true;
         if switch.opens {
-            self.gateway.lock().open_shards();
+            self.dispatcher.lock().open_shards();
             outlet.room();
             switch.opened = Some(Instant::now());
         }

@@ -1,4 +1,4 @@
-//! Starts a device from a checkpoint: restores its gateway, and sends the initial state to its host.
+//! Starts a device from a checkpoint: restores its dispatcher, and sends the initial state to its host.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -19,8 +19,8 @@ use tokio::time::sleep;
 
 use super::Device;
 use super::checkpointer::{self, Checkpointer, Error};
-use crate::device::gateway::oversized::oversized;
-use crate::device::gateway::{DeviceGateway, Outcome};
+use crate::device::dispatcher::oversized::oversized;
+use crate::device::dispatcher::{Dispatcher, Outcome};
 use crate::device::transfer::former::{Conversion, UnconvertedCounts};
 use crate::device::transfer::stamps::present_us;
 use crate::device::transfer::switch::Carried;
@@ -92,7 +92,7 @@ fn read(
             let record = *record;
             match record {
                 Record::Cut(cut) => hlc = hlc.max(cut.hlc),
-                _ if record.is_gateway_state() => return Ok(()),
+                _ if record.is_dispatcher_state() => return Ok(()),
                 Record::Actor { .. } if ring_pair_of(&record).is_none() => stale = true,
                 Record::Actor { .. } => actors += 1,
                 _ => {}
@@ -176,9 +176,9 @@ fn due_again_us(due_us: u64, made_us: u64, now_us: u64) -> u64 {
     due_us.min(now_us + due_us.saturating_sub(made_us))
 }
 
-/// The results of restoring a gateway.
+/// The results of restoring a dispatcher.
 #[derive(Default)]
-pub(super) struct RestoredGateway {
+pub(super) struct RestoredDispatcher {
     /// The output to release.
     pub out: Outcome,
     /// Whether the checkpoint contains actors that now belong to another device.
@@ -186,33 +186,33 @@ pub(super) struct RestoredGateway {
     pub unconverted: UnconvertedCounts,
 }
 
-/// Restores the gateway's part of a device's checkpoint, and of the shards that moved to the device after it. Deletes
+/// Restores the dispatcher's part of a device's checkpoint, and of the shards that moved to the device after it. Deletes
 /// the adoptions of cancelled moves.
 ///
 /// # Errors
 /// If the checkpoint cannot be read, or is incompatible with this binary.
-pub(super) fn restore_gateway(
+pub(super) fn restore_dispatcher(
     options: &checkpointer::Options,
     device: &str,
     epoch: u64,
     registry: &Arc<Registry>,
     own: &ShardSet,
-    gateway: &mut DeviceGateway,
+    dispatcher: &mut Dispatcher,
     network: &dyn Network,
-) -> Result<RestoredGateway, Error> {
+) -> Result<RestoredDispatcher, Error> {
     let now_us = present_us(network);
     let (mut out, mut latest, mut stale) = (Outcome::default(), Hlc::default(), false);
     let store = &options.store;
     store.check_types(device, epoch, registry)?;
-    gateway.adoptions.restore(adopted(&store.about(&*store.manifest(device, epoch)?)?));
+    dispatcher.adoptions.restore(adopted(&store.about(&*store.manifest(device, epoch)?)?));
     let former = Conversion::of(store, device, epoch, registry, now_us)?;
     let restore = |_: Part, record: Record<'_>, bytes: &[u8]| {
         if let Record::Cut(cut) = &record {
             latest = latest.max(Hlc(cut.hlc));
         }
         former.each(&record, bytes, |record, _| {
-            stale |= gateway.foreign_key(record).is_some();
-            let taken = gateway.restore(record, &mut out);
+            stale |= dispatcher.foreign_key(record).is_some();
+            let taken = dispatcher.restore(record, &mut out);
             taken.map_err(|why| Error::Part { device: device.into(), why })
         })
     };
@@ -221,7 +221,7 @@ pub(super) fn restore_gateway(
         store.visit(device, epoch, restore)?;
     } else {
         for shard in store.visit_without_actors(device, epoch, restore)? {
-            let has_left = gateway.has_left(Key::of_shard(shard as u32));
+            let has_left = dispatcher.has_left(Key::of_shard(shard as u32));
             stale |= has_left.map_err(|why| Error::Part { device: device.into(), why })?;
         }
     }
@@ -234,13 +234,13 @@ pub(super) fn restore_gateway(
              cluster was ahead: timestamps restart from the current time"
         );
     }
-    let durable = gateway.adoptions.durable();
+    let durable = dispatcher.adoptions.durable();
     store.forget_adoptions(device, durable)?;
     for (number, carried) in adoptions(store, device, durable)? {
         let (_, shards) = carried.head().ok_or_else(|| no_adoption(device))?;
         if own.and(&shards).is_empty() {
             store.forget_adoption(device, number)?;
-            gateway.adoptions.cancel(number);
+            dispatcher.adoptions.cancel(number);
             continue;
         }
         let former = former.for_adoption(&carried);
@@ -248,25 +248,25 @@ pub(super) fn restore_gateway(
             let why = "shards have moved here with actors whose type or layout this binary lacks: start the binary that ran last";
             return Err(Error::Part { device: device.into(), why });
         }
-        gateway.begin_to_adopt(number, &shards);
+        dispatcher.begin_to_adopt(number, &shards);
         carried.each::<Error>(|record, bytes| {
             former.each(record, bytes, |record, _| {
-                gateway.adopt(number, record).map_err(|why| Error::Part { device: device.into(), why })
+                dispatcher.adopt(number, record).map_err(|why| Error::Part { device: device.into(), why })
             })
         })?;
         tracing::info!(device, number, shards = shards.len(), "restoring shards that moved here after the checkpoint");
     }
-    gateway.idempotency_keys().resume(store.manifest(device, epoch)?.at_us, network.steady_us());
-    Ok(RestoredGateway { out, is_stale: stale, unconverted: former.into_unconverted() })
+    dispatcher.idempotency_keys().resume(store.manifest(device, epoch)?.at_us, network.steady_us());
+    Ok(RestoredDispatcher { out, is_stale: stale, unconverted: former.into_unconverted() })
 }
 
 impl Device {
     /// Sends the initial state to the host of the current term. Returns early if the host exits in the meantime.
     pub(in crate::device) async fn restore(&self, checkpointer: &Arc<Checkpointer>, term: u64) -> Result<(), Error> {
         let (mut epoch, ring_pairs, payload_bytes_max, router, mut lacks_after) = {
-            let mut gateway = self.gateway.lock();
+            let mut dispatcher = self.dispatcher.lock();
             let (epoch, lacks_after, link) =
-                (gateway.journal.epoch(), gateway.adoptions.missing_after(), gateway.link());
+                (dispatcher.journal.epoch(), dispatcher.adoptions.missing_after(), dispatcher.link());
             (epoch, link.ring_pairs(), link.segment().shape().payload_bytes_max(), link.router(), lacks_after)
         };
         let (store, name) = (checkpointer.options.store.clone(), checkpointer.stored_as.clone());
@@ -293,11 +293,11 @@ impl Device {
         };
         {
             // Do this before the host can be cut.
-            let mut gateway = self.gateway.lock();
-            if !gateway.has_host() || gateway.link().term() != term {
+            let mut dispatcher = self.dispatcher.lock();
+            if !dispatcher.has_host() || dispatcher.link().term() != term {
                 return Ok(());
             }
-            adoptions.iter().for_each(|(number, _)| gateway.adoptions.mark_taken(*number));
+            adoptions.iter().for_each(|(number, _)| dispatcher.adoptions.mark_taken(*number));
             // The workers consider the adopted actors unchanged, but the last checkpoint does not contain them.
             checkpointer.stale.fetch_or(!adoptions.is_empty(), SeqCst);
         }
@@ -325,13 +325,13 @@ impl Device {
             }
             let mut moved = 0;
             {
-                let mut gateway = self.gateway.lock();
-                if !gateway.has_host() || gateway.link().term() != term {
+                let mut dispatcher = self.dispatcher.lock();
+                if !dispatcher.has_host() || dispatcher.link().term() != term {
                     return Ok(());
                 }
                 for (ring_pair, (bytes, sent)) in unsent.iter_mut().enumerate() {
                     while let Some(first) = bytes.front() {
-                        let now = gateway.link().send_down(ring_pair, &first[*sent..]);
+                        let now = dispatcher.link().send_down(ring_pair, &first[*sent..]);
                         (*sent, moved) = (*sent + now, moved + now);
                         if *sent < first.len() {
                             break;
@@ -341,7 +341,7 @@ impl Device {
                     }
                 }
                 // Messages that are queued behind the initial state may follow immediately.
-                gateway.let_in();
+                dispatcher.let_in();
             }
             unsent_bytes.fetch_sub(moved, SeqCst);
             checkpointer.restored.fetch_add(moved as u64, SeqCst);
@@ -377,7 +377,7 @@ mod tests {
     use ringhold_storage::checkpoints::About;
 
     use super::*;
-    use crate::device::gateway::Left;
+    use crate::device::dispatcher::Left;
     use crate::device::transfer::switch::LeavingPart;
 
     /// Otherwise a ring kernel would send such a message out of the device and receive it again, behind later messages

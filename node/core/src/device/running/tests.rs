@@ -109,7 +109,7 @@ async fn nothing_waits_for_shards_to_leave_a_device_that_is_not_cut() {
 #[test]
 fn a_status_tells_what_the_host_knows_of_its_devices_clock() {
     let device = device();
-    let segment = device.gateway.lock().link().segment().clone();
+    let segment = device.dispatcher.lock().link().segment().clone();
     assert_eq!(device.status().clock, None, "none is known");
 
     let (clock, line) = (MonotonicClock::start(), segment.clock());

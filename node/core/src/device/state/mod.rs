@@ -1,4 +1,4 @@
-//! The data that a gateway keeps about its shards and its senders. This layer uses no clock, socket or disk.
+//! The data that a dispatcher keeps about its shards and its senders. This layer uses no clock, socket or disk.
 
 pub mod emptied;
 pub(super) mod events;

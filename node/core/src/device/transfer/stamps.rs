@@ -70,7 +70,7 @@ mod tests {
     use ringhold_kernels::message::{Kind, append};
 
     use super::*;
-    use crate::device::gateway::node_record;
+    use crate::device::dispatcher::node_record;
 
     const NOW_US: u64 = 1_800_000_000_000_000;
     const YEAR_US: u64 = 365 * 86_400 * 1_000_000;

@@ -14,8 +14,8 @@ use tokio::time::Instant;
 
 use super::former::Conversion;
 use super::stamps::{corrected, corrected_record};
-use crate::device::gateway::Left;
-use crate::device::gateway::oversized::oversized;
+use crate::device::dispatcher::Left;
+use crate::device::dispatcher::oversized::oversized;
 use crate::device::hosts::CheckpointError;
 use crate::membership::shards::{SHARD_SET_BYTES, ShardSet};
 
@@ -25,7 +25,7 @@ pub(crate) struct Switch {
     pub owners: Owners,
     /// The records of the arriving shards, in order. Empty if no shards arrive.
     pub arriving: Vec<u8>,
-    /// Whether the gateway admits messages for the arriving shards once the workers have them.
+    /// Whether the dispatcher admits messages for the arriving shards once the workers have them.
     pub opens: bool,
     /// Whether the arriving shards are returning from a cancelled move. The cut precedes their return and lacks them,
     /// so it is not used as a checkpoint.
@@ -35,7 +35,7 @@ pub(crate) struct Switch {
     pub left: Vec<LeavingPart>,
     /// Whether the workers use the new table, regardless of whether the checkpoint succeeded.
     pub done: bool,
-    /// When the gateway was opened.
+    /// When the dispatcher was opened.
     pub opened: Option<Instant>,
 }
 
@@ -156,7 +156,7 @@ impl From<checkpoint::Error> for Invalid {
 }
 
 impl Carried {
-    /// Combines the data from the workers and from the gateway. `cut_us` is when the device was cut.
+    /// Combines the data from the workers and from the dispatcher. `cut_us` is when the device was cut.
     pub(crate) fn new(number: u64, cut_us: u64, shards: &ShardSet, ring_pairs: &[LeavingPart], left: &Left) -> Carried {
         let mut bytes = Vec::new();
         let mut head = Vec::with_capacity(LAYOUTS_AT);
@@ -241,7 +241,7 @@ impl Carried {
     /// Returns the type of an actor that this node lacks, or has in a layout that it cannot convert to, if there is one.
     pub(crate) fn unknown_type(&self, former: &Conversion) -> Option<TypeId> {
         let records = checkpoint::records(&self.0).map_while(Result::ok);
-        records.filter(|record| !record.is_gateway_state()).find_map(|record| match record {
+        records.filter(|record| !record.is_dispatcher_state()).find_map(|record| match record {
             Record::Actor { id, .. } if !former.loads(id.type_id) => Some(id.type_id),
             _ => None,
         })
@@ -307,7 +307,7 @@ mod tests {
     }
 
     #[test]
-    fn the_records_of_gateways_and_tenants_are_no_unknown_types() {
+    fn the_records_of_dispatchers_and_tenants_are_no_unknown_types() {
         let mut registry = Registry::new();
         crate::shipped::register(&mut registry).unwrap();
         let accounts = Tenant::all().map(|tenant| TypeId::of("account").of_tenant(tenant));

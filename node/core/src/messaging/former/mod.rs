@@ -95,7 +95,7 @@ impl FormerTypes {
     /// Converts the payload of a peer's message to the current version. Returns `None` if it is unchanged. The device
     /// refuses a message that cannot be converted.
     pub fn message(&self, header: &Header, payload: &[u8]) -> Option<Vec<u8>> {
-        if header.is_for_gateway() {
+        if header.is_for_dispatcher() {
             let version = self.version(header.reply_type())?;
             let mut payload = payload.to_vec();
             let is_plain = read_answer(header, &payload).is_some_and(|(answer, _)| answer.version().is_none());
@@ -112,7 +112,7 @@ impl FormerTypes {
 
     /// Converts the payload of a message between actors to the other node's version. Returns `None` if it is unchanged.
     pub fn message_for_then(&self, header: &Header, payload: &[u8]) -> Option<Vec<u8>> {
-        if header.is_for_gateway() {
+        if header.is_for_dispatcher() {
             return self.answer_for_then(header, payload);
         }
         let now = self.registry.get(header.to().type_id)?;

@@ -15,7 +15,7 @@ use tokio::time::{Instant, sleep};
 use super::super::Router;
 use super::super::former::FormerTypes;
 use super::{BEGIN_TIMEOUT, IncomingLane, POLL_INTERVAL, WAITING_MAX};
-use crate::device::gateway::Undelivered;
+use crate::device::dispatcher::Undelivered;
 use crate::device::stamps;
 
 /// The outcome of a batch.
@@ -87,7 +87,7 @@ impl LaneReceiver<'_> {
         {
             return Ok(Batch::Waits);
         }
-        // Hold the lock until the messages are at their gateways, because a batch is acknowledged as soon as it is
+        // Hold the lock until the messages are at their dispatchers, because a batch is acknowledged as soon as it is
         // marked as accepted.
         let mut inbound = self.lane.inbound.lock();
         // The cluster may be closed before this stream's task is woken to end.
@@ -164,7 +164,8 @@ impl LaneReceiver<'_> {
                 Ok(None) | Err(_) => return Ok(()),
             }
             // If a device cannot keep up, stop reading. The other node retains its unacknowledged messages.
-            while self.router.devices().iter().any(|device| device.gateway.lock().queues.undroppable() > WAITING_MAX) {
+            while self.router.devices().iter().any(|device| device.dispatcher.lock().queues.undroppable() > WAITING_MAX)
+            {
                 sleep(POLL_INTERVAL).await;
             }
         }
@@ -194,8 +195,8 @@ impl LaneReceiver<'_> {
         let mut marks = Vec::new();
         for (from, _) in self.router.cluster.state().devices_of(self.node) {
             for device in self.router.devices() {
-                let gateway = device.gateway.lock();
-                let (taken, covered) = (gateway.lanes.taken(from), gateway.covered_from(from));
+                let dispatcher = device.dispatcher.lock();
+                let (taken, covered) = (dispatcher.lanes.taken(from), dispatcher.covered_from(from));
                 marks.push(DeviceMark { from, to: device.number, taken, covered: covered.min(taken) });
             }
         }

@@ -2,7 +2,7 @@
 //!
 //! There is one lane for each destination node, served by a task for as long as this node runs. The task opens a stream
 //! to the other node, reopens it whenever it closes, and writes the queued messages. [`ringhold_cluster::peers::lane`]
-//! decides which messages are retained, resent and dropped. This module connects that logic to the router's gateways.
+//! decides which messages are retained, resent and dropped. This module connects that logic to the router's dispatchers.
 //!
 //! A message goes to the node whose device owns its actor's shard, as far as this node knows. If the shard has moved,
 //! that node forwards the message ([`HOPS_MAX`] times at most), so routing tables need not change everywhere at the
@@ -11,7 +11,7 @@
 //! Messages from committed actors are numbered for each pair of devices. The sending device retains them until a
 //! checkpoint of the receiving device covers them, which the receiving node reports in its acknowledgements. If that
 //! node has restarted, all retained messages that are not covered are queued again, ahead of any with later numbers.
-//! This happens under the lane's lock, which a task must never wait for while it holds a gateway's lock.
+//! This happens under the lane's lock, which a task must never wait for while it holds a dispatcher's lock.
 //!
 //! Lanes are bounded: while any lane holds more than [`LANE_BYTES_MAX`], the node accepts nothing from clients. Actors
 //! cannot be held back, just as a full inbox does not hold them back. If their messages alone push a lane over its
@@ -43,13 +43,13 @@ use super::Router;
 use super::former::FormerTypes;
 use super::traces::traced;
 use crate::device::Device;
-use crate::device::gateway::{DeviceGateway, Undelivered};
+use crate::device::dispatcher::{Dispatcher, Undelivered};
 use crate::device::lanes::Away;
 use crate::device::table::TableFull;
 
 /// How long a message waits for an unreachable node before it becomes a dead letter.
 pub const UNREACHABLE_LIMIT: Duration = Duration::from_secs(30);
-/// How many messages may wait at one gateway before this node stops reading from other nodes.
+/// How many messages may wait at one dispatcher before this node stops reading from other nodes.
 const WAITING_MAX: usize = 65_536;
 /// The polling interval of a waiting reader.
 const POLL_INTERVAL: Duration = Duration::from_millis(1);
@@ -68,7 +68,7 @@ pub(crate) struct Lanes {
     /// Held while `nodes` and the owners of remote shards are updated from the agreed state.
     following: Mutex<()>,
     /// How far other nodes have covered the messages of devices that are still starting here, by sending and receiving
-    /// device. A node reports each mark only once. Locked before any gateway.
+    /// device. A node reports each mark only once. Locked before any dispatcher.
     covered_early: Mutex<BTreeMap<(u16, u16), u64>>,
     /// Signals a new outgoing lane.
     begun: Notify,
@@ -163,7 +163,7 @@ impl Lanes {
         flowing.map(|lane| (lane.node, lane.out.lock().bytes())).filter(|(_, bytes)| *bytes > 0).collect()
     }
 
-    /// Waits until every batch that is being accepted has reached its gateways. After [`Cluster::close`] no further
+    /// Waits until every batch that is being accepted has reached its dispatchers. After [`Cluster::close`] no further
     /// batch is accepted.
     pub(crate) fn finish_taking(&self) {
         let lanes: Vec<Arc<IncomingLane>> = self.from.lock().values().cloned().collect();
@@ -322,7 +322,7 @@ impl Router {
     fn take_now(&self, envelope: Envelope, header: &Header, payload: &[u8], letters: &mut Vec<Undelivered>) {
         if let Some((place, numbered)) = envelope.numbered.and_then(|n| Some((self.routes.place_of(n.to)?, n))) {
             let device = &self.devices()[place];
-            if self.let_in_numbered(device, &mut device.gateway.lock(), numbered, header, payload, letters) {
+            if self.let_in_numbered(device, &mut device.dispatcher.lock(), numbered, header, payload, letters) {
                 return;
             }
         }
@@ -336,20 +336,20 @@ impl Router {
     pub(crate) fn let_in_numbered(
         &self,
         device: &Device,
-        gateway: &mut DeviceGateway,
+        dispatcher: &mut Dispatcher,
         numbered: Numbered,
         header: &Header,
         payload: &[u8],
         letters: &mut Vec<Undelivered>,
     ) -> bool {
         // Mark and deliver in one step: a checkpoint must not contain one without the other.
-        if !gateway.lanes.takes(numbered.from, numbered.number) {
+        if !dispatcher.lanes.takes(numbered.from, numbered.number) {
             return true;
         }
         match self.routes.device_of(header.to()) {
-            Some(now) if now == usize::from(device.index) => gateway.pass_on(header, payload, letters),
+            Some(now) if now == usize::from(device.index) => dispatcher.pass_on(header, payload, letters),
             // The shard has moved since the message was numbered.
-            None if gateway.forwards(header, payload) => device.checkpointing.hurry_if_wanted(gateway),
+            None if dispatcher.forwards(header, payload) => device.checkpointing.hurry_if_wanted(dispatcher),
             _ => return false,
         }
         true
@@ -359,25 +359,25 @@ impl Router {
     /// Returns the rest.
     pub(crate) fn take_run<'a>(&self, place: usize, batch: &'a [u8], letters: &mut Vec<Undelivered>) -> &'a [u8] {
         let is_here = |header: &Header| self.routes.device_of(header.to()) == Some(place);
-        let mut gateway = self.devices()[place].gateway.lock();
+        let mut dispatcher = self.devices()[place].dispatcher.lock();
         let mut rest = batch;
         loop {
-            rest = gateway.accept_tells(rest, is_here);
-            // Checked under the lock: the shard cannot move while the gateway is locked.
+            rest = dispatcher.accept_tells(rest, is_here);
+            // Checked under the lock: the shard cannot move while the dispatcher is locked.
             let Some((header, payload, after)) = split_first(rest).filter(|(header, ..)| is_here(header)) else {
                 break;
             };
-            gateway.accept(&header, payload, letters);
+            dispatcher.accept(&header, payload, letters);
             rest = after;
         }
-        gateway.let_in_taken();
+        dispatcher.let_in_taken();
         rest
     }
 
     /// Delivers a message to the local device that owns its actor's shard. Returns false if there is no such device.
     fn let_in(&self, header: &Header, payload: &[u8], letters: &mut Vec<Undelivered>) -> bool {
-        match self.routes.gateway_of(header.to()) {
-            Some((_, mut gateway)) => gateway.pass_on(header, payload, letters),
+        match self.routes.dispatcher_of(header.to()) {
+            Some((_, mut dispatcher)) => dispatcher.pass_on(header, payload, letters),
             None => return false,
         }
         true
@@ -409,7 +409,7 @@ impl Router {
                 (None, None) if self.routes.is_to_run(away.device) => {}
                 // The device no longer exists, so no node will ever acknowledge the message.
                 (None, None) => {
-                    from.gateway.lock().lanes.cover(away.device, away.number);
+                    from.dispatcher.lock().lanes.cover(away.device, away.number);
                     self.pass_on_one(Envelope::default(), &away.header, &away.payload, &mut letters);
                 }
             }
@@ -460,7 +460,7 @@ impl Router {
             return;
         }
         let device = &self.devices()[place];
-        if !self.let_in_numbered(device, &mut device.gateway.lock(), numbered, header, payload, letters) {
+        if !self.let_in_numbered(device, &mut device.dispatcher.lock(), numbered, header, payload, letters) {
             self.pass_on_one(Envelope { hops, ..Envelope::default() }, header, payload, letters);
         }
     }
@@ -513,7 +513,7 @@ impl Router {
             {
                 let mut out = lane.out.lock();
                 for device in self.devices() {
-                    for away in device.gateway.lock().lanes.kept_after(number, 0) {
+                    for away in device.dispatcher.lock().lanes.kept_after(number, 0) {
                         let numbered = Some(Numbered { from: device.number, to: number, number: away.number });
                         out.push(Envelope { numbered, ..Envelope::default() }, &away.header, &away.payload);
                     }
@@ -546,16 +546,16 @@ impl Router {
         let mut elsewhere = Vec::new();
         let mut nodes = self.lanes.nodes.write();
         for other in self.devices() {
-            let kept: Vec<Away> = other.gateway.lock().lanes.kept_after(device.number, 0).cloned().collect();
-            let mut gateway = device.gateway.lock();
+            let kept: Vec<Away> = other.dispatcher.lock().lanes.kept_after(device.number, 0).cloned().collect();
+            let mut dispatcher = device.dispatcher.lock();
             for Away { number, header, payload, .. } in kept {
-                if !gateway.lanes.takes(other.number, number) {
+                if !dispatcher.lanes.takes(other.number, number) {
                     continue;
                 }
                 match self.shards().of(header.to().key) == device.index {
-                    true => gateway.pass_on(&header, &payload, letters),
+                    true => dispatcher.pass_on(&header, &payload, letters),
                     // Another device now owns the message's shard.
-                    false if gateway.forwards(&header, &payload) => {}
+                    false if dispatcher.forwards(&header, &payload) => {}
                     false => elsewhere.push((Envelope::default(), header, payload)),
                 }
             }
@@ -563,7 +563,7 @@ impl Router {
         let before = nodes.get(&device.number).copied();
         for (envelope, header, payload) in before.map(|b| self.taken_back(b, device.number)).unwrap_or_default() {
             match self.shards().of(header.to().key) == device.index {
-                true => device.gateway.lock().pass_on(&header, &payload, letters),
+                true => device.dispatcher.lock().pass_on(&header, &payload, letters),
                 false => elsewhere.push((envelope, header, payload)),
             }
         }
@@ -573,7 +573,7 @@ impl Router {
         // The device missed the start of these moves. A message that it numbered for their source would be forwarded from there,
         // and overtaken by later messages that it numbers for the target.
         for (id, shards) in self.moving.undecided.lock().iter() {
-            device.gateway.lock().journal.unnumbered.defer(*id, shards);
+            device.dispatcher.lock().journal.unnumbered.defer(*id, shards);
         }
         self.release_covered_before_start(device);
         for (envelope, header, payload) in elsewhere {
@@ -587,7 +587,7 @@ impl Router {
     fn release_covered_before_start(&self, device: &Device) {
         let mut early = self.lanes.covered_early.lock();
         for ((_, to), covered) in early.extract_if(.., |(from, _), _| *from == device.number) {
-            device.gateway.lock().lanes.cover(to, covered);
+            device.dispatcher.lock().lanes.cover(to, covered);
         }
         drop(early);
         for other in self.devices() {

@@ -19,7 +19,7 @@ use super::super::Router;
 use super::super::former::FormerTypes;
 use super::{OutgoingLane, UNREACHABLE_LIMIT};
 use crate::device::Outlet;
-use crate::device::gateway::Undelivered;
+use crate::device::dispatcher::Undelivered;
 
 /// The timeout from requesting a stream until the other node reports which messages it has received.
 const OPEN_TIMEOUT: Duration = Duration::from_secs(5);
@@ -171,10 +171,10 @@ impl LaneSender {
         let again = out.welcomed(run, header.mark)?;
         self.cover(&marks);
         for device in self.router.devices().iter().filter(|_| again) {
-            let gateway = device.gateway.lock();
+            let dispatcher = device.dispatcher.lock();
             for to in nodes.iter().filter(|(_, node)| **node == lane.node).map(|(to, _)| *to) {
                 let taken = marks.iter().find(|mark| (mark.from, mark.to) == (device.number, to));
-                for away in gateway.lanes.kept_after(to, taken.map_or(0, |mark| mark.taken)) {
+                for away in dispatcher.lanes.kept_after(to, taken.map_or(0, |mark| mark.taken)) {
                     let numbered = Some(Numbered { from: device.number, to, number: away.number });
                     out.push(Envelope { numbered, ..Envelope::default() }, &away.header, &away.payload);
                 }
@@ -191,9 +191,9 @@ impl LaneSender {
             // Locked first: a device that is added meanwhile is either found here, or finds the mark.
             let mut early = self.router.lanes.covered_early.lock();
             if let Some(place) = self.router.routes.place_of(mark.from) {
-                let mut gateway = self.router.devices()[place].gateway.lock();
-                gateway.lanes.skip(mark.to, mark.taken);
-                gateway.lanes.cover(mark.to, mark.covered);
+                let mut dispatcher = self.router.devices()[place].dispatcher.lock();
+                dispatcher.lanes.skip(mark.to, mark.taken);
+                dispatcher.lanes.cover(mark.to, mark.covered);
             } else {
                 early.insert((mark.from, mark.to), mark.covered);
             }

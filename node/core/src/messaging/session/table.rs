@@ -131,7 +131,7 @@ impl Sessions {
     }
 
     /// Records that a session may have messages that are not durable yet. Call it after raising [`Session::taken`], and
-    /// before asking the gateways how much is durable: a concurrent commit then either finds the session, or is seen by
+    /// before asking the dispatchers how much is durable: a concurrent commit then either finds the session, or is seen by
     /// the caller.
     pub(crate) fn mark_uncovered(&self, number: u32) {
         self.uncovered.lock().insert(number);

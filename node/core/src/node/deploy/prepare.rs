@@ -274,7 +274,7 @@ fn drops_a_layout(running: &Registry, next: &Registry) -> bool {
 async fn await_checkpoints(router: &Arc<Router>) {
     let deadline = Instant::now() + CHECKPOINT_TIMEOUT;
     for device in router.routes.present().filter(|device| device.is_running()).cloned().collect::<Vec<_>>() {
-        let epoch = || device.gateway.lock().journal.epoch();
+        let epoch = || device.dispatcher.lock().journal.epoch();
         // The next checkpoint may have begun already.
         let wanted = epoch() + 2;
         while epoch() < wanted && Instant::now() < deadline {

@@ -31,16 +31,16 @@ pub(super) struct Lag {
 pub(super) fn read(router: &Router, state: &State) -> EventMetrics {
     let mut metrics = EventMetrics::default();
     for device in router.devices() {
-        let gateway = device.gateway.lock();
-        metrics.discarded += gateway.events_discarded();
-        metrics.dropped += gateway.events().dropped();
-        metrics.expired += gateway.events().expired();
-        metrics.quota_ratio = gateway.events().quota_ratio().max(metrics.quota_ratio);
+        let dispatcher = device.dispatcher.lock();
+        metrics.discarded += dispatcher.events_discarded();
+        metrics.dropped += dispatcher.events().dropped();
+        metrics.expired += dispatcher.events().expired();
+        metrics.quota_ratio = dispatcher.events().quota_ratio().max(metrics.quota_ratio);
     }
     let tenants = state.tenants();
     let now_us = router.network.wall_us();
     let lag = |of: Consumer| {
-        let lag_us = router.routes.present().map(|device| device.gateway.lock().events().lag_us(&of, now_us)).max();
+        let lag_us = router.routes.present().map(|device| device.dispatcher.lock().events().lag_us(&of, now_us)).max();
         let tenant = tenants.iter().find(|tenant| tenant.number == of.opening.tenant);
         let tenant = tenant.map_or(DEFAULT_TENANT, |tenant| &tenant.name);
         Lag { names: [tenant.into(), of.opening.type_name, of.opening.name], lag_us: lag_us.unwrap_or(0) }

@@ -123,7 +123,7 @@ pub(crate) fn merge(mut found: Found, others: Vec<Found>) -> Found {
 
 fn totals(router: &Router) -> Totals {
     Totals {
-        handled: router.devices().iter().map(|device| device.gateway.lock().totals().finished).sum(),
+        handled: router.devices().iter().map(|device| device.dispatcher.lock().totals().finished).sum(),
         asks: router.sessions.counters().answers_out.load(Relaxed),
         dead_letters: router.letters.store().totals().appended() + router.letters.lost(),
         latencies: router.sessions.observed().asks.read(),

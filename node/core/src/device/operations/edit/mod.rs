@@ -84,8 +84,8 @@ impl Device {
         if !self.has_running_host() || self.is_retired() {
             return Err(EditError::NotRunning);
         }
-        let gateway = self.gateway.lock();
-        match (gateway.journal.holds_to_end(), gateway.waits_for_decision()) {
+        let dispatcher = self.dispatcher.lock();
+        match (dispatcher.journal.holds_to_end(), dispatcher.waits_for_decision()) {
             (true, _) => Err(EditError::NotRunning),
             (false, true) => Err(EditError::ShardsMove),
             (false, false) => Ok(()),
@@ -95,12 +95,12 @@ impl Device {
     /// Plans an edit on the last checkpoint.
     async fn plan(&self, edit: &Arc<Edit>, allowance: Allowance) -> Result<Arc<EditPlan>, EditError> {
         let (epoch, segment) = {
-            let mut gateway = self.gateway.lock();
+            let mut dispatcher = self.dispatcher.lock();
             // The checkpoint lacks actors that have just moved to the device.
-            if gateway.adoptions.missing_after().is_some() {
+            if dispatcher.adoptions.missing_after().is_some() {
                 return Err(EditError::ShardsMove);
             }
-            (gateway.journal.epoch(), gateway.link().segment().clone())
+            (dispatcher.journal.epoch(), dispatcher.link().segment().clone())
         };
         let (edit, room) = (edit.clone(), Room::new(self.registry.clone(), &segment, edit.type_id, allowance));
         let registry = self.registry.clone();
@@ -119,7 +119,7 @@ impl Device {
         outlet: &dyn Outlet,
     ) -> Result<Arc<EditPlan>, EditError> {
         let checkpointer = self.checkpointing.required();
-        self.gateway.lock().journal.hold_all();
+        self.dispatcher.lock().journal.hold_all();
         let holding = Holding { device: self, outlet };
         checkpointer.checkpoint(self, outlet, None).await?;
         let plan = self.plan(&edit, allowance()).await?;
@@ -140,7 +140,7 @@ impl Device {
             self.checkpointing.hurry();
             return Err(EditError::NotDurable(why));
         }
-        self.gateway.lock().journal.continue_from(epoch);
+        self.dispatcher.lock().journal.continue_from(epoch);
         checkpointer.figures.lock().epoch = epoch;
         // The edit is durable, so if the device has stopped permanently or its next host fails, a later host still
         // starts from it.

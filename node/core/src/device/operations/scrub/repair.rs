@@ -87,7 +87,7 @@ impl Scrubber {
             device.checkpoint_in_full(&*self.outlet).await?;
             // A disk that loses writes can bring back a part of an adoption that was deleted long ago.
             let (store, name, contained) =
-                (self.store.clone(), name.to_owned(), device.gateway.lock().adoptions.durable());
+                (self.store.clone(), name.to_owned(), device.dispatcher.lock().adoptions.durable());
             let repair = move || store.forget_adoptions(&name, contained).and_then(|()| store.repair(&findings));
             return on(&*self.jobs, repair).await.map(drop).map_err(|why| why.to_string());
         }
@@ -164,8 +164,8 @@ impl Device {
         let _one = checkpointer.one.lock().await;
         checkpointer.stale.store(true, SeqCst);
         let is_held = {
-            let gateway = self.gateway.lock();
-            gateway.journal.holds_to_end() || gateway.waits_for_decision()
+            let dispatcher = self.dispatcher.lock();
+            dispatcher.journal.holds_to_end() || dispatcher.waits_for_decision()
         };
         if is_held || self.is_retired() || !self.is_running() {
             return Err("the device is starting, stopping or moving shards".into());

@@ -6,7 +6,7 @@ use ringhold_wire::wire::RecoveryStatus;
 use tokio::time::Instant;
 
 use super::Supervision;
-use crate::device::gateway::Outcome;
+use crate::device::dispatcher::Outcome;
 use crate::device::hosts::supervisor::Over;
 
 /// The timings of a recovery in progress.
@@ -27,7 +27,7 @@ impl Supervision {
         let mut out = Outcome::default();
         // Hold the pump, so that this output follows the messages that the pump is delivering.
         let carry = device.pump.hold();
-        let loss = device.gateway.lock().lose(&mut out);
+        let loss = device.dispatcher.lock().lose(&mut out);
         self.outlet.carry(&device, &mut out);
         drop(carry);
         // Release a trial's checkpoint, or the next host could not start. Do this only after `lose` has dropped the
@@ -59,7 +59,7 @@ impl Supervision {
             recovering.gone = recovering.since.elapsed();
         }
         if blames {
-            for condemned in device.gateway.lock().strike(&loss.in_hand_now, device.network.wall_us(), &how) {
+            for condemned in device.dispatcher.lock().strike(&loss.in_hand_now, device.network.wall_us(), &how) {
                 tracing::error!(
                     device = device.name,
                     "a message to {} crashed its worker twice: it is set aside and will not run again; see `ringhold \
@@ -68,7 +68,7 @@ impl Supervision {
                 );
             }
         }
-        let epoch = device.gateway.lock().journal.epoch();
+        let epoch = device.dispatcher.lock().journal.epoch();
         tracing::error!(
             device = device.name,
             epoch,

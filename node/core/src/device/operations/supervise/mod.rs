@@ -22,7 +22,7 @@ use ringhold_wire::network;
 use ringhold_wire::wire::{BackendStatus, BreakerState, DeviceState};
 use tokio::time::{Instant, sleep, timeout};
 
-use crate::device::gateway::Outcome;
+use crate::device::dispatcher::Outcome;
 pub use crate::device::hosts::Backend;
 use crate::device::hosts::Error;
 use crate::device::hosts::breaker::{self, Breakers, Verdict};
@@ -102,7 +102,7 @@ impl Device {
         let mut seed = [0; 8];
         self.network.random(&mut seed);
         let supervisor = Supervisor::new(backends[0].limits.clone(), u64::from_le_bytes(seed), Duration::ZERO);
-        let has_run = self.gateway.lock().journal.epoch() > 0;
+        let has_run = self.dispatcher.lock().journal.epoch() > 0;
         let mut supervision = Supervision {
             has_run,
             was_slow: false,
@@ -295,10 +295,10 @@ impl Supervision {
         let mut out = Outcome::default();
         {
             let _carry = device.pump.hold();
-            let mut gateway = device.gateway.lock();
-            gateway.lose(&mut out);
+            let mut dispatcher = device.dispatcher.lock();
+            dispatcher.lose(&mut out);
             device.quiescence.mark_quiesced();
-            drop(gateway);
+            drop(dispatcher);
             self.outlet.carry(&device, &mut out);
         }
         if !self.trial.as_ref().is_some_and(Trial::is_compiling) {
@@ -312,16 +312,16 @@ impl Supervision {
     /// Polls the host.
     fn poll_host(&mut self) -> Event {
         let device = &self.device;
-        let mut gateway = device.gateway.lock();
+        let mut dispatcher = device.dispatcher.lock();
         match self.supervisor.state() {
-            State::Starting { .. } if gateway.link().is_running() => Event::Up,
+            State::Starting { .. } if dispatcher.link().is_running() => Event::Up,
             State::Starting { .. } if device.checkpointing.restored() != self.restored => {
                 self.restored = device.checkpointing.restored();
                 Event::Restoring
             }
-            State::Running { .. } | State::Stuck { .. } if gateway.link().is_running() => {
-                device.rate.lock().sample(device.origin.elapsed(), gateway.totals().finished);
-                if let Some(clock) = gateway.link().segment().clock().read().filter(|clock| !clock.paused) {
+            State::Running { .. } | State::Stuck { .. } if dispatcher.link().is_running() => {
+                device.rate.lock().sample(device.origin.elapsed(), dispatcher.totals().finished);
+                if let Some(clock) = dispatcher.link().segment().clock().read().filter(|clock| !clock.paused) {
                     if clock.pauses > self.clock_pauses {
                         tracing::warn!(
                             device = device.name,
@@ -334,7 +334,7 @@ impl Supervision {
                     self.clock_pauses = clock.pauses;
                 }
                 let awaited = device.checkpointing.awaited();
-                Event::Beats(gateway.readings().iter().map(|reading| Beat::of(reading, awaited)).collect())
+                Event::Beats(dispatcher.readings().iter().map(|reading| Beat::of(reading, awaited)).collect())
             }
             _ => Event::Tick,
         }
@@ -348,7 +348,7 @@ impl Supervision {
         };
         let is_tentative = self.is_tentative();
         // The host may have been up for less than a poll interval.
-        self.has_run |= self.device.gateway.lock().link().is_running();
+        self.has_run |= self.device.dispatcher.lock().link().is_running();
         if matches!(self.supervisor.state(), State::Stopping { .. } | State::Stopped) || !(self.has_run || is_tentative)
         {
             return event;
@@ -396,7 +396,7 @@ impl Supervision {
                     "device `{}` is stuck: {why}{}. It runs in threads of this process (host = \"in-process\"), which cannot be \
                      killed",
                     device.name,
-                    device.describe(&device.gateway.lock().hands()),
+                    device.describe(&device.dispatcher.lock().hands()),
                 );
                 self.failure.fail(why);
                 None
@@ -420,9 +420,9 @@ impl Supervision {
             }
             Effect::GiveUp => {
                 let mut out = Outcome::default();
-                device.gateway.lock().give_up(Reason::NoDevice, &mut out);
+                device.dispatcher.lock().give_up(Reason::NoDevice, &mut out);
                 self.outlet.carry(&device, &mut out);
-                // Senders that wait for room at the gateway are rejected now.
+                // Senders that wait for room at the dispatcher are rejected now.
                 self.outlet.room();
                 None
             }
@@ -430,10 +430,10 @@ impl Supervision {
                 match device.lifecycle.is_handed_over() {
                     // The host's work from now on has no effect outside.
                     true => {
-                        device.gateway.lock().link().stop_at_once();
+                        device.dispatcher.lock().link().stop_at_once();
                         self.supervisor.kill_at(self.observed.now() + LEAVE_TIMEOUT);
                     }
-                    false => device.gateway.lock().link().stop(),
+                    false => device.dispatcher.lock().link().stop(),
                 }
                 None
             }
@@ -456,8 +456,8 @@ impl Supervision {
             return Event::LaunchFailed(format!("has no segment: {e}").into());
         }
         let (term, segment) = {
-            let mut gateway = device.gateway.lock();
-            (gateway.begin_term(), gateway.link().segment().clone())
+            let mut dispatcher = device.dispatcher.lock();
+            (dispatcher.begin_term(), dispatcher.link().segment().clone())
         };
         restore(&device, term);
         match self.backends[self.breakers.current()].host.start(&segment) {
@@ -472,7 +472,7 @@ impl Supervision {
             Err(e) => {
                 tracing::error!(device = device.name, "cannot start the device host: {e}");
                 // The host has received nothing, but its term is over.
-                device.gateway.lock().lose(&mut Outcome::default());
+                device.dispatcher.lock().lose(&mut Outcome::default());
                 Event::LaunchFailed(format!("cannot be started: {e}").into())
             }
         }
@@ -483,8 +483,8 @@ impl Supervision {
         let device = self.device.clone();
         let link =
             self.backends[to].link(&device.name, &device.registry, &device.deal(self.backends[to].shape.workers))?;
-        let mut gateway = device.gateway.lock();
-        gateway.switch_segment(link);
+        let mut dispatcher = device.dispatcher.lock();
+        dispatcher.switch_segment(link);
         self.serve(to);
         self.supervisor.set_limits(self.backends[to].limits.clone());
         if let Some(recovering) = &mut self.recovering {
@@ -493,7 +493,7 @@ impl Supervision {
         Ok(())
     }
 
-    /// Records which backend serves the device, and wakes the task that waits for the previous bell. The gateway must
+    /// Records which backend serves the device, and wakes the task that waits for the previous bell. The dispatcher must
     /// be locked, unless no task is waiting.
     fn serve(&self, to: usize) {
         let backend = &self.backends[to];
@@ -510,9 +510,9 @@ impl Supervision {
         let mut out = Outcome::default();
         let carry = device.pump.hold();
         let loss = {
-            let mut gateway = device.gateway.lock();
-            let loss = gateway.lose(&mut out);
-            gateway.give_up(Reason::Stopping, &mut out);
+            let mut dispatcher = device.dispatcher.lock();
+            let loss = dispatcher.lose(&mut out);
+            dispatcher.give_up(Reason::Stopping, &mut out);
             loss
         };
         self.outlet.carry(device, &mut out);
@@ -587,11 +587,11 @@ async fn end(backend: &mut Backend, ask: impl FnOnce()) {
 
 /// Stops a host that cannot be killed. A stuck handler fails the node, as it does at any other time.
 async fn end_threads(device: &Device, backend: &mut Backend, failure: &NodeFailure) {
-    device.gateway.lock().link().stop_at_once();
+    device.dispatcher.lock().link().stop_at_once();
     let Limits { stalled_after, deadlines, start_timeout, .. } = &backend.limits;
     let limit = *deadlines.values().fold(stalled_after, Ord::max) + *start_timeout;
     if timeout(limit, backend.host.over()).await.is_err() {
-        let (name, hands) = (&device.name, device.describe(&device.gateway.lock().hands()));
+        let (name, hands) = (&device.name, device.describe(&device.dispatcher.lock().hands()));
         failure
             .fail(format!("device `{name}` is stuck: its threads have not ended within {} s{hands}", limit.as_secs()));
         backend.host.over().await;

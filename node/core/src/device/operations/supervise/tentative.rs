@@ -21,7 +21,7 @@ impl Supervision {
 
     /// Accepts the current backend once its host has handled a message.
     pub(super) fn accept_if_proven(&mut self) {
-        if self.is_tentative() && self.device.gateway.lock().readings().iter().any(|worker| worker.finished > 0) {
+        if self.is_tentative() && self.device.dispatcher.lock().readings().iter().any(|worker| worker.finished > 0) {
             self.backends[self.breakers.current()].is_tentative = false;
         }
     }
@@ -43,7 +43,7 @@ impl Supervision {
         let gpu = self.breakers.current();
         // A retry of a kernel that starts and then fails would interrupt the device each time.
         let is_at_fault = over.blames || self.supervisor.condemned().is_some();
-        let has_started = self.device.gateway.lock().link().is_there();
+        let has_started = self.device.dispatcher.lock().link().is_there();
         let remedy = if is_at_fault && has_started { Remedy::GiveUp } else { over.remedy };
         let verdict = self.breakers.fail_over(self.now(), remedy, why, self.jitter());
         self.warn_once(gpu, why);

@@ -10,7 +10,7 @@ use tokio::task::JoinHandle;
 
 use super::{Recovering, Supervision, end, restore};
 use crate::config::DeviceKind;
-use crate::device::gateway::Outcome;
+use crate::device::dispatcher::Outcome;
 use crate::device::hosts::breaker::Verdict;
 use crate::device::hosts::supervisor::{Over, PROVEN_AFTER, State};
 use crate::device::running::checkpointer;
@@ -65,7 +65,7 @@ impl Supervision {
         let mut out = Outcome::default();
         {
             let _carry = device.pump.hold();
-            device.gateway.lock().lose(&mut out);
+            device.dispatcher.lock().lose(&mut out);
             self.outlet.carry(&device, &mut out);
         }
         device.checkpointing.wake_collector();
@@ -78,7 +78,7 @@ impl Supervision {
 
     fn fits_ram(&self) -> bool {
         let Some(checkpointer) = self.device.checkpointing.get() else { return false };
-        let epoch = self.device.gateway.lock().journal.epoch();
+        let epoch = self.device.dispatcher.lock().journal.epoch();
         let chain = checkpointer.options.store.chain(&checkpointer.stored_as, epoch).unwrap_or_default();
         chain.iter().map(|manifest| manifest.bytes()).sum::<u64>() <= memory::total_bytes() / RAM_PARTS
     }
@@ -104,7 +104,7 @@ impl Supervision {
             (trial.compiled, trial.since) = (compiled, now);
         }
         // The current host's successor has taken the trial's term, or shards have moved since the trial's segment was created.
-        let is_outdated = trial.term <= self.device.gateway.lock().link().term()
+        let is_outdated = trial.term <= self.device.dispatcher.lock().link().term()
             || *trial.link.owners() != self.device.deal(trial.link.segment().shape().workers);
         if is_outdated && !trial.is_compiling() {
             self.abandon_trial().await;
@@ -133,7 +133,7 @@ impl Supervision {
         let owners = device.deal(tried.shape.workers);
         let link = tried.link(&device.name, &device.registry, &owners);
         let begun = link.map_err(|e| e.to_string()).and_then(|mut link| {
-            let term = device.gateway.lock().begin_beside(&mut link);
+            let term = device.dispatcher.lock().begin_beside(&mut link);
             let pid = tried.host.start(link.segment()).map_err(|e| format!("cannot be started: {e}"))?;
             Ok((link, term, pid))
         });
@@ -198,12 +198,12 @@ impl Supervision {
         device.report.lock().state = DeviceState::Restarting;
         let mut left = {
             let _carry = device.pump.hold();
-            let mut gateway = device.gateway.lock();
-            gateway.lose(&mut out);
-            let left = gateway.switch_segment(link);
-            gateway.switch_host();
+            let mut dispatcher = device.dispatcher.lock();
+            dispatcher.lose(&mut out);
+            let left = dispatcher.switch_segment(link);
+            dispatcher.switch_host();
             self.serve(backend);
-            drop(gateway);
+            drop(dispatcher);
             self.outlet.carry(&device, &mut out);
             left
         };

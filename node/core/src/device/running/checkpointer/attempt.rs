@@ -15,7 +15,7 @@ use ringhold_wire::network::BoxFuture;
 use tokio::time::{Instant, sleep};
 
 use super::{Checkpointer, Error};
-use crate::device::gateway::{Noted, Outcome};
+use crate::device::dispatcher::{Noted, Outcome};
 use crate::device::running::{Device, Outlet};
 use crate::device::transfer::switch::{Carried, Leaving, LeavingPart, Switch};
 use crate::membership::shards::ShardSet;
@@ -74,11 +74,11 @@ impl Checkpointer {
         let mut thrown = Vec::new();
         loop {
             {
-                let mut gateway = device.gateway.lock();
-                if !gateway.has_host() {
+                let mut dispatcher = device.dispatcher.lock();
+                if !dispatcher.has_host() {
                     return Err(Error::HostEnded);
                 }
-                let link = gateway.link();
+                let link = dispatcher.link();
                 if link.term() != term {
                     // The cut was lost with its host.
                     *self.open.lock() = None;
@@ -121,7 +121,7 @@ impl Checkpointer {
             }
         }
         if draft.is_err() && opened {
-            device.gateway.lock().open_shards();
+            device.dispatcher.lock().open_shards();
             outlet.room();
         }
         let draft = draft?;
@@ -145,14 +145,14 @@ impl Checkpointer {
             figures.longest = figures.longest.max((took, took - written));
         }
         let adopted_before = {
-            let mut gateway = device.gateway.lock();
-            let before = gateway.adoptions.durable();
+            let mut dispatcher = device.dispatcher.lock();
+            let before = dispatcher.adoptions.durable();
             self.releasing.store(committed.is_ok(), SeqCst);
             match &committed {
-                Ok(()) => gateway.commit(&mut out),
-                Err(_) => gateway.give_back(),
+                Ok(()) => dispatcher.commit(&mut out),
+                Err(_) => dispatcher.give_back(),
             }
-            gateway.let_in();
+            dispatcher.let_in();
             before
         };
         if committed.is_err() {
@@ -178,35 +178,35 @@ impl Checkpointer {
             *self.whole_next.lock() || self.stale.load(SeqCst) || self.needs_full() || (leaving.is_some() && !switches);
         let cut_us = device.network.steady_us();
         let (epoch, base, ring_pairs, down) = {
-            let mut gateway = device.gateway.lock();
-            if !gateway.has_host() || !gateway.link().is_running() {
+            let mut dispatcher = device.dispatcher.lock();
+            if !dispatcher.has_host() || !dispatcher.link().is_running() {
                 return Err(Error::HostEnded);
             }
-            let base = gateway.journal.epoch();
+            let base = dispatcher.journal.epoch();
             let epoch = self.next_epoch.fetch_add(1, SeqCst);
             let whole = whole || base == 0;
             let down = match &switch {
                 Some(switch) if switches => {
-                    gateway.link().ask_switch(epoch, whole, &switch.owners);
-                    switch.down(gateway.link(), epoch)
+                    dispatcher.link().ask_switch(epoch, whole, &switch.owners);
+                    switch.down(dispatcher.link(), epoch)
                 }
                 None if !whole => {
-                    gateway.ask_changes(epoch);
+                    dispatcher.ask_changes(epoch);
                     VecDeque::new()
                 }
                 _ => {
-                    gateway.link().ask_cut(epoch, whole);
+                    dispatcher.link().ask_cut(epoch, whole);
                     VecDeque::new()
                 }
             };
             // The cut consumes the device's lists of changes, so the next checkpoint must be a full one unless this one
             // commits.
-            *self.open.lock() = Some((gateway.link().term(), epoch));
+            *self.open.lock() = Some((dispatcher.link().term(), epoch));
             *self.whole_next.lock() = true;
-            gateway.journal.expect_checkpoint(epoch, began, self.figures.lock().took);
+            dispatcher.journal.expect_checkpoint(epoch, began, self.figures.lock().took);
             let base = (!whole).then_some(base);
-            gateway.begin_checkpoint(base);
-            (epoch, base, gateway.link().ring_pairs(), down)
+            dispatcher.begin_checkpoint(base);
+            (epoch, base, dispatcher.link().ring_pairs(), down)
         };
         let parts = (0..ring_pairs).map(|_| Collecting::default()).collect();
         Ok(Attempt {
@@ -240,19 +240,19 @@ impl Checkpointer {
         let mut taken = vec![Vec::new(); parts.len()];
         while parts.iter().any(|part| !part.whole || !part.bytes.is_empty()) {
             {
-                let mut gateway = device.gateway.lock();
-                if !gateway.has_host() {
+                let mut dispatcher = device.dispatcher.lock();
+                if !dispatcher.has_host() {
                     return Err(Error::HostEnded);
                 }
                 // The workers wait for the data of arriving shards, and do not cut until they have received all of it.
                 for (ring_pair, down) in down.iter_mut().enumerate().filter(|(_, down)| !down.is_empty()) {
-                    let sent = gateway.link().send_down(ring_pair, down);
+                    let sent = dispatcher.link().send_down(ring_pair, down);
                     down.drain(..sent);
                 }
-                collect(gateway.link(), epoch, parts);
+                collect(dispatcher.link(), epoch, parts);
                 // Do not note the cut early when shards move: messages that arrive for them meanwhile must move too.
                 if noted.is_none() && !is_switching && parts.iter().any(|part| !part.bytes.is_empty()) {
-                    *noted = Some(gateway.note_cut());
+                    *noted = Some(dispatcher.note_cut());
                 }
             }
             let collected = collected_bytes(parts);
@@ -320,20 +320,20 @@ impl Checkpointer {
                 done = &mut job => return done,
                 () = self.staged.notified() => {}
             }
-            let mut gateway = device.gateway.lock();
-            if !gateway.has_host() {
+            let mut dispatcher = device.dispatcher.lock();
+            if !dispatcher.has_host() {
                 break;
             }
-            collect(gateway.link(), epoch, parts);
+            collect(dispatcher.link(), epoch, parts);
         }
         job.await
     }
 
-    /// Appends the gateway's records to the draft, and makes the checkpoint durable on this node.
+    /// Appends the dispatcher's records to the draft, and makes the checkpoint durable on this node.
     async fn commit_draft(
         &self,
         mut draft: Draft,
-        GatewayRecords { part, among_actors }: GatewayRecords,
+        DispatcherRecords { part, among_actors }: DispatcherRecords,
         about: About,
     ) -> Result<Arc<Manifest>, checkpoints::Error> {
         let is_quick = draft.is_quick(part.len() + among_actors.len());
@@ -391,8 +391,8 @@ fn collected_bytes(parts: &[Collecting]) -> usize {
     parts.iter().map(|part| part.bytes.len()).sum()
 }
 
-/// The records that the gateway adds to a cut.
-struct GatewayRecords {
+/// The records that the dispatcher adds to a cut.
+struct DispatcherRecords {
     /// The node's part of the checkpoint.
     part: Vec<u8>,
     /// The shard records.
@@ -421,7 +421,7 @@ struct Attempt {
 }
 
 impl Attempt {
-    /// Closes the cut in the gateway, and delivers the output from before the cut.
+    /// Closes the cut in the dispatcher, and delivers the output from before the cut.
     fn close_cut(
         &mut self,
         device: &Device,
@@ -429,7 +429,7 @@ impl Attempt {
         switch: Option<&Switch>,
         opened: bool,
         out: &mut Outcome,
-    ) -> Result<GatewayRecords, Error> {
+    ) -> Result<DispatcherRecords, Error> {
         let cuts: Vec<Cut> =
             self.parts.iter().map(|part| part.cut().expect("a whole part ends with its cut")).collect();
         let mut part = Vec::new();
@@ -438,31 +438,36 @@ impl Attempt {
             // Hold the pump, so that output from before the cut is delivered after the output that the pump has already
             // collected.
             let _carry = device.pump.hold();
-            let mut gateway = device.gateway.lock();
-            if !gateway.has_host() {
+            let mut dispatcher = device.dispatcher.lock();
+            if !dispatcher.has_host() {
                 return Err(Error::HostEnded);
             }
-            gateway.close_cut(&cuts, self.noted.take(), &mut part, out);
-            among_actors = gateway.write_shard_records(&device.name, device.network.wall_us());
-            push_timers_replaced(&mut part, gateway.link().timers_replaced_us());
+            dispatcher.close_cut(&cuts, self.noted.take(), &mut part, out);
+            among_actors = dispatcher.write_shard_records(&device.name, device.network.wall_us());
+            push_timers_replaced(&mut part, dispatcher.link().timers_replaced_us());
             if let (Some(Leaving { shards, adoption, carried }), Some(switch)) = (self.leaving.take(), switch) {
                 // If the receiver is gone, the migration was cancelled.
-                let _ =
-                    carried.send(Carried::new(adoption, self.cut_us, &shards, &switch.left, &gateway.write_leaving()));
+                let _ = carried.send(Carried::new(
+                    adoption,
+                    self.cut_us,
+                    &shards,
+                    &switch.left,
+                    &dispatcher.write_leaving(),
+                ));
             }
-            self.adopted = gateway.journal.closing_adopted();
+            self.adopted = dispatcher.journal.closing_adopted();
             if opened {
-                gateway.open_shards();
+                dispatcher.open_shards();
             }
-            self.pause = Duration::from_nanos(gateway.link().pause_ns());
-            drop(gateway);
+            self.pause = Duration::from_nanos(dispatcher.link().pause_ns());
+            drop(dispatcher);
             outlet.carry(device, out);
         }
         if opened {
             outlet.room();
         }
         self.bytes += (part.len() + among_actors.len()) as u64;
-        Ok(GatewayRecords { part, among_actors })
+        Ok(DispatcherRecords { part, among_actors })
     }
 }
 

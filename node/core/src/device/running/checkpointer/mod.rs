@@ -66,7 +66,7 @@ pub(crate) struct Checkpointer {
     pub(in crate::device) stored_as: String,
     /// Notified when there may be more of a cut to collect.
     pub staged: Notify,
-    /// Notified when a checkpoint may be needed before the interval is over: the gateway wants one, or `is_requested`
+    /// Notified when a checkpoint may be needed before the interval is over: the dispatcher wants one, or `is_requested`
     /// was set.
     pub early: Notify,
     pub is_requested: AtomicBool,
@@ -82,7 +82,7 @@ pub(crate) struct Checkpointer {
     pub next_epoch: AtomicU64,
     /// A backup waits for this epoch, so the device must reach it even if it is idle.
     pub(in crate::device) wanted_epoch: AtomicU64,
-    /// Set while output that was held for a checkpoint has left the gateway but has not been delivered yet.
+    /// Set while output that was held for a checkpoint has left the dispatcher but has not been delivered yet.
     pub(in crate::device) releasing: AtomicBool,
     /// A requested cut that has not arrived completely: the term of the host that was asked, and the cut's epoch.
     open: Mutex<Option<(u64, u64)>>,
@@ -172,7 +172,7 @@ impl Checkpointer {
         // A ring kernel pauses to copy its actors, and `committed` replies wait for the next checkpoint.
         let delays_nothing = || {
             let is_on_cpu = device.serving.lock().switches;
-            is_on_cpu && !device.gateway.lock().journal.has_committed_types()
+            is_on_cpu && !device.dispatcher.lock().journal.has_committed_types()
         };
         if self.options.store.changes_most(&self.stored_as)
             || self.compactor.is_outrun()
@@ -230,7 +230,7 @@ impl Device {
             let _ =
                 timeout(rest(checkpointer.options.interval, took), self.until_checkpoint_is_needed(checkpointer)).await;
             // The node is stopping, and the final checkpoint is taken elsewhere.
-            if self.is_retired() || self.gateway.lock().journal.holds_to_end() {
+            if self.is_retired() || self.dispatcher.lock().journal.holds_to_end() {
                 return;
             }
             let began = Instant::now();
@@ -238,11 +238,11 @@ impl Device {
             // it, it replaces a damaged chain, or the disk must prove after a failure that it accepts checkpoints again.
             let now = self.activity();
             let (is_awaited, waits) = {
-                let gateway = self.gateway.lock();
-                let is_wanted = gateway.journal.epoch() < checkpointer.wanted_epoch.load(SeqCst);
+                let dispatcher = self.dispatcher.lock();
+                let is_wanted = dispatcher.journal.epoch() < checkpointer.wanted_epoch.load(SeqCst);
                 (
-                    is_wanted || gateway.journal.holds_output() || gateway.journal.holds_letters(),
-                    gateway.waits_for_decision(),
+                    is_wanted || dispatcher.journal.holds_output() || dispatcher.journal.holds_letters(),
+                    dispatcher.waits_for_decision(),
                 )
             };
             let is_refused = checkpointer.refused.lock().is_some();
@@ -266,7 +266,7 @@ impl Device {
                     sleep(FAILED_PAUSE).await;
                 }
             }
-            if self.gateway.lock().wants_checkpoint() {
+            if self.dispatcher.lock().wants_checkpoint() {
                 checkpointer.early.notify_one();
             }
         }
@@ -275,8 +275,8 @@ impl Device {
     async fn until_checkpoint_is_needed(&self, checkpointer: &Checkpointer) {
         loop {
             checkpointer.early.notified().await;
-            // The last checkpoint may have covered the output for which the gateway wanted one.
-            if checkpointer.is_requested.swap(false, SeqCst) || self.gateway.lock().wants_checkpoint() {
+            // The last checkpoint may have covered the output for which the dispatcher wanted one.
+            if checkpointer.is_requested.swap(false, SeqCst) || self.dispatcher.lock().wants_checkpoint() {
                 return;
             }
         }
@@ -284,9 +284,9 @@ impl Device {
 
     /// Returns counters that change when anything happens.
     fn activity(&self) -> (u64, u64, u64, usize, u64) {
-        let gateway = self.gateway.lock();
-        let totals = gateway.totals();
-        (totals.finished, totals.sent, totals.replies + totals.dead, gateway.retained_bytes(), gateway.moved())
+        let dispatcher = self.dispatcher.lock();
+        let totals = dispatcher.totals();
+        (totals.finished, totals.sent, totals.replies + totals.dead, dispatcher.retained_bytes(), dispatcher.moved())
     }
 
     /// Takes one checkpoint, and releases the output that was held for it.
@@ -294,7 +294,7 @@ impl Device {
         let checkpointer = self.checkpointing.required();
         // Concurrent checkpoints would cut the device twice, and no host may start before its checkpoint is known.
         let _one = checkpointer.one.lock().await;
-        if self.gateway.lock().journal.holds_to_end() {
+        if self.dispatcher.lock().journal.holds_to_end() {
             return Err(Error::HostEnded);
         }
         checkpointer.checkpoint(self, outlet, None).await
@@ -325,7 +325,7 @@ impl Device {
         if !wanted.load(SeqCst) {
             return Err(Error::HostEnded);
         }
-        self.gateway.lock().journal.hold_all();
+        self.dispatcher.lock().journal.hold_all();
         let cut = CutToMove { device: self.clone(), outlet, _one: one };
         checkpointer.checkpoint(&self, &*cut.outlet, None).await?;
         Ok(cut)
@@ -340,11 +340,11 @@ impl Device {
     pub(crate) async fn cancel_adoption(&self, number: u64) {
         // If this fails, the next checkpoint deletes it.
         let _ = self.checkpointing.on_store(move |store, name| store.forget_adoption(name, number)).await;
-        self.gateway.lock().adoptions.cancel(number);
+        self.dispatcher.lock().adoptions.cancel(number);
     }
 
     /// Prepares for shards that are about to move from the device `from` to another: see
-    /// [`Unnumbered::defer`](crate::device::gateway::Unnumbered::defer). On return, all messages that this device has numbered
+    /// [`Unnumbered::defer`](crate::device::dispatcher::Unnumbered::defer). On return, all messages that this device has numbered
     /// for these shards are in flight, and all messages that `from` had sent here are durable.
     ///
     /// # Errors
@@ -354,15 +354,15 @@ impl Device {
         let Some(checkpointer) = self.checkpointing.get() else { return Ok(()) };
         let _one = checkpointer.one.lock().await;
         let (taken, has_all) = {
-            let gateway = self.gateway.lock();
-            let taken = gateway.lanes.taken(from);
-            (taken, gateway.covered_from(from) >= taken && !gateway.journal.unnumbered.has_decided())
+            let dispatcher = self.dispatcher.lock();
+            let taken = dispatcher.lanes.taken(from);
+            (taken, dispatcher.covered_from(from) >= taken && !dispatcher.journal.unnumbered.has_decided())
         };
         let made = if has_all { Ok(()) } else { checkpointer.checkpoint(self, outlet, None).await };
-        let mut gateway = self.gateway.lock();
-        gateway.journal.unnumbered.defer(id, shards);
+        let mut dispatcher = self.dispatcher.lock();
+        dispatcher.journal.unnumbered.defer(id, shards);
         // Messages that this device could not number are deferred like later ones, so they need not block the move.
-        if gateway.covered_from(from) >= taken { Ok(()) } else { made }
+        if dispatcher.covered_from(from) >= taken { Ok(()) } else { made }
     }
 }
 

@@ -22,7 +22,7 @@ const HELD_QUOTAS: u64 = 8;
 const EXPIRY_INTERVAL_US: u64 = 500_000;
 const WARNING_INTERVAL_US: u64 = 60_000_000;
 
-/// How the gateway handles an event in a device's output.
+/// How the dispatcher handles an event in a device's output.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::device) enum Fate {
     /// It must be held for its checkpoint.

@@ -1,6 +1,6 @@
 //! The idempotency keys of a device's shards, each with the outcome of its first message.
 //!
-//! A key is *running* from the admission of its ask until the answer leaves the gateway. Repeats wait meanwhile. Every checkpoint
+//! A key is *running* from the admission of its ask until the answer leaves the dispatcher. Repeats wait meanwhile. Every checkpoint
 //! contains a key together with its message or that message's effects (`records.rs`), so a crash loses both or neither.
 //!
 //! A key is dated by its first use while it runs, and by its outcome afterwards. Its retention counts from that date (`ages.rs`).
@@ -36,7 +36,7 @@ const KEY_BYTES: u64 = 192;
 const REPEAT_BYTES: u64 = 32;
 /// Waiting repeats may exceed the quota by this much, so that they also work while it is full.
 const REPEATS_RESERVE_BYTES: u64 = 1 << 20;
-/// The most keys that expire in one call, which holds up the gateway.
+/// The most keys that expire in one call, which holds up the dispatcher.
 const EXPIRED_MAX: usize = 16_384;
 /// Keys are kept for this much longer than their retention. So a quick outcome needs no new date, which would replace its record.
 const GRACE_US: u64 = 1_000_000;

@@ -2,7 +2,7 @@
 //!
 //! Each kind is stored as `Actor` records of a [reserved type](reserved::is_shard_record), with keys in its shard. Increments,
 //! compaction, replicas and backups therefore treat the records like actors. [`Records`] is what a kind implements, and
-//! [`ShardRecords`] is what the gateway calls.
+//! [`ShardRecords`] is what the dispatcher calls.
 //!
 //! A checkpoint begins, is *noted* at least once, is written, and then commits. It contains exactly the messages that were admitted
 //! before its last note, so it must contain the records that go with those messages and no others. A checkpoint may fail at any
@@ -139,7 +139,7 @@ impl ShardRecords {
         }
     }
 
-    /// Restores a record for which [`Record::is_gateway_state`] is true. A newer record that is already here stays.
+    /// Restores a record for which [`Record::is_dispatcher_state`] is true. A newer record that is already here stays.
     ///
     /// # Errors
     /// If the record is not valid.

@@ -23,7 +23,7 @@ use ringhold_wire::wire::program::Unconverted;
 
 use super::stamps::corrected_record;
 use super::switch::Carried;
-use crate::device::gateway::node_record;
+use crate::device::dispatcher::node_record;
 use crate::device::hosts::CheckpointError as Error;
 use crate::device::state::lanes::record;
 
@@ -201,7 +201,7 @@ impl Conversion {
         if Event::read(header, payload).is_some() {
             return Ok(self.event(header, payload));
         }
-        if header.is(Kind::Reply) || header.is_for_gateway() {
+        if header.is(Kind::Reply) || header.is_for_dispatcher() {
             return Ok(self.reply(header, payload));
         }
         // A dead letter that has not been stored yet would get the current layout.
@@ -263,7 +263,7 @@ impl Conversion {
             return None;
         }
         let mut payload = payload.to_vec();
-        if header.is_for_gateway() {
+        if header.is_for_dispatcher() {
             let is_marked = read_answer(header, &payload).is_none_or(|(answer, _)| answer.version().is_some());
             return (!is_marked && mark_answer(&mut payload, Some(version.version))).then_some((*header, payload));
         }

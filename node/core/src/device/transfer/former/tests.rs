@@ -9,7 +9,7 @@ use ringhold_storage::blocks::InMemory;
 use ringhold_storage::checkpoints::{About, Part, Type};
 
 use super::*;
-use crate::device::gateway::Left;
+use crate::device::dispatcher::Left;
 use crate::membership::shards::ShardSet;
 
 #[ringhold::actor(name = "meter")]

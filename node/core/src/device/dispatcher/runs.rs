@@ -7,7 +7,7 @@ use ringhold_wire::frame::{session_and_number, whole_number};
 use ringhold_wire::producer::offset_of;
 use tokio::time::Instant;
 
-use super::DeviceGateway;
+use super::Dispatcher;
 use crate::device::state::producers::{Instance, Verdict};
 
 /// Identifies a client's messages that no earlier connection has carried.
@@ -23,9 +23,9 @@ pub struct NewMessages {
     pub producer: Option<Instance>,
 }
 
-impl DeviceGateway {
+impl Dispatcher {
     /// Admits messages from the front of a batch while they are new, there is room, and none needs the slow
-    /// path of [`DeviceGateway::admit`]. The effect is the same as admitting each message. Returns the rest of the batch.
+    /// path of [`Dispatcher::admit`]. The effect is the same as admitting each message. Returns the rest of the batch.
     #[inline]
     pub fn admit_run<'a>(
         &mut self,
@@ -49,7 +49,7 @@ impl DeviceGateway {
         }
         self.queues.follow_throttle(&self.link);
         let asks_max = self.pending_asks_max();
-        let DeviceGateway { link, journal, pending, clock, queues, memory, .. } = self;
+        let Dispatcher { link, journal, pending, clock, queues, memory, .. } = self;
         let Some(mut lane) = pending.clients.in_order(new.client, new.connection) else { return batch };
         let mut marks = new.producer.and_then(|instance| pending.records.producers.of(instance));
         let mut rest = batch;
@@ -90,17 +90,17 @@ impl DeviceGateway {
     }
 
     /// Admits messages from other devices from the front of a batch while there is room and none needs the slow path of
-    /// [`DeviceGateway::accept`]. The effect is the same as accepting each message. Returns the rest of the batch. Call
-    /// [`DeviceGateway::let_in_taken`] after the last.
+    /// [`Dispatcher::accept`]. The effect is the same as accepting each message. Returns the rest of the batch. Call
+    /// [`Dispatcher::let_in_taken`] after the last.
     #[inline]
     pub fn accept_tells<'a>(&mut self, batch: &'a [u8], is_here: impl Fn(&Header) -> bool) -> &'a [u8] {
         if self.queues.has_transit() || self.moving.is_some() || self.closed.is_some() {
             return batch;
         }
-        let DeviceGateway { link, journal, queues, clock, .. } = self;
+        let Dispatcher { link, journal, queues, clock, .. } = self;
         let mut rest = batch;
         while let Some((header, payload, after)) = split_first(rest)
-            && !header.is_for_gateway()
+            && !header.is_for_dispatcher()
             && is_here(&header)
         {
             *clock = clock.merge(Hlc(header.hlc));

@@ -4,11 +4,11 @@ use ringhold_kernels::hlc::Hlc;
 use ringhold_kernels::message::{Header, Kind, Reason};
 use ringhold_wire::idempotency::CLAIM;
 
-use super::{Admitted, DeviceGateway, Outcome, Sender};
+use super::{Admitted, Dispatcher, Outcome, Sender};
 use crate::config::Overflow;
 use crate::device::state::idempotency::{Clocks, IdempotencyKeys, Keyed, Limits, Verdict, receipt};
 
-impl DeviceGateway {
+impl Dispatcher {
     pub fn idempotency_keys(&mut self) -> &mut IdempotencyKeys {
         &mut self.pending.records.keys
     }
@@ -29,7 +29,7 @@ impl DeviceGateway {
         }
     }
 
-    /// Like [`DeviceGateway::admit`], unless the key is known. The client waits for an answer even to a tell, so a refusal is an
+    /// Like [`Dispatcher::admit`], unless the key is known. The client waits for an answer even to a tell, so a refusal is an
     /// error and never a dead letter. Only an admitted message uses up its key.
     pub fn admit_keyed(
         &mut self,
@@ -39,17 +39,17 @@ impl DeviceGateway {
         sender: Sender,
         now: Hlc,
     ) -> Admitted {
-        self.once(&header.with_kind(Kind::Ask), &sender, now, |gateway| {
-            if let Some(reason) = gateway.closed {
-                return gateway.refuse(reason);
+        self.once(&header.with_kind(Kind::Ask), &sender, now, |dispatcher| {
+            if let Some(reason) = dispatcher.closed {
+                return dispatcher.refuse(reason);
             }
             // The shard's keys may already have been written for another device.
-            if gateway.is_shard_closed(header) {
+            if dispatcher.is_shard_closed(header) {
                 return Admitted::Full;
             }
-            match gateway.pending.records.keys.check(keyed, header, sender.again, gateway.clock.tick(now)) {
-                Verdict::New if header.is(CLAIM) => gateway.accept_claim(header, keyed),
-                Verdict::New => gateway.admit_first(header, payload, keyed, &sender, now),
+            match dispatcher.pending.records.keys.check(keyed, header, sender.again, dispatcher.clock.tick(now)) {
+                Verdict::New if header.is(CLAIM) => dispatcher.accept_claim(header, keyed),
+                Verdict::New => dispatcher.admit_first(header, payload, keyed, &sender, now),
                 Verdict::Waits => Admitted::Taken,
                 Verdict::Answer(answer, payload) => Admitted::Answered(Box::new((answer, payload))),
             }

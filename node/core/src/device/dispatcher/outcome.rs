@@ -1,4 +1,4 @@
-//! The types that describe a gateway's input, output and admission results.
+//! The types that describe a dispatcher's input, output and admission results.
 
 use ringhold_kernels::cause::Site;
 use ringhold_kernels::id::ActorId;
@@ -62,7 +62,7 @@ pub struct Sender {
     pub asks: usize,
 }
 
-/// The result of offering a message to the gateway.
+/// The result of offering a message to the dispatcher.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Admitted {
     /// The message was admitted, now or earlier.
@@ -71,7 +71,7 @@ pub enum Admitted {
     Answered(Box<(Header, Vec<u8>)>),
     /// The message must wait: there is no room for it, or its shard is moving.
     Full,
-    /// The message is a duplicate ask whose shard may have been on another device. That device's gateway may know the
+    /// The message is a duplicate ask whose shard may have been on another device. That device's dispatcher may know the
     /// outcome.
     Unknown,
     /// The message is rejected: an ask gets an error, and a tell becomes a dead letter.

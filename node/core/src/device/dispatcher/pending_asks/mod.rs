@@ -1,4 +1,4 @@
-//! Tracks the unanswered asks at a device's gateway, and dispatches the device's output.
+//! Tracks the unanswered asks at a device's dispatcher, and dispatches the device's output.
 
 mod ask_set;
 mod deferred;
@@ -21,7 +21,7 @@ pub(super) use ask_set::AskSet;
 use deferred::DeferredAsks;
 pub(super) use failures::Failures;
 
-/// The unanswered asks and the client records of one gateway.
+/// The unanswered asks and the client records of one dispatcher.
 #[derive(Default)]
 pub(super) struct PendingAsks {
     /// The admitted, unanswered asks and inspects, by the keys of their askers.

@@ -6,7 +6,7 @@ use ringhold_kernels::message::{Header, Kind};
 use ringhold_wire::producer::{Response, encode};
 use ringhold_wire::wire::{Code, Failed, decode};
 
-use super::{Admitted, DeviceGateway, Sender};
+use super::{Admitted, Dispatcher, Sender};
 use crate::config::Overflow;
 use crate::device::state::producers::{Instance, Producers, Verdict};
 
@@ -17,12 +17,12 @@ pub struct Produced {
     pub offset: u64,
 }
 
-impl DeviceGateway {
+impl Dispatcher {
     pub fn producers(&mut self) -> &mut Producers {
         &mut self.pending.records.producers
     }
 
-    /// Like [`DeviceGateway::admit`], but drops an offset that the shard has accepted before. The tell waits under every overflow
+    /// Like [`Dispatcher::admit`], but drops an offset that the shard has accepted before. The tell waits under every overflow
     /// policy: once a later one is accepted, it could never be sent again.
     ///
     /// A dropped tell is not durable before the next checkpoint either, because a crash may still lose the original.
@@ -34,21 +34,27 @@ impl DeviceGateway {
         sender: Sender,
         now: Hlc,
     ) -> Admitted {
-        self.once(header, &sender, now, |gateway| {
-            if !gateway.is_open_for(header) {
+        self.once(header, &sender, now, |dispatcher| {
+            if !dispatcher.is_open_for(header) {
                 return Admitted::Full;
             }
             let shard = shard_of(header.to().key);
-            match gateway.pending.records.producers.of(by).map_or(Verdict::Fenced, |marks| marks.check(shard, offset)) {
+            match dispatcher
+                .pending
+                .records
+                .producers
+                .of(by)
+                .map_or(Verdict::Fenced, |marks| marks.check(shard, offset))
+            {
                 Verdict::Fenced => return Admitted::Fenced,
                 Verdict::Duplicate => return Admitted::Taken,
                 Verdict::New => {}
             }
             // No limit refuses a resent message.
             let sender = Sender { again: true, ..sender };
-            let admitted = gateway.admit_new(header, payload, Some(&sender), Overflow::Block, now, &mut Vec::new());
+            let admitted = dispatcher.admit_new(header, payload, Some(&sender), Overflow::Block, now, &mut Vec::new());
             if admitted != Admitted::Full {
-                gateway.pending.records.producers.of(by).expect("the instance is not fenced").accept(shard, offset);
+                dispatcher.pending.records.producers.of(by).expect("the instance is not fenced").accept(shard, offset);
             }
             admitted
         })
@@ -63,23 +69,23 @@ impl DeviceGateway {
         sender: Sender,
         now: Hlc,
     ) -> Admitted {
-        self.once(&header.with_kind(Kind::Ask), &sender, now, |gateway| {
-            if !gateway.is_open_for(header) {
+        self.once(&header.with_kind(Kind::Ask), &sender, now, |dispatcher| {
+            if !dispatcher.is_open_for(header) {
                 return Admitted::Full;
             }
             let response = match decode(payload) {
-                _ if !gateway.journal.is_on() => Response::Failed(Failed::new(
+                _ if !dispatcher.journal.is_on() => Response::Failed(Failed::new(
                     Code::NoCheckpoints,
                     "cannot use producers: checkpoints are disabled. Turn `checkpoints.enabled` on",
                 )),
                 Ok(request) => {
-                    gateway.pending.records.producers.answer(request, by, shard_of(header.to().key), now.us())
+                    dispatcher.pending.records.producers.answer(request, by, shard_of(header.to().key), now.us())
                 }
                 Err(error) => Response::Failed(Failed::new(Code::InvalidRequest, error.to_string())),
             };
             let payload = encode(&response);
             let answer =
-                Header::new(Kind::Inspected, header.from(), header.to(), payload.len(), gateway.clock.tick(now));
+                Header::new(Kind::Inspected, header.from(), header.to(), payload.len(), dispatcher.clock.tick(now));
             Admitted::Answered(Box::new((answer, payload)))
         })
     }

@@ -2,7 +2,7 @@
 //!
 //! They wait for room under every overflow policy, and bypass the windows of flow control. A worker passes over all actors of the
 //! type for each group of shards that it receives, so the groups must be large. But cuts wait for such a sweep, as do other
-//! messages on a GPU, so it must be short. The gateway therefore admits one *slice* of a broadcast at a time, and sizes it by the
+//! messages on a GPU, so it must be short. The dispatcher therefore admits one *slice* of a broadcast at a time, and sizes it by the
 //! time that the same kind of message took before.
 
 use std::collections::BTreeMap;
@@ -16,7 +16,7 @@ use ringhold_kernels::registry::Registry;
 use ringhold_kernels::ring_kernel::THREADS_MIN;
 use ringhold_wire::frame::{client_id, session_and_number, whole_number};
 
-use super::{Admitted, DeviceGateway, NewMessages, Sender};
+use super::{Admitted, Dispatcher, NewMessages, Sender};
 use crate::runtime::failpoint::Failpoint;
 
 /// How long a slice should take.
@@ -126,7 +126,7 @@ fn slices(actors: u64, handler_ns: u64) -> u64 {
     actors.saturating_mul(handler_ns).div_ceil(SLICE_NS).min(handler_ns / PASS_BUDGET_NS).min(actors).max(1)
 }
 
-impl DeviceGateway {
+impl Dispatcher {
     /// Admits a broadcast's new message for an open shard.
     pub(super) fn admit_broadcast(
         &mut self,
@@ -161,7 +161,7 @@ impl DeviceGateway {
         Admitted::Taken
     }
 
-    /// The part of [`DeviceGateway::admit_run`] for messages that continue the current slice.
+    /// The part of [`Dispatcher::admit_run`] for messages that continue the current slice.
     pub(super) fn continue_slice<'a>(
         &mut self,
         batch: &'a [u8],
@@ -169,7 +169,7 @@ impl DeviceGateway {
         now: Hlc,
         is_plain: impl Fn(&Header) -> bool,
     ) -> &'a [u8] {
-        let DeviceGateway { link, journal, pending, queues, broadcasts, .. } = self;
+        let Dispatcher { link, journal, pending, queues, broadcasts, .. } = self;
         let Some(slice @ &mut Slice { stamp: Some(stamp), .. }) = broadcasts.slice.as_mut() else { return batch };
         let Some(mut lane) = pending.clients.in_order(new.client, new.connection) else { return batch };
         let mut rest = batch;

@@ -1,4 +1,4 @@
-//! The gateway's journal, which retains input and holds back output so that the device can resume from its last
+//! The dispatcher's journal, which retains input and holds back output so that the device can resume from its last
 //! checkpoint.
 //!
 //! Input is *retained* until a durable checkpoint covers it, and is replayed to the next host. Output that must not be
@@ -33,7 +33,7 @@ const SAMPLE_BYTES: usize = 4 << 20;
 /// The settings for retaining the messages that a device may have to process again.
 #[derive(Clone, Debug, Default)]
 pub struct Retention {
-    /// The limit on retained bytes. At the limit, the gateway admits no client messages until there is a checkpoint.
+    /// The limit on retained bytes. At the limit, the dispatcher admits no client messages until there is a checkpoint.
     pub retained_bytes_max: usize,
     /// The actor types whose output is released only once the checkpoint that covers it is durable.
     pub committed: HashSet<TypeId>,
@@ -128,7 +128,7 @@ struct Closing {
     adopted: u64,
 }
 
-/// The other parts of the gateway that the journal needs to close a cut.
+/// The other parts of the dispatcher that the journal needs to close a cut.
 pub(super) struct CutContext<'a> {
     pub link: &'a Link,
     pub shards: &'a Shards,
@@ -294,8 +294,8 @@ impl Journal {
         if holds {
             self.logs[ring].held.push_back(Held { in_ring, header: *header, payload: Payload::from_slice(payload) });
             self.answers += usize::from(is_answer(header));
-        } else if !header.is(Kind::Tell) || header.is_for_gateway() {
-            // A deferred reply leaves as a tell to a gateway.
+        } else if !header.is(Kind::Tell) || header.is_for_dispatcher() {
+            // A deferred reply leaves as a tell to a dispatcher.
             self.answered_after = Some(self.requested);
         }
         holds
@@ -346,7 +346,7 @@ impl Journal {
 
     /// Holds all output from now on for the checkpoint from which the device will continue. Output after the cut is
     /// produced again. The hold ends when the host is lost, or with
-    /// [`release_held`](super::DeviceGateway::release_held).
+    /// [`release_held`](super::Dispatcher::release_held).
     pub fn hold_all(&mut self) {
         if !self.holds_to_end() {
             self.hold = Hold::All;

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use ringhold_kernels::link::{Link, Reading, TimingCounts, TypeFigures};
 use ringhold_kernels::tenant::Tenant;
 
-use super::{DeviceGateway, Totals};
+use super::{Dispatcher, Totals};
 
 /// The counters of the hosts that have exited.
 pub struct Past {
@@ -40,7 +40,7 @@ impl Past {
     }
 }
 
-impl DeviceGateway {
+impl Dispatcher {
     /// Returns the totals of all hosts, including the current one.
     pub fn totals(&self) -> Totals {
         let mut totals = self.past.totals;
@@ -55,7 +55,7 @@ impl DeviceGateway {
         counts
     }
 
-    /// Returns the part of [`DeviceGateway::type_counts`] that belongs to a tenant other than the default one.
+    /// Returns the part of [`Dispatcher::type_counts`] that belongs to a tenant other than the default one.
     pub fn tenant_counts(&self, tenant: Tenant) -> Vec<TypeFigures> {
         let mut counts = self.link.tenant_counts(tenant);
         counts

@@ -9,7 +9,7 @@ use crate::membership::shards::ShardSet;
 
 /// Maps the key of each asker to the shard of the actor that was asked, and tracks the changes for checkpoints.
 #[derive(Default)]
-pub(in crate::device::gateway) struct DeferredAsks {
+pub(in crate::device::dispatcher) struct DeferredAsks {
     asks: BTreeMap<u64, u16>,
     /// The epoch that was last written, and the keys that have changed since. `None` if all asks must be written.
     changed: Option<(u64, Vec<u64>)>,

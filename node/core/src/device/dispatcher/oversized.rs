@@ -6,7 +6,7 @@ use ringhold_kernels::checkpoint::Record;
 use ringhold_kernels::message::{Header, Kind, Reason};
 use ringhold_wire::labelled;
 
-use super::{DeviceGateway, Undelivered};
+use super::{Dispatcher, Undelivered};
 
 /// The letters of such messages, until a checkpoint without the messages is durable.
 #[derive(Default)]
@@ -52,7 +52,7 @@ impl Oversized {
     }
 }
 
-impl DeviceGateway {
+impl Dispatcher {
     /// Keeps the message of a record if it is [oversized], and belongs to this device.
     pub(super) fn keep_if_oversized(&mut self, record: &Record<'_>, adoption: u64) {
         if let Some((header, payload)) = oversized(record, self.link.segment().shape().payload_bytes_max())

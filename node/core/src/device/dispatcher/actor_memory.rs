@@ -1,6 +1,6 @@
 //! Keeps client messages within a ring kernel's memory for actors.
 //!
-//! The gateway does not know which actors exist, so it charges each message as if that created one. The messages in the device may
+//! The dispatcher does not know which actors exist, so it charges each message as if that created one. The messages in the device may
 //! together take half of the free memory. The other half covers partly filled pages, uneven workers and late counters.
 
 use std::sync::Arc;

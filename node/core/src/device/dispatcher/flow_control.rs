@@ -45,7 +45,7 @@ pub struct Policy {
     pub target_delay: Duration,
     pub refuse_after: Duration,
     /// With [`Overflow::DropOldest`], the maximum number of messages in a ring pair. Further messages wait in the
-    /// gateway, where the oldest can still be dropped.
+    /// dispatcher, where the oldest can still be dropped.
     pub handed_over: u64,
 }
 

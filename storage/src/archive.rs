@@ -1,4 +1,5 @@
-//! Exports a node's checkpoints to a single file, to store them elsewhere or to move the node to another machine.
+//! The archive that `storage export` writes: a node's checkpoints in a single file, to store them elsewhere or to move the node to
+//! another machine.
 //!
 //! The file consists of a 40-byte header followed by frames. All numbers are little-endian.
 //!
@@ -63,7 +64,7 @@ pub enum Error {
 
 /// A checkpoint in a file.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Exported {
+pub struct Archived {
     pub device: String,
     pub epoch: u64,
     pub at_us: u64,
@@ -78,7 +79,7 @@ pub struct Contents {
     pub node_id: Uuid,
     /// Whether the file contains all of the node's data.
     pub whole: bool,
-    pub checkpoints: Vec<Exported>,
+    pub checkpoints: Vec<Archived>,
 }
 
 /// Writes the checkpoints, each as a full one. `whole` records whether they are all of the node's data. Calls
@@ -133,7 +134,7 @@ pub fn write(
 
 /// Reads and checks a whole file, and returns its contents. Calls `progress` with the bytes of records read.
 pub fn look(from: &mut impl Read, progress: &mut dyn FnMut(u64)) -> Result<Contents, Error> {
-    let mut found: Vec<Exported> = Vec::new();
+    let mut found: Vec<Archived> = Vec::new();
     let mut done = 0;
     let (node_id, whole) = read(from, &mut |event| {
         match event {
@@ -172,7 +173,7 @@ pub fn import(store: &Checkpoints, from: &mut impl Read, progress: &mut dyn FnMu
 }
 
 enum Event<'a> {
-    Begins(Exported),
+    Begins(Archived),
     Part(Part, &'a [u8]),
     Ends(About),
 }
@@ -202,7 +203,7 @@ fn read(from: &mut impl Read, each: &mut dyn FnMut(Event<'_>) -> Result<(), Erro
     let node_id = Uuid::from_slice(&head[16..32]).expect("sixteen bytes");
     let whole = head[32..36] == [0; 4];
     let (mut number, mut content, mut ended) = (0u64, Vec::new(), 0);
-    let mut open: Option<(Exported, Vec<u8>)> = None;
+    let mut open: Option<(Archived, Vec<u8>)> = None;
     loop {
         let holds = read_frame(from, number, &mut content)?;
         number += 1;
@@ -231,11 +232,11 @@ fn read(from: &mut impl Read, each: &mut dyn FnMut(Event<'_>) -> Result<(), Erro
     }
 }
 
-fn begins(content: &[u8]) -> Option<Exported> {
+fn begins(content: &[u8]) -> Option<Archived> {
     let mut from = Reader(content);
     let (epoch, at_us, ring_pairs) = (from.u64()?, from.u64()?, from.u32()?);
     let device = String::from_utf8(from.0.to_vec()).ok()?;
-    Some(Exported { device, epoch, at_us, ring_pairs, bytes: 0 })
+    Some(Archived { device, epoch, at_us, ring_pairs, bytes: 0 })
 }
 
 fn read_frame(from: &mut impl Read, number: u64, content: &mut Vec<u8>) -> Result<u32, Error> {

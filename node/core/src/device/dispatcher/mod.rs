@@ -1,9 +1,9 @@
-//! The node's gateway to one device: admission, queues, retained messages, output, and unanswered asks.
+//! The node's dispatcher to one device: admission, queues, retained messages, output, and unanswered asks.
 //!
-//! [`DeviceGateway`] coordinates the parts: the [`AdmissionQueues`] feed the device's rings, and the [`Journal`] stores
+//! [`Dispatcher`] coordinates the parts: the [`AdmissionQueues`] feed the device's rings, and the [`Journal`] stores
 //! the messages needed to resume from the last checkpoint.
 //!
-//! The gateway contains no clock, task or socket: the caller passes the time and delivers the output.
+//! The dispatcher contains no clock, task or socket: the caller passes the time and delivers the output.
 
 mod actor_memory;
 mod adoptions;
@@ -78,8 +78,8 @@ const COLLECT_MAX: usize = 1024;
 /// The limit on uncounted held answers, as a multiple of the limit on asks in the device.
 const HELD_ANSWERS_FACTOR: usize = 3;
 
-/// The gateway to one device: see the module's documentation.
-pub struct DeviceGateway {
+/// The dispatcher to one device: see the module's documentation.
+pub struct Dispatcher {
     pub queues: AdmissionQueues,
     pub journal: Journal,
     /// Lanes to and from other devices.
@@ -103,11 +103,11 @@ pub struct DeviceGateway {
     oversized: oversized::Oversized,
     /// The limit on asks in the device: as many as the part of an egress ring that is reserved for answers.
     asks_max: usize,
-    /// The gateway's clock, which stamps every message that is admitted.
+    /// The dispatcher's clock, which stamps every message that is admitted.
     clock: Hlc,
     past: Past,
     poison: Poison,
-    /// The reason why the gateway is closed. Set once there is no host and there will be none.
+    /// The reason why the dispatcher is closed. Set once there is no host and there will be none.
     closed: Option<Reason>,
     /// Whether a host has started this term and is not known to have exited.
     has_host: bool,
@@ -116,7 +116,7 @@ pub struct DeviceGateway {
 const ELSEWHERE: &str = "it holds actors that belong to another device now: start with as many devices as there were, in the same \
                          order";
 
-/// The kinds of records that the gateway adds to a checkpoint, in addition to the records of its
+/// The kinds of records that the dispatcher adds to a checkpoint, in addition to the records of its
 /// [lanes](crate::device::state::lanes::record).
 pub(super) mod node_record {
     /// A message that was admitted but not yet consumed by a worker. These records are in ring order.
@@ -126,8 +126,8 @@ pub(super) mod node_record {
     pub const HELD: u8 = 8;
 }
 
-impl DeviceGateway {
-    /// Creates a gateway to a device with these actor types, in the registry's order. With `retention`, the gateway
+impl Dispatcher {
+    /// Creates a dispatcher to a device with these actor types, in the registry's order. With `retention`, the dispatcher
     /// retains the messages that the device may have to process again.
     pub fn new(
         link: Link,
@@ -135,10 +135,10 @@ impl DeviceGateway {
         retention: Option<Retention>,
         shards: Arc<Shards>,
         registry: &Arc<Registry>,
-    ) -> DeviceGateway {
+    ) -> Dispatcher {
         let shape = *link.segment().shape();
         let records = ShardRecords::new(registry, retention.is_some());
-        DeviceGateway {
+        Dispatcher {
             queues: AdmissionQueues::new(&link, policy, registry.types().iter().map(|of| of.type_id)),
             journal: Journal::new(retention, link.ring_pairs()),
             adoptions: Adoptions::default(),
@@ -179,8 +179,9 @@ impl DeviceGateway {
         letters: &mut Vec<Undelivered>,
     ) -> Admitted {
         let overflow = self.overflow(sender.as_ref());
-        let mut admit =
-            |gateway: &mut DeviceGateway| gateway.admit_new(header, payload, sender.as_ref(), overflow, now, letters);
+        let mut admit = |dispatcher: &mut Dispatcher| {
+            dispatcher.admit_new(header, payload, sender.as_ref(), overflow, now, letters)
+        };
         match &sender {
             Some(sender) => self.once(header, sender, now, admit),
             None => admit(self),
@@ -214,7 +215,7 @@ impl DeviceGateway {
 
     /// Rejects a message from a client, unless it is a duplicate.
     pub fn turn_away(&mut self, header: &Header, sender: Sender, reason: Reason, now: Hlc) -> Admitted {
-        self.once(header, &sender, now, |gateway| gateway.refuse(reason))
+        self.once(header, &sender, now, |dispatcher| dispatcher.refuse(reason))
     }
 
     /// Calls `admit` for a new message, or returns the earlier outcome for a duplicate.
@@ -223,7 +224,7 @@ impl DeviceGateway {
         header: &Header,
         &Sender { client, connection, number, .. }: &Sender,
         now: Hlc,
-        admit: impl FnOnce(&mut DeviceGateway) -> Admitted,
+        admit: impl FnOnce(&mut Dispatcher) -> Admitted,
     ) -> Admitted {
         match self.pending.clients.look(client, connection, number, header.to().key) {
             Seen::New => {}
@@ -365,7 +366,7 @@ impl DeviceGateway {
         self.let_in_taken();
     }
 
-    /// Like [`DeviceGateway::pass_on`], for several messages: call [`DeviceGateway::let_in_taken`] after the last.
+    /// Like [`Dispatcher::pass_on`], for several messages: call [`Dispatcher::let_in_taken`] after the last.
     pub fn accept(&mut self, header: &Header, payload: &[u8], letters: &mut Vec<Undelivered>) {
         if let Some(reason) = self.closed {
             self.refuse(reason);
@@ -377,7 +378,7 @@ impl DeviceGateway {
             return letters.push(Undelivered::new(header, payload, Reason::TooLarge));
         }
         self.clock = self.clock.merge(Hlc(header.hlc));
-        if header.is_for_gateway() {
+        if header.is_for_dispatcher() {
             return self.take_answer(header, payload, letters);
         }
         if self.is_shard_closed(header) {
@@ -455,7 +456,7 @@ impl DeviceGateway {
     /// Collects the device's output. Returns how many messages there were.
     pub fn collect(&mut self, out: &mut Outcome) -> usize {
         let first = out.letters.len();
-        let DeviceGateway { link, journal, pending, moving, sorter, poison, events_discarded, .. } = self;
+        let Dispatcher { link, journal, pending, moving, sorter, poison, events_discarded, .. } = self;
         let moving = moving.as_ref();
         let mut has_events = false;
         let collected = link.drain_ring_pairs(COLLECT_MAX, |ring, in_ring, header, payload| {
@@ -525,7 +526,7 @@ impl DeviceGateway {
         self.journal.bytes() + self.lanes.bytes()
     }
 
-    /// Returns the gateway's lanes from clients.
+    /// Returns the dispatcher's lanes from clients.
     pub fn clients(&mut self) -> &mut ClientLanes {
         &mut self.pending.clients
     }
@@ -554,7 +555,7 @@ impl DeviceGateway {
     }
 
     /// Returns the number of the client's first message that may not be in a durable checkpoint; `None` if all are, or
-    /// if there will be no checkpoint to wait for. A producer also waits for a closed gateway, because its position
+    /// if there will be no checkpoint to wait for. A producer also waits for a closed dispatcher, because its position
     /// must not pass a message that the device's next start has lost.
     pub fn uncovered(&self, client: u32, is_producer: impl FnOnce() -> bool) -> Option<u64> {
         (self.covers() || self.journal.is_on() && is_producer())
@@ -562,7 +563,7 @@ impl DeviceGateway {
             .flatten()
     }
 
-    /// Returns the number of the client's last message, if that is in no checkpoint and the gateway will make none.
+    /// Returns the number of the client's last message, if that is in no checkpoint and the dispatcher will make none.
     pub fn stranded(&self, client: u32) -> Option<u64> {
         if self.closed.is_none() || !self.journal.is_on() {
             return None;
@@ -601,9 +602,9 @@ impl DeviceGateway {
         self.has_host
     }
 
-    /// Returns how many messages are queued between this gateway and its actors.
+    /// Returns how many messages are queued between this dispatcher and its actors.
     pub fn queued(&self) -> u64 {
-        // Messages left in the rings of a closed gateway will not be handled.
+        // Messages left in the rings of a closed dispatcher will not be handled.
         if self.closed.is_some() {
             return 0;
         }

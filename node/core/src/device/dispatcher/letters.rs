@@ -14,7 +14,7 @@ use rustc_hash::FxHashMap;
 
 use super::journal::Journal;
 use super::pending_asks::PendingAsks;
-use super::{Admitted, DeviceGateway, Outcome};
+use super::{Admitted, Dispatcher, Outcome};
 use crate::config::Overflow;
 use crate::device::state::letters::Letters;
 use crate::device::state::poison::Poison;
@@ -38,7 +38,7 @@ pub(super) struct LetterSorter {
     sites: FxHashMap<ActorId, Site>,
 }
 
-/// The parts of a gateway that sorting needs, and the position of the output message.
+/// The parts of a dispatcher that sorting needs, and the position of the output message.
 pub(super) struct Sorting<'a> {
     pub journal: &'a mut Journal,
     pub pending: &'a mut PendingAsks,
@@ -115,7 +115,7 @@ impl LetterSorter {
     }
 }
 
-impl DeviceGateway {
+impl Dispatcher {
     pub fn letters(&mut self) -> &mut Letters {
         &mut self.pending.records.letters
     }
@@ -151,7 +151,7 @@ impl DeviceGateway {
             let tenant = self.sorter.tenant_of(&letter.header);
             self.pending.records.letters.stage(&letter.clone().dated(device, now_us, &self.sorter.registry), tenant);
         }
-        let DeviceGateway { oversized, journal, sorter, link, pending, .. } = self;
+        let Dispatcher { oversized, journal, sorter, link, pending, .. } = self;
         oversized.stage(journal.closing_adopted(), |letter| {
             let records = &mut pending.records;
             let is_durable = records.letters.are_allowed()

@@ -1,4 +1,4 @@
-//! The gateway's handling of host exits and host starts.
+//! The dispatcher's handling of host exits and host starts.
 
 use ringhold_kernels::id::{ActorId, Key, TypeId};
 use ringhold_kernels::link::{Link, Reading};
@@ -8,9 +8,9 @@ use ringhold_kernels::telemetry::Pulse;
 use ringhold_storage::dead_letters::Strike;
 use rustc_hash::FxHashSet;
 
-use super::{ActorMemory, DeviceGateway, Loss, Outcome, is_ask};
+use super::{ActorMemory, Dispatcher, Loss, Outcome, is_ask};
 
-impl DeviceGateway {
+impl Dispatcher {
     /// Handles the loss of the host: collects its remaining output, and fails the asks that were lost with it. Messages
     /// that are still in the ingress rings stay there for the next host.
     pub fn lose(&mut self, out: &mut Outcome) -> Loss {
@@ -70,7 +70,7 @@ impl DeviceGateway {
         self.link.read().iter().filter(|r| is_busy(r)).map(hand).collect()
     }
 
-    /// Closes the gateway because there will be no new host. Queued messages will not be handled, and nothing more is
+    /// Closes the dispatcher because there will be no new host. Queued messages will not be handled, and nothing more is
     /// admitted. The sender of an ask among the letters gets an error.
     pub fn give_up(&mut self, reason: Reason, out: &mut Outcome) {
         // Nothing has been admitted since the first call.
@@ -111,7 +111,7 @@ impl DeviceGateway {
     }
 
     /// Starts the next term in a second segment while the current host keeps running. The new host starts up and waits
-    /// for its initial state. See [`DeviceGateway::switch_host`].
+    /// for its initial state. See [`Dispatcher::switch_host`].
     pub fn begin_beside(&self, beside: &mut Link) -> u64 {
         suspects::write(beside.segment(), &self.poison.suspects(), false);
         beside.set_term(self.link.term());

@@ -1,7 +1,7 @@
-//! The gateway's part in migrating shards from or to its device.
+//! The dispatcher's part in migrating shards from or to its device.
 //!
 //! The source first holds the messages that the shards' actors send to other devices, so that they move with the shards
-//! and not after them. Then the gateway stops admitting messages for the shards, and blocks the messages that other
+//! and not after them. Then the dispatcher stops admitting messages for the shards, and blocks the messages that other
 //! devices send to them. Once the workers have consumed the admitted messages, the device is cut. All remaining data of
 //! the shards is then in the cut, held, or blocked. The target does the same in reverse.
 
@@ -16,7 +16,7 @@ use ringhold_kernels::outbox::{Owners, shard_of};
 use ringhold_storage::checkpoints::pending::{decode_asks, encode_ask};
 
 use super::pending_asks::asker;
-use super::{AdmissionPoint, DeviceGateway, Outcome, is_answer, is_ask, must_wait};
+use super::{AdmissionPoint, Dispatcher, Outcome, is_answer, is_ask, must_wait};
 use crate::device::state::lanes;
 use crate::device::state::shard_records::Origin;
 use crate::membership::shards::ShardSet;
@@ -26,7 +26,7 @@ use crate::runtime::failpoint::Failpoint;
 pub(super) struct ShardMove {
     shards: ShardSet,
     leaves: bool,
-    /// Whether the gateway has stopped admitting messages for the shards.
+    /// Whether the dispatcher has stopped admitting messages for the shards.
     closed: bool,
     /// The shards' messages to other devices that the last checkpoint contains without a sequence number. They move
     /// with the shards.
@@ -52,7 +52,7 @@ impl ShardMove {
     }
 }
 
-/// A gateway's records for the shards that leave.
+/// A dispatcher's records for the shards that leave.
 #[derive(Default)]
 pub struct Left {
     /// The messages that the shards' actors had sent.
@@ -63,7 +63,7 @@ pub struct Left {
     pub clients: Vec<u8>,
 }
 
-impl DeviceGateway {
+impl Dispatcher {
     /// Whether admission is currently closed for this message's shard.
     pub(super) fn is_shard_closed(&self, header: &Header) -> bool {
         self.moving.as_ref().is_some_and(|moving| moving.is_closed(header.to().key))
@@ -109,10 +109,10 @@ impl DeviceGateway {
         asks.retain(|key| self.pending.asks.contains(key) && !answered.contains(key));
     }
 
-    /// Returns the gateway's records for the leaving shards. Call this once their cut is
-    /// [closed](DeviceGateway::close_cut).
+    /// Returns the dispatcher's records for the leaving shards. Call this once their cut is
+    /// [closed](Dispatcher::close_cut).
     pub fn write_leaving(&mut self) -> Left {
-        let DeviceGateway { moving, queues, pending, journal, .. } = self;
+        let Dispatcher { moving, queues, pending, journal, .. } = self;
         let moving = moving.as_mut().expect("they were prepared");
         let mut left = Left::default();
         let held = journal.closing_leaving();
@@ -149,12 +149,12 @@ impl DeviceGateway {
         left
     }
 
-    /// Transfers the migrating shards, with all of this gateway's state for them, to another local device. `arriving`
+    /// Transfers the migrating shards, with all of this dispatcher's state for them, to another local device. `arriving`
     /// is the state that the other device takes over as adoption `number`. `left` and `arrived` are the new owner
     /// tables of this device and the other one. Returns the answers for the other device that arrived in the meantime.
     pub fn hand_over(
         &mut self,
-        to: &mut DeviceGateway,
+        to: &mut Dispatcher,
         index: u16,
         number: u64,
         arriving: &[u8],
@@ -163,7 +163,7 @@ impl DeviceGateway {
     ) -> Vec<(Header, Vec<u8>)> {
         let ShardMove { shards, carried, .. } = self.moving.take().expect("they were prepared");
         let mut answers = Vec::new();
-        self.queues.drain_blocked(carried.unwrap_or(0), |header, payload| match header.is_for_gateway() {
+        self.queues.drain_blocked(carried.unwrap_or(0), |header, payload| match header.is_for_dispatcher() {
             true => answers.push((*header, payload.to_vec())),
             false => to.queues.block(header, payload),
         });
@@ -179,7 +179,7 @@ impl DeviceGateway {
                 {
                     to.pending.asks.insert(header.from().key.0);
                 }
-                Ok(record) if record.is_gateway_state() => {
+                Ok(record) if record.is_dispatcher_state() => {
                     to.pending.records.restore(&record, Origin::Transfer).expect("this node has written it");
                 }
                 // The answer may later move on from there to another node.
@@ -203,7 +203,7 @@ impl DeviceGateway {
     }
 
     /// Transfers the migrating shards to the device `number` on another node. `index` is this device's index. Returns
-    /// the shards' messages that were blocked after [`DeviceGateway::write_leaving`].
+    /// the shards' messages that were blocked after [`Dispatcher::write_leaving`].
     pub fn hand_over_elsewhere(&mut self, index: u16, number: u16, left: Owners) -> Vec<(Header, Vec<u8>)> {
         let ShardMove { shards, carried, .. } = self.moving.take().expect("they were prepared");
         let mut rest = Vec::new();
@@ -272,7 +272,7 @@ impl DeviceGateway {
             Record::Queued { header, .. } if is_ask(header) && self.link.ring_pair_of(header.to().key).is_some() => {
                 self.pending.asks.insert(header.from().key.0);
             }
-            _ if record.is_gateway_state() && self.foreign_key(record).is_none() => {
+            _ if record.is_dispatcher_state() && self.foreign_key(record).is_none() => {
                 return self.pending.records.restore(record, Origin::Transfer);
             }
             Record::Node { kind: kind @ lanes::record::APART, body } => {
@@ -319,10 +319,10 @@ impl DeviceGateway {
         }
         self.hand_on_held(out);
         self.queues.unblock(|header, payload| {
-            if header.is_for_gateway() {
+            if header.is_for_dispatcher() {
                 self.pending.take_answer(header, payload, out);
             }
-            !header.is_for_gateway()
+            !header.is_for_dispatcher()
         });
         self.let_in();
     }

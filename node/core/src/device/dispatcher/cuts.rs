@@ -1,4 +1,4 @@
-//! The gateway's role in its device's checkpoints: adding records to a cut, releasing output once the checkpoint is
+//! The dispatcher's role in its device's checkpoints: adding records to a cut, releasing output once the checkpoint is
 //! durable, and restoring the records at startup.
 
 use ringhold_kernels::checkpoint::{self, Cut, Record};
@@ -8,7 +8,7 @@ use ringhold_kernels::message::{HEADER_BYTES, Header, Kind, Reason, split_first}
 use ringhold_wire::labelled;
 
 use super::journal::{CutContext, Position, Released};
-use super::{DeviceGateway, ELSEWHERE, Outcome, Undelivered, is_answer, is_ask, node_record};
+use super::{Dispatcher, ELSEWHERE, Outcome, Undelivered, is_answer, is_ask, node_record};
 use crate::device::state::lanes;
 use crate::device::state::shard_records::Origin;
 
@@ -26,7 +26,7 @@ fn message_writer(part: &mut Vec<u8>) -> impl FnMut(u8, &Header, &[u8]) {
     |kind, header, payload| checkpoint::push_node_message(part, kind, header, payload)
 }
 
-impl DeviceGateway {
+impl Dispatcher {
     /// Returns the key of the actor that a record belongs to, if this device does not own that actor.
     pub fn foreign_key(&self, record: &Record<'_>) -> Option<Key> {
         let key = match record {
@@ -46,7 +46,7 @@ impl DeviceGateway {
         if is_foreign && !self.shards.has_moved(key) { Err(ELSEWHERE) } else { Ok(is_foreign) }
     }
 
-    /// Restores one record of a checkpoint in this gateway. Call it before the first host starts.
+    /// Restores one record of a checkpoint in this dispatcher. Call it before the first host starts.
     ///
     /// # Errors
     /// If the record is not valid, or belongs to another device.
@@ -55,9 +55,9 @@ impl DeviceGateway {
             return self.has_left(key).map(drop);
         }
         self.keep_if_oversized(record, 0);
-        let DeviceGateway { link, journal, shards, pending, lanes, oversized, .. } = self;
+        let Dispatcher { link, journal, shards, pending, lanes, oversized, .. } = self;
         match record {
-            _ if record.is_gateway_state() => return pending.records.restore(record, Origin::Checkpoint),
+            _ if record.is_dispatcher_state() => return pending.records.restore(record, Origin::Checkpoint),
             Record::Queued { header, .. } if is_ask(header) => {
                 pending.asks.insert(header.from().key.0);
             }
@@ -87,7 +87,7 @@ impl DeviceGateway {
         }
         let (header, payload, _) = split_first(body).ok_or("a record of the node is not a message")?;
         match *kind {
-            node_record::ADMITTED if header.is_for_gateway() => {
+            node_record::ADMITTED if header.is_for_dispatcher() => {
                 pending.take_answer(&header, payload, out);
                 Ok(())
             }
@@ -163,7 +163,7 @@ impl DeviceGateway {
     }
 
     /// Closes the device's cut, which `cuts` describe for each ring. Collects the output sent before the cut, and adds
-    /// the node's own records to `part`. These records describe the [noted](DeviceGateway::note_cut) moment if there is
+    /// the node's own records to `part`. These records describe the [noted](Dispatcher::note_cut) moment if there is
     /// one, or else the current moment.
     pub fn close_cut(&mut self, cuts: &[Cut], noted: Option<Noted>, part: &mut Vec<u8>, out: &mut Outcome) {
         // All this output was already in the rings when the workers reported their positions.
@@ -172,7 +172,7 @@ impl DeviceGateway {
         }
         let noted =
             noted.filter(|noted| self.journal.precedes(cuts, &noted.position)).unwrap_or_else(|| self.note_cut());
-        let DeviceGateway { link, journal, shards, pending, lanes, moving, adoptions, .. } = self;
+        let Dispatcher { link, journal, shards, pending, lanes, moving, adoptions, .. } = self;
         // Every admitted message is either in a worker's cut, or is added below.
         part.extend(&noted.clients);
         pending.clients.write_answers(|kind, body| checkpoint::push_node(part, kind, body));

@@ -10,11 +10,11 @@ use ringhold_kernels::tenant::Tenant;
 use ringhold_wire::wire::Failed;
 use ringhold_wire::wire::events::{Claim, Packed, Page, Position};
 
-use super::DeviceGateway;
+use super::Dispatcher;
 use super::moves::ShardMove;
 use crate::device::state::events::Events;
 
-impl DeviceGateway {
+impl Dispatcher {
     pub(crate) fn events(&self) -> &Events {
         &self.pending.records.events
     }

@@ -2,9 +2,9 @@
 
 use std::sync::Arc;
 
+use ringhold_storage::archive::{Contents, Error, import, look, write};
 use ringhold_storage::blocks::InMemory;
 use ringhold_storage::checkpoints::{Checkpoints, Options};
-use ringhold_storage::export::{Contents, Error, import, look, write};
 use uuid::Uuid;
 
 use crate::model::{Device, Random, about, read};

@@ -11,14 +11,14 @@ use ringhold_kernels::registry::Registry;
 use ringhold_wire::wire::{Code, Detail};
 use rustc_hash::FxHashMap;
 
-use crate::device::gateway::{FaultReport, Outcome, Undelivered};
+use crate::device::dispatcher::{FaultReport, Outcome, Undelivered};
 
 /// The room for the text of an error that travels between devices, in the smallest slots that can carry an asker.
 const ANSWER_TEXT_BYTES: usize = 48;
 
 /// Describes the failures of one device.
 #[derive(Default)]
-pub(in crate::device::gateway) struct Failures {
+pub(in crate::device::dispatcher) struct Failures {
     registry: Arc<Registry>,
     /// The reported faults whose dead letters are about to follow.
     reported: FxHashMap<ActorId, Site>,
