@@ -2,7 +2,7 @@
 //! placement.
 //!
 //! This crate deals with sockets and certificates, but not with running devices or actor handlers. It transports
-//! messages (see [`ringhold_kernels::message`]) and never reads their payloads. Code that clients also need is in
+//! messages (see [`ringhold_actor::message`]) and never reads their payloads. Code that clients also need is in
 //! [`ringhold_wire`].
 //!
 //! Long-running functions return boxed futures, so that their code is compiled once here instead of in each crate that

@@ -7,20 +7,20 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use ringhold_kernels::actor::Actor;
+use ringhold_actor::actor::Actor;
+use ringhold_actor::hlc::Hlc;
+use ringhold_actor::id::{ActorId, Key};
+use ringhold_actor::message::{Header, Kind};
+use ringhold_actor::outbox::Owners;
+use ringhold_actor::plain::Plain;
+use ringhold_actor::registry::Registry;
 use ringhold_kernels::bell::Bell;
-use ringhold_kernels::hlc::Hlc;
-use ringhold_kernels::id::{ActorId, Key};
 use ringhold_kernels::link::Link;
-use ringhold_kernels::message::{Header, Kind};
-use ringhold_kernels::outbox::Owners;
-use ringhold_kernels::plain::Plain;
-use ringhold_kernels::registry::Registry;
 use ringhold_kernels::segment::{Segment, Shape};
 use ringhold_kernels::worker::{Bells, workers};
 use rustix::time::{ClockId, clock_gettime};
 
-extern crate ringhold_kernels as ringhold;
+extern crate ringhold_actor as ringhold;
 
 /// The handlers' work, in the order of their messages.
 const WORK: [&str; 4] = ["writes an item", "swaps two items", "writes 16 items", "writes all items"];

@@ -17,7 +17,7 @@
 
 // The code that `#[actor]` generates refers to this crate as `ringhold`.
 #[cfg(test)]
-extern crate self as ringhold;
+extern crate ringhold_actor as ringhold;
 
 pub mod checkpoint;
 pub mod cpu;
@@ -25,16 +25,11 @@ pub mod gpu;
 pub mod ring_kernel;
 pub mod segment;
 
-// Short paths, which earlier releases and the layers above use.
+// Short paths for the layers above.
 #[doc(hidden)]
 pub use cpu::{table, worker};
 #[doc(hidden)]
 pub use ring_kernel::{clock_host, clock_map, cuda, emulated, pump};
-#[doc(hidden)]
-pub use ringhold_actor::{
-    actor, arith, asker, carry, cause, clock, collections, event, former, histogram, hlc, id, json, log_line, message,
-    outbox, plain, queue, registry, rt, schema, shared, suggest, tenant, text, time, timer, trial, uuid,
-};
 #[doc(hidden)]
 pub use segment::{bell, link, ring, staging, suspects, telemetry, trace};
 

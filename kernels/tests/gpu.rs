@@ -6,22 +6,22 @@ use std::process::Command;
 use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
+use ringhold_actor::hlc::Hlc;
+use ringhold_actor::id::{ActorId, Key};
+use ringhold_actor::message::{Header, Kind};
+use ringhold_actor::outbox::Owners;
+use ringhold_actor::plain::Plain;
+use ringhold_actor::registry::Registry;
+use ringhold_actor::rt::Actor as _;
 use ringhold_kernels::bell::Bell;
 use ringhold_kernels::emulated;
 use ringhold_kernels::gpu::driver::{Absent, Driver, Gpu};
 use ringhold_kernels::gpu::launch::{self, Device, Error, Look};
-use ringhold_kernels::hlc::Hlc;
-use ringhold_kernels::id::{ActorId, Key};
 use ringhold_kernels::link::Link;
-use ringhold_kernels::message::{Header, Kind};
-use ringhold_kernels::outbox::Owners;
-use ringhold_kernels::plain::Plain;
-use ringhold_kernels::registry::Registry;
 use ringhold_kernels::ring_kernel::Plan;
-use ringhold_kernels::rt::Actor as _;
 use ringhold_kernels::segment::{Framing, Segment, Shape};
 
-extern crate ringhold_kernels as ringhold;
+extern crate ringhold_actor as ringhold;
 
 /// Sums numbers, and replies with the sum and the time.
 #[ringhold::actor]

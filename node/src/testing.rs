@@ -42,14 +42,14 @@
 
 use std::time::Duration;
 
-use ringhold_kernels::actor::{Actor, Fault, FaultKind, MessageOf};
-use ringhold_kernels::cause::{Causes, Site};
-use ringhold_kernels::hlc::Hlc;
-use ringhold_kernels::id::{ActorId, AsKey, FullKey};
-use ringhold_kernels::message::Kind;
-use ringhold_kernels::plain::{Plain, write_zeros};
-use ringhold_kernels::rt::is_cancelled;
-use ringhold_kernels::trial::{self, Delivery, Outcome, Sent};
+use ringhold_actor::actor::{Actor, Fault, FaultKind, MessageOf};
+use ringhold_actor::cause::{Causes, Site};
+use ringhold_actor::hlc::Hlc;
+use ringhold_actor::id::{ActorId, AsKey, FullKey};
+use ringhold_actor::message::Kind;
+use ringhold_actor::plain::{Plain, write_zeros};
+use ringhold_actor::rt::is_cancelled;
+use ringhold_actor::trial::{self, Delivery, Outcome, Sent};
 
 /// When a test begins: 2026-01-01, in microseconds since the Unix epoch. As on a node, a time is never 0.
 const START_US: u64 = 1_767_225_600_000_000;

@@ -12,8 +12,8 @@ use std::sync::atomic::Ordering::{Acquire, Relaxed, Release};
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use ringhold_actor::registry::Registry;
 use ringhold_kernels::bell::Bell;
-use ringhold_kernels::registry::Registry;
 use ringhold_kernels::segment::{STOP_AT_ONCE, Segment};
 use ringhold_kernels::telemetry::Pulse;
 use ringhold_kernels::worker::{Bells, Worker, workers};

@@ -7,10 +7,10 @@ use std::cell::RefCell;
 use std::sync::Arc;
 use std::time::Duration;
 
-use ringhold_kernels::actor::{Actor, Context, Handled, MessageOf};
-use ringhold_kernels::id::ActorId;
-use ringhold_kernels::plain::Plain;
-use ringhold_kernels::schema::{Schema, Type};
+use ringhold_actor::actor::{Actor, Context, Handled, MessageOf};
+use ringhold_actor::id::ActorId;
+use ringhold_actor::plain::Plain;
+use ringhold_actor::schema::{Schema, Type};
 
 use crate::devices::Life;
 use crate::trace::Trace;

@@ -66,7 +66,7 @@ impl Drop for Handover {
 mod tests {
     use std::os::unix::fs::{chown, symlink};
 
-    use ringhold_kernels::trial::skipped;
+    use ringhold_actor::trial::skipped;
 
     use super::*;
 

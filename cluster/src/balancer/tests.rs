@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use ringhold_kernels::trial::Random;
+use ringhold_actor::trial::Random;
 
 use super::*;
 use crate::control::{failover, replicas};

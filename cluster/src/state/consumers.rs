@@ -3,7 +3,7 @@
 //! Every change increases the list's version. A consumer's id is the version that created it, so a device can tell a deleted consumer
 //! from one that its node has not heard of yet.
 
-use ringhold_kernels::id::TypeId;
+use ringhold_actor::id::TypeId;
 use ringhold_wire::wire::events::{CONSUMERS_MAX, Claim};
 use serde::{Deserialize, Serialize};
 

@@ -3,7 +3,7 @@
 //! A removed tenant leaves a tombstone with its number and name. Checkpoints and messages identify an actor's tenant
 //! only by number, so a number must never be reused.
 
-use ringhold_kernels::tenant::TENANTS_MAX;
+use ringhold_actor::tenant::TENANTS_MAX;
 use ringhold_wire::tls::{DEFAULT_TENANT, check_tenant};
 use serde::{Deserialize, Serialize};
 

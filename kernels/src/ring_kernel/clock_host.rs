@@ -11,6 +11,7 @@ use std::sync::atomic::fence;
 use std::time::Duration;
 
 use ringhold_actor::clock::SteadyClock;
+
 use rustix::time::{ClockId, clock_gettime};
 
 use crate::ring_kernel::clock_map::{ClockMap, Effect, Figures, Mapping, Options, Sample};

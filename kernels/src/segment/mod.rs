@@ -47,6 +47,7 @@ use ringhold_actor::message::payload_bytes_max;
 use ringhold_actor::outbox::{Owner, Owners, SHARDS};
 use ringhold_actor::registry::TYPES_MAX;
 use ringhold_actor::tenant::{TENANTS_MAX, Tenant};
+
 use rustix::fs::{MemfdFlags, SealFlags};
 use rustix::mm::{MapFlags, ProtFlags};
 

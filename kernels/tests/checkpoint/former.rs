@@ -1,9 +1,9 @@
 //! The current version of an actor type reads the data that earlier versions left behind.
 
-use ringhold_kernels::actor::Actor;
-use ringhold_kernels::former::NotConverted;
-use ringhold_kernels::plain::Plain;
-use ringhold_kernels::registry::{ActorType, Error, Registry};
+use ringhold_actor::actor::Actor;
+use ringhold_actor::former::NotConverted;
+use ringhold_actor::plain::Plain;
+use ringhold_actor::registry::{ActorType, Error, Registry};
 
 /// The type as defined in release 1 of a program.
 mod first {
@@ -259,11 +259,11 @@ fn a_former_state_has_a_default_of_zeros_unless_it_has_its_own() {
 fn a_layout_that_no_version_has_is_answered_with_what_to_write() {
     let (then, now) = (ActorType::of::<forgets::Actor>(), ActorType::of::<first::account1::Actor>());
     assert_eq!(
-        ringhold_kernels::former::advice(Some(&then.schema), &now),
+        ringhold_actor::former::advice(Some(&then.schema), &now),
         "write `#[ringhold::actor(version = 2)]`, declare the old layout in the type's module (`pub mod v1`), and write `pub fn \
          state(old: State) -> super::State` in `mod v1`, and if a meaning has changed, write `pub fn message(old: Message) -> \
          super::Message` in `mod v1`, and write `pub fn reply(new: super::Reply) -> Reply` in `mod v1`"
     );
-    let advice = ringhold_kernels::former::advice(None, &ActorType::of::<account::Actor>());
+    let advice = ringhold_actor::former::advice(None, &ActorType::of::<account::Actor>());
     assert!(advice.contains("(version = 4)") && advice.ends_with("-> super::State` in `mod v3`"), "{advice}");
 }

@@ -5,16 +5,16 @@
 use std::sync::atomic::Ordering::{Acquire, Release};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
+use ringhold_actor::hlc::Hlc;
+use ringhold_actor::id::{ActorId, Key};
+use ringhold_actor::message::{Header, Kind, Reason};
+use ringhold_actor::plain::Plain;
+use ringhold_actor::trial::{self, Delivery};
 use ringhold_kernels::checkpoint::{self, Record};
-use ringhold_kernels::hlc::Hlc;
-use ringhold_kernels::id::{ActorId, Key};
 use ringhold_kernels::link::Refused;
-use ringhold_kernels::message::{Header, Kind, Reason};
-use ringhold_kernels::plain::Plain;
 use ringhold_kernels::suspects::{self, Suspect};
-use ringhold_kernels::trial::{self, Delivery};
 
-extern crate ringhold_kernels as ringhold;
+extern crate ringhold_actor as ringhold;
 
 mod actors;
 mod engine;

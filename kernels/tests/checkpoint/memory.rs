@@ -1,9 +1,9 @@
 //! Memory that actors free is available to other actors of any type.
 
+use ringhold_actor::id::ActorId;
+use ringhold_actor::message::Kind;
+use ringhold_actor::plain::Plain;
 use ringhold_kernels::checkpoint::{self, Record};
-use ringhold_kernels::id::ActorId;
-use ringhold_kernels::message::Kind;
-use ringhold_kernels::plain::Plain;
 
 use super::actors::{barrel, crate_of_wine};
 use super::walks::finish;

@@ -4,12 +4,12 @@
 use std::collections::{HashMap, VecDeque};
 use std::time::{Duration, Instant};
 
+use ringhold_actor::hlc::Hlc;
+use ringhold_actor::id::{ActorId, Key};
+use ringhold_actor::message::{Header, Kind};
+use ringhold_actor::outbox::{AWAY, Owner, Owners, PARKED, SHARDS, shard_of};
+use ringhold_actor::plain::Plain;
 use ringhold_kernels::checkpoint::{self, Cut, Kind as RecordKind, Record};
-use ringhold_kernels::hlc::Hlc;
-use ringhold_kernels::id::{ActorId, Key};
-use ringhold_kernels::message::{Header, Kind};
-use ringhold_kernels::outbox::{AWAY, Owner, Owners, PARKED, SHARDS, shard_of};
-use ringhold_kernels::plain::Plain;
 
 use super::actors::{Model, WALKERS, listener, walker};
 use super::walks::compare_actors;

@@ -4,11 +4,11 @@
 use std::collections::HashMap;
 use std::ops::AddAssign;
 
+use ringhold_actor::id::ActorId;
+use ringhold_actor::message::Kind;
+use ringhold_actor::plain::Plain;
 use ringhold_kernels::checkpoint::{self, Record};
-use ringhold_kernels::id::ActorId;
 use ringhold_kernels::link::Reading;
-use ringhold_kernels::message::Kind;
-use ringhold_kernels::plain::Plain;
 
 use super::actors::{CELLS, LIFE, Model, TILES, WALKERS, WIDE, listener, mayfly, tile, walker, wide};
 use super::world::{Choose, Engine, World, start_timeout};

@@ -1,8 +1,8 @@
 //! On every engine, an ask is answered by the actor that holds the right to answer it. If no actor will answer, the
 //! asker gets an error.
 
-use ringhold_kernels::asker::read_answer;
-use ringhold_kernels::trial;
+use ringhold_actor::asker::read_answer;
+use ringhold_actor::trial;
 
 use super::*;
 

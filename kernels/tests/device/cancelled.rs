@@ -1,9 +1,9 @@
 //! On every engine, a message with a timer creates no actor.
 
-use ringhold_kernels::asker::read_answer;
-use ringhold_kernels::id::reserved::TIMERS;
-use ringhold_kernels::rt::Timer;
-use ringhold_kernels::tenant::Tenant;
+use ringhold_actor::asker::read_answer;
+use ringhold_actor::id::reserved::TIMERS;
+use ringhold_actor::rt::Timer;
+use ringhold_actor::tenant::Tenant;
 
 use super::*;
 

@@ -2,10 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use ringhold_kernels::event::Event;
-use ringhold_kernels::id::{FullKey, SHARDS, shard_of};
-use ringhold_kernels::rt::MessageOf;
-use ringhold_kernels::tenant::Tenant;
+use ringhold_actor::event::Event;
+use ringhold_actor::id::{FullKey, SHARDS, shard_of};
+use ringhold_actor::rt::MessageOf;
+use ringhold_actor::tenant::Tenant;
 
 use super::*;
 

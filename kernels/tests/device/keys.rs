@@ -1,7 +1,7 @@
 //! Actors with `Text` and `Uuid` keys, on every engine.
 
-use ringhold_kernels::id::{AsKey, FullKey, KeyType};
-use ringhold_kernels::rt::{Actor, MessageOf, Text, Uuid};
+use ringhold_actor::id::{AsKey, FullKey, KeyType};
+use ringhold_actor::rt::{Actor, MessageOf, Text, Uuid};
 
 use super::{Bench, ENGINES, Engine, Header, Hlc, Key, Kind, Owners, Plain, Reason, Registry, small, wait_until};
 
@@ -106,7 +106,7 @@ fn ask<M: MessageOf>(bench: &mut Bench, key: impl AsKey, message: M) -> Result<<
     // The answer to a forwarded ask is addressed to the dispatcher, and has its asker behind it.
     let is_answer = |header: &Header| !header.is(Kind::DeadLetter) && !header.is_handed_on();
     let (header, payload) = bench.answers.iter().find(|(header, _)| is_answer(header)).expect("an ask has an answer");
-    let (header, payload) = match ringhold_kernels::asker::read_answer(header, payload) {
+    let (header, payload) = match ringhold_actor::asker::read_answer(header, payload) {
         Some(answer) if header.is_for_dispatcher() => answer,
         _ => (*header, &payload[..]),
     };

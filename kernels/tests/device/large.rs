@@ -1,7 +1,7 @@
 //! A message that is too large for a slot becomes a dead letter or an error, whatever its destination. It blocks no
 //! other message.
 
-use ringhold_kernels::outbox::AWAY;
+use ringhold_actor::outbox::AWAY;
 
 use super::*;
 

@@ -1,7 +1,7 @@
 //! Messages that arrive one at a time, for existing actors. A ring kernel runs them from a worker's own queue, without
 //! a step: see `lone.cuh` and `queue.cuh`. All guarantees hold on that path too.
 
-use ringhold_kernels::asker::read_answer;
+use ringhold_actor::asker::read_answer;
 use ringhold_kernels::link::Reading;
 
 use super::*;

@@ -8,22 +8,22 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::{Acquire, Release};
 use std::time::{Duration, Instant};
 
+use ringhold_actor::hlc::Hlc;
+use ringhold_actor::id::{ActorId, Key};
+use ringhold_actor::message::{Header, Kind, Reason};
+use ringhold_actor::outbox::Owners;
+use ringhold_actor::plain::Plain;
+use ringhold_actor::registry::Registry;
+use ringhold_actor::rt::Actor as _;
 use ringhold_kernels::bell::Bell;
 use ringhold_kernels::emulated::{self, Program};
-use ringhold_kernels::hlc::Hlc;
-use ringhold_kernels::id::{ActorId, Key};
 use ringhold_kernels::link::{Link, Refused};
-use ringhold_kernels::message::{Header, Kind, Reason};
-use ringhold_kernels::outbox::Owners;
-use ringhold_kernels::plain::Plain;
-use ringhold_kernels::registry::Registry;
 use ringhold_kernels::ring_kernel::{self, Plan};
-use ringhold_kernels::rt::Actor as _;
 use ringhold_kernels::segment::{Framing, Segment, Shape};
 use ringhold_kernels::telemetry::Pulse;
 use ringhold_kernels::worker::{Bells, Worker, workers};
 
-extern crate ringhold_kernels as ringhold;
+extern crate ringhold_actor as ringhold;
 
 #[path = "../actors/mod.rs"]
 mod actors;

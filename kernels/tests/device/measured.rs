@@ -66,7 +66,7 @@ fn messages_that_go_on_for_ever_are_traced_for_a_while() {
         let from = ActorId::new(Default::default(), Key(5));
         let header = Header::new(Kind::Tell, circle::id(0u64), from, circle::Message::SIZE, Hlc::at_us(900_000));
         let events = traced(&mut bench, header, circle::Message::Token { left: 200, double: 0, members: 3 });
-        assert_eq!(handled(&events).len(), 1 + usize::from(ringhold_kernels::message::HOPS_MAX), "{engine:?}");
+        assert_eq!(handled(&events).len(), 1 + usize::from(ringhold_actor::message::HOPS_MAX), "{engine:?}");
         assert_eq!(bench.link.read()[0].finished, 201, "{engine:?}");
     }
 }
@@ -78,7 +78,7 @@ fn some_messages_are_timed_and_count_for_all() {
         if engine == Engine::Cpu {
             let clock = bench.segment.host_clock();
             bench.worker().time_by(clock);
-            bench.now_us = ringhold_kernels::clock::Clock::now_us(&clock);
+            bench.now_us = ringhold_actor::clock::Clock::now_us(&clock);
         }
         for _ in 0..50 {
             bench.push(Kind::Tell, odd::id(1u64), 0, odd::Message::Work { rounds: 20_000 });

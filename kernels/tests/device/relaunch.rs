@@ -197,7 +197,7 @@ fn an_interrupted_sweep_reaches_each_wide_actor_once() {
     const ACTORS: u64 = 24;
     let run = |bench: &mut Bench| {
         (0..ACTORS).for_each(|key| bench.push(Kind::Tell, mixer::id(key), 0, mixer::Message::Fill { seed: 1 }));
-        for shard in 0..ringhold_kernels::id::SHARDS {
+        for shard in 0..ringhold_actor::id::SHARDS {
             let to = ActorId::new(mixer::Actor::TYPE, Key::of_broadcast(shard));
             bench.push(Kind::Every, to, 0, mixer::Message::Mix { rounds: 100 });
         }

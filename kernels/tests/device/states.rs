@@ -1,7 +1,7 @@
 //! Large states: their limit, reading them in pieces, and the askers that wait in them.
 
-use ringhold_kernels::message::Inspected;
-use ringhold_kernels::registry::STATE_BYTES_MAX;
+use ringhold_actor::message::Inspected;
+use ringhold_actor::registry::STATE_BYTES_MAX;
 
 use super::*;
 

@@ -1,8 +1,8 @@
 //! A broadcast has the same effects on a ring kernel as on a CPU device.
 
-use ringhold_kernels::id::{FullKey, SHARDS, TypeId};
-use ringhold_kernels::rt::MessageOf;
-use ringhold_kernels::tenant::Tenant;
+use ringhold_actor::id::{FullKey, SHARDS, TypeId};
+use ringhold_actor::rt::MessageOf;
+use ringhold_actor::tenant::Tenant;
 
 use super::*;
 

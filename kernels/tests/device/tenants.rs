@@ -1,7 +1,7 @@
 //! Each tenant has its own actors, up to its quota.
 
+use ringhold_actor::tenant::{TENANTS_MAX, Tenant};
 use ringhold_kernels::link::TypeFigures;
-use ringhold_kernels::tenant::{TENANTS_MAX, Tenant};
 
 use super::*;
 

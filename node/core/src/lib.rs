@@ -26,5 +26,5 @@ pub mod shipped;
 mod snapshot;
 pub mod telemetry;
 
-use ringhold_kernels::rt;
+use ringhold_actor::rt;
 use ringhold_macros::actor;

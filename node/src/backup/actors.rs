@@ -4,10 +4,10 @@ use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Arc;
 
+use ringhold_actor::id::TypeId;
+use ringhold_actor::schema::Schema;
+use ringhold_actor::tenant::Tenant;
 use ringhold_kernels::checkpoint::{self, Record};
-use ringhold_kernels::id::TypeId;
-use ringhold_kernels::schema::Schema;
-use ringhold_kernels::tenant::Tenant;
 use ringhold_storage::backup;
 use ringhold_storage::blocks::Sled;
 use ringhold_storage::checkpoints::{self, Checkpoints, Options, replica_name};

@@ -4,13 +4,13 @@ use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use ringhold_actor::id::ActorId;
+use ringhold_actor::outbox::shard_of;
+use ringhold_actor::registry::Registry;
 use ringhold_cluster::control;
 use ringhold_cluster::control::offline::LastKnown;
 use ringhold_cluster::state::{Device, DeviceNumber, NewRevision, NodeNumber, State, id_text};
 use ringhold_kernels::checkpoint::Record;
-use ringhold_kernels::id::ActorId;
-use ringhold_kernels::outbox::shard_of;
-use ringhold_kernels::registry::Registry;
 use ringhold_storage::blocks::{self, Reopening};
 use ringhold_storage::checkpoints::{self, Checkpoints, replica_name};
 use ringhold_storage::folder::{self, DataFolder};

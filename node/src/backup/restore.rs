@@ -4,9 +4,9 @@ use std::fs::File;
 use std::io::{self, BufReader};
 use std::path::{Path, PathBuf};
 
+use ringhold_actor::outbox::SHARDS;
+use ringhold_actor::registry::Registry;
 use ringhold_cluster::state::{Cluster, NewRevision, State, id_text};
-use ringhold_kernels::outbox::SHARDS;
-use ringhold_kernels::registry::Registry;
 use ringhold_storage::backup::{self, Sum};
 use ringhold_storage::checkpoints::mismatches;
 use ringhold_storage::folder::VERSION_FILE;

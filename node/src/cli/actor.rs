@@ -3,10 +3,10 @@
 use std::fmt;
 use std::io::Read;
 
-use ringhold_kernels::id::{ActorId, FullKey, KeyType};
-use ringhold_kernels::json::{self, TypeNames};
-use ringhold_kernels::registry::Registry;
-use ringhold_kernels::schema::{Field, Type};
+use ringhold_actor::id::{ActorId, FullKey, KeyType};
+use ringhold_actor::json::{self, TypeNames};
+use ringhold_actor::registry::Registry;
+use ringhold_actor::schema::{Field, Type};
 use ringhold_wire::tls::DEFAULT_TENANT;
 use ringhold_wire::wire::TypeVersions;
 use ringhold_wire::wire::{ActorState, ActorType, Busy, BusyOfTenants, NamedActor};

@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use ringhold_kernels::message::slot_bytes_for;
+use ringhold_actor::message::slot_bytes_for;
 use ringhold_source::Declared;
 use serde_json::{Value, json};
 

@@ -1,6 +1,6 @@
 //! `demo`.
 
-use ringhold_kernels::registry::Registry;
+use ringhold_actor::registry::Registry;
 
 use super::Globals;
 use super::output::Output;

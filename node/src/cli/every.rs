@@ -3,7 +3,7 @@
 use std::sync::atomic::{AtomicU64, Ordering::SeqCst};
 use std::time::Duration;
 
-use ringhold_kernels::schema::Schema;
+use ringhold_actor::schema::Schema;
 use serde_json::json;
 
 use super::actor::{admitted, durable, message};

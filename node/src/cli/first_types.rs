@@ -1,7 +1,7 @@
 //! Finds the actor types with which `node start` begins: those of a file, of the data directory's program, or of a deploy that the node
 //! has missed.
 
-use ringhold_kernels::registry::Registry;
+use ringhold_actor::registry::Registry;
 use ringhold_storage::folder::DataFolder;
 use ringhold_wire::network::joined;
 use ringhold_wire::wire::program::RevisionSource;

@@ -1,8 +1,8 @@
 //! Finds the data that `storage export` or `storage import` leaves out.
 
+use ringhold_actor::outbox::shard_of;
 use ringhold_cluster::state::{DeviceNumber, State};
 use ringhold_kernels::checkpoint::Record;
-use ringhold_kernels::outbox::shard_of;
 use ringhold_storage::archive::Archived;
 use ringhold_storage::checkpoints::{self, Checkpoints};
 

@@ -45,7 +45,7 @@ use std::io::{Write, stderr};
 use std::process::ExitCode;
 
 use clap::{CommandFactory, Parser};
-use ringhold_kernels::registry::Registry;
+use ringhold_actor::registry::Registry;
 
 use crate::config::secret::redacted;
 use crate::device::{cuda, host};
@@ -64,7 +64,7 @@ use types::{SourceArgs, last_program};
 /// A binary's `main` needs nothing else:
 ///
 /// ```no_run
-/// # use ringhold_kernels::registry::Registry;
+/// # use ringhold_actor::registry::Registry;
 /// fn main() -> std::process::ExitCode {
 ///     let mut registry = Registry::new();
 ///     // registry.register::<my_actor::Actor>() for each type

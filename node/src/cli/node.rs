@@ -6,8 +6,8 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
+use ringhold_actor::registry::Registry;
 use ringhold_cluster::control::Dismissed;
-use ringhold_kernels::registry::Registry;
 use ringhold_wire::network::joined;
 use serde_json::json;
 use tokio::signal::unix::{SignalKind, signal};

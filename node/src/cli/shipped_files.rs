@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command as Process;
 
 use clap::Parser;
-use ringhold_kernels::trial::skipped;
+use ringhold_actor::trial::skipped;
 
 use super::Cli;
 use crate::config::{Config, Overrides};

@@ -211,7 +211,7 @@ fn age(checkpoints: &CheckpointStatus) -> Option<String> {
 
 #[cfg(test)]
 mod tests {
-    use ringhold_kernels::histogram::BUCKETS;
+    use ringhold_actor::histogram::BUCKETS;
     use ringhold_wire::wire::{DeviceStatus, Latencies};
 
     use super::*;

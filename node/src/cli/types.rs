@@ -3,8 +3,8 @@
 use std::path::{Path, PathBuf};
 
 use clap::Args;
+use ringhold_actor::registry::Registry;
 use ringhold_cluster::state::State;
-use ringhold_kernels::registry::Registry;
 use ringhold_storage::folder::DataFolder;
 use ringhold_wire::wire::program::RevisionSource;
 

@@ -1,10 +1,10 @@
 //! `node upgrade-check`: checks whether this binary can replace the one that a running node uses, and whether the nodes can
 //! restart one at a time.
 
+use ringhold_actor::carry::differences;
+use ringhold_actor::former::advice;
+use ringhold_actor::registry::Registry;
 use ringhold_cluster::state::{Member, VERSION, VERSION_MIN};
-use ringhold_kernels::carry::differences;
-use ringhold_kernels::former::advice;
-use ringhold_kernels::registry::Registry;
 use ringhold_wire::wire::admin::{LEASE, STATE_VERSION, Status};
 use ringhold_wire::wire::{ActorType, Protocol, Refused};
 use serde_json::{Value, json};
@@ -240,8 +240,8 @@ fn not_admitted(config: &Config, status: &Status) -> Vec<String> {
 mod tests {
     use std::time::Duration;
 
-    use ringhold_kernels::actor::Actor;
-    use ringhold_kernels::schema::{Schema, Type};
+    use ringhold_actor::actor::Actor;
+    use ringhold_actor::schema::{Schema, Type};
     use ringhold_wire::wire::admin::{Device, Node, Setting};
 
     use super::*;

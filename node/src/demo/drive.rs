@@ -6,8 +6,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
 use std::time::{Duration, Instant};
 
-use ringhold_kernels::actor::Actor;
-use ringhold_kernels::id::Key;
+use ringhold_actor::actor::Actor;
+use ringhold_actor::id::Key;
 use ringhold_wire::network::BoxFuture;
 use ringhold_wire::wire::{DeviceKind, DeviceStatus, Request, Response};
 use tokio::task::{JoinError, JoinSet};

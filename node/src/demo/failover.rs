@@ -11,8 +11,8 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use ringhold_kernels::id::Key;
-use ringhold_kernels::outbox::shard_of;
+use ringhold_actor::id::Key;
+use ringhold_actor::outbox::shard_of;
 use ringhold_wire::tls::Identity;
 use tokio::time::Instant;
 
@@ -127,7 +127,7 @@ fn one_in_each(shards: impl IntoIterator<Item = usize>) -> Vec<Key> {
 
 #[cfg(test)]
 mod tests {
-    use ringhold_kernels::outbox::SHARDS;
+    use ringhold_actor::outbox::SHARDS;
 
     use super::*;
 

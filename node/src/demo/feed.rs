@@ -2,7 +2,7 @@
 
 use std::collections::HashMap;
 
-use ringhold_kernels::id::Key;
+use ringhold_actor::id::Key;
 
 use super::flights::{Flight, FlightOutcome};
 use crate::shipped::flights::aircraft::Message;

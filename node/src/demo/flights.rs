@@ -5,7 +5,7 @@
 use std::io::Read;
 
 use flate2::read::ZlibDecoder;
-use ringhold_kernels::id::{Key, fnv1a};
+use ringhold_actor::id::{Key, fnv1a};
 
 /// One scheduled flight. Keys are names: `JFK`, `UA`, `N14228`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

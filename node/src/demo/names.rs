@@ -2,7 +2,7 @@
 
 use std::collections::HashMap;
 
-use ringhold_kernels::id::Key;
+use ringhold_actor::id::Key;
 
 /// A map from code to full name.
 pub struct Names(HashMap<Key, &'static str>);

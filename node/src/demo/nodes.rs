@@ -13,8 +13,8 @@ use std::process::{ExitStatus, Stdio};
 use std::sync::Arc;
 use std::time::Duration;
 
+use ringhold_actor::actor::Actor;
 use ringhold_cluster::state::NodeNumber;
-use ringhold_kernels::actor::Actor;
 use ringhold_wire::network::RealNetwork;
 use ringhold_wire::tls::{self, Files, Identity, Role};
 use ringhold_wire::wire::admin;

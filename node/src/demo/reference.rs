@@ -5,8 +5,8 @@
 
 use std::collections::BTreeMap;
 
-use ringhold_kernels::id::Key;
-use ringhold_kernels::plain::Plain;
+use ringhold_actor::id::Key;
+use ringhold_actor::plain::Plain;
 
 use super::flights::{Flight, FlightOutcome};
 use super::states::States;

@@ -4,7 +4,7 @@ use std::cmp::Reverse;
 use std::fmt::Write;
 use std::time::Duration;
 
-use ringhold_kernels::id::Key;
+use ringhold_actor::id::Key;
 use serde_json::{Value, json};
 
 use super::chaos::Recovery;

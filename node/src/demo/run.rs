@@ -6,8 +6,8 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use ringhold_kernels::actor::Actor;
-use ringhold_kernels::registry::Registry;
+use ringhold_actor::actor::Actor;
+use ringhold_actor::registry::Registry;
 use ringhold_wire::network::RealNetwork;
 use ringhold_wire::tls::{self, Files, Identity, Role};
 use serde_json::{Value, json};

@@ -3,11 +3,11 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
-use ringhold_kernels::actor::Actor;
-use ringhold_kernels::id::Key;
-use ringhold_kernels::json::{self, TypeNames};
-use ringhold_kernels::plain::Plain;
-use ringhold_kernels::schema::{Field, Type};
+use ringhold_actor::actor::Actor;
+use ringhold_actor::id::Key;
+use ringhold_actor::json::{self, TypeNames};
+use ringhold_actor::plain::Plain;
+use ringhold_actor::schema::{Field, Type};
 
 use crate::shipped::flights::{aircraft, airport, carrier};
 

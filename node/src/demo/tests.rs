@@ -3,11 +3,11 @@
 use std::collections::{HashMap, VecDeque};
 use std::time::Duration;
 
-use ringhold_kernels::actor::Actor;
-use ringhold_kernels::hlc::Hlc;
-use ringhold_kernels::id::{ActorId, Key, TypeId};
-use ringhold_kernels::plain::Plain;
-use ringhold_kernels::trial::{self, Outcome};
+use ringhold_actor::actor::Actor;
+use ringhold_actor::hlc::Hlc;
+use ringhold_actor::id::{ActorId, Key, TypeId};
+use ringhold_actor::plain::Plain;
+use ringhold_actor::trial::{self, Outcome};
 
 use super::feed;
 use super::flights::{self, Flight};

@@ -5,7 +5,7 @@ use std::fs::File;
 use std::io::{ErrorKind, Read};
 use std::path::Path;
 
-use ringhold_kernels::schema::{Field, Schema, Type};
+use ringhold_actor::schema::{Field, Schema, Type};
 use ringhold_wire::tls::check_tenant;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;

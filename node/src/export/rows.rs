@@ -11,8 +11,8 @@ use std::fs::File;
 use std::io::{BufReader, BufWriter, Read, Seek, Write};
 use std::path::PathBuf;
 
-use ringhold_kernels::id::Key;
-use ringhold_kernels::schema::Schema;
+use ringhold_actor::id::Key;
+use ringhold_actor::schema::Schema;
 use ringhold_table::Row;
 
 use super::{Error, damaged, io_at};

@@ -3,7 +3,7 @@
 //! Handlers cannot read a multiprocessor's clock. So the stopwatch has functions that are stubs in Rust, and devices compile the
 //! replacements from [`super::by_hand`].
 
-use ringhold_kernels::registry::{Error, Registry};
+use ringhold_actor::registry::{Error, Registry};
 
 use super::by_hand::{self, ByHand};
 use crate::rt::Actor as _;

@@ -3,8 +3,8 @@
 //! The macro generates a module's C++ as text, and devices compile the text that is in the registry. This module replaces the
 //! bodies of some functions in that text. The kernels are exactly the shipped ones, except for these actors.
 
-use ringhold_kernels::id::TypeId;
-use ringhold_kernels::registry::Registry;
+use ringhold_actor::id::TypeId;
+use ringhold_actor::registry::Registry;
 
 /// The handwritten code for one actor type.
 pub struct ByHand {

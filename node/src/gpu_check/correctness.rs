@@ -2,9 +2,9 @@
 
 use std::ops::RangeInclusive;
 
-use ringhold_kernels::id::ActorId;
-use ringhold_kernels::plain::Plain;
-use ringhold_kernels::schema::Type;
+use ringhold_actor::id::ActorId;
+use ringhold_actor::plain::Plain;
+use ringhold_actor::schema::Type;
 
 use super::actors::{calculator, echo, spray};
 use super::device::{Answer, Device};

@@ -6,17 +6,17 @@ use std::sync::atomic::Ordering::{Acquire, Relaxed, Release};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
+use ringhold_actor::hlc::Hlc;
+use ringhold_actor::id::{ActorId, Key};
+use ringhold_actor::message::{Header, Inspected, Kind, Reason};
+use ringhold_actor::outbox::Owners;
+use ringhold_actor::plain::Plain;
 use ringhold_kernels::bell::{Bell, EventBell};
 use ringhold_kernels::checkpoint::{self, Cut};
 use ringhold_kernels::emulated;
 use ringhold_kernels::gpu::driver::{Driver, Gpu};
 use ringhold_kernels::gpu::launch::{self, Look};
-use ringhold_kernels::hlc::Hlc;
-use ringhold_kernels::id::{ActorId, Key};
 use ringhold_kernels::link::{Link, Reading, Refused};
-use ringhold_kernels::message::{Header, Inspected, Kind, Reason};
-use ringhold_kernels::outbox::Owners;
-use ringhold_kernels::plain::Plain;
 use ringhold_kernels::ring_kernel::{Plan, relaunch};
 use ringhold_kernels::segment::{STOP_AT_ONCE, Segment};
 

@@ -6,7 +6,7 @@
 
 use std::time::{Duration, Instant};
 
-use ringhold_kernels::plain::Plain;
+use ringhold_actor::plain::Plain;
 
 use super::actors::stopwatch;
 use super::ceilings::{FLAGS, L2};

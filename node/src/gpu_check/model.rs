@@ -2,11 +2,11 @@
 
 use std::collections::{HashMap, VecDeque};
 
-use ringhold_kernels::hlc::Hlc;
-use ringhold_kernels::id::{ActorId, Key, TypeId};
-use ringhold_kernels::message::Reason;
-use ringhold_kernels::plain::Plain;
-use ringhold_kernels::trial::{self, Delivery, Outcome};
+use ringhold_actor::hlc::Hlc;
+use ringhold_actor::id::{ActorId, Key, TypeId};
+use ringhold_actor::message::Reason;
+use ringhold_actor::plain::Plain;
+use ringhold_actor::trial::{self, Delivery, Outcome};
 
 use super::device::Answer;
 use crate::rt::Actor;

@@ -2,8 +2,8 @@
 
 use std::time::Instant;
 
-use ringhold_kernels::message::Kind;
-use ringhold_kernels::plain::Plain;
+use ringhold_actor::message::Kind;
+use ringhold_actor::plain::Plain;
 use ringhold_kernels::ring_kernel::relaunch;
 
 use super::actors::{echo, hop};

@@ -3,9 +3,9 @@
 use std::ops::RangeInclusive;
 use std::time::{Duration, Instant};
 
+use ringhold_actor::message::Kind;
+use ringhold_actor::plain::Plain;
 use ringhold_kernels::checkpoint::{self, Record};
-use ringhold_kernels::message::Kind;
-use ringhold_kernels::plain::Plain;
 
 use super::actors::{echo, hop, spray};
 use super::ceilings::{COPY, L2, PCIE};

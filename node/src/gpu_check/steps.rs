@@ -4,12 +4,12 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
+use ringhold_actor::registry::Registry;
 use ringhold_kernels::clock_host::ClockReading;
 use ringhold_kernels::gpu::budget::{Capacity, FREE_BYTES_MIN};
 use ringhold_kernels::gpu::context::Context;
 use ringhold_kernels::gpu::driver::{Driver, Gpu};
 use ringhold_kernels::gpu::needs::Unmet;
-use ringhold_kernels::registry::Registry;
 use ringhold_kernels::ring_kernel::THREADS_MIN;
 
 use super::correctness::{self, Checked};

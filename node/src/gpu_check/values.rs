@@ -1,7 +1,7 @@
 //! Random values of any type, as bytes. Most are edge cases, where bugs are likely.
 
-use ringhold_kernels::id::TypeId;
-use ringhold_kernels::schema::{Enum, Field, Schema, Type};
+use ringhold_actor::id::TypeId;
+use ringhold_actor::schema::{Enum, Field, Schema, Type};
 
 use super::random::Random;
 

@@ -1,9 +1,9 @@
 //! Matches the columns of a file with the key and the fields of a message or a state.
 
-use ringhold_kernels::id::KeyType;
-use ringhold_kernels::json::TypeNames;
-use ringhold_kernels::schema::{Field, Schema, Shape, Type};
-use ringhold_kernels::suggest::{self, excerpt};
+use ringhold_actor::id::KeyType;
+use ringhold_actor::json::TypeNames;
+use ringhold_actor::schema::{Field, Schema, Shape, Type};
+use ringhold_actor::suggest::{self, excerpt};
 
 use super::options::{FileArgs, KeyFormat};
 use super::table::is_numeric;

@@ -16,8 +16,8 @@ use std::collections::BTreeMap;
 use std::ops::{ControlFlow, Range};
 
 use ring::digest::{Context, SHA256};
-use ringhold_kernels::id::TypeId;
-use ringhold_kernels::schema::Schema;
+use ringhold_actor::id::TypeId;
+use ringhold_actor::schema::Schema;
 
 use super::loader::Loader;
 use crate::exit::Failure;

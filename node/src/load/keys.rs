@@ -1,8 +1,8 @@
 //! Reads the column of keys. A column of numbers holds numbers, however they are formatted.
 
-use ringhold_kernels::id::{FullKey, Key, KeyType};
-use ringhold_kernels::json;
-use ringhold_kernels::suggest::excerpt;
+use ringhold_actor::id::{FullKey, Key, KeyType};
+use ringhold_actor::json;
+use ringhold_actor::suggest::excerpt;
 
 use super::input::{Cell, Input, Place, Problem};
 use super::number::{self, Mark, Number};

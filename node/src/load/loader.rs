@@ -3,10 +3,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
 
-use ringhold_kernels::id::Key;
-use ringhold_kernels::json;
-use ringhold_kernels::schema::Type;
-use ringhold_kernels::suggest::excerpt;
+use ringhold_actor::id::Key;
+use ringhold_actor::json;
+use ringhold_actor::schema::Type;
+use ringhold_actor::suggest::excerpt;
 use serde_json::{Value, json};
 
 use super::columns::{Binding, LISTED_MAX, Target, folded};

@@ -6,7 +6,7 @@ use std::borrow::Cow;
 use std::collections::BTreeSet;
 use std::ops::ControlFlow;
 
-use ringhold_kernels::suggest::excerpt;
+use ringhold_actor::suggest::excerpt;
 use serde::de::IgnoredAny;
 use serde_json::Deserializer;
 

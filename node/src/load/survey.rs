@@ -2,9 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use ringhold_kernels::id::KeyType;
-use ringhold_kernels::schema::Shape;
-use ringhold_kernels::suggest::excerpt;
+use ringhold_actor::id::KeyType;
+use ringhold_actor::schema::Shape;
+use ringhold_actor::suggest::excerpt;
 
 use super::columns::Binding;
 use super::decimal::Decimals;

@@ -2,7 +2,7 @@
 
 use jiff::Timestamp;
 use jiff::tz::{Offset, TimeZone};
-use ringhold_kernels::time::Kind;
+use ringhold_actor::time::Kind;
 
 use super::number::Number;
 

@@ -1,10 +1,10 @@
 //! Converts a cell to the JSON of a field.
 
 use jiff::tz::TimeZone;
-use ringhold_kernels::json;
-use ringhold_kernels::schema::{Scalar, Shape, Type};
-use ringhold_kernels::suggest::excerpt;
-use ringhold_kernels::time::Kind;
+use ringhold_actor::json;
+use ringhold_actor::schema::{Scalar, Shape, Type};
+use ringhold_actor::suggest::excerpt;
+use ringhold_actor::time::Kind;
 use ringhold_table::CsvText;
 use serde_json::Value;
 

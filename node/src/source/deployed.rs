@@ -4,7 +4,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use parking_lot::Mutex;
-use ringhold_kernels::registry::{Registry, SourceText};
+use ringhold_actor::registry::{Registry, SourceText};
 use ringhold_wire::network::{BoxFuture, joined};
 use ringhold_wire::wire::{Code, Failed};
 use tokio::task::spawn_blocking;

@@ -12,8 +12,8 @@ use std::fs::File;
 use std::os::fd::OwnedFd;
 use std::path::Path;
 
+use ringhold_actor::registry::{self, Registry, SourceText};
 use ringhold_cluster::state::apply_source;
-use ringhold_kernels::registry::{self, Registry, SourceText};
 use ringhold_source::{Program, RegisterError};
 use ringhold_wire::wire::program::{Revision, RevisionSource, RevisionType};
 

@@ -16,7 +16,7 @@ use ringhold::membership::shards::ShardSet;
 use ringhold::node::{Environment, Node};
 use ringhold::shipped::account;
 use ringhold::{Key, Registry};
-use ringhold_kernels::outbox::{SHARDS, shard_of};
+use ringhold_actor::outbox::{SHARDS, shard_of};
 use ringhold_storage::blocks::Blocks;
 use ringhold_wire::network::RealNetwork;
 use ringhold_wire::tls::{Authority, Files, Identity, Role};

@@ -4,8 +4,8 @@ use ringhold::client::delivery::Delivery;
 use ringhold::client::{Client, Reason, in_trace};
 use ringhold::config::DeviceKind;
 use ringhold::{ActorId, Key};
-use ringhold_kernels::actor::Actor;
-use ringhold_kernels::json::{self, TypeNames};
+use ringhold_actor::actor::Actor;
+use ringhold_actor::json::{self, TypeNames};
 use ringhold_wire::tls::Role;
 use serde_json::json;
 

@@ -131,7 +131,7 @@ async fn a_node_without_the_task_that_carries_its_messages_fails_and_says_why() 
     ours.ask(Key(1), counter::Message::Add { amount: 1 }).await.unwrap();
     assert!(timeout(Duration::from_millis(100), node.failed()).await.is_err(), "all is well");
     // The payload is not a valid message of this type, so it becomes a dead letter.
-    let id = ActorId::new(ringhold_kernels::id::TypeId::of("counter"), Key(1));
+    let id = ActorId::new(ringhold_actor::id::TypeId::of("counter"), Key(1));
     ours.tell_raw(id, &[1]).await.unwrap();
     ours.flush().await.unwrap();
     let why = timeout(PATIENCE, node.failed()).await.expect("it fails");

@@ -9,7 +9,7 @@ use std::time::Duration;
 use ringhold::Key;
 use ringhold::client::{AskError, Client, Error, Options};
 use ringhold::node::Node;
-use ringhold_kernels::message::Reason;
+use ringhold_actor::message::Reason;
 use ringhold_wire::tls::{Authority, Role};
 use ringhold_wire::wire::{Refused, Request, Response, ShedLevel, Status};
 

@@ -7,9 +7,9 @@ use std::time::{Duration, Instant};
 use ringhold::Key;
 use ringhold::client::{AskError, Client};
 use ringhold::shipped::{counter, rod};
-use ringhold_kernels::actor::{Actor, MessageOf};
-use ringhold_kernels::message::Reason;
-use ringhold_kernels::outbox::SHARDS;
+use ringhold_actor::actor::{Actor, MessageOf};
+use ringhold_actor::message::Reason;
+use ringhold_actor::outbox::SHARDS;
 use ringhold_wire::wire::admin;
 use ringhold_wire::wire::{BreakerState, DeviceState, DeviceStatus, Request, Response};
 

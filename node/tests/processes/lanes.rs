@@ -9,8 +9,8 @@ use std::time::{Duration, Instant};
 use ringhold::Key;
 use ringhold::client::{Client, Options};
 use ringhold::shipped::{account, counter};
-use ringhold_kernels::actor::Actor;
-use ringhold_kernels::plain::Plain;
+use ringhold_actor::actor::Actor;
+use ringhold_actor::plain::Plain;
 use ringhold_wire::wire::{Request, Response};
 
 use crate::testkit::net::free_address;

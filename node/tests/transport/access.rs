@@ -7,8 +7,8 @@ use std::sync::atomic::Ordering::SeqCst;
 use std::time::Duration;
 
 use ringhold::client::{AskError, Client, Error};
+use ringhold_actor::id::Key;
 use ringhold_cluster::peers::{PeerHello, PeerName};
-use ringhold_kernels::id::Key;
 use ringhold_wire::network::RealNetwork;
 use ringhold_wire::tls::{
     Authority, Files, Grant, Identity, Issued, Permission, Role, SigningRequest, replace_pair, serial_of, write_folder,

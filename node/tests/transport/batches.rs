@@ -5,8 +5,8 @@ use std::sync::atomic::Ordering::SeqCst;
 use std::time::Duration;
 
 use ringhold::client::{Messages, WINDOW};
-use ringhold_kernels::actor::Actor;
-use ringhold_kernels::id::{ActorId, Key, TypeId};
+use ringhold_actor::actor::Actor;
+use ringhold_actor::id::{ActorId, Key, TypeId};
 use tokio::time::sleep;
 
 use crate::harness::{Echo, Node};

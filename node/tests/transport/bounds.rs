@@ -7,7 +7,7 @@ use ringhold::membership::Requests;
 use ringhold::messaging::ingress::{About, ClientLedger, Home, Ingress};
 use ringhold::messaging::session::{Session, Sessions};
 use ringhold::server::{Options, Server};
-use ringhold_kernels::message::Reason;
+use ringhold_actor::message::Reason;
 use ringhold_wire::network::{BoxFuture, RealNetwork};
 use ringhold_wire::tls::{Authority, Role};
 use ringhold_wire::wire::{NodeName, Request, Response};

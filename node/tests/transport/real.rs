@@ -7,10 +7,10 @@ use std::sync::atomic::Ordering::{Relaxed, SeqCst};
 use std::time::{Duration, Instant};
 
 use ringhold::client::{AskError, Client, Error, OUTBOX_BYTES_MAX, Options};
-use ringhold_kernels::actor::Actor;
-use ringhold_kernels::hlc::Hlc;
-use ringhold_kernels::id::{ActorId, Key};
-use ringhold_kernels::message::{Header, Kind, Reason};
+use ringhold_actor::actor::Actor;
+use ringhold_actor::hlc::Hlc;
+use ringhold_actor::id::{ActorId, Key};
+use ringhold_actor::message::{Header, Kind, Reason};
 use ringhold_wire::frame::FRAME_BYTES_MAX;
 use ringhold_wire::network::RealNetwork;
 use ringhold_wire::tls::{Authority, Role};

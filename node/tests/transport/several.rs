@@ -7,9 +7,9 @@ use std::sync::atomic::Ordering::{Relaxed, SeqCst};
 use std::time::Duration;
 
 use ringhold::client::{AskError, Client, Error, Options};
-use ringhold_kernels::id::Key;
-use ringhold_kernels::message::Reason;
-use ringhold_kernels::outbox::{SHARDS, shard_of};
+use ringhold_actor::id::Key;
+use ringhold_actor::message::Reason;
+use ringhold_actor::outbox::{SHARDS, shard_of};
 use ringhold_wire::network::Network;
 use ringhold_wire::tls::{Authority, Role};
 use ringhold_wire::wire::{Owners, Refused};

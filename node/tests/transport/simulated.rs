@@ -5,7 +5,7 @@ use std::sync::atomic::Ordering::{Relaxed, SeqCst};
 use std::time::Duration;
 
 use ringhold::client::{AskError, Client, Error, Options};
-use ringhold_kernels::message::Reason;
+use ringhold_actor::message::Reason;
 use ringhold_wire::wire::{self, Close, Preamble, Resumed, StreamKind};
 use tokio::time::{Instant, sleep, timeout};
 

@@ -8,9 +8,9 @@ use std::time::Duration;
 
 use ringhold::Registry;
 use ringhold::client::{Client, Error};
+use ringhold_actor::registry::SourceText;
+use ringhold_actor::schema::lineage::Edits;
 use ringhold_cluster::state::{State, SwitchStep, apply_source};
-use ringhold_kernels::registry::SourceText;
-use ringhold_kernels::schema::lineage::Edits;
 use ringhold_node::config;
 use ringhold_node::device::{self, host};
 use ringhold_node::node::deploy::{Deployer, Loaded, Loader};

@@ -7,9 +7,9 @@
 
 use std::time::Duration;
 
+use ringhold_actor::id::Key;
+use ringhold_actor::outbox::shard_of;
 use ringhold_cluster::state::DeviceNumber;
-use ringhold_kernels::id::Key;
-use ringhold_kernels::outbox::shard_of;
 use ringhold_wire::wire::IDLE_TIMEOUT;
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};

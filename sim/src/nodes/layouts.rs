@@ -3,8 +3,8 @@
 //! The last word of a revision's text is the number of its layout. Every tag and offset moves, so bytes that are read under another
 //! layout change the count of passes.
 
-use ringhold_kernels::registry::ActorType;
-use ringhold_kernels::schema::lineage::Edits;
+use ringhold_actor::registry::ActorType;
+use ringhold_actor::schema::lineage::Edits;
 
 use super::rally;
 use crate::observed::Observed;

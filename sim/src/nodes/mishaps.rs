@@ -5,9 +5,9 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use ringhold::client::Client;
+use ringhold_actor::id::Key;
+use ringhold_actor::outbox::shard_of;
 use ringhold_cluster::state::{DeviceNumber, NodeNumber};
-use ringhold_kernels::id::Key;
-use ringhold_kernels::outbox::shard_of;
 use ringhold_wire::wire::Request;
 use ringhold_wire::wire::admin;
 use tokio::time::{sleep, timeout};

@@ -27,10 +27,10 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use ringhold::client::{Client, Code, Options as ClientOptions};
+use ringhold_actor::outbox::SHARDS;
 use ringhold_cluster::balancer;
 use ringhold_cluster::control::failpoint as about_leases;
 use ringhold_cluster::state::{DeviceNumber, NodeNumber, State, ranges};
-use ringhold_kernels::outbox::SHARDS;
 use ringhold_node::runtime::failpoint;
 use ringhold_node::runtime::failpoint::Failpoint;
 use ringhold_wire::tls::{Authority, Role};

@@ -5,8 +5,8 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use clap::ValueEnum;
+use ringhold_actor::id::TypeId;
 use ringhold_cluster::control::lease::DRIFT_PER_MILLE;
-use ringhold_kernels::id::TypeId;
 use ringhold_node::config;
 use ringhold_node::config::Config;
 

@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use ringhold::Registry;
 use ringhold::client::Client;
-use ringhold_kernels::actor::Actor;
-use ringhold_kernels::plain::Plain;
+use ringhold_actor::actor::Actor;
+use ringhold_actor::plain::Plain;
 use tokio::time::sleep;
 
 use super::{SETTLE_BUDGET, World};

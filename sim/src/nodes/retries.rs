@@ -10,10 +10,10 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use ringhold::Registry;
 use ringhold::client::{AskError, Client, Code, Messages, Retry};
-use ringhold_kernels::actor::Actor;
-use ringhold_kernels::id::ActorId;
-use ringhold_kernels::message::Kind;
-use ringhold_kernels::plain::Plain;
+use ringhold_actor::actor::Actor;
+use ringhold_actor::id::ActorId;
+use ringhold_actor::message::Kind;
+use ringhold_actor::plain::Plain;
 use tokio::task::{JoinHandle, JoinSet};
 use tokio::time::{Instant, sleep};
 

@@ -7,8 +7,8 @@ use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use ringhold_actor::registry::Registry;
 use ringhold_cluster::control::Dismissed;
-use ringhold_kernels::registry::Registry;
 use ringhold_node::membership as cluster;
 use ringhold_node::membership::Cluster;
 use ringhold_node::messaging::Router;

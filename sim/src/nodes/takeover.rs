@@ -6,10 +6,10 @@
 
 use std::time::Duration;
 
+use ringhold_actor::actor::Actor;
+use ringhold_actor::id::Key;
+use ringhold_actor::outbox::shard_of;
 use ringhold_cluster::state::{DeviceNumber, State};
-use ringhold_kernels::actor::Actor;
-use ringhold_kernels::id::Key;
-use ringhold_kernels::outbox::shard_of;
 use ringhold_storage::checkpoints::replica_name;
 use ringhold_wire::wire::admin;
 use tokio::task::JoinSet;

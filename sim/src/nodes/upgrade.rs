@@ -6,11 +6,11 @@
 use std::marker::PhantomData;
 
 use ringhold::Registry;
-use ringhold_kernels::actor::{Actor, Context, Handled, MessageOf};
-use ringhold_kernels::former::Former;
-use ringhold_kernels::id::ActorId;
-use ringhold_kernels::plain::Plain;
-use ringhold_kernels::schema::{Field, Schema, Struct, Type};
+use ringhold_actor::actor::{Actor, Context, Handled, MessageOf};
+use ringhold_actor::former::Former;
+use ringhold_actor::id::ActorId;
+use ringhold_actor::plain::Plain;
+use ringhold_actor::schema::{Field, Schema, Struct, Type};
 
 use crate::observed::{self, Observed};
 use crate::recovery::actors::{journal, sketch};

@@ -4,12 +4,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use ringhold::ActorId;
-use ringhold_kernels::actor::Actor;
-use ringhold_kernels::hlc::Hlc;
-use ringhold_kernels::id::{Key, TypeId};
-use ringhold_kernels::message::Reason;
-use ringhold_kernels::outbox::shard_of;
-use ringhold_kernels::plain::Plain;
+use ringhold_actor::actor::Actor;
+use ringhold_actor::hlc::Hlc;
+use ringhold_actor::id::{Key, TypeId};
+use ringhold_actor::message::Reason;
+use ringhold_actor::outbox::shard_of;
+use ringhold_actor::plain::Plain;
 use ringhold_node::membership::APART_MAX;
 
 use super::actors::{journal, sketch};

@@ -4,8 +4,8 @@ use std::collections::{BTreeSet, VecDeque};
 use std::time::Duration;
 
 use ringhold::ActorId;
-use ringhold_kernels::id::TypeId;
-use ringhold_kernels::plain::Plain;
+use ringhold_actor::id::TypeId;
+use ringhold_actor::plain::Plain;
 use ringhold_node::config;
 use ringhold_node::config::Config;
 

@@ -9,9 +9,9 @@ use std::time::Duration;
 
 use ringhold::ActorId;
 use ringhold::client::Stats;
-use ringhold_kernels::message::Reason;
-use ringhold_kernels::outbox::shard_of;
-use ringhold_kernels::plain::Plain;
+use ringhold_actor::message::Reason;
+use ringhold_actor::outbox::shard_of;
+use ringhold_actor::plain::Plain;
 use ringhold_node::config::Overflow;
 use ringhold_storage::dead_letters::DeadLetter;
 

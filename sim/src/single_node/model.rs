@@ -1,9 +1,9 @@
 //! A simple reference implementation of the actors, which handles one message at a time without a device.
 
 use ringhold::ActorId;
-use ringhold_kernels::actor::Actor;
-use ringhold_kernels::message::Reason;
-use ringhold_kernels::plain::Plain;
+use ringhold_actor::actor::Actor;
+use ringhold_actor::message::Reason;
+use ringhold_actor::plain::Plain;
 
 use super::actors::{ledger, sequencer};
 

@@ -4,9 +4,9 @@
 use std::time::Duration;
 
 use ringhold::ActorId;
-use ringhold_kernels::actor::Actor;
-use ringhold_kernels::id::{Key, TypeId};
-use ringhold_kernels::plain::Plain;
+use ringhold_actor::actor::Actor;
+use ringhold_actor::id::{Key, TypeId};
+use ringhold_actor::plain::Plain;
 use ringhold_node::config;
 use ringhold_node::config::{Config, Overflow};
 

@@ -210,7 +210,7 @@ pub(super) fn drop_page_cache(path: &Path) -> io::Result<()> {
 
 #[cfg(test)]
 mod tests {
-    use ringhold_kernels::trial::skipped;
+    use ringhold_actor::trial::skipped;
 
     use super::*;
     use crate::small_disk::SmallDisk;

@@ -6,7 +6,7 @@ use std::path::Path;
 
 use rand_chacha::ChaCha8Rng;
 use rand_core::{RngCore, SeedableRng};
-use ringhold_kernels::trial::skipped;
+use ringhold_actor::trial::skipped;
 
 use super::reopening::drop_page_cache;
 use super::*;

@@ -6,8 +6,8 @@
 
 use std::sync::Arc;
 
+use ringhold_actor::message::split_first;
 use ringhold_kernels::checkpoint::{self, Record};
-use ringhold_kernels::message::split_first;
 use rustc_hash::{FxHashMap, FxHashSet};
 
 use super::layout::Reader;

@@ -7,7 +7,7 @@ use std::collections::{HashMap, VecDeque};
 use std::hash::{BuildHasher, RandomState};
 use std::sync::{Arc, Mutex};
 
-use ringhold_kernels::id::{Key, TypeId};
+use ringhold_actor::id::{Key, TypeId};
 
 use super::merge::{ALL_KEYS, KEYS_MAX, Keys, halve};
 use super::{Chain, Checkpoints, Error, Manifest, Mark, Scan, Seen, Store};

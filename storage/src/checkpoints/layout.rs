@@ -7,8 +7,8 @@
 use std::fmt;
 use std::sync::Arc;
 
-use ringhold_kernels::id::TypeId;
-use ringhold_kernels::registry::ActorType;
+use ringhold_actor::id::TypeId;
+use ringhold_actor::registry::ActorType;
 
 use super::Damage;
 use crate::blocks::VALUE_BYTES_MAX;

@@ -16,8 +16,8 @@ use std::hash::{Hash, Hasher};
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 
+use ringhold_actor::id::{TypeId, reserved};
 use ringhold_kernels::checkpoint::Record;
-use ringhold_kernels::id::{TypeId, reserved};
 use rustc_hash::FxHashMap;
 
 use super::cursor::{Buffers, Cursor};
@@ -37,7 +37,7 @@ const SOURCE_BYTES: usize = 64;
 /// Further runs read their current chunk again for each group, instead of keeping it in memory.
 const CACHING_RUNS_MAX: usize = if cfg!(test) { 2 } else { 512 };
 
-/// A part of the key space, by [`Key::mix`](ringhold_kernels::id::Key::mix).
+/// A part of the key space, by [`Key::mix`](ringhold_actor::id::Key::mix).
 pub(super) type Keys = RangeInclusive<u64>;
 pub(super) const ALL_KEYS: Keys = 0..=u64::MAX;
 

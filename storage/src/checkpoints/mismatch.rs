@@ -2,10 +2,10 @@
 
 use std::fmt;
 
+use ringhold_actor::former;
+use ringhold_actor::id::TypeId;
+use ringhold_actor::registry::Registry;
 use ringhold_kernels::checkpoint::Record;
-use ringhold_kernels::former;
-use ringhold_kernels::id::TypeId;
-use ringhold_kernels::registry::Registry;
 use rustc_hash::FxHashMap;
 
 use super::{Checkpoints, Error, Type};

@@ -47,8 +47,8 @@ mod verify;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 
+use ringhold_actor::id::{SHARDS, shard_of};
 use ringhold_kernels::checkpoint::Record;
-use ringhold_kernels::id::{SHARDS, shard_of};
 
 use crate::blocks::{Blocks, hold, keys};
 use crate::commit_log::{CommitLog, LogFiles};

@@ -3,8 +3,8 @@
 
 use std::sync::Arc;
 
+use ringhold_actor::id::{Key, TypeId};
 use ringhold_kernels::checkpoint::Record;
-use ringhold_kernels::id::{Key, TypeId};
 
 use super::merge::{ALL_KEYS, Keys, Merge, Origin, Wanted};
 use super::{Checkpoints, Error, Manifest, Mark, Store, Type};

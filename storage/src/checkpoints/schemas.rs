@@ -1,10 +1,10 @@
 //! Stores the schemas of actor types by layout hash, so that a build with another layout can report the differences.
 
-use ringhold_kernels::carry::differences;
-use ringhold_kernels::former::advice;
-use ringhold_kernels::json;
-use ringhold_kernels::registry::Registry;
-use ringhold_kernels::schema::Schema;
+use ringhold_actor::carry::differences;
+use ringhold_actor::former::advice;
+use ringhold_actor::json;
+use ringhold_actor::registry::Registry;
+use ringhold_actor::schema::Schema;
 
 use super::layout::{CHUNK_BYTES, empty_chunk, seal, unseal};
 use super::{Checkpoints, Error, Mismatch};

@@ -12,8 +12,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::sync::Mutex;
 
-use ringhold_kernels::id::TypeId;
-use ringhold_kernels::message::{HEADER_BYTES, Header, Reason};
+use ringhold_actor::id::TypeId;
+use ringhold_actor::message::{HEADER_BYTES, Header, Reason};
 
 use crate::blocks::hold;
 use crate::shortage::Shortage;

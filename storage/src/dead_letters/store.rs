@@ -16,7 +16,7 @@ use std::sync::{Arc, Condvar, Mutex, PoisonError};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
-use ringhold_kernels::message::Reason;
+use ringhold_actor::message::Reason;
 
 use super::{DeadLetter, DeadLetters, Error, Filter, Listed, Position, Removal, Totals, check, damaged};
 use crate::blocks::{self, copy_tree, find_gap, hold, io_at, tree_bytes};

@@ -1,7 +1,7 @@
-use ringhold_kernels::hlc::Hlc;
-use ringhold_kernels::id::{ActorId, Key, TypeId};
-use ringhold_kernels::message::Kind;
-use ringhold_kernels::trial::skipped;
+use ringhold_actor::hlc::Hlc;
+use ringhold_actor::id::{ActorId, Key, TypeId};
+use ringhold_actor::message::Kind;
+use ringhold_actor::trial::skipped;
 
 use super::*;
 use crate::small_disk::SmallDisk;

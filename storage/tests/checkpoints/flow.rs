@@ -2,9 +2,9 @@
 
 use std::sync::Arc;
 
+use ringhold_actor::id::{ActorId, Key, TypeId};
+use ringhold_actor::registry::Registry;
 use ringhold_kernels::checkpoint::{self, Record};
-use ringhold_kernels::id::{ActorId, Key, TypeId};
-use ringhold_kernels::registry::Registry;
 use ringhold_storage::blocks::{Blocks, InMemory};
 use ringhold_storage::checkpoints::{
     Checkpoints, Compacted, Error, Options, PARTS_MAX, Part, Replica, Taken, Type, replica_name,

@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
+use ringhold_actor::id::{ActorId, Key, TypeId};
 use ringhold_kernels::checkpoint::push_actor;
-use ringhold_kernels::id::{ActorId, Key, TypeId};
 use ringhold_storage::blocks::{Blocks, InMemory, VALUE_BYTES_MAX};
 use ringhold_storage::checkpoints::{Checkpoints, Error, Options, Part, Piece, Replica, Taken, replica_name};
 use ringhold_storage::commit_log::PAGE_KEY_PREFIX;

@@ -1,6 +1,6 @@
 //! Tests of the checkpoint store, with simulated and real disk failures.
 
-extern crate ringhold_kernels as ringhold;
+extern crate ringhold_actor as ringhold;
 
 mod archives;
 mod crash;

@@ -4,10 +4,10 @@ use std::collections::BTreeMap;
 
 use rand_chacha::ChaCha8Rng;
 use rand_core::{RngCore, SeedableRng};
+use ringhold_actor::hlc::Hlc;
+use ringhold_actor::id::{ActorId, Key, TypeId};
+use ringhold_actor::message::{self, Header};
 use ringhold_kernels::checkpoint::{self, Cut, Kind, Record};
-use ringhold_kernels::hlc::Hlc;
-use ringhold_kernels::id::{ActorId, Key, TypeId};
-use ringhold_kernels::message::{self, Header};
 use ringhold_storage::blocks::{Blocks, InMemory};
 use ringhold_storage::checkpoints::{About, Checkpoints, Draft, Error, Part, Type};
 

@@ -3,8 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use ringhold_actor::id::{ActorId, Key, TypeId, shard_of};
 use ringhold_kernels::checkpoint::{self, Cut, IDEMPOTENCY_KEYS, Record};
-use ringhold_kernels::id::{ActorId, Key, TypeId, shard_of};
 use ringhold_storage::blocks::{Blocks, InMemory};
 use ringhold_storage::checkpoints::{Checkpoints, Error, Manifest, Options, Part, Piece, Replica, Seen, replica_name};
 

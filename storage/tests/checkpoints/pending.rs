@@ -5,9 +5,9 @@ use std::sync::Arc;
 
 use rand_chacha::ChaCha8Rng;
 use rand_core::{RngCore, SeedableRng};
+use ringhold_actor::hlc::Hlc;
+use ringhold_actor::message::{Header, Kind};
 use ringhold_kernels::checkpoint::{self, Cut, Record};
-use ringhold_kernels::hlc::Hlc;
-use ringhold_kernels::message::{Header, Kind};
 use ringhold_storage::blocks::{Blocks, InMemory};
 use ringhold_storage::checkpoints::pending::{
     GONE, LATER, LATER_CHANGES, decode_asks, encode_ask, push_timers_replaced,

@@ -2,11 +2,11 @@
 
 use std::fmt;
 
-use ringhold_kernels::hlc::Hlc;
-use ringhold_kernels::id::{ActorId, Key, TypeId};
-use ringhold_kernels::json::{self, TypeNames};
-use ringhold_kernels::schema::{Schema, Type};
-use ringhold_kernels::trial::{Delivery, Outcome, Sent};
+use ringhold_actor::hlc::Hlc;
+use ringhold_actor::id::{ActorId, Key, TypeId};
+use ringhold_actor::json::{self, TypeNames};
+use ringhold_actor::schema::{Schema, Type};
+use ringhold_actor::trial::{Delivery, Outcome, Sent};
 use serde_json::Value;
 
 use super::random::Random;

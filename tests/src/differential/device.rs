@@ -8,22 +8,22 @@ use std::collections::{HashMap, HashSet, VecDeque};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use ringhold_actor::cause::Site;
+use ringhold_actor::event::Event;
+use ringhold_actor::hlc::Hlc;
+use ringhold_actor::id::{ActorId, Key, TypeId};
+use ringhold_actor::json::TypeNames;
+use ringhold_actor::message::{Header, Inspected, Kind, Reason};
+use ringhold_actor::outbox::{AWAY, Owners};
+use ringhold_actor::registry::Registry;
+use ringhold_actor::schema::Schema;
+use ringhold_actor::trial::{Delivery, Outcome, Sent};
 use ringhold_kernels::bell::Bell;
-use ringhold_kernels::cause::Site;
 use ringhold_kernels::emulated::{self, Program};
-use ringhold_kernels::event::Event;
-use ringhold_kernels::hlc::Hlc;
-use ringhold_kernels::id::{ActorId, Key, TypeId};
-use ringhold_kernels::json::TypeNames;
 use ringhold_kernels::link::Link;
-use ringhold_kernels::message::{Header, Inspected, Kind, Reason};
-use ringhold_kernels::outbox::{AWAY, Owners};
-use ringhold_kernels::registry::Registry;
 use ringhold_kernels::ring::Producer;
 use ringhold_kernels::ring_kernel::{self, Plan as Sizes};
-use ringhold_kernels::schema::Schema;
 use ringhold_kernels::segment::{Framing, Segment, SegmentRing, Shape};
-use ringhold_kernels::trial::{Delivery, Outcome, Sent};
 use ringhold_ptx::Module;
 
 use super::compare::{Mismatch, Plan, Tally, differences, hex, is_undone, json};
@@ -373,7 +373,7 @@ fn take(delayed: &mut Vec<(usize, &Sent)>, came: ExitPath, sent: &Sent) -> Resul
 impl Answer {
     /// Returns the handler's outcome, as far as the answer reveals it.
     fn outcome(&self) -> Result<Outcome, String> {
-        use ringhold_kernels::actor::{Fault, FaultKind};
+        use ringhold_actor::actor::{Fault, FaultKind};
         let kind = match (self.kind, self.reason) {
             (Some(Kind::Reply), _) => return Ok(Outcome { reply: Some(self.payload.clone()), ..Outcome::default() }),
             (Some(Kind::Error), Some(Reason::NoReply)) => return Ok(Outcome::default()),

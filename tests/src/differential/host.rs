@@ -4,11 +4,11 @@ use std::ffi::OsString;
 use std::path::Path;
 use std::process::Command;
 
+use ringhold_actor::id::{ActorId, TypeId};
+use ringhold_actor::log_line::{LINES_PER_RUN, LogLine};
+use ringhold_actor::plain::Plain;
+use ringhold_actor::trial::{Delivery, Outcome, Sent};
 use ringhold_kernels::cuda;
-use ringhold_kernels::id::{ActorId, TypeId};
-use ringhold_kernels::log_line::{LINES_PER_RUN, LogLine};
-use ringhold_kernels::plain::Plain;
-use ringhold_kernels::trial::{Delivery, Outcome, Sent};
 
 use super::Subject;
 
@@ -116,7 +116,7 @@ impl Library {
         assert_ne!(fault, MALFORMED, "{module}: the C++ refused a state or a message that Rust accepts");
         assert_ne!(fault, OVERRUN, "{module}: the C++ has written behind its journal");
         if fault != 0 {
-            let ran = ringhold_kernels::registry::RunResult(fault.into());
+            let ran = ringhold_actor::registry::RunResult(fault.into());
             let fault = ran.as_fault().expect("a known kind of fault");
             let length = recorder.length.min(recorder.capacity) as usize;
             let Outcome { logged, .. } = read_effects(&self.effects[..length], 0, false);

@@ -5,15 +5,15 @@
 
 use std::ptr::NonNull;
 
-use ringhold_kernels::event::Event;
-use ringhold_kernels::hlc::Hlc;
-use ringhold_kernels::id::{ActorId, Key, TypeId};
-use ringhold_kernels::json::TypeNames;
-use ringhold_kernels::log_line::LogLine;
-use ringhold_kernels::message::{HEADER_BYTES, Header, Kind};
-use ringhold_kernels::outbox::{AWAY, Outbox, Owners, PARKED, RunFlags};
-use ringhold_kernels::registry::{ActorType, Registry, RunResult};
-use ringhold_kernels::timer::TIMERS;
+use ringhold_actor::event::Event;
+use ringhold_actor::hlc::Hlc;
+use ringhold_actor::id::{ActorId, Key, TypeId};
+use ringhold_actor::json::TypeNames;
+use ringhold_actor::log_line::LogLine;
+use ringhold_actor::message::{HEADER_BYTES, Header, Kind};
+use ringhold_actor::outbox::{AWAY, Outbox, Owners, PARKED, RunFlags};
+use ringhold_actor::registry::{ActorType, Registry, RunResult};
+use ringhold_actor::timer::TIMERS;
 
 use super::compare::{hex, json};
 use super::random::Random;

@@ -18,13 +18,13 @@ pub use ringhold::gpu_check::{random, values};
 pub use compare::{Mismatch, Plan, Tally, compare};
 pub use host::Library;
 
-use ringhold_kernels::actor::Actor;
+use ringhold_actor::actor::Actor;
+use ringhold_actor::plain::Plain;
+use ringhold_actor::registry::{self, Registry};
+use ringhold_actor::schema::Schema;
+use ringhold_actor::timer::is_cancelled;
+use ringhold_actor::trial::{self, Delivery, Outcome};
 use ringhold_kernels::cuda::Source;
-use ringhold_kernels::plain::Plain;
-use ringhold_kernels::registry::{self, Registry};
-use ringhold_kernels::schema::Schema;
-use ringhold_kernels::timer::is_cancelled;
-use ringhold_kernels::trial::{self, Delivery, Outcome};
 
 /// An actor type whose two sides are compared.
 pub struct Subject {

@@ -9,14 +9,14 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use ringhold::rt::{Actor, MessageOf};
+use ringhold_actor::hlc::Hlc;
+use ringhold_actor::id::{ActorId, Key, SHARDS};
+use ringhold_actor::message::{Header, Kind};
+use ringhold_actor::outbox::{AWAY, Owners, shard_of};
 use ringhold_kernels::bell::Bell;
 use ringhold_kernels::checkpoint;
 use ringhold_kernels::gpu::budget::ring_pairs;
-use ringhold_kernels::hlc::Hlc;
-use ringhold_kernels::id::{ActorId, Key, SHARDS};
 use ringhold_kernels::link::Link;
-use ringhold_kernels::message::{Header, Kind};
-use ringhold_kernels::outbox::{AWAY, Owners, shard_of};
 use ringhold_kernels::ring_kernel::relaunch::LAUNCH_TIME;
 use ringhold_kernels::ring_kernel::{self, Plan, THREADS_MIN};
 use ringhold_kernels::segment::{Framing, Segment, Shape};

@@ -1,7 +1,7 @@
 //! The actors whose messages are timed.
 
 use ringhold::shipped::{account, counter};
-use ringhold_kernels::registry::{Error, Registry};
+use ringhold_actor::registry::{Error, Registry};
 
 /// Registers five types, as an application might. A kernel with one type would not have to choose a handler.
 pub fn registry() -> Result<Registry, Error> {

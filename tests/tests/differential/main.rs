@@ -30,7 +30,7 @@ mod undone;
 #[allow(clippy::all, unused)]
 mod wide;
 
-use ringhold_kernels::trial::{Delivery, skipped};
+use ringhold_actor::trial::{Delivery, skipped};
 use ringhold_tests::differential::device::Kernel;
 use ringhold_tests::differential::host::translation_unit;
 use ringhold_tests::differential::nvrtc::{self, Nvrtc};
@@ -198,9 +198,9 @@ fn mathematical_functions_are_the_same_in_cpp() {
 /// `docs/internals/compiler.md` states the bound.
 #[test]
 fn a_sum_of_floats_differs_by_its_order_and_no_more() {
-    use ringhold_kernels::actor::Actor as _;
-    use ringhold_kernels::id::{ActorId, Key};
-    use ringhold_kernels::plain::Plain;
+    use ringhold_actor::actor::Actor as _;
+    use ringhold_actor::id::{ActorId, Key};
+    use ringhold_actor::plain::Plain;
     use ringhold_tests::differential::random::Random;
     use wide::sums::{Actor, Message, Reply, State};
 
@@ -217,7 +217,7 @@ fn a_sum_of_floats_differs_by_its_order_and_no_more() {
         let (single, double) = (term(1e6) as f32, term(1e6));
         let message = Message::Sum { single, double }.to_bytes();
         let mut states = [state.to_bytes(), state.to_bytes()];
-        let delivery = Delivery::ask(id, id, ringhold_kernels::hlc::Hlc(seed));
+        let delivery = Delivery::ask(id, id, ringhold_actor::hlc::Hlc(seed));
         let native = (subject.run)(&mut states[0], &message, delivery).reply;
         let cpp = library.run(0, &mut states[1], &message, delivery).reply;
         let [native, cpp] = [native, cpp].map(|reply| Reply::from_bytes(&reply.expect("it replies")).expect("a reply"));

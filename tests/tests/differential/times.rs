@@ -1,6 +1,6 @@
 //! Every operation of `Timestamp` and `Duration`.
 
-use ringhold_kernels::time::{Duration, Timestamp};
+use ringhold_actor::time::{Duration, Timestamp};
 
 #[ringhold::actor]
 pub mod times {

@@ -3,7 +3,7 @@
 use std::path::Path;
 use std::process::Command;
 
-use ringhold_kernels::trial::skipped;
+use ringhold_actor::trial::skipped;
 use ringhold_tests::differential::nvrtc::HOW_TO_GET_IT;
 use ringhold_tests::interpreted::driver;
 use serde_json::Value;

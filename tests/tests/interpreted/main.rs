@@ -5,7 +5,7 @@ mod gpu_check;
 use std::path::Path;
 use std::process::{Command, Stdio};
 
-use ringhold_kernels::trial::skipped;
+use ringhold_actor::trial::skipped;
 use ringhold_tests::differential::nvrtc::{HOW_TO_GET_IT, Nvrtc};
 use ringhold_tests::interpreted::{driver, seeds};
 use serde_json::Value;

@@ -21,8 +21,8 @@
 //! With `NEXT`, the message has the same pair of devices as the last numbered message, and the next number. With
 //! neither `NUMBERED` nor `NEXT`, the message has no number.
 
-use ringhold_kernels::id::{ActorId, Key, TypeId};
-use ringhold_kernels::message::{self, Header, Kind, Reason};
+use ringhold_actor::id::{ActorId, Key, TypeId};
+use ringhold_actor::message::{self, Header, Kind, Reason};
 use ringhold_wire::frame::Head;
 use ringhold_wire::trace::{TRACE_BYTES, TraceContext};
 

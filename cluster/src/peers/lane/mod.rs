@@ -26,7 +26,7 @@ mod stream;
 use std::collections::VecDeque;
 
 use bytes::Bytes;
-use ringhold_kernels::message::Header;
+use ringhold_actor::message::Header;
 use ringhold_wire::frame::{FRAME_BYTES_MAX, FRAME_BYTES_TARGET, FrameHeader};
 
 pub use batch::{Envelope, Messages, Numbered};

@@ -1,9 +1,9 @@
 use std::collections::{BTreeMap, VecDeque};
 
-use ringhold_kernels::hlc::Hlc;
-use ringhold_kernels::id::{ActorId, Key, TypeId};
-use ringhold_kernels::message::{self, Kind};
-use ringhold_kernels::trial::Random;
+use ringhold_actor::hlc::Hlc;
+use ringhold_actor::id::{ActorId, Key, TypeId};
+use ringhold_actor::message::{self, Kind};
+use ringhold_actor::trial::Random;
 use ringhold_wire::trace::TraceContext;
 
 use super::*;

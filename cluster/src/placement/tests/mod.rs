@@ -5,7 +5,7 @@ mod properties;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use ringhold_kernels::trial::Random;
+use ringhold_actor::trial::Random;
 
 use super::*;
 use crate::state::{AboutDevice, Admission, Cluster, Command, DeviceNumber, Member, NodeNumber, ranges};

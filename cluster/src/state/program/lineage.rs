@@ -1,8 +1,8 @@
 //! The stored form of a program's [`Lineage`].
 
-use ringhold_kernels::id::fnv1a;
-use ringhold_kernels::registry::{Registry, SourceText};
-use ringhold_kernels::schema::lineage::Lineage;
+use ringhold_actor::id::fnv1a;
+use ringhold_actor::registry::{Registry, SourceText};
+use ringhold_actor::schema::lineage::Lineage;
 use ringhold_wire::wire::{self, Code, Failed};
 
 use super::{COMPRESSED_BYTES_MAX, compress, decompress};

@@ -7,9 +7,9 @@ mod lineage;
 use std::collections::{BTreeMap, BTreeSet};
 
 use ring::digest::{SHA256, digest};
-use ringhold_kernels::json::{schema_from_text, schema_to_text};
-use ringhold_kernels::registry::{ActorType, Registry, SourceText};
-use ringhold_kernels::schema::Schema;
+use ringhold_actor::json::{schema_from_text, schema_to_text};
+use ringhold_actor::registry::{ActorType, Registry, SourceText};
+use ringhold_actor::schema::Schema;
 use ringhold_wire::tls::hex;
 use ringhold_wire::wire::program::{Program, Revision, RevisionSource, RevisionType};
 use ringhold_wire::wire::{Code, Failed};

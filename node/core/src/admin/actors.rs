@@ -13,10 +13,10 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::{Relaxed, SeqCst};
 use std::time::Duration;
 
-use ringhold_kernels::hlc::Hlc;
-use ringhold_kernels::id::{ActorId, Key, TypeId};
-use ringhold_kernels::message::{Header, Inspected, Kind, Reason};
-use ringhold_kernels::outbox::shard_of;
+use ringhold_actor::hlc::Hlc;
+use ringhold_actor::id::{ActorId, Key, TypeId};
+use ringhold_actor::message::{Header, Inspected, Kind, Reason};
+use ringhold_actor::outbox::shard_of;
 use ringhold_kernels::segment::Segment;
 use ringhold_wire::frame::client_id;
 use ringhold_wire::wire::{

@@ -6,9 +6,9 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::SeqCst;
 use std::time::Duration;
 
+use ringhold_actor::id::{SHARDS, TypeId};
+use ringhold_actor::tenant::Tenant;
 use ringhold_cluster::state::{Command, Consumer, ConsumerChange, Opening, Refused};
-use ringhold_kernels::id::{SHARDS, TypeId};
-use ringhold_kernels::tenant::Tenant;
 use ringhold_wire::wire::events::{
     Action, Backlog, CONSUMERS_MAX, Claim, ConsumerInfo, Page, Position, Request, Response, check_name, fenced,
 };

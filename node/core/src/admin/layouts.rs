@@ -1,10 +1,10 @@
 //! Answers queries about the former layouts of actor types, and about the data that a change of layout would meet.
 
+use ringhold_actor::former::Version;
+use ringhold_actor::id::TypeId;
+use ringhold_actor::registry::{ActorType, Registry};
+use ringhold_actor::schema::{Schema, Type, Variant};
 use ringhold_cluster::state::NodeNumber;
-use ringhold_kernels::former::Version;
-use ringhold_kernels::id::TypeId;
-use ringhold_kernels::registry::{ActorType, Registry};
-use ringhold_kernels::schema::{Schema, Type, Variant};
 use ringhold_storage::checkpoints;
 use ringhold_wire::wire::admin::{Request, Response};
 use ringhold_wire::wire::{Code, Failed, FormerMessage, TypeVersions};

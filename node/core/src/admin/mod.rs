@@ -42,10 +42,10 @@ mod tenant_removal;
 use std::sync::Arc;
 use std::time::Duration;
 
+use ringhold_actor::id::ActorId;
+use ringhold_actor::tenant::Tenant;
 use ringhold_cluster::jobs::Jobs;
-use ringhold_kernels::id::ActorId;
 use ringhold_kernels::link::TypeFigures;
-use ringhold_kernels::tenant::Tenant;
 use ringhold_wire::network::BoxFuture;
 use ringhold_wire::wire::{Code, Failed, Health, LetterRequest, Request, Response, table};
 use tokio::sync::Notify;

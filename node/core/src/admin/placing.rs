@@ -6,10 +6,10 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::SeqCst;
 use std::time::Duration;
 
+use ringhold_actor::outbox::SHARDS;
 use ringhold_cluster::control;
 use ringhold_cluster::placement::{self, DeviceLoad, View};
 use ringhold_cluster::state::{DeviceNumber, NodeNumber, State};
-use ringhold_kernels::outbox::SHARDS;
 use ringhold_wire::wire::admin::{self, Load, Migrated, NodePlan, NodeStatus};
 use ringhold_wire::wire::{Code, DeviceState, DeviceStatus, Failed, Request, Response, TenantUse};
 use tokio::task::JoinSet;

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use ringhold_actor::tenant::Tenant;
 use ringhold_cluster::state::NodeNumber;
-use ringhold_kernels::tenant::Tenant;
 use ringhold_wire::wire::recent::{self, Found};
 use ringhold_wire::wire::{Failed, Request, Response, SilentNode};
 use tokio::task::JoinSet;

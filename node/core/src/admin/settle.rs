@@ -14,9 +14,9 @@ use std::collections::BTreeMap;
 use std::sync::atomic::Ordering::SeqCst;
 use std::time::Duration;
 
+use ringhold_actor::outbox::SHARDS;
 use ringhold_cluster::failpoint;
 use ringhold_cluster::state::{DeviceNumber, NodeNumber, State};
-use ringhold_kernels::outbox::SHARDS;
 use ringhold_wire::wire::{DeviceState, DeviceStatus, Request, Response, Settled};
 use tokio::time::{Instant, sleep, timeout};
 

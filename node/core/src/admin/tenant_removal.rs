@@ -6,9 +6,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use ringhold_actor::outbox::SHARDS;
+use ringhold_actor::tenant::TENANTS_MAX;
 use ringhold_cluster::state::{Command, State, Tenant, ranges};
-use ringhold_kernels::outbox::SHARDS;
-use ringhold_kernels::tenant::TENANTS_MAX;
 use ringhold_wire::tls::DEFAULT_TENANT;
 use ringhold_wire::wire::admin::{self, TenantCount};
 use ringhold_wire::wire::{Code, Failed, Request, Response};

@@ -2,7 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
-use ringhold_kernels::registry::Registry;
+use ringhold_actor::registry::Registry;
 
 use super::{Config, Error, Invalid, Overrides, Problem, Source, check, read, rule};
 

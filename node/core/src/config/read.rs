@@ -3,7 +3,7 @@
 use std::collections::{BTreeSet, HashMap};
 use std::ops::Range;
 
-use ringhold_kernels::suggest;
+use ringhold_actor::suggest;
 use toml::Spanned;
 use toml::de::{DeTable, DeValue};
 

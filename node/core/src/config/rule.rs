@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use ringhold_kernels::suggest;
+use ringhold_actor::suggest;
 pub use ringhold_wire::time::{span_ms, span_text};
 use toml::de::DeValue;
 

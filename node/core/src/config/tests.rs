@@ -1,7 +1,7 @@
 use std::fs;
 use std::path::Path;
 
-use ringhold_kernels::registry::Registry;
+use ringhold_actor::registry::Registry;
 
 use super::*;
 

@@ -4,8 +4,8 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::SeqCst;
 use std::time::Duration;
 
-use ringhold_kernels::id::TypeId;
-use ringhold_kernels::tenant::Tenant;
+use ringhold_actor::id::TypeId;
+use ringhold_actor::tenant::Tenant;
 use ringhold_wire::tls::DEFAULT_TENANT;
 use ringhold_wire::wire::{EDIT_WORK_LIMIT, EditFailure, EditOutcome};
 use tokio::sync::oneshot;

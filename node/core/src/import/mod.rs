@@ -20,12 +20,12 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
+use ringhold_actor::former::advice;
+use ringhold_actor::outbox::SHARDS;
+use ringhold_actor::registry::ActorType;
+use ringhold_actor::tenant::Tenant;
 use ringhold_cluster::jobs::{Jobs, on};
 use ringhold_cluster::state::ranges;
-use ringhold_kernels::former::advice;
-use ringhold_kernels::outbox::SHARDS;
-use ringhold_kernels::registry::ActorType;
-use ringhold_kernels::tenant::Tenant;
 use ringhold_table::{Filter, state_hash};
 use ringhold_wire::wire::{
     Code, EDITED_KEYS_MAX, EditFailure, EditOutcome, EditRequest, EditResponse, EditScope, EditStep, Failed,

@@ -7,13 +7,13 @@
 use std::borrow::Cow;
 use std::sync::Arc;
 
-use ringhold_kernels::former::Version;
-use ringhold_kernels::id::{ActorId, Key, TypeId};
-use ringhold_kernels::outbox::{SHARDS, shard_of};
-use ringhold_kernels::plain::Plain;
-use ringhold_kernels::registry::{ActorType, Registry};
-use ringhold_kernels::schema::{Field, Type};
-use ringhold_kernels::timer::Timer;
+use ringhold_actor::former::Version;
+use ringhold_actor::id::{ActorId, Key, TypeId};
+use ringhold_actor::outbox::{SHARDS, shard_of};
+use ringhold_actor::plain::Plain;
+use ringhold_actor::registry::{ActorType, Registry};
+use ringhold_actor::schema::{Field, Type};
+use ringhold_actor::timer::Timer;
 use ringhold_table::{Row, state_hash};
 use ringhold_wire::wire::{EditRequest, Existing, IMPORT_HEAD_BYTES};
 

@@ -8,8 +8,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use ringhold_kernels::id::TypeId;
-use ringhold_kernels::tenant::Tenant;
+use ringhold_actor::id::TypeId;
+use ringhold_actor::tenant::Tenant;
 use ringhold_wire::wire::{Code, Failed, IMPORT_BATCH_BYTES_MAX, IMPORT_PIECE_BYTES, PEER_REQUEST_BYTES_MAX};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
 use tokio::time::{Instant, sleep_until};

@@ -5,9 +5,9 @@ use std::sync::atomic::Ordering::SeqCst;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use ringhold_actor::registry::SourceText;
+use ringhold_actor::schema::lineage::{Change, Edits};
 use ringhold_cluster::state::{Command, NewRevision, NodeNumber, NodeTypes, State, SwitchStep};
-use ringhold_kernels::registry::SourceText;
-use ringhold_kernels::schema::lineage::{Change, Edits};
 use ringhold_wire::network::{BoxFuture, on_control_runtime};
 use ringhold_wire::wire::program::NodeProgress;
 use ringhold_wire::wire::{Code, Failed};

@@ -32,6 +32,7 @@ use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use ringhold_actor::tenant::Tenant;
 use ringhold_cluster::control::{Control, Dismissed, Lease};
 use ringhold_cluster::fault::Fault;
 use ringhold_cluster::jobs::Jobs;
@@ -39,7 +40,6 @@ use ringhold_cluster::peers::lane::LaneStream;
 use ringhold_cluster::peers::{PeerState, PeerStatus, Peers};
 use ringhold_cluster::state::{AboutDevice, Command, DeviceNumber, Member, NodeNumber, Shard, State, id_text};
 use ringhold_kernels::link::TypeFigures;
-use ringhold_kernels::tenant::Tenant;
 use ringhold_storage::checkpoints;
 use ringhold_storage::raft_log::RaftLog;
 use ringhold_wire::log_limit::LogLimit;

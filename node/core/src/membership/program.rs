@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
+use ringhold_actor::registry::Registry;
 use ringhold_cluster::state::{Command, NewRevision};
-use ringhold_kernels::registry::Registry;
 use ringhold_storage::raft_log::RaftLog;
 use ringhold_wire::wire::program::RevisionSource;
 use tokio::time::timeout;

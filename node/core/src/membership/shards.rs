@@ -6,9 +6,9 @@
 use std::sync::atomic::{AtomicBool, AtomicU16, AtomicU32, Ordering::Relaxed};
 
 use parking_lot::RwLock;
+use ringhold_actor::id::Key;
+use ringhold_actor::outbox::{AWAY, Owner, Owners, SHARDS, shard_of};
 use ringhold_cluster::state::{DeviceNumber, Shard};
-use ringhold_kernels::id::Key;
-use ringhold_kernels::outbox::{AWAY, Owner, Owners, SHARDS, shard_of};
 
 /// The place (index on this node) that stands for a device on another node.
 pub const ELSEWHERE: u16 = u16::MAX;

@@ -3,10 +3,10 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering::SeqCst;
 
+use ringhold_actor::clock::{MonotonicClock, SteadyClock};
+use ringhold_actor::id::ActorId;
+use ringhold_actor::message::{Header, Kind, Reason, payload_bytes_max, split_first};
 use ringhold_cluster::failpoint;
-use ringhold_kernels::clock::{MonotonicClock, SteadyClock};
-use ringhold_kernels::id::ActorId;
-use ringhold_kernels::message::{Header, Kind, Reason, payload_bytes_max, split_first};
 use ringhold_wire::frame::{DELAYED, FULL_LETTERS, session_and_number};
 use ringhold_wire::idempotency::without_key;
 use ringhold_wire::network::BoxFuture;

@@ -2,11 +2,11 @@
 
 use std::sync::Arc;
 
+use ringhold_actor::id::TypeId;
+use ringhold_actor::registry::Registry;
+use ringhold_actor::tenant::Tenant;
 use ringhold_cluster::state;
-use ringhold_kernels::id::TypeId;
 use ringhold_kernels::link::TypeFigures;
-use ringhold_kernels::registry::Registry;
-use ringhold_kernels::tenant::Tenant;
 use ringhold_wire::tls::DEFAULT_TENANT;
 use ringhold_wire::wire::{ActorType, Tenancy, Tenants, TypeLayout};
 

@@ -4,9 +4,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::SeqCst};
 
 use parking_lot::Mutex;
+use ringhold_actor::id::TypeId;
+use ringhold_actor::registry::Registry;
 use ringhold_cluster::state::State;
-use ringhold_kernels::id::TypeId;
-use ringhold_kernels::registry::Registry;
 use ringhold_storage::dead_letters::{self, DeadLetters};
 use ringhold_wire::network::Network;
 use ringhold_wire::tls::DEFAULT_TENANT;

@@ -3,10 +3,10 @@
 use std::collections::BTreeSet;
 
 use parking_lot::Mutex;
+use ringhold_actor::id::Key;
+use ringhold_actor::message::Header;
 use ringhold_cluster::peers::lane::Envelope;
 use ringhold_cluster::state::DeviceNumber;
-use ringhold_kernels::id::Key;
-use ringhold_kernels::message::Header;
 
 use super::arrivals::Arrivals;
 use crate::membership::shards::ShardSet;
@@ -103,11 +103,11 @@ impl HeldMessages {
 
 #[cfg(test)]
 mod tests {
+    use ringhold_actor::hlc::Hlc;
+    use ringhold_actor::id::{ActorId, TypeId};
+    use ringhold_actor::message::Kind;
+    use ringhold_actor::outbox::shard_of;
     use ringhold_cluster::peers::lane::Numbered;
-    use ringhold_kernels::hlc::Hlc;
-    use ringhold_kernels::id::{ActorId, TypeId};
-    use ringhold_kernels::message::Kind;
-    use ringhold_kernels::outbox::shard_of;
 
     use super::*;
 

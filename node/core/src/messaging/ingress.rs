@@ -2,9 +2,9 @@
 
 use std::sync::Arc;
 
-use ringhold_kernels::hlc::Hlc;
-use ringhold_kernels::id::ActorId;
-use ringhold_kernels::message::{Header, Kind, Reason};
+use ringhold_actor::hlc::Hlc;
+use ringhold_actor::id::ActorId;
+use ringhold_actor::message::{Header, Kind, Reason};
 use ringhold_wire::frame::client_id;
 use ringhold_wire::network::BoxFuture;
 use ringhold_wire::wire::{NodeName, Owners, TypeLayout};
@@ -123,7 +123,7 @@ pub struct Home {
 pub struct About {
     pub node: NodeName,
     pub home: Home,
-    /// [`payload_bytes_max`](ringhold_kernels::message::payload_bytes_max) of the devices' slots.
+    /// [`payload_bytes_max`](ringhold_actor::message::payload_bytes_max) of the devices' slots.
     pub payload_bytes_max: u32,
     pub types: Vec<TypeLayout>,
 }

@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicU8, AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use ringhold_kernels::message::{Header, Kind, Reason};
+use ringhold_actor::message::{Header, Kind, Reason};
 use ringhold_wire::wire::{ShedLevel, Shedding};
 use tokio::time::{Instant, sleep};
 

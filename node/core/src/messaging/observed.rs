@@ -2,7 +2,7 @@
 
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
-use ringhold_kernels::histogram::{Counts, Histogram};
+use ringhold_actor::histogram::{Counts, Histogram};
 
 use super::slowest::Slowest;
 use crate::runtime::tracer::Tracer;

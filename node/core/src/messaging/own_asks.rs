@@ -4,7 +4,7 @@ use std::collections::HashMap;
 use std::sync::atomic::{AtomicU32, Ordering::SeqCst};
 
 use parking_lot::Mutex;
-use ringhold_kernels::message::Header;
+use ringhold_actor::message::Header;
 use ringhold_wire::network::Network;
 use tokio::sync::oneshot;
 

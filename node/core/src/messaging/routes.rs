@@ -3,11 +3,11 @@
 use std::sync::Arc;
 
 use parking_lot::MutexGuard;
+use ringhold_actor::id::ActorId;
+use ringhold_actor::message::Header;
+use ringhold_actor::outbox::shard_of;
 use ringhold_cluster::peers::lane::Envelope;
 use ringhold_cluster::state::NodeNumber;
-use ringhold_kernels::id::ActorId;
-use ringhold_kernels::message::Header;
-use ringhold_kernels::outbox::shard_of;
 
 use crate::device::Device;
 use crate::device::dispatcher::Dispatcher;

@@ -17,10 +17,10 @@ use std::sync::atomic::{
 };
 
 use parking_lot::Mutex;
+use ringhold_actor::hlc::Hlc;
+use ringhold_actor::message::{Header, Kind, Reason};
+use ringhold_actor::tenant::Tenant;
 use ringhold_cluster::fault::Fault;
-use ringhold_kernels::hlc::Hlc;
-use ringhold_kernels::message::{Header, Kind, Reason};
-use ringhold_kernels::tenant::Tenant;
 use ringhold_wire::counters::{Counters, bump};
 use ringhold_wire::frame::{FrameBuffer, session_and_number, whole_number};
 use ringhold_wire::tls::Principal;

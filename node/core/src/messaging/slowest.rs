@@ -4,8 +4,8 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use ringhold_kernels::hlc::Hlc;
-use ringhold_kernels::id::{ActorId, TypeId};
+use ringhold_actor::hlc::Hlc;
+use ringhold_actor::id::{ActorId, TypeId};
 use tokio::time::Instant;
 
 /// The maximum number of asks picked between two collections. It is small, so that the asks of one stall do not crowd

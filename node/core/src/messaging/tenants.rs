@@ -9,10 +9,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use ringhold_actor::outbox::SHARDS;
+use ringhold_actor::tenant::Tenant;
 use ringhold_cluster::state::{self, Quota};
-use ringhold_kernels::outbox::SHARDS;
 use ringhold_kernels::segment::Segment;
-use ringhold_kernels::tenant::Tenant;
 use ringhold_wire::wire::TenantUse;
 use tokio::time::{Instant, sleep};
 

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use ringhold_actor::message::Header;
 use ringhold_cluster::peers::lane::Envelope;
-use ringhold_kernels::message::Header;
 use tokio::time::sleep;
 
 use super::Router;

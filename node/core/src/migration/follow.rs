@@ -9,11 +9,11 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::SeqCst;
 use std::time::Duration;
 
+use ringhold_actor::id::TypeId;
+use ringhold_actor::outbox::{AWAY, PARKED};
+use ringhold_actor::tenant::Tenant;
 use ringhold_cluster::peers::lane::Envelope;
 use ringhold_cluster::state::{DeviceNumber, NodeNumber, State};
-use ringhold_kernels::id::TypeId;
-use ringhold_kernels::outbox::{AWAY, PARKED};
-use ringhold_kernels::tenant::Tenant;
 use tokio::sync::{OwnedMutexGuard, OwnedRwLockReadGuard, oneshot};
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 

@@ -5,9 +5,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::MutexGuard;
+use ringhold_actor::outbox::{AWAY, Owners, PARKED};
 use ringhold_cluster::peers::lane::Envelope;
 use ringhold_cluster::state::{Command, DeviceNumber, NodeNumber, State, ranges};
-use ringhold_kernels::outbox::{AWAY, Owners, PARKED};
 use ringhold_wire::wire::PEER_REQUEST_BYTES_MAX;
 use tokio::sync::{OwnedMutexGuard, oneshot};
 use tokio::task::JoinSet;

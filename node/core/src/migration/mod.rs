@@ -53,9 +53,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use ringhold_actor::outbox::{Owner, Owners};
 use ringhold_cluster::failpoint;
 use ringhold_cluster::state::{NodeNumber, State};
-use ringhold_kernels::outbox::{Owner, Owners};
 use ringhold_wire::network::BoxFuture;
 use tokio::sync::RwLock;
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};

@@ -4,10 +4,10 @@ use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use ringhold_actor::id::TypeId;
+use ringhold_actor::registry::Registry;
 use ringhold_cluster::jobs::Jobs;
 use ringhold_kernels::gpu::budget;
-use ringhold_kernels::id::TypeId;
-use ringhold_kernels::registry::Registry;
 use ringhold_kernels::ring_kernel::{Plan, THREADS_MIN};
 use ringhold_kernels::segment::{Framing, Shape};
 use ringhold_storage::checkpoints::Checkpoints;

@@ -52,7 +52,7 @@ impl Inlet for PeerInlet {
 mod tests {
     use std::time::Duration;
 
-    use ringhold_kernels::registry::Registry;
+    use ringhold_actor::registry::Registry;
     use ringhold_wire::wire::Code;
     use tokio::time::timeout;
 

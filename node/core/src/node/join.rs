@@ -4,9 +4,9 @@ use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
+use ringhold_actor::outbox::SHARDS;
+use ringhold_actor::registry::{ActorType, Registry};
 use ringhold_cluster::state::{AboutDevice, NodeTypes, former_type, from_source, handler_code, source_text};
-use ringhold_kernels::outbox::SHARDS;
-use ringhold_kernels::registry::{ActorType, Registry};
 use ringhold_wire::network::Network;
 use ringhold_wire::wire::NodeName;
 

@@ -41,8 +41,8 @@ mod unfit;
 use std::sync::Arc;
 use std::time::Duration;
 
+use ringhold_actor::registry;
 use ringhold_cluster::control::Dismissed;
-use ringhold_kernels::registry;
 use ringhold_storage::blocks;
 use ringhold_storage::checkpoints;
 use ringhold_storage::dead_letters;

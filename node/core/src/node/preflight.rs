@@ -5,9 +5,9 @@ use std::io::ErrorKind;
 use std::net::{SocketAddr, TcpListener, UdpSocket};
 use std::path::{Path, PathBuf};
 
+use ringhold_actor::registry::Registry;
+use ringhold_actor::suggest;
 use ringhold_kernels::emulated;
-use ringhold_kernels::registry::Registry;
-use ringhold_kernels::suggest;
 use ringhold_storage::folder::{self, DataFolder};
 use ringhold_wire::network::RealNetwork;
 use ringhold_wire::tls::{Files, Identity, Role};

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
+use ringhold_actor::registry::Registry;
 use ringhold_cluster::jobs::on;
-use ringhold_kernels::registry::Registry;
 use ringhold_wire::wire::program::RevisionSource;
 
 use super::join::member;

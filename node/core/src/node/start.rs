@@ -5,9 +5,9 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use ringhold_actor::registry::Registry;
 use ringhold_cluster::jobs::on;
 use ringhold_cluster::state::Refused;
-use ringhold_kernels::registry::Registry;
 use ringhold_wire::network::{BoxFuture, Network};
 use serde_json::json;
 use tokio::time::Instant;

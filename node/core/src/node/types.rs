@@ -1,9 +1,9 @@
 //! Checks a node's actor types against its configuration and its stored actors.
 
-use ringhold_kernels::id::TypeId;
-use ringhold_kernels::message::payload_bytes_max;
-use ringhold_kernels::registry::Registry;
-use ringhold_kernels::tenant::Tenant;
+use ringhold_actor::id::TypeId;
+use ringhold_actor::message::payload_bytes_max;
+use ringhold_actor::registry::Registry;
+use ringhold_actor::tenant::Tenant;
 use ringhold_storage::checkpoints::{self, Checkpoints, Mismatch, replica_name};
 
 use super::factory::ByType;

@@ -6,7 +6,7 @@
 
 use std::collections::{HashMap, HashSet, VecDeque};
 
-use ringhold_kernels::id::Key;
+use ringhold_actor::id::Key;
 use ringhold_storage::checkpoints::{Error, Past, Scan, Seen};
 use ringhold_wire::wire::table::{Page, Part};
 

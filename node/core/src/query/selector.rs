@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use ringhold_kernels::id::TypeId;
-use ringhold_kernels::registry::{ActorType, Registry};
+use ringhold_actor::id::TypeId;
+use ringhold_actor::registry::{ActorType, Registry};
 use ringhold_storage::checkpoints::Seen;
 use ringhold_table::{Filter, Row, Selection, state_hash};
 use ringhold_wire::wire::Code;

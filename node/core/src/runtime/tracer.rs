@@ -1,6 +1,6 @@
 //! Tracks traced messages, and builds spans from the events that the node and its devices report.
 //!
-//! A message is identified by its [span](ringhold_kernels::message::Header::span), which is also the id of its span in
+//! A message is identified by its [span](ringhold_actor::message::Header::span), which is also the id of its span in
 //! the trace. That span lasts from when the message was sent, or reached the node, until it was handled or, for an ask,
 //! answered. The handler's span is its child. An ask has the caller's span as its parent. A tell has no parent: it is
 //! linked to the span in which it was sent, in the same trace. A message that an actor sends with a delay begins a new
@@ -16,7 +16,7 @@ use std::sync::OnceLock;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
 use parking_lot::{Mutex, MutexGuard};
-use ringhold_kernels::id::{ActorId, FullKey, Key, KeyType, TypeId};
+use ringhold_actor::id::{ActorId, FullKey, Key, KeyType, TypeId};
 use ringhold_kernels::trace::{Event, Handled};
 use ringhold_wire::trace::TraceContext;
 
@@ -436,7 +436,7 @@ fn new_trace(hash: u64) -> u128 {
 
 #[cfg(test)]
 mod tests {
-    use ringhold_kernels::hlc::Hlc;
+    use ringhold_actor::hlc::Hlc;
 
     use super::*;
 

@@ -1,7 +1,7 @@
 //! Decides which clients are admitted.
 
 use quinn::{Connection, SendStream};
-use ringhold_kernels::tenant::Tenant;
+use ringhold_actor::tenant::Tenant;
 use ringhold_wire::counters::{Counters, bump};
 use ringhold_wire::tls::{self, Grant, JOIN_NAME, Permission, Principal};
 use ringhold_wire::wire::{self, Close, Greeting, Hello, LayoutMismatch, Refused, Welcome};

@@ -1,7 +1,7 @@
 //! Describes the requests that are too large for the audit log: imports, deletions and deploys.
 
+use ringhold_actor::id::Key;
 use ringhold_cluster::state::sha256_of;
-use ringhold_kernels::id::Key;
 use ringhold_wire::wire::program::{Deploy, DeploySource};
 use ringhold_wire::wire::{EditRequest, EditResponse, EditStep, Existing};
 use serde_json::{Value, json};

@@ -6,10 +6,10 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use quinn::{Connection, ConnectionError, Incoming, RecvStream, SendStream};
+use ringhold_actor::tenant::Tenant;
 use ringhold_cluster::enrol::{self, EnrolRefused};
 use ringhold_cluster::fault::{Fault, control_fault, preamble, silence};
 use ringhold_cluster::peers::{self, PeerRefused};
-use ringhold_kernels::tenant::Tenant;
 use ringhold_wire::counters::{Counters, bump};
 use ringhold_wire::tls::Principal;
 use ringhold_wire::transport::{self, Lost};

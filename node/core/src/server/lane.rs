@@ -5,8 +5,8 @@ use std::sync::atomic::{Ordering::Relaxed, Ordering::Release, Ordering::SeqCst};
 use std::time::Duration;
 
 use quinn::{RecvStream, SendStream, WriteError};
+use ringhold_actor::message::{self, Kind};
 use ringhold_cluster::fault::{Fault, Served};
-use ringhold_kernels::message::{self, Kind};
 use ringhold_wire::counters::bump;
 use ringhold_wire::frame::{
     self, FLAG_HURRY, FLAG_MOVED, FLAG_NOT_DURABLE, FLAG_PACKED, FLAG_STOPPING, FLAG_TRACES, FLAG_WIDE,

@@ -21,9 +21,9 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use quinn::Endpoint;
+use ringhold_actor::tenant::Tenant;
 use ringhold_cluster::control::Lease;
 use ringhold_cluster::peers::Peers;
-use ringhold_kernels::tenant::Tenant;
 use ringhold_wire::counters::{Counters, bump};
 use ringhold_wire::network::{Network, on_control_runtime};
 use ringhold_wire::tls::Identity;

@@ -4,9 +4,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use quinn::{RecvStream, SendStream};
+use ringhold_actor::id::Key;
+use ringhold_actor::tenant::Tenant;
 use ringhold_cluster::fault::{Served, control_fault};
-use ringhold_kernels::id::Key;
-use ringhold_kernels::tenant::Tenant;
 use ringhold_wire::counters::bump;
 use ringhold_wire::network::joined;
 use ringhold_wire::tls::{Permission, Token, expiry_of_pem, hex, serial_of_pem};

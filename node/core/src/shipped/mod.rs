@@ -2,7 +2,7 @@
 
 pub mod flights;
 
-use ringhold_kernels::registry::{Error, Registry};
+use ringhold_actor::registry::{Error, Registry};
 
 use flights::{aircraft, airport, carrier};
 

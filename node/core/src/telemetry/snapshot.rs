@@ -3,10 +3,10 @@
 use std::sync::atomic::Ordering::SeqCst;
 use std::time::Duration;
 
+use ringhold_actor::message::payload_bytes_max;
+use ringhold_actor::tenant::Tenant;
 use ringhold_kernels::link::TypeFigures;
-use ringhold_kernels::message::payload_bytes_max;
 use ringhold_kernels::table::Slot;
-use ringhold_kernels::tenant::Tenant;
 use ringhold_wire::wire::{ActorType, NodeState, Status};
 
 use crate::device::dispatcher::Dispatcher;

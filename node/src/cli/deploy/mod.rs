@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::Args;
-use ringhold_kernels::schema::lineage::Edits;
+use ringhold_actor::schema::lineage::Edits;
 use ringhold_wire::wire::program::{DeployProgress, DeploySource, Deployed, NodeProgress};
 use serde_json::{Value, json};
 

@@ -2,8 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use ringhold_kernels::former::Part;
-use ringhold_kernels::schema::lineage::{Change, Effect};
+use ringhold_actor::former::Part;
+use ringhold_actor::schema::lineage::{Change, Effect};
 use ringhold_wire::wire::program::{TypePlan, Unconverted};
 use serde_json::{Value, json};
 

@@ -5,7 +5,7 @@ use std::ops::Range;
 use std::os::fd::AsFd;
 use std::time::Duration;
 
-use ringhold_kernels::json::TypeNames;
+use ringhold_actor::json::TypeNames;
 use rustix::fs::{FileType, fdatasync, fstat};
 use serde_json::{Value, json};
 use tokio::time::{sleep, timeout};

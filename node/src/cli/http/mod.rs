@@ -6,8 +6,8 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
+use ringhold_actor::registry::Registry;
 use ringhold_http::{Gateway, HttpsFiles, Listen, Origin, PublicUrl};
-use ringhold_kernels::registry::Registry;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use serde_json::json;
 

@@ -14,8 +14,8 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use ringhold_kernels::id::{ActorId, TypeId};
-use ringhold_kernels::schema::Schema;
+use ringhold_actor::id::{ActorId, TypeId};
+use ringhold_actor::schema::Schema;
 use ringhold_table::Row;
 use serde_json::json;
 use tokio::time::{sleep, timeout};

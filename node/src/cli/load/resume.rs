@@ -4,7 +4,7 @@
 
 use std::sync::Arc;
 
-use ringhold_kernels::schema::Schema;
+use ringhold_actor::schema::Schema;
 use serde_json::json;
 
 use super::report::with_details;

@@ -10,10 +10,10 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
+use ringhold_actor::id::{ActorId, TypeId};
+use ringhold_actor::json::{self, TypeNames};
+use ringhold_actor::registry::Registry;
 use ringhold_kernels::checkpoint::Record;
-use ringhold_kernels::id::{ActorId, TypeId};
-use ringhold_kernels::json::{self, TypeNames};
-use ringhold_kernels::registry::Registry;
 use ringhold_storage::archive;
 use ringhold_storage::blocks::{self, ReadOnly, Sled};
 use ringhold_storage::checkpoints::{self, About, Checkpoints, Found, Looked, Manifest};

@@ -4,7 +4,7 @@
 
 use std::ops::Range;
 
-use ringhold_kernels::id::TypeId;
+use ringhold_actor::id::TypeId;
 use serde_json::{Value, json};
 
 use crate::cli::output::{number, printable};

@@ -1,6 +1,6 @@
 //! Rows of actors as text for people.
 
-use ringhold_kernels::json::TypeNames;
+use ringhold_actor::json::TypeNames;
 use ringhold_table::Rows;
 use serde_json::Value;
 

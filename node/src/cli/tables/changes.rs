@@ -6,7 +6,7 @@ use std::os::fd::AsFd;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use ringhold_kernels::json::TypeNames;
+use ringhold_actor::json::TypeNames;
 use ringhold_table::{CSV_BOM, CsvText, Rows, Selection};
 use serde_json::{Value, json};
 use tokio::time::timeout;

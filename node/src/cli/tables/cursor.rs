@@ -118,7 +118,7 @@ mod tests {
     use std::os::fd::AsFd;
     use std::os::unix::net::UnixStream;
 
-    use ringhold_kernels::id::TypeId;
+    use ringhold_actor::id::TypeId;
 
     use super::*;
 

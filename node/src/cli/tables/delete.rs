@@ -1,6 +1,6 @@
 //! `actor delete`, of one actor or of many.
 
-use ringhold_kernels::schema::Schema;
+use ringhold_actor::schema::Schema;
 use serde_json::{Value, json};
 
 use super::args::DeleteArgs;

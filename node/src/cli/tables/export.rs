@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use ringhold_kernels::schema::Schema;
+use ringhold_actor::schema::Schema;
 use serde_json::{Value, json};
 
 use super::args::ExportArgs;

@@ -2,8 +2,8 @@
 
 use std::path::Path;
 
-use ringhold_kernels::schema::Schema;
-use ringhold_kernels::suggest;
+use ringhold_actor::schema::Schema;
+use ringhold_actor::suggest;
 use serde_json::{Value, json};
 
 use super::args::ImportArgs;

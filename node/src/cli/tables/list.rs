@@ -1,7 +1,7 @@
 //! `actor list` and `actor count`.
 
-use ringhold_kernels::json::TypeNames;
-use ringhold_kernels::schema::Schema;
+use ringhold_actor::json::TypeNames;
+use ringhold_actor::schema::Schema;
 use ringhold_table::{CSV_BOM, CsvText, Rows, Selection};
 use serde_json::json;
 

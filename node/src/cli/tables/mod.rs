@@ -16,7 +16,7 @@ mod restore;
 pub(super) mod scope;
 pub(super) mod waiting;
 
-use ringhold_kernels::schema::Schema;
+use ringhold_actor::schema::Schema;
 use ringhold_table::{Filter, Order, Selection};
 use serde_json::{Value, json};
 

@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
 use std::path::{Path, PathBuf};
 
-use ringhold_kernels::registry::Registry;
-use ringhold_kernels::schema::{Schema, Type};
-use ringhold_kernels::suggest;
+use ringhold_actor::registry::Registry;
+use ringhold_actor::schema::{Schema, Type};
+use ringhold_actor::suggest;
 use ringhold_storage::scratch::Scratch;
 use ringhold_table::Filter;
 use ringhold_wire::tls::DEFAULT_TENANT;

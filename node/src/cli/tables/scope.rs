@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use ringhold_kernels::json::TypeNames;
-use ringhold_kernels::schema::Schema;
+use ringhold_actor::json::TypeNames;
+use ringhold_actor::schema::Schema;
 use ringhold_wire::tls::DEFAULT_TENANT;
 use ringhold_wire::wire::{ActorType, Tenancy};
 use tokio::time::timeout;

@@ -5,10 +5,10 @@ mod formats;
 use std::ops::ControlFlow;
 
 use clap::{Args, Command, FromArgMatches};
-use ringhold_kernels::actor::Actor;
-use ringhold_kernels::id::Key;
-use ringhold_kernels::json::{self, TypeNames};
-use ringhold_kernels::schema::Schema;
+use ringhold_actor::actor::Actor;
+use ringhold_actor::id::Key;
+use ringhold_actor::json::{self, TypeNames};
+use ringhold_actor::schema::Schema;
 use ringhold_wire::producer::FINGERPRINT_BYTES_MAX;
 use serde_json::{Value, json};
 

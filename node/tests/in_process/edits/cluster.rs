@@ -2,9 +2,9 @@
 
 use ringhold::client::{Client, Edited, Existing, ImportOptions};
 use ringhold::node::Node;
+use ringhold_actor::actor::Actor;
+use ringhold_actor::outbox::SHARDS;
 use ringhold_cluster::state::Command;
-use ringhold_kernels::actor::Actor;
-use ringhold_kernels::outbox::SHARDS;
 use ringhold_wire::tls::{Authority, Permission, Role};
 use ringhold_wire::wire::{Request, admin};
 use serde_json::{Value, json};

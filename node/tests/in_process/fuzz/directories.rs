@@ -7,11 +7,11 @@ use ringhold::Registry;
 use ringhold::backup::{self, Contents, OfCluster, OfDevice, StateFile};
 use ringhold::export::Export;
 use ringhold::shipped::account;
+use ringhold_actor::actor::Actor;
+use ringhold_actor::json::{self, TypeNames};
+use ringhold_actor::outbox::SHARDS;
+use ringhold_actor::schema::{Schema, Type};
 use ringhold_cluster::state::{self, AboutDevice, Admission, Cluster, Command, Member, Quota, State, id_text};
-use ringhold_kernels::actor::Actor;
-use ringhold_kernels::json::{self, TypeNames};
-use ringhold_kernels::outbox::SHARDS;
-use ringhold_kernels::schema::{Schema, Type};
 use ringhold_storage::backup::{AGREED, Sum, Writer, crc32};
 use serde_json::{Value, json};
 

@@ -7,9 +7,9 @@ mod fuzzer;
 mod records;
 mod wire;
 
-use ringhold_kernels::hlc::Hlc;
-use ringhold_kernels::id::{ActorId, Key, TypeId};
-use ringhold_kernels::message::{Header, Kind};
+use ringhold_actor::hlc::Hlc;
+use ringhold_actor::id::{ActorId, Key, TypeId};
+use ringhold_actor::message::{Header, Kind};
 
 /// Returns one of several different messages.
 fn message(kind: Kind, number: u64) -> (Header, Vec<u8>) {

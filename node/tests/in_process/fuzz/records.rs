@@ -2,10 +2,10 @@
 
 use ringhold::device::lanes::{ClientLanes, DeviceLanes, record};
 use ringhold::device::switch::Carried;
+use ringhold_actor::hlc::Hlc;
+use ringhold_actor::message::{self, Header, Kind};
+use ringhold_actor::outbox::SHARDS;
 use ringhold_kernels::checkpoint::{self, Cut, Record};
-use ringhold_kernels::hlc::Hlc;
-use ringhold_kernels::message::{self, Header, Kind};
-use ringhold_kernels::outbox::SHARDS;
 use ringhold_wire::frame::client_id;
 
 use super::{fuzzer, message};

@@ -2,13 +2,13 @@
 
 use ringhold::membership::protocol::{Message, Reply};
 use ringhold::shipped::rod;
+use ringhold_actor::actor::Actor;
+use ringhold_actor::hlc::Hlc;
+use ringhold_actor::message::{self, Kind};
+use ringhold_actor::schema::{Schema, Type};
 use ringhold_cluster::peers::PeerHello;
 use ringhold_cluster::peers::lane::{DeviceMark, Envelope, Inbound, Messages, Numbered, Outbound};
 use ringhold_cluster::state::Command;
-use ringhold_kernels::actor::Actor;
-use ringhold_kernels::hlc::Hlc;
-use ringhold_kernels::message::{self, Kind};
-use ringhold_kernels::schema::{Schema, Type};
 use ringhold_wire::frame::{self, ClientMessage, FRAME_HEADER_BYTES, FrameBuffer, FrameHeader};
 use ringhold_wire::trace::TraceContext;
 use ringhold_wire::wire::{self, Greeting, Hello, Request, Response};

@@ -1,8 +1,8 @@
 //! A state of the maximum size, with parts whose layout Rust chooses. Covers handlers, faults, a conversion, a restart
 //! and a test.
 
-use ringhold_kernels::plain::Plain;
-use ringhold_kernels::registry::STATE_BYTES_MAX;
+use ringhold_actor::plain::Plain;
+use ringhold_actor::registry::STATE_BYTES_MAX;
 
 use super::*;
 

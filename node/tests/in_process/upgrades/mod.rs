@@ -12,8 +12,8 @@ use ringhold::config::DeviceKind;
 use ringhold::membership::shards::ShardSet;
 use ringhold::node::Node;
 use ringhold::{Key, Registry};
-use ringhold_kernels::actor::Actor;
-use ringhold_kernels::outbox::shard_of;
+use ringhold_actor::actor::Actor;
+use ringhold_actor::outbox::shard_of;
 use ringhold_wire::tls::{Authority, Role};
 use serde_json::json;
 

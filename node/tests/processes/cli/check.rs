@@ -3,7 +3,7 @@
 use std::fs;
 
 use ringhold::shipped::account;
-use ringhold_kernels::actor::Actor;
+use ringhold_actor::actor::Actor;
 
 use super::{Ran, command, run};
 

@@ -5,7 +5,7 @@ use std::fs;
 use std::path::Path;
 use std::process::{Command, Stdio};
 
-use ringhold_kernels::trial::skipped;
+use ringhold_actor::trial::skipped;
 use serde_json::{Value, json};
 use tempfile::TempDir;
 

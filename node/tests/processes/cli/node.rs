@@ -8,10 +8,10 @@ use ringhold::membership::Requests;
 use ringhold::messaging::ingress::{About, ClientLedger, Home, Ingress};
 use ringhold::messaging::session::{Session, Sessions};
 use ringhold::server::{Options, Server};
-use ringhold_kernels::hlc::Hlc;
-use ringhold_kernels::id::{ActorId, Key, TypeId};
-use ringhold_kernels::message::{self, Header, Kind, Reason};
-use ringhold_kernels::schema::{Enum, Field, Schema, Struct, Type, Variant};
+use ringhold_actor::hlc::Hlc;
+use ringhold_actor::id::{ActorId, Key, TypeId};
+use ringhold_actor::message::{self, Header, Kind, Reason};
+use ringhold_actor::schema::{Enum, Field, Schema, Struct, Type, Variant};
 use ringhold_wire::network::{BoxFuture, RealNetwork};
 use ringhold_wire::tls::{Authority, Files, Identity, Role};
 use ringhold_wire::wire::{

@@ -5,7 +5,7 @@ use std::process::Stdio;
 
 use ringhold::client::Code;
 use ringhold::shipped::account::{Message, Reply};
-use ringhold_kernels::trial::skipped;
+use ringhold_actor::trial::skipped;
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 

@@ -10,12 +10,12 @@ use std::sync::Arc;
 
 use ringhold::shipped::{account, counter};
 use ringhold::{ActorId, Key, Registry};
-use ringhold_kernels::actor::Actor;
+use ringhold_actor::actor::Actor;
+use ringhold_actor::hlc::Hlc;
+use ringhold_actor::message::{self, Header};
+use ringhold_actor::plain::Plain;
+use ringhold_actor::trial::skipped;
 use ringhold_kernels::checkpoint::{self, Cut, Kind};
-use ringhold_kernels::hlc::Hlc;
-use ringhold_kernels::message::{self, Header};
-use ringhold_kernels::plain::Plain;
-use ringhold_kernels::trial::skipped;
 use ringhold_storage::blocks::{Blocks, Sled};
 use ringhold_storage::checkpoints::{About, Checkpoints, Options, Part, Type};
 use ringhold_storage::folder::DataFolder;

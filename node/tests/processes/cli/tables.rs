@@ -9,9 +9,9 @@ use std::sync::mpsc::{Receiver, channel};
 
 use ringhold::membership::shards::ShardSet;
 use ringhold::shipped::account;
+use ringhold_actor::id::{ActorId, Key, TypeId};
+use ringhold_actor::outbox::shard_of;
 use ringhold_kernels::checkpoint;
-use ringhold_kernels::id::{ActorId, Key, TypeId};
-use ringhold_kernels::outbox::shard_of;
 use ringhold_storage::backup;
 use ringhold_storage::checkpoints::Item;
 use rustix::process::{Pid, Signal, kill_process};
@@ -323,7 +323,7 @@ fn exports(user: &User) {
     let with_state = |from: &str, to: &str| {
         let mut changed: Value = serde_json::from_str(&text.replacen(from, to, 1)).unwrap();
         let of = &mut changed["types"][0];
-        let schema: ringhold_kernels::schema::Schema = serde_json::from_value(of["schema"].clone()).unwrap();
+        let schema: ringhold_actor::schema::Schema = serde_json::from_value(of["schema"].clone()).unwrap();
         of["layout_hash"] = format!("{:016x}", schema.layout_hash()).into();
         changed.to_string().into_bytes()
     };

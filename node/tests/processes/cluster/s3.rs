@@ -9,7 +9,7 @@ use std::sync::mpsc::channel;
 use std::thread;
 
 use parking_lot::Mutex;
-use ringhold_kernels::trial::skipped;
+use ringhold_actor::trial::skipped;
 use rusty_s3::actions::ListObjectsV2;
 use rusty_s3::{Credentials, S3Action, UrlStyle};
 

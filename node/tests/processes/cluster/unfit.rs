@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use ringhold_kernels::trial::skipped;
+use ringhold_actor::trial::skipped;
 
 use super::*;
 use crate::testkit::SmallDisk;

@@ -9,7 +9,7 @@ use ringhold::messaging::ingress::{About, ClientLedger, Home, Ingress};
 use ringhold::messaging::session::{Session, Sessions};
 use ringhold::server::{Options, Server};
 use ringhold::shipped::account;
-use ringhold_kernels::actor::Actor;
+use ringhold_actor::actor::Actor;
 use ringhold_wire::network::{BoxFuture, RealNetwork};
 use ringhold_wire::tls::{Authority, Files, Identity, Role};
 use ringhold_wire::wire::{ActorType, Key64, NodeName, Request, Response, TypeLayout};

@@ -5,7 +5,7 @@ use std::path::Path;
 use ringhold::config::{Config, Device, DeviceKind, Devices, Host};
 use ringhold::node::{self, Environment};
 use ringhold::{Key, Registry};
-use ringhold_kernels::outbox::shard_of;
+use ringhold_actor::outbox::shard_of;
 use rustix::process::{Pid, Signal, WaitOptions, waitpid};
 use serde_json::json;
 use tokio::runtime::Runtime;

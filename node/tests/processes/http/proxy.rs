@@ -5,7 +5,7 @@ use std::net::TcpStream;
 use std::path::Path;
 use std::process::Command;
 
-use ringhold_kernels::trial::skipped;
+use ringhold_actor::trial::skipped;
 use serde_json::json;
 
 use super::{CONFIG, Http, bearer, token};

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use ringhold::client::{Client, Options};
 use ringhold::shipped::account::{self, Message, Reply};
-use ringhold_kernels::trial::Random;
+use ringhold_actor::trial::Random;
 use ringhold_wire::network::RealNetwork;
 use ringhold_wire::tls::{Files, Identity, Role};
 

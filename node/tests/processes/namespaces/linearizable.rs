@@ -10,8 +10,8 @@ use std::time::Instant;
 
 use ringhold::Key;
 use ringhold::shipped::account::{Message, Reply};
-use ringhold_kernels::outbox::shard_of;
-use ringhold_kernels::trial::Random;
+use ringhold_actor::outbox::shard_of;
+use ringhold_actor::trial::Random;
 use rustix::process::Signal;
 
 use super::bank::{ACCOUNTS, Bank, OPENING_CENTS};

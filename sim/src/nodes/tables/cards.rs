@@ -8,9 +8,9 @@ use std::time::Duration;
 
 use ringhold::Registry;
 use ringhold::client::{Client, EditError, Edited, Existing, ImportOptions, Row};
-use ringhold_kernels::actor::Actor;
-use ringhold_kernels::id::Key;
-use ringhold_kernels::plain::Plain;
+use ringhold_actor::actor::Actor;
+use ringhold_actor::id::Key;
+use ringhold_actor::plain::Plain;
 use tokio::time::{Instant, sleep};
 
 use super::{Shared, span};

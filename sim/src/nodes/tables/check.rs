@@ -8,7 +8,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use ringhold::ActorId;
-use ringhold_kernels::actor::Actor;
+use ringhold_actor::actor::Actor;
 
 use super::Taken;
 use super::cards::{self, DECK, DECKS, Edits};

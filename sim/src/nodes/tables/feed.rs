@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ringhold::client::{Change, Changes, Client, Start, TableError, Untyped};
-use ringhold_kernels::id::Key;
+use ringhold_actor::id::Key;
 use tokio::time::{Instant, sleep};
 
 use super::rows::{Contents, Found, Kind, Release, difference, is_other_layout};

@@ -17,8 +17,8 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use ringhold::client::{Client, Snapshot, TableError};
-use ringhold_kernels::id::Key;
-use ringhold_kernels::outbox::shard_of;
+use ringhold_actor::id::Key;
+use ringhold_actor::outbox::shard_of;
 use tokio::task::{JoinHandle, JoinSet};
 use tokio::time::{sleep, timeout};
 

@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 
 use ringhold::ActorId;
 use ringhold::client::{Rows, TableError};
-use ringhold_kernels::actor::Actor;
-use ringhold_kernels::plain::Plain;
-use ringhold_kernels::schema::Schema;
+use ringhold_actor::actor::Actor;
+use ringhold_actor::plain::Plain;
+use ringhold_actor::schema::Schema;
 
 use super::cards::card;
 use crate::nodes::upgrade::Next;

@@ -5,9 +5,9 @@ use std::collections::BTreeMap;
 
 use rand_chacha::ChaCha8Rng;
 use rand_core::{RngCore, SeedableRng};
+use ringhold_actor::id::ActorId;
+use ringhold_actor::tenant::Tenant;
 use ringhold_kernels::checkpoint::{self, Cut};
-use ringhold_kernels::id::ActorId;
-use ringhold_kernels::tenant::Tenant;
 
 use super::*;
 use crate::blocks::InMemory;

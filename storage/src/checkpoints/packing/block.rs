@@ -186,7 +186,7 @@ fn read_column(from: &mut Reader<'_>, words: &mut [Word], columns: usize, column
 mod tests {
     use rand_chacha::ChaCha8Rng;
     use rand_core::{RngCore, SeedableRng};
-    use ringhold_kernels::id::{ActorId, Key, TypeId};
+    use ringhold_actor::id::{ActorId, Key, TypeId};
 
     use super::*;
 

@@ -9,8 +9,8 @@ pub(super) mod run;
 
 use std::collections::BTreeMap;
 
+use ringhold_actor::id::{ActorId, reserved};
 use ringhold_kernels::checkpoint::{self, Record};
-use ringhold_kernels::id::{ActorId, reserved};
 
 use super::Part;
 use super::layout::{FIRST_RUN, UNGROUPED};

@@ -5,9 +5,9 @@
 
 use std::ops::Range;
 
+use ringhold_actor::id::{Key, SHARDS, shard_of};
+use ringhold_actor::queue::prefetch;
 use ringhold_kernels::checkpoint::Kind;
-use ringhold_kernels::id::{Key, SHARDS, shard_of};
-use ringhold_kernels::queue::prefetch;
 
 use super::{BLOCK_BYTES, block, pack_actors};
 

@@ -6,8 +6,8 @@ use std::time::{Duration, Instant};
 
 use ringhold::Key;
 use ringhold::client::Client;
+use ringhold_actor::outbox::SHARDS;
 use ringhold_cluster::state::NodeNumber;
-use ringhold_kernels::outbox::SHARDS;
 use rustix::process::Signal;
 use serde_json::{Value, json};
 use tokio::task::JoinSet;

@@ -19,7 +19,7 @@ mod writes;
 
 use clap::{Args, ValueEnum};
 use ringhold::Registry;
-use ringhold_kernels::registry;
+use ringhold_actor::registry;
 use tokio::task::block_in_place;
 
 use crate::harness::{Failure, Output, Report, selected};

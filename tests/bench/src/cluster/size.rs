@@ -4,10 +4,10 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use ringhold_actor::outbox::SHARDS;
 use ringhold_cluster::control::{Calls, Control, Options, Timing};
 use ringhold_cluster::jobs::Blocking;
 use ringhold_cluster::state::{AboutDevice, Admission, Cluster, Command, DeviceNumber, Member, State};
-use ringhold_kernels::outbox::SHARDS;
 use ringhold_storage::blocks::Reopening;
 use ringhold_storage::raft_log::RaftLog;
 use ringhold_wire::network::{BoxFuture, RealNetwork};

@@ -8,8 +8,8 @@ use std::time::{Duration, Instant};
 
 use ringhold::Key;
 use ringhold::client::{Client, Options};
+use ringhold_actor::outbox::{SHARDS, shard_of};
 use ringhold_cluster::state::{DeviceNumber, NodeNumber};
-use ringhold_kernels::outbox::{SHARDS, shard_of};
 use ringhold_wire::wire::admin::{self, Migrated, Status};
 use ringhold_wire::wire::{DeviceStatus, Request, Response, TypeLayout};
 

@@ -20,7 +20,7 @@ use std::time::Duration;
 
 use clap::{Args, ValueEnum};
 use ringhold::Registry;
-use ringhold_kernels::registry;
+use ringhold_actor::registry;
 use serde_json::{Value, json};
 use tokio::signal::unix::{SignalKind, signal};
 

@@ -12,7 +12,7 @@ use std::time::Duration;
 use clap::{Args, ValueEnum};
 use ringhold::client::Client;
 use ringhold::{Key, Registry};
-use ringhold_kernels::registry;
+use ringhold_actor::registry;
 
 use crate::harness::{Cluster, Failure, Output, Report, Settings, selected, settle};
 use actors::{cell, tally};

@@ -5,7 +5,7 @@
 use ringhold::gpu_check::by_hand::{self, ByHand};
 use ringhold::rt::Actor as _;
 use ringhold::shipped::rod;
-use ringhold_kernels::registry::{Error, Registry};
+use ringhold_actor::registry::{Error, Registry};
 
 pub use ringhold::gpu_check::actors::{echo, hop, spray, stopwatch};
 

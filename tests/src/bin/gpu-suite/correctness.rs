@@ -7,8 +7,8 @@ use ringhold::gpu_check::{Failed, expect};
 use ringhold::rt::Actor;
 use ringhold::shipped::flights::{aircraft, airport, carrier};
 use ringhold::shipped::{account, counter, rod};
-use ringhold_kernels::id::{ActorId, Key};
-use ringhold_kernels::plain::Plain;
+use ringhold_actor::id::{ActorId, Key};
+use ringhold_actor::plain::Plain;
 use ringhold_tests::differential::random::Random;
 use ringhold_tests::differential::values;
 

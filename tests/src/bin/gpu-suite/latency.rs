@@ -6,7 +6,7 @@ use ringhold::gpu_check::device::Device;
 use ringhold::gpu_check::figure::{Figure, Measured};
 use ringhold::gpu_check::latency::{hops, now, rate};
 use ringhold::gpu_check::{Failed, expect};
-use ringhold_kernels::plain::Plain;
+use ringhold_actor::plain::Plain;
 
 use super::Suite;
 use super::actors::{crowd, stopwatch};

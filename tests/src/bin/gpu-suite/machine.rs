@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use ringhold::gpu_check::kernel::{Card, Kernel, Sizes};
 use ringhold::gpu_check::{Failed, expect};
-use ringhold_kernels::registry::Registry;
+use ringhold_actor::registry::Registry;
 use ringhold_kernels::ring_kernel::{self, THREADS_MIN};
 
 use super::{actors, evidence};

@@ -187,7 +187,7 @@ mod tests {
     fn nvrtc_takes_everything_that_the_suite_has_for_a_gpu() {
         let compiler = match Compiler::find() {
             Ok(compiler) => compiler,
-            Err(why) => return ringhold_kernels::trial::skipped(why),
+            Err(why) => return ringhold_actor::trial::skipped(why),
         };
         let kernel = |(registry, sizes): (_, Sizes)| {
             let (shape, plan) = sizes.divide(&registry);

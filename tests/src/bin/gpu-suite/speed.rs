@@ -6,10 +6,10 @@ use ringhold::gpu_check::ceilings::{self, PCIE};
 use ringhold::gpu_check::device::{Device, TIMEOUT};
 use ringhold::gpu_check::figure::{Figure, Measured, RATES};
 use ringhold::gpu_check::{expect, speed};
-use ringhold_kernels::id::Key;
-use ringhold_kernels::message::Kind;
-use ringhold_kernels::outbox::AWAY;
-use ringhold_kernels::plain::Plain;
+use ringhold_actor::id::Key;
+use ringhold_actor::message::Kind;
+use ringhold_actor::outbox::AWAY;
+use ringhold_actor::plain::Plain;
 
 use super::Suite;
 use super::actors::{self, echo, hop, spray};

@@ -11,7 +11,7 @@ mod sends;
 
 use std::process::ExitCode;
 
-use ringhold_kernels::registry::Registry;
+use ringhold_actor::registry::Registry;
 use ringhold_kernels::ring_kernel::{self, Plan, THREADS_MIN};
 use ringhold_kernels::segment::{Framing, Shape};
 use ringhold_tests::differential::nvrtc::{HOW_TO_GET_IT, Nvrtc};
@@ -75,7 +75,7 @@ pub mod widest {
 }
 
 /// Registers the shipped actors that have one thread each, and those that measure a send.
-fn register_narrow(registry: &mut Registry) -> Result<(), ringhold_kernels::registry::Error> {
+fn register_narrow(registry: &mut Registry) -> Result<(), ringhold_actor::registry::Error> {
     use ringhold::shipped::flights::{aircraft, airport, carrier};
     use ringhold::shipped::{account, counter};
     registry.register::<account::Actor>()?;

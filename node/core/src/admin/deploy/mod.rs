@@ -11,10 +11,10 @@ use std::time::Duration;
 use futures_util::StreamExt;
 use futures_util::future::join_all;
 use futures_util::stream::FuturesUnordered;
+use ringhold_actor::registry::SourceText;
 use ringhold_cluster::state::{
     Activation, Command, Member, NAME_BYTES_MAX, NewRevision, NodeNumber, NodeTypes, Refused, State,
 };
-use ringhold_kernels::registry::SourceText;
 use ringhold_wire::wire::program::{Deploy, DeployProgress, DeploySource, Deployed, NodeProgress, TypePlan};
 use ringhold_wire::wire::{self, Code, Failed};
 use tokio::time::{Instant, sleep};

@@ -1,8 +1,8 @@
 //! Converts the message of a dead letter to the current version of its actor type.
 
-use ringhold_kernels::asker::TRAILER_BYTES;
-use ringhold_kernels::message::Reason;
-use ringhold_kernels::registry::{ActorType, Registry};
+use ringhold_actor::asker::TRAILER_BYTES;
+use ringhold_actor::message::Reason;
+use ringhold_actor::registry::{ActorType, Registry};
 use ringhold_storage::dead_letters::DeadLetter;
 use ringhold_wire::labelled::{self, label};
 use ringhold_wire::wire;
@@ -73,9 +73,9 @@ fn without_asker(payload: &[u8], size: usize, may_have_asker: bool) -> &[u8] {
 
 #[cfg(test)]
 mod tests {
-    use ringhold_kernels::hlc::Hlc;
-    use ringhold_kernels::message::{Header, Kind};
-    use ringhold_kernels::plain::Plain;
+    use ringhold_actor::hlc::Hlc;
+    use ringhold_actor::message::{Header, Kind};
+    use ringhold_actor::plain::Plain;
 
     use super::*;
 

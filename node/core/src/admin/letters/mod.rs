@@ -9,10 +9,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use ringhold_actor::hlc::Hlc;
+use ringhold_actor::id::ActorId;
+use ringhold_actor::message::Reason;
 use ringhold_cluster::jobs::Jobs;
-use ringhold_kernels::hlc::Hlc;
-use ringhold_kernels::id::ActorId;
-use ringhold_kernels::message::Reason;
 use ringhold_storage::dead_letters::{self, DeadLetter, Filter, Listed, Removal};
 use ringhold_wire::wire::{self, Code, DeadLetters, Failed, LetterFilter, LetterStrike};
 use tokio::sync::Semaphore;

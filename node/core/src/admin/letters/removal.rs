@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use ringhold_actor::message::{Header, Kind, Reason};
 use ringhold_cluster::peers::lane::Envelope;
-use ringhold_kernels::message::{Header, Kind, Reason};
 use ringhold_storage::dead_letters::{DeadLetter, Filter, Removal};
 use ringhold_wire::frame::client_id;
 use ringhold_wire::wire::{Code, Failed, LetterFilter, LettersDone};

@@ -6,9 +6,9 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
-use ringhold_kernels::id::TypeId;
+use ringhold_actor::id::TypeId;
+use ringhold_actor::registry::Registry;
 use ringhold_kernels::link::{Link, Reading};
-use ringhold_kernels::registry::Registry;
 use ringhold_kernels::ring_kernel::Plan;
 use ringhold_kernels::segment::Framing;
 use ringhold_kernels::table::SLOT_BYTES;

@@ -7,12 +7,12 @@
 
 use std::collections::BTreeMap;
 
+use ringhold_actor::hlc::Hlc;
+use ringhold_actor::id::{SHARDS, TypeId, shard_of};
+use ringhold_actor::message::{Header, Kind, Reason, split_first};
+use ringhold_actor::registry::Registry;
 use ringhold_cluster::failpoint;
-use ringhold_kernels::hlc::Hlc;
-use ringhold_kernels::id::{SHARDS, TypeId, shard_of};
 use ringhold_kernels::link::{Link, TypeFigures};
-use ringhold_kernels::message::{Header, Kind, Reason, split_first};
-use ringhold_kernels::registry::Registry;
 use ringhold_kernels::ring_kernel::THREADS_MIN;
 use ringhold_wire::frame::{client_id, session_and_number, whole_number};
 
@@ -206,7 +206,7 @@ mod tests {
     use std::sync::Arc;
     use std::sync::atomic::Ordering::Relaxed;
 
-    use ringhold_kernels::outbox::Owners;
+    use ringhold_actor::outbox::Owners;
     use ringhold_kernels::segment::{Framing, Segment, Shape};
 
     use super::*;

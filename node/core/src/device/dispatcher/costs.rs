@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use ringhold_kernels::id::TypeId;
+use ringhold_actor::id::TypeId;
 use ringhold_kernels::link::TypeFigures;
 use tokio::time::Instant;
 
@@ -79,7 +79,7 @@ impl Cost {
 
 #[cfg(test)]
 mod tests {
-    use ringhold_kernels::tenant::Tenant;
+    use ringhold_actor::tenant::Tenant;
 
     use super::*;
 

@@ -1,10 +1,10 @@
 //! The dispatcher's role in its device's checkpoints: adding records to a cut, releasing output once the checkpoint is
 //! durable, and restoring the records at startup.
 
+use ringhold_actor::hlc::Hlc;
+use ringhold_actor::id::Key;
+use ringhold_actor::message::{HEADER_BYTES, Header, Kind, Reason, split_first};
 use ringhold_kernels::checkpoint::{self, Cut, Record};
-use ringhold_kernels::hlc::Hlc;
-use ringhold_kernels::id::Key;
-use ringhold_kernels::message::{HEADER_BYTES, Header, Kind, Reason, split_first};
 use ringhold_wire::labelled;
 
 use super::journal::{CutContext, Position, Released};

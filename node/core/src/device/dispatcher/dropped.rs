@@ -3,7 +3,7 @@
 //! The error says that a retry is safe. That is true only once a checkpoint without the ask is durable: a restart from the earlier one
 //! would run it.
 
-use ringhold_kernels::hlc::Hlc;
+use ringhold_actor::hlc::Hlc;
 
 use super::{Undelivered, is_ask};
 

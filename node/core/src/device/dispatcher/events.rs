@@ -1,12 +1,12 @@
 //! Holds the events in a device's output for their checkpoint, and serves their consumers: see [`Events`].
 
+use ringhold_actor::event::{Event, LOST_LAYOUT, layout_of};
+use ringhold_actor::hlc::Hlc;
+use ringhold_actor::id::{Key, SHARDS, unpadded};
+use ringhold_actor::message::Header;
+use ringhold_actor::tenant::Tenant;
 use ringhold_cluster::state::State;
-use ringhold_kernels::event::{Event, LOST_LAYOUT, layout_of};
-use ringhold_kernels::hlc::Hlc;
-use ringhold_kernels::id::{Key, SHARDS, unpadded};
 use ringhold_kernels::link::Link;
-use ringhold_kernels::message::Header;
-use ringhold_kernels::tenant::Tenant;
 use ringhold_wire::wire::Failed;
 use ringhold_wire::wire::events::{Claim, Packed, Page, Position};
 

@@ -18,7 +18,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use ringhold_kernels::id::TypeId;
+use ringhold_actor::id::TypeId;
 use ringhold_kernels::link::{RingPairQueue, TypeFigures};
 use tokio::time::Instant;
 

@@ -1,6 +1,6 @@
 //! The events from one egress ring that wait for their checkpoint.
 
-use ringhold_kernels::message::{Header, append, split_first};
+use ringhold_actor::message::{Header, append, split_first};
 
 /// An empty buffer keeps at most this much memory.
 const SPARE_BYTES_MAX: usize = 1 << 20;

@@ -1,8 +1,8 @@
 //! The dispatcher's handling of host exits and host starts.
 
-use ringhold_kernels::id::{ActorId, Key, TypeId};
+use ringhold_actor::id::{ActorId, Key, TypeId};
+use ringhold_actor::message::{Header, Reason};
 use ringhold_kernels::link::{Link, Reading};
-use ringhold_kernels::message::{Header, Reason};
 use ringhold_kernels::suspects::{self, Suspect};
 use ringhold_kernels::telemetry::Pulse;
 use ringhold_storage::dead_letters::Strike;

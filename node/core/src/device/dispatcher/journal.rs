@@ -8,12 +8,12 @@
 use std::collections::{HashSet, VecDeque};
 use std::time::Duration;
 
+use ringhold_actor::id::TypeId;
+use ringhold_actor::message::{Header, Kind};
+use ringhold_actor::outbox::{SHARDS, shard_of};
 use ringhold_cluster::failpoint;
 use ringhold_kernels::checkpoint::Cut;
-use ringhold_kernels::id::TypeId;
 use ringhold_kernels::link::{Link, Refused};
-use ringhold_kernels::message::{Header, Kind};
-use ringhold_kernels::outbox::{SHARDS, shard_of};
 use tokio::time::Instant;
 
 use super::held_events::HeldEvents;

@@ -1,7 +1,7 @@
 //! Admits messages with an [idempotency key](crate::device::state::idempotency).
 
-use ringhold_kernels::hlc::Hlc;
-use ringhold_kernels::message::{Header, Kind, Reason};
+use ringhold_actor::hlc::Hlc;
+use ringhold_actor::message::{Header, Kind, Reason};
 use ringhold_wire::idempotency::CLAIM;
 
 use super::{Admitted, Dispatcher, Outcome, Sender};

@@ -2,14 +2,14 @@
 
 use std::sync::Arc;
 
+use ringhold_actor::cause::{REPORT_BYTES, Site};
+use ringhold_actor::hlc::Hlc;
+use ringhold_actor::id::{ActorId, Key, TypeId};
+use ringhold_actor::message::{Header, Kind, Reason};
+use ringhold_actor::outbox::AWAY;
+use ringhold_actor::registry::Registry;
+use ringhold_actor::tenant::Tenant;
 use ringhold_cluster::failpoint;
-use ringhold_kernels::cause::{REPORT_BYTES, Site};
-use ringhold_kernels::hlc::Hlc;
-use ringhold_kernels::id::{ActorId, Key, TypeId};
-use ringhold_kernels::message::{Header, Kind, Reason};
-use ringhold_kernels::outbox::AWAY;
-use ringhold_kernels::registry::Registry;
-use ringhold_kernels::tenant::Tenant;
 use rustc_hash::FxHashMap;
 
 use super::journal::Journal;

@@ -36,13 +36,13 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use ringhold_actor::event::Event;
+use ringhold_actor::hlc::Hlc;
+use ringhold_actor::message::{Header, Kind, Reason, split_first};
+use ringhold_actor::registry::Registry;
+use ringhold_actor::tenant::Tenant;
 use ringhold_cluster::failpoint;
-use ringhold_kernels::event::Event;
-use ringhold_kernels::hlc::Hlc;
 use ringhold_kernels::link::{Link, Reading, Refused};
-use ringhold_kernels::message::{Header, Kind, Reason, split_first};
-use ringhold_kernels::registry::Registry;
-use ringhold_kernels::tenant::Tenant;
 use tokio::time::Instant;
 
 use crate::config::Overflow;

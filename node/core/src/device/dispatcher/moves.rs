@@ -7,12 +7,12 @@
 
 use std::collections::{BTreeMap, HashSet};
 
+use ringhold_actor::hlc::Hlc;
+use ringhold_actor::id::Key;
+use ringhold_actor::message::{Header, Kind};
+use ringhold_actor::outbox::{Owners, shard_of};
 use ringhold_cluster::failpoint;
 use ringhold_kernels::checkpoint::{self, Kind as RecordKind, Record};
-use ringhold_kernels::hlc::Hlc;
-use ringhold_kernels::id::Key;
-use ringhold_kernels::message::{Header, Kind};
-use ringhold_kernels::outbox::{Owners, shard_of};
 use ringhold_storage::checkpoints::pending::{decode_asks, encode_ask};
 
 use super::pending_asks::asker;

@@ -1,10 +1,10 @@
 //! The types that describe a dispatcher's input, output and admission results.
 
-use ringhold_kernels::cause::Site;
-use ringhold_kernels::id::ActorId;
+use ringhold_actor::cause::Site;
+use ringhold_actor::id::ActorId;
+use ringhold_actor::message::{Header, Reason};
+use ringhold_actor::registry::Registry;
 use ringhold_kernels::link::Reading;
-use ringhold_kernels::message::{Header, Reason};
-use ringhold_kernels::registry::Registry;
 use ringhold_kernels::suspects::Suspect;
 use ringhold_storage::dead_letters::{DeadLetter, Strike};
 use ringhold_wire::labelled;
@@ -80,7 +80,7 @@ pub enum Admitted {
     Fenced,
 }
 
-/// The output of a device. The batches are in the format of [`append`](ringhold_kernels::message::append).
+/// The output of a device. The batches are in the format of [`append`](ringhold_actor::message::append).
 #[derive(Default)]
 pub struct Outcome {
     /// Answers, addressed to their askers.

@@ -2,8 +2,8 @@
 //!
 //! The host never gets such a message, so the next checkpoint lacks it. That same checkpoint stores its dead letter instead.
 
+use ringhold_actor::message::{Header, Kind, Reason};
 use ringhold_kernels::checkpoint::Record;
-use ringhold_kernels::message::{Header, Kind, Reason};
 use ringhold_wire::labelled;
 
 use super::{Dispatcher, Undelivered};
@@ -65,8 +65,8 @@ impl Dispatcher {
 
 #[cfg(test)]
 mod tests {
-    use ringhold_kernels::hlc::Hlc;
-    use ringhold_kernels::id::ActorId;
+    use ringhold_actor::hlc::Hlc;
+    use ringhold_actor::id::ActorId;
 
     use super::*;
 

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
+use ringhold_actor::tenant::Tenant;
 use ringhold_kernels::link::{Link, Reading, TimingCounts, TypeFigures};
-use ringhold_kernels::tenant::Tenant;
 
 use super::{Dispatcher, Totals};
 

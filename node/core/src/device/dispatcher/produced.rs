@@ -1,8 +1,8 @@
 //! Admits the tells and requests of [named producers](crate::device::state::producers).
 
-use ringhold_kernels::hlc::Hlc;
-use ringhold_kernels::id::shard_of;
-use ringhold_kernels::message::{Header, Kind};
+use ringhold_actor::hlc::Hlc;
+use ringhold_actor::id::shard_of;
+use ringhold_actor::message::{Header, Kind};
 use ringhold_wire::producer::{Response, encode};
 use ringhold_wire::wire::{Code, Failed, decode};
 

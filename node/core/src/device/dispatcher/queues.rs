@@ -1,10 +1,10 @@
 //! The path into a device's ingress rings: three queues in which messages wait for room, and the flow control that
 //! keeps clients out while the rings are nearly full.
 
-use ringhold_kernels::id::{ActorId, TypeId};
+use ringhold_actor::id::{ActorId, TypeId};
+use ringhold_actor::message::{Header, Kind};
+use ringhold_actor::queue::Queue;
 use ringhold_kernels::link::{Link, Refused};
-use ringhold_kernels::message::{Header, Kind};
-use ringhold_kernels::queue::Queue;
 use ringhold_wire::frame::session_and_number;
 
 use super::Sender;

@@ -1,8 +1,8 @@
 //! The fast path for runs of plain tells, asks and broadcasts, which make up most of the traffic.
 
-use ringhold_kernels::hlc::Hlc;
-use ringhold_kernels::id::shard_of;
-use ringhold_kernels::message::{Header, Kind, split_first};
+use ringhold_actor::hlc::Hlc;
+use ringhold_actor::id::shard_of;
+use ringhold_actor::message::{Header, Kind, split_first};
 use ringhold_wire::frame::{session_and_number, whole_number};
 use ringhold_wire::producer::offset_of;
 use tokio::time::Instant;

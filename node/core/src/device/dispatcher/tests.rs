@@ -2,14 +2,14 @@ use std::collections::HashSet;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
+use ringhold_actor::id::{ActorId, Key, TypeId};
+use ringhold_actor::message::{append, split_first};
+use ringhold_actor::outbox::{Owners, shard_of};
+use ringhold_actor::tenant::Tenant;
 use ringhold_cluster::state::{Command, ConsumerChange, Opening, State};
 use ringhold_kernels::bell::Bell;
 use ringhold_kernels::checkpoint::{self, Cut, Record};
-use ringhold_kernels::id::{ActorId, Key, TypeId};
-use ringhold_kernels::message::{append, split_first};
-use ringhold_kernels::outbox::{Owners, shard_of};
 use ringhold_kernels::segment::{Segment, Shape};
-use ringhold_kernels::tenant::Tenant;
 use ringhold_wire::frame::client_id;
 use ringhold_wire::producer::{Claim, Request};
 use ringhold_wire::wire::events::Position;
@@ -534,8 +534,7 @@ fn no_error_of_a_forwarded_ask_is_safe_to_retry() {
         admit(&mut dispatcher, message(Kind::Ask, 5));
         let failed = ActorId::new(TypeId(1), Key(2));
         let asker = ActorId::new(TypeId(1), client_id(3, 5).key);
-        let (answer, payload) =
-            ringhold_kernels::asker::answer(failed, asker, (Kind::Error, Some(reason)), &[], Hlc(2));
+        let (answer, payload) = ringhold_actor::asker::answer(failed, asker, (Kind::Error, Some(reason)), &[], Hlc(2));
         let mut errors = Vec::new();
         dispatcher.pass_on(&answer, &payload, &mut errors);
         let [error] = &errors[..] else { panic!("{reason:?} has {} answers", errors.len()) };

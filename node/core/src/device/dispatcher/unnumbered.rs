@@ -5,9 +5,9 @@
 
 use std::collections::VecDeque;
 
-use ringhold_kernels::id::Key;
+use ringhold_actor::id::Key;
+use ringhold_actor::message::Header;
 use ringhold_kernels::link::Link;
-use ringhold_kernels::message::Header;
 
 use crate::membership::shards::ShardSet;
 

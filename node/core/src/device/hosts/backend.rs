@@ -2,10 +2,10 @@
 
 use std::sync::Arc;
 
-use ringhold_kernels::id::TypeId;
+use ringhold_actor::id::TypeId;
+use ringhold_actor::outbox::Owners;
+use ringhold_actor::registry::Registry;
 use ringhold_kernels::link::Link;
-use ringhold_kernels::outbox::Owners;
-use ringhold_kernels::registry::Registry;
 use ringhold_kernels::segment::{Segment, Shape};
 
 use super::Error;

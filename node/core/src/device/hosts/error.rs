@@ -1,6 +1,6 @@
 //! The errors of creating a device, and of its checkpoints.
 
-use ringhold_kernels::former::NotConverted;
+use ringhold_actor::former::NotConverted;
 use ringhold_kernels::{checkpoint, segment};
 use ringhold_storage::checkpoints;
 

@@ -14,13 +14,13 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed, Ordering::Release};
 use std::time::Duration;
 
+use ringhold_actor::clock::Clock;
+use ringhold_actor::outbox::Owners;
+use ringhold_actor::registry::Registry;
 use ringhold_cluster::placement;
 use ringhold_kernels::bell::{Bell, EventBell};
-use ringhold_kernels::clock::Clock;
 use ringhold_kernels::cpu;
 use ringhold_kernels::emulated::{Failure, Program};
-use ringhold_kernels::outbox::Owners;
-use ringhold_kernels::registry::Registry;
 use ringhold_kernels::ring_kernel::{self, Plan};
 use ringhold_kernels::segment::{Segment, Shape};
 use ringhold_wire::network::BoxFuture;

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use ringhold_kernels::id::{ActorId, Key, TypeId};
+use ringhold_actor::id::{ActorId, Key, TypeId};
 use ringhold_kernels::telemetry::Pulse;
 use ringhold_wire::wire::DeviceState;
 

@@ -4,12 +4,12 @@ use std::collections::BTreeMap;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
+use ringhold_actor::hlc::Hlc;
+use ringhold_actor::id::ActorId;
+use ringhold_actor::message::Reason;
 use ringhold_kernels::clock_host::ClockReading;
 use ringhold_kernels::gpu::nvml::Usage;
-use ringhold_kernels::hlc::Hlc;
-use ringhold_kernels::id::ActorId;
 use ringhold_kernels::link::{Reading, TimingCounts};
-use ringhold_kernels::message::Reason;
 use ringhold_kernels::ring_kernel::relaunch;
 use ringhold_kernels::segment::{Segment, Shape};
 use ringhold_kernels::telemetry::Pulse;

@@ -1,6 +1,6 @@
 //! Logs the faults of tells. An asker gets an error, but a failed tell would otherwise leave only a dead letter.
 
-use ringhold_kernels::id::TypeId;
+use ringhold_actor::id::TypeId;
 use ringhold_wire::log_limit::LogLimit;
 use ringhold_wire::trace::TraceContext;
 

@@ -16,12 +16,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use ringhold_kernels::hlc::Hlc;
-use ringhold_kernels::id::ActorId;
-use ringhold_kernels::json::TypeNames;
-use ringhold_kernels::log_line::LogLine;
-use ringhold_kernels::outbox::Owners;
-use ringhold_kernels::registry::Registry;
+use ringhold_actor::hlc::Hlc;
+use ringhold_actor::id::ActorId;
+use ringhold_actor::json::TypeNames;
+use ringhold_actor::log_line::LogLine;
+use ringhold_actor::outbox::Owners;
+use ringhold_actor::registry::Registry;
 use ringhold_kernels::segment::Segment;
 use ringhold_kernels::trace;
 use ringhold_storage::checkpoints::replica_name;

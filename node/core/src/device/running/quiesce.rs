@@ -18,7 +18,7 @@
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use ringhold_kernels::outbox::PARKED;
+use ringhold_actor::outbox::PARKED;
 use tokio::sync::Notify;
 use tokio::sync::futures::Notified;
 use tokio::time::{Instant, sleep};

@@ -6,12 +6,12 @@ use std::sync::atomic::AtomicUsize;
 use std::sync::atomic::Ordering::SeqCst;
 use std::time::Duration;
 
+use ringhold_actor::hlc::Hlc;
+use ringhold_actor::id::Key;
+use ringhold_actor::message::Kind as MessageKind;
+use ringhold_actor::registry::Registry;
 use ringhold_cluster::failpoint;
 use ringhold_kernels::checkpoint::{self, Cut, Kind as RecordKind, Record};
-use ringhold_kernels::hlc::Hlc;
-use ringhold_kernels::id::Key;
-use ringhold_kernels::message::Kind as MessageKind;
-use ringhold_kernels::registry::Registry;
 use ringhold_storage::checkpoints::{self, Checkpoints, Part};
 use ringhold_wire::network::Network;
 use tokio::sync::mpsc;
@@ -370,9 +370,9 @@ fn older(store: &Checkpoints, device: &str, epoch: u64) -> u64 {
 #[cfg(test)]
 mod tests {
     use parking_lot::Mutex;
-    use ringhold_kernels::id::{ActorId, TypeId};
-    use ringhold_kernels::message::{Header, Reason};
-    use ringhold_kernels::outbox::shard_of;
+    use ringhold_actor::id::{ActorId, TypeId};
+    use ringhold_actor::message::{Header, Reason};
+    use ringhold_actor::outbox::shard_of;
     use ringhold_storage::blocks::InMemory;
     use ringhold_storage::checkpoints::About;
 

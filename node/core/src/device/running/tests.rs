@@ -1,12 +1,12 @@
 use std::sync::atomic::Ordering::{Acquire, Relaxed, Release};
 
+use ringhold_actor::clock::{MonotonicClock, SteadyClock};
 use ringhold_kernels::bell::Bell;
-use ringhold_kernels::clock::{MonotonicClock, SteadyClock};
 use ringhold_kernels::clock_host::ClockHost;
 use ringhold_kernels::clock_map::Options;
 use ringhold_wire::network::{BoxFuture, RealNetwork};
 
-use ringhold_kernels::outbox::{Owners, PARKED};
+use ringhold_actor::outbox::{Owners, PARKED};
 use ringhold_kernels::segment::{Segment, Shape};
 use ringhold_storage::blocks::InMemory;
 use ringhold_storage::checkpoints::Checkpoints;

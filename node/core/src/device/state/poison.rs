@@ -6,7 +6,7 @@
 
 use std::collections::VecDeque;
 
-use ringhold_kernels::message::{Header, Kind};
+use ringhold_actor::message::{Header, Kind};
 use ringhold_kernels::segment::SUSPECTS_MAX;
 use ringhold_kernels::suspects::{self, Suspect};
 use ringhold_storage::dead_letters::Strike;
@@ -102,9 +102,9 @@ impl Poison {
 
 #[cfg(test)]
 mod tests {
-    use ringhold_kernels::hlc::Hlc;
-    use ringhold_kernels::id::{ActorId, Key, TypeId};
-    use ringhold_kernels::message::Reason;
+    use ringhold_actor::hlc::Hlc;
+    use ringhold_actor::id::{ActorId, Key, TypeId};
+    use ringhold_actor::message::Reason;
 
     use super::*;
 

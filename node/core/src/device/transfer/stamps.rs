@@ -5,9 +5,9 @@
 //! checkpoint is therefore accepted only within the maximum clock skew ([`APART_MAX`]). Beyond that it is replaced with
 //! the current time.
 
+use ringhold_actor::hlc::Hlc;
+use ringhold_actor::message::{HEADER_BYTES, Header, split_first};
 use ringhold_kernels::checkpoint::{CUT_BYTES, HEAD_BYTES, Record, TIMER_BYTES};
-use ringhold_kernels::hlc::Hlc;
-use ringhold_kernels::message::{HEADER_BYTES, Header, split_first};
 use ringhold_wire::network::Network;
 
 use super::former::message_at;
@@ -65,9 +65,9 @@ pub fn corrected_record(record: &Record<'_>, bytes: &[u8], now_us: u64) -> Optio
 
 #[cfg(test)]
 mod tests {
+    use ringhold_actor::id::ActorId;
+    use ringhold_actor::message::{Kind, append};
     use ringhold_kernels::checkpoint::{self, Cut, Kind as RecordKind};
-    use ringhold_kernels::id::ActorId;
-    use ringhold_kernels::message::{Kind, append};
 
     use super::*;
     use crate::device::dispatcher::node_record;

@@ -3,12 +3,12 @@
 
 use std::collections::VecDeque;
 
+use ringhold_actor::id::TypeId;
+use ringhold_actor::message::Kind;
+use ringhold_actor::outbox::Owners;
+use ringhold_actor::registry::Registry;
 use ringhold_kernels::checkpoint::{self, Cut, Kind as RecordKind, Record};
-use ringhold_kernels::id::TypeId;
 use ringhold_kernels::link::Link;
-use ringhold_kernels::message::Kind;
-use ringhold_kernels::outbox::Owners;
-use ringhold_kernels::registry::Registry;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
@@ -285,11 +285,11 @@ impl Carried {
 mod tests {
     use std::sync::Arc;
 
+    use ringhold_actor::hlc::Hlc;
+    use ringhold_actor::id::{ActorId, Key};
+    use ringhold_actor::message::{Header, Reason};
+    use ringhold_actor::tenant::Tenant;
     use ringhold_kernels::checkpoint::{DEAD_LETTERS, EVENTS, IDEMPOTENCY_KEYS, PRODUCERS};
-    use ringhold_kernels::hlc::Hlc;
-    use ringhold_kernels::id::{ActorId, Key};
-    use ringhold_kernels::message::{Header, Reason};
-    use ringhold_kernels::tenant::Tenant;
 
     use super::*;
 

@@ -1,9 +1,9 @@
+use ringhold_actor::actor::Actor;
+use ringhold_actor::asker;
+use ringhold_actor::id::Key;
+use ringhold_actor::plain::Plain;
+use ringhold_actor::schema::lineage::{Edits, Lineage};
 use ringhold_cluster::state::former_type;
-use ringhold_kernels::actor::Actor;
-use ringhold_kernels::asker;
-use ringhold_kernels::id::Key;
-use ringhold_kernels::plain::Plain;
-use ringhold_kernels::schema::lineage::{Edits, Lineage};
 use ringhold_wire::frame::client_id;
 
 use super::*;

@@ -3,10 +3,10 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use ringhold_actor::message::append;
 use ringhold_cluster::fault::Fault;
 use ringhold_cluster::peers::lane::{DeviceMark, Envelope, LaneReader, LaneStream, LaneWriter, Messages, Taken, Wrong};
 use ringhold_cluster::state::NodeNumber;
-use ringhold_kernels::message::append;
 use ringhold_wire::frame::{FrameHeader, LaneError};
 use ringhold_wire::wire::Close;
 use tokio::sync::Notify;

@@ -30,12 +30,12 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::SeqCst};
 use std::time::Duration;
 
 use parking_lot::{Mutex, RwLock};
+use ringhold_actor::former::Version;
+use ringhold_actor::message::{Header, Reason, split_first};
+use ringhold_actor::registry::Registry;
+use ringhold_actor::schema::Type;
 use ringhold_cluster::peers::lane::{Envelope, HOPS_MAX, Inbound, LANE_BYTES_MAX, Numbered, Outbound};
 use ringhold_cluster::state::{Member, NodeNumber, State};
-use ringhold_kernels::former::Version;
-use ringhold_kernels::message::{Header, Reason, split_first};
-use ringhold_kernels::registry::Registry;
-use ringhold_kernels::schema::Type;
 use ringhold_wire::labelled::LABEL_BYTES;
 use tokio::sync::Notify;
 

@@ -5,12 +5,12 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::SeqCst;
 use std::time::Duration;
 
+use ringhold_actor::message::{Header, Reason};
 use ringhold_cluster::control::Lease;
 use ringhold_cluster::peers::lane::{
     DeviceMark, Envelope, LaneReader, LaneStream, LaneWriter, Numbered, Wrong, with_payloads,
 };
 use ringhold_cluster::state::SwitchStep;
-use ringhold_kernels::message::{Header, Reason};
 use ringhold_wire::frame::{FrameHeader, LaneError};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};

@@ -3,7 +3,7 @@
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 
-use ringhold_kernels::hlc::Hlc;
+use ringhold_actor::hlc::Hlc;
 
 /// The latest timestamp that a client reports having seen. The node follows it only while it is plausible.
 #[derive(Default)]

@@ -7,8 +7,8 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use ringhold_kernels::id::{ActorId, Key, TypeId};
-use ringhold_kernels::message::{Kind, split_first};
+use ringhold_actor::id::{ActorId, Key, TypeId};
+use ringhold_actor::message::{Kind, split_first};
 use ringhold_wire::frame::{session_and_number, whole_number};
 use tokio::time::Instant;
 
@@ -123,8 +123,8 @@ impl OpenAsks {
 mod tests {
     use std::ops::Range;
 
-    use ringhold_kernels::hlc::Hlc;
-    use ringhold_kernels::message::{Header, append};
+    use ringhold_actor::hlc::Hlc;
+    use ringhold_actor::message::{Header, append};
     use ringhold_wire::frame::client_id;
 
     use super::*;

@@ -6,8 +6,8 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
-use ringhold_kernels::id::SHARDS;
-use ringhold_kernels::message::Header;
+use ringhold_actor::id::SHARDS;
+use ringhold_actor::message::Header;
 use ringhold_wire::frame::session_and_number;
 use ringhold_wire::wire::{BroadcastFailures, Key64};
 use tokio::time::Instant;
@@ -52,9 +52,9 @@ impl RecentRefusals {
 
 #[cfg(test)]
 mod tests {
-    use ringhold_kernels::hlc::Hlc;
-    use ringhold_kernels::id::ActorId;
-    use ringhold_kernels::message::Kind;
+    use ringhold_actor::hlc::Hlc;
+    use ringhold_actor::id::ActorId;
+    use ringhold_actor::message::Kind;
     use ringhold_wire::frame::client_id;
 
     use super::*;

@@ -7,9 +7,9 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use parking_lot::{Mutex, RwLock};
+use ringhold_actor::hlc::Hlc;
+use ringhold_actor::message::{self, Header, Kind, Reason};
 use ringhold_cluster::fault::Fault;
-use ringhold_kernels::hlc::Hlc;
-use ringhold_kernels::message::{self, Header, Kind, Reason};
 use ringhold_wire::counters::{Counters, bump};
 use ringhold_wire::frame::session_and_number;
 use ringhold_wire::wire::{BroadcastFailures, Close, SessionStatus};

@@ -3,7 +3,7 @@
 use std::sync::atomic::{AtomicU64, Ordering::Acquire, Ordering::Relaxed, Ordering::Release};
 use std::time::Duration;
 
-use ringhold_kernels::message::{Header, Kind};
+use ringhold_actor::message::{Header, Kind};
 use ringhold_wire::frame::session_and_number;
 use tokio::time::Instant;
 

@@ -4,9 +4,9 @@ use std::collections::VecDeque;
 use std::sync::atomic::{AtomicBool, Ordering::Acquire, Ordering::Relaxed, Ordering::Release};
 
 use parking_lot::Mutex;
-use ringhold_kernels::clock::{MonotonicClock, SteadyClock};
-use ringhold_kernels::id::ActorId;
-use ringhold_kernels::message::{Header, Kind};
+use ringhold_actor::clock::{MonotonicClock, SteadyClock};
+use ringhold_actor::id::ActorId;
+use ringhold_actor::message::{Header, Kind};
 use ringhold_wire::frame::session_and_number;
 use ringhold_wire::trace::TraceContext;
 

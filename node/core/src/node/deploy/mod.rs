@@ -16,8 +16,8 @@ mod switch;
 use std::sync::Arc;
 
 use parking_lot::Mutex;
+use ringhold_actor::registry::{Registry, SourceText};
 use ringhold_cluster::state::{Refused, apply_source, sha256_of, source_id};
-use ringhold_kernels::registry::{Registry, SourceText};
 use ringhold_wire::network::BoxFuture;
 use ringhold_wire::wire::Failed;
 use tokio::time::Instant;

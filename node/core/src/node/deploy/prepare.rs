@@ -4,11 +4,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
+use ringhold_actor::registry::{Registry, SourceText};
+use ringhold_actor::schema::Type;
+use ringhold_actor::schema::lineage::{Edits, Lineage};
 use ringhold_cluster::jobs::{Jobs, on};
 use ringhold_cluster::state::{NewRevision, pack_lineage, unpack_lineage};
-use ringhold_kernels::registry::{Registry, SourceText};
-use ringhold_kernels::schema::Type;
-use ringhold_kernels::schema::lineage::{Edits, Lineage};
 use ringhold_storage::checkpoints::{self, Checkpoints, replica_name};
 use ringhold_wire::network::BoxFuture;
 use ringhold_wire::wire::program::{NodeProgress, Unconverted};

@@ -4,8 +4,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use ringhold_actor::message::payload_bytes_max;
 use ringhold_cluster::state::State;
-use ringhold_kernels::message::payload_bytes_max;
 use ringhold_wire::network::BoxFuture;
 use ringhold_wire::wire::{Code, Failed, Owners, Request, Response, TypeLayout};
 use tokio::time::{sleep, timeout};

@@ -20,9 +20,9 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use prometheus_client::metrics::MetricType;
 use prometheus_client::registry::Unit;
+use ringhold_actor::histogram::Counts;
+use ringhold_actor::message::Reason;
 use ringhold_cluster::placement::Move;
-use ringhold_kernels::histogram::Counts;
-use ringhold_kernels::message::Reason;
 use ringhold_wire::wire::admin::Scrub;
 use ringhold_wire::wire::{ActorType, DeviceState, DeviceStatus, ShedLevel, Status, WorkerState};
 

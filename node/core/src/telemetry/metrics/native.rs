@@ -3,7 +3,7 @@
 
 use prometheus_client::metrics::MetricType;
 use prost::Message;
-use ringhold_kernels::histogram::{BUCKETS, Counts};
+use ringhold_actor::histogram::{BUCKETS, Counts};
 
 use super::prometheus::buckets;
 use super::{Snapshot, Value, families, hardware};

@@ -6,7 +6,7 @@ use prometheus_client::collector::Collector;
 use prometheus_client::encoding::{DescriptorEncoder, MetricEncoder, text};
 use prometheus_client::metrics::MetricType;
 use prometheus_client::registry::Registry;
-use ringhold_kernels::histogram::{BUCKETS, Counts};
+use ringhold_actor::histogram::{BUCKETS, Counts};
 
 use super::{Family, Labels, Snapshot, Value, families, hardware};
 

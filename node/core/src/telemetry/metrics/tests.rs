@@ -1,5 +1,5 @@
+use ringhold_actor::histogram::Histogram;
 use ringhold_kernels::gpu::nvml::Usage;
-use ringhold_kernels::histogram::Histogram;
 use ringhold_kernels::link::TimingCounts;
 use ringhold_wire::wire::{CheckpointStatus, ClockStatus, Counter, Health, Verdict};
 
@@ -70,7 +70,7 @@ pub fn full(devices: usize, types: usize) -> Snapshot {
 }
 
 fn counter_type() -> ActorType {
-    let mut registry = ringhold_kernels::registry::Registry::new();
+    let mut registry = ringhold_actor::registry::Registry::new();
     registry.register::<crate::shipped::counter::Actor>().unwrap();
     let t = &registry.types()[0];
     let (type_id, layout_hash, schema) = (t.type_id, t.layout_hash, t.schema.clone());

@@ -10,7 +10,7 @@ use opentelemetry_proto::tonic::metrics::v1::{
 };
 use prometheus_client::metrics::MetricType;
 use prometheus_client::registry::Unit;
-use ringhold_kernels::histogram::Counts;
+use ringhold_actor::histogram::Counts;
 
 use super::{Source, attribute};
 use crate::telemetry::metrics::prometheus::buckets;

@@ -18,7 +18,7 @@ use std::time::Duration;
 use opentelemetry_proto::tonic::common::v1::{AnyValue, InstrumentationScope, KeyValue, any_value};
 use opentelemetry_proto::tonic::resource::v1::Resource;
 use parking_lot::Mutex;
-use ringhold_kernels::clock::{MonotonicClock, SteadyClock};
+use ringhold_actor::clock::{MonotonicClock, SteadyClock};
 use ringhold_wire::backoff::Backoff;
 use ringhold_wire::network::{RealNetwork, chance};
 use ringhold_wire::wire::NodeName;

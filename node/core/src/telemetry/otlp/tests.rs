@@ -9,8 +9,8 @@ use opentelemetry_proto::tonic::collector::metrics::v1::ExportMetricsServiceRequ
 use opentelemetry_proto::tonic::collector::trace::v1::{ExportTracePartialSuccess, ExportTraceServiceResponse};
 use opentelemetry_proto::tonic::metrics::v1::{metric, number_data_point};
 use prost::Message;
-use ringhold_kernels::hlc::Hlc;
-use ringhold_kernels::id::ActorId;
+use ringhold_actor::hlc::Hlc;
+use ringhold_actor::id::ActorId;
 use ringhold_kernels::trace::{Event, Handled};
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::server::WebPkiClientVerifier;

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use ringhold_kernels::histogram::{BUCKETS, Counts};
+use ringhold_actor::histogram::{BUCKETS, Counts};
 use ringhold_wire::wire::recent::{HOUR, Point, STEP};
 
 const STEP_US: u64 = STEP.as_micros() as u64;

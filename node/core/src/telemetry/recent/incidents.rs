@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
-use ringhold_kernels::id::ActorId;
+use ringhold_actor::id::ActorId;
 use ringhold_wire::wire::DeviceState;
 use tokio::time::Instant;
 

@@ -16,8 +16,8 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
 use parking_lot::Mutex;
-use ringhold_kernels::id::ActorId;
-use ringhold_kernels::tenant::Tenant;
+use ringhold_actor::id::ActorId;
+use ringhold_actor::tenant::Tenant;
 use ringhold_wire::wire::recent::{Actor, Found, Query};
 use tokio::time::Instant;
 

@@ -4,7 +4,7 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use ringhold_kernels::tenant::Tenant;
+use ringhold_actor::tenant::Tenant;
 use ringhold_wire::wire::recent::{HOUR, Hour, Part, SlowAsk};
 
 use super::incidents::{NOTES_MAX, Note, WHAT_BYTES_MAX, rounded};
@@ -145,7 +145,7 @@ pub(super) fn merge(hours: Vec<Hour>) -> Vec<Hour> {
 
 #[cfg(test)]
 mod tests {
-    use ringhold_kernels::hlc::Hlc;
+    use ringhold_actor::hlc::Hlc;
     use tokio::time::Instant;
 
     use super::*;

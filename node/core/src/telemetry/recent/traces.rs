@@ -3,7 +3,7 @@
 use std::cmp::Reverse;
 use std::collections::HashMap;
 
-use ringhold_kernels::tenant::Tenant;
+use ringhold_actor::tenant::Tenant;
 use ringhold_wire::wire::recent::{Span, SpanKind, Trace};
 
 use super::{named, sees};

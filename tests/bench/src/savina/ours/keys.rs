@@ -6,13 +6,13 @@
 use std::thread;
 use std::time::Instant;
 
-use ringhold_kernels::actor::{Actor, MessageOf};
-use ringhold_kernels::hlc::Hlc;
-use ringhold_kernels::id::{ActorId, KeyType};
-use ringhold_kernels::message::{Header, Kind};
-use ringhold_kernels::plain::Plain;
-use ringhold_kernels::registry::{ACTOR_OVERHEAD_BYTES, Error, Registry};
-use ringhold_kernels::uuid::Uuid;
+use ringhold_actor::actor::{Actor, MessageOf};
+use ringhold_actor::hlc::Hlc;
+use ringhold_actor::id::{ActorId, KeyType};
+use ringhold_actor::message::{Header, Kind};
+use ringhold_actor::plain::Plain;
+use ringhold_actor::registry::{ACTOR_OVERHEAD_BYTES, Error, Registry};
+use ringhold_actor::uuid::Uuid;
 use serde_json::json;
 
 use super::Device;

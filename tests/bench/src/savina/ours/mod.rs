@@ -10,17 +10,17 @@ use std::sync::{Arc, OnceLock};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use ringhold_kernels::actor::{Actor, MessageOf};
+use ringhold_actor::actor::{Actor, MessageOf};
+use ringhold_actor::clock::Clock;
+use ringhold_actor::hlc::Hlc;
+use ringhold_actor::id::{ActorId, Key, TypeId};
+use ringhold_actor::message::{Header, Kind};
+use ringhold_actor::outbox::Owners;
+use ringhold_actor::plain::Plain;
+use ringhold_actor::registry::{Error, Registry};
 use ringhold_kernels::bell::{Bell, EventBell};
-use ringhold_kernels::clock::Clock;
 use ringhold_kernels::cpu::{self, Host};
-use ringhold_kernels::hlc::Hlc;
-use ringhold_kernels::id::{ActorId, Key, TypeId};
 use ringhold_kernels::link::Link;
-use ringhold_kernels::message::{Header, Kind};
-use ringhold_kernels::outbox::Owners;
-use ringhold_kernels::plain::Plain;
-use ringhold_kernels::registry::{Error, Registry};
 use ringhold_kernels::segment::{Segment, Shape};
 
 use crate::savina::ask::{Asks, Latency, Mode, sample};

@@ -18,12 +18,12 @@ use std::process::Stdio;
 use std::sync::Arc;
 use std::time::Instant;
 
-use ringhold_kernels::actor::{Actor, MessageOf};
-use ringhold_kernels::hlc::Hlc;
-use ringhold_kernels::id::{ActorId, Key, TypeId};
-use ringhold_kernels::message::{Header, Kind};
-use ringhold_kernels::registry::Registry;
-use ringhold_kernels::trial::Random;
+use ringhold_actor::actor::{Actor, MessageOf};
+use ringhold_actor::hlc::Hlc;
+use ringhold_actor::id::{ActorId, Key, TypeId};
+use ringhold_actor::message::{Header, Kind};
+use ringhold_actor::registry::Registry;
+use ringhold_actor::trial::Random;
 use rustix::process::Signal;
 use serde_json::json;
 

@@ -2,12 +2,12 @@
 
 use std::sync::Arc;
 
-use ringhold_kernels::asker;
-use ringhold_kernels::cause::{REPORT_BYTES, Site};
-use ringhold_kernels::hlc::Hlc;
-use ringhold_kernels::id::ActorId;
-use ringhold_kernels::message::{Header, Kind, Reason, append};
-use ringhold_kernels::registry::Registry;
+use ringhold_actor::asker;
+use ringhold_actor::cause::{REPORT_BYTES, Site};
+use ringhold_actor::hlc::Hlc;
+use ringhold_actor::id::ActorId;
+use ringhold_actor::message::{Header, Kind, Reason, append};
+use ringhold_actor::registry::Registry;
 use ringhold_wire::wire::{Code, Detail};
 use rustc_hash::FxHashMap;
 

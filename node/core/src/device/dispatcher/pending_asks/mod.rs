@@ -6,11 +6,11 @@ mod failures;
 
 use std::collections::BTreeMap;
 
-use ringhold_kernels::asker::read_answer;
-use ringhold_kernels::hlc::Hlc;
-use ringhold_kernels::id::ActorId;
-use ringhold_kernels::message::{Header, Kind, Reason, append};
-use ringhold_kernels::outbox::shard_of;
+use ringhold_actor::asker::read_answer;
+use ringhold_actor::hlc::Hlc;
+use ringhold_actor::id::ActorId;
+use ringhold_actor::message::{Header, Kind, Reason, append};
+use ringhold_actor::outbox::shard_of;
 use ringhold_wire::frame::client_id;
 
 use super::{KEPT_LETTER, Outcome, Undelivered};

@@ -12,6 +12,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::{self, RecvTimeoutError};
 use std::time::{Duration, Instant};
 
+use ringhold_actor::registry::Registry;
 use ringhold_cluster::placement;
 use ringhold_kernels::bell::{Bell, EventBell};
 use ringhold_kernels::gpu::budget::{self, Capacity};
@@ -22,7 +23,6 @@ use ringhold_kernels::gpu::launch::{self, Look};
 use ringhold_kernels::gpu::needs::{self, CHECK_THE_DRIVER, MEMORY_BYTES_MIN, Needs};
 use ringhold_kernels::gpu::nvml::Health;
 use ringhold_kernels::gpu::xid::Xid;
-use ringhold_kernels::registry::Registry;
 use ringhold_kernels::ring_kernel::{self, Plan, THREADS_MIN};
 use ringhold_kernels::segment::{STOP_AT_ONCE, Segment};
 use ringhold_storage::kernels::{Kernels, Recipe};

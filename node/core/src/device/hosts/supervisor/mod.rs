@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::time::Duration;
 
-use ringhold_kernels::id::TypeId;
+use ringhold_actor::id::TypeId;
 use ringhold_kernels::link::Reading;
 use ringhold_kernels::telemetry::Pulse;
 use ringhold_wire::backoff::Backoff;

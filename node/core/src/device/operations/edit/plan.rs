@@ -2,13 +2,13 @@
 
 use std::collections::{HashMap, HashSet};
 
-use ringhold_kernels::asker;
+use ringhold_actor::asker;
+use ringhold_actor::hlc::Hlc;
+use ringhold_actor::id::{ActorId, Key, TypeId};
+use ringhold_actor::message::{Header, Kind, Reason};
+use ringhold_actor::registry::ActorType;
+use ringhold_actor::schema::Schema;
 use ringhold_kernels::checkpoint::{self, Cut, Record};
-use ringhold_kernels::hlc::Hlc;
-use ringhold_kernels::id::{ActorId, Key, TypeId};
-use ringhold_kernels::message::{Header, Kind, Reason};
-use ringhold_kernels::registry::ActorType;
-use ringhold_kernels::schema::Schema;
 use ringhold_storage::checkpoints::{self, Checkpoints, Part};
 use ringhold_table::{Filter, Row};
 use ringhold_wire::wire::{EDITED_KEYS_MAX, Edited, Existing};

@@ -4,13 +4,13 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
-use ringhold_kernels::id::{ActorId, TypeId};
-use ringhold_kernels::outbox::{Owners, shard_of};
-use ringhold_kernels::registry::{ActorType, Registry};
+use ringhold_actor::id::{ActorId, TypeId};
+use ringhold_actor::outbox::{Owners, shard_of};
+use ringhold_actor::registry::{ActorType, Registry};
+use ringhold_actor::tenant::Tenant;
 use ringhold_kernels::ring_kernel::Plan;
 use ringhold_kernels::segment::Segment;
 use ringhold_kernels::table::SLOT_BYTES;
-use ringhold_kernels::tenant::Tenant;
 
 /// How much of a ring kernel's memory for actors an import may fill. The rest is for actors that messages create.
 const KERNEL_FILLED_PERCENT: u64 = 80;

@@ -17,7 +17,7 @@ mod trial;
 use std::sync::Arc;
 use std::time::Duration;
 
-use ringhold_kernels::message::Reason;
+use ringhold_actor::message::Reason;
 use ringhold_wire::network;
 use ringhold_wire::wire::{BackendStatus, BreakerState, DeviceState};
 use tokio::time::{Instant, sleep, timeout};

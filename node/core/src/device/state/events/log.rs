@@ -3,8 +3,8 @@
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BinaryHeap};
 
-use ringhold_kernels::id::SHARDS;
-use ringhold_kernels::tenant::Tenant;
+use ringhold_actor::id::SHARDS;
+use ringhold_actor::tenant::Tenant;
 use ringhold_wire::wire::events::{Backlog, Gap, Page, Position, Run};
 
 use crate::device::state::shard_records::{Changes, Serial};

@@ -14,10 +14,10 @@ mod tests;
 
 use std::collections::BTreeMap;
 
+use ringhold_actor::event::LOST_LAYOUT;
+use ringhold_actor::id::{ActorId, SHARDS, TypeId, shard_of};
+use ringhold_actor::tenant::Tenant;
 use ringhold_cluster::state::Consumer;
-use ringhold_kernels::event::LOST_LAYOUT;
-use ringhold_kernels::id::{ActorId, SHARDS, TypeId, shard_of};
-use ringhold_kernels::tenant::Tenant;
 use ringhold_wire::wire::events::{Backlog, Claim, Packed, Page, Position, UNKNOWN, fenced};
 use ringhold_wire::wire::{Code, Failed};
 use rustc_hash::FxHashMap;

@@ -5,9 +5,9 @@
 
 use std::collections::BTreeMap;
 
+use ringhold_actor::id::{ActorId, TypeId, shard_of};
+use ringhold_actor::tenant::Tenant;
 use ringhold_cluster::state::Opening;
-use ringhold_kernels::id::{ActorId, TypeId, shard_of};
-use ringhold_kernels::tenant::Tenant;
 use ringhold_wire::settings::EVENT_BYTES;
 
 use super::log::Log;

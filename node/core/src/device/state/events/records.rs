@@ -10,10 +10,10 @@
 
 use std::collections::BTreeMap;
 
+use ringhold_actor::id::{ActorId, TypeId};
+use ringhold_actor::tenant::Tenant;
 use ringhold_cluster::failpoint;
 use ringhold_kernels::checkpoint::{self, EVENTS, Record};
-use ringhold_kernels::id::{ActorId, TypeId};
-use ringhold_kernels::tenant::Tenant;
 
 use super::log::{Batch, Log, POSITIONS, Queue, Reader};
 use super::{Events, NUMBER_MIN};

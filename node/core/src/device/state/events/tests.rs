@@ -1,6 +1,6 @@
+use ringhold_actor::id::Key;
 use ringhold_cluster::state::Opening;
 use ringhold_kernels::checkpoint::{self, EVENTS, Record};
-use ringhold_kernels::id::Key;
 use ringhold_wire::wire::events::Gap;
 
 use super::*;

@@ -16,11 +16,11 @@ mod tests;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use ringhold_kernels::hlc::Hlc;
-use ringhold_kernels::id::{TypeId, shard_of};
-use ringhold_kernels::message::{Header, Kind, Reason};
-use ringhold_kernels::registry::Registry;
-use ringhold_kernels::tenant::Tenant;
+use ringhold_actor::hlc::Hlc;
+use ringhold_actor::id::{TypeId, shard_of};
+use ringhold_actor::message::{Header, Kind, Reason};
+use ringhold_actor::registry::Registry;
+use ringhold_actor::tenant::Tenant;
 use ringhold_wire::idempotency::{CLAIM, Digest, digest};
 use ringhold_wire::settings::IDEMPOTENCY_BYTES;
 use ringhold_wire::wire::Code;

@@ -13,11 +13,11 @@
 //! | 20 | 4 | running: the actor's type id. Replied: the low half of the reply's layout hash. Failed: the reason |
 //! | 24 | | running: the keys of the askers, u64 each, from the first on. Otherwise the payload of the answer |
 
+use ringhold_actor::id::TypeId;
+use ringhold_actor::message::Reason;
+use ringhold_actor::tenant::Tenant;
 use ringhold_cluster::failpoint;
 use ringhold_kernels::checkpoint::{self, IDEMPOTENCY_KEYS, Record};
-use ringhold_kernels::id::TypeId;
-use ringhold_kernels::message::Reason;
-use ringhold_kernels::tenant::Tenant;
 
 use super::{Digest, Entry, IdempotencyKeys, Outcome, Payload, Request};
 use crate::device::state::shard_records::{HeldAnswers, Origin, Records, Serial};

@@ -1,9 +1,9 @@
 //! Compares a repeat with the first message of its key, which may have had another layout.
 
-use ringhold_kernels::former::Version;
-use ringhold_kernels::id::TypeId;
-use ringhold_kernels::message::Header;
-use ringhold_kernels::registry::{ActorType, Registry};
+use ringhold_actor::former::Version;
+use ringhold_actor::id::TypeId;
+use ringhold_actor::message::Header;
+use ringhold_actor::registry::{ActorType, Registry};
 use ringhold_wire::idempotency::{CLAIM, message_hash};
 use ringhold_wire::labelled;
 

@@ -1,5 +1,5 @@
+use ringhold_actor::id::{ActorId, Key};
 use ringhold_kernels::checkpoint::{self, Cut, Record};
-use ringhold_kernels::id::{ActorId, Key};
 use ringhold_storage::blocks::InMemory;
 use ringhold_storage::checkpoints::{self, About, Checkpoints, Part};
 use ringhold_wire::frame::client_id;

@@ -6,10 +6,10 @@ mod tests;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
+use ringhold_actor::id::Key;
+use ringhold_actor::message::Header;
+use ringhold_actor::outbox::shard_of;
 use ringhold_cluster::failpoint;
-use ringhold_kernels::id::Key;
-use ringhold_kernels::message::Header;
-use ringhold_kernels::outbox::shard_of;
 use ringhold_wire::frame::{session_and_number, whole_number};
 use ringhold_wire::sequence_map::SequenceMap;
 use ringhold_wire::wire;

@@ -7,8 +7,8 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
+use ringhold_actor::message::{HEADER_BYTES, Header, append, split_first};
 use ringhold_cluster::failpoint;
-use ringhold_kernels::message::{HEADER_BYTES, Header, append, split_first};
 
 use super::{Mark, NotWhole, record, u64_at};
 use crate::runtime::failpoint::Failpoint;

@@ -1,10 +1,10 @@
 //! Tests lanes under random losses: each message is accepted once and in order, and nothing is retained forever.
 
-use ringhold_kernels::hlc::Hlc;
-use ringhold_kernels::id::{ActorId, Key};
-use ringhold_kernels::message::{Header, Kind};
-use ringhold_kernels::outbox::{SHARDS, shard_of};
-use ringhold_kernels::trial::Random;
+use ringhold_actor::hlc::Hlc;
+use ringhold_actor::id::{ActorId, Key};
+use ringhold_actor::message::{Header, Kind};
+use ringhold_actor::outbox::{SHARDS, shard_of};
+use ringhold_actor::trial::Random;
 use ringhold_wire::frame::client_id;
 
 use std::collections::{BTreeMap, BTreeSet};

@@ -11,9 +11,9 @@ mod tests;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use ringhold_kernels::id::{TypeId, shard_of};
-use ringhold_kernels::message::Reason;
-use ringhold_kernels::tenant::Tenant;
+use ringhold_actor::id::{TypeId, shard_of};
+use ringhold_actor::message::Reason;
+use ringhold_actor::tenant::Tenant;
 use ringhold_storage::dead_letters::{DeadLetter, DeadLetters, Filter};
 
 use super::shard_records::{Barriers, Queue, Serial, TenantBytes};

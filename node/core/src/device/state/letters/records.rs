@@ -8,10 +8,10 @@
 //! | 0 | 8 | identifies the node that has numbered the letter; little-endian |
 //! | 8 | | the letter, as [`DeadLetter::to_bytes`] encodes it |
 
+use ringhold_actor::id::{ActorId, TypeId, shard_of};
+use ringhold_actor::tenant::Tenant;
 use ringhold_cluster::failpoint;
 use ringhold_kernels::checkpoint::{self, DEAD_LETTERS, Record};
-use ringhold_kernels::id::{ActorId, TypeId, shard_of};
-use ringhold_kernels::tenant::Tenant;
 use ringhold_storage::dead_letters::DeadLetter;
 
 use super::{Letter, Letters, Number};

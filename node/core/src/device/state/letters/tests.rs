@@ -1,7 +1,7 @@
+use ringhold_actor::hlc::Hlc;
+use ringhold_actor::id::{ActorId, Key};
+use ringhold_actor::message::{Header, Kind};
 use ringhold_kernels::checkpoint::{self, Record};
-use ringhold_kernels::hlc::Hlc;
-use ringhold_kernels::id::{ActorId, Key};
-use ringhold_kernels::message::{Header, Kind};
 use ringhold_storage::dead_letters::InMemory;
 
 use super::*;

@@ -1,7 +1,7 @@
 //! The directory of named producers: the name, the current instance and the saved position of each.
 
-use ringhold_kernels::id::SHARDS;
-use ringhold_kernels::tenant::Tenant;
+use ringhold_actor::id::SHARDS;
+use ringhold_actor::tenant::Tenant;
 use ringhold_wire::producer::{
     Claim, FINGERPRINT_BYTES_MAX, LISTED_MAX, PRODUCERS_MAX, ProducerInfo, Response, check_name, fenced,
 };

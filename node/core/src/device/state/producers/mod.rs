@@ -13,9 +13,9 @@ mod tests;
 
 use std::collections::BTreeMap;
 
+use ringhold_actor::id::SHARDS;
+use ringhold_actor::tenant::Tenant;
 use ringhold_cluster::failpoint;
-use ringhold_kernels::id::SHARDS;
-use ringhold_kernels::tenant::Tenant;
 use ringhold_wire::producer::{Claim, DIRECTORY_SHARD, PRODUCERS_MAX, Request, Response, fenced};
 use ringhold_wire::wire::{Code, Failed};
 

@@ -12,9 +12,9 @@
 //! | 24 | 8 | only in an entry: when it was last active |
 //! | 32 | | only in an entry: the name, and then the fingerprint |
 
+use ringhold_actor::id::{ActorId, Key, SHARDS, TypeId, shard_of};
+use ringhold_actor::tenant::Tenant;
 use ringhold_kernels::checkpoint::{self, PRODUCERS, Record};
-use ringhold_kernels::id::{ActorId, Key, SHARDS, TypeId, shard_of};
-use ringhold_kernels::tenant::Tenant;
 use ringhold_wire::producer::{Claim, DIRECTORY_SHARD, PRODUCERS_MAX};
 
 use super::{ABSENT, Entry, Id, Instance, Marks, Producers};

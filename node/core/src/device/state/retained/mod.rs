@@ -9,7 +9,7 @@ mod packed;
 use std::collections::VecDeque;
 use std::ops::Range;
 
-use ringhold_kernels::message::{HEADER_BYTES, Header};
+use ringhold_actor::message::{HEADER_BYTES, Header};
 
 const CHUNK_BYTES: usize = 64 * 1024;
 /// The maximum number of empty chunks kept for reuse.
@@ -202,9 +202,9 @@ impl Retained {
 
 #[cfg(test)]
 mod tests {
-    use ringhold_kernels::hlc::Hlc;
-    use ringhold_kernels::id::ActorId;
-    use ringhold_kernels::message::Kind;
+    use ringhold_actor::hlc::Hlc;
+    use ringhold_actor::id::ActorId;
+    use ringhold_actor::message::Kind;
 
     use super::*;
 

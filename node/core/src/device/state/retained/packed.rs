@@ -4,8 +4,8 @@
 //! A message begins with a `u32`. Zero is the lap of a complete header. Any other value has the increases of the
 //! sender's key and of the stamp, 16 bits each, and the receiver's key follows. The payload is not padded.
 
-use ringhold_kernels::id::{ActorId, Key};
-use ringhold_kernels::message::{HEADER_BYTES, Header, copy_payload};
+use ringhold_actor::id::{ActorId, Key};
+use ringhold_actor::message::{HEADER_BYTES, Header, copy_payload};
 
 const SHORT_BYTES: usize = 12;
 
@@ -63,9 +63,9 @@ pub(super) fn messages(mut bytes: &[u8]) -> impl Iterator<Item = (Header, &[u8])
 
 #[cfg(test)]
 mod tests {
-    use ringhold_kernels::hlc::Hlc;
-    use ringhold_kernels::id::TypeId;
-    use ringhold_kernels::message::Kind;
+    use ringhold_actor::hlc::Hlc;
+    use ringhold_actor::id::TypeId;
+    use ringhold_actor::message::Kind;
 
     use super::*;
 

@@ -19,11 +19,11 @@ mod tests;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use ringhold_actor::id::{TypeId, reserved};
+use ringhold_actor::message::Header;
+use ringhold_actor::registry::Registry;
+use ringhold_actor::tenant::Tenant;
 use ringhold_kernels::checkpoint::{self, Record};
-use ringhold_kernels::id::{TypeId, reserved};
-use ringhold_kernels::message::Header;
-use ringhold_kernels::registry::Registry;
-use ringhold_kernels::tenant::Tenant;
 
 use super::events::Events;
 use super::idempotency::IdempotencyKeys;

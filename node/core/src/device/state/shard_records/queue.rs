@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
+use ringhold_actor::id::{ActorId, TypeId};
 use ringhold_kernels::checkpoint;
-use ringhold_kernels::id::{ActorId, TypeId};
 
 use super::{Changes, Origin, Serial, Serials};
 use crate::membership::shards::ShardSet;

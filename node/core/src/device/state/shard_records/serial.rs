@@ -1,6 +1,6 @@
 //! Ids for records that are ordered by age.
 
-use ringhold_kernels::id::{ActorId, Key, SHARDS, TypeId};
+use ringhold_actor::id::{ActorId, Key, SHARDS, TypeId};
 
 const SHARD_BITS: u32 = SHARDS.trailing_zeros();
 /// A clock that was set back by more than this must not leave all later serials in the future.

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use ringhold_kernels::tenant::Tenant;
+use ringhold_actor::tenant::Tenant;
 
 /// The memory of each tenant's records of one kind. Tenants without records have no entry.
 #[derive(Debug, Default, PartialEq, Eq)]

@@ -1,7 +1,7 @@
+use ringhold_actor::hlc::Hlc;
+use ringhold_actor::id::{ActorId, Key};
+use ringhold_actor::message::Kind;
 use ringhold_kernels::checkpoint::{IDEMPOTENCY_KEYS, PRODUCERS};
-use ringhold_kernels::hlc::Hlc;
-use ringhold_kernels::id::{ActorId, Key};
-use ringhold_kernels::message::Kind;
 use ringhold_wire::frame::client_id;
 use ringhold_wire::idempotency::{digest, message_hash};
 use ringhold_wire::producer::{Claim, Request};

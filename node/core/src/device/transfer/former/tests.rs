@@ -1,10 +1,10 @@
-use ringhold_kernels::actor::Actor;
-use ringhold_kernels::hlc::Hlc;
-use ringhold_kernels::id::{ActorId, Key};
-use ringhold_kernels::plain::Plain;
-use ringhold_kernels::registry::ActorType;
-use ringhold_kernels::tenant::Tenant;
-use ringhold_kernels::{asker, event};
+use ringhold_actor::actor::Actor;
+use ringhold_actor::hlc::Hlc;
+use ringhold_actor::id::{ActorId, Key};
+use ringhold_actor::plain::Plain;
+use ringhold_actor::registry::ActorType;
+use ringhold_actor::tenant::Tenant;
+use ringhold_actor::{asker, event};
 use ringhold_storage::blocks::InMemory;
 use ringhold_storage::checkpoints::{About, Part, Type};
 

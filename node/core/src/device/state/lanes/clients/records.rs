@@ -4,8 +4,8 @@
 //! It then contains only the clients that have changed and only their new replies, so idle clients add no cost to a
 //! commit.
 
-use ringhold_kernels::message::{Header, append, split_first};
-use ringhold_kernels::outbox::SHARDS;
+use ringhold_actor::message::{Header, append, split_first};
+use ringhold_actor::outbox::SHARDS;
 use ringhold_storage::checkpoints::clients::{AMENDMENT, Dropped};
 use ringhold_wire::frame::{session_and_number, whole_number};
 

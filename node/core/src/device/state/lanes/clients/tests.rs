@@ -2,10 +2,10 @@
 
 use std::sync::Arc;
 
+use ringhold_actor::hlc::Hlc;
+use ringhold_actor::id::ActorId;
+use ringhold_actor::message::Kind;
 use ringhold_kernels::checkpoint::{self, Record};
-use ringhold_kernels::hlc::Hlc;
-use ringhold_kernels::id::ActorId;
-use ringhold_kernels::message::Kind;
 use ringhold_storage::blocks::InMemory;
 use ringhold_storage::checkpoints::{About, Checkpoints, Error, Options, Part, Replica, Taken, replica_name};
 use ringhold_wire::frame::client_id;
