@@ -318,7 +318,8 @@ impl Round<'_> {
         let mut observed_pods = Vec::new();
         for pod in &pods {
             let Some(observed) = self.observed(pod, newest.as_deref()) else { continue };
-            let has_other_protocol = observed.is_running && !observed.is_current && self.has_other_protocol(pod, template).await;
+            let has_other_protocol =
+                observed.is_running && !observed.is_current && self.has_other_protocol(pod, template).await;
             observed_pods.push(Pod { has_other_protocol, ..observed });
         }
         let observed = Observed {
