@@ -70,15 +70,19 @@ impl Checkpoints {
         Ok(self.0.blocks.on_disk().map_or(Ok(()), |store| store.keep_readable())?)
     }
 
-    /// Pins a device's newest checkpoint.
+    /// Pins a device's newest checkpoint for a backup, whose format has no packed pieces.
     ///
     /// # Errors
     /// If the disk fails, or an adoption or that checkpoint is known to be damaged. An older checkpoint would lack commits.
     pub fn pin(&self, device: &str) -> Result<Pinned, Error> {
-        self.pin_after(device, None, 0)
+        let mut pinned = self.pin_after(device, None, 0)?;
+        for sending in &mut pinned.sendings {
+            sending.unpacks = true;
+        }
+        Ok(pinned)
     }
 
-    /// Like `pin`, but pins only the data missing from a replica whose newest checkpoint is `has`, and the adoptions
+    /// Like `pin`, but pins, as it is stored, only the data missing from a replica whose newest checkpoint is `has`, and the adoptions
     /// after number `adopted`.
     ///
     /// # Errors

@@ -152,6 +152,8 @@ pub struct Sending {
     after: Option<Mark>,
     /// The parts that have not been sent completely, in reverse order. Filled for the first piece.
     unsent: Vec<Cursor>,
+    /// Whether the blocks of a packed checkpoint are expanded to their records.
+    pub(super) unpacks: bool,
     number: u32,
     ended: bool,
 }
@@ -196,7 +198,7 @@ impl Sending {
             // The actors go first, because a cut must end the part in which they arrive.
             self.unsent.sort_by_key(|cursor| cursor.part().number >= UNGROUPED);
         }
-        let is_packed = manifest.is_packed();
+        let is_packed = manifest.is_packed() && !self.unpacks;
         let mut parts: Vec<(u32, Vec<u8>)> = Vec::new();
         let mut buffers = Buffers::default();
         let mut held = 0;
@@ -301,6 +303,7 @@ impl Checkpoints {
                 base: base_of,
                 after,
                 unsent: Vec::new(),
+                unpacks: false,
                 number: 0,
                 ended: false,
             });
