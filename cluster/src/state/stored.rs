@@ -61,6 +61,9 @@ impl State {
         if self.devices.keys().any(|device| *device >= self.next_device) {
             return Err("a device has a number that was never assigned");
         }
+        if self.settings.min_copies == 0 || self.settings.replication_factor == 0 {
+            return Err("a setting asks for no copies");
+        }
         let of_devices = self.devices.values().flat_map(|device| [device.term, device.changes]);
         if self.shards.iter().map(|shard| shard.term).chain(of_devices).any(|count| count > u64::MAX / 2) {
             return Err("a term is out of range");
