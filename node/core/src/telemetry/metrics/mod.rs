@@ -179,7 +179,7 @@ pub fn read(router: &Router, status: Status, health: Report) -> Snapshot {
 /// aggregated as `other`, so that the number of series is bounded whatever runs on the node.
 const DEVICES_MAX: usize = 16;
 const HISTOGRAMS_MAX: usize = 6;
-const TYPES_MAX: usize = 80;
+const TYPES_MAX: usize = 75;
 const OTHER: &str = "other";
 
 pub type Labels = Vec<(&'static str, String)>;

@@ -89,7 +89,7 @@ fn a_node_has_fewer_than_2000_series_whatever_runs_on_it() {
         "ringhold_messages_handled_total{device=\"gpu15\"} 7",
         "ringhold_messages_handled_total{device=\"other\"} 1680",
         "ringhold_checkpoint_age_seconds{device=\"other\"} 0.255",
-        "ringhold_type_messages_handled_total{actor_type=\"other\"} 2832",
+        "ringhold_type_messages_handled_total{actor_type=\"other\"} 2847",
         "ringhold_type_busy_seconds_total{actor_type=\"type0\"} 1.5",
         "ringhold_messages_not_handled_total{reason=\"fault_division_by_zero\"} 256",
         "ringhold_device_host_starts_total{reason=\"stalled\"} 512",
