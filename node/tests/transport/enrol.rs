@@ -280,13 +280,13 @@ async fn a_request_that_is_not_what_it_seems_is_refused_and_uses_no_token() {
     let founder = Founder::start();
     let identity = founder.token(HOUR).identity();
     let request = |version: u16, key: [u8; 32]| {
-        let request = ringhold_wire::wire::encode(&(version, version, key, vec![7u8; 64])).unwrap();
+        let request = ringhold_wire::wire::encode(&(version, version, key, vec![7u8; 64], "", "")).unwrap();
         [&Preamble::new(StreamKind::Enrol).to_bytes()[..], &request].concat()
     };
     let current = ringhold_wire::wire::VERSION;
     for (bytes, says) in [
         (request(current, [9; 32]), "not signed with its own key"),
-        (request(900, [9; 32]), "versions 900 to 900"),
+        (request(900, [9; 32]), "a later release of Ringhold (protocol 900)"),
         (
             [
                 &Preamble::new(StreamKind::Enrol).to_bytes()[..],
