@@ -1,4 +1,6 @@
-//! Lowers `match`. Any arm may be taken, and a guard sees the bindings as shared references or copies, as in Rust.
+//! Lowers `match`. Any arm may be taken, and a guard sees the bindings through shared references, as in Rust.
+
+use std::collections::BTreeMap;
 
 use proc_macro2::Span;
 use ringhold_compiler::ir::{Arm, Expr, ExprKind, Pattern, Ty};
@@ -7,6 +9,9 @@ use super::graph::{Access, Cause, VariableId};
 use super::lower::{Lowering, Value};
 use super::places::Place;
 use super::types;
+
+/// For each binding of a guard, the temporary that borrows the matched part. It is empty outside a guard.
+type Views = BTreeMap<VariableId, VariableId>;
 
 impl Lowering<'_> {
     pub fn choice(&mut self, subject: &Expr, arms: &[Arm], ty: &Ty) -> Value {
@@ -31,7 +36,7 @@ impl Lowering<'_> {
                 untaken.extend(&self.current);
             }
             let value = self.scoped(|this| {
-                this.pattern(pattern, subject.clone(), false);
+                this.pattern(pattern, subject.clone(), &Views::new());
                 bound.iter().for_each(|local| this.declare(*local));
                 this.scoped(|this| this.expr(body))
             });
@@ -44,10 +49,27 @@ impl Lowering<'_> {
 
     fn guard(&mut self, subject: &Place, (pattern, bound): (&Pattern, &[VariableId]), guard: &Expr) {
         let start = self.point(None, &[], subject.at);
-        self.pattern(pattern, subject.clone(), true);
+        let mut views = Views::new();
+        for local in bound {
+            let ty = Ty::Ref(Box::new(self.graph.variables[*local].ty.clone()), false);
+            views.insert(*local, self.temporary(ty));
+        }
+        self.pattern(pattern, subject.clone(), &views);
         let mut frozen = vec![self.borrow(subject, false, Cause::Guard)];
         frozen.extend(bound.iter().map(|local| self.borrow(&self.whole(*local, guard.span), false, Cause::Guard)));
+        let first_point = self.graph.points.len();
+        let first_loan = self.graph.loans.len();
         self.scoped(|this| this.expr(guard));
+        // A guard that never completes freezes nothing, but its bindings and the references to them still keep their parts borrowed.
+        for point in &mut self.graph.points[first_point..] {
+            let view = point.needs().and_then(|path| views.get(&path.root));
+            point.uses.extend(view);
+        }
+        for loan in &self.graph.loans[first_loan..] {
+            if let Some(view) = views.get(&loan.path.root) {
+                self.graph.flows[self.graph.variables[*view].regions.start].push(loan.region);
+            }
+        }
         self.point(None, &frozen, subject.at);
         // The guard runs again for each alternative that matches.
         if has_alternatives(pattern) {
@@ -55,7 +77,7 @@ impl Lowering<'_> {
         }
     }
 
-    fn pattern(&mut self, pattern: &Pattern, mut place: Place, for_guard: bool) {
+    fn pattern(&mut self, pattern: &Pattern, mut place: Place, views: &Views) {
         let module = self.module;
         match pattern {
             Pattern::Wild | Pattern::Bool(_) | Pattern::Int(_) | Pattern::Range { .. } => {}
@@ -64,47 +86,48 @@ impl Lowering<'_> {
                 place.at = (span, span);
                 if let Some(inner) = inner {
                     self.check_inner_bindings(local.0, inner, &place);
-                    self.pattern(inner, place.clone(), for_guard);
+                    self.pattern(inner, place.clone(), views);
                 }
-                self.binding(local.0, &place, for_guard, span);
+                self.binding(local.0, &place, views.get(&local.0).copied(), span);
             }
             Pattern::Struct { id, fields } => {
                 let place = target(place);
                 for (index, inner) in fields {
-                    self.pattern(inner, self.field(&place, *index, &module.structs[*id].fields[*index].ty), for_guard);
+                    self.pattern(inner, self.field(&place, *index, &module.structs[*id].fields[*index].ty), views);
                 }
             }
             Pattern::Variant { id, variant, fields } => {
                 let place = target(place);
                 for (index, inner) in fields {
                     let ty = &module.enums[*id].variants[*variant].fields[*index].ty;
-                    self.pattern(
-                        inner,
-                        self.field(&place, types::position(module, *id, *variant, *index), ty),
-                        for_guard,
-                    );
+                    self.pattern(inner, self.field(&place, types::position(module, *id, *variant, *index), ty), views);
                 }
             }
             Pattern::Or(alternatives) => {
                 let (start, mut ends) = (self.current.clone(), Vec::new());
                 for alternative in alternatives {
                     self.current = start.clone();
-                    self.pattern(alternative, place.clone(), for_guard);
+                    self.pattern(alternative, place.clone(), views);
                     ends.append(&mut self.current);
                 }
                 self.current = ends;
                 self.point(None, &[], place.at);
             }
-            Pattern::Deref(inner, _) => self.pattern(inner, place.deref(), for_guard),
+            Pattern::Deref(inner, _) => self.pattern(inner, place.deref(), views),
         }
     }
 
-    fn binding(&mut self, local: VariableId, place: &Place, for_guard: bool, span: Span) {
+    fn binding(&mut self, local: VariableId, place: &Place, view: Option<VariableId>, span: Span) {
         let value = match self.graph.variables[local].ty {
             Ty::Ref(_, is_mutable) if !matches!(place.ty, Ty::Ref(..)) => {
-                Some(self.borrow(place, is_mutable && !for_guard, Cause::Reference))
+                Some(self.borrow(place, is_mutable && view.is_none(), Cause::Reference))
             }
-            _ => self.copy_or_move(place, !for_guard && types::moves(self.module, &place.ty)),
+            _ if let Some(view) = view => {
+                let part = self.borrow(place, false, Cause::Guard);
+                self.bind(view, Some(part), span);
+                self.copy_or_move(place, false)
+            }
+            _ => self.copy_or_move(place, types::moves(self.module, &place.ty)),
         };
         self.bind(local, value, span);
     }

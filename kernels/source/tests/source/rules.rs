@@ -70,11 +70,21 @@ const BAD_HANDLERS: &[(&str, &str)] = &[
         "match state.some { None if { »state.some = Some(1); false } => {} _ => {} }",
         "a guard cannot modify `state.some`",
     ),
+    (
+        "match state.some { Some(n) if { »state.some = None; state.m = n; return; false } => {} _ => {} }",
+        "a guard cannot modify `state.some`",
+    ),
+    (
+        "match state.some { Some(n) if { let r = &n; »state.some = None; state.m = *r; return; false } => {} _ => {} }",
+        "a guard cannot modify `state.some`",
+    ),
     ("match &mut state.some { Some(n) if { »*n = 1; false } => {} _ => {} }", "a guard cannot modify `n`"),
     ("if let »whole @ Some(part) = &mut state.some { *part = 1; *whole = None; }", "cannot bind both"),
 ];
 
 const GOOD_HANDLERS: &[&str] = &[
+    "match state.some { Some(n) if { state.m = n; state.some = None; return; false } => {} _ => {} }",
+    "loop { match (state.n, state.m) { (n, 0) | (0, n) if n > 1 => state.n = n - 1, _ => break } }",
     "let n; if state.n > 0 { n = 1; } else { n = 2; } state.m = n;",
     "let n; match state.some { Some(some) => n = some, None => return } state.m = n;",
     "let n; loop { if state.n > 0 { n = 1; break; } } state.m = n;",
