@@ -106,20 +106,18 @@ fn a_file_and_a_folder_of_someone_else_are_refused_untouched() {
     assert_eq!(fs::read_dir(scratch.path()).unwrap().count(), 1);
 }
 
-/// Not a real test: the next test runs it as a child process.
-#[test]
-fn holds_the_folder_named_in_the_environment() {
-    let Some(path) = std::env::var_os("RINGHOLD_TEST_HOLD") else { return };
-    let _held = open(Path::new(&path)).unwrap();
-    println!("\nheld");
-    let _ = io::stdin().read(&mut [0]);
-}
-
 #[test]
 fn a_folder_held_by_another_process_names_it_until_it_dies() {
+    // The other process runs this test too.
+    if let Some(path) = std::env::var_os("RINGHOLD_TEST_HOLD") {
+        let _held = open(Path::new(&path)).unwrap();
+        println!("\nheld");
+        let _ = io::stdin().read(&mut [0]);
+        return;
+    }
     let scratch = scratch();
     let mut other = Command::new(std::env::current_exe().unwrap())
-        .args(["--exact", "--nocapture", "folder::tests::holds_the_folder_named_in_the_environment"])
+        .args(["--exact", "--nocapture", "folder::tests::a_folder_held_by_another_process_names_it_until_it_dies"])
         .env("RINGHOLD_TEST_HOLD", scratch.path())
         .stdin(Stdio::piped())
         .stdout(Stdio::piped())

@@ -97,11 +97,8 @@ fn ten_thousand_checkpoints_stay_within_bounds_on_disk() {
     assert_eq!(read(&store, "cpu0", device.epoch).unwrap(), device.content);
 }
 
-/// Not a real test: the next test runs this function in a child process.
-#[test]
-fn commits_in_the_folder_named_in_the_environment() {
-    let Some(path) = std::env::var_os("RINGHOLD_TEST_COMMIT") else { return };
-    let store = open(Path::new(&path)).unwrap();
+fn commit_until_killed(path: &Path) -> ! {
+    let store = open(path).unwrap();
     let from = store.latest("cpu0").unwrap().newest.unwrap_or(0);
     let (mut device, mut random) = (Device::default(), Random::new(3));
     while device.epoch < from {
@@ -122,11 +119,15 @@ fn commits_in_the_folder_named_in_the_environment() {
 
 #[test]
 fn a_killed_process_loses_nothing_that_was_committed() {
+    // The killed process runs this test too.
+    if let Some(path) = std::env::var_os("RINGHOLD_TEST_COMMIT") {
+        commit_until_killed(Path::new(&path));
+    }
     let scratch = tempfile::tempdir().unwrap();
     let random = &mut Random::new(std::process::id().into());
     for _ in 0..8 {
         let mut child = Command::new(std::env::current_exe().unwrap())
-            .args(["--exact", "--nocapture", "disk::commits_in_the_folder_named_in_the_environment"])
+            .args(["--exact", "--nocapture", "disk::a_killed_process_loses_nothing_that_was_committed"])
             .env("RINGHOLD_TEST_COMMIT", scratch.path())
             .stdout(Stdio::piped())
             .spawn()
