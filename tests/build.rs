@@ -17,7 +17,8 @@ mod programs;
 #[path = "../node/src/gpu_check/random.rs"]
 mod random;
 
-const PROGRAMS: u64 = 200;
+/// `.ci/run all_random_programs` compares 200.
+const PROGRAMS: u64 = 20;
 /// A release build of the suite is meant for a GPU. Any other build only shows that the suite runs.
 const SUITE_PROGRAMS_RELEASE: u64 = 200;
 const SUITE_PROGRAMS: u64 = 8;
@@ -48,20 +49,15 @@ fn list(out: &Path, file: &str, programs: &[Program], seeds: Range<u64>, what: &
     let mut list = String::from("include!(concat!(env!(\"OUT_DIR\"), \"/sink.rs\"));\n");
     let mut subjects = String::new();
     let mut sources = String::new();
-    let mut features = Vec::new();
     for (seed, program) in seeds.zip(programs) {
         let file = format!("{}.rs", program.module);
         let _ = writeln!(list, "include!(concat!(env!(\"OUT_DIR\"), \"/{file}\"));");
         let _ = writeln!(subjects, "    {what}::<{}::Actor>(),", program.module);
         let _ = writeln!(sources, "    ({seed}, include_str!(concat!(env!(\"OUT_DIR\"), \"/{file}\"))),");
-        features.extend(&program.features);
     }
-    features.sort();
-    features.dedup();
     let made = what.trim_end_matches("::of");
     let _ = writeln!(list, "pub fn subjects() -> Vec<{made}> {{ vec![\n{subjects}] }}");
     let _ = writeln!(list, "pub const SOURCES: &[(u64, &str)] = &[\n{sources}];");
-    let _ = writeln!(list, "pub const FEATURES: &[&str] = &{features:?};");
     write(&out.join(file), &list);
 }
 

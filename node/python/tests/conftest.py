@@ -2,7 +2,6 @@
 
 import importlib.util
 import itertools
-import os
 import sys
 from pathlib import Path
 
@@ -20,12 +19,8 @@ def cluster():
 
 @pytest.fixture(scope="session")
 def custom():
-    """One node with the actor types of `actors.rs`. RINGHOLD_TEST_ACTORS names a binary that has them already."""
-    here = Path(__file__).parent
-    binary = os.environ.get("RINGHOLD_TEST_ACTORS") or ringhold.build(
-        here / "actors.rs", source=here.parents[2], release=False
-    )
-    with ringhold.start(binary=binary, timeout=60) as started:
+    """One node with the actor types of `actors.rs`."""
+    with ringhold.start(actors=Path(__file__).with_name("actors.rs"), timeout=60) as started:
         yield started
 
 

@@ -11,6 +11,7 @@ import ringhold
 from ringhold import _build
 
 CLONE = Path(__file__).parents[3]
+COUNTER_V2 = Path(__file__).with_name("counter_v2.rs").read_text()
 
 METERS = """\
 //! Not an actor type: #[ringhold::actor] pub mod nothing, and no fn main() either.
@@ -55,12 +56,37 @@ def build(file):
     return ringhold.build(file, source=CLONE, release=False)
 
 
-@pytest.mark.skipif("RINGHOLD_TEST_ACTORS" in os.environ, reason="RINGHOLD_TEST_ACTORS asks for no compiling")
-def test_a_file_is_built_once_and_again_after_each_edit():
-    # The same path in every run, so that the cache does not grow.
-    file = Path(os.environ.get("XDG_CACHE_HOME") or Path.home() / ".cache", "ringhold", "my meters.rs")
+def cached(name, text):
+    """Writes a file with the same path in every run, so that the cache does not grow."""
+    file = Path(os.environ.get("XDG_CACHE_HOME") or Path.home() / ".cache", "ringhold", name)
     file.parent.mkdir(parents=True, exist_ok=True)
-    file.write_text(METERS)
+    file.write_text(text)
+    return file
+
+
+@pytest.mark.cargo
+def test_an_upgrade_keeps_the_old_layout_working_and_adds_types(tmp_path):
+    binary = build(cached("counter and meters.rs", METERS + COUNTER_V2))
+    with ringhold.start(data_dir=tmp_path) as before:
+        cluster = ringhold.connect(before.address, data_dir=tmp_path, timeout=60)
+        counter = cluster.actors("counter")
+        assert counter[1].ask("Add", amount=5).count == 5
+    command = [binary, "node", "start", "--listen", before.address, "--data-dir", tmp_path]
+    with subprocess.Popen(command, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL) as node:
+        try:
+            with cluster:
+                assert counter[1].ask("Add", amount=2).count == 7
+                assert counter[1].state().total == 7
+                assert cluster.actors("meter")[1].ask("Used", amount=5).total == 10
+                with pytest.raises(ringhold.UnknownType, match="no actor type `account`"):
+                    cluster.actors("account")[1].ask("Read")
+        finally:
+            node.kill()
+
+
+@pytest.mark.cargo
+def test_a_file_is_built_once_and_again_after_each_edit():
+    file = cached("my meters.rs", METERS)
     with ThreadPoolExecutor() as pool:
         first, second = pool.map(build, [file, file])
     made = first.stat().st_mtime_ns

@@ -218,24 +218,6 @@ def test_a_tenant_over_its_quota_is_overloaded(tmp_path):
                 shop.actors("account")[key].ask("Deposit", cents=1)
 
 
-def test_an_upgrade_keeps_the_old_layout_working_and_adds_types(custom, tmp_path):
-    with ringhold.start(data_dir=tmp_path) as before:
-        cluster = ringhold.connect(before.address, data_dir=tmp_path, timeout=60)
-        counter = cluster.actors("counter")
-        assert counter[1].ask("Add", amount=5).count == 5
-    command = [custom.binary, "node", "start", "--listen", before.address, "--data-dir", tmp_path]
-    with subprocess.Popen(command, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL) as node:
-        try:
-            with cluster:
-                assert counter[1].ask("Add", amount=2).count == 7
-                assert counter[1].state().total == 7
-                assert cluster.actors("sampler")[1].ask("Divide", by=4).value == 250
-                with pytest.raises(ringhold.UnknownType, match="no actor type `account`"):
-                    cluster.actors("account")[1].ask("Read")
-        finally:
-            node.kill()
-
-
 @pytest.fixture(scope="module")
 def orphans():
     """Clients whose node was killed: one of each kind, and a program that tells and ends when it gets a line."""

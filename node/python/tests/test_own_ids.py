@@ -7,6 +7,7 @@ import csv
 import json
 import os
 import subprocess
+from pathlib import Path
 from urllib.parse import quote
 
 import duckdb
@@ -45,7 +46,7 @@ def write_csv(path, header, rows):
         writer.writerows(rows)
 
 
-def test_accounts_load_from_csv_answer_alike_and_join_back(custom, tmp_path):
+def test_accounts_load_from_csv_answer_alike_and_join_back(tmp_path):
     emails = AWKWARD + [f"user.{number}@example.com" for number in range(ACCOUNTS - len(AWKWARD))]
     balances = [3 * number - 100 for number in range(len(emails))]
     expected = [balance + 7 for balance in balances]
@@ -53,7 +54,7 @@ def test_accounts_load_from_csv_answer_alike_and_join_back(custom, tmp_path):
     write_csv(accounts, ["email", "balance"], zip(emails, balances, strict=True))
     write_csv(payments, ["Email", "Cents"], ((email, 7) for email in emails))
 
-    with ringhold.start(binary=custom.binary, timeout=120) as cluster:
+    with ringhold.start(actors=Path(__file__).with_name("actors.rs"), timeout=120) as cluster:
 
         def run(*arguments):
             to = ["--address", cluster.address, "--data-dir", cluster.data_dir, "--deadline", "120s", "--json"]

@@ -341,11 +341,9 @@ fn report(mismatch: &Mismatch, (seed, source): (u64, &str)) -> String {
 }
 
 #[test]
-fn the_fixed_programs_use_every_operator_at_every_width() {
-    if programs::SOURCES.len() < 200 {
-        return skipped("RINGHOLD_PROGRAMS asks for fewer than the fixed set of 200");
-    }
-    let has = |feature: &String| programs::FEATURES.contains(&feature.as_str());
+fn the_first_200_programs_use_every_operator_at_every_width() {
+    let features: Vec<_> = (1..=200).flat_map(|seed| generator::program(seed).features).collect();
+    let has = |feature: &String| features.contains(feature);
     let missing: Vec<_> = generator::all_features().into_iter().filter(|feature| !has(feature)).collect();
     assert!(missing.is_empty(), "no program has {missing:?}");
 }
