@@ -1,5 +1,7 @@
 //! Tables of text for a terminal.
 
+use unicode_width::UnicodeWidthStr;
+
 /// A table whose text is aligned to the left, and whose numbers to the right.
 pub struct Table {
     rows: Vec<Vec<String>>,
@@ -36,7 +38,7 @@ impl Table {
     /// Removes the columns in `least`, in that order, until the table fits `width`.
     pub fn fit(&mut self, width: usize, least: &[&str]) {
         for heading in least {
-            if self.text().lines().all(|line| line.chars().count() <= width) {
+            if self.text().lines().all(|line| line.width() <= width) {
                 return;
             }
             if let Some(column) = self.rows[0].iter().position(|cell| cell == heading) {
@@ -47,7 +49,7 @@ impl Table {
     }
 
     pub fn text(&self) -> String {
-        let width = |column: usize| self.rows.iter().map(|row| row[column].chars().count()).max().unwrap_or(0);
+        let width = |column: usize| self.rows.iter().map(|row| row[column].width()).max().unwrap_or(0);
         let widths: Vec<usize> = (0..self.right.len()).map(width).collect();
         self.rows.iter().map(|row| line(row, widths.iter().copied().zip(self.right.iter().copied()))).collect()
     }
@@ -62,7 +64,7 @@ impl Table {
 pub fn line(cells: &[String], columns: impl Iterator<Item = (usize, bool)>) -> String {
     let cells = cells.iter().zip(columns).map(|(cell, (width, right))| {
         // A cell may be wider than `format!` can pad to.
-        let space = " ".repeat(width - cell.chars().count());
+        let space = " ".repeat(width - cell.width());
         if right { space + cell } else { cell.clone() + &space }
     });
     format!("{}\n", cells.collect::<Vec<_>>().join("  ").trim_end())
@@ -83,6 +85,14 @@ mod tests {
         table.row(["a".into(), "1,234,567".into(), "x".into()]);
         table.row(["bé\x1b[31m".into(), "7".into(), String::new()]);
         assert_eq!(table.text(), "NAME         COUNT  WHY\na        1,234,567  x\nbé\u{fffd}[31m          7\n");
+    }
+
+    #[test]
+    fn wide_and_combining_characters_line_up() {
+        let mut table = Table::new(["NAME", ">N"]);
+        table.row(["東京都".into(), "1".into()]);
+        table.row(["e\u{301}".into(), "2".into()]);
+        assert_eq!(table.text(), "NAME    N\n東京都  1\ne\u{301}       2\n");
     }
 
     #[test]

@@ -12,13 +12,13 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use clap::{Args, value_parser};
-use http_body_util::{BodyExt, Full, Limited};
+use http_body_util::{BodyExt, Limited};
 use hyper::header::{CONTENT_TYPE, HeaderName, HeaderValue, RETRY_AFTER, USER_AGENT};
-use hyper::{HeaderMap, Request, Uri};
+use hyper::{HeaderMap, Response};
+use reqwest::{Client, Url};
 use ring::{digest, hmac};
 use ringhold_wire::backoff::Backoff;
 use ringhold_wire::network::{Network, RealNetwork};
-use ringhold_wire::tls::hex;
 use rustls::RootCertStore;
 use tokio::time::timeout;
 
@@ -75,12 +75,12 @@ pub struct WebhookArgs {
 
 pub struct Webhook {
     pub events_max: usize,
-    url: Uri,
+    url: Url,
     headers: HeaderMap,
     secret: Option<hmac::Key>,
     timeout: Duration,
     attempts: Option<u32>,
-    client: web::Client,
+    client: Client,
 }
 
 /// Why an attempt has failed, and the pause that the server has asked for.
@@ -95,7 +95,7 @@ impl Webhook {
         let secret = args.secret_file.as_deref().map(read_secret).transpose();
         let secret = secret.map_err(|why| Failure::usage(format!("invalid --secret-file: {why}")))?;
         let mut roots = RootCertStore::empty();
-        if url.scheme_str() == Some("https") {
+        if url.scheme() == "https" {
             let loaded = rustls_native_certs::load_native_certs();
             loaded.errors.iter().for_each(|error| note(&format!("cannot load some certificate authorities: {error}")));
             roots.add_parsable_certificates(loaded.certs);
@@ -112,7 +112,8 @@ impl Webhook {
     /// Posts a body until the server accepts it. Its idempotency key is a hash of the body and the salt. `obstacle` runs during each
     /// pause, and ends the attempts if it resolves.
     pub async fn post(&self, body: Bytes, salt: &str, obstacle: impl AsyncFn() -> Failure) -> Result<(), Failure> {
-        let key = hex(&digest::digest(&digest::SHA256, &[&body, salt.as_bytes()].concat()).as_ref()[..KEY_BYTES]);
+        let key =
+            hex::encode(&digest::digest(&digest::SHA256, &[&body, salt.as_bytes()].concat()).as_ref()[..KEY_BYTES]);
         let mut failures = 0u32;
         while let Err(Refusal(why, asked)) = self.attempt(&key, body.clone()).await {
             let pause = web::pause(BACKOFF, failures).max(asked.unwrap_or_default());
@@ -132,7 +133,9 @@ impl Webhook {
 
     async fn attempt(&self, key: &str, body: Bytes) -> Result<(), Refusal> {
         let now_s = RealNetwork.wall_us() / 1_000_000;
-        let mut request = Request::post(&self.url)
+        let mut request = self
+            .client
+            .post(self.url.clone())
             .header(CONTENT_TYPE, "application/json")
             .header(USER_AGENT, concat!("ringhold/", env!("CARGO_PKG_VERSION")))
             .header(IDEMPOTENCY_KEY, key)
@@ -141,11 +144,11 @@ impl Webhook {
         if let Some(secret) = &self.secret {
             request = request.header(SIGNATURE, signature(secret, key, now_s, &body));
         }
-        let mut request = request.body(Full::new(body)).expect("the URL and the headers are valid");
-        request.headers_mut().extend(self.headers.clone());
         let late = |_| Refusal(format!("no response within {}", span(self.timeout.as_millis() as u64)), None);
-        let response = timeout(self.timeout, self.client.request(request)).await.map_err(late)?;
-        let (head, body) = response.map_err(|error| Refusal(explain(web::cause(&error)), None))?.into_parts();
+        let response =
+            timeout(self.timeout, request.headers(self.headers.clone()).body(body).send()).await.map_err(late)?;
+        let response = response.map_err(|error| Refusal(explain(web::cause(&error.without_url())), None))?;
+        let (head, body) = Response::from(response).into_parts();
         let _ = timeout(RESPONSE_TIMEOUT, Limited::new(body, RESPONSE_BYTES_MAX).collect()).await;
         if head.status.is_success() {
             return Ok(());
@@ -157,8 +160,7 @@ impl Webhook {
     }
 
     fn origin(&self) -> String {
-        let authority = self.url.authority().expect("the URL was checked");
-        format!("{}://{authority}", self.url.scheme_str().unwrap_or_default())
+        self.url.origin().ascii_serialization()
     }
 }
 
@@ -178,16 +180,13 @@ fn signature(secret: &hmac::Key, id: &str, now_s: u64, body: &[u8]) -> String {
     format!("v1,{}", STANDARD.encode(hmac::sign(secret, &signed)))
 }
 
-fn parse_url(text: &str) -> Result<Uri, &'static str> {
-    let expected = "write a URL such as https://example.com/hook";
-    let url: Uri = text.parse().map_err(|_| expected)?;
-    let authority = url.authority().filter(|_| matches!(url.scheme_str(), Some("http" | "https"))).ok_or(expected)?;
-    if authority.as_str().contains('@') {
+fn parse_url(text: &str) -> Result<Url, &'static str> {
+    let url = Url::parse(text).ok().filter(|url| matches!(url.scheme(), "http" | "https"));
+    let url = url.ok_or("write a URL such as https://example.com/hook")?;
+    if url.authority().contains('@') {
         return Err("it cannot contain a user or a password. Send them with --header 'Authorization: …'");
     }
-    // An invalid port would be read as the default port.
-    let has_valid_port = authority.as_str() == authority.host() || authority.port().is_some();
-    if authority.host().is_empty() || !has_valid_port { Err(expected) } else { Ok(url) }
+    Ok(url)
 }
 
 fn parse_header(text: &str) -> Result<(HeaderName, HeaderValue), String> {

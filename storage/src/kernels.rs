@@ -56,7 +56,7 @@ pub struct Kernel {
 impl Recipe<'_> {
     /// Returns the recipe's SHA-256, in hexadecimal.
     pub fn key(&self) -> String {
-        hex(self.digest().as_ref())
+        hex::encode(self.digest().as_ref())
     }
 
     fn digest(&self) -> Digest {
@@ -180,10 +180,6 @@ fn content(mut file: Vec<u8>, recipe: &Recipe) -> Result<Vec<u8>, &'static str> 
 
 fn hash(bytes: &[u8]) -> Digest {
     ring::digest::digest(&SHA256, bytes)
-}
-
-fn hex(bytes: &[u8]) -> String {
-    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
 #[cfg(test)]

@@ -57,7 +57,7 @@ fn key(tool: &Path, inputs: &[&[u8]]) -> io::Result<String> {
         digest.update(&input.len().to_le_bytes());
         digest.update(input);
     }
-    Ok(digest.finish().as_ref().iter().map(|byte| format!("{byte:02x}")).collect())
+    Ok(hex::encode(digest.finish()))
 }
 
 #[cfg(test)]

@@ -7,7 +7,7 @@ use quinn::{Connection, RecvStream, SendStream};
 use ringhold_wire::counters::{Counters, bump};
 use ringhold_wire::network::Network;
 use ringhold_wire::tls::{
-    self, AUTHORITY_NAME, Authority, Facts, Identity, JOIN_NAME, Role, SigningRequest, hex, serial_of_pem,
+    self, AUTHORITY_NAME, Authority, Facts, Identity, JOIN_NAME, Role, SigningRequest, serial_of_pem,
 };
 use ringhold_wire::wire::{self, Close, ControlError, GREETING_DEADLINE, PEER_HELLO_BYTES_MAX, Protocol};
 use tokio::time::timeout;
@@ -42,7 +42,7 @@ pub(crate) async fn serve(
                 let token = tls::shown(connection).and_then(|certificate| Facts::of(&certificate));
                 service.enrolled(Enrolment {
                     from: connection.remote_address(),
-                    token: token.map(|token| hex(token.serial_number())).unwrap_or_default(),
+                    token: token.map(|token| hex::encode(token.serial_number())).unwrap_or_default(),
                     with_key,
                     node: node.clone(),
                     operator: operator.clone(),
@@ -95,7 +95,7 @@ async fn admit(
     if service.is_revoked(shown.serial_number()) {
         return Err(EnrolRefused::NotAccepted("it was revoked".into()));
     }
-    let node = SigningRequest::for_key(Role::Node, hex(&request.public_key));
+    let node = SigningRequest::for_key(Role::Node, hex::encode(request.public_key));
     let no_authority = |e: tls::Error| EnrolRefused::NoAuthority(e.to_string());
     let authority = Authority::of(identity);
     let wanted = vec![

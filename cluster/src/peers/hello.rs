@@ -109,7 +109,7 @@ fn cluster(id: &[u8; 16], name: &str) -> String {
 
 /// Formats a node or cluster id for display.
 pub fn id(bytes: &[u8; 16]) -> String {
-    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
+    hex::encode(bytes)
 }
 
 /// Checks whether two nodes may communicate, based only on their hellos. Both sides call this. `caller` is the

@@ -38,6 +38,6 @@ pub fn ranges(numbers: impl IntoIterator<Item = u32>) -> Vec<Range<u32>> {
 
 /// Formats the id of a node or cluster for people, as a UUID.
 pub fn id_text(id: &[u8; 16]) -> String {
-    let hex: String = id.iter().map(|byte| format!("{byte:02x}")).collect();
+    let hex = hex::encode(id);
     [&hex[..8], &hex[8..12], &hex[12..16], &hex[16..20], &hex[20..]].join("-")
 }

@@ -18,18 +18,10 @@ pub fn span_ms(text: &str) -> Option<u64> {
     number.parse::<u64>().ok()?.checked_mul(unit_ms)
 }
 
-/// Formats microseconds since the Unix epoch as `2026-11-25 12:00:05`. The calendar is Howard Hinnant's `civil_from_days`:
-/// <https://howardhinnant.github.io/date_algorithms.html>.
+/// Formats microseconds since the Unix epoch as `2026-11-25 12:00:05`, up to the end of the year 9999.
 pub fn utc(us: u64) -> String {
-    let s = us / 1_000_000;
-    let days = s / 86_400 + 719_468;
-    let (era, day) = (days / 146_097, days % 146_097);
-    let year = (day - day / 1_460 + day / 36_524 - day / 146_096) / 365;
-    let day = day - (365 * year + year / 4 - year / 100);
-    let month = (5 * day + 2) / 153;
-    let (day, month) = (day - (153 * month + 2) / 5 + 1, if month < 10 { month + 3 } else { month - 9 });
-    let year = year + era * 400 + (month <= 2) as u64;
-    format!("{year:04}-{month:02}-{day:02} {:02}:{:02}:{:02}", s / 3_600 % 24, s / 60 % 60, s % 60)
+    let epoch = jiff::civil::datetime(1970, 1, 1, 0, 0, 0, 0);
+    epoch.saturating_add(std::time::Duration::from_micros(us)).strftime("%F %T").to_string()
 }
 
 #[cfg(test)]
@@ -47,5 +39,6 @@ mod tests {
             "2100-03-01 00:00:00",
         ];
         assert_eq!(times, expected);
+        assert_eq!(utc(u64::MAX), "9999-12-31 23:59:59");
     }
 }

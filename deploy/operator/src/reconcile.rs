@@ -240,7 +240,7 @@ fn address_of(pod: &KubePod) -> Option<String> {
 /// Returns a stable hash of a value.
 pub fn hash(value: &Value) -> String {
     let digest = ring::digest::digest(&ring::digest::SHA256, value.to_string().as_bytes());
-    digest.as_ref()[..8].iter().map(|byte| format!("{byte:02x}")).collect()
+    hex::encode(&digest.as_ref()[..8])
 }
 
 impl Round<'_> {

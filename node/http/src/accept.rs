@@ -3,14 +3,16 @@
 use std::cmp::Reverse;
 
 use hyper::header::{ACCEPT, HeaderMap};
+use mediatype::names::{_STAR, Q};
+use mediatype::{MediaType, MediaTypeList, ReadParams};
 
 /// Returns the position of the content type that a client prefers, or `None` if it accepts none of them.
 pub fn preferred(headers: &HeaderMap, content_types: &[&str]) -> Option<usize> {
     let rank = |at: usize| {
-        let wanted = content_types[at].split(';').next().unwrap_or_default();
+        let wanted = MediaType::parse(content_types[at]).ok()?;
         let matching = ranges(headers)
             .enumerate()
-            .filter_map(|(position, (range, quality))| Some((precision(range, wanted)?, Reverse(position), quality)));
+            .filter_map(|(position, (range, quality))| Some((precision(&range, &wanted)?, Reverse(position), quality)));
         // The most precise range determines a type's quality.
         let (precision, position, quality) = matching.max()?;
         (quality > 0).then_some((quality, precision, position, Reverse(at)))
@@ -20,26 +22,25 @@ pub fn preferred(headers: &HeaderMap, content_types: &[&str]) -> Option<usize> {
 
 /// Returns whether a client asks for this very content type, and not only for a range that includes it.
 pub fn names(headers: &HeaderMap, content_type: &str) -> bool {
-    ranges(headers).any(|(range, quality)| quality > 0 && range.eq_ignore_ascii_case(content_type))
+    MediaType::parse(content_type)
+        .is_ok_and(|wanted| ranges(headers).any(|(range, quality)| quality > 0 && range.essence() == wanted))
 }
 
 /// Returns each media range with its quality, in thousandths.
-fn ranges(headers: &HeaderMap) -> impl Iterator<Item = (&str, u16)> {
+fn ranges(headers: &HeaderMap) -> impl Iterator<Item = (MediaType<'_>, u16)> {
     let values = headers.get_all(ACCEPT).into_iter().filter_map(|value| value.to_str().ok());
-    values.flat_map(|value| value.split(',')).map(|range| {
-        let mut parts = range.split(';').map(str::trim);
-        let name = parts.next().unwrap_or_default();
-        let quality = parts.find_map(|part| part.strip_prefix(['q', 'Q'])?.strip_prefix('=')?.parse::<f32>().ok());
-        (name, (quality.unwrap_or(1.0) * 1_000.0).round() as u16)
+    values.flat_map(MediaTypeList::new).flatten().map(|range| {
+        let quality = range.get_param(Q).and_then(|quality| quality.as_str().parse::<f32>().ok());
+        (range, (quality.unwrap_or(1.0) * 1_000.0).round() as u16)
     })
 }
 
 /// Returns how precisely a range names a content type, or `None` if it does not include the type.
-fn precision(range: &str, content_type: &str) -> Option<u8> {
-    match range.strip_suffix("/*") {
-        Some("*") => Some(0),
-        Some(main) => content_type.split('/').next()?.eq_ignore_ascii_case(main).then_some(1),
-        None => range.eq_ignore_ascii_case(content_type).then_some(2),
+fn precision(range: &MediaType, content_type: &MediaType) -> Option<u8> {
+    match (range.ty == _STAR, range.subty == _STAR) {
+        (true, _) => Some(0),
+        (false, true) => (range.ty == content_type.ty).then_some(1),
+        (false, false) => (range.essence() == content_type.essence()).then_some(2),
     }
 }
 
@@ -58,6 +59,7 @@ mod tests {
             ("*/*, application/json", Some(1)),
             ("text/csv, application/json", Some(2)),
             ("application/*;q=0.1, text/csv;q=0, */*", Some(0)),
+            ("*; q=.2, text/csv; q=.2", Some(2)),
             ("image/png", None),
         ] {
             let headers = HeaderMap::from_iter([(ACCEPT, accept.parse().unwrap())]);

@@ -8,7 +8,6 @@ use prometheus_client::metrics::counter::Counter;
 use ringhold_client::client;
 use ringhold_client::client::admin::ActorType;
 use ringhold_client::client::dynamic::{PROBE_TIMEOUT, Supervisor};
-use ringhold_wire::tls::hex;
 use tokio::sync::{RwLock, watch};
 
 use super::console::Console;
@@ -56,7 +55,7 @@ impl Caller {
             return;
         }
         let principal = self.cluster.options().identity.principal();
-        let (sender, serial) = principal.map(|it| (it.subject, hex(&it.serial))).unwrap_or_default();
+        let (sender, serial) = principal.map(|it| (it.subject, hex::encode(&it.serial))).unwrap_or_default();
         let cause = self.refusal.as_ref().and_then(|refusal| Some(refusal.borrow().as_ref()?.message.clone()));
         tracing::warn!(
             tells,

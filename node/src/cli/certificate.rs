@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use clap::{Args, ValueEnum};
-use ringhold_wire::tls::{self, DEFAULT_TENANT, Token, TokenError, check_tenant, hex, unhex};
+use ringhold_wire::tls::{self, DEFAULT_TENANT, Token, TokenError, check_tenant, unhex};
 use serde_json::json;
 
 use super::connect;
@@ -122,7 +122,7 @@ fn revocable(which: &str) -> Result<(Vec<u8>, Option<u64>), Failure> {
 pub fn revoke(globals: &Globals, which: &str, output: Output) -> Result<u8, Failure> {
     let (serial, expires_s) = revocable(which)?;
     connect::run(globals, async |admin| {
-        let serial = hex(&serial);
+        let serial = hex::encode(&serial);
         admin.revoke(&serial, expires_s).await?;
         output.result(json!({"revoked": serial}), || format!("{serial} is no longer accepted\n"));
         Ok(exit::OK)

@@ -120,15 +120,8 @@ fn no_manifest(folder: &Path) -> Error {
 
 /// Decodes UTF-8, or UTF-16 with a byte order mark.
 fn decode(bytes: Vec<u8>) -> Option<String> {
-    let utf16 = |bytes: &[u8], unit: fn([u8; 2]) -> u16| {
-        String::from_utf16(&bytes.as_chunks().0.iter().map(|pair| unit(*pair)).collect::<Vec<_>>()).ok()
-    };
-    match &bytes[..] {
-        [0xff, 0xfe, text @ ..] => utf16(text, u16::from_le_bytes),
-        [0xfe, 0xff, text @ ..] => utf16(text, u16::from_be_bytes),
-        [0xef, 0xbb, 0xbf, text @ ..] => String::from_utf8(text.to_vec()).ok(),
-        _ => String::from_utf8(bytes).ok(),
-    }
+    let (text, _, is_damaged) = encoding_rs::UTF_8.decode(&bytes);
+    (!is_damaged).then(|| text.into_owned())
 }
 
 /// Escapes control characters.

@@ -88,7 +88,12 @@ pub fn compare(
         let (to, message) = next(&mut random);
         let (native, ours) = (model.ask(to, &message), device.ask_bytes(to, &message)?);
         expect(native == ours, || {
-            format!("wrong answer to ask {asked}, {}: {}, but on the CPU {}", hex(&message), text(&ours), text(&native))
+            format!(
+                "wrong answer to ask {asked}, {}: {}, but on the CPU {}",
+                hex::encode(&message),
+                text(&ours),
+                text(&native)
+            )
         })?;
         asked += 1;
     }
@@ -101,7 +106,7 @@ pub fn compare(
         expect(ours == *native, || {
             let [ours, native] = [&ours, native].map(|state| state.as_deref().unwrap_or_default());
             let at = ours.iter().zip(native).take_while(|(ours, native)| ours == native).count();
-            let [ours, native] = [ours, native].map(|state| hex(&state[at..state.len().min(at + 16)]));
+            let [ours, native] = [ours, native].map(|state| hex::encode(&state[at..state.len().min(at + 16)]));
             format!("wrong state of {id:?} from byte {at}: [{ours}], but on the CPU [{native}]")
         })?;
     }
@@ -109,13 +114,9 @@ pub fn compare(
     Ok(format!("{asked} asks, {handled} messages, {} states", model.states.len()))
 }
 
-fn hex(bytes: &[u8]) -> String {
-    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
-}
-
 fn text(answer: &Answer) -> String {
     match answer {
-        Answer::Reply(bytes) => hex(bytes),
+        Answer::Reply(bytes) => hex::encode(bytes),
         Answer::Error(reason) => format!("`{reason}`"),
     }
 }

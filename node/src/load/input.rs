@@ -113,7 +113,7 @@ impl Input {
 
     /// Decodes a file. The extension of its name decides between CSV and JSON, or else its first character does.
     pub fn new(name: &str, bytes: Vec<u8>) -> Result<Input, String> {
-        let mut text = decode(bytes)?;
+        let mut text = decode(&bytes)?;
         text.replace_range(..text.len() - text.trim_start_matches('\u{feff}').len(), "");
         if let Some(at) = text.find('\0') {
             let line = line_at(&text, at);
@@ -162,24 +162,19 @@ impl Input {
 }
 
 /// Decodes UTF-8, or UTF-16 with a byte-order mark.
-fn decode(bytes: Vec<u8>) -> Result<String, String> {
+fn decode(bytes: &[u8]) -> Result<String, String> {
     if let Some((_, why)) = BINARY.iter().find(|(start, _)| bytes.starts_with(start)) {
         return Err((*why).into());
     }
-    let unit: fn([u8; 2]) -> u16 = match bytes[..] {
-        [0xff, 0xfe, ..] => u16::from_le_bytes,
-        [0xfe, 0xff, ..] => u16::from_be_bytes,
-        _ => {
-            return String::from_utf8(bytes).map_err(|error| {
-                let valid = String::from_utf8_lossy(&error.as_bytes()[..error.utf8_error().valid_up_to()]);
-                let line = line_at(&valid, valid.len());
-                format!("line {line} is not UTF-8: save the file as CSV UTF-8, or convert it with `iconv -t UTF-8`")
-            });
-        }
-    };
-    let (pairs, rest) = bytes.as_chunks::<2>();
-    let text: Option<String> = char::decode_utf16(pairs.iter().map(|pair| unit(*pair))).map(Result::ok).collect();
-    text.filter(|_| rest.is_empty()).ok_or_else(|| "it begins as UTF-16, but is damaged or truncated".into())
+    let (text, encoding, is_damaged) = encoding_rs::UTF_8.decode(bytes);
+    if is_damaged {
+        let line = line_at(&text, text.find(char::REPLACEMENT_CHARACTER).unwrap_or_default());
+        let encoding = encoding.name();
+        return Err(format!(
+            "line {line} is not {encoding}: save the file as CSV UTF-8, or convert it with `iconv -t UTF-8`"
+        ));
+    }
+    Ok(text.into_owned())
 }
 
 /// Counts the lines up to an offset. A line ends with LF, CRLF or CR.

@@ -1,49 +1,43 @@
-//! Requests to a bucket. `rusty_s3` signs them and hyper sends them; each has a timeout, and is retried after a transient failure.
-//!
-//! A signed URL is a credential, so no error or log line contains one. Redirects are not followed.
+//! The operations on a bucket. `object_store` fetches the credentials, and signs and retries the requests.
 
-use std::cell::Cell;
 use std::ops::Range;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use base64::Engine;
-use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
-use http_body_util::{BodyExt, Full, Limited};
-use hyper::{Request, Response, StatusCode};
-use md5::{Digest, Md5};
+use hyper::{Method, Request};
+use object_store::aws::AmazonS3;
+use object_store::client::HttpRequestBody;
+use object_store::list::{PaginatedListOptions, PaginatedListStore};
+use object_store::multipart::{MultipartStore, PartId};
+use object_store::path::Path;
+use object_store::signer::{SignedUrlOptions, Signer};
+use object_store::{Attribute, Attributes, BackoffConfig, GetOptions, ObjectStore, ObjectStoreExt, RetryConfig};
 use ringhold_wire::backoff::Backoff;
-use rusty_s3::S3Action;
-use rusty_s3::actions::{CompleteMultipartUploadResponse, CreateMultipartUpload, ListObjectsV2};
-use tokio::time::{sleep, timeout};
+use serde::Deserialize;
+use tokio::time::sleep;
 
+use super::Error;
 use super::settings::Settings;
-use super::{Error, PART_BYTES};
+use super::transport::{CONFLICT, Cause, Transport};
 use crate::config::S3Url;
 use crate::web;
 
-/// The timeout of a request without data. It grows by a second for each `BYTES_PER_S_MIN` that are transferred.
-const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
-const BYTES_PER_S_MIN: u64 = 128 << 10;
-/// A server may take minutes to assemble the parts of an object.
-const COMPLETE_TIMEOUT: Duration = Duration::from_secs(600);
 const BACKOFF: Backoff = Backoff { first: Duration::from_millis(500), longest: Duration::from_secs(20) };
+/// A retry has the signature of the first attempt, which S3 accepts for 15 minutes.
+const RETRY_TIMEOUT: Duration = Duration::from_secs(600);
 /// Long enough for a clock that is as far off as S3 tolerates.
-const SIGNATURE_VALIDITY: Duration = Duration::from_secs(3_600);
-const RESPONSE_BYTES_MAX: usize = 2 * PART_BYTES as usize;
-/// How much of a server's message an error quotes.
-const MESSAGE_CHARS_MAX: usize = 300;
+const URL_VALIDITY: Duration = Duration::from_secs(3_600);
 /// The metadata that identifies the upload that has written an object.
-const WRITER: &str = "x-amz-meta-ringhold-upload";
-/// The code for a conditional write that has met another operation on its key.
-const CONFLICT: &str = "ConditionalRequestConflict";
-
-type Headers = Vec<(&'static str, String)>;
+const WRITER: Attribute = Attribute::Metadata(std::borrow::Cow::Borrowed("ringhold-upload"));
 
 /// A bucket, with connections to its server. Use it on one runtime only.
 pub struct Bucket {
-    settings: Settings,
-    client: web::Client,
+    name: String,
+    endpoint: String,
+    attempts: u32,
+    store: AmazonS3,
+    transport: Transport,
 }
 
 /// The result of [`Bucket::list`]. The names are relative to the prefix.
@@ -55,54 +49,13 @@ pub struct Listing {
     pub directories: Vec<String>,
 }
 
-/// Why a request has failed.
-#[derive(Debug, thiserror::Error)]
-pub enum Cause {
-    #[error("{0}")]
-    Network(String),
-    #[error("the server answered {status}{detail}")]
-    Server { status: StatusCode, code: String, detail: String },
-    #[error("unexpected response ({0}): check that AWS_ENDPOINT_URL names an S3 server")]
-    Response(String),
-}
-
-impl Cause {
-    fn of(response: &Response<Bytes>) -> Cause {
-        let body = String::from_utf8_lossy(response.body()).replace("&#39;", "'").replace("&#34;", "\"");
-        let element = |name: &str| {
-            let (_, rest) = body.split_once(&format!("<{name}>"))?;
-            Some(
-                rest.split('<').next()?.chars().filter(|c| !c.is_control()).take(MESSAGE_CHARS_MAX).collect::<String>(),
-            )
-        };
-        let (status, code) = (response.status(), element("Code").unwrap_or_default());
-        let mut detail = element("Message").map(|text| format!(" ({code}: {text})")).unwrap_or_default();
-        let region = header(response, "x-amz-bucket-region").or_else(|| element("Region"));
-        match (status.as_u16(), code.as_str(), region) {
-            (_, "NoSuchBucket", _) => detail.push_str(". Create the bucket first"),
-            (301, _, Some(region))
-            | (_, "AuthorizationQueryParametersError" | "AuthorizationHeaderMalformed", Some(region)) => {
-                detail.push_str(&format!(". The bucket is in the region {region}: check AWS_REGION"));
-            }
-            (403, ..) => detail.push_str(". Check the credentials, their permissions, and this machine's clock"),
-            _ => {}
-        }
-        Cause::Server { status, code, detail }
-    }
-
-    fn is_transient(&self, method: &str) -> bool {
-        match self {
-            Cause::Network(_) => true,
-            // An error with status 200 is one that occurred after the server had begun to answer.
-            Cause::Server { status, code, .. } => {
-                matches!(status.as_u16(), 200 | 408 | 429 | 500 | 502..=504)
-                    || matches!(code.as_str(), "RequestTimeout" | "BadDigest")
-                    // A conflict invalidates a multipart upload, so repeating its completion cannot help.
-                    || (code == CONFLICT && method == "PUT")
-            }
-            Cause::Response(_) => false,
-        }
-    }
+/// The response to ListMultipartUploads or ListParts, which `object_store` lacks.
+#[derive(Default, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+struct Unfinished {
+    upload: Vec<Unfinished>,
+    upload_id: String,
+    part: Vec<serde::de::IgnoredAny>,
 }
 
 impl Error {
@@ -111,39 +64,12 @@ impl Error {
     }
 
     /// Returns the HTTP status with which the server has refused a request.
-    pub(super) fn status(&self) -> Option<u16> {
+    fn status(&self) -> Option<u16> {
         match self {
             Error::Request { cause: Cause::Server { status, .. }, .. } => Some(status.as_u16()),
             _ => None,
         }
     }
-}
-
-/// A request, without its S3 action.
-struct Call<'a> {
-    /// The verb and the key, for errors.
-    action: &'static str,
-    key: &'a str,
-    headers: Headers,
-    body: Bytes,
-    timeout: Duration,
-    /// Counts the attempts that were begun.
-    attempts: Option<&'a Cell<u32>>,
-}
-
-impl<'a> Call<'a> {
-    fn new(action: &'static str, key: &'a str) -> Call<'a> {
-        Call { action, key, headers: Vec::new(), body: Bytes::new(), timeout: REQUEST_TIMEOUT, attempts: None }
-    }
-
-    fn upload(key: &'a str, body: Bytes, mut headers: Headers) -> Call<'a> {
-        headers.push(("content-md5", STANDARD.encode(Md5::digest(&body))));
-        Call { action: "upload", key, headers, timeout: transfer_timeout(body.len() as u64), body, attempts: None }
-    }
-}
-
-fn transfer_timeout(bytes: u64) -> Duration {
-    REQUEST_TIMEOUT + Duration::from_secs(bytes / BYTES_PER_S_MIN)
 }
 
 impl Bucket {
@@ -153,31 +79,29 @@ impl Bucket {
     }
 
     fn new(settings: Settings) -> Result<Bucket, String> {
-        let client = web::client(settings.roots()?)?;
-        Ok(Bucket { settings, client })
+        let transport = Transport { client: web::client(settings.roots()?)?, orphans: Default::default() };
+        let Settings { name, endpoint, attempts, builder, .. } = settings;
+        let backoff = BackoffConfig { init_backoff: BACKOFF.first, max_backoff: BACKOFF.longest, base: 3.0 };
+        let retry = RetryConfig { backoff, max_retries: attempts as usize - 1, retry_timeout: RETRY_TIMEOUT };
+        // Not every server has DeleteObjects.
+        let builder = builder.with_retry(retry).with_disable_bulk_delete(true).with_http_connector(transport.clone());
+        let store = builder.build().map_err(|error| web::cause(&error))?;
+        Ok(Bucket { name, endpoint, attempts, store, transport })
     }
 
     /// Lists the keys that begin with `prefix`, up to their next slash.
     pub async fn list(&self, prefix: &str) -> Result<Listing, Error> {
-        let (mut listing, mut token) = (Listing::default(), None::<String>);
+        let name = |path: &Path| path.as_ref().strip_prefix(prefix).map(String::from);
+        let mut listing = Listing::default();
+        let mut page_token = None;
         loop {
-            let mut action = self.settings.bucket.list_objects_v2(Some(&self.settings.credentials));
-            action.with_prefix(prefix);
-            action.with_delimiter("/");
-            if let Some(token) = token {
-                action.with_continuation_token(token);
-            }
-            let response = self.send(action, Call::new("list", prefix)).await?;
-            let page = ListObjectsV2::parse_response(&String::from_utf8_lossy(response.body()))
-                .map_err(|_| self.unexpected("list", prefix, "not a list of objects"))?;
-            for object in page.contents {
-                let bytes = object.size.ok_or_else(|| self.unexpected("list", prefix, "an object has no size"))?;
-                listing.objects.extend(object.key.strip_prefix(prefix).map(|name| (name.to_string(), bytes)));
-            }
-            let directories = page.common_prefixes.iter().filter_map(|common| common.prefix.strip_prefix(prefix));
-            listing.directories.extend(directories.map(|name| name.trim_end_matches('/').to_string()));
-            token = page.next_continuation_token;
-            if token.is_none() {
+            let options = PaginatedListOptions { delimiter: Some("/".into()), page_token, ..Default::default() };
+            let page =
+                self.run("list", prefix, async |_| self.store.list_paginated(Some(prefix), options).await).await?;
+            listing.objects.extend(page.result.objects.iter().filter_map(|of| Some((name(&of.location)?, of.size))));
+            listing.directories.extend(page.result.common_prefixes.iter().filter_map(name));
+            page_token = page.page_token;
+            if page_token.is_none() {
                 return Ok(listing);
             }
         }
@@ -191,54 +115,46 @@ impl Bucket {
     /// Reads a range of an object: not empty, and at most `PART_BYTES` long.
     pub(super) async fn get(&self, key: &str, range: Range<u64>) -> Result<Bytes, Error> {
         let bytes = range.end - range.start;
-        let headers = vec![("range", format!("bytes={}-{}", range.start, range.end - 1))];
-        let call = Call { headers, timeout: transfer_timeout(bytes), ..Call::new("download", key) };
-        let body =
-            self.send(self.settings.bucket.get_object(Some(&self.settings.credentials), key), call).await?.into_body();
+        let body = self.run("download", key, async |path| self.store.get_range(path, range).await).await?;
         if body.len() as u64 != bytes {
-            return Err(self.unexpected("download", key, &format!("{} bytes instead of {bytes}", body.len())));
+            return Err(self.error(
+                "download",
+                key,
+                Cause::Response(format!("{} bytes instead of {bytes}", body.len())),
+            ));
         }
         Ok(body)
     }
 
     /// Deletes an object, if it exists.
     pub async fn delete(&self, key: &str) -> Result<(), Error> {
-        let action = self.settings.bucket.delete_object(Some(&self.settings.credentials), key);
-        found(self.send(action, Call::new("delete", key)).await).map(drop)
+        found(self.run("delete", key, async |path| self.store.delete(path).await).await).map(drop)
     }
 
     /// Returns whether an object exists that `writer` has written.
     pub(super) async fn is_written_by(&self, key: &str, writer: &str) -> Result<bool, Error> {
-        let action = self.settings.bucket.head_object(Some(&self.settings.credentials), key);
-        let response = found(self.send(action, Call::new("read", key)).await)?;
-        Ok(response.and_then(|response| header(&response, WRITER)).is_some_and(|found| found == writer))
+        let options = GetOptions { head: true, ..Default::default() };
+        let object = found(self.run("read", key, async |path| self.store.get_opts(path, options).await).await)?;
+        Ok(object.is_some_and(|object| object.attributes.get(&WRITER).is_some_and(|found| found.as_ref() == writer)))
     }
 
     /// Creates an object with one request. Fails if the object exists.
     pub(super) async fn create(&self, key: &str, writer: &str, body: Bytes) -> Result<(), Error> {
-        let put = async |mut headers: Headers| {
-            headers.push((WRITER, writer.into()));
-            let action = self.settings.bucket.put_object(Some(&self.settings.credentials), key);
-            self.send(action, Call::upload(key, body.clone(), headers)).await.map(drop)
-        };
-        self.unless_it_exists(key, writer, put).await
+        let put = async |path: &Path| self.store.put_opts(path, body.into(), written_by(writer).into()).await;
+        self.created(key, writer, self.run("upload", key, put).await.map(drop)).await
     }
 
-    /// Begins a multipart upload, and returns its id. Counts the `attempts`, each of which may have created an upload.
-    pub(super) async fn begin_parts(&self, key: &str, writer: &str, attempts: &Cell<u32>) -> Result<String, Error> {
-        let action = self.settings.bucket.create_multipart_upload(Some(&self.settings.credentials), key);
-        let call =
-            Call { headers: vec![(WRITER, writer.into())], attempts: Some(attempts), ..Call::new("upload", key) };
-        let response = self.send(action, call).await?;
-        let created = CreateMultipartUpload::parse_response(&String::from_utf8_lossy(response.body()));
-        Ok(created.map_err(|_| self.unexpected("upload", key, "no upload id"))?.upload_id().into())
+    /// Begins a multipart upload, and returns its id.
+    pub(super) async fn begin_parts(&self, key: &str, writer: &str) -> Result<String, Error> {
+        let begin = async |path: &Path| self.store.create_multipart_opts(path, written_by(writer).into()).await;
+        let id = self.run("upload", key, begin).await?;
+        self.transport.orphans.fetch_sub(1, Ordering::Relaxed);
+        Ok(id)
     }
 
-    /// Uploads the part with this number, counted from 1, and returns its ETag.
-    pub(super) async fn put_part(&self, key: &str, id: &str, number: u16, body: Bytes) -> Result<String, Error> {
-        let action = self.settings.bucket.upload_part(Some(&self.settings.credentials), key, number, id);
-        let response = self.send(action, Call::upload(key, body, Vec::new())).await?;
-        header(&response, "etag").ok_or_else(|| self.unexpected("upload", key, "no ETag"))
+    /// Uploads the part with this index, counted from 0.
+    pub(super) async fn put_part(&self, key: &str, id: &String, index: usize, body: Bytes) -> Result<PartId, Error> {
+        self.run("upload", key, async |path| self.store.put_part(path, id, index, body.into()).await).await
     }
 
     /// Creates an object from its parts. Fails if the object exists.
@@ -246,61 +162,46 @@ impl Bucket {
         &self,
         key: &str,
         writer: &str,
-        id: &str,
-        etags: &[String],
+        id: &String,
+        parts: Vec<PartId>,
     ) -> Result<(), Error> {
-        let Settings { bucket, credentials, .. } = &self.settings;
-        let action = || bucket.complete_multipart_upload(Some(credentials), key, id, etags.iter().map(String::as_str));
-        let complete = async |headers: Headers| {
-            let call =
-                Call { headers, body: action().body().into(), timeout: COMPLETE_TIMEOUT, ..Call::new("upload", key) };
-            let response = self.send(action(), call).await?;
-            let completed =
-                CompleteMultipartUploadResponse::parse(String::from_utf8_lossy(response.body()).trim_start());
-            completed.map(drop).map_err(|_| self.unexpected("upload", key, "it does not confirm the object"))
-        };
-        self.unless_it_exists(key, writer, complete).await
+        let complete = async |path: &Path| self.store.complete_multipart(path, id, parts).await;
+        self.created(key, writer, self.run("upload", key, complete).await.map(drop)).await
     }
 
     /// Aborts a multipart upload, if it exists, which frees its parts.
-    pub(super) async fn abort_parts(&self, key: &str, id: &str) -> Result<(), Error> {
-        let action = self.settings.bucket.abort_multipart_upload(Some(&self.settings.credentials), key, id);
-        found(self.send(action, Call::new("abort the upload of", key)).await).map(drop)
+    pub(super) async fn abort_parts(&self, key: &str, id: &String) -> Result<(), Error> {
+        found(self.run("abort the upload of", key, async |path| self.store.abort_multipart(path, id).await).await)
+            .map(drop)
     }
 
-    /// Aborts the multipart uploads of a key that have no parts. A lost response leaves such an upload, with an unknown id.
-    pub(super) async fn abort_empty_uploads(&self, key: &str) -> Result<(), Error> {
-        let Settings { bucket, credentials, .. } = &self.settings;
-        // `rusty_s3` has no ListMultipartUploads, which is a GET of the bucket.
-        let mut action = bucket.get_object(Some(credentials), "");
-        action.query_mut().insert("uploads", "");
-        action.query_mut().insert("prefix", key);
-        let listed = self.send(action, Call::new("list the uploads of", key)).await?;
-        for id in
-            String::from_utf8_lossy(listed.body()).split("<UploadId>").skip(1).filter_map(|rest| rest.split('<').next())
-        {
+    /// Aborts the multipart uploads of a key that have no parts, if a lost response may have left one with an unknown id.
+    pub(super) async fn abort_orphans(&self, key: &str) -> Result<(), Error> {
+        if self.transport.orphans.swap(0, Ordering::Relaxed) == 0 {
+            return Ok(());
+        }
+        for Unfinished { upload_id, .. } in self.unfinished("", &[("uploads", ""), ("prefix", key)]).await?.upload {
             // The upload of a longer key is not found.
-            let parts =
-                self.send(bucket.list_parts(Some(credentials), key, id), Call::new("list the parts of", key)).await;
-            if found(parts)?.is_some_and(|parts| !String::from_utf8_lossy(parts.body()).contains("<Part>")) {
-                self.abort_parts(key, id).await?;
+            if found(self.unfinished(key, &[("uploadId", &upload_id)]).await)?.is_some_and(|of| of.part.is_empty()) {
+                self.abort_parts(key, &upload_id).await?;
             }
         }
         Ok(())
     }
 
-    /// Sends a request that creates an object, with the condition that there is none.
-    async fn unless_it_exists(
-        &self,
-        key: &str,
-        writer: &str,
-        create: impl AsyncFn(Headers) -> Result<(), Error>,
-    ) -> Result<(), Error> {
-        let mut result = create(vec![("if-none-match", "*".into())]).await;
-        if result.as_ref().is_err_and(|error| error.status() == Some(501)) {
-            // The server has no conditional writes.
-            result = create(Vec::new()).await;
-        }
+    async fn unfinished(&self, key: &str, query: &[(&str, &str)]) -> Result<Unfinished, Error> {
+        const ACTION: &str = "list the unfinished uploads of";
+        let options = SignedUrlOptions::new().with_query(query.iter().copied());
+        let sign = async |path: &Path| self.store.signed_url_opts(Method::GET, path, URL_VALIDITY, &options).await;
+        let request = Request::get(self.run(ACTION, key, sign).await?.as_str()).body(HttpRequestBody::empty());
+        let unexpected = |error: &dyn std::error::Error| self.error(ACTION, key, Cause::Response(error.to_string()));
+        let response = self.transport.send(request.map_err(|error| unexpected(&error))?).await;
+        let body = response.map_err(|cause| self.error(ACTION, key, cause))?.into_body();
+        quick_xml::de::from_reader(&body[..]).map_err(|error| unexpected(&error))
+    }
+
+    /// Interprets the result of a request that creates an object.
+    async fn created(&self, key: &str, writer: &str, result: Result<(), Error>) -> Result<(), Error> {
         match result.as_ref().err().and_then(Error::status) {
             // An earlier attempt has succeeded, and its response was lost.
             Some(404 | 412) if self.is_written_by(key, writer).await? => Ok(()),
@@ -309,37 +210,9 @@ impl Bucket {
         }
     }
 
-    async fn send<'a, A: S3Action<'a>>(&self, mut action: A, call: Call<'_>) -> Result<Response<Bytes>, Error> {
-        for (name, value) in &call.headers {
-            action.headers_mut().insert(*name, value.clone());
-        }
-        self.retry(A::METHOD.to_str(), &|| action.sign(SIGNATURE_VALIDITY).into(), &call).await
-    }
-
-    async fn retry(&self, method: &str, sign: &dyn Fn() -> String, call: &Call<'_>) -> Result<Response<Bytes>, Error> {
-        let mut failures = 0;
-        loop {
-            if let Some(attempts) = call.attempts {
-                attempts.set(attempts.get() + 1);
-            }
-            let cause = match timeout(call.timeout, self.attempt(method, sign(), call)).await {
-                Ok(Ok(response)) => return Ok(response),
-                Ok(Err(cause)) => cause,
-                Err(_) => Cause::Network(format!("no response within {} s", call.timeout.as_secs())),
-            };
-            let is_transient = cause.is_transient(method);
-            let error = self.error(call.action, call.key, cause);
-            if !is_transient {
-                return Err(error);
-            }
-            self.back_off(failures, error).await?;
-            failures += 1;
-        }
-    }
-
     /// Pauses before another attempt, or returns the error if no attempt is left. `failures` counts the earlier ones.
     pub(super) async fn back_off(&self, failures: u32, error: Error) -> Result<(), Error> {
-        if failures + 1 >= self.settings.attempts {
+        if failures + 1 >= self.attempts {
             return Err(error);
         }
         let pause = web::pause(BACKOFF, failures);
@@ -348,41 +221,32 @@ impl Bucket {
         Ok(())
     }
 
-    async fn attempt(&self, method: &str, url: String, call: &Call<'_>) -> Result<Response<Bytes>, Cause> {
-        let mut request = Request::builder().method(method).uri(url);
-        for (name, value) in &call.headers {
-            request = request.header(*name, value);
-        }
-        if matches!(method, "PUT" | "POST") {
-            // S3 requires it for an empty body too.
-            request = request.header("content-length", call.body.len());
-        }
-        let request = request.body(Full::new(call.body.clone())).map_err(|error| network(&error))?;
-        let (head, body) = self.client.request(request).await.map_err(|error| network(&error))?.into_parts();
-        let body = Limited::new(body, RESPONSE_BYTES_MAX).collect().await.map_err(|error| network(&*error))?;
-        let response = Response::from_parts(head, body.to_bytes());
-        // S3 sends status 200 for a POST before it knows the result, and may then send an error or nothing.
-        let text = (method == "POST").then(|| String::from_utf8_lossy(response.body()));
-        if !response.status().is_success() || text.as_ref().is_some_and(|text| text.contains("<Error>")) {
-            return Err(Cause::of(&response));
-        }
-        if text.is_some_and(|text| !text.contains("</") || !text.trim_end().ends_with('>')) {
-            return Err(Cause::Network("the response ended before its result".into()));
-        }
-        Ok(response)
+    /// Runs a request for a key. `action` is the verb for errors.
+    async fn run<T>(
+        &self,
+        action: &'static str,
+        key: &str,
+        request: impl AsyncFnOnce(&Path) -> object_store::Result<T>,
+    ) -> Result<T, Error> {
+        // They are cached. Fetched inside the request, their failure would look like a response of the bucket.
+        self.store.credentials().get_credential().await.map_err(|error| Error::Credentials(web::cause(&error)))?;
+        let result = async { request(&Path::parse(key)?).await }.await;
+        result.map_err(|error| {
+            self.error(action, key, Cause::within(&error).unwrap_or_else(|| Cause::Response(web::cause(&error))))
+        })
     }
 
     fn url(&self, key: &str) -> S3Url {
-        S3Url { bucket: self.settings.bucket.name().into(), key: key.into() }
+        S3Url { bucket: self.name.clone(), key: key.into() }
     }
 
     fn error(&self, action: &'static str, key: &str, cause: Cause) -> Error {
-        Error::Request { action, url: Box::new(self.url(key)), endpoint: self.settings.endpoint(), cause }
+        Error::Request { action, url: Box::new(self.url(key)), endpoint: self.endpoint.clone(), cause }
     }
+}
 
-    fn unexpected(&self, action: &'static str, key: &str, what: &str) -> Error {
-        self.error(action, key, Cause::Response(what.into()))
-    }
+fn written_by(writer: &str) -> Attributes {
+    Attributes::from_iter([(WRITER, writer.to_owned())])
 }
 
 /// Turns status 404 into `None`.
@@ -393,17 +257,10 @@ fn found<T>(result: Result<T, Error>) -> Result<Option<T>, Error> {
     }
 }
 
-fn header(response: &Response<Bytes>, name: &str) -> Option<String> {
-    Some(response.headers().get(name)?.to_str().ok()?.into())
-}
-
-fn network(error: &(dyn std::error::Error + 'static)) -> Cause {
-    Cause::Network(web::cause(error))
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::s3::transport::REQUEST_TIMEOUT;
 
     #[tokio::test(start_paused = true)]
     async fn a_server_that_never_answers_is_an_error_without_secrets() {
@@ -422,7 +279,7 @@ mod tests {
             "{error}"
         );
         // With a paused clock, either timeout may end an attempt.
-        let attempts = bucket.settings.attempts;
+        let attempts = bucket.attempts;
         assert!(
             (web::CONNECT_TIMEOUT * attempts..(REQUEST_TIMEOUT + BACKOFF.longest) * attempts)
                 .contains(&began.elapsed())

@@ -6,21 +6,24 @@
 //! | idea | file |
 //! |---|---|
 //! | the `AWS_*` variables | `settings.rs` |
-//! | requests, with timeouts and retries | `bucket.rs` |
+//! | the operations on a bucket | `bucket.rs` |
+//! | one attempt, with its timeout | `transport.rs` |
 //! | publishing files completely or not at all | `upload.rs` |
 //! | fetching them | `download.rs` |
 
 mod bucket;
 mod download;
 mod settings;
+mod transport;
 mod upload;
 
 use std::io;
 use std::path::{Path, PathBuf};
 
-pub use bucket::{Bucket, Cause};
+pub use bucket::Bucket;
 pub use download::download;
 use ringhold_storage::scratch::Scratch;
+pub use transport::Cause;
 pub use upload::Upload;
 
 use crate::config::S3Url;
@@ -56,6 +59,8 @@ impl Staging {
 pub enum Error {
     #[error("cannot use S3: {0}")]
     Settings(String),
+    #[error("cannot get credentials for S3: {0}")]
+    Credentials(String),
     #[error("cannot {action} {url} at {endpoint}: {cause}")]
     Request { action: &'static str, url: Box<S3Url>, endpoint: String, cause: Cause },
     #[error("cannot write to {0}: it already exists. Choose another name, or delete it")]

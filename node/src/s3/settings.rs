@@ -1,16 +1,37 @@
-//! Reads the standard `AWS_*` variables. They are the only source of settings: no profile is read, and no metadata service is asked.
+//! Reads the standard `AWS_*` variables. They are the only source of settings: no profile is read, and the instance's metadata
+//! service is asked only if a variable says so.
 
+use object_store::aws::{AmazonS3Builder, AmazonS3ConfigKey as Key};
+use reqwest::Url;
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject;
-use rusty_s3::{Credentials, UrlStyle};
 
 const REGION: &str = "us-east-1";
 const ATTEMPTS: u32 = 6;
 
+/// The sources of credentials, in the order of their precedence. Each needs all of its variables.
+const SOURCES: [&[(&str, Key)]; 4] = [
+    &[("AWS_ACCESS_KEY_ID", Key::AccessKeyId), ("AWS_SECRET_ACCESS_KEY", Key::SecretAccessKey)],
+    &[("AWS_WEB_IDENTITY_TOKEN_FILE", Key::WebIdentityTokenFile), ("AWS_ROLE_ARN", Key::RoleArn)],
+    &[("AWS_CONTAINER_CREDENTIALS_RELATIVE_URI", Key::ContainerCredentialsRelativeUri)],
+    &[
+        ("AWS_CONTAINER_CREDENTIALS_FULL_URI", Key::ContainerCredentialsFullUri),
+        ("AWS_CONTAINER_AUTHORIZATION_TOKEN_FILE", Key::ContainerAuthorizationTokenFile),
+    ],
+];
+const OPTIONAL: [(&str, Key); 4] = [
+    ("AWS_SESSION_TOKEN", Key::Token),
+    ("AWS_ROLE_SESSION_NAME", Key::RoleSessionName),
+    ("AWS_ENDPOINT_URL_STS", Key::StsEndpoint),
+    ("AWS_EC2_METADATA_SERVICE_ENDPOINT", Key::MetadataEndpoint),
+];
+
 /// How to reach a bucket.
 pub struct Settings {
-    pub bucket: rusty_s3::Bucket,
-    pub credentials: Credentials,
+    pub name: String,
+    /// The scheme, host and port of the server.
+    pub endpoint: String,
+    pub builder: AmazonS3Builder,
     /// How often a request is sent at most.
     pub attempts: u32,
     /// A PEM file with the certificate authorities to trust in place of the machine's.
@@ -21,15 +42,7 @@ impl Settings {
     /// Reads the settings with `variable`. An empty variable counts as unset.
     pub fn read(bucket: &str, variable: &dyn Fn(&str) -> Option<String>) -> Result<Settings, String> {
         let get = |name: &str| variable(name).map(|value| value.trim().to_string()).filter(|value| !value.is_empty());
-        let (Some(key), Some(secret)) = (get("AWS_ACCESS_KEY_ID"), get("AWS_SECRET_ACCESS_KEY")) else {
-            return Err("there are no credentials. Set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY; profiles and instance roles \
-                        are not read"
-                .into());
-        };
-        let credentials = match get("AWS_SESSION_TOKEN") {
-            Some(token) => Credentials::new_with_token(key, secret, token),
-            None => Credentials::new(key, secret),
-        };
+        let builder = with_credentials(&get)?;
         let attempts = match get("AWS_MAX_ATTEMPTS") {
             Some(text) => text.parse().ok().filter(|attempts| *attempts > 0),
             None => Some(ATTEMPTS),
@@ -39,25 +52,38 @@ impl Settings {
         if !region.chars().all(|c| c.is_ascii_alphanumeric() || "-_".contains(c)) {
             return Err(format!("AWS_REGION must be the name of a region, such as {REGION}"));
         }
-        let (endpoint, style) = match get("AWS_ENDPOINT_URL_S3").or_else(|| get("AWS_ENDPOINT_URL")) {
-            Some(endpoint) => (endpoint, UrlStyle::Path),
-            None => aws_endpoint(bucket, &region),
+        let domain = if region.starts_with("cn-") { "amazonaws.com.cn" } else { "amazonaws.com" };
+        // The wildcard certificate of AWS covers only one label.
+        let is_label = bucket.chars().all(|c| c.is_ascii_lowercase() || c.is_ascii_digit() || c == '-');
+        let url = match get("AWS_ENDPOINT_URL_S3").or_else(|| get("AWS_ENDPOINT_URL")) {
+            Some(server) => format!("{}/{bucket}", server.trim_end_matches('/')),
+            None if is_label => format!("https://{bucket}.s3.{region}.{domain}"),
+            None => format!("https://s3.{region}.{domain}/{bucket}"),
         };
-        let bucket =
-            endpoint.parse().ok().and_then(|url| rusty_s3::Bucket::new(url, style, bucket.to_string(), region).ok());
-        let bucket =
-            bucket.ok_or("AWS_ENDPOINT_URL must be an http:// or https:// URL, such as https://s3.example:9000")?;
-        Ok(Settings { bucket, credentials, attempts, ca_bundle: get("AWS_CA_BUNDLE") })
-    }
-
-    /// Returns the scheme, host and port of the server.
-    pub fn endpoint(&self) -> String {
-        self.bucket.base_url().origin().ascii_serialization()
+        let url = Url::parse(&url).ok().filter(|url| matches!(url.scheme(), "http" | "https") && url.query().is_none());
+        let url = url.ok_or("AWS_ENDPOINT_URL must be an http:// or https:// URL, such as https://s3.example:9000")?;
+        let endpoint = url.origin().ascii_serialization();
+        // In this style, the endpoint is used as it is.
+        let mut builder = builder
+            .with_virtual_hosted_style_request(true)
+            .with_endpoint(endpoint.clone() + url.path().trim_end_matches('/'))
+            .with_config(Key::StsEndpoint, format!("https://sts.{region}.{domain}"))
+            .with_bucket_name(bucket)
+            .with_region(region);
+        for (name, key) in OPTIONAL {
+            if let Some(value) = get(name) {
+                builder = builder.with_config(key, value);
+            }
+        }
+        Ok(Settings { name: bucket.into(), endpoint, builder, attempts, ca_bundle: get("AWS_CA_BUNDLE") })
     }
 
     pub fn roots(&self) -> Result<rustls::RootCertStore, String> {
         let mut roots = rustls::RootCertStore::empty();
-        if self.bucket.base_url().scheme() == "https" {
+        let is_https = |key| self.builder.get_config_value(&key).is_some_and(|url| url.starts_with("https:"));
+        if is_https(Key::Endpoint)
+            || (is_https(Key::StsEndpoint) && self.builder.get_config_value(&Key::RoleArn).is_some())
+        {
             let certificates = match &self.ca_bundle {
                 Some(path) => CertificateDer::pem_file_iter(path)
                     .and_then(Iterator::collect::<Result<Vec<_>, _>>)
@@ -75,11 +101,22 @@ impl Settings {
     }
 }
 
-fn aws_endpoint(bucket: &str, region: &str) -> (String, UrlStyle) {
-    let domain = if region.starts_with("cn-") { "amazonaws.com.cn" } else { "amazonaws.com" };
-    // The wildcard certificate of AWS covers only one label.
-    let is_label = bucket.chars().all(|c| c.is_ascii_lowercase() || c.is_ascii_digit() || c == '-');
-    (format!("https://s3.{region}.{domain}"), if is_label { UrlStyle::VirtualHost } else { UrlStyle::Path })
+/// Selects the first source that has a variable. A builder without a complete source asks the instance's metadata service.
+fn with_credentials(get: &dyn Fn(&str) -> Option<String>) -> Result<AmazonS3Builder, String> {
+    let mut builder = AmazonS3Builder::new();
+    let Some(source) = SOURCES.into_iter().find(|source| source.iter().any(|(name, _)| get(name).is_some())) else {
+        if get("AWS_EC2_METADATA_DISABLED").is_some_and(|value| value.eq_ignore_ascii_case("false")) {
+            return Ok(builder);
+        }
+        return Err("there are no credentials. Set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or AWS_EC2_METADATA_DISABLED=false \
+                    for the role of an EC2 instance; profiles are not read"
+            .into());
+    };
+    for (name, key) in source {
+        let value = get(name).ok_or_else(|| format!("there are no credentials, because {name} is not set"))?;
+        builder = builder.with_config(*key, value);
+    }
+    Ok(builder)
 }
 
 #[cfg(test)]
@@ -93,14 +130,29 @@ mod tests {
 
     #[test]
     fn the_variables_have_their_usual_precedence() {
-        let url = |bucket: &str, more: &[(&str, &str)]| read(bucket, more).unwrap().bucket.base_url().to_string();
-        assert_eq!(url("b", &[("AWS_REGION", "")]), "https://b.s3.us-east-1.amazonaws.com/");
-        assert_eq!(url("a.b", &[("AWS_DEFAULT_REGION", "x")]), "https://s3.x.amazonaws.com/a.b/");
-        assert_eq!(url("b", &[("AWS_DEFAULT_REGION", "x"), ("AWS_REGION", "y")]), "https://b.s3.y.amazonaws.com/");
+        let url = |bucket: &str, more: &[(&str, &str)]| {
+            read(bucket, more).unwrap().builder.get_config_value(&Key::Endpoint).unwrap()
+        };
+        assert_eq!(url("b", &[("AWS_REGION", "")]), "https://b.s3.us-east-1.amazonaws.com");
+        assert_eq!(url("a.b", &[("AWS_DEFAULT_REGION", "x")]), "https://s3.x.amazonaws.com/a.b");
+        assert_eq!(url("b", &[("AWS_DEFAULT_REGION", "x"), ("AWS_REGION", "y")]), "https://b.s3.y.amazonaws.com");
         let endpoints = [("AWS_ENDPOINT_URL", "http://all"), ("AWS_ENDPOINT_URL_S3", "http://me:secret@s3:9000")];
-        assert_eq!(url("b", &endpoints[..1]), "http://all/b/");
-        assert_eq!(read("b", &endpoints).unwrap().endpoint(), "http://s3:9000");
-        assert_eq!(read("b", &[("AWS_SESSION_TOKEN", "t")]).unwrap().credentials.token(), Some("t"));
+        assert_eq!(url("b", &endpoints[..1]), "http://all/b");
+        assert_eq!(url("b", &endpoints), "http://s3:9000/b");
+        assert_eq!(read("b", &endpoints).unwrap().endpoint, "http://s3:9000");
+        assert_eq!(
+            read("b", &[("AWS_SESSION_TOKEN", "t")]).unwrap().builder.get_config_value(&Key::Token).unwrap(),
+            "t"
+        );
+    }
+
+    #[test]
+    fn an_incomplete_source_of_credentials_never_falls_back_to_the_instance() {
+        let with = |names: &[&str]| with_credentials(&|name| names.contains(&name).then(|| "false".into()));
+        assert!(with(&[]).is_err() && with(&["AWS_EC2_METADATA_DISABLED"]).is_ok());
+        for (name, _) in SOURCES.into_iter().filter(|source| source.len() > 1).flatten() {
+            assert!(with(&[name, "AWS_EC2_METADATA_DISABLED"]).is_err_and(|why| why.ends_with("is not set")), "{name}");
+        }
     }
 
     #[test]

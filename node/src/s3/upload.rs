@@ -3,7 +3,6 @@
 //! S3 cannot rename, so the manifest is uploaded last, once a listing shows all other files. No object is ever overwritten: of two
 //! uploads to one URL, one fails at its first file. A failed upload deletes its own objects, and no others.
 
-use std::cell::Cell;
 use std::fs::{self, File};
 use std::os::unix::fs::FileExt;
 use std::path::PathBuf;
@@ -11,7 +10,6 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use ringhold_wire::network::{Network, RealNetwork};
-use ringhold_wire::tls::hex;
 use tokio::time::timeout;
 
 use super::{Bucket, Error, Layout, PART_BYTES, Staging, staging_error};
@@ -34,8 +32,6 @@ pub struct Upload {
     begun: Vec<String>,
     /// The key and the id of the multipart upload in progress.
     multipart: Option<(String, String)>,
-    /// How many requests may have begun a multipart upload of the last key without returning its id.
-    orphans: Cell<u32>,
     /// The request that completes the upload may have reached the server.
     may_be_complete: bool,
 }
@@ -56,8 +52,7 @@ impl Upload {
             Layout::File => bucket.size(&url.key).await?.is_some(),
             Layout::Directory { .. } => {
                 let listing = bucket.list(&url.prefix()).await?;
-                // Consoles represent an empty directory by an object whose key is the prefix.
-                !listing.directories.is_empty() || listing.objects.iter().any(|(name, _)| !name.is_empty())
+                !listing.directories.is_empty() || !listing.objects.is_empty()
             }
         };
         if exists {
@@ -70,10 +65,9 @@ impl Upload {
             url: url.clone(),
             layout,
             staging: Staging::new()?,
-            writer: hex(&writer),
+            writer: hex::encode(writer),
             begun: Vec::new(),
             multipart: None,
-            orphans: Cell::new(0),
             may_be_complete: false,
         })
     }
@@ -159,16 +153,16 @@ impl Upload {
             return Ok(());
         }
         for conflicts in 0.. {
-            let id = self.bucket.begin_parts(key, &self.writer, &self.orphans).await?;
-            *self.orphans.get_mut() -= 1;
+            let id = self.bucket.begin_parts(key, &self.writer).await?;
             self.multipart = Some((key.clone(), id.clone()));
-            let (part_bytes, mut etags) = (PART_BYTES.max(bytes.div_ceil(PARTS_MAX)), Vec::new());
-            for (number, offset) in (1..).zip((0..*bytes).step_by(part_bytes as usize)) {
+            let part_bytes = PART_BYTES.max(bytes.div_ceil(PARTS_MAX));
+            let mut parts = Vec::new();
+            for offset in (0..*bytes).step_by(part_bytes as usize) {
                 let length = part_bytes.min(bytes - offset);
-                etags.push(self.bucket.put_part(key, &id, number, read(offset, length)?).await?);
+                parts.push(self.bucket.put_part(key, &id, parts.len(), read(offset, length)?).await?);
                 sent(if conflicts == 0 { length } else { 0 });
             }
-            match self.bucket.complete_parts(key, &self.writer, &id, &etags).await {
+            match self.bucket.complete_parts(key, &self.writer, &id, parts).await {
                 Ok(()) => break,
                 // S3 requires a new upload, with all parts.
                 Err(error) if error.is_conflict() => self.bucket.back_off(conflicts, error).await?,
@@ -183,8 +177,8 @@ impl Upload {
 
     /// An orphaned upload has no data, so a failure here is only logged.
     async fn abort_orphans(&self) {
-        if let Some(key) = self.begun.last().filter(|_| self.orphans.take() > 0)
-            && let Err(why) = self.bucket.abort_empty_uploads(key).await
+        if let Some(key) = self.begun.last()
+            && let Err(why) = self.bucket.abort_orphans(key).await
         {
             tracing::warn!("an empty multipart upload may remain: {why}");
         }

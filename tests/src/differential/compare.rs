@@ -221,7 +221,5 @@ pub(super) fn json(ty: &Type, bytes: &[u8], names: &TypeNames) -> Value {
 }
 
 pub(super) fn hex(bytes: &[u8]) -> String {
-    let hex: Vec<String> =
-        bytes.chunks(4).map(|word| word.iter().map(|byte| format!("{byte:02x}")).collect()).collect();
-    hex.join(" ")
+    bytes.chunks(4).map(hex::encode).collect::<Vec<_>>().join(" ")
 }

@@ -10,7 +10,6 @@ use ring::digest::{SHA256, digest};
 use ringhold_actor::json::{schema_from_text, schema_to_text};
 use ringhold_actor::registry::{ActorType, Registry, SourceText};
 use ringhold_actor::schema::Schema;
-use ringhold_wire::tls::hex;
 use ringhold_wire::wire::program::{Program, Revision, RevisionSource, RevisionType};
 use ringhold_wire::wire::{Code, Failed};
 use serde::{Deserialize, Serialize};
@@ -46,7 +45,7 @@ pub(super) struct StoredProgram {
 
 /// Returns the hash that identifies the text of a revision.
 pub fn sha256_of(text: &str) -> String {
-    hex(digest(&SHA256, text.as_bytes()).as_ref())
+    hex::encode(digest(&SHA256, text.as_bytes()).as_ref())
 }
 
 /// A source file as a node proposes it. The proposer compresses it, because libraries may differ in their output.

@@ -10,7 +10,7 @@ use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivatePkcs8KeyDer};
 
 use super::authority::KEY_PREFIX;
-use super::{Error, Facts, Files, Identity, Issued, Pair, Role, hex};
+use super::{Error, Facts, Files, Identity, Issued, Pair, Role};
 use crate::network::Network;
 
 /// A client's certificate and its key, in one line of text. It is a secret, which neither a node nor a gateway stores.
@@ -45,7 +45,7 @@ impl AccessToken {
 
     /// Returns the serial number, in hexadecimal, by which the token is revoked.
     pub fn serial(&self) -> String {
-        hex(self.facts.serial_number())
+        hex::encode(self.facts.serial_number())
     }
 
     /// Returns the last second of its validity, since the Unix epoch.
@@ -122,7 +122,7 @@ mod tests {
         std::fs::write(&ca, [new.certificate(), old.certificate()].concat()).unwrap();
         identity.refresh(&RealNetwork);
         assert_eq!(identity.pair().authorities.len(), 2);
-        assert_eq!(hex(&identity.principal().unwrap().serial), token.serial());
+        assert_eq!(hex::encode(&identity.principal().unwrap().serial), token.serial());
     }
 
     #[test]
@@ -135,7 +135,7 @@ mod tests {
         let token = issue(&ours);
         let text = token.to_string();
         let principal = verify(&text).unwrap().principal().unwrap();
-        assert_eq!((principal.grant.role, hex(&principal.serial)), (Permission::Use, token.serial()));
+        assert_eq!((principal.grant.role, hex::encode(&principal.serial)), (Permission::Use, token.serial()));
         assert_eq!(redacted(&format!("`{text}`")), "`rhat1-…`");
 
         assert!(verify(&issue(&other).to_string()).unwrap_err().contains("another cluster"));

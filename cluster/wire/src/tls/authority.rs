@@ -538,7 +538,7 @@ fn params(name: &str, names: Vec<String>, network: &dyn Network) -> Result<Certi
 /// Derives the authority's parameters from its key (and the date), so that the key alone is enough to issue certificates.
 fn authority_params(key: &KeyPair, network: &dyn Network) -> Result<CertificateParams, Error> {
     let digest = ring::digest::digest(&ring::digest::SHA256, key.der_bytes());
-    let print: String = digest.as_ref()[..8].iter().map(|b| format!("{b:02x}")).collect();
+    let print = hex::encode(&digest.as_ref()[..8]);
     let mut params = params(&format!("Ringhold authority {print}"), vec![], network)?;
     params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
     params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];

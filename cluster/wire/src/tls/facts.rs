@@ -1,6 +1,7 @@
 //! The fields of a certificate that the TLS library does not expose.
 
-use rcgen::date_time_ymd;
+use x509_parser::certificate::X509CertificateParser;
+use x509_parser::nom::Parser;
 
 /// Identity and validity of a certificate.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -15,34 +16,17 @@ pub struct Facts {
     pub subject: String,
 }
 
-// Tags of DER (X.690 §8).
-const INTEGER: u8 = 0x02;
-const SEQUENCE: u8 = 0x30;
-const VERSION: u8 = 0xa0;
-const UTC_TIME: u8 = 0x17;
-const GENERALIZED_TIME: u8 = 0x18;
-const OBJECT_IDENTIFIER: u8 = 0x06;
-/// 2.5.4.3 (RFC 5280 appendix A.1).
-const COMMON_NAME: [u8; 3] = [0x55, 0x04, 0x03];
-
 impl Facts {
     /// Reads these fields from a certificate in DER (RFC 5280 §4.1). Returns `None` if the bytes are not a certificate.
     pub fn of(certificate: &[u8]) -> Option<Facts> {
-        let (certificate, _) = take(certificate, SEQUENCE)?;
-        let (signed, _) = take(certificate, SEQUENCE)?;
-        let (_, rest) = take(signed, VERSION)?;
-        let (serial, rest) = take(rest, INTEGER)?;
-        let (_algorithm, rest) = take(rest, SEQUENCE)?;
-        let (_issuer, rest) = take(rest, SEQUENCE)?;
-        let (validity, rest) = take(rest, SEQUENCE)?;
-        let (subject, _) = take(rest, SEQUENCE)?;
-        let (before_tag, not_before, rest) = element(validity)?;
-        let (tag, not_after, _) = element(rest)?;
+        let (_, certificate) =
+            X509CertificateParser::new().with_deep_parse_extensions(false).parse(certificate).ok()?;
+        let name = certificate.subject().iter_common_name().next();
         Some(Facts {
-            serial: serial.into(),
-            not_before_s: seconds(before_tag, not_before).unwrap_or(0),
-            not_after_s: seconds(tag, not_after)?,
-            subject: common_name(subject).unwrap_or_default(),
+            serial: certificate.raw_serial().into(),
+            not_before_s: certificate.validity().not_before.timestamp().try_into().unwrap_or(0),
+            not_after_s: certificate.validity().not_after.timestamp().try_into().ok()?,
+            subject: name.map(|name| String::from_utf8_lossy(name.as_slice()).into()).unwrap_or_default(),
         })
     }
 
@@ -53,74 +37,6 @@ impl Facts {
     }
 }
 
-/// Returns the first common name in a distinguished name, which is a sequence of sets of pairs.
-fn common_name(mut names: &[u8]) -> Option<String> {
-    while let Some((_set, of_it, rest)) = element(names) {
-        let (pair, _) = take(of_it, SEQUENCE)?;
-        let (kind, value) = take(pair, OBJECT_IDENTIFIER)?;
-        if kind == COMMON_NAME {
-            let (_string, text, _) = element(value)?;
-            return Some(String::from_utf8_lossy(text).into_owned());
-        }
-        names = rest;
-    }
-    None
-}
-
-/// Reads an element with this tag. Returns its content and the bytes after it.
-fn take(bytes: &[u8], expected: u8) -> Option<(&[u8], &[u8])> {
-    let (tag, content, rest) = element(bytes)?;
-    (tag == expected).then_some((content, rest))
-}
-
-/// Reads the first element. Returns its tag, its content and the bytes after it.
-fn element(bytes: &[u8]) -> Option<(u8, &[u8], &[u8])> {
-    let (&[tag, short], rest) = bytes.split_first_chunk()?;
-    let (len, rest) = match short {
-        0..=0x7f => (usize::from(short), rest),
-        0x81..=0x84 => {
-            let (long, rest) = rest.split_at_checked(usize::from(short - 0x80))?;
-            (long.iter().fold(0, |len, byte| len << 8 | usize::from(*byte)), rest)
-        }
-        _ => return None,
-    };
-    let (content, rest) = rest.split_at_checked(len)?;
-    Some((tag, content, rest))
-}
-
-/// Parses `YYMMDDhhmmssZ`, or the same with a four-digit year, into seconds since the Unix epoch.
-fn seconds(tag: u8, time: &[u8]) -> Option<u64> {
-    let two = |at: usize| -> Option<u64> {
-        let digits = time.get(at..at + 2)?;
-        digits.iter().try_fold(0, |n, digit| digit.is_ascii_digit().then(|| n * 10 + u64::from(digit - b'0')))
-    };
-    let (year, at) = match tag {
-        // RFC 5280 §4.1.2.5.1.
-        UTC_TIME => (two(0)? + if two(0)? < 50 { 2000 } else { 1900 }, 2),
-        GENERALIZED_TIME => (two(0)? * 100 + two(2)?, 4),
-        _ => return None,
-    };
-    let (month, day) = (two(at)?, two(at + 2)?);
-    let (hour, minute, second) = (two(at + 4)?, two(at + 6)?, two(at + 8)?);
-    let is_date = (1..=12).contains(&month) && (1..=days(year, month)).contains(&day);
-    if !is_date || hour > 23 || minute > 59 || second > 59 || time.get(at + 10..) != Some(b"Z") {
-        return None;
-    }
-    let time = (day - 1) * 86_400 + hour * 3_600 + minute * 60 + second;
-    // Added as a number, because the calendar type panics past its last date.
-    date_time_ymd(year as i32, month as u8, 1).unix_timestamp().checked_add_unsigned(time)?.try_into().ok()
-}
-
-/// Returns the number of days in a month.
-fn days(year: u64, month: u64) -> u64 {
-    match month {
-        2 if year.is_multiple_of(4) && (!year.is_multiple_of(100) || year.is_multiple_of(400)) => 29,
-        2 => 28,
-        4 | 6 | 9 | 11 => 30,
-        _ => 31,
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -128,25 +44,13 @@ mod tests {
     use crate::tls::{Authority, Role, pem_certificates};
 
     #[test]
-    fn times_are_read_to_the_second() {
-        assert_eq!(seconds(UTC_TIME, b"700101000000Z"), Some(0));
-        assert_eq!(seconds(UTC_TIME, b"260228235959Z"), Some(1_772_323_199));
-        assert_eq!(seconds(GENERALIZED_TIME, b"20500101000000Z"), Some(2_524_608_000));
-        for bad in [&b"260228235959"[..], b"261328235959Z", b"260200235959Z", b"26022823595xZ", b"", b"260228235959ZZ"]
-        {
-            assert_eq!(seconds(UTC_TIME, bad), None, "{bad:?}");
-        }
-        for bad in [&b"260229000000Z"[..], b"260431000000Z", b"260228240000Z", b"260228236000Z", b"260228235960Z"] {
-            assert_eq!(seconds(UTC_TIME, bad), None, "{bad:?}");
-        }
-        assert_eq!(seconds(UTC_TIME, b"280229000000Z"), Some(1_835_395_200));
-    }
-
-    #[test]
-    fn the_last_date_there_is_can_be_read_and_one_after_it_is_none() {
-        assert_eq!(seconds(GENERALIZED_TIME, b"99991231235959Z"), Some(253_402_300_799));
-        assert_eq!(seconds(GENERALIZED_TIME, b"99991231990000Z"), None);
-        assert_eq!(seconds(GENERALIZED_TIME, b"00000101000000Z"), None);
+    fn the_validity_is_read_from_before_the_epoch_to_the_last_date() {
+        let mut params = rcgen::CertificateParams::default();
+        params.not_before = rcgen::date_time_ymd(1969, 1, 1);
+        params.not_after = rcgen::date_time_ymd(9999, 12, 31) + std::time::Duration::from_secs(86_399);
+        let certificate = params.self_signed(&rcgen::KeyPair::generate().unwrap()).unwrap();
+        let facts = Facts::of(certificate.der()).unwrap();
+        assert_eq!((facts.not_before_s, facts.not_after_s), (0, 253_402_300_799));
     }
 
     #[test]

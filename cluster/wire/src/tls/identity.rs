@@ -17,7 +17,7 @@ use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
 use rustls::server::WebPkiClientVerifier;
 
 use super::authority::identity_under;
-use super::{Error, Facts, Files, Issued, NODE_NAME, Principal, Role, detail, hex, is_about_time, replace_pair};
+use super::{Error, Facts, Files, Issued, NODE_NAME, Principal, Role, detail, is_about_time, replace_pair};
 use crate::network::Network;
 
 /// The certificate that this side presents, and the authorities that it trusts. Clones share their state and follow the same
@@ -294,7 +294,7 @@ pub fn holder_of(path: &Path) -> Option<Principal> {
 /// Returns the serial number of the first certificate in a PEM text, in the form that revocation takes.
 pub fn serial_of_pem(pem: &str) -> Option<String> {
     let certificate = CertificateDer::from_pem_slice(pem.as_bytes()).ok()?;
-    Facts::of(&certificate).map(|facts| hex(facts.serial_number()))
+    Facts::of(&certificate).map(|facts| hex::encode(facts.serial_number()))
 }
 
 /// Returns the expiry of the first certificate in a PEM text, in seconds since the Unix epoch.

@@ -49,7 +49,7 @@ pub use facts::Facts;
 pub use identity::{Identity, expiry_of_pem, holder_of, serial_of, serial_of_pem};
 use identity::{Pair, private_key};
 pub use principal::{DEFAULT_TENANT, Grant, Permission, Principal, TENANT_BYTES_MAX, check_tenant};
-pub use signing::{SigningRequest, hex, unhex};
+pub use signing::{SigningRequest, unhex};
 pub use token::span;
 pub use token::utc;
 pub use token::{Token, TokenError};

@@ -31,7 +31,8 @@ impl SigningRequest {
             )));
         }
         let key = make_key(network)?;
-        let request = SigningRequest { public_key: hex(key.der_bytes()), name: name.into(), grant, valid_s: None };
+        let request =
+            SigningRequest { public_key: hex::encode(key.der_bytes()), name: name.into(), grant, valid_s: None };
         Ok((request, key.serialize_pem()))
     }
 
@@ -51,16 +52,9 @@ impl SigningRequest {
     }
 }
 
-/// Encodes bytes in hexadecimal.
-pub fn hex(bytes: &[u8]) -> String {
-    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
-}
-
 /// Decodes hexadecimal text, which may have colons between the digits.
 pub fn unhex(text: &str) -> Option<Vec<u8>> {
-    let digits: Vec<u8> =
-        text.chars().filter(|c| *c != ':').map(|c| c.to_digit(16).map(|d| d as u8)).collect::<Option<_>>()?;
+    let digits = text.replace(':', "");
     // A number may be written without its leading zero.
-    let (first, pairs) = digits.split_at(digits.len() % 2);
-    Some(first.iter().copied().chain(pairs.chunks(2).map(|pair| pair[0] << 4 | pair[1])).collect())
+    hex::decode("0".repeat(digits.len() % 2) + &digits).ok()
 }

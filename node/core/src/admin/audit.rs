@@ -15,7 +15,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
-use ringhold_wire::tls::{Principal, hex};
+use ringhold_wire::tls::Principal;
 use serde_json::{Map, Value, json};
 
 use crate::runtime::time::utc;
@@ -231,7 +231,7 @@ impl Change {
                 add("subject", principal.subject.clone().into());
                 add("tenant", principal.grant.tenant.clone().into());
                 add("role", principal.grant.role.to_string().into());
-                add("serial", hex(&principal.serial).into());
+                add("serial", hex::encode(&principal.serial).into());
                 add("client", (*name).into());
                 add("from", from.to_string().into());
             }

@@ -6,7 +6,7 @@ use std::time::Duration;
 use ringhold_cluster::control::{self, Members};
 use ringhold_cluster::placement::settings::{Groups, Weights};
 use ringhold_cluster::state::{Command, NodeNumber, Refused, SETTINGS, State, id_text, ranges};
-use ringhold_wire::tls::{SigningRequest, hex, unhex};
+use ringhold_wire::tls::{SigningRequest, unhex};
 use ringhold_wire::wire::admin::{
     ActorType, Device, LEASE, Node, Owned, Request, Response, Revoked, Role, STATE_VERSION, Setting, Status,
 };
@@ -58,7 +58,7 @@ impl ClusterAdmin<'_> {
             Request::Revoked => {
                 let (state, now_s) = (self.0.state(), u64::from(self.0.now_s()));
                 let good_still = state.revoked().filter(|(_, expires_s)| *expires_s >= now_s);
-                let revoked = good_still.map(|(serial, expires_s)| Revoked { serial: hex(serial), expires_s });
+                let revoked = good_still.map(|(serial, expires_s)| Revoked { serial: hex::encode(serial), expires_s });
                 Ok(Response::Revoked(revoked.collect()))
             }
             Request::AccessTokens => {

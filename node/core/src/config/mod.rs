@@ -353,7 +353,8 @@ pub enum Error {
         if source.kind() == std::io::ErrorKind::NotFound { "; write one with `ringhold config default`" } else { "" }
     )]
     Unreadable { path: PathBuf, source: std::io::Error },
-    #[error("the configuration {} is not text: line {line} holds bytes that are not UTF-8. Save it as UTF-8", path.display())]
+    #[error("the configuration {} is not text: line {line} holds bytes that are not UTF-8. Save it as UTF-8; PowerShell's \
+         `Out-File` and `Set-Content` take `-Encoding utf8`", path.display())]
     NotText { path: PathBuf, line: usize },
     #[error(transparent)]
     Invalid(#[from] Invalid),

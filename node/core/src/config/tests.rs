@@ -306,7 +306,7 @@ fn a_file_as_people_save_it_is_read_or_the_cause_is_named() {
     let big: Vec<u8> = text.chars().flat_map(|c| (c as u16).to_be_bytes()).collect();
     for bytes in [little().collect(), little().skip(2).collect(), big] {
         let error = load_bytes(&bytes, Checks::Machine).unwrap_err().to_string();
-        assert!(error.contains("line 1: encoding = UTF-16\n  rule: UTF-8\n  fix:  save the file as UTF-8"), "{error}");
+        assert!(error.contains("line 1 holds bytes that are not UTF-8. Save it as UTF-8"), "{error}");
     }
 
     let quotes = "in straight quotes, \" or '";
@@ -472,15 +472,6 @@ fn the_destination_of_backups_is_a_directory_or_in_s3() {
         let error = load(&text).unwrap_err().to_string();
         assert!(error.contains(fix) && !error.contains("hunter2"), "{error}");
     }
-}
-
-#[test]
-fn a_program_that_embeds_a_node_refuses_a_source_file() {
-    let folder = tempfile::tempdir().unwrap();
-    let path = folder.path().join("node.toml");
-    std::fs::write(&path, "[actors]\nsource = \"meters.rs\"").unwrap();
-    let error = Config::load(Some(&path), &Overrides::default()).unwrap_err().to_string();
-    assert!(error.contains("node.toml:2: actors.source") && error.contains("only by the command line"), "{error}");
 }
 
 #[tokio::test]

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use ringhold_cluster::peers::PeerName;
 use ringhold_cluster::state::{Member, NodeNumber, State};
-use ringhold_wire::tls::{self, Authority, SigningRequest, Token, hex, serial_of_pem};
+use ringhold_wire::tls::{self, Authority, SigningRequest, Token, serial_of_pem};
 use ringhold_wire::wire::{Code, Failed};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -132,7 +132,7 @@ impl Cluster {
             issued: match &issued {
                 Issued::HasKey(_) => Value::Null,
                 Issued::Certificates(signed) => signed.iter().map(|signed| serial_of_pem(signed)).collect(),
-                Issued::Token { text, .. } => text.parse().ok().map(|token: Token| hex(&token.serial())).into(),
+                Issued::Token { text, .. } => text.parse().ok().map(|token: Token| hex::encode(token.serial())).into(),
                 Issued::Key(_) => "ca.key".into(),
             },
         });

@@ -9,7 +9,7 @@ use ringhold_actor::tenant::Tenant;
 use ringhold_cluster::fault::{Served, control_fault};
 use ringhold_wire::counters::bump;
 use ringhold_wire::network::joined;
-use ringhold_wire::tls::{Permission, Token, expiry_of_pem, hex, serial_of_pem};
+use ringhold_wire::tls::{Permission, Token, expiry_of_pem, serial_of_pem};
 use ringhold_wire::wire::admin;
 use ringhold_wire::wire::events::{self, Action};
 use ringhold_wire::wire::{self, Code, ControlError, Request, Response};
@@ -116,7 +116,7 @@ pub(super) async fn request(
                 change.add("expires_s", expiry_of_pem(certificate).into());
             }
             Response::Cluster(admin::Response::Token { text, .. }) => {
-                change.add("issued", text.parse().ok().map(|token: Token| hex(&token.serial())).into());
+                change.add("issued", text.parse().ok().map(|token: Token| hex::encode(token.serial())).into());
             }
             Response::Cluster(admin::Response::Deploy(deployed)) if deployed.revision.number > 0 => {
                 change.add("revision", deployed.revision.number.into());

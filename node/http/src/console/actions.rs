@@ -15,7 +15,7 @@ use ringhold_client::client::dynamic::{DecodedLetter, check_other_tenant};
 use ringhold_client::client::text::{Limit, bytes, count_limit, counted, number, size_limit, with_limits};
 use ringhold_wire::network::{Network, RealNetwork};
 use ringhold_wire::time::utc;
-use ringhold_wire::tls::{DEFAULT_TENANT, SigningRequest, VALIDITY_YEARS, check_tenant, hex, unhex};
+use ringhold_wire::tls::{DEFAULT_TENANT, SigningRequest, VALIDITY_YEARS, check_tenant, unhex};
 use serde::Deserialize;
 use serde_json::Value;
 
@@ -354,7 +354,7 @@ async fn revoke(console: &Console, serial: &str) -> Result<Preview, Error> {
     if bytes.is_empty() {
         return Err(Error::invalid(format!("`{serial}` is not a serial number: write it in hexadecimal")));
     }
-    let serial = hex(&bytes);
+    let serial = hex::encode(&bytes);
     let revoked = console.nodes.any(|admin| async move { admin.revoked().await }).await?;
     // A node that cannot list its records must not prevent a revocation.
     let issued = console.nodes.issued_certificates().await.map(|(issued, _)| issued).unwrap_or_default();

@@ -11,7 +11,6 @@ use ringhold_client::client::Code;
 use ringhold_client::client::admin::{Admin, CertificateRequest, LetterFilter, Permission, Setting};
 use ringhold_client::client::text::{explain, migration};
 use ringhold_wire::network::joined;
-use ringhold_wire::tls::hex;
 use ringhold_wire::wire::admin::{LEASE, STATE_VERSION};
 use serde_json::{Value, json};
 
@@ -45,7 +44,7 @@ pub async fn overview(console: &Console) -> Answer {
             "subject": own.subject,
             "role": own.grant.role,
             "tenant": own.grant.tenant,
-            "serial": hex(&own.serial),
+            "serial": hex::encode(&own.serial),
             "expires_s": nodes.options().identity.expires_s(),
         },
         "files": console.folder.display().to_string(),

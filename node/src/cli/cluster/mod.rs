@@ -16,7 +16,7 @@ use ringhold_cluster::state::NodeNumber;
 use ringhold_storage::folder::DataFolder;
 use ringhold_wire::network::{Network, RealNetwork};
 use ringhold_wire::settings::InvalidSetting;
-use ringhold_wire::tls::{Token, TokenError, hex};
+use ringhold_wire::tls::{Token, TokenError};
 use ringhold_wire::wire::admin::{Device, Role, Status};
 use serde_json::{Value, json};
 
@@ -256,7 +256,7 @@ fn settings(globals: &Globals, set: &[String], yes: bool, output: Output) -> Res
 fn token(globals: &Globals, valid: Duration, with_authority: bool, output: Output) -> Result<u8, Failure> {
     connect::run(globals, async |admin| {
         let JoinToken { text, expires_s } = admin.join_token(valid, with_authority).await?;
-        let serial = text.parse().ok().map(|token: Token| hex(&token.serial()));
+        let serial = text.parse().ok().map(|token: Token| hex::encode(token.serial()));
         let value = json!({"token": text, "expires": utc(expires_s * 1_000_000), "serial": serial});
         // Print the token alone, so that it can be written to a file as it is.
         output.result(value, || format!("{text}\n"));

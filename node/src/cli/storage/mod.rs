@@ -416,7 +416,7 @@ fn show_actor(
     };
     schema.map(|schema| check_owner(schema, &key, &bytes)).transpose()?;
     let state = schema.and_then(|schema| json::from_bytes(&schema.state, &bytes, &names));
-    let hex: String = bytes.iter().map(|byte| format!("{byte:02x}")).collect();
+    let hex = hex::encode(&bytes);
     let value = json!({
         "device": device,
         "epoch": epoch,

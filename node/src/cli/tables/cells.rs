@@ -3,6 +3,7 @@
 use ringhold_actor::json::TypeNames;
 use ringhold_table::Rows;
 use serde_json::Value;
+use unicode_width::UnicodeWidthStr;
 
 use crate::columns::{line, printable};
 
@@ -72,7 +73,7 @@ impl Aligned {
     /// Writes the lines that have not been printed.
     pub fn write(&mut self, out: &mut Vec<u8>) {
         for (column, cell) in self.waiting.iter().flat_map(|row| row.iter().enumerate()) {
-            self.columns[column].width = self.columns[column].width.max(cell.chars().count());
+            self.columns[column].width = self.columns[column].width.max(cell.width());
         }
         for row in self.waiting.drain(..) {
             out.extend(line(&row, self.columns.iter().map(|column| (column.width, column.is_number))).as_bytes());

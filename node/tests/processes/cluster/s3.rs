@@ -8,10 +8,12 @@ use std::sync::Arc;
 use std::sync::mpsc::channel;
 use std::thread;
 
+use object_store::aws::{AwsAuthorizer, AwsCredential};
 use parking_lot::Mutex;
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
+use reqwest::Url;
 use ringhold_actor::trial::skipped;
-use rusty_s3::actions::ListObjectsV2;
-use rusty_s3::{Credentials, S3Action, UrlStyle};
+use serde_json::json;
 
 use super::*;
 
@@ -23,8 +25,7 @@ const KEY: &str = "ringhold-test";
 #[derive(Clone)]
 pub(super) struct Bucket {
     pub server: SocketAddr,
-    signer: rusty_s3::Bucket,
-    credentials: Credentials,
+    name: String,
 }
 
 /// The proxy's treatment of a request.
@@ -39,6 +40,8 @@ pub(super) enum Fault {
     /// Forwards the request, and closes the connection halfway through the response's head or body.
     CutResponse,
     Hang,
+    /// Answers with status 200 and this body, as a service for credentials would.
+    Answer(String),
 }
 
 impl Bucket {
@@ -50,49 +53,54 @@ impl Bucket {
         let server = url.strip_prefix("http://").and_then(|address| address.parse().ok()).expect("http://IP:PORT");
         let now = std::time::UNIX_EPOCH.elapsed().unwrap().as_nanos();
         let name = format!("test-{now}-{}", free_address().port());
-        let signer = rusty_s3::Bucket::new(url.parse().unwrap(), UrlStyle::Path, name, "us-east-1").unwrap();
-        let bucket = Bucket { server, signer, credentials: Credentials::new(KEY, KEY) };
-        assert_eq!(bucket.send(bucket.signer.create_bucket(&bucket.credentials), "").0, 200);
+        let bucket = Bucket { server, name };
+        assert_eq!(bucket.send("PUT", "", &[], "").0, 200);
         Some(bucket)
     }
 
-    fn send<'a, A: S3Action<'a>>(&self, action: A, body: &str) -> (u16, String) {
-        let (url, method, length) = (action.sign(PATIENCE), A::METHOD.to_str(), body.len());
-        let (path, query, host) = (url.path(), url.query().unwrap(), self.server);
-        let request =
-            format!("{method} {path}?{query} HTTP/1.0\r\nhost: {host}\r\ncontent-length: {length}\r\n\r\n{body}");
-        let (status, _, body) = testkit::net::http(host, &request);
+    fn send(&self, method: &str, key: &str, query: &[(&str, &str)], body: &str) -> (u16, String) {
+        const ENCODED: AsciiSet = NON_ALPHANUMERIC.remove(b'/').remove(b'-').remove(b'.').remove(b'_');
+        let key = utf8_percent_encode(key, &ENCODED);
+        let url = Url::parse_with_params(&format!("http://{}/{}/{key}", self.server, self.name), query).unwrap();
+        let mut signed =
+            hyper::Request::builder().method(method).uri(url.as_str()).body(body.to_owned().into()).unwrap();
+        let credential = AwsCredential { key_id: KEY.into(), secret_key: KEY.into(), token: None };
+        AwsAuthorizer::new(&credential, "s3", "us-east-1").try_authorize(&mut signed, None).unwrap();
+        let mut request = format!("{method} {} HTTP/1.0\r\n", signed.uri().path_and_query().unwrap());
+        for (name, value) in signed.headers() {
+            request += &format!("{name}: {}\r\n", value.to_str().unwrap());
+        }
+        let (status, _, body) =
+            testkit::net::http(self.server, &format!("{request}content-length: {}\r\n\r\n{body}", body.len()));
         (status, body)
     }
 
     pub fn url(&self, key: &str) -> String {
-        format!("s3://{}/{key}", self.signer.name())
+        format!("s3://{}/{key}", self.name)
     }
 
     pub fn put(&self, key: &str, body: &str) {
-        assert_eq!(self.send(self.signer.put_object(Some(&self.credentials), key), body).0, 200);
+        assert_eq!(self.send("PUT", key, &[], body).0, 200);
     }
 
     pub fn keys(&self, prefix: &str) -> Vec<String> {
-        let mut list = self.signer.list_objects_v2(Some(&self.credentials));
-        list.with_prefix(prefix);
-        let listed = ListObjectsV2::parse_response(&self.send(list, "").1).unwrap();
-        listed.contents.into_iter().map(|object| object.key).collect()
+        let (status, listed) = self.send("GET", "", &[("list-type", "2"), ("prefix", prefix)], "");
+        assert_eq!(status, 200, "{listed}");
+        listed.split("<Key>").skip(1).map(|rest| rest.split_once("</Key>").unwrap().0.into()).collect()
     }
 
     /// Returns whether the multipart upload of this request still exists.
     fn has_parts(&self, request: &str) -> bool {
         let key = request.split(['?', ' ']).nth(1).unwrap().splitn(3, '/').nth(2).unwrap();
         let id = request.split_once("uploadId=").unwrap().1.split(['&', ' ']).next().unwrap();
-        self.send(self.signer.list_parts(Some(&self.credentials), key, id), "").0 == 200
+        self.send("GET", key, &[("uploadId", id)], "").0 == 200
     }
 
     /// Counts the open multipart uploads of a key.
     fn uploads(&self, key: &str) -> usize {
-        let mut list = self.signer.get_object(Some(&self.credentials), "");
-        list.query_mut().insert("uploads", "");
-        list.query_mut().insert("prefix", key);
-        self.send(list, "").1.matches("<UploadId>").count()
+        let (status, listed) = self.send("GET", "", &[("uploads", ""), ("prefix", key)], "");
+        assert_eq!(status, 200, "{listed}");
+        listed.matches("<UploadId>").count()
     }
 
     /// Starts a proxy in front of the server. `fault` gets the head of each request.
@@ -130,6 +138,7 @@ fn forward(mut client: TcpStream, server: SocketAddr, fault: &dyn Fn(&str) -> Fa
         Fault::Status(status) => return client.write_all(error(status).as_bytes()),
         Fault::LateError => return client.write_all(error(200).as_bytes()),
         Fault::Blank => return client.write_all(b"HTTP/1.1 200 OK\r\nconnection: close\r\n\r\n \n "),
+        Fault::Answer(text) => return write!(client, "HTTP/1.1 200 OK\r\nconnection: close\r\n\r\n{text}"),
         Fault::Hang => return reader.read_to_end(&mut body).map(drop),
     };
     let (mut upstream, mut response) = (TcpStream::connect(server)?, Vec::new());
@@ -249,6 +258,62 @@ fn backups_and_exports_come_back_from_s3() {
     fails(on("d", &["cluster", "restore", &backup]), 1, &format!("{backup}/device-0.ckpt"));
     assert!(!place.folder("d").exists());
     assert_eq!(fs::read_dir(place.folder("tmp")).unwrap().count(), 0, "no temporary copy is left");
+}
+
+#[test]
+fn a_workload_gets_its_credentials_from_the_source_that_its_variables_name() {
+    let place = Place::new();
+    let (requests, signed) = channel();
+    let unused = TcpListener::bind("127.0.0.1:0").unwrap();
+    let server = Bucket { server: unused.local_addr().unwrap(), name: String::new() }.proxy(move |head| {
+        let json = |id: &str| {
+            json!({"AccessKeyId": id, "SecretAccessKey": "s", "Token": "t", "Expiration": "2999-01-01T00:00:00Z"}).to_string()
+        };
+        Fault::Answer(match head.split([' ', '?']).nth(1).unwrap() {
+            "/sts" if head.contains("WebIdentityToken=proof") => {
+                "<R><AssumeRoleWithWebIdentityResult><Credentials><AccessKeyId>web</AccessKeyId><SecretAccessKey>s</SecretAccessKey>\
+                 <SessionToken>t</SessionToken><Expiration>2999-01-01T00:00:00Z</Expiration></Credentials>\
+                 </AssumeRoleWithWebIdentityResult></R>"
+                    .into()
+            }
+            "/pod" if head.contains("authorization: proof") => json("pod"),
+            "/latest/api/token" | "/latest/meta-data/iam/security-credentials/" => "role".into(),
+            "/latest/meta-data/iam/security-credentials/role" => json("instance"),
+            "/bucket" => {
+                requests.send(head.to_owned()).unwrap();
+                "<ListBucketResult></ListBucketResult>".into()
+            }
+            _ => return Fault::Status(403),
+        })
+    });
+    let url = format!("http://{server}");
+    let token = place.folder("token");
+    fs::write(&token, "proof").unwrap();
+    let token = token.to_str().unwrap();
+    let restore = |variables: &[(&str, &str)]| {
+        let mut command = command(&place, "a", server, &["cluster", "restore", "s3://bucket/x"]);
+        command.env_remove("AWS_ACCESS_KEY_ID").env_remove("AWS_SECRET_ACCESS_KEY");
+        command.env("AWS_EC2_METADATA_SERVICE_ENDPOINT", &url).envs(variables.iter().copied());
+        command
+    };
+    let web = [
+        ("AWS_WEB_IDENTITY_TOKEN_FILE", token),
+        ("AWS_ROLE_ARN", "r"),
+        ("AWS_ENDPOINT_URL_STS", &format!("{url}/sts")),
+    ];
+    let pod = [
+        ("AWS_CONTAINER_AUTHORIZATION_TOKEN_FILE", token),
+        ("AWS_CONTAINER_CREDENTIALS_FULL_URI", &format!("{url}/pod")),
+    ];
+    for (id, variables) in [("web", &web[..]), ("pod", &pod), ("instance", &[("AWS_EC2_METADATA_DISABLED", "false")])] {
+        fails(restore(variables), 2, "does not exist");
+        let head = signed.try_recv().unwrap();
+        assert!(head.contains(&format!("Credential={id}/")) && head.contains("x-amz-security-token: t"), "{head}");
+    }
+    fails(restore(&[]), 2, "there are no credentials");
+    fs::write(token, "expired").unwrap();
+    fails(restore(&web), 1, "cannot get credentials for S3: the server answered 403 Forbidden (Injected: by the test)");
+    assert!(signed.try_recv().is_err());
 }
 
 #[test]

@@ -193,10 +193,6 @@ fn comma_separated(bytes: &[u8]) -> String {
     bytes.iter().map(|byte| byte.to_string()).collect::<Vec<_>>().join(",")
 }
 
-fn hex(bytes: &[u8]) -> String {
-    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
-}
-
 fn run_group(
     suite: &Suite,
     kernel: &Kernel,
@@ -281,11 +277,11 @@ impl Group<'_> {
 
             let header = Header::new(Kind::Ask, id, sender, message.len(), Hlc(self.stamp));
             self.device.push_message(&header, &message)?;
-            let about = || format!("message {step} to {key:?}, {}", hex(&message));
+            let about = || format!("message {step} to {key:?}, {}", hex::encode(&message));
             self.take_all(id, sender, &native).map_err(|why| format!("{}: {why}", about()))?;
             let ours = self.device.inspect(id, schema.state.size())?;
             expect(ours == state, || {
-                let [state, ours] = [&state, &ours].map(|of| of.as_ref().map_or("no actor".into(), |bytes| hex(bytes)));
+                let [state, ours] = [&state, &ours].map(|of| of.as_ref().map_or("no actor".into(), hex::encode));
                 format!("{} leaves, natively, {state}, and on the device {ours}", about())
             })?;
         }

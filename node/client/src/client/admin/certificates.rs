@@ -6,7 +6,7 @@ use std::{fmt, fs};
 
 use ringhold_wire::network::{Network, RealNetwork};
 use ringhold_wire::time::utc;
-use ringhold_wire::tls::{self, Authority, Issued, Principal, Role, SigningRequest, VALIDITY_YEARS, check_tenant, hex};
+use ringhold_wire::tls::{self, Authority, Issued, Principal, Role, SigningRequest, VALIDITY_YEARS, check_tenant};
 use ringhold_wire::wire::admin::{Request, Response};
 use serde_json::{Value, json};
 
@@ -150,7 +150,7 @@ impl CertificateRequest {
         Ok(Certificate {
             directory,
             file,
-            serial: hex(&serial),
+            serial: hex::encode(&serial),
             expires_s,
             is_for_node: request.grant.is_none(),
             is_renewal,
@@ -193,7 +193,7 @@ impl Admin {
             )));
         }
         let latest_s = RealNetwork.wall_us() / 1_000_000 + (VALIDITY_YEARS as u64 + 1) * YEAR_S;
-        self.change(Request::Revoke { serial: hex(&bytes), expires_s: expires_s.unwrap_or(latest_s) }).await
+        self.change(Request::Revoke { serial: hex::encode(&bytes), expires_s: expires_s.unwrap_or(latest_s) }).await
     }
 
     /// Returns the revoked certificates that have not expired.

@@ -3,7 +3,6 @@
 use ringhold_actor::id::{ActorId, FullKey, TypeId};
 use ringhold_actor::{json, suggest};
 use ringhold_wire::labelled;
-use ringhold_wire::tls::hex;
 use ringhold_wire::wire::{ActorType, DeadLetter, LetterFilter};
 use serde_json::{Value, json};
 
@@ -95,7 +94,7 @@ impl DecodedLetter {
                 "to": id(receiver, &to),
                 "from": id(sender, &from),
                 "message": message,
-                "payload": hex(payload),
+                "payload": hex::encode(payload),
                 "other_layout": label.map(|(layout_hash, _)| format!("{layout_hash:016x}")),
                 "history": history.collect::<Value>(),
             }),

@@ -3,6 +3,7 @@
 //! See <https://prometheus.io/docs/instrumenting/content_negotiation/>.
 
 use hyper::header::HeaderValue;
+use mediatype::{MediaType, MediaTypeList, Name, ReadParams};
 
 use super::{Snapshot, native, prometheus};
 
@@ -19,7 +20,7 @@ pub enum Format {
 impl Format {
     /// Returns the supported format that the scraper prefers. [`Format::Text`] is the last resort.
     pub fn accepted(accepts: Option<&str>) -> Format {
-        let ranges = accepts.unwrap_or_default().split(',').filter_map(range);
+        let ranges = MediaTypeList::new(accepts.unwrap_or_default()).flatten().filter_map(weighted);
         // Among formats of equal weight, choose the first.
         let best =
             ranges.filter(|(_, weight)| *weight > 0.0).reduce(|best, next| if next.1 > best.1 { next } else { best });
@@ -43,18 +44,11 @@ impl Format {
     }
 }
 
-/// Parses one media range and its weight. Returns `None` for an unsupported format.
-fn range(text: &str) -> Option<(Format, f32)> {
-    let mut parts = text.split(';').map(|part| part.trim().to_ascii_lowercase());
-    let kind = parts.next()?;
-    let parameters: Vec<(String, String)> = parts
-        .filter_map(|part| {
-            part.split_once('=').map(|(name, value)| (name.trim().into(), value.trim().trim_matches('"').into()))
-        })
-        .collect();
-    let of = |name: &str| parameters.iter().find(|(known, _)| known == name).map(|(_, value)| value.as_str());
-    let is = |name: &str, wanted: &str| of(name).is_none_or(|value| value == wanted);
-    let format = match kind.as_str() {
+/// Returns the format and the weight of a media range, or `None` for an unsupported format.
+fn weighted(range: MediaType) -> Option<(Format, f32)> {
+    let of = |name| range.get_param(Name::new_unchecked(name)).map(|value| value.unquoted_str().into_owned());
+    let is = |name, wanted| of(name).is_none_or(|value| value.eq_ignore_ascii_case(wanted));
+    let format = match range.essence().to_string().to_ascii_lowercase().as_str() {
         "application/vnd.google.protobuf"
             if is("proto", "io.prometheus.client.metricfamily") && is("encoding", "delimited") =>
         {
