@@ -62,8 +62,9 @@ impl Lowering<'_> {
         self.scoped(|this| this.expr(guard));
         // A guard that never completes freezes nothing, but its bindings and the references to them still keep their parts borrowed.
         for point in &mut self.graph.points[first_point..] {
-            let view = point.needs().and_then(|path| views.get(&path.root));
-            point.uses.extend(view);
+            let used = point.needs().map(|path| &path.root).into_iter().chain(&point.uses);
+            let used: Vec<_> = used.filter_map(|variable| views.get(variable)).collect();
+            point.uses.extend(used);
         }
         for loan in &self.graph.loans[first_loan..] {
             if let Some(view) = views.get(&loan.path.root) {
