@@ -66,7 +66,8 @@ impl Bucket {
             hyper::Request::builder().method(method).uri(url.as_str()).body(body.to_owned().into()).unwrap();
         let credential = AwsCredential { key_id: KEY.into(), secret_key: KEY.into(), token: None };
         AwsAuthorizer::new(&credential, "s3", "us-east-1").try_authorize(&mut signed, None).unwrap();
-        let mut request = format!("{method} {} HTTP/1.0\r\n", signed.uri().path_and_query().unwrap());
+        let mut request =
+            format!("{method} {} HTTP/1.0\r\nhost: {}\r\n", signed.uri().path_and_query().unwrap(), self.server);
         for (name, value) in signed.headers() {
             request += &format!("{name}: {}\r\n", value.to_str().unwrap());
         }

@@ -88,11 +88,13 @@ fn a_node_of_another_protocol_needs_a_joint_restart_and_its_types_are_still_comp
     node.address = endpoint.local_addr().unwrap().to_string();
     runtime.spawn(async move {
         while let Some(incoming) = endpoint.accept().await {
-            let connection = incoming.await.unwrap();
-            let (mut send, _hello) = connection.accept_bi().await.unwrap();
-            let refused = Refused::Version { client: Protocol::OWN, node: Protocol(6, 10) };
-            wire::send(&mut send, &Greeting::Refused(refused)).await.unwrap();
-            connection.closed().await;
+            tokio::spawn(async move {
+                let connection = incoming.await.unwrap();
+                let (mut send, _hello) = connection.accept_bi().await.unwrap();
+                let refused = Refused::Version { client: Protocol::OWN, node: Protocol(6, 10) };
+                wire::send(&mut send, &Greeting::Refused(refused)).await.unwrap();
+                connection.closed().await;
+            });
         }
     });
 
