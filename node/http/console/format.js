@@ -72,7 +72,7 @@ export function duration(us) {
 export function time(atUs) {
   if (atUs === null || atUs === undefined) return UNKNOWN;
   const at = new Date(Number(atUs) / 1000);
-  const clock = at.toLocaleTimeString("en-GB", { timeZoneName: "short" });
+  const clock = at.toLocaleTimeString("en-GB", { timeStyle: "long" });
   if (at.toDateString() === new Date().toDateString()) return clock;
   return `${at.toLocaleDateString("en-GB", { dateStyle: "medium" })}, ${clock}`;
 }
