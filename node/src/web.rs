@@ -26,6 +26,13 @@ pub fn cause(error: &(dyn Error + 'static)) -> String {
     error.source().map_or_else(|| error.to_string(), cause)
 }
 
+/// Describes a failed request. `variable` is the one that names the trusted authorities.
+pub fn explain(error: reqwest::Error, variable: &str) -> String {
+    let cause = cause(&error.without_url());
+    let remedy = format!("The server's certificate must be issued by a separate authority, which {variable} can name");
+    if cause.contains("peer certificate") { format!("{cause}. {remedy}") } else { cause }
+}
+
 /// Returns a randomised pause before the next attempt.
 pub fn pause(backoff: Backoff, failures_before: u32) -> Duration {
     let mut chance = [0];

@@ -147,7 +147,7 @@ impl Webhook {
         let late = |_| Refusal(format!("no response within {}", span(self.timeout.as_millis() as u64)), None);
         let response =
             timeout(self.timeout, request.headers(self.headers.clone()).body(body).send()).await.map_err(late)?;
-        let response = response.map_err(|error| Refusal(explain(web::cause(&error.without_url())), None))?;
+        let response = response.map_err(|error| Refusal(web::explain(error, "SSL_CERT_FILE"), None))?;
         let (head, body) = Response::from(response).into_parts();
         let _ = timeout(RESPONSE_TIMEOUT, Limited::new(body, RESPONSE_BYTES_MAX).collect()).await;
         if head.status.is_success() {
@@ -168,11 +168,6 @@ impl fmt::Display for Webhook {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}{}", self.origin(), if self.secret.is_some() { "" } else { " without a signature" })
     }
-}
-
-fn explain(cause: String) -> String {
-    let remedy = "The server's certificate must be issued by a separate authority, which SSL_CERT_FILE can name";
-    if cause.contains("peer certificate") { format!("{cause}. {remedy}") } else { cause }
 }
 
 fn signature(secret: &hmac::Key, id: &str, now_s: u64, body: &[u8]) -> String {

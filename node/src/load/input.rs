@@ -167,14 +167,19 @@ fn decode(bytes: &[u8]) -> Result<String, String> {
         return Err((*why).into());
     }
     let (text, encoding, is_damaged) = encoding_rs::UTF_8.decode(bytes);
-    if is_damaged {
-        let line = line_at(&text, text.find(char::REPLACEMENT_CHARACTER).unwrap_or_default());
-        let encoding = encoding.name();
+    if !is_damaged {
+        return Ok(text.into_owned());
+    }
+    // This decoder stops at the first damage.
+    let mut valid = String::with_capacity(text.len() + char::MAX_LEN_UTF8);
+    let _ = encoding.new_decoder().decode_to_string_without_replacement(bytes, &mut valid, true);
+    let line = line_at(&valid, valid.len());
+    if encoding == encoding_rs::UTF_8 {
         return Err(format!(
-            "line {line} is not {encoding}: save the file as CSV UTF-8, or convert it with `iconv -t UTF-8`"
+            "line {line} is not UTF-8: save the file as CSV UTF-8, or convert it with `iconv -t UTF-8`"
         ));
     }
-    Ok(text.into_owned())
+    Err(format!("it begins as UTF-16, but is damaged or truncated in line {line}"))
 }
 
 /// Counts the lines up to an offset. A line ends with LF, CRLF or CR.

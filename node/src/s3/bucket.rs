@@ -8,13 +8,13 @@ use bytes::Bytes;
 use hyper::{Method, Request};
 use object_store::aws::AmazonS3;
 use object_store::client::HttpRequestBody;
-use object_store::list::{PaginatedListOptions, PaginatedListStore};
 use object_store::multipart::{MultipartStore, PartId};
 use object_store::path::Path;
 use object_store::signer::{SignedUrlOptions, Signer};
 use object_store::{Attribute, Attributes, BackoffConfig, GetOptions, ObjectStore, ObjectStoreExt, RetryConfig};
 use ringhold_wire::backoff::Backoff;
 use serde::Deserialize;
+use serde::de::{DeserializeOwned, IgnoredAny};
 use tokio::time::sleep;
 
 use super::Error;
@@ -36,6 +36,7 @@ pub struct Bucket {
     name: String,
     endpoint: String,
     attempts: u32,
+    credential_variables: String,
     store: AmazonS3,
     transport: Transport,
 }
@@ -49,13 +50,33 @@ pub struct Listing {
     pub directories: Vec<String>,
 }
 
+/// The response to ListObjectsV2. With `object_store`, one foreign key with `//` or a control character would fail a whole listing.
+#[derive(Deserialize)]
+#[serde(rename_all = "PascalCase")]
+struct Page {
+    #[serde(default)]
+    contents: Vec<Entry>,
+    #[serde(default)]
+    common_prefixes: Vec<Entry>,
+    is_truncated: bool,
+    next_continuation_token: Option<String>,
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "PascalCase")]
+struct Entry {
+    #[serde(alias = "Prefix")]
+    key: String,
+    size: Option<u64>,
+}
+
 /// The response to ListMultipartUploads or ListParts, which `object_store` lacks.
 #[derive(Default, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 struct Unfinished {
     upload: Vec<Unfinished>,
     upload_id: String,
-    part: Vec<serde::de::IgnoredAny>,
+    part: Vec<IgnoredAny>,
 }
 
 impl Error {
@@ -80,28 +101,28 @@ impl Bucket {
 
     fn new(settings: Settings) -> Result<Bucket, String> {
         let transport = Transport { client: web::client(settings.roots()?)?, orphans: Default::default() };
-        let Settings { name, endpoint, attempts, builder, .. } = settings;
+        let Settings { name, endpoint, attempts, credential_variables, builder, .. } = settings;
         let backoff = BackoffConfig { init_backoff: BACKOFF.first, max_backoff: BACKOFF.longest, base: 3.0 };
         let retry = RetryConfig { backoff, max_retries: attempts as usize - 1, retry_timeout: RETRY_TIMEOUT };
         // Not every server has DeleteObjects.
         let builder = builder.with_retry(retry).with_disable_bulk_delete(true).with_http_connector(transport.clone());
         let store = builder.build().map_err(|error| web::cause(&error))?;
-        Ok(Bucket { name, endpoint, attempts, store, transport })
+        Ok(Bucket { name, endpoint, attempts, credential_variables, store, transport })
     }
 
-    /// Lists the keys that begin with `prefix`, up to their next slash.
+    /// Lists the keys that begin with `prefix`, up to their next slash. It leaves out keys that no URL of an object can name.
     pub async fn list(&self, prefix: &str) -> Result<Listing, Error> {
-        let name = |path: &Path| path.as_ref().strip_prefix(prefix).map(String::from);
+        let name = |key: &str| Path::parse(key).ok()?.as_ref().strip_prefix(prefix).map(String::from);
         let mut listing = Listing::default();
-        let mut page_token = None;
+        let mut token = None::<String>;
         loop {
-            let options = PaginatedListOptions { delimiter: Some("/".into()), page_token, ..Default::default() };
-            let page =
-                self.run("list", prefix, async |_| self.store.list_paginated(Some(prefix), options).await).await?;
-            listing.objects.extend(page.result.objects.iter().filter_map(|of| Some((name(&of.location)?, of.size))));
-            listing.directories.extend(page.result.common_prefixes.iter().filter_map(name));
-            page_token = page.page_token;
-            if page_token.is_none() {
+            let mut query = vec![("list-type", "2"), ("delimiter", "/"), ("prefix", prefix)];
+            query.extend(token.as_deref().map(|token| ("continuation-token", token)));
+            let page: Page = self.query("list", prefix, "", &query).await?;
+            listing.objects.extend(page.contents.iter().filter_map(|object| Some((name(&object.key)?, object.size?))));
+            listing.directories.extend(page.common_prefixes.iter().filter_map(|directory| name(&directory.key)));
+            token = page.next_continuation_token.filter(|_| page.is_truncated);
+            if token.is_none() {
                 return Ok(listing);
             }
         }
@@ -180,24 +201,42 @@ impl Bucket {
         if self.transport.orphans.swap(0, Ordering::Relaxed) == 0 {
             return Ok(());
         }
-        for Unfinished { upload_id, .. } in self.unfinished("", &[("uploads", ""), ("prefix", key)]).await?.upload {
+        let listed: Unfinished =
+            self.query("list the uploads of", key, "", &[("uploads", ""), ("prefix", key)]).await?;
+        for Unfinished { upload_id, .. } in listed.upload {
+            let parts = self.query::<Unfinished>("list the parts of", key, key, &[("uploadId", &upload_id)]).await;
             // The upload of a longer key is not found.
-            if found(self.unfinished(key, &[("uploadId", &upload_id)]).await)?.is_some_and(|of| of.part.is_empty()) {
+            if found(parts)?.is_some_and(|parts| parts.part.is_empty()) {
                 self.abort_parts(key, &upload_id).await?;
             }
         }
         Ok(())
     }
 
-    async fn unfinished(&self, key: &str, query: &[(&str, &str)]) -> Result<Unfinished, Error> {
-        const ACTION: &str = "list the unfinished uploads of";
+    /// Fetches a document about `key` from the object `path`, or from the bucket if that is empty.
+    async fn query<T: DeserializeOwned>(
+        &self,
+        action: &'static str,
+        key: &str,
+        path: &str,
+        query: &[(&str, &str)],
+    ) -> Result<T, Error> {
         let options = SignedUrlOptions::new().with_query(query.iter().copied());
-        let sign = async |path: &Path| self.store.signed_url_opts(Method::GET, path, URL_VALIDITY, &options).await;
-        let request = Request::get(self.run(ACTION, key, sign).await?.as_str()).body(HttpRequestBody::empty());
-        let unexpected = |error: &dyn std::error::Error| self.error(ACTION, key, Cause::Response(error.to_string()));
-        let response = self.transport.send(request.map_err(|error| unexpected(&error))?).await;
-        let body = response.map_err(|cause| self.error(ACTION, key, cause))?.into_body();
-        quick_xml::de::from_reader(&body[..]).map_err(|error| unexpected(&error))
+        let unexpected = |_| self.error(action, key, Cause::Response("not a listing".into()));
+        let mut failures = 0;
+        loop {
+            let sign = async |path: &Path| self.store.signed_url_opts(Method::GET, path, URL_VALIDITY, &options).await;
+            let request = Request::get(self.run(action, path, sign).await?.as_str()).body(HttpRequestBody::empty());
+            let request = request.map_err(|error| self.error(action, key, Cause::Network(error.to_string())))?;
+            match self.transport.send(request).await {
+                Ok(response) => return quick_xml::de::from_reader(&response.body()[..]).map_err(unexpected),
+                Err(cause) if cause.is_transient(&Method::GET) => {
+                    self.back_off(failures, self.error(action, key, cause)).await?
+                }
+                Err(cause) => return Err(self.error(action, key, cause)),
+            }
+            failures += 1;
+        }
     }
 
     /// Interprets the result of a request that creates an object.
@@ -229,7 +268,10 @@ impl Bucket {
         request: impl AsyncFnOnce(&Path) -> object_store::Result<T>,
     ) -> Result<T, Error> {
         // They are cached. Fetched inside the request, their failure would look like a response of the bucket.
-        self.store.credentials().get_credential().await.map_err(|error| Error::Credentials(web::cause(&error)))?;
+        self.store.credentials().get_credential().await.map_err(|error| Error::Credentials {
+            why: web::cause(&error),
+            variables: self.credential_variables.clone(),
+        })?;
         let result = async { request(&Path::parse(key)?).await }.await;
         result.map_err(|error| {
             self.error(action, key, Cause::within(&error).unwrap_or_else(|| Cause::Response(web::cause(&error))))

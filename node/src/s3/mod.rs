@@ -59,8 +59,8 @@ impl Staging {
 pub enum Error {
     #[error("cannot use S3: {0}")]
     Settings(String),
-    #[error("cannot get credentials for S3: {0}")]
-    Credentials(String),
+    #[error("cannot get credentials for S3: {why}. Check {variables}")]
+    Credentials { why: String, variables: String },
     #[error("cannot {action} {url} at {endpoint}: {cause}")]
     Request { action: &'static str, url: Box<S3Url>, endpoint: String, cause: Cause },
     #[error("cannot write to {0}: it already exists. Choose another name, or delete it")]

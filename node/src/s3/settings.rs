@@ -32,6 +32,8 @@ pub struct Settings {
     /// The scheme, host and port of the server.
     pub endpoint: String,
     pub builder: AmazonS3Builder,
+    /// The names of the variables that determine the credentials.
+    pub credential_variables: String,
     /// How often a request is sent at most.
     pub attempts: u32,
     /// A PEM file with the certificate authorities to trust in place of the machine's.
@@ -42,7 +44,7 @@ impl Settings {
     /// Reads the settings with `variable`. An empty variable counts as unset.
     pub fn read(bucket: &str, variable: &dyn Fn(&str) -> Option<String>) -> Result<Settings, String> {
         let get = |name: &str| variable(name).map(|value| value.trim().to_string()).filter(|value| !value.is_empty());
-        let builder = with_credentials(&get)?;
+        let source = credential_source(&get)?;
         let attempts = match get("AWS_MAX_ATTEMPTS") {
             Some(text) => text.parse().ok().filter(|attempts| *attempts > 0),
             None => Some(ATTEMPTS),
@@ -60,29 +62,53 @@ impl Settings {
             None if is_label => format!("https://{bucket}.s3.{region}.{domain}"),
             None => format!("https://s3.{region}.{domain}/{bucket}"),
         };
-        let url = Url::parse(&url).ok().filter(|url| matches!(url.scheme(), "http" | "https") && url.query().is_none());
+        let is_plain = |url: &Url| url.query().is_none() && url.fragment().is_none();
+        let url = Url::parse(&url).ok().filter(|url| matches!(url.scheme(), "http" | "https") && is_plain(url));
         let url = url.ok_or("AWS_ENDPOINT_URL must be an http:// or https:// URL, such as https://s3.example:9000")?;
         let endpoint = url.origin().ascii_serialization();
         // In this style, the endpoint is used as it is.
-        let mut builder = builder
+        let mut builder = AmazonS3Builder::new()
             .with_virtual_hosted_style_request(true)
             .with_endpoint(endpoint.clone() + url.path().trim_end_matches('/'))
             .with_config(Key::StsEndpoint, format!("https://sts.{region}.{domain}"))
             .with_bucket_name(bucket)
             .with_region(region);
-        for (name, key) in OPTIONAL {
-            if let Some(value) = get(name) {
-                builder = builder.with_config(key, value);
+        let mut names = Vec::new();
+        for (name, key) in source.iter().chain(&OPTIONAL) {
+            let Some(value) = get(name) else { continue };
+            if value.contains(char::is_control) {
+                return Err(format!("{name} must be one line, without control characters"));
             }
+            // The whole file becomes the value of a header.
+            if *key == Key::ContainerAuthorizationTokenFile
+                && std::fs::read(&value).is_ok_and(|token| token.contains(&b'\n'))
+            {
+                return Err(format!("the file that {name} names must not contain a line break, even at its end"));
+            }
+            builder = builder.with_config(*key, value);
+            names.push(*name);
         }
-        Ok(Settings { name: bucket.into(), endpoint, builder, attempts, ca_bundle: get("AWS_CA_BUNDLE") })
+        if source.is_empty() {
+            names.push("the role of this EC2 instance");
+        }
+        let credential_variables = names.join(", ");
+        Ok(Settings {
+            name: bucket.into(),
+            endpoint,
+            builder,
+            credential_variables,
+            attempts,
+            ca_bundle: get("AWS_CA_BUNDLE"),
+        })
     }
 
     pub fn roots(&self) -> Result<rustls::RootCertStore, String> {
         let mut roots = rustls::RootCertStore::empty();
         let is_https = |key| self.builder.get_config_value(&key).is_some_and(|url| url.starts_with("https:"));
+        let has_role = self.builder.get_config_value(&Key::RoleArn).is_some();
         if is_https(Key::Endpoint)
-            || (is_https(Key::StsEndpoint) && self.builder.get_config_value(&Key::RoleArn).is_some())
+            || is_https(Key::ContainerCredentialsFullUri)
+            || (has_role && is_https(Key::StsEndpoint))
         {
             let certificates = match &self.ca_bundle {
                 Some(path) => CertificateDer::pem_file_iter(path)
@@ -101,22 +127,21 @@ impl Settings {
     }
 }
 
-/// Selects the first source that has a variable. A builder without a complete source asks the instance's metadata service.
-fn with_credentials(get: &dyn Fn(&str) -> Option<String>) -> Result<AmazonS3Builder, String> {
-    let mut builder = AmazonS3Builder::new();
+/// Selects the first source that has a variable. It must be complete, or else the builder would ask the instance's metadata service.
+/// That service is the source without variables.
+fn credential_source(get: &dyn Fn(&str) -> Option<String>) -> Result<&'static [(&'static str, Key)], String> {
     let Some(source) = SOURCES.into_iter().find(|source| source.iter().any(|(name, _)| get(name).is_some())) else {
         if get("AWS_EC2_METADATA_DISABLED").is_some_and(|value| value.eq_ignore_ascii_case("false")) {
-            return Ok(builder);
+            return Ok(&[]);
         }
         return Err("there are no credentials. Set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or AWS_EC2_METADATA_DISABLED=false \
                     for the role of an EC2 instance; profiles are not read"
             .into());
     };
-    for (name, key) in source {
-        let value = get(name).ok_or_else(|| format!("there are no credentials, because {name} is not set"))?;
-        builder = builder.with_config(*key, value);
+    match source.iter().find(|(name, _)| get(name).is_none()) {
+        Some((name, _)) => Err(format!("there are no credentials, because {name} is not set")),
+        None => Ok(source),
     }
-    Ok(builder)
 }
 
 #[cfg(test)]
@@ -148,7 +173,7 @@ mod tests {
 
     #[test]
     fn an_incomplete_source_of_credentials_never_falls_back_to_the_instance() {
-        let with = |names: &[&str]| with_credentials(&|name| names.contains(&name).then(|| "false".into()));
+        let with = |names: &[&str]| credential_source(&|name| names.contains(&name).then(|| "false".into()));
         assert!(with(&[]).is_err() && with(&["AWS_EC2_METADATA_DISABLED"]).is_ok());
         for (name, _) in SOURCES.into_iter().filter(|source| source.len() > 1).flatten() {
             assert!(with(&[name, "AWS_EC2_METADATA_DISABLED"]).is_err_and(|why| why.ends_with("is not set")), "{name}");
@@ -161,6 +186,8 @@ mod tests {
             ("AWS_SECRET_ACCESS_KEY", ""),
             ("AWS_REGION", "x.example/"),
             ("AWS_ENDPOINT_URL", "localhost:9000"),
+            ("AWS_ENDPOINT_URL", "http://localhost/#x"),
+            ("AWS_SESSION_TOKEN", "a\nb"),
             ("AWS_MAX_ATTEMPTS", "0"),
         ];
         for (name, value) in wrong {

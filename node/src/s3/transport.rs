@@ -117,8 +117,7 @@ impl Transport {
 
     async fn exchange(&self, request: HttpRequest) -> Result<Response<Bytes>, Cause> {
         let is_post = request.method() == Method::POST;
-        let is_listing = request.uri().query().is_some_and(|query| query.contains("list-type="));
-        let failed = |error: reqwest::Error| Cause::Network(web::cause(&error.without_url()));
+        let failed = |error: reqwest::Error| Cause::Network(web::explain(error, "AWS_CA_BUNDLE"));
         let request = request.map(reqwest::Body::wrap).try_into().map_err(failed)?;
         let (head, body) = Response::from(self.client.execute(request).await.map_err(failed)?).into_parts();
         let body = Limited::new(body, RESPONSE_BYTES_MAX).collect().await;
@@ -131,10 +130,6 @@ impl Transport {
         }
         if is_post && !(text().contains("</") && text().trim_end().ends_with('>')) {
             return Err(Cause::Network("the response ended before its result".into()));
-        }
-        // Any other document would be read as an empty listing.
-        if is_listing && !text().contains("ListBucketResult") {
-            return Err(Cause::Response("not a list of objects".into()));
         }
         Ok(response)
     }
@@ -168,7 +163,7 @@ impl Cause {
         Cause::Server { status, code, detail }
     }
 
-    fn is_transient(&self, method: &Method) -> bool {
+    pub(super) fn is_transient(&self, method: &Method) -> bool {
         match self {
             Cause::Network(_) => true,
             // An error with status 200 is one that occurred after the server had begun to answer.

@@ -252,6 +252,8 @@ fn a_mistake_is_named_with_its_line_and_column() {
     }
     refused(payments("id,cents,rate\r\n\r\n\"a\r\nb\",1,1\r\nc,x,1\r\n"), "line 5, column `cents`");
     refused(payments(b"id,cents,rate\nzo\xeb,1,1\n"), "line 2 is not UTF-8");
+    refused(payments(b"id,cents,rate\n\xef\xbf\xbd,1,1\nzo\xeb,1,1\n"), "line 3 is not UTF-8");
+    refused(payments(b"\xff\xfea\0\n\0b"), "damaged or truncated in line 2");
     refused(payments(b"PK\x03\x04"), "save the sheet as CSV");
     refused(payments(b"PAR1"), "Parquet");
     refused(payments("\u{feff}\n"), "it is empty");

@@ -253,6 +253,9 @@ fn backups_and_exports_come_back_from_s3() {
     succeeds(on("c", &["storage", "import", &file]));
     assert_eq!(succeeds(on("c", &["storage", "show", "cpu0", "counter", "7"]))["state"]["count"], 2);
 
+    // Other programs leave such objects.
+    bucket.put("früh + spät/100%/Icon\r", "");
+    bucket.put("früh + spät/100%/", "");
     succeeds(on("b", &["cluster", "restore", &backup]));
     assert_eq!(count(&place.start("b", &[]), "count = 1"), ACTORS);
     bucket.put("früh + spät/100%/device-0.ckpt", "damaged");
@@ -280,9 +283,9 @@ fn a_workload_gets_its_credentials_from_the_source_that_its_variables_name() {
             "/pod" if head.contains("authorization: proof") => json("pod"),
             "/latest/api/token" | "/latest/meta-data/iam/security-credentials/" => "role".into(),
             "/latest/meta-data/iam/security-credentials/role" => json("instance"),
-            "/bucket" => {
+            "/bucket/" => {
                 requests.send(head.to_owned()).unwrap();
-                "<ListBucketResult></ListBucketResult>".into()
+                "<ListBucketResult><IsTruncated>false</IsTruncated></ListBucketResult>".into()
             }
             _ => return Fault::Status(403),
         })
@@ -309,11 +312,13 @@ fn a_workload_gets_its_credentials_from_the_source_that_its_variables_name() {
     for (id, variables) in [("web", &web[..]), ("pod", &pod), ("instance", &[("AWS_EC2_METADATA_DISABLED", "false")])] {
         fails(restore(variables), 2, "does not exist");
         let head = signed.try_recv().unwrap();
-        assert!(head.contains(&format!("Credential={id}/")) && head.contains("x-amz-security-token: t"), "{head}");
+        assert!(head.contains(&format!("Credential={id}%2F")) && head.contains("X-Amz-Security-Token=t"), "{head}");
     }
     fails(restore(&[]), 2, "there are no credentials");
     fs::write(token, "expired").unwrap();
     fails(restore(&web), 1, "cannot get credentials for S3: the server answered 403 Forbidden (Injected: by the test)");
+    fs::write(token, "proof\n").unwrap();
+    fails(restore(&pod), 2, "must not contain a line break");
     assert!(signed.try_recv().is_err());
 }
 
