@@ -14,7 +14,7 @@ use ringhold_actor::message::{Header, Kind};
 use ringhold_actor::outbox::Owners;
 use ringhold_actor::plain::Plain;
 use ringhold_actor::registry::Registry;
-use ringhold_kernels::bell::Bell;
+use ringhold_kernels::bell::{Bell, NoBell};
 use ringhold_kernels::link::Link;
 use ringhold_kernels::segment::{Segment, Shape};
 use ringhold_kernels::worker::{Bells, workers};
@@ -91,12 +91,6 @@ actor_of!(small, 49);
 actor_of!(medium, 255);
 actor_of!(large, 39_999);
 actor_of!(largest, 1_048_575);
-
-struct NoBell;
-
-impl Bell for NoBell {
-    fn ring(&self) {}
-}
 
 fn processor_time() -> Duration {
     Duration::try_from(clock_gettime(ClockId::ThreadCPUTime)).expect("it is not negative")

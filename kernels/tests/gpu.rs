@@ -13,7 +13,7 @@ use ringhold_actor::outbox::Owners;
 use ringhold_actor::plain::Plain;
 use ringhold_actor::registry::Registry;
 use ringhold_actor::rt::Actor as _;
-use ringhold_kernels::bell::Bell;
+use ringhold_kernels::bell::{Bell, NoBell};
 use ringhold_kernels::emulated;
 use ringhold_kernels::gpu::driver::{Absent, Driver, Gpu};
 use ringhold_kernels::gpu::launch::{self, Device, Error, Look};
@@ -44,12 +44,6 @@ pub mod adder {
         }
         ctx.reply(Reply::Sum { sum: state.sum, now: ctx.now() });
     }
-}
-
-struct NoBell;
-
-impl Bell for NoBell {
-    fn ring(&self) {}
 }
 
 const WORKERS: u32 = 2;

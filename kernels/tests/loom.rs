@@ -89,6 +89,20 @@ fn read(at: NonNull<Header>) -> (u64, u64) {
     (header.from().key.0, header.hlc)
 }
 
+/// Reads the numbers of `count` messages from a ring.
+fn consume(memory: Watched, count: usize) -> Vec<u64> {
+    let mut consumer = Consumer::attach(memory);
+    let mut seen = vec![];
+    while seen.len() < count {
+        match consumer.next(read) {
+            Some((_, number)) => seen.push(number),
+            None => thread::yield_now(),
+        }
+        consumer.publish();
+    }
+    seen
+}
+
 #[test]
 fn one_writer_and_one_reader_pass_every_message_in_order() {
     model(|| {
@@ -101,15 +115,7 @@ fn one_writer_and_one_reader_pass_every_message_in_order() {
                 }
             }
         });
-        let mut consumer = Consumer::attach(memory);
-        let mut seen = vec![];
-        while seen.len() < 3 {
-            match consumer.next(read) {
-                Some((_, number)) => seen.push(number),
-                None => thread::yield_now(),
-            }
-            consumer.publish();
-        }
+        let seen = consume(memory, 3);
         writer.join().unwrap();
         assert_eq!(seen, [1, 2, 3]);
     });
@@ -129,15 +135,7 @@ fn a_writer_that_takes_over_repeats_nothing_and_leaves_nothing_out() {
                 thread::yield_now();
             }
         });
-        let mut consumer = Consumer::attach(memory);
-        let mut seen = vec![];
-        while seen.len() < 2 {
-            match consumer.next(read) {
-                Some((_, number)) => seen.push(number),
-                None => thread::yield_now(),
-            }
-            consumer.publish();
-        }
+        let seen = consume(memory, 2);
         writer.join().unwrap();
         assert_eq!(seen, [1, 2]);
     });

@@ -69,60 +69,29 @@ pub use ringhold_client::{
     ActorId, AsKey, Duration, FullKey, Key, KeyType, Map, Registry, Ring, Text, Timestamp, Uuid, actor, client, shared,
 };
 pub use ringhold_node::runtime::logs;
-// Internals of the node. They stay reachable for existing programs, but are not part of the documented API.
-#[doc(hidden)]
-pub use ringhold_node::{admin, device, membership, messaging, migration, runtime, server, telemetry};
 pub use ringhold_node::{config, node, shipped};
 
-/// The chapters of the book that contain code, compiled with the tests.
-#[cfg(doctest)]
-#[doc = include_str!("../../docs/first-actor.md")]
-struct FirstActor;
+/// Compiles the code in these chapters of the book with the tests.
+macro_rules! chapters {
+    ($($name:ident: $file:literal,)*) => {$(
+        #[cfg(doctest)]
+        #[doc = include_str!(concat!("../../docs/", $file))]
+        struct $name;
+    )*};
+}
 
-#[cfg(doctest)]
-#[doc = include_str!("../../docs/answers.md")]
-struct Answers;
-
-#[cfg(doctest)]
-#[doc = include_str!("../../docs/wide-actors.md")]
-struct WideActors;
-
-#[cfg(doctest)]
-#[doc = include_str!("../../docs/language.md")]
-struct Language;
-
-#[cfg(doctest)]
-#[doc = include_str!("../../docs/mathematics.md")]
-struct Mathematics;
-
-#[cfg(doctest)]
-#[doc = include_str!("../../docs/client.md")]
-struct TheClient;
-
-#[cfg(doctest)]
-#[doc = include_str!("../../docs/tables.md")]
-struct Tables;
-
-#[cfg(doctest)]
-#[doc = include_str!("../../docs/embedding.md")]
-struct Embedding;
-
-#[cfg(doctest)]
-#[doc = include_str!("../../docs/keys.md")]
-struct Keys;
-
-#[cfg(doctest)]
-#[doc = include_str!("../../docs/broadcasts.md")]
-struct Broadcasts;
-
-#[cfg(doctest)]
-#[doc = include_str!("../../docs/idempotency.md")]
-struct Idempotency;
-
-#[cfg(doctest)]
-#[doc = include_str!("../../docs/producers.md")]
-struct Producers;
-
-#[cfg(doctest)]
-#[doc = include_str!("../../docs/events.md")]
-struct Events;
+chapters! {
+    FirstActor: "first-actor.md",
+    Answers: "answers.md",
+    WideActors: "wide-actors.md",
+    Language: "language.md",
+    Mathematics: "mathematics.md",
+    TheClient: "client.md",
+    Tables: "tables.md",
+    Embedding: "embedding.md",
+    Keys: "keys.md",
+    Broadcasts: "broadcasts.md",
+    Idempotency: "idempotency.md",
+    Producers: "producers.md",
+    Events: "events.md",
+}

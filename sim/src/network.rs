@@ -41,6 +41,19 @@ pub struct Weather {
     pub datagram_bytes_max: usize,
 }
 
+impl Weather {
+    /// Ethernet without delay, loss or duplication.
+    pub const CALM: Weather = Weather {
+        delay_min: Duration::ZERO,
+        delay_max: Duration::ZERO,
+        loss_per_mille: 0,
+        duplicate_per_mille: 0,
+        straggle_per_mille: 0,
+        straggle: Duration::ZERO,
+        datagram_bytes_max: 1_472,
+    };
+}
+
 /// The network of one simulation. Clones are the same network.
 #[derive(Clone)]
 pub struct Net(Arc<Mutex<NetState>>);
@@ -52,6 +65,8 @@ struct NetState {
     weather: Weather,
     /// Pairs of source and destination between which nothing gets through.
     cut: BTreeSet<(IpAddr, IpAddr)>,
+    /// Datagrams from and to these sockets are dropped when they arrive.
+    unplugged: Vec<SocketAddr>,
     /// The extra delay of datagrams from and to a machine.
     slow: BTreeMap<IpAddr, Duration>,
     /// Paused machines, each with the incoming and outgoing datagrams that are held back meanwhile.
@@ -92,6 +107,7 @@ impl Net {
             started: Instant::now(),
             weather,
             cut: BTreeSet::new(),
+            unplugged: Vec::new(),
             slow: BTreeMap::new(),
             held: BTreeMap::new(),
             flying: BTreeMap::new(),
@@ -135,6 +151,15 @@ impl Net {
             inner.cut.remove(&(from, to));
         }
         inner.trace.event(format_args!("network {} {from} -> {to}", if cut { "cut" } else { "mended" }));
+    }
+
+    /// Disconnects one socket until [`Net::plug_in`]. Datagrams in flight are lost too.
+    pub fn unplug(&self, address: SocketAddr) {
+        self.0.lock().unplugged.push(address);
+    }
+
+    pub fn plug_in(&self) {
+        self.0.lock().unplugged.clear();
     }
 
     /// Adds this delay to all datagrams from and to a machine from now on.
@@ -259,6 +284,9 @@ impl NetState {
     }
 
     fn arrives(&mut self, datagram: Datagram) {
+        if self.unplugged.contains(&datagram.from) || self.unplugged.contains(&datagram.to) {
+            return;
+        }
         let Some(inbox) = self.sockets.get_mut(&datagram.to) else { return };
         if inbox.arrived.len() < INBOX_DATAGRAMS_MAX {
             inbox.arrived.push_back((datagram.from, datagram.bytes));

@@ -105,13 +105,13 @@ pub fn completed(place: Place) {
 /// An actor type whose runs are recorded.
 pub struct Observed<A>(std::marker::PhantomData<fn(A)>);
 
-/// The message of an observed type: the same bytes.
+/// The message of a version of an observed type: the same bytes.
 #[derive(Clone, Copy)]
 #[repr(transparent)]
-pub struct Message<M>(pub M);
+pub struct Message<M, const VERSION: u32 = 1>(pub M);
 
 // SAFETY: this is a transparent wrapper that delegates every item to `M`.
-unsafe impl<M: Plain> Plain for Message<M> {
+unsafe impl<M: Plain, const VERSION: u32> Plain for Message<M, VERSION> {
     const SIZE: usize = M::SIZE;
     const ALIGN: usize = M::ALIGN;
 

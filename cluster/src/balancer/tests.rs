@@ -6,10 +6,9 @@ use ringhold_actor::trial::Random;
 
 use super::*;
 use crate::control::{failover, replicas};
-use crate::placement::{self, DeviceLoad, Place};
-use crate::state::{AboutDevice, Admission, Cluster, Command, Device, Member, VERSION};
+use crate::placement::{self, DeviceLoad};
+use crate::state::{Admission, Command, Device, Member, VERSION, sample};
 
-const CLUSTER: [u8; 16] = [7; 16];
 const SHARDS: u32 = 256;
 const STEP: Duration = Duration::from_millis(500);
 /// How long a new replica takes to catch up.
@@ -33,8 +32,7 @@ struct World {
 
 impl World {
     fn new(nodes: u8, kind: &str) -> World {
-        let mut state = State::default();
-        state.apply(Command::Found { cluster: Cluster { id: CLUSTER, name: "test".into() }, shards: SHARDS }).unwrap();
+        let state = sample::founded(SHARDS);
         let mut world = World {
             state,
             view: View::default(),
@@ -55,27 +53,8 @@ impl World {
     }
 
     fn admit(&mut self, node: u8, incarnation: u64, kind: &str) {
-        let member = Member {
-            id: [node; 16],
-            incarnation,
-            name: format!("n{node}"),
-            address: format!("10.0.0.{node}:7000"),
-            zone: String::new(),
-            release: "0.1.0".into(),
-            versions: (1, VERSION),
-            types: BTreeMap::new(),
-            draining: false,
-            lease_ms: 400,
-            committed: Default::default(),
-        };
-        let about = AboutDevice {
-            name: "d".into(),
-            kind: kind.into(),
-            workers: 1,
-            memory_bytes: None,
-            place: Place::default(),
-        };
-        let admission = Admission { cluster: CLUSTER, number: None, member, devices: vec![about], fresh: false };
+        let member = Member { incarnation, versions: (1, VERSION), ..sample::member(node) };
+        let admission = Admission { devices: vec![sample::device("d", kind)], ..sample::admission(member, false) };
         self.state.apply(Command::Admit(admission)).unwrap();
         self.down.remove(&NodeNumber::from(node));
         self.happens();

@@ -47,36 +47,15 @@ fn has_one_like(state: &State, node: NodeNumber, device: &Device) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::placement::Place;
-    use crate::state::{AboutDevice, Admission, Cluster, Command, Member};
+    use crate::state::{Admission, Command, sample};
 
     /// Returns a cluster of nodes with devices of these kinds.
     fn cluster(nodes: &[&[&str]]) -> State {
-        let mut state = State::default();
-        state.apply(Command::Found { cluster: Cluster { id: [7; 16], name: "test".into() }, shards: 16 }).unwrap();
+        let mut state = sample::founded(16);
         for (number, kinds) in (1..).zip(nodes) {
-            let member = Member {
-                id: [number; 16],
-                incarnation: 1,
-                name: format!("n{number}"),
-                address: format!("10.0.0.{number}:7000"),
-                zone: String::new(),
-                release: "0.1.0".into(),
-                versions: (1, 1),
-                types: BTreeMap::new(),
-                draining: false,
-                lease_ms: 400,
-                committed: Default::default(),
-            };
-            let about = |(place, kind): (usize, &&str)| AboutDevice {
-                name: format!("{kind}{place}"),
-                kind: (*kind).into(),
-                workers: 1,
-                memory_bytes: None,
-                place: Place::default(),
-            };
-            let devices = kinds.iter().enumerate().map(about).collect();
-            let admission = Admission { cluster: [7; 16], number: None, member, devices, fresh: true };
+            let devices =
+                kinds.iter().enumerate().map(|(place, kind)| sample::device(&format!("{kind}{place}"), kind)).collect();
+            let admission = Admission { devices, ..sample::admission(sample::member(number), true) };
             state.apply(Command::Admit(admission)).unwrap();
         }
         state

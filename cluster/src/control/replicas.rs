@@ -130,43 +130,21 @@ impl<'a> Choice<'a> {
 
 #[cfg(test)]
 mod tests {
-    use std::collections::BTreeMap;
 
     use super::*;
-    use crate::placement::Place;
-    use crate::state::{AboutDevice, Admission, Cluster, Command, Member};
+
+    use crate::state::{Command, Member, sample};
 
     /// Returns a cluster of nodes in these zones, with one device each.
     fn cluster(zones: &[&str]) -> State {
-        let mut state = State::default();
-        state.apply(Command::Found { cluster: Cluster { id: [7; 16], name: "test".into() }, shards: 16 }).unwrap();
+        let mut state = sample::founded(16);
         (1..).zip(zones).for_each(|(number, zone)| join(&mut state, number, zone));
         state
     }
 
     fn join(state: &mut State, number: u8, zone: &str) {
-        let member = Member {
-            id: [number; 16],
-            incarnation: 1,
-            name: format!("n{number}"),
-            address: format!("10.0.0.{number}:7000"),
-            zone: zone.into(),
-            release: "0.1.0".into(),
-            versions: (1, 1),
-            types: BTreeMap::new(),
-            draining: false,
-            lease_ms: 400,
-            committed: Default::default(),
-        };
-        let about = AboutDevice {
-            name: "cpu".into(),
-            kind: "cpu".into(),
-            workers: 1,
-            memory_bytes: None,
-            place: Place::default(),
-        };
-        let admission = Admission { cluster: [7; 16], number: None, member, devices: vec![about], fresh: true };
-        state.apply(Command::Admit(admission)).unwrap();
+        let member = Member { zone: zone.into(), ..sample::member(number) };
+        state.apply(Command::Admit(sample::admission(member, true))).unwrap();
     }
 
     /// Removes the other devices, so that no replica moves for the sake of an even spread.

@@ -25,8 +25,7 @@ use ringhold_wire::tls::{
 };
 use ringhold_wire::transport::{self, Lost};
 use ringhold_wire::wire::{
-    self, Close, ControlError, HANDSHAKE_DEADLINE, Mismatch, PEER_HELLO_BYTES_MAX, Preamble, Protocol,
-    REFUSAL_DEADLINE, StreamKind,
+    self, Close, ControlError, HANDSHAKE_DEADLINE, Mismatch, PEER_HELLO_BYTES_MAX, Preamble, Protocol, StreamKind,
 };
 use serde::{Deserialize, Serialize};
 use tokio::time::timeout;
@@ -391,15 +390,8 @@ pub async fn refuse(connection: &Connection, send: SendStream, refused: EnrolRef
 }
 
 pub(crate) async fn answer(connection: &Connection, mut send: SendStream, answer: EnrolAnswer, counters: &Counters) {
-    let tell = async {
-        if wire::send(&mut send, &answer).await.is_ok() {
-            let _ = send.finish();
-            // Resolves when the node has received everything.
-            let _ = send.stopped().await;
-        }
-    };
     let address = connection.remote_address();
-    if timeout(REFUSAL_DEADLINE, tell).await.is_err()
+    if !wire::send_last(&mut send, &answer).await
         && let Some(left_out) = counters.lines.newcomers.admit(address.ip())
     {
         tracing::warn!(%address, left_out, "a node that asked to join did not read the answer");

@@ -6,7 +6,7 @@ use quinn::{Connection, RecvStream, SendStream, VarInt};
 use ringhold_wire::counters::{Counters, bump};
 use ringhold_wire::tls::{self, NODE_NAME};
 use ringhold_wire::transport::{self, Lost};
-use ringhold_wire::wire::{self, Close, GREETING_DEADLINE, PEER_HELLO_BYTES_MAX, PEER_STREAMS_MAX, REFUSAL_DEADLINE};
+use ringhold_wire::wire::{self, Close, GREETING_DEADLINE, PEER_HELLO_BYTES_MAX, PEER_STREAMS_MAX};
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
@@ -103,14 +103,7 @@ pub async fn refuse(connection: &Connection, mut send: SendStream, refused: &Pee
     if let Some(left_out) = counters.lines.nodes.admit(address.ip()) {
         tracing::warn!(%address, left_out, "another node was refused: {text}");
     }
-    let tell = async {
-        if wire::send(&mut send, &PeerGreeting::Refused(refused.clone())).await.is_ok() {
-            let _ = send.finish();
-            // Resolves when the node has received everything.
-            let _ = send.stopped().await;
-        }
-    };
-    let _ = timeout(REFUSAL_DEADLINE, tell).await;
+    wire::send_last(&mut send, &PeerGreeting::Refused(refused.clone())).await;
     connection.close(Close::Refused.code(), text.as_bytes());
 }
 

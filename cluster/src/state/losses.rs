@@ -36,12 +36,11 @@ impl State {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::state::{Cluster, Command};
+    use crate::state::Command;
 
     #[test]
     fn a_loss_is_remembered_for_a_year() {
-        let mut state = State::default();
-        state.apply(Command::Found { cluster: Cluster { id: [7; 16], name: "test".into() }, shards: 16 }).unwrap();
+        let mut state = crate::state::sample::founded(16);
         let losses = [(3, 100), (3, 300), (4, 200)].map(|(device, at_s)| AcceptedLoss { device, at_s });
         losses.iter().for_each(|loss| drop(state.apply(Command::AcceptLoss(*loss)).unwrap()));
         assert_eq!([3, 4, 5].map(|device| state.accepted_loss(device)), [Some(losses[1]), Some(losses[2]), None]);

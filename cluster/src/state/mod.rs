@@ -38,6 +38,8 @@ mod program;
 mod refused;
 mod replay;
 mod restored;
+#[doc(hidden)]
+pub mod sample;
 mod settings;
 mod shards;
 mod stored;

@@ -72,36 +72,13 @@ impl From<State> for Command {
 
 #[cfg(test)]
 mod tests {
-    use std::collections::BTreeMap;
-
-    use ringhold_wire::wire::admin::Place;
-
-    use super::super::{AboutDevice, Admission, Member, ranges};
+    use super::super::{Admission, Member, ranges, sample};
     use super::*;
     use crate::state::{Unreadable, VERSION, VERSION_MIN};
 
     fn admission(cluster: [u8; 16], node: u8, fresh: bool) -> Command {
-        let member = Member {
-            id: [node; 16],
-            incarnation: 1,
-            name: format!("n{node}"),
-            address: format!("10.0.0.{node}:7000"),
-            zone: String::new(),
-            release: "0.1.0".into(),
-            versions: (VERSION_MIN, VERSION),
-            types: BTreeMap::new(),
-            draining: false,
-            lease_ms: 400,
-            committed: Default::default(),
-        };
-        let about = AboutDevice {
-            name: "cpu0".into(),
-            kind: "cpu".into(),
-            workers: 1,
-            memory_bytes: None,
-            place: Place::default(),
-        };
-        Command::Admit(Admission { cluster, number: Some(node.into()), member, devices: vec![about], fresh })
+        let member = Member { versions: (VERSION_MIN, VERSION), ..sample::member(node) };
+        Command::Admit(Admission { cluster, number: Some(node.into()), ..sample::admission(member, fresh) })
     }
 
     #[test]

@@ -34,33 +34,16 @@ impl State {
 
 #[cfg(test)]
 mod tests {
-    use std::collections::BTreeMap;
-
-    use super::super::{Admission, Cluster, Command, Member};
+    use super::super::{Admission, Cluster, Command, Member, sample};
     use super::*;
 
-    const CLUSTER: [u8; 16] = [7; 16];
-
     fn admission(node: u8, versions: (u16, u16)) -> Command {
-        let member = Member {
-            id: [node; 16],
-            incarnation: 1,
-            name: format!("n{node}"),
-            address: format!("10.0.0.{node}:7000"),
-            zone: String::new(),
-            release: "0.1.0".into(),
-            versions,
-            types: BTreeMap::new(),
-            draining: false,
-            lease_ms: 400,
-            committed: Default::default(),
-        };
-        Command::Admit(Admission { cluster: CLUSTER, number: None, member, devices: Vec::new(), fresh: true })
+        let member = Member { versions, ..sample::member(node) };
+        Command::Admit(Admission { devices: Vec::new(), ..sample::admission(member, true) })
     }
 
     fn founded(versions: (u16, u16)) -> State {
-        let mut state = State::default();
-        state.apply(Command::Found { cluster: Cluster { id: CLUSTER, name: "test".into() }, shards: 4 }).unwrap();
+        let mut state = sample::founded(4);
         state.apply(admission(1, versions)).unwrap();
         state
     }
@@ -95,7 +78,7 @@ mod tests {
             state.apply(Command::UseToken { serial: vec![6], expires_s: 10_000_050, now_s: 10_000_000 }).unwrap();
             state.apply(Command::Revoke { serial: vec![9], expires_s: 90_000_000, now_s: 80_000_000 }).unwrap();
             assert_eq!(state.settings.get("rebalance").as_deref(), Some(value));
-            let restored = state.for_new_cluster(Cluster { id: CLUSTER, name: "new".into() });
+            let restored = state.for_new_cluster(Cluster { id: sample::CLUSTER, name: "new".into() });
             let mut state = State::from_bytes(&restored.to_bytes().unwrap()).unwrap();
             state.next_device = 1;
             state.apply(admission(1, (1, 3))).unwrap();

@@ -103,32 +103,15 @@ impl State {
 
 #[cfg(test)]
 mod tests {
-    use super::super::{Admission, Cluster, Command, Member, State};
+    use super::super::{Admission, Cluster, Command, Member, State, sample};
     use super::*;
 
     /// Returns a cluster of one node that reads versions up to `newest`, with the tenant `shop`.
     fn with_shop(newest: u16, actors: Option<u64>) -> State {
-        let member = Member {
-            id: [1; 16],
-            incarnation: 1,
-            name: "n1".into(),
-            address: "10.0.0.1:7000".into(),
-            zone: String::new(),
-            release: "0.1.0".into(),
-            versions: (1, newest),
-            types: Default::default(),
-            draining: false,
-            lease_ms: 400,
-            committed: Default::default(),
-        };
-        let mut state = State::default();
-        for command in [
-            Command::Found { cluster: Cluster { id: [7; 16], name: "test".into() }, shards: 4 },
-            Command::Admit(Admission { cluster: [7; 16], number: None, member, devices: Vec::new(), fresh: true }),
-            Command::SetTenant { name: "shop".into(), quota: Quota { actors, ..Quota::default() } },
-        ] {
-            state.apply(command).unwrap();
-        }
+        let admission = sample::admission(Member { versions: (1, newest), ..sample::member(1) }, true);
+        let mut state = sample::founded(4);
+        state.apply(Command::Admit(Admission { devices: Vec::new(), ..admission })).unwrap();
+        state.apply(Command::SetTenant { name: "shop".into(), quota: Quota { actors, ..Quota::default() } }).unwrap();
         state
     }
 

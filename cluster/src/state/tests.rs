@@ -3,37 +3,20 @@
 use std::collections::BTreeSet;
 use std::ops::Range;
 
-use ringhold_wire::wire::admin::Place;
-
+use super::sample::CLUSTER;
 use super::*;
 use crate::control::failover;
 
-const CLUSTER: [u8; 16] = [7; 16];
-
 pub(super) fn founded() -> State {
-    let mut state = State::default();
-    state.apply(Command::Found { cluster: Cluster { id: CLUSTER, name: "test".into() }, shards: 16 }).unwrap();
-    state
+    sample::founded(16)
 }
 
 fn member(number: u8) -> Member {
-    Member {
-        id: [number; 16],
-        incarnation: 1,
-        name: format!("n{number}"),
-        address: format!("10.0.0.{number}:7000"),
-        zone: String::new(),
-        release: "0.1.0".into(),
-        versions: (1, 1),
-        types: BTreeMap::from([("bank.account".into(), 5)]),
-        draining: false,
-        lease_ms: 400,
-        committed: Default::default(),
-    }
+    Member { types: BTreeMap::from([("bank.account".into(), 5)]), ..sample::member(number) }
 }
 
 fn device(name: &str) -> AboutDevice {
-    AboutDevice { name: name.into(), kind: "cpu".into(), workers: 1, memory_bytes: None, place: Place::default() }
+    sample::device(name, "cpu")
 }
 
 pub(super) fn admission(number: u8, devices: &[&str]) -> Admission {

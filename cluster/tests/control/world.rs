@@ -1,26 +1,21 @@
 //! A test cluster in one process: the nodes' control planes, their persistent disks, and the calls between them.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::io;
-use std::net::SocketAddr;
 use std::path::Path;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use quinn::{AsyncUdpSocket, Runtime};
+use quinn::Runtime;
 use rand_chacha::ChaCha8Rng;
 use rand_core::{RngCore, SeedableRng};
 use ringhold_cluster::control::{Calls, Control, Error, Options, Timing};
 use ringhold_cluster::jobs::Jobs;
-use ringhold_cluster::state::{AboutDevice, Admission, Cluster, Command, Member, Outcome, Refused, State};
+use ringhold_cluster::state::{Cluster, Command, Member, Outcome, Refused, State, sample};
 use ringhold_storage::blocks::{Blocks, InMemory};
 use ringhold_storage::raft_log::RaftLog;
-use ringhold_wire::network::{BoxFuture, Network, RealNetwork};
-use rustls::crypto::CryptoProvider;
-use rustls::time_provider::TimeProvider;
+use ringhold_wire::network::{BoxFuture, Network};
 use tokio::time::{Instant, sleep};
 
-pub const CLUSTER: [u8; 16] = [3; 16];
 pub const SOON: Duration = Duration::from_secs(10);
 
 /// The contents of a disk.
@@ -244,61 +239,17 @@ impl std::fmt::Debug for Random {
 }
 
 impl Network for Random {
-    fn bind(&self, address: SocketAddr) -> io::Result<Arc<dyn AsyncUdpSocket>> {
-        RealNetwork.bind(address)
-    }
-
-    fn runtime(&self) -> Arc<dyn Runtime> {
-        RealNetwork.runtime()
-    }
-
-    fn resolve<'a>(&'a self, address: &'a str) -> BoxFuture<'a, io::Result<Vec<SocketAddr>>> {
-        RealNetwork.resolve(address)
-    }
-
     fn random(&self, bytes: &mut [u8]) {
         self.0.0.lock().unwrap().random.fill_bytes(bytes);
-    }
-
-    fn wall_us(&self) -> u64 {
-        RealNetwork.wall_us()
     }
 
     fn steady_us(&self) -> u64 {
         self.0.0.lock().unwrap().began.elapsed().as_micros() as u64
     }
-
-    fn crypto_provider(&self) -> Arc<CryptoProvider> {
-        RealNetwork.crypto_provider()
-    }
-
-    fn time_provider(&self) -> Arc<dyn TimeProvider> {
-        RealNetwork.time_provider()
-    }
 }
 
 pub fn admission(number: u64) -> Command {
-    let member = Member {
-        id: [number as u8; 16],
-        incarnation: 1,
-        name: format!("n{number}"),
-        address: address(number),
-        zone: String::new(),
-        release: "0.1.0".into(),
-        versions: (1, 1),
-        types: BTreeMap::new(),
-        draining: false,
-        lease_ms: 400,
-        committed: Default::default(),
-    };
-    let device = AboutDevice {
-        name: "cpu0".into(),
-        kind: "cpu".into(),
-        workers: 1,
-        memory_bytes: None,
-        place: Default::default(),
-    };
-    Command::Admit(Admission { number: None, cluster: CLUSTER, member, devices: vec![device], fresh: false })
+    Command::Admit(sample::admission(Member { address: address(number), ..sample::member(number as u8) }, false))
 }
 
 /// Returns a command with a visible effect on the state: it marks token `n` as used.
@@ -314,7 +265,7 @@ pub fn has_token(state: &State, n: u64) -> bool {
 pub async fn cluster(world: &World, count: u64) -> Vec<Control> {
     let first = world.start(1, &address(1)).await.unwrap();
     first.initialize(&address(1)).await.unwrap();
-    let found = Command::Found { cluster: Cluster { id: CLUSTER, name: "test".into() }, shards: 16 };
+    let found = Command::Found { cluster: Cluster { id: sample::CLUSTER, name: "test".into() }, shards: 16 };
     first.propose(found, SOON).await.unwrap().unwrap();
     first.propose(admission(1), SOON).await.unwrap().unwrap();
     let mut nodes = vec![first];

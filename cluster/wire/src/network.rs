@@ -25,12 +25,23 @@ pub type BoxFuture<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
 pub type ConnectionIds = Arc<dyn Fn() -> Box<dyn ConnectionIdGenerator> + Send + Sync>;
 
 /// Network, wall time and randomness. There is one for each process, or in the simulator for each simulated machine.
+///
+/// The default methods use the real machine, so the simulator must override all that are not deterministic.
 pub trait Network: fmt::Debug + Send + Sync + 'static {
     /// Opens a UDP socket. Port 0 picks any free port.
-    fn bind(&self, address: SocketAddr) -> io::Result<Arc<dyn AsyncUdpSocket>>;
+    fn bind(&self, address: SocketAddr) -> io::Result<Arc<dyn AsyncUdpSocket>> {
+        let socket = std::net::UdpSocket::bind(address)?;
+        let state = quinn::udp::UdpSocketState::new((&socket).into())?;
+        // Best effort: smaller buffers only cost throughput under load.
+        let _ = state.set_recv_buffer_size((&socket).into(), SOCKET_BUFFER_BYTES);
+        let _ = state.set_send_buffer_size((&socket).into(), SOCKET_BUFFER_BYTES);
+        quinn::TokioRuntime.wrap_udp_socket(socket)
+    }
 
     /// Returns the runtime that drives quinn's tasks and timers.
-    fn runtime(&self) -> Arc<dyn Runtime>;
+    fn runtime(&self) -> Arc<dyn Runtime> {
+        Arc::new(quinn::TokioRuntime)
+    }
 
     /// Returns the runtime that is reserved for a node's control plane, so that heartbeats and lease renewals wait behind no other
     /// work. With `None`, as in the simulator, the control plane shares the caller's runtime.
@@ -39,16 +50,24 @@ pub trait Network: fmt::Debug + Send + Sync + 'static {
     }
 
     /// Resolves `host:port` to its addresses.
-    fn resolve<'a>(&'a self, address: &'a str) -> BoxFuture<'a, io::Result<Vec<SocketAddr>>>;
+    fn resolve<'a>(&'a self, address: &'a str) -> BoxFuture<'a, io::Result<Vec<SocketAddr>>> {
+        Box::pin(async move { Ok(tokio::net::lookup_host(address).await?.collect()) })
+    }
 
     /// Fills `bytes` with cryptographically secure random bytes (in the simulator: derived from the seed).
-    fn random(&self, bytes: &mut [u8]);
+    fn random(&self, bytes: &mut [u8]) {
+        provider().secure_random.fill(bytes).expect("the machine has a source of randomness");
+    }
 
     /// Returns the wall time in microseconds since the Unix epoch.
-    fn wall_us(&self) -> u64;
+    fn wall_us(&self) -> u64 {
+        SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |t| t.as_micros() as u64)
+    }
 
     /// Returns the wall time at the start of the process plus the monotonic time since, in the same unit. It never jumps.
-    fn steady_us(&self) -> u64;
+    fn steady_us(&self) -> u64 {
+        MonotonicClock::of_this_process().now_us()
+    }
 
     /// Returns the id of this process.
     fn process_id(&self) -> u32 {
@@ -56,10 +75,14 @@ pub trait Network: fmt::Debug + Send + Sync + 'static {
     }
 
     /// Returns the cryptography for TLS. Its randomness comes from this network, too.
-    fn crypto_provider(&self) -> Arc<CryptoProvider>;
+    fn crypto_provider(&self) -> Arc<CryptoProvider> {
+        Arc::new(provider())
+    }
 
     /// Returns the clock by which certificates are validated.
-    fn time_provider(&self) -> Arc<dyn TimeProvider>;
+    fn time_provider(&self) -> Arc<dyn TimeProvider> {
+        Arc::new(rustls::time_provider::DefaultTimeProvider)
+    }
 
     /// Returns the generator of an endpoint's connection ids; `None` for quinn's own, which are random.
     fn connection_ids(&self) -> Option<ConnectionIds> {
@@ -90,19 +113,6 @@ pub struct RealNetwork;
 const SOCKET_BUFFER_BYTES: usize = 4 << 20;
 
 impl Network for RealNetwork {
-    fn bind(&self, address: SocketAddr) -> io::Result<Arc<dyn AsyncUdpSocket>> {
-        let socket = std::net::UdpSocket::bind(address)?;
-        let state = quinn::udp::UdpSocketState::new((&socket).into())?;
-        // Best effort: smaller buffers only cost throughput under load.
-        let _ = state.set_recv_buffer_size((&socket).into(), SOCKET_BUFFER_BYTES);
-        let _ = state.set_send_buffer_size((&socket).into(), SOCKET_BUFFER_BYTES);
-        quinn::TokioRuntime.wrap_udp_socket(socket)
-    }
-
-    fn runtime(&self) -> Arc<dyn Runtime> {
-        Arc::new(quinn::TokioRuntime)
-    }
-
     fn control_runtime(&self) -> Option<Handle> {
         static RUNTIME: OnceLock<Option<Handle>> = OnceLock::new();
         let start = || {
@@ -111,30 +121,6 @@ impl Network for RealNetwork {
             start_control_thread().inspect_err(warn).ok()
         };
         RUNTIME.get_or_init(start).clone()
-    }
-
-    fn resolve<'a>(&'a self, address: &'a str) -> BoxFuture<'a, io::Result<Vec<SocketAddr>>> {
-        Box::pin(async move { Ok(tokio::net::lookup_host(address).await?.collect()) })
-    }
-
-    fn random(&self, bytes: &mut [u8]) {
-        provider().secure_random.fill(bytes).expect("the machine has a source of randomness");
-    }
-
-    fn wall_us(&self) -> u64 {
-        SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |t| t.as_micros() as u64)
-    }
-
-    fn steady_us(&self) -> u64 {
-        MonotonicClock::of_this_process().now_us()
-    }
-
-    fn crypto_provider(&self) -> Arc<CryptoProvider> {
-        Arc::new(provider())
-    }
-
-    fn time_provider(&self) -> Arc<dyn TimeProvider> {
-        Arc::new(rustls::time_provider::DefaultTimeProvider)
     }
 }
 

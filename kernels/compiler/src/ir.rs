@@ -198,10 +198,43 @@ pub enum Int {
     U64,
 }
 
+impl Int {
+    /// Returns the type's name in Rust.
+    pub fn name(self) -> &'static str {
+        ["i8", "i16", "i32", "i64", "u8", "u16", "u32", "u64"][self as usize]
+    }
+
+    pub fn bits(self) -> u32 {
+        match self {
+            Int::I8 | Int::U8 => 8,
+            Int::I16 | Int::U16 => 16,
+            Int::I32 | Int::U32 => 32,
+            Int::I64 | Int::U64 => 64,
+        }
+    }
+
+    pub fn is_signed(self) -> bool {
+        matches!(self, Int::I8 | Int::I16 | Int::I32 | Int::I64)
+    }
+
+    /// Returns the smallest and the largest value.
+    pub fn limits(self) -> (i128, i128) {
+        let count = 1 << self.bits();
+        if self.is_signed() { (-count / 2, count / 2 - 1) } else { (0, count - 1) }
+    }
+}
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Float {
     F32,
     F64,
+}
+
+impl Float {
+    /// Returns the type's name in Rust.
+    pub fn name(self) -> &'static str {
+        ["f32", "f64"][self as usize]
+    }
 }
 
 /// A type of the subset. Values of every type but `Unit` and `Never` are plain data with the C layout.

@@ -1,6 +1,6 @@
 //! The direct parts of an expression, for analyses that treat most kinds of expression alike.
 
-use crate::ir::{Argument, Block, Expr, ExprKind, Module, Place, Projection, Statement};
+use crate::ir::{Argument, Block, Expr, ExprKind, Local, Module, Pattern, Place, Projection, Statement};
 
 /// A direct part of an expression.
 #[derive(Clone, Copy)]
@@ -87,15 +87,38 @@ impl<'a> Part<'a> {
     }
 }
 
+impl Pattern {
+    /// Calls `see` with each local that the pattern binds.
+    pub fn each_bound(&self, see: &mut impl FnMut(Local)) {
+        match self {
+            Pattern::Bind { local, inner } => {
+                see(*local);
+                inner.iter().for_each(|inner| inner.each_bound(see));
+            }
+            Pattern::Variant { fields, .. } | Pattern::Struct { fields, .. } => {
+                fields.iter().for_each(|(_, inner)| inner.each_bound(see));
+            }
+            Pattern::Deref(inner, _) => inner.each_bound(see),
+            // All alternatives bind the same locals.
+            Pattern::Or(alternatives) => alternatives.iter().take(1).for_each(|first| first.each_bound(see)),
+            Pattern::Wild | Pattern::Bool(_) | Pattern::Int(_) | Pattern::Range { .. } => {}
+        }
+    }
+}
+
 impl Module {
-    /// Returns whether any function emits events.
-    pub fn emits(&self) -> bool {
-        let mut emits = false;
+    /// Returns whether any function has an expression of such a kind.
+    pub fn has(&self, is_kind: impl Fn(&ExprKind) -> bool) -> bool {
+        let mut has = false;
         for function in &self.functions {
             Part::Block(&function.body)
-                .each(&mut |part| emits |= matches!(part, Part::Expr(Expr { kind: ExprKind::CtxEmit(_), .. })));
+                .each(&mut |part| has |= matches!(part, Part::Expr(expr) if is_kind(&expr.kind)));
         }
-        emits
+        has
+    }
+
+    pub fn emits(&self) -> bool {
+        self.has(|kind| matches!(kind, ExprKind::CtxEmit(_)))
     }
 }
 

@@ -6,7 +6,6 @@ pub mod worker;
 
 use std::io;
 use std::sync::Arc;
-use std::sync::atomic::Ordering::Release;
 use std::thread::JoinHandle;
 use std::time::Duration;
 
@@ -43,7 +42,6 @@ pub fn start(
 ) -> io::Result<Host> {
     let as_bells = own.iter().map(|bell| bell.clone() as Arc<dyn Bell>).collect();
     let bells = Bells { workers: Arc::new(as_bells), node: node.clone() };
-    segment.device().pid.store(std::process::id(), Release);
     let mut threads = Vec::new();
     // Rust's own setting for thread stack sizes applies too.
     let usual_bytes = std::env::var("RUST_MIN_STACK").ok().and_then(|bytes| bytes.parse().ok()).unwrap_or(0);

@@ -55,7 +55,6 @@ impl Pump {
     /// Creates a pump. Do so before the first launch, so that the kernel never reports unmapped time. `options` describe the device's
     /// clock.
     pub fn new(segment: Arc<Segment>, node: Arc<dyn Bell>, options: Options) -> Pump {
-        segment.device().pid.store(std::process::id(), Release);
         segment.worker(0).parked.0.store(1, Relaxed);
         let clock = ClockHost::new(segment.clone(), Box::new(segment.host_clock()), options);
         Pump { segment, node, clock, up: false, freed: 0, swept: None, staged: 0, idle: 0, launched: None }

@@ -13,6 +13,13 @@ pub trait Bell: Send + Sync {
     fn ring(&self);
 }
 
+/// The bell of an owner that polls, and so never waits.
+pub struct NoBell;
+
+impl Bell for NoBell {
+    fn ring(&self) {}
+}
+
 /// Rings `bell` if `parked` shows that its owner is waiting. Call it after publishing the data that the owner waits for.
 #[inline(always)]
 pub fn wake(parked: &AtomicU32, bell: &dyn Bell) {

@@ -453,11 +453,6 @@ impl Link {
         Some(self.segment.device().compiling.load(Relaxed)).filter(|progress| *progress != 0)
     }
 
-    /// Returns the process id of the device host.
-    pub fn pid(&self) -> u32 {
-        self.segment.device().pid.load(Relaxed)
-    }
-
     /// Begins the term of a new host. The previous host must be dead, because this clears its counters.
     pub fn begin_term(&mut self) -> u64 {
         self.segment.node().restores.store(0, Relaxed);

@@ -196,13 +196,12 @@ mod tests {
         let segment = Segment::create(shape, 0, &Owners::all_here(1)).unwrap();
         let ((mut up, _), (_, mut reader)) = (host(&segment, 0), node(&segment, 0));
         let sent: Vec<u8> = (0..100_000u32).map(|i| (i * 7 + i / 251) as u8).collect();
-        let (mut at, mut got, mut random) = (0, Vec::new(), 1u64);
+        let (mut at, mut got, mut random) = (0, Vec::new(), ringhold_actor::trial::Random(1));
         while got.len() < sent.len() {
-            random = random.wrapping_mul(6364136223846793005).wrapping_add(1442695040888963407);
-            let wanted = (random >> 50) as usize % 6_000;
+            let wanted = random.below(6_000) as usize;
             at += up.write(&sent[at..(at + wanted).min(sent.len())]);
             assert!(at - got.len() <= 4096, "no more than the ring holds");
-            reader.read(&mut got, (random >> 40) as usize % 5_000);
+            reader.read(&mut got, random.below(5_000) as usize);
         }
         assert_eq!(got, sent);
         assert_eq!(up.position(), reader.position());

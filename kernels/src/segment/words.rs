@@ -47,8 +47,6 @@ pub struct NodeLine {
 /// The words the device host writes.
 #[repr(C, align(128))]
 pub struct DeviceLine {
-    /// The process id of the device host.
-    pub pid: AtomicU32,
     /// The term of the host whose workers are all up. It is smaller than the node's term while a host starts.
     pub running_term: AtomicU32,
     /// How many workers accept nothing new from outside, because their queues are past the high-water mark.

@@ -4,6 +4,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
+pub use ringhold_actor::trial::sanitizer;
 use ringhold_kernels::bell::Bell;
 use ringhold_kernels::emulated::{Host, Program};
 use ringhold_kernels::segment::Segment;
@@ -16,17 +17,6 @@ pub const TIMEOUT_CLOCK: rustix::time::ClockId = rustix::time::ClockId::Monotoni
 pub fn launch_ns() -> std::ops::Range<u64> {
     let slowdown = if sanitizer().contains(&"-fsanitize=thread") { 100 } else { 1 };
     slowdown * 500_000..slowdown * 4_000_000
-}
-
-/// Returns the compiler options for the sanitizer that `RINGHOLD_SANITIZER` names, if any: `thread` or `address`. Its
-/// library must be preloaded.
-pub fn sanitizer() -> Vec<&'static str> {
-    match std::env::var("RINGHOLD_SANITIZER").as_deref() {
-        Ok("thread") => vec!["-fsanitize=thread", "-O1", "-g1"],
-        Ok("address") => vec!["-fsanitize=address", "-O0", "-g1"],
-        Ok(other) => panic!("RINGHOLD_SANITIZER is `{other}`: it must be `thread` or `address`"),
-        Err(_) => vec![],
-    }
 }
 
 /// A running kernel.

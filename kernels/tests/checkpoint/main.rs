@@ -221,7 +221,7 @@ fn a_question_that_a_checkpoint_has_is_answered_and_not_run_as_a_message() {
     checkpoint::push_cut(&mut down, &checkpoint::Cut::default());
     assert_eq!(device.link.send_down(0, &down), down.len());
     device.start(&registry);
-    let (mut answers, mut random) = (Vec::new(), Random::new(1));
+    let (mut answers, mut random) = (Vec::new(), Random(1));
     for now_us in 1..100 {
         device.step(&mut random, now_us);
         device.link.drain(100, |header, _| answers.push((header.kind(), header.reason(), header.to())));
@@ -261,7 +261,7 @@ fn a_condemned_message_is_put_aside_and_others_of_its_actor_are_run() {
         for (header, payload) in messages {
             device.link.push(&header, &payload).unwrap();
         }
-        let (mut letters, mut answers, mut random) = (Vec::new(), Vec::new(), Random::new(1));
+        let (mut letters, mut answers, mut random) = (Vec::new(), Vec::new(), Random(1));
         let began = Instant::now();
         let wall_us = || SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_micros() as u64;
         while !device.link.is_quiet() || device.link.read().iter().any(|reading| reading.timers > 0) {

@@ -56,7 +56,7 @@ impl Side {
 
 impl Pair {
     fn new(seed: u64, most: u64) -> Pair {
-        let (registry, mut random) = (registry(), Random::new(seed));
+        let (registry, mut random) = (registry(), Random(seed));
         let owner: Vec<usize> = (0..SHARDS).map(|shard| shard % 2).collect();
         let mut side = |index: usize| {
             let workers = 1 + random.below(4) as u32;

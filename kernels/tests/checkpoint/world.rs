@@ -11,7 +11,8 @@ use ringhold_actor::message::{Header, Kind, Reason};
 use ringhold_actor::outbox::Owners;
 use ringhold_actor::plain::Plain;
 use ringhold_actor::registry::Registry;
-use ringhold_kernels::bell::Bell;
+pub use ringhold_actor::trial::Random;
+use ringhold_kernels::bell::{Bell, NoBell};
 use ringhold_kernels::checkpoint::{self, Cut, Record};
 use ringhold_kernels::link::{Link, Refused};
 use ringhold_kernels::ring_kernel::{self, Plan};
@@ -26,25 +27,6 @@ pub fn start_timeout() -> impl Fn() -> bool {
     let now = || Duration::try_from(rustix::time::clock_gettime(TIMEOUT_CLOCK)).expect("it is not negative");
     let end = now() + Duration::from_secs(120);
     move || now() < end
-}
-
-struct NoBell;
-
-impl Bell for NoBell {
-    fn ring(&self) {}
-}
-
-pub struct Random(u64);
-
-impl Random {
-    pub fn new(seed: u64) -> Random {
-        Random(seed)
-    }
-
-    pub fn below(&mut self, bound: u64) -> u64 {
-        self.0 = self.0.wrapping_mul(6364136223846793005).wrapping_add(1442695040888963407);
-        (self.0 >> 33) % bound
-    }
 }
 
 /// The engine that runs a device.
@@ -282,7 +264,7 @@ impl World {
     }
 
     pub fn with_memory(memory_bytes: u64, seed: u64, real_time: bool, choose: Choose) -> World {
-        let (registry, mut random) = (registry(), Random::new(seed));
+        let (registry, mut random) = (registry(), Random(seed));
         let mut device = Device::new(&registry, choose(&mut random));
         device.memory_bytes = memory_bytes;
         let mut world = World {

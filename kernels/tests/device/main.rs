@@ -15,7 +15,8 @@ use ringhold_actor::outbox::Owners;
 use ringhold_actor::plain::Plain;
 use ringhold_actor::registry::Registry;
 use ringhold_actor::rt::Actor as _;
-use ringhold_kernels::bell::Bell;
+use ringhold_actor::trial::sanitizer;
+use ringhold_kernels::bell::{Bell, NoBell};
 use ringhold_kernels::emulated::{self, Program};
 use ringhold_kernels::link::{Link, Refused};
 use ringhold_kernels::ring_kernel::{self, Plan};
@@ -243,12 +244,6 @@ pub mod wall {
     }
 }
 
-struct NoBell;
-
-impl Bell for NoBell {
-    fn ring(&self) {}
-}
-
 /// The engine that runs the device under test.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Engine {
@@ -261,17 +256,6 @@ enum Engine {
 }
 
 const ENGINES: [Engine; 4] = [Engine::Cpu, Engine::Emulated(1), Engine::Emulated(32), Engine::Emulated(64)];
-
-/// Returns compiler options for the sanitizer that `RINGHOLD_SANITIZER` names: `thread` or `address`. Its library must
-/// be preloaded.
-fn sanitizer() -> Vec<&'static str> {
-    match std::env::var("RINGHOLD_SANITIZER").as_deref() {
-        Ok("thread") => vec!["-fsanitize=thread", "-O1", "-g1"],
-        Ok("address") => vec!["-fsanitize=address", "-O0", "-g1"],
-        Ok(other) => panic!("RINGHOLD_SANITIZER is `{other}`: it must be `thread` or `address`"),
-        Err(_) => vec![],
-    }
-}
 
 const MEMORY_BYTES: u64 = 64 << 20;
 

@@ -16,10 +16,10 @@ use ringhold_wire::tls::DEFAULT_TENANT;
 
 use super::restore::{bytes_of, open};
 use super::{Error, OfDevice, Verified, file_of, io_at};
-use crate::device::producers::Producers;
-use crate::device::switch::Carried;
-use crate::membership::chain::adopted;
-use crate::membership::shards::ShardSet;
+use ringhold_node::device::producers::Producers;
+use ringhold_node::device::switch::Carried;
+use ringhold_node::membership::chain::adopted;
+use ringhold_node::membership::shards::ShardSet;
 
 /// An actor in a backup.
 pub(crate) struct BackedUp<'a> {

@@ -37,8 +37,8 @@ use crate::client::admin::backup::{BadManifest, STATE, StagedDirectory, file_of,
 pub use crate::client::admin::backup::{Contents, FORMAT, OfCluster, OfDevice, OfType, StateFile};
 use crate::client::{self, Client};
 use crate::config::DEVICES_MAX;
-use crate::membership as cluster;
 use crate::node;
+use ringhold_node::membership as cluster;
 
 /// Backs up the client's cluster, as [`Admin::backup`](client::admin::Admin::backup) does. `limit` applies to each request.
 ///

@@ -18,7 +18,7 @@ use ringhold_wire::network::Network;
 use ringhold_wire::succession;
 
 use super::remains::{Error, LeftNode, Remains, terms};
-use crate::membership;
+use ringhold_node::membership;
 
 /// A cluster that continues from the remains of another.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -19,10 +19,10 @@ use ringhold_wire::network::{Network, RealNetwork};
 use ringhold_wire::succession::{self, ClusterId};
 
 use crate::config::DEVICES_MAX;
-use crate::device::switch::Carried;
-use crate::membership::chain::adopted;
-use crate::membership::fence::{self, Reached, Successor};
-use crate::membership::{self, LastView, StoppedMember, stopped_member};
+use ringhold_node::device::switch::Carried;
+use ringhold_node::membership::chain::adopted;
+use ringhold_node::membership::fence::{self, Reached, Successor};
+use ringhold_node::membership::{self, LastView, StoppedMember, stopped_member};
 
 /// Why a cluster is not recovered. Nothing has changed, or the same command can be run again.
 #[derive(Debug, thiserror::Error)]
@@ -148,7 +148,7 @@ impl LeftCopy {
 }
 
 impl Survivors {
-    /// The first part of [`Remains::find`], which needs no actor types.
+    /// Opens these directories, of which the first is to continue. `kept` is how many restore points the stores keep.
     pub(crate) fn open(folders: &[PathBuf], kept: usize) -> Result<Survivors, Error> {
         let nodes = folders.iter().map(|path| open(path, kept)).collect::<Result<Vec<_>, _>>()?;
         let newest = nodes.iter().max_by_key(|node| node.member.known.last).expect("there is at least one folder");
@@ -164,7 +164,7 @@ impl Survivors {
         &self.known.state
     }
 
-    /// The second part of [`Remains::find`].
+    /// Verifies every byte that the recovery would use. Calls `progress` with the bytes read.
     pub(crate) fn examine(self, registry: &Registry, progress: &mut dyn FnMut(u64)) -> Result<Remains, Error> {
         let Survivors { nodes, known } = self;
         let state = known.state;
@@ -192,20 +192,6 @@ impl Survivors {
 }
 
 impl Remains {
-    /// Examines these directories, of which the first is to continue. Every byte that the recovery would use is
-    /// verified. `kept` is how many restore points the stores keep. Calls `progress` with the bytes read.
-    ///
-    /// # Errors
-    /// A directory cannot be used, or the cluster does not need to be recovered.
-    pub fn find(
-        folders: &[PathBuf],
-        kept: usize,
-        registry: &Registry,
-        progress: &mut dyn FnMut(u64),
-    ) -> Result<Remains, Error> {
-        Survivors::open(folders, kept)?.examine(registry, progress)
-    }
-
     /// Returns the addresses at which nodes of this cluster, or of a cluster that has replaced it, may be running.
     pub fn addresses(&self) -> BTreeSet<String> {
         let members = self.state.nodes.values().map(|member| member.address.clone());

@@ -14,8 +14,8 @@ use ringhold_wire::network::{Network, RealNetwork};
 
 use super::{Contents, DEVICES_MAX, Error, OfDevice, STATE, StagedDirectory, file_of, hex, io_at, read_manifest};
 use crate::config::Config;
-use crate::membership as cluster;
 use crate::node::Storage;
+use ringhold_node::membership as cluster;
 
 /// A backup whose every byte has been read and verified, and whose actors this binary can run.
 pub struct Verified {

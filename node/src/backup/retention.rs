@@ -10,8 +10,8 @@ use std::path::Path;
 use super::schedule::Error;
 use super::{CONTENTS, STATE, io_at, sync_directory};
 use crate::config::{Location, S3Url};
-use crate::runtime::time::utc;
 use crate::s3::Bucket;
+use ringhold_node::runtime::time::utc;
 
 const PREFIX: &str = "scheduled-";
 /// The form of a time in a name; `0` stands for any digit.

@@ -10,15 +10,15 @@ use serde_json::json;
 use super::output::{Output, bytes, counted};
 use super::types::Types;
 use super::{Globals, config, connect, location};
-use crate::admin::audit::{Audit, By, Change};
 use crate::backup::{self, Error};
 use crate::client;
 use crate::config::{Config, Format, Location, Log};
 use crate::exit::{self, Failure};
 use crate::progress::{Progress, Unit};
-use crate::runtime::logs;
-use crate::runtime::time::utc;
 use crate::s3::Layout;
+use ringhold_node::admin::audit::{Audit, By, Change};
+use ringhold_node::runtime::logs;
+use ringhold_node::runtime::time::utc;
 
 pub(super) const BACKUP: Layout = Layout::Directory { manifest: backup::CONTENTS };
 

@@ -14,8 +14,8 @@ use super::{Globals, config};
 use crate::client::admin::{CertificateRequest, Grant, Permission, Revoked};
 use crate::config::Config;
 use crate::exit::{self, Failure};
-use crate::runtime::time::utc;
 use crate::values::{path, time};
+use ringhold_node::runtime::time::utc;
 
 /// The certificate to issue.
 #[derive(Args)]

@@ -19,7 +19,7 @@ use crate::client::dynamic::find_type;
 use crate::client::{Client, Code, Error, Options, in_trace};
 use crate::config::{Format, Log};
 use crate::exit::{self, Failure};
-use crate::runtime::logs;
+use ringhold_node::runtime::logs;
 
 /// The environment variable in which a calling program names the trace that the command belongs to.
 const TRACEPARENT: &str = "TRACEPARENT";

@@ -7,7 +7,7 @@ use super::{DeadLetterCommand, Globals, LetterArgs, WhichLetters, connect};
 use crate::client::admin::{Admin, DeadLetterList, LetterFilter, ListedLetter};
 use crate::client::dynamic::{DecodedLetter, letter_filter, parse_reason};
 use crate::exit::{self, Failure};
-use crate::runtime::time::utc;
+use ringhold_node::runtime::time::utc;
 
 pub fn run(command: &DeadLetterCommand, globals: &Globals, output: Output) -> Result<u8, Failure> {
     match command {

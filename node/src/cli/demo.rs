@@ -7,7 +7,7 @@ use super::output::Output;
 use crate::config::{Format, Log};
 use crate::demo::{self, Error, Options};
 use crate::exit::{self, Failure};
-use crate::runtime::logs;
+use ringhold_node::runtime::logs;
 
 pub fn run(options: &Options, globals: &Globals, registry: Registry, output: Output) -> Result<u8, Failure> {
     logs::start(&Log { level: logs::level_of_client(globals.verbose), format: Format::Text });

@@ -11,8 +11,8 @@ use super::Globals;
 use super::connect;
 use super::output::{Output, Table, bytes};
 use super::status::{devices_text, with_reasons};
-use crate::device::machine::{Depth, Found, Machine};
 use crate::exit::{self, Failure};
+use ringhold_node::device::machine::{Depth, Found, Machine};
 
 /// How long to look for a node that the user has not named.
 const IMPLICIT_NODE_TIMEOUT: Duration = Duration::from_secs(1);

@@ -15,7 +15,7 @@ use crate::config::{Actors, Config, Overrides};
 use crate::exit::Failure;
 use crate::node::{Environment, Error, find_deployed, find_program};
 use crate::source::BuiltIn;
-use crate::telemetry::health::report::Reporter;
+use ringhold_node::telemetry::health::report::Reporter;
 
 /// The types of a node, as far as they are known before it opens its data directory.
 pub(super) enum FirstTypes {

@@ -10,7 +10,7 @@ use super::{Globals, HealthOf};
 use crate::client::Error;
 use crate::client::admin::Admin;
 use crate::exit::{self, Failure};
-use crate::telemetry::health::report::Reports;
+use ringhold_node::telemetry::health::report::Reports;
 
 pub fn run(globals: &Globals, of: HealthOf, output: Output) -> Result<u8, Failure> {
     if of == HealthOf::Cluster {

@@ -7,8 +7,8 @@ use ringhold_storage::archive::Archived;
 use ringhold_storage::checkpoints::{self, Checkpoints};
 
 use super::output::counted;
-use crate::membership::StoppedMember;
-use crate::membership::chain::adopted;
+use ringhold_node::membership::StoppedMember;
+use ringhold_node::membership::chain::adopted;
 
 /// Where everything is.
 const REMEDY: &str = "`ringhold cluster backup` saves the whole running cluster, and `ringhold cluster recover` \

@@ -9,8 +9,8 @@ use super::signals::Signals;
 use super::{Globals, connect};
 use crate::config::{Format, Location, Log};
 use crate::exit::{self, Failure};
-use crate::runtime::logs;
 use crate::s3::{self, Layout, Staging, Upload};
+use ringhold_node::runtime::logs;
 
 /// Calls `write` with a local path, and stores the written files at the location.
 pub fn write<T>(

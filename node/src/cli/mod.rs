@@ -48,15 +48,15 @@ use clap::{CommandFactory, Parser};
 use ringhold_actor::registry::Registry;
 
 use crate::config::secret::redacted;
-use crate::device::{cuda, host};
 use crate::exit::{self, Failure};
-use crate::runtime::logs;
 use crate::source::{BuiltIn, checker};
 use args::{
     ActorArgs, ActorCommand, Cli, ClusterCommand, Command, ConfigCommand, DeadLetterCommand, DevicesCommand, Globals,
     HealthOf, LetterArgs, MessageArgs, NodeCommand, StopArgs, StorageCommand, TenantArgs, WhichLetters,
 };
 use output::Output;
+use ringhold_node::device::{cuda, host};
+use ringhold_node::runtime::logs;
 use types::{SourceArgs, last_program};
 
 /// Runs the command that the process's arguments name, with these actor types. `--actors` adds those of a source file.

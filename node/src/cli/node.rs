@@ -23,17 +23,17 @@ use super::{Globals, config};
 use crate::backup::Schedule;
 use crate::config::rule::span_ms;
 use crate::config::{Config, DeviceKind, Log, Overrides};
-use crate::device::cuda::{ALL_GPUS, Place};
-use crate::device::host;
-use crate::device::machine::{Depth, Machine};
 use crate::exit::{self, Failure};
 use crate::node::deploy::{Deployer, Loaded};
 use crate::node::{Environment, Error, Node, OpenStores, preflight, reporter};
-use crate::runtime::logs;
 use crate::source::BuiltIn;
 use crate::source::deployed::SourceLoader;
-use crate::telemetry::health::report::Reporter;
-use crate::telemetry::health::systemd::ServiceManager;
+use ringhold_node::device::cuda::{ALL_GPUS, Place};
+use ringhold_node::device::host;
+use ringhold_node::device::machine::{Depth, Machine};
+use ringhold_node::runtime::logs;
+use ringhold_node::telemetry::health::report::Reporter;
+use ringhold_node::telemetry::health::systemd::ServiceManager;
 
 /// How a node is started.
 pub(super) struct Start {

@@ -13,7 +13,7 @@ pub use crate::client::text::{bytes, counted, fine_span, number, span};
 pub use crate::columns::{Table, printable};
 use crate::config::secret::redacted;
 use crate::exit::{self, Failure};
-use crate::runtime::logs;
+use ringhold_node::runtime::logs;
 
 /// How a command prints: for programs or for people.
 #[derive(Clone, Copy)]

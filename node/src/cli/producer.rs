@@ -7,8 +7,8 @@ use super::output::{Output, Table, number, printable};
 use super::{Globals, connect};
 use crate::client::{Options, ProducerInfo};
 use crate::exit::{self, Failure};
-use crate::runtime::time::utc;
 use crate::values::producer_name;
+use ringhold_node::runtime::time::utc;
 
 #[derive(Subcommand)]
 pub(super) enum Command {

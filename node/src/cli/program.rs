@@ -15,8 +15,8 @@ use crate::client::admin::program::{nodes_of, program_json, source_json};
 use crate::client::{self, Code};
 use crate::config::Location;
 use crate::exit::{self, Failure};
-use crate::runtime::time::utc;
 use crate::values;
+use ringhold_node::runtime::time::utc;
 
 /// Starts the comments in which the Python package's `deploy` stores each line of the original file.
 const PYTHON_LINE: &str = "//@ python ";

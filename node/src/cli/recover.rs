@@ -14,13 +14,13 @@ use super::backup::progress_of;
 use super::output::{Output, Table, counted, number};
 use super::types::Types;
 use super::{Globals, config, connect};
-use crate::admin::audit::{Audit, By, Change};
 use crate::backup::{LeftDevice, NotRecovered, Remains, Survivors};
 use crate::config::{Config, Format, Log};
 use crate::exit::{self, Failure};
-use crate::membership::fence;
-use crate::runtime::logs;
-use crate::runtime::time::utc;
+use ringhold_node::admin::audit::{Audit, By, Change};
+use ringhold_node::membership::fence;
+use ringhold_node::runtime::logs;
+use ringhold_node::runtime::time::utc;
 
 /// Recovers a cluster that has lost its quorum, from this node's data directory and those in `also`.
 pub fn recover(globals: &Globals, also: &[PathBuf], yes: bool, types: Types, output: Output) -> Result<u8, Failure> {

@@ -15,7 +15,7 @@ use super::output::{self, Output, Table, bytes, fine_span, number, span};
 use crate::client::admin::Admin;
 use crate::client::admin::report::{NodeLatencies, quantile, since, waits};
 use crate::exit::{self, Failure};
-use crate::runtime::time::utc;
+use ringhold_node::runtime::time::utc;
 
 /// How often and how long to show it.
 #[derive(clap::Args)]

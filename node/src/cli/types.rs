@@ -11,9 +11,9 @@ use ringhold_wire::wire::program::RevisionSource;
 use super::{Globals, storage};
 use crate::config::{Config, Source};
 use crate::exit::Failure;
-use crate::membership::{LastView, StoppedMember};
 use crate::source::{BuiltIn, compile_file, compile_revision};
 use crate::values::path;
+use ringhold_node::membership::{LastView, StoppedMember};
 
 #[derive(Args, Clone, Debug, Default)]
 pub(super) struct SourceArgs {

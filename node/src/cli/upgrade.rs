@@ -12,13 +12,13 @@ use serde_json::{Value, json};
 use super::connect;
 use super::output::{Output, counted};
 use super::{Globals, config};
-use crate::admin::recorded_status;
 use crate::client::{self, admin::Admin};
 use crate::config::rule::span_ms;
 use crate::config::{Config, DeviceKind, Error, Source};
 use crate::exit::{self, Failure};
-use crate::membership::{LastView, StoppedMember};
 use crate::node::preflight;
+use ringhold_node::admin::recorded_status;
+use ringhold_node::membership::{LastView, StoppedMember};
 
 pub fn check(globals: &Globals, registry: &Registry, output: Output) -> Result<u8, Failure> {
     let source = globals.config.as_deref().map(Source::open).transpose()?;

@@ -9,8 +9,8 @@ use ringhold_wire::network::Network;
 use rustix::process::{Pid, Signal, kill_process};
 use tokio::time::{Instant, sleep, timeout};
 
-use crate::device::Device;
-use crate::device::table::DeviceTable;
+use ringhold_node::device::Device;
+use ringhold_node::device::table::DeviceTable;
 
 /// The faults that are injected into a device host.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -9,7 +9,7 @@ use super::rows::RowWriter;
 use super::{Error, FORMAT, MANIFEST, Manifest, Origin, io_at};
 use crate::client::admin::backup::{self, StagedDirectory};
 use crate::client::{Table, Untyped};
-use crate::runtime::time::utc;
+use ringhold_node::runtime::time::utc;
 
 /// How much of a type's name its file has.
 const NAME_CHARS_MAX: usize = 100;

@@ -11,7 +11,7 @@ use ringhold_actor::id::{ActorId, Key};
 use ringhold_actor::message::{Header, Inspected, Kind, Reason};
 use ringhold_actor::outbox::Owners;
 use ringhold_actor::plain::Plain;
-use ringhold_kernels::bell::{Bell, EventBell};
+use ringhold_kernels::bell::{Bell, EventBell, NoBell};
 use ringhold_kernels::checkpoint::{self, Cut};
 use ringhold_kernels::emulated;
 use ringhold_kernels::gpu::driver::{Driver, Gpu};
@@ -30,12 +30,6 @@ pub const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// How long the driver may take to release a device.
 const LEAVE_TIMEOUT: Duration = Duration::from_secs(10);
-
-pub struct NoBell;
-
-impl Bell for NoBell {
-    fn ring(&self) {}
-}
 
 enum Host {
     Emulated(emulated::Host),

@@ -19,7 +19,7 @@ use crate::client::Code;
 use crate::client::text::{counted, number};
 use crate::columns::printable;
 use crate::exit::{self, Failure};
-use crate::runtime::program::own_program;
+use ringhold_node::runtime::program::own_program;
 
 /// The first argument of the child process.
 pub const CHECKER: &str = "source-checker";

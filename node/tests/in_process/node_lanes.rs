@@ -7,14 +7,14 @@ use std::time::{Duration, Instant};
 use ringhold::Key;
 use ringhold::client::Client;
 use ringhold::config::DeviceKind;
-use ringhold::membership::shards::ShardSet;
 use ringhold::node::{Error, Node};
 use ringhold_actor::hlc::Hlc;
 use ringhold_actor::message::Reason;
 use ringhold_actor::outbox::{SHARDS, shard_of};
 use ringhold_cluster::state::{Command, ranges};
+use ringhold_node::membership::shards::ShardSet;
 use ringhold_storage::dead_letters::Filter;
-use ringhold_wire::network::{BoxFuture, Network, RealNetwork};
+use ringhold_wire::network::{Network, RealNetwork};
 use ringhold_wire::tls::{Authority, Role};
 use ringhold_wire::wire::admin;
 use ringhold_wire::wire::{LetterFilter, Request, Response};
@@ -109,36 +109,12 @@ pub struct Machine {
 }
 
 impl Network for Machine {
-    fn bind(&self, address: std::net::SocketAddr) -> std::io::Result<Arc<dyn quinn::AsyncUdpSocket>> {
-        RealNetwork.bind(address)
-    }
-
-    fn runtime(&self) -> Arc<dyn quinn::Runtime> {
-        RealNetwork.runtime()
-    }
-
-    fn resolve<'a>(&'a self, address: &'a str) -> BoxFuture<'a, std::io::Result<Vec<std::net::SocketAddr>>> {
-        RealNetwork.resolve(address)
-    }
-
-    fn random(&self, bytes: &mut [u8]) {
-        RealNetwork.random(bytes);
-    }
-
     fn wall_us(&self) -> u64 {
         RealNetwork.wall_us() + self.ahead_us.load(SeqCst)
     }
 
     fn steady_us(&self) -> u64 {
         RealNetwork.steady_us() + self.steady_ahead_us
-    }
-
-    fn crypto_provider(&self) -> Arc<quinn::rustls::crypto::CryptoProvider> {
-        RealNetwork.crypto_provider()
-    }
-
-    fn time_provider(&self) -> Arc<dyn quinn::rustls::time_provider::TimeProvider> {
-        RealNetwork.time_provider()
     }
 }
 

@@ -10,12 +10,12 @@ use std::time::Duration;
 use ringhold::Registry;
 use ringhold::config;
 use ringhold::config::DeviceKind;
-use ringhold::device::host::{DeviceBells, DeviceHost, Devices, NotifyBell, RealDevices};
-use ringhold::device::supervisor::Over;
 use ringhold_kernels::bell::Bell;
 use ringhold_kernels::emulated::{Host, Program};
 use ringhold_kernels::ring_kernel::{self, Plan};
 use ringhold_kernels::segment::{STOP_AT_ONCE, Segment};
+use ringhold_node::device::host::{DeviceBells, DeviceHost, Devices, NotifyBell, RealDevices};
+use ringhold_node::device::supervisor::Over;
 use ringhold_wire::network::BoxFuture;
 
 /// Behaves like the real devices, except for emulated ones. Every second one of those runs the kernel that returns.

@@ -8,10 +8,10 @@ use std::time::Duration;
 use ringhold::Key;
 use ringhold::client::{Change, Changes, Client, Start, TableError};
 use ringhold::config::DeviceKind;
-use ringhold::membership::shards::ShardSet;
 use ringhold::node::Node;
 use ringhold_actor::outbox::{SHARDS, shard_of};
 use ringhold_cluster::state::Command;
+use ringhold_node::membership::shards::ShardSet;
 use ringhold_wire::tls::{Authority, Role};
 
 use crate::ring::RingDevices;

@@ -282,22 +282,10 @@ fn a_stack_that_does_not_fit_is_refused_before_the_launch() {
 #[ignore = "slow"]
 fn a_gpu_that_does_not_answer_ends_its_host_before_a_kernel_runs() {
     let machine = Machine::new(&["GIB=1", "HANGS=1"]);
-    let mut child = machine
-        .command(&["node", "start", "--config", "node.toml", "--listen", "127.0.0.1:0"])
-        .stderr(fs::File::create(machine.folder.path().join("log")).unwrap())
-        .spawn()
-        .unwrap();
-    let began = Instant::now();
+    run_until_logged(&machine, &["the GPU does not answer: cuda:0"], 1);
     let asked =
         "cuda:0 (Fake H100, PCI 0000:3b:00.0) was asked how much of its memory is free and has not answered for 20 s";
-    while !machine.log().contains("the GPU does not answer: cuda:0") {
-        assert!(child.try_wait().unwrap().is_none(), "the node lives on: {}", machine.log());
-        assert!(began.elapsed() < PATIENCE, "{}", machine.log());
-        std::thread::sleep(Duration::from_millis(20));
-    }
     assert!(machine.log().contains(asked), "{}", machine.log());
-    child.kill().unwrap();
-    child.wait().unwrap();
 }
 
 #[test]
@@ -349,16 +337,16 @@ fn a_stalled_kernel_is_asked_to_leave_and_its_host_is_killed_only_if_it_does_not
     assert!(node.end().success(), "{}", machine.log());
 }
 
-/// Runs a node whose device host exits repeatedly. Waits until the log contains each of these texts twice, which shows
-/// that the host is restarted.
-fn ends_twice(machine: &Machine, said: &[&str]) {
+/// Runs a node whose device host exits, until the log contains each of these texts `count` times. A second time shows that the
+/// host is restarted.
+fn run_until_logged(machine: &Machine, said: &[&str], count: usize) {
     let mut child = machine
         .command(&["node", "start", "--config", "node.toml", "--listen", "127.0.0.1:0"])
         .stderr(fs::File::create(machine.folder.path().join("log")).unwrap())
         .spawn()
         .unwrap();
     let began = Instant::now();
-    while said.iter().any(|said| machine.log().matches(said).count() < 2) {
+    while said.iter().any(|said| machine.log().matches(said).count() < count) {
         assert!(child.try_wait().unwrap().is_none(), "the node lives on: {}", machine.log());
         assert!(began.elapsed() < PATIENCE, "{said:?}: {}", machine.log());
         std::thread::sleep(Duration::from_millis(20));
@@ -372,7 +360,7 @@ fn ends_twice(machine: &Machine, said: &[&str]) {
 fn a_kernel_that_crashes_costs_its_device_host_whose_end_names_the_error() {
     let machine = Machine::new(&["GIB=1", "CRASH=700"]);
     machine.forbid_fallback();
-    ends_twice(&machine, &["the kernel ended in an access to an illegal address (CUDA error 700)"]);
+    run_until_logged(&machine, &["the kernel ended in an access to an illegal address (CUDA error 700)"], 2);
 }
 
 #[test]
@@ -380,7 +368,7 @@ fn a_compiler_that_fails_with_a_code_of_tomorrow_is_quoted() {
     let machine = Machine::new(&["GIB=1"]);
     machine.library("libnvrtc.so.12", "nvrtc.c", &["CODE=4711"]);
     machine.forbid_fallback();
-    ends_twice(&machine, &["nvrtcCreateProgram failed with 4711", "there is no kernel for the GPU"]);
+    run_until_logged(&machine, &["nvrtcCreateProgram failed with 4711", "there is no kernel for the GPU"], 2);
 }
 
 const DEPOSIT: [&str; 5] = ["actor", "ask", "account", "alice", r#"{"Deposit": {"cents": 5}}"#];

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 
-use crate::testkit::PATIENCE;
+use crate::testkit::{self, PATIENCE};
 
 /// Returns the demo command, with a dedicated directory for its temporary files.
 fn demo(temporary: &Path, arguments: &[&str]) -> Command {
@@ -86,9 +86,8 @@ fn is_empty(folder: &Path) -> bool {
 #[ignore = "slow"]
 fn every_state_agrees_and_json_is_the_last_line() {
     let temporary = tempfile::tempdir().unwrap();
-    let output = demo(temporary.path(), &["--nodes", "1", "--json"]).output().unwrap();
-    let (stdout, stderr) = (String::from_utf8(output.stdout).unwrap(), String::from_utf8(output.stderr).unwrap());
-    assert!(output.status.success(), "{stdout}{stderr}");
+    let (code, stdout, stderr) = testkit::run(&mut demo(temporary.path(), &["--nodes", "1", "--json"]));
+    assert_eq!(code, 0, "{stdout}{stderr}");
     let found = json(&stdout);
     for (field, expected) in [
         ("events", Value::from(336_776)),
@@ -112,9 +111,8 @@ fn every_state_agrees_and_json_is_the_last_line() {
 #[ignore = "slow"]
 fn a_demo_of_three_nodes_loses_one_and_nothing_else_and_leaves_nobody() {
     let temporary = tempfile::tempdir().unwrap();
-    let output = demo(temporary.path(), &["--flights", "20000", "--json"]).output().unwrap();
-    let (stdout, stderr) = (String::from_utf8(output.stdout).unwrap(), String::from_utf8(output.stderr).unwrap());
-    assert!(output.status.success(), "{stdout}{stderr}");
+    let (code, stdout, stderr) = testkit::run(&mut demo(temporary.path(), &["--flights", "20000", "--json"]));
+    assert_eq!(code, 0, "{stdout}{stderr}");
     let found = json(&stdout);
     for (field, expected) in [
         ("events", Value::from(20_000)),

@@ -6,6 +6,7 @@
 
 pub mod log;
 pub mod net;
+pub mod scripted;
 
 use std::fmt::Debug;
 use std::fs;

@@ -168,39 +168,8 @@ async fn where_two_clocks_differ_it_is_the_clock_and_not_the_token() {
 struct Off(i64);
 
 impl Network for Off {
-    fn bind(&self, address: std::net::SocketAddr) -> std::io::Result<Arc<dyn quinn::AsyncUdpSocket>> {
-        RealNetwork.bind(address)
-    }
-
-    fn runtime(&self) -> Arc<dyn quinn::Runtime> {
-        RealNetwork.runtime()
-    }
-
-    fn resolve<'a>(
-        &'a self,
-        address: &'a str,
-    ) -> ringhold_wire::network::BoxFuture<'a, std::io::Result<Vec<std::net::SocketAddr>>> {
-        RealNetwork.resolve(address)
-    }
-
-    fn random(&self, bytes: &mut [u8]) {
-        RealNetwork.random(bytes);
-    }
-
     fn wall_us(&self) -> u64 {
         RealNetwork.wall_us().saturating_add_signed(self.0)
-    }
-
-    fn steady_us(&self) -> u64 {
-        RealNetwork.steady_us()
-    }
-
-    fn crypto_provider(&self) -> Arc<quinn::rustls::crypto::CryptoProvider> {
-        RealNetwork.crypto_provider()
-    }
-
-    fn time_provider(&self) -> Arc<dyn quinn::rustls::time_provider::TimeProvider> {
-        RealNetwork.time_provider()
     }
 }
 

@@ -8,7 +8,6 @@
 //! - `enrol` admits new nodes.
 //! - `access` tests the permissions of certificates.
 //! - `versions` tests clients of another protocol.
-//! - `speed` compares the transport with a bare quinn stream.
 
 mod access;
 mod batches;
@@ -20,7 +19,6 @@ mod peers;
 mod real;
 mod several;
 mod simulated;
-mod speed;
 #[path = "../testkit/mod.rs"]
 mod testkit;
 mod versions;

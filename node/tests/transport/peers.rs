@@ -9,10 +9,10 @@ use std::time::Duration;
 use bytes::Bytes;
 use parking_lot::Mutex;
 use quinn::{Connection, RecvStream, SendStream};
-use ringhold::server::Server;
 use ringhold_cluster::fault::Fault;
 use ringhold_cluster::peers::lane::LaneStream;
 use ringhold_cluster::peers::{CallError, PeerHello, PeerName, PeerRefused, PeerService, PeerState, Peers};
+use ringhold_node::server::Server;
 use ringhold_wire::frame::{FRAME_BYTES_MAX, FrameHeader};
 use ringhold_wire::network::{BoxFuture, Network, RealNetwork};
 use ringhold_wire::tls::{Authority, Identity, NODE_NAME, Role};
@@ -360,7 +360,7 @@ async fn a_second_node_with_an_identity_is_refused_while_the_first_lives_and_let
     assert_eq!(a.ask(&b, b"the first is as it was").await.unwrap(), b"the first is as it was");
 
     // The node loses power and goes silent. Its identity is available again long before the idle timeout.
-    memory.unplug(first);
+    memory.net.unplug(first);
     sleep(Duration::from_secs(1)).await;
     let started = Instant::now();
     assert_eq!(again.ask(&b, b"second").await.unwrap(), b"second");
@@ -405,7 +405,7 @@ async fn calls_to_a_node_that_is_gone_end_at_their_deadlines_and_not_later() {
     let (peers, address) = (a.peers.clone(), b.address());
     let under_way = tokio::spawn(async move { peers.call(&address, None, b"wait".into(), within).await });
     until("it is asked", || b.echo.waiting.load(SeqCst) == 1).await;
-    memory.unplug(b.server.address());
+    memory.net.unplug(b.server.address());
     assert!(matches!(under_way.await.unwrap().unwrap_err(), CallError::TimedOut { .. }));
     let lost = Instant::now();
     assert!(matches!(
@@ -420,7 +420,7 @@ async fn calls_to_a_node_that_is_gone_end_at_their_deadlines_and_not_later() {
     assert!(silent <= wire::IDLE_TIMEOUT + 2 * wire::KEEP_ALIVE, "{silent:?}");
     until("both have let go", || b.echo.dropped.load(SeqCst) == 1 && b.counted("peers_lost") == 1).await;
     // The node comes back.
-    memory.plug_in();
+    memory.net.plug_in();
     assert_eq!(a.ask(&b, b"again").await.unwrap(), b"again");
 }
 
@@ -490,7 +490,7 @@ async fn a_request_that_is_given_up_is_given_up_on_the_other_side() {
 #[tokio::test(start_paused = true)]
 async fn concurrent_calls_share_one_attempt() {
     let (memory, a, b) = pair_in_memory();
-    memory.unplug(b.server.address());
+    memory.net.unplug(b.server.address());
     let calls: Vec<_> = (0..50)
         .map(|_| {
             let (peers, address) = (a.peers.clone(), b.address());
@@ -502,7 +502,7 @@ async fn concurrent_calls_share_one_attempt() {
     assert!(errors.iter().all(|error| *error == errors[0]), "{errors:?}");
     assert!(matches!(errors[0], CallError::Unreachable { .. }), "{}", errors[0]);
     assert!(started.elapsed() < Duration::from_secs(4));
-    memory.plug_in();
+    memory.net.plug_in();
     sleep(Duration::from_secs(1)).await;
     let calls: Vec<_> = (0..50)
         .map(|_| {
@@ -627,11 +627,11 @@ async fn garbage_between_nodes_ends_the_connection_with_a_reason() {
 async fn an_attempt_whose_first_packet_was_lost_begins_again_when_the_node_connects() {
     let (memory, a, b) = pair_in_memory();
     b.echo.hello.lock().node.address = b.address();
-    memory.unplug(b.server.address());
+    memory.net.unplug(b.server.address());
     let began = Instant::now();
     let returns = async {
         sleep(Duration::from_millis(20)).await;
-        memory.plug_in();
+        memory.net.plug_in();
         b.ask(&a, b"back").await
     };
     tokio::try_join!(a.ask(&b, b"lease"), returns).unwrap();

@@ -172,9 +172,9 @@ async fn while_shards_move_nothing_is_lost_doubled_or_out_of_order() {
         cluster.tell(&all);
         if round % 7 == 5 {
             let address = cluster.node(to).server.address();
-            cluster.network.unplug(address);
+            cluster.network.net.unplug(address);
             sleep(Duration::from_secs(20)).await;
-            cluster.network.plug_in();
+            cluster.network.net.plug_in();
         }
         sleep(Duration::from_millis(30)).await;
     }
@@ -238,7 +238,7 @@ async fn what_is_for_a_node_that_is_gone_waits_and_goes_to_who_has_its_shards_th
     let (gone, alive) = (key(3, 0), key(3, 1));
     client.tell(gone, Number(0)).await.unwrap();
     client.flush().await.unwrap();
-    cluster.network.unplug(cluster.node(1).server.address());
+    cluster.network.net.unplug(cluster.node(1).server.address());
     sleep(Duration::from_secs(60)).await;
     assert_eq!(client.ask(alive, Number(1)).await.unwrap(), Number(1), "others do not wait for it");
     client.tell(gone, Number(2)).await.unwrap();
@@ -259,7 +259,7 @@ async fn what_is_for_a_node_that_is_gone_waits_and_goes_to_who_has_its_shards_th
 async fn a_client_survives_that_the_first_address_it_was_given_is_dead() {
     let mut cluster = Cluster::new(2);
     cluster.give(|_, _| 2, &[1, 2]);
-    cluster.network.unplug(cluster.node(1).server.address());
+    cluster.network.net.unplug(cluster.node(1).server.address());
     let mut options = cluster.options();
     options.addresses.push(cluster.node(2).server.address().to_string());
     let client = Client::connect(options).await.unwrap();
@@ -273,7 +273,7 @@ async fn a_node_that_is_not_to_be_reached_for_too_long_ends_the_client_where_the
     let mut options = cluster.options();
     options.reconnect_limit = Some(Duration::from_secs(30));
     let client = Client::connect(options).await.unwrap();
-    cluster.network.unplug(cluster.node(2).server.address());
+    cluster.network.net.unplug(cluster.node(2).server.address());
     let error = client.ask_with(key(2, 1), Number(1), Duration::from_secs(600)).await.unwrap_err();
     assert!(matches!(error, AskError::ConnectionLost { .. }), "{error}");
     let error = client.tell(key(2, 0), Number(1)).await.unwrap_err();

@@ -131,7 +131,7 @@ async fn a_half_open_connection_is_given_up_after_the_idle_timeout() {
     let raw = node.raw_lane().await;
     until("its session", || node.server.sessions().len() == 1).await;
     // The connection goes silent, without a close.
-    network.unplug(node.server.address());
+    network.net.unplug(node.server.address());
     let started = Instant::now();
     until("it is gone", || node.server.sessions().is_empty()).await;
     assert!(started.elapsed() <= wire::IDLE_TIMEOUT + wire::KEEP_ALIVE * 2, "{:?}", started.elapsed());
@@ -150,7 +150,7 @@ async fn after_a_loss_the_client_comes_back_and_goes_on_once_and_in_order() {
     node.ingress.hold.store(true, SeqCst);
     let under_way = tokio::spawn(client.ask_with(1, Number(100), Duration::from_secs(60)));
     until("it is there", || node.ingress.held.lock().len() == 1).await;
-    network.unplug(node.server.address());
+    network.net.unplug(node.server.address());
     until("the session is gone", || node.server.sessions().is_empty()).await;
     node.ingress.hold.store(false, SeqCst);
     node.ingress.answer_held();
@@ -169,7 +169,7 @@ async fn after_a_loss_the_client_comes_back_and_goes_on_once_and_in_order() {
     }
     sleep(Duration::from_secs(5)).await;
     assert!(!under_way.is_finished(), "it waits as long as its answer may come");
-    network.plug_in();
+    network.net.plug_in();
     assert_eq!(late.await.unwrap().unwrap(), Number(50));
     let error = under_way.await.unwrap().unwrap_err();
     assert!(matches!(error, AskError::ConnectionLost { .. }), "{error}");
@@ -190,12 +190,12 @@ async fn tells_that_were_on_their_way_are_sent_again() {
             client.tell(1, Number(round * 20 + i)).await.unwrap();
         }
         sleep(Duration::from_micros(round * 700)).await;
-        network.unplug(node.server.address());
+        network.net.unplug(node.server.address());
         for i in 10..20 {
             client.tell(1, Number(round * 20 + i)).await.unwrap();
         }
         sleep(Duration::from_secs(40)).await;
-        network.plug_in();
+        network.net.plug_in();
         client.flush().await.unwrap();
     }
     assert!(node.ingress.numbers().into_iter().eq(0..80), "{:?}", node.ingress.numbers());
@@ -208,7 +208,7 @@ async fn what_nobody_can_know_is_reported_once() {
     let client = node.client().await;
     client.tell(1, Number(100)).await.unwrap();
     client.flush().await.unwrap();
-    network.unplug(node.server.address());
+    network.net.unplug(node.server.address());
     for i in 0..10 {
         client.tell(1, Number(i)).await.unwrap();
     }
@@ -216,7 +216,7 @@ async fn what_nobody_can_know_is_reported_once() {
     until("the session is gone", || node.server.sessions().is_empty()).await;
     // A different node is at the address now.
     *node.ingress.id.lock() = "2".into();
-    network.plug_in();
+    network.net.plug_in();
     let error = client.flush().await.unwrap_err();
     assert!(matches!(error, Error::ConnectionLost { unconfirmed: 10, .. }), "{error}");
     assert!(error.to_string().contains("up to 10 tells"), "{error}");
@@ -296,9 +296,9 @@ async fn a_client_keeps_so_much_until_it_is_durable_and_then_waits() {
     assert!(taken > 1_000 && taken < TELLS / 2, "{taken}");
     assert!(node.ingress.hurried.load(SeqCst) > 0, "and has said so");
     // The client resends all these messages on a new connection, and the node drops the duplicates.
-    network.unplug(node.server.address());
+    network.net.unplug(node.server.address());
     until("the session is gone", || node.server.sessions().is_empty()).await;
-    network.plug_in();
+    network.net.plug_in();
     until("the client is back", || client.stats().reconnects == 1).await;
     sleep(Duration::from_secs(1)).await;
     assert_eq!(node.ingress.numbers().len() as u64, taken);
@@ -312,7 +312,7 @@ async fn a_client_keeps_so_much_until_it_is_durable_and_then_waits() {
 async fn an_ask_without_a_connection_ends_at_its_deadline() {
     let (network, node) = node();
     let client = node.client().await;
-    network.unplug(node.server.address());
+    network.net.unplug(node.server.address());
     sleep(Duration::from_secs(60)).await;
     let started = Instant::now();
     let error = client.ask_with(1, Number(1), Duration::from_secs(2)).await.unwrap_err();
@@ -329,7 +329,7 @@ async fn who_waits_for_a_node_that_takes_nothing_is_told_and_nothing_is_lost() {
         assert!(matches!(error, Error::Stuck { .. }), "{error}");
         assert!(started.elapsed() >= LIMIT && started.elapsed() < LIMIT * 3 / 2, "{:?}", started.elapsed());
     };
-    network.unplug(node.server.address());
+    network.net.unplug(node.server.address());
     let mut told = 0;
     while client.try_tell(1, Number(told)).unwrap() {
         told += 1;
@@ -353,7 +353,7 @@ async fn who_waits_for_a_node_that_takes_nothing_is_told_and_nothing_is_lost() {
 
     // The node is reachable again, but has no room for messages.
     node.ingress.slots.store(0, SeqCst);
-    network.plug_in();
+    network.net.plug_in();
     until("the client is back", || client.stats().reconnects == 1).await;
     sleep(Duration::from_secs(1)).await;
     let started = Instant::now();
@@ -369,7 +369,7 @@ async fn who_waits_for_a_node_that_takes_nothing_is_told_and_nothing_is_lost() {
 async fn a_full_outbox_waits_for_the_connection_and_goes_on() {
     let (network, node) = node();
     let client = node.client().await;
-    network.unplug(node.server.address());
+    network.net.unplug(node.server.address());
     sleep(Duration::from_secs(60)).await;
     let teller = tokio::spawn({
         let client = client.clone();
@@ -382,7 +382,7 @@ async fn a_full_outbox_waits_for_the_connection_and_goes_on() {
     });
     sleep(Duration::from_secs(60)).await;
     assert!(!client.try_tell(1, Number(0)).unwrap(), "the outbox is bounded");
-    network.plug_in();
+    network.net.plug_in();
     teller.await.unwrap();
     assert!(node.ingress.numbers().into_iter().eq(0..50_000));
 }
@@ -391,11 +391,11 @@ async fn a_full_outbox_waits_for_the_connection_and_goes_on() {
 async fn a_client_that_cannot_be_helped_fails_for_good() {
     let (network, node) = node();
     let client = node.client().await;
-    network.unplug(node.server.address());
+    network.net.unplug(node.server.address());
     until("the session is gone", || node.server.sessions().is_empty()).await;
     // The node comes back with a different layout.
     node.ingress.types.lock()[0].layout_hash = 1;
-    network.plug_in();
+    network.net.plug_in();
     let waiting = client.ask_with(1, Number(1), Duration::from_secs(60)).await.unwrap_err();
     assert!(matches!(&waiting, AskError::ConnectionLost { .. } | AskError::NotSent(_)), "{waiting}");
     let error = client.tell(1, Number(1)).await.unwrap_err();
@@ -406,7 +406,7 @@ async fn a_client_that_cannot_be_helped_fails_for_good() {
     node.ingress.types.lock().clear();
     options.reconnect_limit = Some(Duration::from_secs(20));
     let client = Client::connect(options).await.unwrap();
-    network.unplug(node.server.address());
+    network.net.unplug(node.server.address());
     let started = Instant::now();
     loop {
         match client.ask_with(1, Number(1), Duration::from_secs(1)).await.unwrap_err() {

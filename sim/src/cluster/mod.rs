@@ -16,7 +16,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use ringhold_cluster::control::failpoint::{self, Failpoint};
-use ringhold_cluster::state::{AboutDevice, Admission, Cluster, Command, Member, Outcome, State};
+use ringhold_cluster::state::{Admission, Cluster, Command, Member, Outcome, State, sample};
 use ringhold_storage::blocks::Blocks;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
@@ -122,15 +122,7 @@ async fn simulate(seed: u64, options: Options) -> Report<Figures> {
     let _logs = trace.take_logs();
     let plan = options.situation.map_or_else(|| Plan::new(seed), |situation| Plan::of_situation(seed, situation));
     trace.event(format_args!("plan {plan:?}"));
-    let calm = Weather {
-        delay_min: Duration::ZERO,
-        delay_max: Duration::ZERO,
-        loss_per_mille: 0,
-        duplicate_per_mille: 0,
-        straggle_per_mille: 0,
-        straggle: Duration::ZERO,
-        datagram_bytes_max: 1_472,
-    };
+    let calm = Weather::CALM;
     let world = Arc::new(World {
         seed,
         options,
@@ -304,27 +296,9 @@ impl World {
 
     /// Like `admit`. With `number`, a former member is admitted as the same node or not at all.
     async fn admit_as(&self, number: Option<u32>, id: u8, address: &str, run: u64) -> Option<u64> {
-        let member = Member {
-            id: [id; 16],
-            incarnation: run,
-            name: format!("n{id}"),
-            address: address.into(),
-            zone: ["a", "b", "c"][id as usize % 3].into(),
-            release: "0.1.0".into(),
-            versions: (1, 1),
-            types: BTreeMap::new(),
-            draining: false,
-            lease_ms: 400,
-            committed: Default::default(),
-        };
-        let device = AboutDevice {
-            name: "cpu0".into(),
-            kind: "cpu".into(),
-            workers: 1,
-            memory_bytes: None,
-            place: Default::default(),
-        };
-        let admit = Command::Admit(Admission { cluster: CLUSTER, number, member, devices: vec![device], fresh: false });
+        let zone = ["a", "b", "c"][id as usize % 3].into();
+        let member = Member { incarnation: run, address: address.into(), zone, ..sample::member(id) };
+        let admit = Command::Admit(Admission { cluster: CLUSTER, number, ..sample::admission(member, false) });
         match self.settle(admit).await? {
             Outcome::Admitted { node, .. } => Some(node.into()),
             Outcome::Done => None,

@@ -64,30 +64,7 @@ unsafe impl<S: Plain> Plain for State<S> {
 /// The next version of an actor type.
 pub struct Next<A>(PhantomData<fn(A)>);
 
-/// The next version's message, which has the same bytes.
-#[derive(Clone, Copy)]
-#[repr(transparent)]
-pub struct Message<M>(M);
-
-// SAFETY: this is a transparent wrapper that delegates every item to `M`.
-unsafe impl<M: Plain> Plain for Message<M> {
-    const SIZE: usize = M::SIZE;
-    const ALIGN: usize = M::ALIGN;
-
-    fn describe() -> Type {
-        M::describe()
-    }
-
-    unsafe fn write(&self, to: *mut u8) {
-        // SAFETY: the caller upholds the same contract as for `M`.
-        unsafe { self.0.write(to) }
-    }
-
-    unsafe fn read(from: *const u8) -> Option<Self> {
-        // SAFETY: the caller upholds the same contract as for `M`.
-        unsafe { M::read(from) }.map(Message)
-    }
-}
+type Message<M> = observed::Message<M, 2>;
 
 impl<M: MessageOf> MessageOf for Message<M> {
     type Actor = Next<M::Actor>;

@@ -174,9 +174,7 @@ impl Plan {
             delay_max: delay_min + Duration::from_micros(r.pick(&[0, 1_000, 5_000])),
             loss_per_mille: r.pick(&[0, 1, 10]),
             duplicate_per_mille: r.pick(&[0, 1]),
-            straggle_per_mille: 0,
-            straggle: Duration::ZERO,
-            datagram_bytes_max: 1_472,
+            ..Weather::CALM
         };
         let clients = (0..r.between(1, 3))
             .map(|_| Client {

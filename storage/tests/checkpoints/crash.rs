@@ -2,65 +2,13 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicI64, Ordering};
 
-use ringhold_storage::blocks::{self, Blocks, InMemory};
+use ringhold_storage::blocks::{Blocks, InMemory};
 use ringhold_storage::checkpoints::{Checkpoints, Error, Options};
 use ringhold_storage::commit_log::PAGE_KEY_PREFIX;
 
+use crate::failing::Disk;
 use crate::model::{Content, DIVISORS, Device, Random, about, keys, read};
-
-/// A disk that fails permanently after a number of calls.
-struct Failing {
-    disk: Arc<InMemory>,
-    left: AtomicI64,
-}
-
-impl Failing {
-    fn call(&self) -> Result<(), blocks::Error> {
-        if self.left.fetch_sub(1, Ordering::Relaxed) > 0 { Ok(()) } else { Err(blocks::Error::DiskFull("gone".into())) }
-    }
-}
-
-impl Blocks for Failing {
-    fn threshold_divisor(&self) -> usize {
-        self.disk.threshold_divisor()
-    }
-
-    fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, blocks::Error> {
-        self.call()?;
-        self.disk.get(key)
-    }
-
-    fn put(&self, key: &[u8], value: &[u8]) -> Result<(), blocks::Error> {
-        self.call()?;
-        self.disk.put(key, value)
-    }
-
-    fn remove(&self, key: &[u8]) -> Result<(), blocks::Error> {
-        self.call()?;
-        self.disk.remove(key)
-    }
-
-    fn first_from(&self, key: &[u8]) -> Result<Option<Vec<u8>>, blocks::Error> {
-        self.call()?;
-        self.disk.first_from(key)
-    }
-
-    fn sync(&self) -> Result<(), blocks::Error> {
-        self.call()?;
-        self.disk.sync()
-    }
-
-    fn sync_prefix(&self, prefix: &[u8]) -> Result<(), blocks::Error> {
-        self.call()?;
-        self.disk.sync_prefix(prefix)
-    }
-
-    fn bytes_on_disk(&self) -> u64 {
-        self.disk.bytes_on_disk()
-    }
-}
 
 /// A device, and the expected state of its checkpoints.
 #[derive(Default)]
@@ -109,7 +57,7 @@ impl Tracked {
 }
 
 pub fn open(disk: &Arc<InMemory>, calls: usize) -> Result<Checkpoints, Error> {
-    Checkpoints::open(Arc::new(Failing { disk: disk.clone(), left: AtomicI64::new(calls as i64) }), Options::default())
+    Checkpoints::open(Arc::new(Disk::on(disk.clone(), calls)), Options::default())
 }
 
 fn work(store: &Checkpoints, tracked: &mut [Tracked; 2], random: &mut Random) -> Result<(), Error> {
@@ -183,15 +131,15 @@ fn a_failed_commit_that_reached_the_disk_does_not_hide_a_later_one() {
     for (failed_base, base) in [(Some(1), None), (None, Some(1))] {
         for (failed_epoch, calls) in [2, 5].into_iter().flat_map(|epoch| (0..12).map(move |calls| (epoch, calls))) {
             let disk = Arc::new(InMemory::default());
-            let failing = Arc::new(Failing { disk: disk.clone(), left: AtomicI64::new(i64::MAX) });
+            let failing = Arc::new(Disk::on(disk.clone(), usize::MAX));
             let store = Checkpoints::open(failing.clone(), Options::default()).unwrap();
             let commit = |epoch, base, at| store.begin("cpu0", epoch, base)?.commit(about(at));
             commit(1, None, 1).unwrap();
-            failing.left.store(calls, Ordering::Relaxed);
+            failing.power(calls);
             if commit(failed_epoch, failed_base, 7).is_ok() {
                 continue;
             }
-            failing.left.store(i64::MAX, Ordering::Relaxed);
+            failing.power(usize::MAX);
             let committed = commit(2, base, 8).unwrap();
             disk.sync().unwrap();
             let found = open(&disk, usize::MAX >> 1).unwrap().latest("cpu0").unwrap();

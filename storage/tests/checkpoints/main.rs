@@ -6,6 +6,8 @@ mod archives;
 mod crash;
 mod damage;
 mod disk;
+#[path = "../failing/mod.rs"]
+mod failing;
 mod flow;
 mod fuzz;
 #[path = "../fuzzer/mod.rs"]

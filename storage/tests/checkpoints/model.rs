@@ -2,8 +2,6 @@
 
 use std::collections::BTreeMap;
 
-use rand_chacha::ChaCha8Rng;
-use rand_core::{RngCore, SeedableRng};
 use ringhold_actor::hlc::Hlc;
 use ringhold_actor::id::{ActorId, Key, TypeId};
 use ringhold_actor::message::{self, Header};
@@ -11,30 +9,14 @@ use ringhold_kernels::checkpoint::{self, Cut, Kind, Record};
 use ringhold_storage::blocks::{Blocks, InMemory};
 use ringhold_storage::checkpoints::{About, Checkpoints, Draft, Error, Part, Type};
 
+pub use crate::failing::Random;
+
 pub const RING_PAIRS: u32 = 2;
 pub const NAME: &str = "storage.test";
 const TYPE: TypeId = TypeId::of(NAME);
 
 /// With these divisors, the model's checkpoints are mostly plain, always packed, and nearly always in runs.
 pub const DIVISORS: [usize; 3] = [1, 64, 1 << 15];
-
-/// A seeded random number generator.
-pub struct Random(ChaCha8Rng);
-
-impl Random {
-    pub fn new(seed: u64) -> Random {
-        Random(ChaCha8Rng::seed_from_u64(seed))
-    }
-
-    /// Overwrites bytes with some that cannot be compressed.
-    pub fn fill(&mut self, bytes: &mut [u8]) {
-        self.0.fill_bytes(bytes);
-    }
-
-    pub fn below(&mut self, bound: usize) -> usize {
-        (self.0.next_u64() % bound as u64) as usize
-    }
-}
 
 /// A device at an epoch: the content of its checkpoint.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

@@ -13,6 +13,8 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::mpsc::{Receiver, RecvTimeoutError, channel};
 use std::time::Duration;
 
+use ringhold_actor::trial::Random;
+
 /// The most memory that a case may use. Inputs are under 1 MiB, and the decoder of control values may reserve 16 MiB.
 const CASE_BYTES_MAX: isize = 24 << 20;
 /// A case takes milliseconds, so this is a hang even on a busy machine.
@@ -31,7 +33,7 @@ pub fn run(cases: u64, mut case: impl FnMut(&mut Mutator) -> bool) {
         started.send((seed, number)).unwrap();
         MEMORY.set((0, 0));
         let outcome = catch_unwind(AssertUnwindSafe(|| {
-            let is_accepted = case(&mut Mutator(seed << 32 | number));
+            let is_accepted = case(&mut Mutator(Random(seed << 32 | number)));
             assert!(MEMORY.get().1 <= CASE_BYTES_MAX, "more than {CASE_BYTES_MAX} bytes were allocated");
             is_accepted
         }));
@@ -71,25 +73,18 @@ fn abort_on_hang(test: &str, started: &Receiver<(u64, u64)>) {
     }
 }
 
-/// The random choices of one case: splitmix64.
-pub struct Mutator(u64);
+/// The random choices of one case.
+pub struct Mutator(Random);
 
 impl Mutator {
-    fn word(&mut self) -> u64 {
-        self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
-        let x = (self.0 ^ (self.0 >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-        let x = (x ^ (x >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-        x ^ (x >> 31)
-    }
-
     pub fn below(&mut self, bound: usize) -> usize {
-        (self.word() % bound as u64) as usize
+        (self.0.bits() % bound as u64) as usize
     }
 
     /// Returns a boundary value, at which checks of lengths and counters tend to fail.
     pub fn edge(&mut self) -> u64 {
         let power = 1u64 << self.below(64);
-        [0, 1, self.word() % 32, power, power - 1, u32::MAX.into(), u64::MAX - 1, u64::MAX][self.below(8)]
+        [0, 1, self.0.bits() % 32, power, power - 1, u32::MAX.into(), u64::MAX - 1, u64::MAX][self.below(8)]
     }
 
     /// Makes one to three changes.
@@ -116,7 +111,7 @@ impl Mutator {
 
     fn change(&mut self, bytes: &mut Vec<u8>) {
         if bytes.is_empty() {
-            return bytes.push(self.word() as u8);
+            return bytes.push(self.0.bits() as u8);
         }
         // Headers have the most fields.
         let reach = if self.below(2) == 0 { bytes.len().min(64) } else { bytes.len() };

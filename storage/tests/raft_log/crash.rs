@@ -8,7 +8,7 @@ use std::sync::Arc;
 use ringhold_storage::blocks::{Blocks, InMemory, Sled};
 use ringhold_storage::raft_log::{Error, RaftLog};
 
-use crate::disk::{Disk, Random};
+use crate::failing::{Disk, Random};
 
 const NAMES: [&str; 3] = ["vote", "committed", "identity"];
 
@@ -178,7 +178,7 @@ fn run(seed: u64, disk: &Disk) -> usize {
         });
         assert!(matches!(outcome, Ok(()) | Err(Error::Blocks(_))), "seed {seed}: {outcome:?}");
         failures += outcome.is_err() as usize;
-        disk.crash(random);
+        disk.crash(|bound| random.below(bound));
         let log = open(disk, usize::MAX).unwrap_or_else(|e| panic!("seed {seed}: {e}"));
         tracked.check(Content::of(&log), seed);
     }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use ringhold_storage::raft_log::{Error, RaftLog};
 
-use crate::disk::Disk;
+use crate::failing::Disk;
 
 /// Creates a log whose entries 3 to 7 are known to be durable. Entry 7 has several pieces, and entry 8 is appended
 /// last.

@@ -2,4 +2,5 @@
 
 mod crash;
 mod damage;
-mod disk;
+#[path = "../failing/mod.rs"]
+mod failing;

@@ -18,7 +18,7 @@ use ringhold_actor::outbox::{AWAY, Owners};
 use ringhold_actor::registry::Registry;
 use ringhold_actor::schema::Schema;
 use ringhold_actor::trial::{Delivery, Outcome, Sent};
-use ringhold_kernels::bell::Bell;
+use ringhold_kernels::bell::{Bell, NoBell};
 use ringhold_kernels::emulated::{self, Program};
 use ringhold_kernels::link::Link;
 use ringhold_kernels::ring::Producer;
@@ -397,12 +397,6 @@ impl Answer {
     fn describe(&self) -> String {
         format!("{:?} ({:?}) {}", self.kind, self.reason, hex(&self.payload))
     }
-}
-
-struct NoBell;
-
-impl Bell for NoBell {
-    fn ring(&self) {}
 }
 
 enum Host {

@@ -13,7 +13,7 @@ use ringhold_actor::hlc::Hlc;
 use ringhold_actor::id::{ActorId, Key, SHARDS};
 use ringhold_actor::message::{Header, Kind};
 use ringhold_actor::outbox::{AWAY, Owners, shard_of};
-use ringhold_kernels::bell::Bell;
+use ringhold_kernels::bell::{Bell, NoBell};
 use ringhold_kernels::checkpoint;
 use ringhold_kernels::gpu::budget::ring_pairs;
 use ringhold_kernels::link::Link;
@@ -165,12 +165,6 @@ impl Span {
         lines.sort_by(|a, b| b.cycles.total_cmp(&a.cycles));
         lines
     }
-}
-
-struct NoBell;
-
-impl Bell for NoBell {
-    fn ring(&self) {}
 }
 
 /// How often the host polls.

@@ -66,42 +66,43 @@ fn shipped() -> Vec<Subject> {
     subjects
 }
 
+/// Compiles the subjects as C++ with this optimisation, and compares each with its handler in Rust.
+fn in_cpp(
+    subjects: &[Subject],
+    foreign: &[&Subject],
+    optimise: &str,
+    sequences: u32,
+    messages_max: usize,
+) -> Vec<Tally> {
+    let subjects: Vec<&Subject> = subjects.iter().collect();
+    let mut library = Library::compile(&subjects, foreign, optimise).unwrap_or_else(|error| panic!("{error}"));
+    let plan = Plan { sequences, messages_max, seed: 1 };
+    let tallies = subjects.iter().enumerate().map(|(index, subject)| compare(subject, &mut library, index, plan));
+    tallies.map(|tally| tally.unwrap_or_else(|mismatch| panic!("{mismatch}"))).collect()
+}
+
 #[test]
 #[ignore = "slow"]
 fn every_shipped_actor_is_the_same_in_cpp() {
-    let subjects = shipped();
-    let subjects: Vec<&Subject> = subjects.iter().collect();
-    let mut library = Library::compile(&subjects, &[], "-O2").unwrap_or_else(|error| panic!("{error}"));
-    for (index, subject) in subjects.iter().enumerate() {
-        let plan = Plan { sequences: 10_000, messages_max: 12, seed: 1 };
-        let tally = compare(subject, &mut library, index, plan).unwrap_or_else(|mismatch| panic!("{mismatch}"));
-        println!("{}: {tally:?}", subject.source.module);
-    }
+    println!("{:?}", in_cpp(&shipped(), &[], "-O2", 10_000, 12));
 }
 
 #[test]
 #[ignore = "slow"]
 fn what_is_easily_got_wrong_is_the_same_in_cpp() {
-    let (sink, corners) = (Subject::of::<programs::sink::Actor>(), Subject::of::<corners::corners::Actor>());
+    let sink = Subject::of::<programs::sink::Actor>();
     for optimise in ["-O0", "-O2"] {
-        let mut library = Library::compile(&[&corners], &[&sink], optimise).unwrap_or_else(|error| panic!("{error}"));
-        let plan = Plan { sequences: 10_000, messages_max: 12, seed: 1 };
-        let tally = compare(&corners, &mut library, 0, plan).unwrap_or_else(|mismatch| panic!("{mismatch}"));
-        println!("{tally:?}");
-        assert!(tally.faults > 1000 && tally.sends > 1000 && tally.replies > 1000 && tally.stops > 100);
+        let tally = in_cpp(&[Subject::of::<corners::corners::Actor>()], &[&sink], optimise, 10_000, 12)[0];
+        assert!(tally.faults > 1000 && tally.sends > 1000 && tally.replies > 1000 && tally.stops > 100, "{tally:?}");
     }
 }
 
 #[test]
 #[ignore = "slow"]
 fn the_loops_of_wide_actors_are_the_same_in_cpp() {
-    let wide = Subject::of::<wide::wide::Actor>();
     for optimise in ["-O0", "-O2"] {
-        let mut library = Library::compile(&[&wide], &[], optimise).unwrap_or_else(|error| panic!("{error}"));
-        let plan = Plan { sequences: 10_000, messages_max: 12, seed: 1 };
-        let tally = compare(&wide, &mut library, 0, plan).unwrap_or_else(|mismatch| panic!("{mismatch}"));
-        println!("{tally:?}");
-        assert!(tally.faults > 1000 && tally.sends > 1000 && tally.replies > 1000);
+        let tally = in_cpp(&[Subject::of::<wide::wide::Actor>()], &[], optimise, 10_000, 12)[0];
+        assert!(tally.faults > 1000 && tally.sends > 1000 && tally.replies > 1000, "{tally:?}");
     }
 }
 
@@ -112,39 +113,26 @@ fn undone() -> [Subject; 2] {
 #[test]
 #[ignore = "slow"]
 fn a_fault_undoes_every_way_to_write_a_large_state() {
-    let subjects = undone();
-    let mut library = Library::compile(&subjects.each_ref(), &[], "-O2").unwrap_or_else(|error| panic!("{error}"));
-    for (index, subject) in subjects.iter().enumerate() {
-        let plan = Plan { sequences: 1_500, messages_max: 8, seed: 1 };
-        let tally = compare(subject, &mut library, index, plan).unwrap_or_else(|mismatch| panic!("{mismatch}"));
+    for tally in in_cpp(&undone(), &[], "-O2", 1_500, 8) {
         assert!(tally.faults > 2_000 && tally.messages - tally.faults > 1_000, "{tally:?}");
     }
 }
 
 #[test]
 fn rings_maps_and_references_in_options_are_the_same_in_cpp() {
-    let items = Subject::of::<items::items::Actor>();
-    let mut library = Library::compile(&[&items], &[], "-O2").unwrap_or_else(|error| panic!("{error}"));
-    let plan = Plan { sequences: 2_000, messages_max: 8, seed: 1 };
-    let tally = compare(&items, &mut library, 0, plan).unwrap_or_else(|mismatch| panic!("{mismatch}"));
+    let tally = in_cpp(&[Subject::of::<items::items::Actor>()], &[], "-O2", 2_000, 8)[0];
     assert!(tally.faults > 300 && tally.replies > 1_000, "{tally:?}");
 }
 
 #[test]
 fn timestamps_and_durations_are_the_same_in_cpp() {
-    let times = Subject::of::<times::times::Actor>();
-    let mut library = Library::compile(&[&times], &[], "-O2").unwrap_or_else(|error| panic!("{error}"));
-    let plan = Plan { sequences: 2_000, messages_max: 8, seed: 1 };
-    let tally = compare(&times, &mut library, 0, plan).unwrap_or_else(|mismatch| panic!("{mismatch}"));
+    let tally = in_cpp(&[Subject::of::<times::times::Actor>()], &[], "-O2", 2_000, 8)[0];
     assert!(tally.faults > 300 && tally.replies > 1_000, "{tally:?}");
 }
 
 #[test]
 fn assertions_and_overflows_are_the_same_in_cpp() {
-    let checks = Subject::of::<checks::checks::Actor>();
-    let mut library = Library::compile(&[&checks], &[], "-O2").unwrap_or_else(|error| panic!("{error}"));
-    let plan = Plan { sequences: 1_000, messages_max: 8, seed: 1 };
-    let tally = compare(&checks, &mut library, 0, plan).unwrap_or_else(|mismatch| panic!("{mismatch}"));
+    let tally = in_cpp(&[Subject::of::<checks::checks::Actor>()], &[], "-O2", 1_000, 8)[0];
     assert!(tally.faults > 300 && tally.replies > 300, "{tally:?}");
 }
 
@@ -164,10 +152,7 @@ fn assertions_and_strict_arithmetic_fault_where_rust_panics() {
 
 #[test]
 fn text_keys_are_the_same_in_cpp() {
-    let keyed = Subject::of::<keyed::keyed::Actor>();
-    let mut library = Library::compile(&[&keyed], &[], "-O2").unwrap_or_else(|error| panic!("{error}"));
-    let plan = Plan { sequences: 2_000, messages_max: 8, seed: 1 };
-    let tally = compare(&keyed, &mut library, 0, plan).unwrap_or_else(|mismatch| panic!("{mismatch}"));
+    let tally = in_cpp(&[Subject::of::<keyed::keyed::Actor>()], &[], "-O2", 2_000, 8)[0];
     assert!(tally.faults > 300 && tally.sends > 1_000 && tally.stops > 100, "{tally:?}");
 }
 
@@ -177,21 +162,14 @@ fn emitters() -> [Subject; 3] {
 
 #[test]
 fn events_are_the_same_in_cpp() {
-    let subjects = emitters();
-    let mut library = Library::compile(&subjects.each_ref(), &[], "-O2").unwrap_or_else(|error| panic!("{error}"));
-    for (index, subject) in subjects.iter().enumerate() {
-        let plan = Plan { sequences: 1_000, messages_max: 8, seed: 1 };
-        let tally = compare(subject, &mut library, index, plan).unwrap_or_else(|mismatch| panic!("{mismatch}"));
+    for tally in in_cpp(&emitters(), &[], "-O2", 1_000, 8) {
         assert!(tally.faults > 100 && tally.events > 1_000, "{tally:?}");
     }
 }
 
 #[test]
 fn mathematical_functions_are_the_same_in_cpp() {
-    let formulas = Subject::of::<formulas::formulas::Actor>();
-    let mut library = Library::compile(&[&formulas], &[], "-O2").unwrap_or_else(|error| panic!("{error}"));
-    let plan = Plan { sequences: 4_000, messages_max: 12, seed: 1 };
-    let tally = compare(&formulas, &mut library, 0, plan).unwrap_or_else(|mismatch| panic!("{mismatch}"));
+    let tally = in_cpp(&[Subject::of::<formulas::formulas::Actor>()], &[], "-O2", 4_000, 12)[0];
     assert!(tally.faults == 0 && tally.replies > 10_000, "{tally:?}");
 }
 
@@ -267,26 +245,31 @@ fn the_code_for_a_gpu_does_the_same() {
     }
 }
 
-#[test]
-#[ignore = "slow"]
-fn random_programs_are_the_same_in_cpp() {
+/// Checks all random programs. `compare_unit` compiles some of them together with the sink, and compares each.
+fn check_random_programs(compare_unit: impl Fn(&[&Subject], &Subject, Plan) -> Vec<Result<Tally, Box<Mismatch>>>) {
     let sink = Subject::of::<programs::sink::Actor>();
     let subjects = programs::subjects();
+    let subjects: Vec<&Subject> = subjects.iter().collect();
     let plan = Plan { sequences: 100, messages_max: 8, seed: 1 };
     let mut tally = Tally::default();
     let mut reports = Vec::new();
-    for (unit, subjects) in subjects.chunks(UNIT).enumerate() {
-        let subjects: Vec<&Subject> = subjects.iter().collect();
-        let mut library = Library::compile(&subjects, &[&sink], "-O1").unwrap_or_else(|error| panic!("{error}"));
-        for (index, subject) in subjects.iter().enumerate() {
-            match compare(subject, &mut library, index, plan) {
-                Ok(more) => tally.add(more),
-                Err(mismatch) => reports.push(report(&mismatch, programs::SOURCES[unit * UNIT + index])),
-            }
+    for (index, result) in subjects.chunks(UNIT).flat_map(|unit| compare_unit(unit, &sink, plan)).enumerate() {
+        match result {
+            Ok(more) => tally.add(more),
+            Err(mismatch) => reports.push(report(&mismatch, programs::SOURCES[index])),
         }
     }
     println!("{} programs, {tally:?}", subjects.len());
     assert!(reports.is_empty(), "{} of {} programs differ; the first:\n{}", reports.len(), subjects.len(), reports[0]);
+}
+
+#[test]
+#[ignore = "slow"]
+fn random_programs_are_the_same_in_cpp() {
+    check_random_programs(|unit, sink, plan| {
+        let mut library = Library::compile(unit, &[sink], "-O1").unwrap_or_else(|error| panic!("{error}"));
+        unit.iter().enumerate().map(|(index, subject)| compare(subject, &mut library, index, plan)).collect()
+    });
 }
 
 #[test]
@@ -312,23 +295,10 @@ fn every_actor_written_by_hand_is_the_same_in_a_ring_kernel() {
 #[test]
 #[ignore = "slow"]
 fn random_programs_are_the_same_in_a_ring_kernel() {
-    let sink = Subject::of::<programs::sink::Actor>();
-    let subjects = programs::subjects();
-    let plan = Plan { sequences: 100, messages_max: 8, seed: 1 };
-    let mut tally = Tally::default();
-    let mut reports = Vec::new();
-    for (unit, subjects) in subjects.chunks(UNIT).enumerate() {
-        let subjects: Vec<&Subject> = subjects.iter().collect();
-        let kernel = Kernel::compile(&subjects, &[&sink]).unwrap_or_else(|error| panic!("{error}"));
-        for (index, subject) in subjects.iter().enumerate() {
-            match kernel.compare(subject, plan) {
-                Ok(more) => tally.add(more),
-                Err(mismatch) => reports.push(report(&mismatch, programs::SOURCES[unit * UNIT + index])),
-            }
-        }
-    }
-    println!("{} programs, {tally:?}", subjects.len());
-    assert!(reports.is_empty(), "{} of {} programs differ; the first:\n{}", reports.len(), subjects.len(), reports[0]);
+    check_random_programs(|unit, sink, plan| {
+        let kernel = Kernel::compile(unit, &[sink]).unwrap_or_else(|error| panic!("{error}"));
+        unit.iter().map(|subject| kernel.compare(subject, plan)).collect()
+    });
 }
 
 /// Formats the information needed to reproduce a mismatch.

@@ -8,18 +8,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use ringhold_actor::trial::Random;
 
 use super::*;
-use crate::state::{AboutDevice, Admission, Cluster, Command, DeviceNumber, Member, NodeNumber, ranges};
-
-const CLUSTER: [u8; 16] = [7; 16];
-
-fn founded(shards: u32) -> State {
-    let mut state = State::default();
-    state.apply(Command::Found { cluster: Cluster { id: CLUSTER, name: "test".into() }, shards }).unwrap();
-    state
-}
+use crate::state::sample::{self, founded};
+use crate::state::{AboutDevice, Admission, Command, DeviceNumber, Member, NodeNumber, ranges};
 
 fn about(name: &str, kind: &str, workers: u32) -> AboutDevice {
-    AboutDevice { name: name.into(), kind: kind.into(), workers, memory_bytes: None, place: Place::default() }
+    AboutDevice { workers, ..sample::device(name, kind) }
 }
 
 /// Admits a node, and returns its number.
@@ -27,20 +20,9 @@ fn admit(state: &mut State, zone: &str, devices: Vec<AboutDevice>) -> NodeNumber
     let number = state.nodes.keys().last().map_or(1, |last| last + 1);
     let mut id = [0; 16];
     id[..4].copy_from_slice(&number.to_be_bytes());
-    let member = Member {
-        id,
-        incarnation: 1,
-        name: format!("n{number}"),
-        address: format!("host{number}:7000"),
-        zone: zone.into(),
-        release: "0.1.0".into(),
-        versions: (1, 1),
-        types: BTreeMap::new(),
-        draining: false,
-        lease_ms: 400,
-        committed: Default::default(),
-    };
-    state.apply(Command::Admit(Admission { cluster: CLUSTER, number: None, member, devices, fresh: false })).unwrap();
+    let member = Member { id, name: format!("n{number}"), address: format!("host{number}:7000"), ..sample::member(0) };
+    let admission = sample::admission(Member { zone: zone.into(), ..member }, false);
+    state.apply(Command::Admit(Admission { devices, ..admission })).unwrap();
     number
 }
 

@@ -22,11 +22,8 @@ fn frames(mut rest: &[u8]) -> Vec<(FrameHeader, &[u8])> {
 
 /// Messages in which each field changes now and then.
 fn mixed() -> Vec<(ClientMessage, Vec<u8>)> {
-    let mut random = 11u64;
-    let mut one_in = |n: u64| {
-        random = random.wrapping_mul(6364136223846793005).wrapping_add(1442695040888963407);
-        (random >> 33).is_multiple_of(n)
-    };
+    let mut random = ringhold_actor::trial::Random(11);
+    let mut one_in = |n| random.below(n) == 0;
     // The low 32 bits of the numbers wrap around.
     let mut message = tell((7 << 32) - 4_000, 24);
     let mut next = |i: u64| {

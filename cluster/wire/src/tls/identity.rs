@@ -112,11 +112,6 @@ impl Identity {
         self.followed.now.lock().pair.clone()
     }
 
-    /// Returns whether this side has a certificate to present.
-    pub fn has_certificate(&self) -> bool {
-        self.pair().own.is_some()
-    }
-
     /// Returns the principal that peers read from its certificate; `None` if they will refuse it.
     pub fn principal(&self) -> Option<Principal> {
         let pair = self.pair();

@@ -61,6 +61,17 @@ pub async fn send<T: Serialize>(stream: &mut SendStream, value: &T) -> Result<()
     })
 }
 
+/// Sends the last value of a stream, and waits until the peer has received it. Returns false if that takes too long.
+pub async fn send_last<T: Serialize>(stream: &mut SendStream, value: &T) -> bool {
+    let sent = async {
+        if send(stream, value).await.is_ok() {
+            let _ = stream.finish();
+            let _ = stream.stopped().await;
+        }
+    };
+    tokio::time::timeout(super::REFUSAL_DEADLINE, sent).await.is_ok()
+}
+
 /// Decodes the value at the start of these bytes, and ignores the rest.
 pub fn decode_beginning<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, ControlError> {
     Ok(decode_prefix(bytes)?.0)

@@ -168,6 +168,17 @@ impl Random {
     }
 }
 
+/// Returns the compiler options for the sanitizer that `RINGHOLD_SANITIZER` names, if any: `thread` or `address`. Its
+/// library must be preloaded.
+pub fn sanitizer() -> Vec<&'static str> {
+    match std::env::var("RINGHOLD_SANITIZER").as_deref() {
+        Ok("thread") => vec!["-fsanitize=thread", "-O1", "-g1"],
+        Ok("address") => vec!["-fsanitize=address", "-O0", "-g1"],
+        Ok(other) => panic!("RINGHOLD_SANITIZER is `{other}`: it must be `thread` or `address`"),
+        Err(_) => vec![],
+    }
+}
+
 /// Reports that the calling test is skipped, and why. It writes directly to stderr, because the test harness hides the `println!`
 /// output of a test that passes.
 pub fn skipped(why: impl Display) {

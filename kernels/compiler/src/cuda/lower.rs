@@ -16,7 +16,6 @@ use super::patterns::{self, Alternative};
 use super::threads::Inside;
 use super::{names, outlining};
 use crate::faults;
-use crate::front::is_signed;
 use crate::ir::{
     Argument, Arm, BinOp, Block, Builtin, Expr, ExprKind, Float, Function, Local, Module, ParamKind, Pass, Place,
     Projection, Statement, Ty, UnOp,
@@ -518,7 +517,7 @@ fn is_quiet(lines: &[String]) -> bool {
 /// Returns the kind of a value in a log line.
 fn log_kind(ty: &Ty) -> u32 {
     match ty {
-        Ty::Int(int) if is_signed(*int) => 1,
+        Ty::Int(int) if int.is_signed() => 1,
         Ty::Float(Float::F32) => 2,
         Ty::Float(Float::F64) => 3,
         Ty::Bool => 4,

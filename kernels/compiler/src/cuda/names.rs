@@ -53,7 +53,7 @@ pub fn ty(module: &Module, of: &Ty) -> String {
     match of {
         Ty::Unit | Ty::Never => "void".into(),
         Ty::Bool => "bool".into(),
-        Ty::Int(int) => int_type(*int).into(),
+        Ty::Int(int) => int_type(*int),
         Ty::Float(Float::F32) => "float".into(),
         Ty::Float(Float::F64) => "double".into(),
         Ty::ActorId | Ty::Asker(_) | Ty::Timer => "rh::ActorId".into(),
@@ -83,17 +83,8 @@ pub fn foreign_message(module: &Module, id: usize) -> String {
     format!("{}::T_Message", foreign_namespace(module, id))
 }
 
-pub fn int_type(int: Int) -> &'static str {
-    match int {
-        Int::I8 => "rh::i8",
-        Int::I16 => "rh::i16",
-        Int::I32 => "rh::i32",
-        Int::I64 => "rh::i64",
-        Int::U8 => "rh::u8",
-        Int::U16 => "rh::u16",
-        Int::U32 => "rh::u32",
-        Int::U64 => "rh::u64",
-    }
+pub fn int_type(int: Int) -> String {
+    format!("rh::{}", int.name())
 }
 
 /// A literal of exactly that type.

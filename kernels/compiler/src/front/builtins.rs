@@ -1,7 +1,7 @@
 //! The methods and constants of numbers.
 
 use super::consts::Value;
-use super::infer::{Kind, Type, bits, float_named, int_named, is_signed, limits, unsigned};
+use super::infer::{Kind, Type, float_named, int_named, unsigned};
 use crate::ir::{Builtin, Float, Int, Ty};
 
 /// A method of a number: its IR operation, its arguments besides the receiver, and its result.
@@ -31,7 +31,7 @@ pub fn method(name: &str, receiver: &Type) -> Option<Method> {
             if let Some(builtin) = counted(name) {
                 return found(builtin, vec![u32()], same());
             }
-            if let Some((builtin, gives)) = of_integer(name, is_signed(*int)) {
+            if let Some((builtin, gives)) = of_integer(name, int.is_signed()) {
                 let result = match gives {
                     Returns::Same => same(),
                     Returns::U32 => u32(),
@@ -162,11 +162,11 @@ pub fn method_names(kind: Kind) -> &'static str {
 /// Looks up a constant such as `u32::MAX`.
 pub fn constant(ty: &str, name: &str) -> Option<(Ty, Value)> {
     if let Some(int) = int_named(ty) {
-        let (low, high) = limits(int);
+        let (low, high) = int.limits();
         return Some(match name {
             "MIN" => (Ty::Int(int), Value::Int(low)),
             "MAX" => (Ty::Int(int), Value::Int(high)),
-            "BITS" => (Ty::Int(Int::U32), Value::Int(i128::from(bits(int)))),
+            "BITS" => (Ty::Int(Int::U32), Value::Int(i128::from(int.bits()))),
             _ => return None,
         });
     }

@@ -10,7 +10,7 @@ use syn::ItemConst;
 
 use super::body::Checker;
 use super::errors::{At, Errors};
-use super::infer::{Type, bits, is_signed, limits};
+use super::infer::Type;
 use super::world::World;
 use crate::ir::{
     BinOp, Block, Builtin, Expr, ExprKind, Field, Float, Int, Local, Place, Projection, Statement, Ty, UnOp,
@@ -266,11 +266,11 @@ impl Evaluator<'_> {
     }
 
     fn fitted(&self, e: &Expr, int: Int, value: i128) -> Option<Value> {
-        let (low, high) = limits(int);
+        let (low, high) = int.limits();
         if (low..=high).contains(&value) {
             return Some(Value::Int(value));
         }
-        self.refuse(e, &format!("{value} does not fit `{}`: choose a wider type", super::infer::int_name(int)))
+        self.refuse(e, &format!("{value} does not fit `{}`: choose a wider type", int.name()))
     }
 
     fn binary(&self, e: &Expr, op: BinOp, (ty, a): (&Ty, Value), b: Value) -> Option<Value> {
@@ -293,7 +293,7 @@ impl Evaluator<'_> {
     }
 
     fn integers(&self, e: &Expr, op: BinOp, int: Int, a: i128, b: i128) -> Option<Value> {
-        let shift = || u32::try_from(b).ok().filter(|count| *count < bits(int));
+        let shift = || u32::try_from(b).ok().filter(|count| *count < int.bits());
         let value = match op {
             BinOp::Add => a + b,
             BinOp::Sub => a - b,
@@ -308,7 +308,7 @@ impl Evaluator<'_> {
             BinOp::Shl | BinOp::Shr => match shift() {
                 Some(count) if op == BinOp::Shl => return Some(Value::Int(wrap(a << count, int))),
                 Some(count) => a >> count,
-                None => return self.refuse(e, &format!("cannot shift by {b}: the type has {} bits", bits(int))),
+                None => return self.refuse(e, &format!("cannot shift by {b}: the type has {} bits", int.bits())),
             },
             _ => return Some(Value::Bool(compare(op, &a, &b))),
         };
@@ -363,8 +363,8 @@ fn round_to(float: Float, value: f64) -> f64 {
 
 /// The value's low bits, as the type reads them.
 fn wrap(value: i128, int: Int) -> i128 {
-    let unused = 128 - bits(int);
-    if is_signed(int) { value << unused >> unused } else { ((value << unused) as u128 >> unused) as i128 }
+    let unused = 128 - int.bits();
+    if int.is_signed() { value << unused >> unused } else { ((value << unused) as u128 >> unused) as i128 }
 }
 
 fn cast(value: Value, to: &Ty) -> Value {
@@ -375,7 +375,7 @@ fn cast(value: Value, to: &Ty) -> Value {
         (Value::Int(value), Ty::Float(Float::F64)) => Value::Float(value as f64),
         (Value::Float(value), Ty::Float(float)) => Value::Float(round_to(*float, value)),
         (Value::Float(value), Ty::Int(int)) => {
-            let (low, high) = limits(*int);
+            let (low, high) = int.limits();
             Value::Int((value as i128).clamp(low, high))
         }
         (value, _) => value,

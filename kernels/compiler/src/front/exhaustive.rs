@@ -4,7 +4,6 @@
 //! missing when a row of wildcards is still useful after all arms. Integers are split at the ends of the ranges that occur, and a
 //! missing value is returned as a pattern.
 
-use super::infer::{int_name, limits};
 use super::world::World;
 use crate::ir::{BuiltinType, Field, Int, Pattern, Ty};
 use crate::layout::Types;
@@ -149,7 +148,7 @@ fn with_fields<'p>(row: &Row<'p>, count: usize, select: Select) -> Option<Row<'p
 
 /// The type's values, cut wherever a pattern begins or ends: within a segment, all values match alike.
 fn segments(rows: &[Row], int: Int) -> Vec<(i128, i128)> {
-    let (smallest, largest) = limits(int);
+    let (smallest, largest) = int.limits();
     let mut starts = vec![smallest];
     for row in rows {
         let (low, high) = match row[0] {
@@ -167,8 +166,8 @@ fn segments(rows: &[Row], int: Int) -> Vec<(i128, i128)> {
 }
 
 fn range_text(low: i128, high: i128, int: Int) -> String {
-    let (smallest, largest) = limits(int);
-    let name = int_name(int);
+    let (smallest, largest) = int.limits();
+    let name = int.name();
     let low_text = if low == smallest && low != 0 { format!("{name}::MIN") } else { low.to_string() };
     let high_text = if high == largest { format!("{name}::MAX") } else { high.to_string() };
     if low == high { low_text } else { format!("{low_text}..={high_text}") }

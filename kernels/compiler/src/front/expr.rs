@@ -9,7 +9,7 @@ use super::builtins;
 use super::checks;
 use super::consts::Value;
 use super::errors::{At, sketch};
-use super::infer::{Kind, Type, float_named, int_name, is_signed, limits, primitive_named};
+use super::infer::{Kind, Type, float_named, primitive_named};
 use super::refuse;
 use super::sugar;
 use super::tree::{BlockNode, Finish, Node};
@@ -635,18 +635,18 @@ pub fn integer_literal(ty: Type, at: At, value: Option<i128>) -> Node {
     let own = ty.clone();
     Node::new(ty, at, move |f| {
         if let Ty::Int(int) = f.ty(&own, at) {
-            let (low, high) = limits(int);
+            let (low, high) = int.limits();
             let fits = value.is_some_and(|value| (low..=high).contains(&value));
             // A negative unsigned number has its own error.
-            if !fits && (is_signed(int) || value.is_none_or(|value| value >= 0)) {
-                let name = int_name(int);
+            if !fits && (int.is_signed() || value.is_none_or(|value| value >= 0)) {
+                let name = int.name();
                 let text = value.map_or("this number".to_owned(), |value| value.to_string());
                 f.world.errors.at(
                     &at,
                     format!("{text} does not fit `{name}`, whose range is {low} to {high}: write a wider type"),
                 );
             } else if !fits && !f.quiet {
-                f.world.errors.at(&at, negative_unsigned(int_name(int)));
+                f.world.errors.at(&at, negative_unsigned(int.name()));
             }
         }
         ExprKind::Int(value.unwrap_or_default())

@@ -182,25 +182,12 @@ impl Vars {
 }
 
 pub fn int_named(name: &str) -> Option<Int> {
-    Some(match name {
-        "i8" => Int::I8,
-        "i16" => Int::I16,
-        "i32" => Int::I32,
-        "i64" => Int::I64,
-        "u8" => Int::U8,
-        "u16" => Int::U16,
-        "u32" => Int::U32,
-        "u64" => Int::U64,
-        _ => return None,
-    })
+    use Int::*;
+    [I8, I16, I32, I64, U8, U16, U32, U64].into_iter().find(|int| int.name() == name)
 }
 
 pub fn float_named(name: &str) -> Option<Float> {
-    match name {
-        "f32" => Some(Float::F32),
-        "f64" => Some(Float::F64),
-        _ => None,
-    }
+    [Float::F32, Float::F64].into_iter().find(|float| float.name() == name)
 }
 
 /// The type that a primitive name stands for.
@@ -210,47 +197,8 @@ pub fn primitive_named(name: &str) -> Option<Type> {
     int().or_else(float).or_else(|| (name == "bool").then_some(Type::Bool))
 }
 
-pub fn int_name(int: Int) -> &'static str {
-    match int {
-        Int::I8 => "i8",
-        Int::I16 => "i16",
-        Int::I32 => "i32",
-        Int::I64 => "i64",
-        Int::U8 => "u8",
-        Int::U16 => "u16",
-        Int::U32 => "u32",
-        Int::U64 => "u64",
-    }
-}
-
-pub fn float_name(float: Float) -> &'static str {
-    match float {
-        Float::F32 => "f32",
-        Float::F64 => "f64",
-    }
-}
-
-pub fn bits(int: Int) -> u32 {
-    match int {
-        Int::I8 | Int::U8 => 8,
-        Int::I16 | Int::U16 => 16,
-        Int::I32 | Int::U32 => 32,
-        Int::I64 | Int::U64 => 64,
-    }
-}
-
-pub fn is_signed(int: Int) -> bool {
-    matches!(int, Int::I8 | Int::I16 | Int::I32 | Int::I64)
-}
-
-/// The smallest and the largest value.
-pub fn limits(int: Int) -> (i128, i128) {
-    let bits = bits(int);
-    if is_signed(int) { (-(1 << (bits - 1)), (1 << (bits - 1)) - 1) } else { (0, (1 << bits) - 1) }
-}
-
 pub fn unsigned(int: Int) -> Int {
-    match bits(int) {
+    match int.bits() {
         8 => Int::U8,
         16 => Int::U16,
         32 => Int::U32,
@@ -309,8 +257,8 @@ mod tests {
 
     #[test]
     fn limits_are_those_of_two_s_complement() {
-        assert_eq!(limits(Int::I8), (-128, 127));
-        assert_eq!(limits(Int::U64), (0, u64::MAX as i128));
-        assert_eq!(limits(Int::I64), (i64::MIN as i128, i64::MAX as i128));
+        assert_eq!(Int::I8.limits(), (-128, 127));
+        assert_eq!(Int::U64.limits(), (0, u64::MAX as i128));
+        assert_eq!(Int::I64.limits(), (i64::MIN as i128, i64::MAX as i128));
     }
 }

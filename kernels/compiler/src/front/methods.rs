@@ -5,7 +5,7 @@ use syn::{Expr, ExprMethodCall};
 use super::body::Checker;
 use super::calls::{finish_all, value_of};
 use super::errors::At;
-use super::infer::{Type, int_name, is_signed, unsigned};
+use super::infer::{Type, unsigned};
 use super::options::{OF_OPTIONS, OF_RESULTS};
 use super::sequences::Sequence;
 use super::tree::{Node, PlaceNode};
@@ -189,8 +189,8 @@ impl Checker<'_, '_> {
                 format!("cannot infer the type: annotate it, as in `5u32.{name}(..)` or `let x: u32 = ..`")
             }
             _ if !advice.is_empty() => format!("`{name}`: {advice}"),
-            Type::Int(int) if is_signed(*int) && name == "is_power_of_two" => {
-                let receiver = advice::cast(&call.receiver, int_name(unsigned(*int)));
+            Type::Int(int) if int.is_signed() && name == "is_power_of_two" => {
+                let receiver = advice::cast(&call.receiver, unsigned(*int).name());
                 format!("`{name}` requires an unsigned integer: write `{receiver}.{name}()`")
             }
             Type::Int(_)

@@ -64,7 +64,6 @@ use syn::{Item, ItemMod, Path, Visibility};
 use self::body::Checked;
 use self::errors::Errors;
 use self::infer::Type;
-pub(crate) use self::infer::is_signed;
 use self::items::kept;
 pub use self::math::is_outlined;
 use self::shared::{Import, code_of, unqualified};

@@ -7,7 +7,7 @@ use super::advice::under_parentheses;
 use super::body::{Checker, Hint};
 use super::errors::{At, sketch};
 use super::expr::{is_unit_only, literal_under, negative_unsigned};
-use super::infer::{Kind, Type, int_name, is_signed};
+use super::infer::{Kind, Type};
 use super::tree::{Finish, Node};
 use crate::faults;
 use crate::ir::{BinOp, BuiltinType, ExprKind, Ty, UnOp};
@@ -70,10 +70,10 @@ impl Checker<'_, '_> {
         Node::new(ty, at, move |f| {
             let operand = operand.boxed(f);
             if let Ty::Int(int) = operand.ty
-                && !is_signed(int)
+                && !int.is_signed()
                 && !f.quiet
             {
-                f.world.errors.at(&at, negative_unsigned(int_name(int)));
+                f.world.errors.at(&at, negative_unsigned(int.name()));
             }
             ExprKind::Unary(UnOp::Neg, operand)
         })
@@ -82,9 +82,9 @@ impl Checker<'_, '_> {
     /// Refuses to negate a type that is already known to be unsigned. Other cases are caught when types are final.
     fn refuse_negative_unsigned(&mut self, ty: &Type, unary: &ExprUnary) {
         if let Type::Int(int) = self.vars.shallow(ty)
-            && !is_signed(int)
+            && !int.is_signed()
         {
-            self.error(unary, negative_unsigned(int_name(int)));
+            self.error(unary, negative_unsigned(int.name()));
         }
     }
 

@@ -8,7 +8,7 @@ use super::body::{Checker, Origin};
 use super::consts::Value;
 use super::errors::{At, sketch};
 use super::expr::{field_list, variant_names};
-use super::infer::{Kind, Type, int_name, int_named, limits};
+use super::infer::{Kind, Type, int_named};
 use super::refuse;
 use super::tree::{Finish, Node, PatternNode};
 use super::world::Named;
@@ -552,9 +552,9 @@ fn finish_fields(fields: Vec<(usize, PatternNode)>, f: &mut Finish) -> Vec<(usiz
 
 fn check_fits(f: &mut Finish, value: i128, ty: &Type, at: At) {
     if let Ty::Int(int) = f.ty(ty, at) {
-        let (low, high) = limits(int);
+        let (low, high) = int.limits();
         if !(low..=high).contains(&value) {
-            let name = int_name(int);
+            let name = int.name();
             f.world.errors.at(&at, format!("{value} does not fit `{name}`, whose range is {low} to {high}"));
         }
     }
@@ -562,7 +562,7 @@ fn check_fits(f: &mut Finish, value: i128, ty: &Type, at: At) {
 
 fn finish_range(f: &mut Finish, (low, high): (End, End), exclusive: bool, ty: &Type, at: At) -> Pattern {
     let Ty::Int(int) = f.ty(ty, at) else { return Pattern::Wild };
-    let (smallest, largest) = limits(int);
+    let (smallest, largest) = int.limits();
     let low = match low {
         End::Value(value) => value,
         End::Open => smallest,

@@ -343,18 +343,7 @@ impl<'b, 'f, 'w, 'a> Rules<'b, 'f, 'w, 'a> {
     }
 
     fn bind(&mut self, pattern: &Pattern) {
-        match pattern {
-            Pattern::Wild | Pattern::Bool(_) | Pattern::Int(_) | Pattern::Range { .. } => {}
-            Pattern::Bind { local, inner } => {
-                self.inside.insert(*local);
-                inner.iter().for_each(|inner| self.bind(inner));
-            }
-            Pattern::Variant { fields, .. } | Pattern::Struct { fields, .. } => {
-                fields.iter().for_each(|(_, pattern)| self.bind(pattern));
-            }
-            Pattern::Deref(inner, _) => self.bind(inner),
-            Pattern::Or(several) => several.iter().for_each(|pattern| self.bind(pattern)),
-        }
+        pattern.each_bound(&mut |local| _ = self.inside.insert(local));
     }
 
     fn argument(&mut self, argument: &'b Argument, call: At) {

@@ -7,7 +7,7 @@
 use proc_macro2::Span;
 
 use super::errors::At;
-use super::infer::{Type, Vars, limits};
+use super::infer::{Type, Vars};
 use super::world::World;
 use crate::faults;
 use crate::ir::{Argument, Block, Expr, ExprKind, Function, Local, Pattern, Place, Projection, Statement, Ty};
@@ -313,7 +313,7 @@ impl ProjectionNode {
 /// Whether this is a literal within its type's range. Other literals get a separate error.
 fn fits_its_type(literal: &Expr) -> bool {
     match (&literal.kind, &literal.ty) {
-        (ExprKind::Int(value), Ty::Int(int)) => (limits(*int).0..=limits(*int).1).contains(value),
+        (ExprKind::Int(value), Ty::Int(int)) => (int.limits().0..=int.limits().1).contains(value),
         _ => false,
     }
 }

@@ -10,7 +10,7 @@ use syn::{FnArg, Pat, ReturnType};
 use super::consts::Consts;
 use super::errors::Errors;
 use super::imports::Imported;
-use super::infer::{Kind, Type, Vars, float_name, int_name};
+use super::infer::{Kind, Type, Vars};
 use super::items::{Declared, FunctionItem, number_of};
 use super::{layout, refuse};
 use crate::ir::{BuiltinType, Enum, Field, Foreign, Int, KeyType, ParamKind, Pass, Struct, Ty, UUID_BYTES, Variant};
@@ -97,7 +97,7 @@ impl Signature<'_> {
     pub fn ident(&self) -> Ident {
         let ident = &self.item.sig.ident;
         match self.number {
-            Some((_, int)) => format_ident!("{ident}__{}", int_name(int)),
+            Some((_, int)) => format_ident!("{ident}__{}", int.name()),
             None => ident.clone(),
         }
     }
@@ -348,8 +348,8 @@ impl<'a> World<'a> {
             Type::Unit => "()".to_owned(),
             Type::Never => "!".to_owned(),
             Type::Bool => "bool".to_owned(),
-            Type::Int(int) => int_name(int).to_owned(),
-            Type::Float(float) => float_name(float).to_owned(),
+            Type::Int(int) => int.name().to_owned(),
+            Type::Float(float) => float.name().to_owned(),
             Type::ActorId => "ActorId".to_owned(),
             Type::Timer => "Timer".to_owned(),
             Type::Asker(None) => "Asker".to_owned(),

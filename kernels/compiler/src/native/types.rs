@@ -4,7 +4,7 @@ use proc_macro2::{Ident, Literal, TokenStream};
 use quote::{ToTokens, format_ident, quote};
 
 use super::plain_name;
-use crate::ir::{BuiltinType, Enum, Field, Float, Int, KeyType, Module, Struct, Ty, Variant};
+use crate::ir::{BuiltinType, Enum, Field, Int, KeyType, Module, Struct, Ty, Variant};
 use crate::layout::{self, Fields};
 
 pub fn emit(module: &Module) -> TokenStream {
@@ -50,7 +50,7 @@ pub fn ty(module: &Module, of: &Ty) -> TokenStream {
         Ty::Never => quote!(!),
         Ty::Bool => quote!(bool),
         Ty::Int(int) => int_ident(*int).into_token_stream(),
-        Ty::Float(float) => float_ident(*float).into_token_stream(),
+        Ty::Float(float) => format_ident!("{}", float.name()).into_token_stream(),
         Ty::ActorId => quote!(::ringhold::rt::ActorId),
         Ty::Timer => quote!(::ringhold::rt::Timer),
         Ty::Asker(None) => quote!(::ringhold::rt::Asker<Actor>),
@@ -170,24 +170,7 @@ pub fn zero(module: &Module, of: &Ty) -> TokenStream {
 }
 
 pub fn int_ident(int: Int) -> Ident {
-    let name = match int {
-        Int::I8 => "i8",
-        Int::I16 => "i16",
-        Int::I32 => "i32",
-        Int::I64 => "i64",
-        Int::U8 => "u8",
-        Int::U16 => "u16",
-        Int::U32 => "u32",
-        Int::U64 => "u64",
-    };
-    format_ident!("{name}")
-}
-
-pub fn float_ident(float: Float) -> Ident {
-    match float {
-        Float::F32 => format_ident!("f32"),
-        Float::F64 => format_ident!("f64"),
-    }
+    format_ident!("{}", int.name())
 }
 
 /// The first line of documentation, or nothing.

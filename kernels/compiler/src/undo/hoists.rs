@@ -6,7 +6,7 @@
 use std::collections::HashMap;
 
 use super::Target;
-use super::origins::{can_write, each_bound};
+use super::origins::can_write;
 use crate::ir::{Block, Expr, ExprKind, Function, Local, Module, Place, Projection, Statement, Ty};
 use crate::layout;
 use crate::walk::{self, Part};
@@ -136,7 +136,7 @@ impl<'a> Search<'a> {
                 self.expr(subject);
                 for arm in arms {
                     let outside = self.scope.len();
-                    each_bound(&arm.pattern, &mut |local| self.declare(local, false));
+                    arm.pattern.each_bound(&mut |local| self.declare(local, false));
                     self.branch(|search| arm.guard.iter().chain([&arm.body]).for_each(|expr| search.expr(expr)));
                     self.scope.truncate(outside);
                 }

@@ -5,7 +5,7 @@
 use std::collections::BTreeSet;
 
 use super::hoists::Hoists;
-use crate::ir::{Argument, Expr, ExprKind, Function, Local, Module, Pattern, Place, Projection, Statement, Ty};
+use crate::ir::{Argument, Expr, ExprKind, Function, Module, Place, Projection, Statement, Ty};
 use crate::layout;
 use crate::walk::{self, Part};
 
@@ -37,22 +37,6 @@ impl Origin {
 /// Whether a value of this type is, or holds, a reference that can write.
 pub fn can_write(module: &Module, ty: &Ty) -> bool {
     layout::holds(module, ty, &|ty| matches!(ty, Ty::Ref(_, true)))
-}
-
-/// Calls `see` with each local that a pattern binds.
-pub fn each_bound(pattern: &Pattern, see: &mut impl FnMut(Local)) {
-    match pattern {
-        Pattern::Bind { local, inner } => {
-            see(*local);
-            inner.iter().for_each(|inner| each_bound(inner, see));
-        }
-        Pattern::Variant { fields, .. } | Pattern::Struct { fields, .. } => {
-            fields.iter().for_each(|(_, inner)| each_bound(inner, see));
-        }
-        Pattern::Deref(inner, _) => each_bound(inner, see),
-        Pattern::Or(alternatives) => alternatives.iter().for_each(|inner| each_bound(inner, see)),
-        Pattern::Wild | Pattern::Bool(_) | Pattern::Int(_) | Pattern::Range { .. } => {}
-    }
 }
 
 /// The origins of all locals, in one call of a function.
@@ -99,7 +83,7 @@ impl<'a> References<'a> {
                     origins.extend(self.of_place(place));
                 }
                 for arm in arms {
-                    each_bound(&arm.pattern, &mut |local| {
+                    arm.pattern.each_bound(&mut |local| {
                         if can_write(self.module, &function.locals[local.0].ty) {
                             self.locals[local.0].extend(origins.iter().cloned().map(Origin::somewhere_inside));
                         }

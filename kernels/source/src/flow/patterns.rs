@@ -30,7 +30,7 @@ impl Lowering<'_> {
             self.point(None, &[], subject.at);
             untaken = self.current.clone();
             let mut bound = Vec::new();
-            each_binding(pattern, &mut |local| bound.push(local));
+            pattern.each_bound(&mut |local| bound.push(local.0));
             if let Some(guard) = guard {
                 self.guard(&subject, (pattern, &bound), guard);
                 untaken.extend(&self.current);
@@ -137,7 +137,7 @@ impl Lowering<'_> {
     fn check_inner_bindings(&mut self, whole: VariableId, inner: &Pattern, place: &Place) {
         let moves = |local: VariableId| types::moves(self.module, &self.graph.variables[local].ty);
         let mut overlaps = false;
-        each_binding(inner, &mut |part| overlaps |= moves(whole) || moves(part));
+        inner.each_bound(&mut |part| overlaps |= moves(whole) || moves(part.0));
         if overlaps {
             self.refuse(place, "cannot bind both a mutable value and its parts: remove one of the names".into());
         }
@@ -150,22 +150,6 @@ fn target(mut place: Place) -> Place {
         place = place.deref();
     }
     place
-}
-
-fn each_binding(pattern: &Pattern, see: &mut dyn FnMut(VariableId)) {
-    match pattern {
-        Pattern::Bind { local, inner } => {
-            see(local.0);
-            inner.iter().for_each(|inner| each_binding(inner, see));
-        }
-        Pattern::Struct { fields, .. } | Pattern::Variant { fields, .. } => {
-            fields.iter().for_each(|(_, inner)| each_binding(inner, see));
-        }
-        // All alternatives bind the same locals.
-        Pattern::Or(alternatives) => alternatives.iter().take(1).for_each(|first| each_binding(first, see)),
-        Pattern::Deref(inner, _) => each_binding(inner, see),
-        Pattern::Wild | Pattern::Bool(_) | Pattern::Int(_) | Pattern::Range { .. } => {}
-    }
 }
 
 fn has_alternatives(pattern: &Pattern) -> bool {

@@ -7,9 +7,8 @@ use cranelift_codegen::ir::{InstBuilder, Value};
 use ringhold_actor::message::HEADER_BYTES;
 use ringhold_actor::registry::RunResult;
 use ringhold_actor::untyped::{Frame, Service};
-use ringhold_compiler::ir::{Expr, ExprKind, ParamKind, Pass, Ty};
+use ringhold_compiler::ir::{ExprKind, ParamKind, Pass, Ty};
 use ringhold_compiler::undo::Kept;
-use ringhold_compiler::walk::Part;
 
 use super::builder::Builder;
 use super::calls::Passed;
@@ -37,14 +36,7 @@ impl Builder<'_, '_> {
     }
 
     fn takes_askers(&self) -> bool {
-        let mut takes = false;
-        for function in &self.actor.module.functions {
-            Part::Block(&function.body).each(&mut |part| {
-                takes |=
-                    matches!(part, Part::Expr(Expr { kind: ExprKind::CtxAsker | ExprKind::CtxForward { .. }, .. }));
-            });
-        }
-        takes
+        self.actor.module.has(|kind| matches!(kind, ExprKind::CtxAsker | ExprKind::CtxForward { .. }))
     }
 
     pub fn handler_routine(&mut self) {

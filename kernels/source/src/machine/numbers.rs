@@ -15,18 +15,7 @@ use super::builder::{Builder, ins};
 const UNSIGNED: &Ty = &Ty::Int(Int::U64);
 
 pub fn is_signed(ty: &Ty) -> bool {
-    matches!(ty, Ty::Int(Int::I8 | Int::I16 | Int::I32 | Int::I64))
-}
-
-/// Returns the least and the greatest value.
-fn limits(int: Int) -> (i128, i128) {
-    let bits = match int {
-        Int::I8 | Int::U8 => 8,
-        Int::I16 | Int::U16 => 16,
-        Int::I32 | Int::U32 => 32,
-        Int::I64 | Int::U64 => 64,
-    };
-    if is_signed(&Ty::Int(int)) { (-1 << (bits - 1), (1 << (bits - 1)) - 1) } else { (0, (1 << bits) - 1) }
+    matches!(ty, Ty::Int(int) if int.is_signed())
 }
 
 impl Builder<'_, '_> {
@@ -143,7 +132,7 @@ impl Builder<'_, '_> {
             (Ty::Float(_), Ty::Int(Int::U32 | Int::U64)) => ins!(self.fcvt_to_uint_sat(of, a)),
             // Cranelift saturates only to 32 and 64 bits.
             (Ty::Float(_), Ty::Int(int)) => {
-                let (least, greatest) = limits(*int);
+                let (least, greatest) = int.limits();
                 let above = ins!(self.smax(ins!(self.fcvt_to_sint_sat(I32, a)), self.int(I32, least)));
                 ins!(self.ireduce(of, ins!(self.smin(above, self.int(I32, greatest)))))
             }
@@ -254,7 +243,7 @@ impl Builder<'_, '_> {
 
     fn saturating(&mut self, builtin: Builtin, a: Value, b: Value, ty: &Ty) -> Value {
         let (&Ty::Int(int), of) = (ty, self.type_of(a)) else { unreachable!("only integers saturate") };
-        let ((least, greatest), (result, has_wrapped)) = (limits(int), self.overflowing(builtin, a, b, ty));
+        let ((least, greatest), (result, has_wrapped)) = (int.limits(), self.overflowing(builtin, a, b, ty));
         let limit = if is_signed(ty) {
             let sign = if builtin == Builtin::SaturatingMul { ins!(self.bxor(a, b)) } else { a };
             let is_negative = ins!(self.icmp(IntCC::SignedLessThan, sign, self.zero(of)));

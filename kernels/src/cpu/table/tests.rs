@@ -50,9 +50,9 @@ fn only_a_large_slab_takes_huge_pages_and_it_returns_them() {
 fn it_agrees_with_a_hash_map_under_random_creation_and_removal() {
     let mut table = table(3);
     let mut model: HashMap<ActorId, u64> = HashMap::new();
-    let mut random = 1u64;
+    let mut random = ringhold_actor::trial::Random(1);
     for round in 0..200_000u64 {
-        random = random.wrapping_mul(6364136223846793005).wrapping_add(1442695040888963407);
+        let random = random.bits();
         let type_index = (random >> 60) as usize % 3;
         let id = ActorId::new(TypeId(type_index as u32 + 1), Key((random >> 33) % 5_000));
         match (table.find(id), model.get(&id)) {

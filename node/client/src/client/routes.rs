@@ -426,11 +426,8 @@ mod tests {
 
     #[test]
     fn whatever_moves_all_is_kept_once_and_in_order() {
-        let mut random = 1u64;
-        let mut draw = |below: u64| {
-            random = random.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
-            (random >> 33) % below
-        };
+        let mut random = ringhold_actor::trial::Random(1);
+        let mut draw = |below| random.below(below);
         const SHARDS_USED: usize = 16;
         let mut routes = Routes::new(1);
         let mut links = Links::new(4);

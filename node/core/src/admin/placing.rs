@@ -352,38 +352,16 @@ fn busier(per_second: u64, own: &ShardSet, lately: &[u64]) -> Vec<(u32, u64)> {
 
 #[cfg(test)]
 mod tests {
-    use ringhold_cluster::placement::{Barred, Place};
-    use ringhold_cluster::state::{self, AboutDevice, Admission, Command, Member};
+    use ringhold_cluster::placement::Barred;
+    use ringhold_cluster::state::{Admission, Command, sample};
 
     use super::*;
 
     #[test]
     fn a_device_of_which_its_node_says_nothing_neither_gives_nor_takes() {
-        let mut state = State::default();
-        let cluster = state::Cluster { id: [7; 16], name: "test".into() };
-        state.apply(Command::Found { cluster, shards: 12 }).unwrap();
-        let device = |name: &str| AboutDevice {
-            name: name.into(),
-            kind: "cpu".into(),
-            workers: 1,
-            memory_bytes: None,
-            place: Place::default(),
-        };
-        let member = Member {
-            id: [1; 16],
-            incarnation: 1,
-            name: "a".into(),
-            address: "a:1".into(),
-            zone: String::new(),
-            release: String::new(),
-            versions: (1, 1),
-            types: BTreeMap::new(),
-            draining: false,
-            lease_ms: 400,
-            committed: Default::default(),
-        };
-        let devices = vec![device("cpu0"), device("cpu1")];
-        let admission = Admission { cluster: [7; 16], number: None, member, devices, fresh: true };
+        let mut state = sample::founded(12);
+        let devices = vec![sample::device("cpu0", "cpu"), sample::device("cpu1", "cpu")];
+        let admission = Admission { devices, ..sample::admission(sample::member(1), true) };
         state.apply(Command::Admit(admission)).unwrap();
         state.apply(Command::Set { name: "weights".into(), value: "0=3".into() }).unwrap();
         let load = |device| Load { device, movable: true, ..Load::default() };

@@ -295,11 +295,6 @@ impl Config {
     pub fn to_toml(&self) -> String {
         print::print(self.clone())
     }
-
-    /// Returns every problem with these values on this machine.
-    pub fn check(&self) -> Vec<Problem> {
-        check::check(self)
-    }
 }
 
 /// The command-line flags that override values of the file.

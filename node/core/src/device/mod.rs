@@ -2,7 +2,7 @@
 //! keeps its host running. Start with [`Device`] and [`dispatcher::Dispatcher`].
 //!
 //! The directories are layers, which `docs/internals/architecture.md` lists. Other code does not see them: it uses the
-//! paths that this file exports, and so do released programs.
+//! paths that this file exports.
 
 pub mod dispatcher;
 mod hosts;

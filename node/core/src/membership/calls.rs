@@ -88,37 +88,37 @@ impl Cluster {
         asked: MigrationRequest,
         within: Duration,
     ) -> Result<MigrationResponse, String> {
-        let state = self.state();
-        let member = state.nodes.get(&node).ok_or_else(|| Refused::NoSuchNode(node).to_string())?;
-        let message = Message::MigrationRequest(asked);
-        let answered = tokio::select! {
-            biased;
-            answered = self.call_member(&state, node, &message, within) => answered,
-            () = self.is_given_up(node) => return Err(format!("node `{}` was declared dead in the meantime", member.name)),
-        };
-        match answered {
-            Ok(Reply::MigrationResponse(answer)) => answer.map_err(|why| format!("node `{}`: {why}", member.name)),
-            Ok(_) => Err(format!("unexpected response from node `{}`", member.name)),
-            Err(why) => Err(format!("the call to node `{}` failed: {why}", member.name)),
+        let (name, reply) = self.call_while_alive(node, &Message::MigrationRequest(asked), within).await?;
+        match reply {
+            Reply::MigrationResponse(answer) => answer.map_err(|why| format!("node `{name}`: {why}")),
+            _ => Err(format!("unexpected response from node `{name}`")),
         }
     }
 
     /// Sends another node its part of an import or a deletion. Stops waiting if that node is declared dead.
     pub(crate) async fn ask_editing(&self, node: NodeNumber, request: Request) -> Result<Response, String> {
-        let state = self.state();
-        let member = state.nodes.get(&node).ok_or_else(|| Refused::NoSuchNode(node).to_string())?;
-        let (message, within) =
-            (Message::Request(Box::new(request)), ringhold_wire::wire::EDIT_WORK_LIMIT + OWNER_TIMEOUT);
-        let answered = tokio::select! {
-            biased;
-            answered = self.call_member(&state, node, &message, within) => answered,
-            () = self.is_given_up(node) => return Err(format!("node `{}` was declared dead in the meantime", member.name)),
-        };
-        match answered {
-            Ok(Reply::Response(response)) => Ok(*response),
-            Ok(_) => Err(format!("unexpected response from node `{}`", member.name)),
-            Err(why) => Err(format!("node `{}` did not answer: {why}", member.name)),
+        let within = ringhold_wire::wire::EDIT_WORK_LIMIT + OWNER_TIMEOUT;
+        match self.call_while_alive(node, &Message::Request(Box::new(request)), within).await? {
+            (_, Reply::Response(response)) => Ok(*response),
+            (name, _) => Err(format!("unexpected response from node `{name}`")),
         }
+    }
+
+    /// Returns a member's name and its reply.
+    async fn call_while_alive(
+        &self,
+        node: NodeNumber,
+        message: &Message,
+        within: Duration,
+    ) -> Result<(String, Reply), String> {
+        let state = self.state();
+        let name = &state.nodes.get(&node).ok_or_else(|| Refused::NoSuchNode(node).to_string())?.name;
+        let reply = tokio::select! {
+            biased;
+            reply = self.call_member(&state, node, message, within) => reply,
+            () = self.is_given_up(node) => return Err(format!("node `{name}` was declared dead in the meantime")),
+        };
+        Ok((name.clone(), reply.map_err(|why| format!("the call to node `{name}` failed: {why}"))?))
     }
 
     /// Sends a table request to another node.

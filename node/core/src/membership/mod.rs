@@ -284,12 +284,6 @@ impl Cluster {
         self.known.lock().devices.clone()
     }
 
-    /// Returns a device's place (its index on this node), if this node runs the device.
-    pub fn place_of(&self, device: DeviceNumber) -> Option<u16> {
-        let known = self.known.lock();
-        known.devices.iter().position(|own| *own == device).map(|place| place as u16)
-    }
-
     /// Records that the node runs a device at the next free place.
     pub(crate) fn runs(&self, device: DeviceNumber, place: u16) {
         let devices = &mut self.known.lock().devices;

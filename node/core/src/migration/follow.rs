@@ -329,7 +329,7 @@ impl Migrator {
             return Ok(MigrationResponse::Carried);
         };
         let network = &*self.router.network;
-        let carried = Carried(bytes).rebased_at(network.steady_us(), stamps::present_us(network));
+        let carried = Carried(bytes).rebased(network.steady_us(), stamps::present_us(network));
         let carried = carried.ok_or("the transfer is incomplete")?;
         let state = self.router.cluster.state();
         let sender = state.nodes.get(&from).ok_or("its node is not a member")?;

@@ -5,7 +5,6 @@ use ringhold_actor::tenant::Tenant;
 use ringhold_wire::counters::{Counters, bump};
 use ringhold_wire::tls::{self, Grant, JOIN_NAME, Permission, Principal};
 use ringhold_wire::wire::{self, Close, Greeting, Hello, LayoutMismatch, Refused, Welcome};
-use tokio::time::timeout;
 
 use super::{Services, Shared};
 use crate::messaging::catalog::Catalog;
@@ -130,13 +129,6 @@ pub(super) async fn refuse(connection: &Connection, send: &mut SendStream, refus
     if let Some(left_out) = counters.lines.clients.admit(address.ip()) {
         tracing::info!(%address, left_out, "client refused: {text}");
     }
-    let tell = async {
-        if wire::send(send, &Greeting::Refused(refused)).await.is_ok() {
-            let _ = send.finish();
-            // Resolves when the client has received all of it.
-            let _ = send.stopped().await;
-        }
-    };
-    let _ = timeout(wire::REFUSAL_DEADLINE, tell).await;
+    wire::send_last(send, &Greeting::Refused(refused)).await;
     connection.close(Close::Refused.code(), text.as_bytes());
 }

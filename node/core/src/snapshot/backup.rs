@@ -220,20 +220,13 @@ fn all_pinned(
 
 #[cfg(test)]
 mod tests {
-    use ringhold_cluster::placement::Place;
-    use ringhold_cluster::state::{AboutDevice, Device};
+    use ringhold_cluster::state::{Device, sample};
 
     use super::*;
 
     #[test]
     fn each_device_is_pinned_by_the_node_that_runs_it_in_its_term() {
-        let about = |name: &str| AboutDevice {
-            name: name.into(),
-            kind: "cpu".into(),
-            workers: 1,
-            memory_bytes: None,
-            place: Place::default(),
-        };
+        let about = |name| sample::device(name, "cpu");
         let mut state = State::default();
         state.devices.insert(0, Device::new(1, about("a")));
         state.devices.insert(1, Device { term: 4, ..Device::new(2, about("b")) });

@@ -101,25 +101,12 @@ fn surviving_replica(status: &Status, gone: &[&Node]) -> Option<String> {
 
 #[cfg(test)]
 mod tests {
-    use ringhold_wire::wire::admin::Device;
 
     use super::*;
-    use crate::client::admin::report::SILENT_MS;
 
     #[test]
     fn a_device_with_a_surviving_replica_is_not_abandoned() {
-        let node =
-            |number, heard_ms| Node { number, name: format!("n{number}"), heard_ms, shards: 8, ..Node::default() };
-        let device = |number, in_sync: &[NodeNumber]| Device {
-            number,
-            node: in_sync[0],
-            shards: 8,
-            in_sync: in_sync.to_vec(),
-            ..Device::default()
-        };
-        let nodes = vec![node(1, Some(0)), node(2, Some(SILENT_MS)), node(3, None)];
-        let devices = vec![device(0, &[1]), device(1, &[2, 3]), device(2, &[3, 2])];
-        let status = Status { devices, nodes, ..Status::default() };
+        let status = super::super::tests::with_silent_nodes();
         let why = surviving_replica(&status, &[&status.nodes[1]]).unwrap();
         assert!(why.starts_with("node 3 (`n3`) has a complete copy of device 1: start that node"), "{why}");
         assert_eq!(surviving_replica(&status, &[&status.nodes[1], &status.nodes[2]]), None);

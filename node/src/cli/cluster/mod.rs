@@ -26,12 +26,12 @@ use super::{ClusterCommand, Globals, backup, certificate, config, recover, table
 use crate::client::admin::report::{deleted_replicas, node_state, setting, unreachable_shards};
 use crate::client::admin::{JoinToken, check_settings};
 use crate::config::Config;
-use crate::device::topology;
 use crate::exit::{self, Failure};
 use crate::node::{Storage, found};
-use crate::runtime::time::utc;
 use crate::source::BuiltIn;
 pub use members::{drain, remove};
+use ringhold_node::device::topology;
+use ringhold_node::runtime::time::utc;
 use shards::{migrate, plan, rebalance, shards};
 
 pub fn run(command: &ClusterCommand, globals: &Globals, types: BuiltIn, output: Output) -> Result<u8, Failure> {

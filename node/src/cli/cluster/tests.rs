@@ -24,8 +24,8 @@ fn it_is_asked_before_copies_are_deleted_and_not_otherwise() {
     assert_eq!(deleted_replicas(&alone, &[("replication_factor", "1")]), None, "there are none");
 }
 
-#[test]
-fn shards_are_away_whose_node_is_silent() {
+/// Returns three nodes with one device each. Nodes 2 and 3 are silent, and have replicas of each other's device.
+pub(super) fn with_silent_nodes() -> Status {
     let node = |number, heard_ms| Node { number, name: format!("n{number}"), heard_ms, shards: 8, ..Node::default() };
     let device = |number, in_sync: &[NodeNumber]| Device {
         number,
@@ -36,7 +36,12 @@ fn shards_are_away_whose_node_is_silent() {
     };
     let nodes = vec![node(1, Some(0)), node(2, Some(SILENT_MS)), node(3, None)];
     let devices = vec![device(0, &[1]), device(1, &[2, 3]), device(2, &[3, 2])];
-    let status = Status { devices, nodes, ..Status::default() };
+    Status { devices, nodes, ..Status::default() }
+}
+
+#[test]
+fn shards_are_away_whose_node_is_silent() {
+    let status = with_silent_nodes();
     assert_eq!(status_json(&status)["away"], 16);
     assert!(status_text(&status, &[]).contains("16 shards of silent nodes, which start nowhere else until a quorum"));
     let agreed = Status { agreed: true, ..status.clone() };

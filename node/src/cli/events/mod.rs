@@ -12,8 +12,8 @@ use super::{Globals, connect};
 use crate::client::dynamic::{consumer_json, find_type};
 use crate::client::{ConsumerInfo, Options};
 use crate::exit::{self, Failure};
-use crate::runtime::time::utc;
 use crate::webhook::{Webhook, WebhookArgs};
+use ringhold_node::runtime::time::utc;
 use run::Sink;
 
 #[derive(Subcommand)]

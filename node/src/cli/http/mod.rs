@@ -16,8 +16,8 @@ use super::signals::Signals;
 use super::{Globals, actor, connect};
 use crate::config::{Format, Level, Log, rule};
 use crate::exit::{self, Failure};
-use crate::runtime::logs;
 use crate::values;
+use ringhold_node::runtime::logs;
 
 #[derive(Args)]
 pub struct Options {

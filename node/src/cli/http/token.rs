@@ -17,8 +17,8 @@ use crate::client::dynamic::check_other_tenant;
 use crate::client::text::explain;
 use crate::client::{self, Code};
 use crate::exit::{self, Failure};
-use crate::runtime::time::utc;
 use crate::values::{path, time};
+use ringhold_node::runtime::time::utc;
 
 /// The number of hexadecimal digits in the serial numbers that Ringhold issues.
 const SERIAL_DIGITS: usize = 32;

@@ -10,11 +10,11 @@ use ringhold_wire::network::{Network, RealNetwork};
 use serde_json::json;
 
 use super::{config_of_existing_directory, failed, member};
-use crate::admin::audit::{Audit, By, Change};
 use crate::cli::Globals;
 use crate::cli::output::Output;
 use crate::exit::{self, Failure};
-use crate::membership::LastView;
+use ringhold_node::admin::audit::{Audit, By, Change};
+use ringhold_node::membership::LastView;
 
 /// How long `accept-loss` waits for the report of a running node, and how often it looks.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(10);

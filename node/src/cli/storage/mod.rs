@@ -25,18 +25,18 @@ use serde_json::{Value, json};
 use super::output::{Output, Table, bytes, counted, number};
 use super::types::last_program;
 use super::{ActorArgs, Globals, StorageCommand, config, left_out, location};
-use crate::admin::audit::{Audit, By, Change};
 use crate::client::admin::backup::{self, StagedDirectory};
 use crate::client::dynamic::check_owner;
 use crate::config::{Config, Format, Location, Log};
 use crate::exit::{self, Failure};
-use crate::membership::{StoppedMember, stopped_member};
 use crate::progress::{Progress, Unit};
-use crate::runtime::logs;
-use crate::runtime::time::utc;
 use crate::s3::Layout;
 use crate::source::BuiltIn;
 pub use damage::rejoin;
+use ringhold_node::admin::audit::{Audit, By, Change};
+use ringhold_node::membership::{StoppedMember, stopped_member};
+use ringhold_node::runtime::logs;
+use ringhold_node::runtime::time::utc;
 
 /// Commands that finish sooner show no progress.
 const QUIET: Duration = Duration::from_secs(1);

@@ -20,7 +20,7 @@ use super::{Store, config_of_existing_directory, failed, json_of, on_disk, progr
 use crate::cli::Globals;
 use crate::cli::output::{Output, Table, counted};
 use crate::exit::{self, Failure};
-use crate::membership::{LastView, has_stored_devices, refuse_lost_log, stopped_member};
+use ringhold_node::membership::{LastView, has_stored_devices, refuse_lost_log, stopped_member};
 
 pub(super) fn run(globals: &Globals, output: Output) -> Result<u8, Failure> {
     let config = config_of_existing_directory(globals)?;

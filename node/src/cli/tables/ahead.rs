@@ -9,9 +9,9 @@ use serde_json::{Value, json};
 
 use crate::cli::output::{number, printable};
 use crate::client::{Client, Code};
-use crate::device::producers::Stored;
 use crate::exit::Failure;
 use crate::load::fingerprint::Fingerprint;
+use ringhold_node::device::producers::Stored;
 
 /// A producer that is ahead of a backup.
 pub struct Ahead {

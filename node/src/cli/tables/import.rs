@@ -20,7 +20,7 @@ use crate::exit::{self, Failure};
 use crate::export::rows::RowFile;
 use crate::export::{Export, MANIFEST, Manifest};
 use crate::load::options::FileArgs;
-use crate::runtime::time::utc;
+use ringhold_node::runtime::time::utc;
 
 pub fn import(globals: &Globals, args: &ImportArgs, output: Output) -> Result<u8, Failure> {
     let has_file_options = args.read != FileArgs::default();

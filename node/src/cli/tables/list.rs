@@ -16,7 +16,7 @@ use crate::cli::output::{self, Output, counted, number};
 use crate::client::{Lacking, Snapshot};
 use crate::config::secret::redacted;
 use crate::exit::{self, Failure};
-use crate::runtime::logs;
+use ringhold_node::runtime::logs;
 
 /// How many rows a table for people has without `--limit`.
 const SHOWN: u64 = 100;

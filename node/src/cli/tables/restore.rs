@@ -26,10 +26,10 @@ use crate::cli::output::{Output, counted, number, printable};
 use crate::cli::{Globals, location};
 use crate::client::{Client, Edited, Existing};
 use crate::config::Location;
-use crate::device::producers::Producers;
 use crate::exit::{self, Failure};
 use crate::export::rows::{RowFile, RowWriter};
-use crate::runtime::time::utc;
+use ringhold_node::device::producers::Producers;
+use ringhold_node::runtime::time::utc;
 
 pub fn restore(
     globals: &Globals,

@@ -11,7 +11,7 @@ use ringhold_actor::actor::Actor;
 use ringhold_actor::json::{self, TypeNames};
 use ringhold_actor::outbox::SHARDS;
 use ringhold_actor::schema::{Schema, Type};
-use ringhold_cluster::state::{self, AboutDevice, Admission, Cluster, Command, Member, Quota, State, id_text};
+use ringhold_cluster::state::{self, Admission, Cluster, Command, Member, Quota, State, id_text, sample};
 use ringhold_storage::backup::{AGREED, Sum, Writer, crc32};
 use serde_json::{Value, json};
 
@@ -54,27 +54,10 @@ fn replace(path: &Path, bytes: &[u8]) {
 }
 
 fn admission(cluster: &Cluster, node: u8) -> Command {
-    let member = Member {
-        id: [node; 16],
-        incarnation: 1,
-        name: format!("n{node}"),
-        address: format!("n{node}:7420"),
-        zone: String::new(),
-        release: "0.1.0".into(),
-        versions: (state::VERSION_MIN, state::VERSION),
-        types: [("account".into(), 1)].into(),
-        draining: false,
-        lease_ms: 400,
-        committed: ["account".into()].into(),
-    };
-    let device = AboutDevice {
-        name: "cpu0".into(),
-        kind: "cpu".into(),
-        workers: 1,
-        memory_bytes: None,
-        place: Default::default(),
-    };
-    Command::Admit(Admission { cluster: cluster.id, number: None, member, devices: vec![device], fresh: true })
+    let types = [("account".into(), 1)].into();
+    let versions = (state::VERSION_MIN, state::VERSION);
+    let member = Member { versions, types, committed: ["account".into()].into(), ..sample::member(node) };
+    Command::Admit(Admission { cluster: cluster.id, ..sample::admission(member, true) })
 }
 
 fn cluster(id: u8) -> Cluster {

@@ -1,11 +1,11 @@
 //! The records that a node adds to checkpoints, and the records of shards that move between nodes.
 
-use ringhold::device::lanes::{ClientLanes, DeviceLanes, record};
-use ringhold::device::switch::Carried;
 use ringhold_actor::hlc::Hlc;
 use ringhold_actor::message::{self, Header, Kind};
 use ringhold_actor::outbox::SHARDS;
 use ringhold_kernels::checkpoint::{self, Cut, Record};
+use ringhold_node::device::lanes::{ClientLanes, DeviceLanes, record};
+use ringhold_node::device::switch::Carried;
 use ringhold_wire::frame::client_id;
 
 use super::{fuzzer, message};
@@ -59,7 +59,7 @@ fn the_records_of_a_node_are_refused_or_restored() {
             checkpoint::push_node(&mut bytes, *kind, body);
         }
         bytes.extend(messages);
-        Carried(bytes).rebased(1 << 50).is_some_and(|carried| restore(&carried.0))
+        Carried(bytes).rebased(1 << 50, 1 << 50).is_some_and(|carried| restore(&carried.0))
     });
 }
 

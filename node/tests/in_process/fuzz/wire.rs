@@ -1,6 +1,5 @@
 //! Control values, the frames of clients, and the batches between nodes.
 
-use ringhold::membership::protocol::{Message, Reply};
 use ringhold::shipped::rod;
 use ringhold_actor::actor::Actor;
 use ringhold_actor::hlc::Hlc;
@@ -9,6 +8,7 @@ use ringhold_actor::schema::{Schema, Type};
 use ringhold_cluster::peers::PeerHello;
 use ringhold_cluster::peers::lane::{DeviceMark, Envelope, Inbound, Messages, Numbered, Outbound};
 use ringhold_cluster::state::Command;
+use ringhold_node::membership::protocol::{Message, Reply};
 use ringhold_wire::frame::{self, ClientMessage, FRAME_HEADER_BYTES, FrameBuffer, FrameHeader};
 use ringhold_wire::trace::TraceContext;
 use ringhold_wire::wire::{self, Greeting, Hello, Request, Response};

@@ -1,12 +1,13 @@
 //! Clients and operators reach the shards of all nodes, also while shards move.
 
 use super::*;
+use crate::testkit::eventually;
 
 /// A machine that reports the location of its devices.
 struct Slot(&'static str);
 
 impl Devices for Slot {
-    fn plan(&self, devices: &config::Devices) -> Result<Vec<Planned>, ringhold::device::Error> {
+    fn plan(&self, devices: &config::Devices) -> Result<Vec<Planned>, ringhold_node::device::Error> {
         let place = placement::Place { pci: Some(self.0.into()), ..Default::default() };
         let planned = RealDevices::default().plan(devices)?;
         Ok(planned.into_iter().map(|planned| Planned { place: place.clone(), ..planned }).collect())
@@ -94,16 +95,9 @@ async fn a_client_that_knows_one_node_reaches_the_actors_of_both_and_follows_sha
     client.close().await.unwrap();
     other.close().await.unwrap();
     // The node has had three addresses by now.
-    let since = Instant::now();
-    loop {
-        let known: Vec<_> =
-            a.cluster().unwrap().peer_status().into_iter().map(|peer| (peer.node, peer.address)).collect();
-        if known == [("b".into(), b.address().to_string())] {
-            break;
-        }
-        assert!(since.elapsed() < PATIENCE, "where it was is forgotten: {known:?}, {}", b.address());
-        tokio::time::sleep(Duration::from_millis(20)).await;
-    }
+    let peers = || a.cluster().unwrap().peer_status().into_iter();
+    let known = async || peers().map(|peer| (peer.node, peer.address)).collect::<Vec<_>>();
+    eventually("only the new address", known, |known| *known == [("b".into(), b.address().to_string())]).await;
     drop((a, b));
 }
 

@@ -3,17 +3,17 @@
 mod largest;
 
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use ringhold::client::admin::LetterFilter;
 use ringhold::client::dynamic::DecodedLetter;
 use ringhold::client::{Client, Reason};
 use ringhold::config::DeviceKind;
-use ringhold::membership::shards::ShardSet;
 use ringhold::node::Node;
 use ringhold::{Key, Registry};
 use ringhold_actor::actor::Actor;
 use ringhold_actor::outbox::shard_of;
+use ringhold_node::membership::shards::ShardSet;
 use ringhold_wire::tls::{Authority, Role};
 use serde_json::json;
 
@@ -202,11 +202,7 @@ async fn goes_on_with(kind: DeviceKind) {
     for key in (0..ACTORS).filter(|key| *key != 7) {
         assert_eq!(read(key).await, ((key as i64 - 100) * 100, 0), "{key}");
     }
-    let began = Instant::now();
-    while read(7).await != ((7 - 100 + 1_000) * 100, 1) {
-        assert!(began.elapsed() < PATIENCE, "{:?}", read(7).await);
-        tokio::time::sleep(Duration::from_millis(20)).await;
-    }
+    eventually("the payment", async || read(7).await, |read| *read == ((7 - 100 + 1_000) * 100, 1)).await;
 
     // A client of the previous release works as before.
     let old = connect::<first::Actor>(&node, &authority).await;
@@ -239,15 +235,8 @@ async fn the_next_release_goes_on_with_what_the_one_before_left_to_a_ring_kernel
 
 /// Asks an account of the second release until its balance is `wanted`.
 async fn until_it_has(client: &Client, key: u64, wanted: i64) {
-    let began = Instant::now();
-    loop {
-        let second::Reply::Is { cents, .. } = client.ask(Key(key), second::Message::Read).await.unwrap();
-        if cents == wanted {
-            return;
-        }
-        assert!(began.elapsed() < PATIENCE, "account {key} has {cents} and not {wanted}");
-        tokio::time::sleep(Duration::from_millis(10)).await;
-    }
+    let read = async || client.ask(Key(key), second::Message::Read).await.unwrap();
+    eventually(&format!("{wanted} in account {key}"), read, |second::Reply::Is { cents, .. }| *cents == wanted).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -275,11 +264,8 @@ async fn nodes_of_two_releases_run_side_by_side_and_actors_move_to_the_newer_one
     until_it_has(&updated, moves, 1_500).await;
     updated.tell(Key(moves), second::Message::Give { to: stays, amount: 7 }).await.unwrap();
     updated.tell(Key(moves), second::Message::GiveLater { to: stays, amount: 3 }).await.unwrap();
-    let began = Instant::now();
-    while client.ask(Key(stays), first::Message::Read).await.unwrap() != (first::Reply::Is { balance: 13 }) {
-        assert!(began.elapsed() < PATIENCE);
-        tokio::time::sleep(Duration::from_millis(10)).await;
-    }
+    let read = async || client.ask(Key(stays), first::Message::Read).await.unwrap();
+    eventually("the payment", read, |reply| *reply == first::Reply::Is { balance: 13 }).await;
     // The payment in cents becomes one dead letter, which both nodes list as it was sent. The old node cannot retry it.
     let letters = async || (new.letters.count(), old.letters.count());
     assert_eq!(eventually("a dead letter", letters, |&(_, old)| old > 0).await, (0, 1));

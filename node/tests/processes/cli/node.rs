@@ -4,27 +4,24 @@ use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering::SeqCst};
 
-use ringhold::membership::Requests;
-use ringhold::messaging::ingress::{About, ClientLedger, Home, Ingress};
-use ringhold::messaging::session::{Session, Sessions};
-use ringhold::server::{Options, Server};
 use ringhold_actor::hlc::Hlc;
 use ringhold_actor::id::{ActorId, Key, TypeId};
-use ringhold_actor::message::{self, Header, Kind, Reason};
+use ringhold_actor::message::{Header, Kind, Reason};
 use ringhold_actor::schema::{Enum, Field, Schema, Struct, Type, Variant};
-use ringhold_wire::network::{BoxFuture, RealNetwork};
+use ringhold_node::messaging::session::Session;
+use ringhold_node::server::Server;
+use ringhold_wire::network::RealNetwork;
 use ringhold_wire::tls::{Authority, Files, Identity, Role};
 use ringhold_wire::wire::{
     ActorState, ActorType, BusyActor, BusyOfTenants, ClockStatus, Code, DeadLetter, DeadLetters, DeviceHealth,
-    DeviceState, DeviceStatus, DeviceVerdict, Failed, Health, Latencies, LetterStrike, LettersDone, NodeName,
-    NodeState, Request, Response, SilentNode, Status, StoppedActor, TypeLayout, Verdict, WorkerStatus, admin,
+    DeviceState, DeviceStatus, DeviceVerdict, Failed, Health, Latencies, LetterStrike, LettersDone, NodeState, Request,
+    Response, SilentNode, Status, StoppedActor, Verdict, WorkerStatus, admin,
 };
 use serde_json::{Value, json};
 
 use super::{command, run};
 use crate::testkit;
-
-const PAYLOAD_BYTES_MAX: u32 = 60;
+use crate::testkit::scripted::{self};
 
 fn field(name: &str, offset: u32, ty: Type) -> Field {
     Field { name: name.into(), offset, ty }
@@ -101,37 +98,15 @@ impl Script {
     }
 }
 
-impl Ingress for Script {
-    fn admit(&self, session: &Arc<Session>, batch: &[u8]) -> usize {
-        let mut rest = batch;
-        while let Some((header, payload, after)) = message::split_first(rest) {
-            match header.kind() {
-                Some(Kind::Ask) => self.answer(session, header, payload),
-                _ => drop(self.handle(payload)),
-            }
-            rest = after;
-        }
-        batch.len()
-    }
-
-    fn room(&self) -> BoxFuture<'_, ()> {
-        Box::pin(std::future::ready(()))
-    }
-
-    fn about(&self) -> About {
-        About {
-            home: Home { id: "id".into(), number: 0 },
-            node: NodeName { id: "id".into(), name: "node-1".into(), cluster: "c".into(), version: "0.1.0".into() },
-            payload_bytes_max: PAYLOAD_BYTES_MAX,
-            types: schemas().iter().map(TypeLayout::of).collect(),
+impl scripted::Script for Script {
+    fn message(&self, session: &Arc<Session>, header: Header, payload: &[u8]) {
+        match header.kind() {
+            Some(Kind::Ask) => self.answer(session, header, payload),
+            _ => drop(self.handle(payload)),
         }
     }
-}
 
-impl ClientLedger for Script {}
-
-impl Requests for Script {
-    fn request(&self, request: Request) -> BoxFuture<'_, Response> {
+    fn request(&self, request: Request) -> Option<Response> {
         let device = DeviceStatus {
             name: "cpu0".into(),
             state: DeviceState::Running,
@@ -161,7 +136,7 @@ impl Requests for Script {
                 Response::Failed(Failed::new(Code::Unavailable, "there is nothing to fall back to"))
             }
             Request::Status => Response::Status(Box::new(Status {
-                node: self.about().node,
+                node: scripted::name(),
                 state: NodeState::Running,
                 devices: vec![device],
                 dead_letters_kept: 1,
@@ -260,7 +235,7 @@ impl Requests for Script {
             | Request::DeadLettersOf { .. }
             | Request::OfActor { .. } => Response::Failed(Failed::new(Code::Unavailable, "not here")),
         };
-        Box::pin(std::future::ready(response))
+        Some(response)
     }
 }
 
@@ -284,16 +259,8 @@ impl Node {
         std::fs::create_dir_all(tls.parent().unwrap()).unwrap();
         Authority::open_or_create(&tls, &RealNetwork).unwrap();
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
-        let options = Options {
-            listen: "127.0.0.1:0".parse().unwrap(),
-            identity: Identity::load(Files::node(&tls), Role::Node, &RealNetwork).unwrap(),
-            network: Arc::new(RealNetwork),
-            sessions_max: 10,
-            peers: None,
-            waits_for: Default::default(),
-        };
-        let sessions = Arc::new(Sessions::default());
-        let server = runtime.block_on(async { Server::start(options, sessions, Arc::new(Script::default())).unwrap() });
+        let identity = Identity::load(Files::node(&tls), Role::Node, &RealNetwork).unwrap();
+        let server = runtime.block_on(async { scripted::serve(identity, &schemas(), Script::default()) });
         Node { folder, address: server.address().to_string(), _server: server, _runtime: runtime }
     }
 

@@ -7,11 +7,11 @@ use std::path::Path;
 use std::process::{Child, Stdio};
 use std::sync::mpsc::{Receiver, channel};
 
-use ringhold::membership::shards::ShardSet;
 use ringhold::shipped::account;
 use ringhold_actor::id::{ActorId, Key, TypeId};
 use ringhold_actor::outbox::shard_of;
 use ringhold_kernels::checkpoint;
+use ringhold_node::membership::shards::ShardSet;
 use ringhold_storage::backup;
 use ringhold_storage::checkpoints::Item;
 use rustix::process::{Pid, Signal, kill_process};

@@ -29,9 +29,7 @@ fn says(log: &Path, what: &[&str]) {
 #[ignore = "slow"]
 fn a_cluster_all_of_whose_nodes_have_new_addresses_comes_back() {
     let place = Place::new();
-    let a = place.start("a", &[]);
-    let (b, c) = (place.join("b", &a), place.join("c", &a));
-    a.until("three voters", three_voters);
+    let [a, b, c] = place.three_voters();
     a.json(&["actor", "ask", "counter", "7", r#"{"Add": {"amount": 5}}"#]);
     [a, b, c].into_iter().for_each(Node::kill);
     let names = ["a", "b", "c"];

@@ -105,9 +105,8 @@ fn a_deploy_is_checked_audited_and_kept_by_a_backup() {
     largest.push_str(&"x".repeat((256 << 10) - largest.len()));
     let deployed = a.json(&["deploy", &place.source(&largest)]);
     assert_eq!(add_one(&a), 5);
-    let audit = fs::read_to_string(place.folder("a").join("audit.log")).unwrap();
-    let line: Value = serde_json::from_str(audit.lines().last().unwrap()).unwrap();
-    assert_eq!((&line["what"]["Deploy"]["sha256"], &line["revision"]), (&deployed["sha256"], &json!(2)));
+    let line = audited(&a, |lines| lines.iter().find(|line| line["revision"] == 2).cloned());
+    assert_eq!(line["what"]["Deploy"]["sha256"], deployed["sha256"]);
     assert_eq!(a.json(&["program"])["revisions"][1]["author"], line["subject"]);
 
     a.json(&["cluster", "backup", place.folder("backup").to_str().unwrap()]);

@@ -212,9 +212,7 @@ fn a_node_whose_own_checkpoints_are_gone_waits_for_one_that_has_them_which_goes_
 fn shards_whose_only_copy_is_gone_for_good_can_be_given_up_and_begin_with_nothing() {
     let runtime = Runtime::new().unwrap();
     let place = Place::new();
-    let a = place.start("a", &[]);
-    let (b, c) = (place.join("b", &a), place.join("c", &a));
-    a.until("three voters", three_voters);
+    let [a, b, c] = place.three_voters();
     a.json(&["cluster", "settings", "replication_factor=1", "--yes"]);
     a.until("nothing is copied", |status| {
         status["devices"].as_array().unwrap().iter().all(|device| device["replicas"].as_array().unwrap().is_empty())

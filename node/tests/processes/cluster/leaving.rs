@@ -29,9 +29,7 @@ pub fn remove(node: &Node, which: &str) -> Value {
 #[ignore = "slow"]
 fn a_live_node_is_removed_while_another_is_dead_and_the_rest_go_on() {
     let place = Place::new();
-    let a = place.start("a", &[]);
-    let (b, c) = (place.join("b", &a), place.join("c", &a));
-    a.until("three voters", three_voters);
+    let [a, b, c] = place.three_voters();
     ask(&a, "7");
     a.until("each device has a copy", |status| {
         status["devices"].as_array().unwrap().iter().all(|device| device["in_sync"].as_array().unwrap().len() == 3)
@@ -71,9 +69,7 @@ fn nodes_that_died_while_they_joined_do_not_keep_each_other_in_the_cluster() {
 #[ignore = "slow"]
 fn the_authoritys_key_stays_when_the_node_that_has_it_goes() {
     let place = Place::new();
-    let a = place.start("a", &[]);
-    let (b, c) = (place.join("b", &a), place.join("c", &a));
-    a.until("three voters", three_voters);
+    let [a, b, c] = place.three_voters();
     a.json(&["node", "drain", "a"]);
     testkit::until("it owns nothing", || {
         b.run(&["cluster", "rebalance", "--yes"]);

@@ -71,9 +71,7 @@ fn missing_voters_are_reported_and_a_stopping_leader_promotes_its_learners() {
 #[ignore = "slow"]
 fn without_its_lease_a_node_answers_nobody_and_goes_on_once_it_has_it_again() {
     let place = Place::new();
-    let a = place.start("a", &[]);
-    let (b, c) = (place.join("b", &a), place.join("c", &a));
-    a.until("three voters", three_voters);
+    let [a, b, c] = place.three_voters();
     let add = ["actor", "ask", "counter", "7", r#"{"Add": {"amount": 5}}"#];
     a.json(&add);
     let send = |signal| [&b, &c].map(|node| node.signal(signal));
@@ -253,9 +251,7 @@ fn a_cluster_can_be_founded_before_its_first_node_runs() {
 #[ignore = "slow"]
 fn a_node_that_was_removed_while_it_was_out_of_reach_ends_once_it_is_back() {
     let place = Place::new();
-    let a = place.start("a", &[]);
-    let (_b, c) = (place.join("b", &a), place.join("c", &a));
-    a.until("three voters", three_voters);
+    let [a, _b, c] = place.three_voters();
     a.json(&["node", "drain", "c"]);
     c.signal(Signal::STOP);
     a.json(&["node", "remove", "c", "--yes"]);
@@ -272,9 +268,7 @@ fn a_node_that_was_removed_while_it_was_out_of_reach_ends_once_it_is_back() {
 #[ignore = "slow"]
 fn a_node_whose_place_a_copy_of_it_has_taken_ends() {
     let place = Place::new();
-    let a = place.start("a", &[]);
-    let (_b, c) = (place.join("b", &a), place.join("c", &a));
-    a.until("three voters", three_voters);
+    let [_a, _b, c] = place.three_voters();
     c.signal(Signal::STOP);
     copy(&place.folder("c"), &place.folder("twin"));
     let twin = place.start("twin", &[]);

@@ -25,10 +25,10 @@ use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
 use ringhold::client::{Client, Options};
-use ringhold::device::topology;
 use ringhold::shipped::counter;
 use ringhold_actor::id::Key;
 use ringhold_actor::outbox::shard_of;
+use ringhold_node::device::topology;
 use ringhold_wire::network::RealNetwork;
 use ringhold_wire::tls::{Files, Identity, Role};
 use rustix::process::{Pid, Signal, kill_process};
@@ -110,6 +110,14 @@ impl Place {
         self.start(name, &["--join", &to.address, "--token", file.to_str().unwrap()])
     }
 
+    /// Starts the nodes `a`, `b` and `c`, and waits until all vote.
+    fn three_voters(&self) -> [Node; 3] {
+        let a = self.start("a", &[]);
+        let (b, c) = (self.join("b", &a), self.join("c", &a));
+        a.until("three voters", three_voters);
+        [a, b, c]
+    }
+
     fn token(&self, name: &str, of: &Node) -> PathBuf {
         let file = self.folder(&format!("{name}.token"));
         let token = of.json(&["cluster", "token"]);
@@ -156,47 +164,36 @@ impl Node {
         stderr
     }
 
+    /// Runs a command until its exit code and its output satisfy the condition, and returns that output.
+    #[track_caller]
+    fn until_output(&self, what: &str, args: &[&str], is_so: impl Fn(i32, &str) -> bool) -> String {
+        let since = Instant::now();
+        loop {
+            let (code, stdout, stderr) = self.run(args);
+            if is_so(code, &stdout) {
+                return stdout;
+            }
+            assert!(since.elapsed() < PATIENCE, "not yet {what}: {stdout}{stderr}\n{}", self.log());
+            std::thread::sleep(POLL_INTERVAL);
+        }
+    }
+
     /// Polls the cluster status until the condition holds.
     #[track_caller]
     fn until(&self, what: &str, is_so: impl Fn(&Value) -> bool) -> Value {
-        let since = Instant::now();
-        loop {
-            let (code, stdout, stderr) = self.run(&["cluster", "status", "--json"]);
-            let status: Value = serde_json::from_str(&stdout).unwrap_or_default();
-            if code == 0 && is_so(&status) {
-                return status;
-            }
-            assert!(since.elapsed() < PATIENCE, "not yet {what}: {status:#}{stderr}\n{}", self.log());
-            std::thread::sleep(POLL_INTERVAL);
-        }
+        let parsed = |stdout: &str| serde_json::from_str(stdout).unwrap_or_default();
+        let args = ["cluster", "status", "--json"];
+        parsed(&self.until_output(what, &args, |code, stdout| code == 0 && is_so(&parsed(stdout))))
     }
 
-    /// Polls the node's readiness until the condition holds.
     #[track_caller]
     fn until_ready(&self, what: &str, is_so: impl Fn(i32, &str) -> bool) {
-        let since = Instant::now();
-        loop {
-            let (code, stdout, stderr) = self.run(&["health", "ready"]);
-            if is_so(code, &stdout) {
-                return;
-            }
-            assert!(since.elapsed() < PATIENCE, "not yet {what}: {stdout}{stderr}\n{}", self.log());
-            std::thread::sleep(POLL_INTERVAL);
-        }
+        self.until_output(what, &["health", "ready"], is_so);
     }
 
-    /// Polls the node's status until the condition holds.
     #[track_caller]
     fn until_status(&self, what: &str, more: &[&str], is_so: impl Fn(&str) -> bool) {
-        let since = Instant::now();
-        loop {
-            let (_, stdout, stderr) = self.run(&[&["status"], more].concat());
-            if is_so(&stdout) {
-                return;
-            }
-            assert!(since.elapsed() < PATIENCE, "not yet {what}: {stdout}{stderr}\n{}", self.log());
-            std::thread::sleep(POLL_INTERVAL);
-        }
+        self.until_output(what, &[&["status"], more].concat(), |_, stdout| is_so(stdout));
     }
 
     /// Applies the replication settings of an earlier release: one replica, which commits do not require.

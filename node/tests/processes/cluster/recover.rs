@@ -181,9 +181,7 @@ fn what_no_node_that_is_left_has_is_named_and_the_rest_goes_on() {
 
 /// Starts three nodes, each with a replica of every device, and adds 1 to every counter.
 fn replicated_cluster(place: &Place, runtime: &Runtime) -> ([Node; 3], Client) {
-    let a = place.start("a", &[]);
-    let (b, c) = (place.join("b", &a), place.join("c", &a));
-    a.until("three voters", three_voters);
+    let [a, b, c] = place.three_voters();
     a.json(&["cluster", "settings", "replication_factor=3"]);
     a.until("each node has everything", |status| copies(status, 3));
     let client = runtime.block_on(client(&[&a, &b, &c]));

@@ -6,10 +6,7 @@ use super::*;
 #[ignore = "slow"]
 fn shards_that_have_moved_are_where_the_cluster_says_after_the_node_died() {
     let place = Place::new();
-    place.config("a", "");
-    let config = place.folder("a.toml");
-    let text = std::fs::read_to_string(&config).unwrap();
-    std::fs::write(&config, format!("{text}[[devices]]\nkind = \"cpu\"\nworkers = 1\n")).unwrap();
+    place.devices("a", 2);
     let a = place.start("a", &[]);
     let add = |node: &Node, expected: u64| {
         for key in 0..12 {
@@ -191,10 +188,7 @@ fn a_migration_is_waited_for_however_long_it_takes_and_that_is_shown() {
 #[ignore = "slow"]
 fn shards_that_have_moved_are_in_the_copies_of_their_new_device() {
     let place = Place::new();
-    place.config("a", "");
-    let config = place.folder("a.toml");
-    let text = std::fs::read_to_string(&config).unwrap();
-    std::fs::write(&config, format!("{text}[[devices]]\nkind = \"cpu\"\nworkers = 1\n")).unwrap();
+    place.devices("a", 2);
     let a = place.start("a", &[]);
     let (b, _c) = (place.join("b", &a), place.join("c", &a));
     a.until("replicas in sync", |status| {
@@ -266,11 +260,7 @@ fn the_runbook_for_the_maintenance_of_a_gpu_goes_as_it_says() {
     }
 
     // The final check that the runbook recommends.
-    let since = Instant::now();
-    while !a.run(&["status"]).1.contains("gpu0: last recovered from cpu on emulated") {
-        assert!(since.elapsed() < PATIENCE, "it does not come back\n{}", a.log());
-        std::thread::sleep(Duration::from_millis(50));
-    }
+    a.until_status("back on the GPU", &[], |status| status.contains("gpu0: last recovered from cpu on emulated"));
     a.until_ready("ready, and not degraded", |code, said| code == 0 && !said.contains("degraded"));
     let devices = a.json(&["cluster", "devices"])["devices"].clone();
     let has_some = |device: &Value| device["shards"].as_u64() > Some(1_000);

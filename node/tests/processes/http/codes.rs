@@ -1,21 +1,17 @@
 //! Every refusal of a node is classified alike by the Rust client, the command line and the gateway. A scripted node sends them.
 //! `node/python/tests/test_codes.py` adds Python, with the refusals of a real node.
 
-use std::sync::Arc;
-
 use ringhold::client::{self, Client, Code, Failed};
-use ringhold::membership::Requests;
-use ringhold::messaging::ingress::{About, ClientLedger, Home, Ingress};
-use ringhold::messaging::session::{Session, Sessions};
-use ringhold::server::{Options, Server};
 use ringhold::shipped::account;
 use ringhold_actor::actor::Actor;
-use ringhold_wire::network::{BoxFuture, RealNetwork};
+use ringhold_node::membership::Requests;
+use ringhold_wire::network::RealNetwork;
 use ringhold_wire::tls::{Authority, Files, Identity, Role};
-use ringhold_wire::wire::{ActorType, Key64, NodeName, Request, Response, TypeLayout};
+use ringhold_wire::wire::{ActorType, Key64, Request, Response};
 use serde_json::{Value, json};
 
 use super::{Http, command};
+use crate::testkit::scripted::{Script, serve};
 use crate::testkit::{self, PATIENCE};
 
 /// Returns a refusal for each code that nodes send.
@@ -27,38 +23,17 @@ fn refusals() -> Vec<(Failed, Code)> {
 /// Answers the inspection of the account `n` with refusal `n`.
 struct Refuser;
 
-impl Ingress for Refuser {
-    fn admit(&self, _: &Arc<Session>, batch: &[u8]) -> usize {
-        batch.len()
-    }
-
-    fn room(&self) -> BoxFuture<'_, ()> {
-        Box::pin(std::future::ready(()))
-    }
-
-    fn about(&self) -> About {
-        About {
-            home: Home { id: "id".into(), number: 0 },
-            node: NodeName { id: "id".into(), name: "a".into(), cluster: "c".into(), version: "0.2.0".into() },
-            payload_bytes_max: 60,
-            types: vec![TypeLayout::of(&account::Actor::schema())],
-        }
-    }
-}
-
-impl ClientLedger for Refuser {}
-
-impl Requests for Refuser {
-    fn request(&self, request: Request) -> BoxFuture<'_, Response> {
+impl Script for Refuser {
+    fn request(&self, request: Request) -> Option<Response> {
         let schema = account::Actor::schema();
         let (type_id, layout_hash) = (schema.type_id(), schema.layout_hash());
-        Box::pin(std::future::ready(match request {
+        Some(match request {
             Request::ActorTypes => {
                 Response::ActorTypes(vec![ActorType { type_id, layout_hash, schema, actors: 0, handled: 0, faults: 0 }])
             }
             Request::Inspect { key, .. } => Response::Failed(refusals().swap_remove(key.0 as usize).0),
             _ => Response::Failed(Failed::new(Code::InvalidRequest, "the script has no answer")),
-        }))
+        })
     }
 }
 
@@ -68,17 +43,10 @@ fn every_refusal_is_classified_alike_in_rust_on_the_command_line_and_over_http()
     let data = tempfile::tempdir().unwrap();
     let tls = data.path().join("tls");
     Authority::open_or_create(&tls, &RealNetwork).unwrap();
-    let options = Options {
-        listen: "127.0.0.1:0".parse().unwrap(),
-        identity: Identity::load(Files::node(&tls), Role::Node, &RealNetwork).unwrap(),
-        network: Arc::new(RealNetwork),
-        sessions_max: 100,
-        peers: None,
-        waits_for: Default::default(),
-    };
+    let identity = Identity::load(Files::node(&tls), Role::Node, &RealNetwork).unwrap();
     let runtime = tokio::runtime::Runtime::new().unwrap();
     let _entered = runtime.enter();
-    let server = Server::start(options, Arc::new(Sessions::default()), Arc::new(Refuser)).unwrap();
+    let server = serve(identity, &[account::Actor::schema()], Refuser);
     let address = server.address().to_string();
 
     let identity = Identity::load(Files::operator(&tls), Role::Operator, &RealNetwork).unwrap();

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use ringhold_actor::outbox::SHARDS;
 use ringhold_cluster::control::{Calls, Control, Options, Timing};
 use ringhold_cluster::jobs::Blocking;
-use ringhold_cluster::state::{AboutDevice, Admission, Cluster, Command, DeviceNumber, Member, State};
+use ringhold_cluster::state::{AboutDevice, Admission, Cluster, Command, DeviceNumber, Member, State, sample};
 use ringhold_storage::blocks::Reopening;
 use ringhold_storage::raft_log::RaftLog;
 use ringhold_wire::network::{BoxFuture, RealNetwork};
@@ -116,13 +116,7 @@ pub fn admission(number: u64, types: u64) -> Command {
         lease_ms: Timing::default().lease.as_millis() as u32,
         committed: Default::default(),
     };
-    let device = AboutDevice {
-        name: "cpu0".into(),
-        kind: "cpu".into(),
-        workers: 8,
-        memory_bytes: None,
-        place: Default::default(),
-    };
+    let device = AboutDevice { workers: 8, ..sample::device("cpu0", "cpu") };
     Command::Admit(Admission { number: None, cluster: CLUSTER, member, devices: vec![device], fresh: true })
 }
 

@@ -10,8 +10,8 @@ use std::sync::{Arc, Mutex, PoisonError, Weak};
 use std::task::{Context, Poll, Waker};
 
 use quinn::udp::{RecvMeta, Transmit};
-use quinn::{AsyncUdpSocket, Runtime, UdpPoller};
-use ringhold_wire::network::{BoxFuture, Network, RealNetwork};
+use quinn::{AsyncUdpSocket, UdpPoller};
+use ringhold_wire::network::{Network, RealNetwork};
 
 #[derive(Debug, Default)]
 pub struct Cable {
@@ -37,34 +37,6 @@ impl Network for Cable {
         let socket = Arc::new(Socket { socket, cut: AtomicBool::new(false), waiting: Mutex::default() });
         self.sockets.lock().unwrap_or_else(PoisonError::into_inner).push(Arc::downgrade(&socket));
         Ok(socket)
-    }
-
-    fn runtime(&self) -> Arc<dyn Runtime> {
-        RealNetwork.runtime()
-    }
-
-    fn resolve<'a>(&'a self, address: &'a str) -> BoxFuture<'a, io::Result<Vec<SocketAddr>>> {
-        RealNetwork.resolve(address)
-    }
-
-    fn random(&self, bytes: &mut [u8]) {
-        RealNetwork.random(bytes);
-    }
-
-    fn wall_us(&self) -> u64 {
-        RealNetwork.wall_us()
-    }
-
-    fn steady_us(&self) -> u64 {
-        RealNetwork.steady_us()
-    }
-
-    fn crypto_provider(&self) -> Arc<quinn::rustls::crypto::CryptoProvider> {
-        RealNetwork.crypto_provider()
-    }
-
-    fn time_provider(&self) -> Arc<dyn quinn::rustls::time_provider::TimeProvider> {
-        RealNetwork.time_provider()
     }
 }
 

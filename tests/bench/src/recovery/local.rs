@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use ringhold::client::{Client, Options};
 use ringhold::config::{Config, DeviceKind};
-use ringhold::device::Device;
 use ringhold::node::{Environment, Node};
+use ringhold_node::device::Device;
 
 use crate::harness::quic::LOOPBACK;
 use crate::harness::{Failure, with_types};

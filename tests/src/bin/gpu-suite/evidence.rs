@@ -9,9 +9,8 @@ use std::process::Command;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Mutex, PoisonError};
 
-use ringhold::gpu_check::device::NoBell;
 use ringhold::gpu_check::kernel::Text;
-use ringhold_kernels::bell::Bell;
+use ringhold_kernels::bell::{Bell, NoBell};
 use ringhold_kernels::link::Link;
 use ringhold_kernels::segment::Segment;
 use ringhold_tests::differential::nvrtc::Nvrtc;

@@ -24,9 +24,9 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use clap::Parser;
-use ringhold::device::{cuda, host};
 use ringhold::gpu_check::Failed;
 use ringhold::gpu_check::kernel::{Kernel, Sizes};
+use ringhold_node::device::{cuda, host};
 
 use machine::Machine;
 use report::{Outcome, Report};

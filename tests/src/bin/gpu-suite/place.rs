@@ -3,13 +3,13 @@
 use std::collections::BTreeSet;
 use std::path::Path;
 
-use ringhold::device::topology;
-use ringhold::device::topology::SYSTEM;
 use ringhold::gpu_check::Failed;
 use ringhold::gpu_check::kernel::Card;
 use ringhold_cluster::placement::Place;
 use ringhold_kernels::gpu::nvml::Nvml;
 use ringhold_kernels::gpu::pci;
+use ringhold_node::device::topology;
+use ringhold_node::device::topology::SYSTEM;
 
 use super::Suite;
 use super::machine::Machine;

@@ -9,7 +9,7 @@ use std::ops::Range;
 use std::process::ExitCode;
 
 use clap::Parser;
-use ringhold::device::{cuda, host};
+use ringhold_node::device::{cuda, host};
 use ringhold_tests::differential::nvrtc::{self, Nvrtc};
 use ringhold_tests::interpreted::{driver, paths, seeds};
 use ringhold_tests::machine_code;

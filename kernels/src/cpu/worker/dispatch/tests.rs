@@ -14,7 +14,7 @@ use ringhold_actor::registry::Registry;
 use super::*;
 use crate::cpu::worker::changes::Changes;
 use crate::cpu::worker::{Bells, workers};
-use crate::segment::bell::Bell;
+use crate::segment::bell::NoBell;
 use crate::segment::{Segment, Shape};
 
 /// Records everything that it can observe about its messages. Some messages make it send, fault or stop.
@@ -49,12 +49,6 @@ pub mod fan {
             }
         }
     }
-}
-
-struct NoBell;
-
-impl Bell for NoBell {
-    fn ring(&self) {}
 }
 
 fn worker(registry: &Arc<Registry>) -> Worker {

@@ -16,7 +16,7 @@ use super::*;
 use crate::checkpoint::Record;
 use crate::cpu::table::Table;
 use crate::cpu::worker::{Bells, workers};
-use crate::segment::bell::Bell;
+use crate::segment::bell::{Bell, NoBell};
 use crate::segment::ring::{Consumer, Producer};
 use crate::segment::suspects::Suspect;
 use crate::segment::{Segment, SegmentRing, Shape};
@@ -55,12 +55,6 @@ pub mod cell {
 const CELL: TypeId = cell::Actor::TYPE;
 const NOTE: cell::Message = cell::Message::Note { number: 0 };
 const STAMP: u64 = 77;
-
-struct NoBell;
-
-impl Bell for NoBell {
-    fn ring(&self) {}
-}
 
 struct Device {
     worker: Worker,

@@ -40,29 +40,15 @@ impl ObservedTime {
 
 #[cfg(test)]
 mod tests {
-    use std::collections::BTreeMap;
-
     use super::*;
-    use crate::device::hosts::supervisor::{Beat, Effect, Event, Limits, Supervisor};
+    use crate::device::hosts::supervisor::tests::{LIMITS, at};
+    use crate::device::hosts::supervisor::{Beat, Effect, Event, Supervisor};
 
     const EVERY: Duration = Duration::from_millis(100);
 
-    fn at(ms: u64) -> Duration {
-        Duration::from_millis(ms)
-    }
-
     /// Returns the supervisor of a running host, and its observed clock.
     fn running() -> (Supervisor, ObservedTime) {
-        let limits = Limits {
-            stalled_after: Duration::from_secs(5),
-            deadlines: BTreeMap::new(),
-            start_timeout: Duration::from_secs(10),
-            leave_timeout: Duration::ZERO,
-            can_be_killed: true,
-            backoff_min: Duration::from_millis(100),
-            backoff_max: Duration::from_secs(1),
-        };
-        let (mut supervisor, mut looks) = (Supervisor::new(limits, 1, at(0)), ObservedTime::new(EVERY, at(0)));
+        let (mut supervisor, mut looks) = (Supervisor::new(LIMITS, 1, at(0)), ObservedTime::new(EVERY, at(0)));
         supervisor.step(looks.look(at(0)), Event::Launched);
         supervisor.step(looks.look(at(10)), Event::Up);
         (supervisor, looks)

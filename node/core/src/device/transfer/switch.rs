@@ -210,13 +210,9 @@ impl Carried {
     }
 
     /// Rebases the times for another node, whose steady clock reads `now_us` and is unrelated to the source's. Each
-    /// timer waits for as long as it had left at the cut. Returns `None` if these are not the records of an adoption.
-    pub fn rebased(&self, now_us: u64) -> Option<Carried> {
-        self.rebased_at(now_us, now_us)
-    }
-
-    /// Like [`Carried::rebased`], but only stamps far ahead of `present_us` are replaced.
-    pub(crate) fn rebased_at(&self, now_us: u64, present_us: u64) -> Option<Carried> {
+    /// timer waits for as long as it had left at the cut. Stamps far ahead of `present_us` are replaced. Returns `None` if these
+    /// are not the records of an adoption.
+    pub fn rebased(&self, now_us: u64, present_us: u64) -> Option<Carried> {
         let (cut_us, _) = self.head()?;
         let mut bytes = Vec::with_capacity(self.0.len());
         self.each(|record, own| {

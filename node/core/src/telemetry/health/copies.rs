@@ -36,31 +36,17 @@ fn lacks(state: &State, device: &Device) -> Option<String> {
 
 #[cfg(test)]
 mod tests {
-    use ringhold_cluster::state::{AboutDevice, Admission, Cluster, Command, Member};
+    use ringhold_cluster::state::{Admission, Command, Member, sample};
 
     use super::*;
 
     /// Returns a cluster of these nodes with one device each. The first device has all shards.
     fn cluster(nodes: &[&str]) -> State {
-        let mut state = State::default();
-        state.apply(Command::Found { cluster: Cluster { id: [7; 16], name: "test".into() }, shards: 16 }).unwrap();
+        let mut state = sample::founded(16);
         for (number, name) in (1..).zip(nodes) {
-            let member = Member {
-                id: [number; 16],
-                incarnation: 1,
-                name: name.to_string(),
-                address: format!("10.0.0.{number}:7000"),
-                zone: String::new(),
-                release: "0.1.0".into(),
-                versions: (1, 1),
-                types: Default::default(),
-                draining: false,
-                lease_ms: 400,
-                committed: Default::default(),
-            };
-            let (name, place) = (format!("cpu-{name}"), Default::default());
-            let about = AboutDevice { name, kind: "cpu".into(), workers: 1, memory_bytes: None, place };
-            let admission = Admission { cluster: [7; 16], number: None, member, devices: vec![about], fresh: true };
+            let member = Member { name: name.to_string(), ..sample::member(number) };
+            let devices = vec![sample::device(&format!("cpu-{name}"), "cpu")];
+            let admission = Admission { devices, ..sample::admission(member, true) };
             state.apply(Command::Admit(admission)).unwrap();
         }
         state

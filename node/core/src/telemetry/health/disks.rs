@@ -51,33 +51,18 @@ fn name(state: &State, device: &Device) -> String {
 
 #[cfg(test)]
 mod tests {
-    use ringhold_cluster::state::{AboutDevice, Admission, Cluster, Command, Member, VERSION};
+    use ringhold_cluster::state::{Command, Member, VERSION, sample};
 
     use super::*;
 
     /// Returns a cluster whose nodes read this version of the state. The device of node 1 has all shards, and no
     /// replica.
     fn cluster(nodes: u8, version: u16, committed: &[&str]) -> State {
-        let mut state = State::default();
-        state.apply(Command::Found { cluster: Cluster { id: [7; 16], name: "test".into() }, shards: 16 }).unwrap();
+        let mut state = sample::founded(16);
         for number in 1..=nodes {
-            let member = Member {
-                id: [number; 16],
-                incarnation: 1,
-                name: format!("n{number}"),
-                address: format!("10.0.0.{number}:7000"),
-                zone: String::new(),
-                release: "0.1.0".into(),
-                versions: (1, version),
-                types: Default::default(),
-                draining: false,
-                lease_ms: 400,
-                committed: committed.iter().map(|name| name.to_string()).collect(),
-            };
-            let (name, place) = ("cpu0".into(), Default::default());
-            let devices = vec![AboutDevice { name, kind: "cpu".into(), workers: 1, memory_bytes: None, place }];
-            let admission = Admission { cluster: [7; 16], number: None, member, devices, fresh: true };
-            state.apply(Command::Admit(admission)).unwrap();
+            let committed = committed.iter().map(|name| name.to_string()).collect();
+            let member = Member { versions: (1, version), committed, ..sample::member(number) };
+            state.apply(Command::Admit(sample::admission(member, true))).unwrap();
         }
         state
     }

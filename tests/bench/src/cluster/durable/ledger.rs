@@ -1,6 +1,8 @@
 //! Chooses the accounts of requests, and tracks the balances that must result.
 
-use std::cell::Cell;
+use std::cell::{Cell, RefCell};
+
+use ringhold_actor::trial::Random;
 
 use crate::harness::Failure;
 
@@ -11,7 +13,7 @@ pub struct Ledger {
     balances: Vec<Cell<i64>>,
     /// The running sum of the accounts' Zipf weights.
     cumulative_weights: Vec<f64>,
-    random: Cell<u64>,
+    random: RefCell<Random>,
 }
 
 impl Ledger {
@@ -25,7 +27,7 @@ impl Ledger {
         Ledger {
             balances: vec![Cell::new(1); accounts as usize],
             cumulative_weights: cumulative_weights.collect(),
-            random: Cell::new(0),
+            random: RefCell::new(Random(0)),
         }
     }
 
@@ -35,7 +37,7 @@ impl Ledger {
 
     /// Records a deposit into a uniformly chosen account, and returns the account.
     pub fn next_deposit(&self) -> u64 {
-        let key = self.next_random() % self.accounts();
+        let key = self.random.borrow_mut().bits() % self.accounts();
         self.add(key, 1);
         key
     }
@@ -64,16 +66,7 @@ impl Ledger {
 
     fn next_skewed(&self) -> u64 {
         let total = self.cumulative_weights[self.cumulative_weights.len() - 1];
-        let point = self.next_random() as f64 / u64::MAX as f64 * total;
+        let point = self.random.borrow_mut().bits() as f64 / u64::MAX as f64 * total;
         self.cumulative_weights.partition_point(|sum| *sum < point) as u64
-    }
-
-    /// SplitMix64 (Steele, Lea and Flood, 2014).
-    fn next_random(&self) -> u64 {
-        let mut value = self.random.get().wrapping_add(0x9e37_79b9_7f4a_7c15);
-        self.random.set(value);
-        value = (value ^ (value >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-        value = (value ^ (value >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-        value ^ (value >> 31)
     }
 }

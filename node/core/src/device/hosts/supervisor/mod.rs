@@ -432,4 +432,4 @@ fn stalled(workers: &mut Vec<Progress>, beats: Vec<Beat>, now: Duration, limits:
 }
 
 #[cfg(test)]
-mod tests;
+pub(super) mod tests;

@@ -1,6 +1,6 @@
 use super::*;
 
-const LIMITS: Limits = Limits {
+pub const LIMITS: Limits = Limits {
     stalled_after: Duration::from_secs(5),
     deadlines: BTreeMap::new(),
     start_timeout: Duration::from_secs(10),
@@ -10,7 +10,7 @@ const LIMITS: Limits = Limits {
     backoff_max: Duration::from_secs(1),
 };
 
-fn at(ms: u64) -> Duration {
+pub fn at(ms: u64) -> Duration {
     Duration::from_millis(ms)
 }
 

@@ -66,17 +66,7 @@ impl Device {
     }
 
     fn store(&mut self, written: &[u8]) {
-        for record in checkpoint::records(written) {
-            match record.unwrap() {
-                Record::Actor { id, handled, faults, state } => {
-                    let bytes = self.disk.entry(id.key).or_default();
-                    bytes.clear();
-                    checkpoint::push_actor(bytes, id, handled, faults, state.len()).copy_from_slice(state);
-                }
-                Record::Removed { id } => _ = self.disk.remove(&id.key),
-                other => panic!("{other:?}"),
-            }
-        }
+        crate::device::state::shard_records::store(&mut self.disk, written);
         self.events.commit();
     }
 

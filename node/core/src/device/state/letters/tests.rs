@@ -46,17 +46,7 @@ impl Device {
         if is_full {
             self.disk.clear();
         }
-        for record in checkpoint::records(&out) {
-            match record.unwrap() {
-                Record::Actor { id, handled, faults, state } => {
-                    let bytes = self.disk.entry(id.key).or_default();
-                    bytes.clear();
-                    checkpoint::push_actor(bytes, id, handled, faults, state.len()).copy_from_slice(state);
-                }
-                Record::Removed { id } => _ = self.disk.remove(&id.key),
-                other => panic!("{other:?}"),
-            }
-        }
+        crate::device::state::shard_records::store(&mut self.disk, &out);
         self.letters.commit();
         self.letters.publish(NODE, &self.store);
     }

@@ -1,4 +1,4 @@
-use ringhold_kernels::checkpoint::{self, Record};
+use ringhold_kernels::checkpoint::{self};
 use ringhold_wire::producer::LISTED_MAX;
 
 use super::*;
@@ -53,21 +53,11 @@ fn written(producers: &mut Producers) -> Vec<u8> {
 
 /// The newest records of a chain of checkpoints.
 #[derive(Default)]
-struct Disk(BTreeMap<u64, Vec<u8>>);
+struct Disk(BTreeMap<ringhold_actor::id::Key, Vec<u8>>);
 
 impl Disk {
     fn commit(&mut self, producers: &mut Producers) {
-        for record in checkpoint::records(&written(producers)) {
-            match record.unwrap() {
-                Record::Actor { id, handled, faults, state } => {
-                    let mut bytes = Vec::new();
-                    checkpoint::push_actor(&mut bytes, id, handled, faults, state.len()).copy_from_slice(state);
-                    self.0.insert(id.key.0, bytes);
-                }
-                Record::Removed { id } => _ = self.0.remove(&id.key.0),
-                other => panic!("{other:?}"),
-            }
-        }
+        crate::device::state::shard_records::store(&mut self.0, &written(producers));
         producers.commit();
     }
 

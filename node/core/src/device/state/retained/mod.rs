@@ -215,11 +215,8 @@ mod tests {
 
     #[test]
     fn it_is_a_log_with_a_front_an_end_and_a_place_in_it() {
-        let mut random = 7u64;
-        let mut below = |bound: u64| {
-            random = random.wrapping_mul(6364136223846793005).wrapping_add(1442695040888963407);
-            (random >> 33) % bound
-        };
+        let mut random = ringhold_actor::trial::Random(7);
+        let mut below = |bound| random.below(bound);
         let mut log = Retained::default();
         let (mut first, mut next, mut end) = (0u64, 0u64, 0u64);
         for _ in 0..20_000 {
