@@ -2,7 +2,6 @@
 
 use ringhold::client::{Client, Error, Options as ClientOptions};
 use ringhold_actor::message::Reason;
-use ringhold_node::membership::Requests;
 use ringhold_wire::network::RealNetwork;
 use ringhold_wire::tls::{Authority, Role};
 use ringhold_wire::wire::{Request, Response};

@@ -4,7 +4,6 @@
 use ringhold::client::{self, Client, Code, Failed};
 use ringhold::shipped::account;
 use ringhold_actor::actor::Actor;
-use ringhold_node::membership::Requests;
 use ringhold_wire::network::RealNetwork;
 use ringhold_wire::tls::{Authority, Files, Identity, Role};
 use ringhold_wire::wire::{ActorType, Key64, Request, Response};
