@@ -32,7 +32,7 @@ def connect(
         data_dir: The data directory of a node on this machine, which has certificates. By default `ringhold-data`.
         tls: Instead, a directory from `ringhold cluster certificate`.
         timeout: Seconds to wait for a connection, and for each reply.
-        stuck_after: Seconds for which `flush` and `tell` wait while a node accepts nothing.
+        stuck_after: Seconds for which `flush`, `make_durable` and `tell` wait while a node accepts nothing.
     """
     return Cluster(_connect.begin(address, data_dir, tls, timeout, stuck_after).wait())
 

@@ -158,10 +158,10 @@ impl Link {
         }
         let state = self.state.lock();
         match (&state.connection, &state.failed) {
-            (None, Some(failed)) => failed.clone(),
-            (None, None) => "the node is not connected".into(),
+            (None, Some(failed)) => format!("The node is not connected: {failed}"),
+            (None, None) => "The node is not connected".into(),
             (Some(_), _) => {
-                "the node is connected, but is full or may not run its devices now: see `ringhold status` and the \
+                "The node is connected, but is full or may not run its devices now: see `ringhold status` and the \
                  node's log"
                     .into()
             }
