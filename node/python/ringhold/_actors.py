@@ -13,6 +13,7 @@ from functools import partial
 from typing import TYPE_CHECKING, Any, ClassVar, Concatenate, Generic, ParamSpec, Self, TypeVar, cast, overload
 
 from . import _batch, _native
+from ._asks import Asks
 from ._codec import Codec, advising_text_keys
 from ._declare import Behaviour, effects_of
 from ._handles import guarded_members
@@ -222,9 +223,14 @@ class Actors(BaseActors):
         _batch.prepare(self._type, keys, *batched(self._codec, message, frame, fields)).tell().wait()
 
     def ask_many(self, keys: Any, message: Message | Method, frame: Any = None, /, **fields: Any) -> Replies:
-        """Sends messages as `tell_many` does, and returns their replies. Rows that failed are in its `errors`."""
-        batch = _batch.prepare(self._type, keys, *batched(self._codec, message, frame, fields))
-        return Replies(batch.ask().wait(), codec=self._codec)
+        """Sends messages as `tell_many` does, and returns their replies.
+
+        If any row fails, this raises the error of the first such `row`, with all rows in its `replies`. With
+        `errors="keep"` it returns the replies instead, and their `errors` lists the failed rows. The default is
+        `errors="raise"`. If the message has a field named `errors`, the keyword is that field.
+        """
+        asks = Asks(self._type, self._codec, keys, message, frame, fields)
+        return asks.finish(asks.start().wait())
 
     def tell_every(self, message: Message | Method, /, **fields: Any) -> None:
         """Sends a message to every existing actor: `tell_every("Heat", watts=5)`. It waits as `Actor.tell` does."""

@@ -33,6 +33,13 @@ class Column(NamedTuple):
 
 def prepare(actors: _native.ActorType, keys: Any, message: object, frame: Any, fields: dict[str, Any]) -> _native.Batch:
     """Makes the batch of a call. `fields` have priority over the columns of `frame`."""
+    return prepare_with_keys(actors, keys, message, frame, fields)[0]
+
+
+def prepare_with_keys(
+    actors: _native.ActorType, keys: Any, message: object, frame: Any, fields: dict[str, Any]
+) -> tuple[_native.Batch, Any]:
+    """Like `prepare`, and also returns the column of keys, or the one key."""
     named = [value.name for value in (keys, *fields.values()) if isinstance(value, ColumnName)]
     if frame is not None:
         if not isinstance(message, str):
@@ -47,7 +54,8 @@ def prepare(actors: _native.ActorType, keys: Any, message: object, frame: Any, f
     columns = {name: column for name, value in fields.items() if (column := column_of(value))}
     if columns and isinstance(keys, set | frozenset):
         _warn("a set has no order, so its keys may get the wrong rows of a column: pass a list")
-    return _native.Batch(actors, _keys(keys), message, fields, list(columns.items()))
+    keys = _keys(keys)
+    return _native.Batch(actors, keys, message, fields, list(columns.items())), keys
 
 
 def offsets(value: Any) -> Any:

@@ -5,11 +5,12 @@ from __future__ import annotations
 import operator
 from collections.abc import Iterator
 from functools import cached_property
-from typing import TYPE_CHECKING, Any, overload
+from typing import TYPE_CHECKING, Any, cast, overload
 
 from . import _native
 from ._batch import import_numpy
 from ._codec import Codec
+from .errors import Error
 
 if TYPE_CHECKING:
     from numpy.typing import NDArray
@@ -22,7 +23,7 @@ class Replies:
     """
 
     def __init__(
-        self, answers: _native.Answers, errors: dict[int, Exception] | None = None, codec: Codec | None = None
+        self, answers: _native.Answers, errors: dict[int, Error] | None = None, codec: Codec | None = None
     ) -> None:
         self._answers, self._errors, self._codec = answers, errors, codec
 
@@ -71,10 +72,10 @@ class Replies:
         return self._answers.rows().stream()
 
     @property
-    def errors(self) -> dict[int, Exception]:
+    def errors(self) -> dict[int, Error]:
         """The exception of each row that has no reply."""
         if self._errors is None:
-            self._errors = self._answers.errors()
+            self._errors = cast("dict[int, Error]", self._answers.errors())
             if self._codec:
                 # Many rows can share one exception.
                 for error in set(self._errors.values()):
@@ -91,7 +92,7 @@ class Replies:
     def array(self, kind: str | type, /) -> NDArray[Any]:
         """Returns the fields of one kind of reply as a read-only structured NumPy array, without a copy.
 
-        It has a row for each key. Rows of another kind, and rows that failed, are zeros.
+        It has a row for each key. Rows of another kind are zeros, and so are the rows in `errors`.
         """
         numpy = import_numpy()
         if not isinstance(kind, str):
@@ -113,7 +114,7 @@ def _unpickle(
     type_names: list[str],
     tags: bytes,
     variants: list[bytes],
-    errors: dict[int, Exception],
+    errors: dict[int, Error],
     codec: Codec | None = None,
 ) -> Replies:
     return Replies(_native.Answers(schema, type_names, tags, variants), errors, codec)

@@ -15,6 +15,7 @@ from typing import TYPE_CHECKING, Any, Concatenate, Generic, Self, TypeVar, cast
 
 from . import _backends, _batch, _changes, _connect, _events, _native, _tables
 from ._actors import A, BaseActor, BaseActors, Key, Message, Method, P, R, batched, encoded, explaining, forwarder
+from ._asks import Asks
 from ._backends import GPU_TIMEOUT, Backend
 from ._changes import AsyncChanges as Changes
 from ._codec import Codec
@@ -170,9 +171,9 @@ class Actors(BaseActors):
         await _run(batch.tell())
 
     async def ask_many(self, keys: Any, message: Message | Method, frame: Any = None, /, **fields: Any) -> Replies:
-        """Sends messages as `tell_many` does, and returns their replies. Rows that failed are in its `errors`."""
-        batch = await _batch.prepare_aside(self._type, keys, *batched(self._codec, message, frame, fields))
-        return Replies(await _run(batch.ask()), codec=self._codec)
+        """Returns a reply for each key, and raises if a row fails, as `ringhold.Actors.ask_many` does."""
+        asks = await Asks.aside(self._type, self._codec, keys, message, frame, fields)
+        return asks.finish(await _run(asks.start()))
 
     async def tell_every(self, message: Message | Method, /, **fields: Any) -> None:
         """Sends a message to every existing actor. If this is cancelled, all of them receive it or none."""

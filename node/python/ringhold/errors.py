@@ -1,5 +1,12 @@
 """Ringhold's exceptions. Messages are for people: programs use the class, `code` and `retry_safe`."""
 
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+if TYPE_CHECKING:
+    from ._replies import Replies
+
 __all__ = [
     "Deadline",
     "Denied",
@@ -35,8 +42,14 @@ class Error(Exception):
     failed_code: str | None = None
     """The code of the failure at that actor."""
 
+    replies: Replies | None = None
+    """If rows of `ask_many` have failed, the replies and errors of all its rows."""
+
+    row: int | None = None
+    """The first row of a batch that has failed or is invalid."""
+
     sent: int = 0
-    """If a batch has ended early, the number of its rows that were sent."""
+    """If `tell_many` has ended early, the number of its rows that were sent."""
 
     ticks_done: int = 0
     """If `step_every` has failed, the number of ticks before the failed one."""
