@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import operator
+import pickle
 from collections.abc import Iterator
 from functools import cached_property
 from typing import TYPE_CHECKING, Any, cast, overload
@@ -101,6 +102,14 @@ class Replies:
         fields: NDArray[Any] = numpy.frombuffer(memory, dtype) if len(memory) else numpy.zeros(len(self), dtype)
         fields.flags.writeable = False
         return fields
+
+    def _picklable(self) -> Replies:
+        """Drops a local or redefined class, which pickle cannot name. The replies then read as those of a type name."""
+        try:
+            pickle.dumps(self._codec)
+        except (AttributeError, pickle.PicklingError):
+            return Replies(self._answers, self.errors)
+        return self
 
     def _reply(self, row: int) -> Any:
         if (reply := self._answers.reply(row)) is None:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 
 if TYPE_CHECKING:
     from ._replies import Replies
@@ -53,6 +53,11 @@ class Error(Exception):
 
     ticks_done: int = 0
     """If `step_every` has failed, the number of ticks before the failed one."""
+
+    def __reduce__(self) -> str | tuple[Any, ...]:
+        if self.replies is None:
+            return super().__reduce__()
+        return type(self), self.args, vars(self) | {"replies": self.replies._picklable()}
 
 
 class UnknownType(Error, LookupError):
