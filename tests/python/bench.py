@@ -211,5 +211,5 @@ def main():
 if __name__ == "__main__":
     try:
         main()
-    except Failed as error:
+    except (Failed, ringhold.Error) as error:
         sys.exit(f"error: {error}")

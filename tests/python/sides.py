@@ -45,8 +45,6 @@ class Accounts:
 
 
 def balances_of(replies):
-    if replies.errors:
-        raise Failed(f"{len(replies.errors)} asks have failed: {next(iter(replies.errors.values()))}")
     return replies.array("Balance")["cents"]
 
 

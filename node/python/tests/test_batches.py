@@ -356,7 +356,7 @@ def test_large_batches_arrive_once_and_in_order(counter):
 
 
 def test_replies_keep_their_rows_among_errors_and_other_kinds(sampler):
-    replies = sampler.ask_many(fresh(3), "Divide", by=[10, 0, 500])
+    replies = sampler.ask_many(fresh(3), "Divide", by=[10, 0, 500], errors="keep")
     assert (len(replies), replies.kind.tolist()) == (3, ["Quotient", "", "Quotient"])
     assert (replies[0], replies[-1]) == (sampler.Quotient(100), sampler.Quotient(2))
     assert list(replies.errors) == [1] and isinstance(replies.errors[1], ringhold.Fault)
@@ -382,7 +382,7 @@ def test_replies_keep_their_rows_among_errors_and_other_kinds(sampler):
 
 
 def test_replies_can_be_sliced_pickled_and_read_as_a_table(sampler):
-    replies = sampler.ask_many(fresh(4), "Divide", by=[10, 0, 500, 1])
+    replies = sampler.ask_many(fresh(4), "Divide", by=[10, 0, 500, 1], errors="keep")
     for part in (
         replies[:0:-1],
         pickle.loads(pickle.dumps(replies))[:0:-1],
@@ -442,7 +442,8 @@ def test_closing_stops_the_batch_of_another_thread_and_delivers_what_it_has_sent
         ringhold.connect(cluster.address, data_dir=cluster.data_dir, timeout=60) as other,
     ):
         keys = np.broadcast_to(np.uint64(key), rows)
-        batch = pool.submit(getattr(other.actors("counter"), send), keys, "Add", amount=1)
+        options = {"errors": "keep"} if send == "ask_many" else {}
+        batch = pool.submit(getattr(other.actors("counter"), send), keys, "Add", amount=1, **options)
         while counter[key].ask("Read").count == 0:
             assert not batch.done()
     cluster.settle(60)
@@ -462,7 +463,10 @@ def test_a_batch_to_a_dead_node_says_how_far_it_came():
         asked, told = (client.actors("counter") for client in clients)
         local.nodes[0].kill()
 
-        errors = asked.within(0.05).ask_many(range(20_000), "Read").errors
+        with pytest.raises(ringhold.Deadline, match="20,000 of 20,000 rows failed") as raised:
+            asked.within(0.05).ask_many(range(20_000), "Read")
+        assert not raised.value.retry_safe and pickle.loads(pickle.dumps(raised.value)).row == 0
+        errors = raised.value.replies.errors
         assert list(errors) == list(range(20_000))
         assert [kind for kind, _ in itertools.groupby(map(type, errors.values()))] == [
             ringhold.Deadline,

@@ -175,7 +175,7 @@ def test_batches_tables_and_producers_accept_the_class(cluster):
     with cluster.producer("feed") as producer:
         producer.actors(Account).tell_many(keys, Account.deposit, cents=2)
         producer.actors(Account)[1000].tell(Account.deposit, 4)
-    replies = accounts.ask_many(keys, Account.deposit, cents=np.where(keys == 1001, 2**63 - 1, 0))
+    replies = accounts.ask_many(keys, Account.deposit, cents=np.where(keys == 1001, 2**63 - 1, 0), errors="keep")
     assert (replies[0], pickle.loads(pickle.dumps(replies))[2:][0]) == (1007, 1005)
     assert replies.array(int)["value"][2:].tolist() == (keys[2:] + 3).tolist()
     assert list(replies.errors) == [1] and "in deposit" in str(replies.errors[1])

@@ -363,7 +363,7 @@ def publish(cluster, broker, count):
 
 
 def depart(cluster, keys, delays):
-    assert not cluster.actors("plane").ask_many(keys, "Departed", delay=delays).errors
+    cluster.actors("plane").ask_many(keys, "Departed", delay=delays)
 
 
 def unacknowledged(cluster):

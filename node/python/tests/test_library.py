@@ -37,7 +37,7 @@ def compare(load, parameters, forms, rows, agree=lambda got, expected: repr(got)
     columns = dict(zip(re.findall(r"(\w+):", parameters), map(list, zip(*rows, strict=True)), strict=True))
     with ringhold.start(actors=[cls], config={"actors": {"fast": ["forms"]}}, timeout=120) as cluster:
         for n, (_, text) in enumerate(forms):
-            replies = cluster.actors(cls).ask_many(1, f"e{n}", **columns)
+            replies = cluster.actors(cls).ask_many(1, f"e{n}", errors="keep", **columns)
             for at, row in enumerate(rows):
                 got, expected = outcome(replies.__getitem__, at), outcome(getattr(cls, f"e{n}"), None, *row)
                 about = f"{text} of {row} is {expected!r}, not {got!r}"

@@ -66,7 +66,6 @@ def test_accounts_load_from_csv_answer_alike_and_join_back(tmp_path):
 
         # The node has admitted the deposits, so each actor handles its deposit before these asks.
         replies = cluster.actors("mail_account").ask_many(emails, "Read")
-        assert not replies.errors
         np.testing.assert_array_equal(replies.array("Balance")["cents"], expected)
 
         with serving(cluster, cluster.binary) as (http, _):

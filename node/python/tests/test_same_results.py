@@ -180,7 +180,7 @@ def test_random_expressions_agree(part, load):
         for n, (_, text, is_inexact) in enumerate(cases):
             rows = [(integer(rng), integer(rng), real(rng), real(rng), rng.random() < 0.5) for _ in range(300)]
             columns = {name: list(column) for name, column in zip("abxyp", zip(*rows, strict=True), strict=True)}
-            replies = cluster.actors(formulas).ask_many(1, f"e{n}", **columns)
+            replies = cluster.actors(formulas).ask_many(1, f"e{n}", errors="keep", **columns)
             limited = ast.unparse(Limits().visit(ast.parse(text, mode="eval")))
             within_limits = eval(f"lambda a, b, x, y, p: {limited}", dict(LIMITED))
             for at, row in enumerate(rows):
