@@ -26,8 +26,8 @@ import ringhold
 
 
 def tell(cluster, options):
-    """Batches of {rows:,} deposits, with keys and cents as NumPy arrays, until `flush` returns. The Rust client
-    tells the same rows to the same accounts, one by one from a vector, in a process of its own."""
+    """Batches of {rows:,} deposits into `fast` accounts, with keys and cents as NumPy arrays, until `flush` returns.
+    The Rust client tells the same rows to the same accounts, one by one from a vector, in a process of its own."""
     for count in 1, options.rows:
         accounts = Accounts(cluster, count)
         ours, rust = sides.tell_many(accounts, options.rows), sides.rust_tells(accounts, options.rows, options.bench)
@@ -35,8 +35,8 @@ def tell(cluster, options):
 
 
 def producer(cluster, options):
-    """The batches of `tell`, through a named producer until its `flush` returns. The peer sends them without one, and
-    then also waits for a checkpoint: for the `flush` of a producer with a single row."""
+    """The batches of `tell` to `fast` accounts, through a named producer until its `flush` returns. The peer sends them
+    without one, and then also waits for a checkpoint: for the `flush` of a producer with a single row."""
     for count in 1, options.rows:
         accounts = Accounts(cluster, count)
         ours, plain = (sides.durable_tells(accounts, options.rows, is_named) for is_named in (True, False))
@@ -44,8 +44,9 @@ def producer(cluster, options):
 
 
 def every(cluster, options):
-    """Ticks of `step_every` deposit into {rows:,} accounts, on one worker. Meanwhile another process asks a counter
-    every 10 ms. Numba runs the same deposit over arrays on one thread, without ordering or durability."""
+    """Ticks of `step_every` deposit into {rows:,} `fast` accounts, on one worker. Meanwhile another process asks a
+    `fast` counter every 10 ms. Numba runs the same deposit over arrays on one thread, without ordering or
+    durability."""
     asks = []
     ours = sides.step_every(Accounts(cluster, options.rows), asks)
     comparison = compare("actors stepped", None, options, ours, peers.numba_deposits(options.rows))
@@ -54,30 +55,30 @@ def every(cluster, options):
 
 
 def ask_many(cluster, options):
-    """Batches of {rows:,} deposits to 10,000 accounts, until the balances are an array. Redis gets INCRBY for as many
-    keys, in pipelines without a transaction, with hiredis, and without TLS or persistence."""
+    """Batches of {rows:,} deposits to 10,000 `fast` accounts, until the balances are an array. Redis gets INCRBY for as
+    many keys, in pipelines without a transaction, with hiredis, and without TLS or persistence."""
     ours = sides.ask_many(Accounts(cluster, 10_000), options.rows)
     yield compare("asks in batches", 20, options, ours, peers.redis_pipelines(options.redis_server, 10_000))
 
 
 def aio(cluster, options):
-    """1,000 tasks on asyncio's own loop await one deposit after the other, each for an account of its own. Redis gets
-    INCRBY through `redis.asyncio`."""
+    """1,000 tasks on asyncio's own loop await one deposit after the other, each for a `fast` account of its own. Redis
+    gets INCRBY through `redis.asyncio`."""
     ours = sides.aio_asks(Accounts(cluster, 1_000))
     yield compare("asks of 1,000 tasks", 2, options, ours, peers.redis_asyncio(options.redis_server, 1_000))
 
 
 def ask(cluster, options):
-    """One deposit at a time into one account. Ray's is `ray.get(account.deposit.remote(1))`, in a network namespace
-    of its own, without dashboard and usage statistics."""
+    """One deposit at a time into one `fast` account. Ray's is `ray.get(account.deposit.remote(1))`, in a network
+    namespace of its own, without dashboard and usage statistics."""
     yield compare(
         "one ask at a time", 10, options, sides.ask(Accounts(cluster, 1)), peers.ray_calls(options.ray_python)
     )
 
 
 def http(cluster, options):
-    """One thread of wrk posts deposits for 1,000 accounts on 64 connections; failed requests do not count. The bare
-    server reads the same body and returns the same headers and as many bytes. Each server has one thread."""
+    """One thread of wrk posts deposits for 1,000 `fast` accounts on 64 connections; failed requests do not count. The
+    bare server reads the same body and returns the same headers and as many bytes. Each server has one thread."""
     name, budget, accounts = "asks over HTTP", 0.5, Accounts(cluster, 1_000)
     if not shutil.which("wrk"):
         yield Comparison(name, budget, skipped="there is no `wrk`: install it")
@@ -88,8 +89,8 @@ def http(cluster, options):
 
 
 def classes(_, options):
-    """Ticks of `step_every` on one worker, without checkpoints. The account's peer is compiled into the binary. The
-    window's peer is a source file, and each message takes the deviation of 100 numbers."""
+    """Ticks of `step_every` for `fast` actors on one worker, without checkpoints. The account's peer is compiled into
+    the binary. The window's peer is a source file, and each message takes the deviation of 100 numbers."""
     for name, work, cls, (peer, rust), count in [
         ("deposits", class_sides.deposits, class_sides.Account, ("Rust, compiled in", None), options.rows),
         ("windows", class_sides.windows, class_sides.Window, ("Rust", class_sides.WINDOW_IN_RUST), options.rows // 20),
@@ -99,14 +100,14 @@ def classes(_, options):
 
 
 def deploy(_, options):
-    """From defining a class with one more attribute until its first reply, on a node with 10,000 actors."""
+    """From defining a class with one more attribute until its first reply, on a node with 10,000 `committed` actors."""
     ours = class_sides.deploys(options.binary, 10_000)
     yield compare("edits", None, options, ours, class_sides.new_clusters(options.binary))
 
 
 def agents(_, options):
-    """The 120 days of `epidemic.ipynb` for {rows:,} people, without creating them, in three turns without a warm-up.
-    Mesa runs the same methods with `agents.do`."""
+    """The 120 days of `epidemic.ipynb` for {rows:,} `fast` people, without creating them, in three turns without a
+    warm-up. Mesa runs the same methods with `agents.do`."""
     few = argparse.Namespace(**vars(options) | {"turns": min(options.turns, 3), "warm_up": False})
     with class_sides.notebook_model(math.isqrt(options.rows)) as model:
         ours = class_sides.epidemic(options.binary, model)
@@ -189,7 +190,7 @@ def main():
     sys.stdout.reconfigure(line_buffering=True)
     method = {
         "all": f"Python {platform.python_version()} on {os.cpu_count()} cores, over loopback. "
-        "Each section has a new node with the default settings. "
+        "Each section has a new node with the default settings, except for the grade that it names. "
         f"Medians and ranges of alternating turns, {options.turns} for each side and of at least {options.seconds} s, "
         + ("which are no measurement. " if options.quick else "after one that is not counted. ")
         + "A ratio is to the fastest peer, turn by turn. All balances are checked afterwards."
@@ -199,7 +200,9 @@ def main():
     for name in options.only or SECTIONS:
         method[name] = " ".join(SECTIONS[name].__doc__.format(rows=options.rows).split())
         print(f"\n{name}: {method[name]}")
-        config = {"devices": [{"kind": "cpu", "workers": 1}]} if name == "every" else None
+        config = {"actors": {"fast": ["account", "counter"]}}
+        if name == "every":
+            config["devices"] = [{"kind": "cpu", "workers": 1}]
         with ringhold.start(binary=options.binary, config=config) as cluster:
             for comparison in SECTIONS[name](cluster, options):
                 summaries.append({"section": name, **comparison.summary()})

@@ -61,7 +61,7 @@ def imported(source):
 
 
 def start(binary, actors, name):
-    config = HANDLERS_ONLY | {"actors": {"fast": [name] if actors else []}}
+    config = HANDLERS_ONLY | {"actors": {"fast": [name]}}
     return ringhold.start(binary=binary, actors=actors, config=config, timeout=120)
 
 

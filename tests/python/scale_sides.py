@@ -54,7 +54,7 @@ def measure_ringhold(workload, options):
     process's resident set, in which shared memory counts for both."""
     config = {
         "devices": [{"kind": "cpu", "workers": 1}],
-        "actors": {options.grade: ["account"]},
+        "actors": {"fast": ["account"] if options.grade == "fast" else []},
         "node": {"lease": options.lease},
     }
     ticks = max(2, options.steps // workload.count)

@@ -58,7 +58,7 @@ def test_an_invalid_setting_changes_none_and_a_rebalance_follows_the_weights(own
 
 
 def test_a_backup_is_restored_by_the_command_line(tmp_path):
-    with ringhold.start(config={"actors": {"committed": ["account"]}}, timeout=60) as cluster:
+    with ringhold.start(timeout=60) as cluster:
         alice = cluster.actors("account")["alice"]
         alice.ask("Deposit", cents=5)
         manifest = cluster.admin.backup(tmp_path / "backup")

@@ -13,8 +13,7 @@ ROUNDS_AFTER = 3
 
 
 def test_nothing_is_lost_or_doubled_when_a_node_is_killed():
-    config = {"actors": {"committed": ["counter"]}}
-    with ringhold.start(nodes=3, config=config, timeout=120) as cluster, ThreadPoolExecutor(4) as pool:
+    with ringhold.start(nodes=3, timeout=120) as cluster, ThreadPoolExecutor(4) as pool:
         counter = cluster.actors("counter")
         killed = threading.Event()
 

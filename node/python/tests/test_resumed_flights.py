@@ -86,9 +86,7 @@ def test_every_actor_equals_the_sequential_computation(tmp_path, monkeypatch):
     flights = read_flights()
     (tmp_path / "batches").write_bytes(pickle.dumps(prepare(flights)))
     step = len(flights) // (4 * ROUNDS)
-    # The aircraft send to other devices, which only a committed type does exactly once.
-    config = {"actors": {"committed": ["aircraft"]}}
-    with ringhold.start(nodes=3, config=config, timeout=120) as cluster:
+    with ringhold.start(nodes=3, timeout=120) as cluster:
         addresses = ",".join(node.address for node in cluster.nodes)
         command = [sys.executable, HERE / "feeder.py", addresses, cluster.data_dir, tmp_path / "batches"]
         pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE, "text": True}

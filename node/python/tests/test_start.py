@@ -69,7 +69,7 @@ def test_a_data_folder_keeps_the_actors_also_when_nodes_are_added(tmp_path):
 
 
 def test_a_node_can_be_stopped_and_started_again():
-    with ringhold.start(timeout=120, config={"actors": {"committed": ["counter"]}}) as cluster:
+    with ringhold.start(timeout=120) as cluster:
         node = cluster.nodes[0]
         address, pid = node.address, node.pid
         assert add(cluster, 1, 1) == 1
@@ -83,6 +83,11 @@ def test_a_node_can_be_stopped_and_started_again():
     assert not is_running(node.pid)
     with pytest.raises(ringhold.Error, match="its cluster is closed"):
         node.start()
+
+
+def test_a_configuration_that_names_committed_types_still_starts():
+    with ringhold.start(timeout=120, config={"actors": {"committed": ["counter"]}}) as cluster:
+        assert add(cluster, 1, 1) == 1
 
 
 def test_a_failed_start_shows_the_error_of_the_node(cluster, tmp_path):
