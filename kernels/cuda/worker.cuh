@@ -430,17 +430,20 @@ struct Worker {
         offset = get<u32>(message.payload());
         if (slot == nullptr) return answer_error(message.header, no_actor, 0);
         if (payload_bytes_max <= 24) return answer_error(message.header, too_large, 0);
-        u8* scratch = worker.memory.at<u8>(arena::scratch, (u64)worker.number * (sizeof(Slot) + shape::state_bytes_max));
-        // The state is encoded once for all its pieces, after a copy of its slot.
-        Slot& written = *reinterpret_cast<Slot*>(scratch);
-        u8* bytes = written.state();
-        if (offset == 0 || written.key != slot->key || written.type_id != slot->type_id || written.handled != slot->handled) {
-            written = *slot;
-            for (u32 i = 0; i < A::State::size; i++) bytes[i] = 0;
-            store(bytes, *reinterpret_cast<const typename A::State*>(const_cast<Slot*>(slot)->state()));
-        }
         const u32 from = offset < A::State::size ? offset : A::State::size;
         const u32 room = payload_bytes_max - 24, left = A::State::size - from, count = left < room ? left : room;
+        const auto& state = *reinterpret_cast<const typename A::State*>(const_cast<Slot*>(slot)->state());
+        // The pieces of a larger state come from one copy, which follows a copy of its slot. The actor continues meanwhile.
+        const bool is_piece = count != 0 && count != A::State::size;
+        u8* scratch = worker.memory.at<u8>(arena::scratch, (u64)worker.number * (sizeof(Slot) + shape::state_bytes_max));
+        Slot& written = *reinterpret_cast<Slot*>(scratch);
+        u8* bytes = written.state();
+        if (is_piece && (offset == 0 || written.key != slot->key || written.type_id != slot->type_id)) {
+            written = *slot;
+            for (u32 i = 0; i < A::State::size; i++) bytes[i] = 0;
+            store(bytes, state);
+        }
+        if (is_piece) slot = &written;
         worker.shared.replies.add(1);
         const Header& asked = message.header;
         Message* reply = worker.send(to_replies, inspected, (Reason)0, make_id(asked.from_type, asked.from_key),
@@ -452,7 +455,13 @@ struct Worker {
         put<u64>(to + 8, slot->handled);
         put<u32>(to + 16, slot->faults);
         put<u32>(to + 20, worker.number);
+        if constexpr (A::State::size + 24 <= payload_bytes_max) {
+            if (count == A::State::size) store(to + 24, state);
+        }
+        if (!is_piece) return;
         for (u32 i = 0; i < count; i++) to[24 + i] = bytes[from + i];
+        // After its last piece, the copy belongs to no actor.
+        if (count == left) written.type_id = 0;
     }
 
     // Counts for a type, and for the tenant in the type index.

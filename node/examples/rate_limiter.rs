@@ -126,7 +126,7 @@ async fn start() -> Result<(Node, Client), Box<dyn Error>> {
     let mut config = Config { devices: Devices(vec![device]), ..Config::default() };
     config.node.listen = "127.0.0.1:0".parse()?;
     let mut registry = Registry::new();
-    registry.register::<bucket::Actor>()?;
+    registry.register_fast::<bucket::Actor>()?;
     let (environment, identity) = Environment::in_memory()?;
     let node = Node::start(&config, registry, environment).await?;
     let client = Client::connect(Options::new(node.address().to_string(), identity).with::<bucket::Actor>()).await?;

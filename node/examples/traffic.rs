@@ -122,7 +122,7 @@ async fn start() -> Result<(Node, Client), Box<dyn Error>> {
     let mut config = Config { devices: Devices(vec![device]), ..Config::default() };
     config.node.listen = "127.0.0.1:0".parse()?;
     let mut registry = Registry::new();
-    registry.register::<junction::Actor>()?;
+    registry.register_fast::<junction::Actor>()?;
     let (environment, identity) = Environment::in_memory()?;
     let node = Node::start(&config, registry, environment).await?;
     let client = Client::connect(Options::new(node.address().to_string(), identity).with::<junction::Actor>()).await?;

@@ -300,6 +300,8 @@ pub struct Registry {
     compiled_source: Option<Arc<OwnedFd>>,
     source_places: std::ops::Range<usize>,
     source_text: Option<SourceText>,
+    /// The types that were registered as `fast`.
+    fast: Vec<TypeId>,
 }
 
 /// A source file as its cluster keeps it.
@@ -414,12 +416,28 @@ impl Registry {
         Registry::default()
     }
 
-    /// Adds an actor type.
+    /// Adds an actor type. Its grade is `committed`, unless the node's `actors.fast` names it.
     ///
     /// # Errors
     /// If the type conflicts with a registered one or exceeds a limit, or a former version cannot be converted. See [`Error`].
     pub fn register<A: Actor>(&mut self) -> Result<&mut Registry, Error> {
         self.add(ActorType::of::<A>())
+    }
+
+    /// Adds an actor type of the grade `fast`: its replies do not wait for a disk, so a crash can undo them. A node's
+    /// `actors.committed` overrides this.
+    ///
+    /// # Errors
+    /// The same as for [`Registry::register`].
+    pub fn register_fast<A: Actor>(&mut self) -> Result<&mut Registry, Error> {
+        self.register::<A>()?.fast.push(A::TYPE);
+        Ok(self)
+    }
+
+    /// Returns whether a type was added with [`Registry::register_fast`].
+    #[doc(hidden)]
+    pub fn is_fast(&self, type_id: TypeId) -> bool {
+        self.fast.contains(&type_id)
     }
 
     /// Adds the types of a source file. Device hosts in other processes load the same types from `compiled`.

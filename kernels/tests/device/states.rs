@@ -88,14 +88,14 @@ fn an_asker_that_is_dropped_from_a_large_state_is_told_so_unless_a_fault_undoes_
 
 #[test]
 #[ignore = "slow"]
-fn a_piece_of_a_state_is_of_the_actor_that_is_named_as_it_is_now() {
+fn the_pieces_of_a_state_show_the_named_actor_as_it_was_at_the_first_piece() {
     for mut bench in lobbies() {
         let ticket_at = |bench: &mut Bench, key: u64, seat: u32| {
             let header = Header::new(Kind::Inspect, lobby::id(key), ActorId::default(), 4, Hlc(0));
             bench.link.push(&header, &(4 * seat).to_le_bytes()).unwrap();
             bench.run_until_quiet();
             while bench.collect() > 0 {}
-            u32::from_bytes(Inspected::split(&bench.last_answer().1).unwrap().1).unwrap()
+            u32::from_bytes(Inspected::split(&bench.last_answer().1).unwrap().1).unwrap_or(u32::MAX)
         };
         for key in [1u64, 2] {
             bench.ask(lobby::id(key), lobby::Message::Mark { seat: 200, ticket: key as u32 }).unwrap();
@@ -103,6 +103,7 @@ fn a_piece_of_a_state_is_of_the_actor_that_is_named_as_it_is_now() {
         let pieces = [(1, 0), (1, 200), (2, 200)].map(|(key, seat)| ticket_at(&mut bench, key, seat));
         assert_eq!(pieces, [0, 1, 2]);
         bench.ask(lobby::id(2u64), lobby::Message::Mark { seat: 200, ticket: 9 }).unwrap();
-        assert_eq!(ticket_at(&mut bench, 2, 200), 9);
+        assert_eq!(ticket_at(&mut bench, 1, Inspected::NO_BYTES / 4), u32::MAX, "this leaves the copy alone");
+        assert_eq!([200, 0, 200].map(|seat| ticket_at(&mut bench, 2, seat)), [2, 0, 9]);
     }
 }

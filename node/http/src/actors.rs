@@ -95,7 +95,7 @@ pub async fn tell(caller: &Caller, mut request: Request, type_name: &str, typed:
     let (client, to) = (&session.client, ActorId::new(found.type_id, key.key));
     match idempotency::sender(&request, client, limit)? {
         Some(sender) => sender.tell_raw(to, &payload).await.map_err(|error| named(error, found, &key))?,
-        None => admitted(client, &[key.key], limit, async { Ok(client.tell_raw(to, &payload).await?) }).await?,
+        None => flushed(client, &[key.key], limit, async { Ok(client.tell_raw(to, &payload).await?) }).await?,
     }
     Ok(sent(json!({"type": type_name, "key": key.to_json(&names)})))
 }
@@ -141,8 +141,8 @@ pub fn named(error: AskError, found: &ActorType, key: &FullKey) -> Error {
     dynamic::with_name(error, format!("{} {key}", found.schema.name)).into()
 }
 
-/// Sends tells to these keys, and waits until their nodes have admitted them. Other nodes do not delay it.
-pub async fn admitted(
+/// Sends tells to these keys, and flushes them, so that those to a `committed` type are durable. Other nodes do not delay it.
+pub async fn flushed(
     client: &Client,
     keys: &[Key],
     limit: Duration,
@@ -175,7 +175,7 @@ pub async fn admitted(
 
 const UNCERTAIN: &str = "The tells may or may not be handled: send them again only if they are idempotent";
 
-/// Answers a request whose tells were admitted.
+/// Answers a request whose tells were flushed.
 pub fn sent(what: Value) -> Response {
     let mut response = body::json(&json!({"sent": what}));
     *response.status_mut() = StatusCode::ACCEPTED;

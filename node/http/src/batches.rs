@@ -27,15 +27,20 @@ pub async fn tell(caller: &Caller, mut request: Request, type_name: &str) -> Res
     let batch = Batch::parse(&session, found, &text).await?;
     let sent = actors::sent(json!({"type": type_name, "count": batch.rows()}));
     if let Some(sender) = idempotency::sender(&request, &session.client, limit)? {
-        let mut outcomes = 0_usize;
+        let mut admitted = 0_usize;
+        let mut has_row_failed = false;
         let count = |outcome: Result<_, _>| {
-            outcomes += 1;
+            admitted += usize::from(outcome.is_ok());
+            has_row_failed = outcome.is_err();
             outcome.map(drop)
         };
         let told = sender.many(MessageKind::Tell, &found.schema, &batch, count).await;
-        return told.map(|()| sent).map_err(|error| match outcomes.checked_sub(1) {
-            Some(row) => actors::named(error, found, &batch.keys[row].0).with("index", row),
-            None => Error::from(error).with("index", 0),
+        return told.map(|()| sent).map_err(|error| {
+            if has_row_failed {
+                actors::named(error, found, &batch.keys[admitted].0).with("index", admitted)
+            } else {
+                Error::from(error).with("index", 0)
+            }
         });
     }
     let told = async {
@@ -45,7 +50,7 @@ pub async fn tell(caller: &Caller, mut request: Request, type_name: &str) -> Res
         })
     };
     let keys: Vec<Key> = batch.keys.iter().map(|(key, _)| key.key).collect();
-    actors::admitted(&session.client, &keys, limit, told).await?;
+    actors::flushed(&session.client, &keys, limit, told).await?;
     Ok(sent)
 }
 

@@ -5,7 +5,7 @@ use ringhold_client::client::dynamic::{no_key, parse_message};
 use serde_json::json;
 use tokio::time::Instant;
 
-use super::actors::{admitted, read, sent};
+use super::actors::{flushed, read, sent};
 use super::body::{self, Request, Response};
 use super::caller::Caller;
 use super::error::Error;
@@ -17,7 +17,7 @@ pub async fn tell(caller: &Caller, mut request: Request, type_name: &str) -> Res
     let payload = session.encode(found, &no_key(found), &parse_message(&text)?)?;
     let told = session.client.tell_every_raw(found.type_id, &payload);
     let keys: Vec<Key> = (0..SHARDS).map(Key::of_broadcast).collect();
-    admitted(&session.client, &keys, limit, async { Ok(told.await?) }).await?;
+    flushed(&session.client, &keys, limit, async { Ok(told.await?) }).await?;
     Ok(sent(json!({"type": type_name})))
 }
 

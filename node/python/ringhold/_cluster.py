@@ -32,7 +32,7 @@ def connect(
         data_dir: The data directory of a node on this machine, which has certificates. By default `ringhold-data`.
         tls: Instead, a directory from `ringhold cluster certificate`.
         timeout: Seconds to wait for a connection, and for each reply.
-        stuck_after: Seconds for which `flush`, `make_durable` and `tell` wait while a node accepts nothing.
+        stuck_after: Seconds for which `tell`, `flush`, `make_durable` and `close` wait while a node makes no progress.
     """
     return Cluster(_connect.begin(address, data_dir, tls, timeout, stuck_after).wait())
 
@@ -87,23 +87,22 @@ class Cluster(BaseCluster):
         return Producer(_native.Producer.open(self._connection, name).wait(), self._connection)
 
     def flush(self) -> None:
-        """Waits until the nodes have admitted all earlier tells."""
+        """Waits until the nodes have admitted all earlier tells, and those to `committed` types are durable."""
         self._connection.flush().wait()
 
     def make_durable(self) -> None:
-        """Waits until all earlier messages are durable, so that a node's failure loses none after `close`."""
+        """Waits until all earlier messages are durable, also those to `fast` types."""
         self._connection.make_durable().wait()
 
     def settle(self, timeout: float | None = None, *, check: Check = False) -> None:
-        """Waits until no actor has anything left to do, timers aside. Raises `Deadline` after `timeout` seconds.
+        """Waits until no actor has anything left to do, timers aside, and flushes. Raises `Deadline` after `timeout`.
 
         If tells of this connection have become dead letters, it logs a warning, or raises an `Error` with `check`.
         `check="all"` also raises for messages between actors that have failed since this connection was made.
         """
         self._connection.settle(timeout).wait()
         with self._failed_tells.searching(check):
-            if call := self._failed_tells.find(check):
-                self._failed_tells.report(call.wait(), check)
+            self._failed_tells.report(self._failed_tells.find(check).wait(), check)
 
     def snapshot(self) -> Snapshot:
         """Returns all actors at one moment, with the effects of every ask that was answered before."""
@@ -147,9 +146,8 @@ class Cluster(BaseCluster):
         return opened
 
     def close(self) -> None:
-        """Flushes all tells, closes the consumers, and disconnects."""
-        self._close_consumers()
-        if call := self._connection.close():
+        """Closes the consumers, waits until all tells and answered asks are durable, and disconnects."""
+        if call := self._begin_close():
             call.wait()
 
     def __enter__(self) -> Self:

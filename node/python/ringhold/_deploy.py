@@ -40,9 +40,12 @@ class BaseCluster:
         # The thread of a cancelled `aio` deploy may still be running.
         self._deploy_lock = threading.Lock()
 
-    def _close_consumers(self) -> None:
+    def _begin_close(self) -> "_native.Call[None] | None":
         for consumer in list(self._consumers):
             consumer.close()
+        # Local nodes that have lost their quorum will not be started again.
+        running = [node.running for node in self._local.nodes] if self._local else [True]
+        return self._connection.close(is_impatient=2 * sum(running) <= len(running))
 
     def _deploy(self, classes: Sequence[type], drop: Iterable[str], rename: Mapping[str, str] | None) -> None:
         """Adds classes to the program, or replaces those of their names."""
@@ -123,14 +126,21 @@ class BaseCluster:
     def _renew(self) -> None:
         """Moves the results of `actors` to the new classes, and to a new connection if a layout has changed."""
         if renewed := self._connection.renewed().wait():
+            self._failed_tells.move_to(renewed)
             # Later tells must not overtake those that other threads have sent during the deploy.
             try:
                 if closing := self._connection.close():
                     closing.wait()
             except Error as error:
-                _log.warning("cannot flush the connection from before the deploy: %s", error)
+                error.add_note("The deploy has succeeded. This error is about the messages from before it.")
+                raise
             finally:
-                self._connection, self._failed_tells = renewed, FailedTells(renewed)
+                self._connection = renewed
+                self._renew_actors()
+        else:
+            self._renew_actors()
+
+    def _renew_actors(self) -> None:
         for each in list(self._actors.values()):
             each._renew(self._connection, self._last.sites if self._last else ())
 

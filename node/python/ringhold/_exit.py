@@ -1,7 +1,8 @@
-"""Delivers the last tells when the process ends: at exit, on SIGTERM, and when uvicorn shuts down."""
+"""Makes the last messages durable when the process ends: at exit, on SIGTERM, and when uvicorn shuts down."""
 
 import asyncio
 import atexit
+import contextlib
 import functools
 import os
 import signal
@@ -26,17 +27,23 @@ def install() -> None:
         _flush_after_shutdown(server)
 
 
-def _flush_all(close: bool) -> None:
-    if call := _native.flush_all(close):
-        action = "closing" if close else "flushing"
-        for failure in call.wait():
-            print(f"ringhold: a cluster was left open, and {action} it failed: {failure}", file=sys.stderr, flush=True)
+def _flush_all(close: bool) -> bool:
+    """Returns whether all messages are durable."""
+    call = _native.flush_all(close)
+    failures = call.wait() if call else []
+    action = "closing" if close else "flushing"
+    for failure in failures:
+        print(f"ringhold: a cluster was left open, and {action} it failed: {failure}", file=sys.stderr, flush=True)
+    return not failures
 
 
 def _close_all() -> None:
+    is_durable = False
     try:
-        _flush_all(close=True)
+        is_durable = _flush_all(close=True)
     finally:
+        if not is_durable:
+            _native.fail_at_exit()
         for action in after_closing:
             action()
 
@@ -65,7 +72,19 @@ atexit.register(_LastExitHook())
 def _close_at_exit_of_worker(_pid: int) -> None:
     """The children of `multiprocessing` exit without `atexit`."""
     if (multiprocessing := sys.modules.get("multiprocessing")) and multiprocessing.parent_process():
-        multiprocessing.util.Finalize(None, _flush_all, (True,), exitpriority=0)
+        multiprocessing.util.Finalize(None, _close_in_worker, (multiprocessing,), exitpriority=0)
+
+
+def _close_in_worker(multiprocessing: Any) -> None:
+    if not _flush_all(close=True):
+        # The other finalizers run first, because they may still have to send the worker's results.
+        multiprocessing.util.Finalize(None, _fail_worker, exitpriority=-sys.maxsize)
+
+
+def _fail_worker() -> None:
+    with contextlib.suppress(AttributeError, OSError, ValueError):
+        sys.stdout.flush()
+    os._exit(_native.FAILED_AT_EXIT)
 
 
 def _terminate(number: int, _frame: FrameType | None) -> None:

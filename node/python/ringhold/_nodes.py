@@ -32,7 +32,7 @@ def start(
         actors: Your actor types, which replace the samples: a list of classes, or a Rust file. No compiler is needed.
         binary: A program with compiled-in actor types, as from `build`. By default the package's.
         data_dir: A directory that keeps the actors for the next start. By default a temporary one.
-        config: Sections of the nodes' configuration file, such as `{"actors": {"committed": ["account"]}}`.
+        config: Sections of the nodes' configuration file, such as `{"actors": {"fast": ["account"]}}`.
         timeout: As for `connect`.
         ready_timeout: Seconds that the nodes may take to start.
     """
@@ -67,7 +67,7 @@ class LocalCluster(Cluster, Local):
             pass
 
     def close(self) -> None:
-        """Flushes all tells, and stops the nodes after a last checkpoint. Removes a temporary data directory."""
+        """Closes the connection, and stops the nodes after a last checkpoint. Removes a temporary data directory."""
         try:
             if self._last and self._processes.keeps_data:
                 with contextlib.suppress(Error):

@@ -238,23 +238,22 @@ class Cluster(BaseCluster):
         return Producer(await _run(_native.Producer.open(self._connection, name)), self._connection, _run)
 
     async def flush(self) -> None:
-        """Waits until the nodes have admitted all earlier tells."""
+        """Waits until the nodes have admitted all earlier tells, and those to `committed` types are durable."""
         await _run(self._connection.flush())
 
     async def make_durable(self) -> None:
-        """Waits until all earlier messages are durable, so that a node's failure loses none after `close`."""
+        """Waits until all earlier messages are durable, also those to `fast` types."""
         await _run(self._connection.make_durable())
 
     async def settle(self, timeout: float | None = None, *, check: Check = False) -> None:
-        """Waits until no actor has anything left to do, timers aside. Raises `Deadline` after `timeout` seconds.
+        """Waits until no actor has anything left to do, timers aside, and flushes. Raises `Deadline` after `timeout`.
 
         If tells of this connection have become dead letters, it logs a warning, or raises an `Error` with `check`.
         `check="all"` also raises for messages between actors that have failed since this connection was made.
         """
         await _run(self._connection.settle(timeout))
         with self._failed_tells.searching(check):
-            if call := self._failed_tells.find(check):
-                self._failed_tells.report(await _run(call), check)
+            self._failed_tells.report(await _run(self._failed_tells.find(check)), check)
 
     async def snapshot(self) -> Snapshot:
         """Returns all actors at one moment, with the effects of every ask that was answered before."""
@@ -285,9 +284,8 @@ class Cluster(BaseCluster):
         return opened
 
     async def close(self) -> None:
-        """Flushes all tells, closes the consumers, and disconnects."""
-        self._close_consumers()
-        if call := self._connection.close():
+        """Closes the consumers, waits until all tells and answered asks are durable, and disconnects."""
+        if call := self._begin_close():
             await _run(call)
 
     async def __aenter__(self) -> Self:
@@ -344,7 +342,7 @@ class LocalCluster(Cluster, Local):
             pass
 
     async def close(self) -> None:
-        """Flushes all tells, and stops the nodes after a last checkpoint. Removes a temporary data directory."""
+        """Closes the connection, and stops the nodes after a last checkpoint. Removes a temporary data directory."""
         try:
             if self._last and self._processes.keeps_data:
                 with contextlib.suppress(Error):

@@ -8,11 +8,12 @@ use std::time::Duration;
 use pyo3::exceptions::PyValueError;
 use pyo3::prelude::*;
 use ringhold_client::client::admin::{
-    self, ActorType, CertificateRequest, DeadLetterList, Grant, MoveError, Permission, Quota, backup, letter_number,
+    self, ActorType, CertificateRequest, DeadLetterList, Grant, MoveError, Permission, Quota, backup,
 };
 use ringhold_client::client::dynamic::{DecodedLetter, consumer_json, letter_filter, parse_reason};
-use ringhold_client::client::{Client, Code, Error};
+use ringhold_client::client::{Code, Error};
 use ringhold_wire::network::BoxFuture;
+use ringhold_wire::wire::Senders;
 use serde_json::{Value, json};
 
 use crate::call::Call;
@@ -164,16 +165,29 @@ impl Admin {
     }
 
     /// Lists those of the newest dead letters that this connection, or also any actor, has sent. Their numbers are valid through any node.
-    fn failed_tells(&self, with_actors: bool) -> PyResult<Call> {
-        let senders: Vec<_> = self.session.get()?.clients()?.iter().map(Client::welcome).collect();
-        self.call(|admin| async move {
-            let list = admin.failed_messages(&senders, with_actors).await?;
-            let types = if list.letters.is_empty() { Vec::new() } else { admin.actor_types().await? };
-            let letters = list.letters.iter().map(|each| {
-                let number = letter_number(each.node, each.letter.number);
-                DecodedLetter::with_detail(each.node, number, &each.letter, &list.detail(each), &types).json
-            });
-            Ok(json!({"matching": list.letters.len(), "letters": letters.collect::<Value>(), "silent": list.silent}))
+    /// Counts the new failures of all clients of the session, and lists the newest first.
+    fn failed_tells(&self, with_actors: bool, is_checked: bool) -> PyResult<Call> {
+        let (clients, timeout) = (self.session.get()?.clients()?, self.timeout);
+        self.call(move |admin| async move {
+            let mut lists = Vec::new();
+            for (index, client) in clients.iter().enumerate() {
+                let is_first = with_actors && index == 0;
+                let senders: &[_] = if is_first { &[Senders::Client, Senders::Actors] } else { &[Senders::Client] };
+                match client.admin().within(timeout).new_failures(senders, is_checked).await {
+                    Ok(list) => lists.push(list),
+                    // The earlier failures count as reported, so no error may hide them.
+                    Err(_) if lists.iter().any(|list| list.matching > 0) => break,
+                    Err(error) => return Err(error.into()),
+                }
+            }
+            let all = lists.iter().flat_map(|list| list.letters.iter().map(move |each| (list, each)));
+            let mut letters = Vec::new();
+            if let Some((list, newest)) = all.max_by_key(|(_, each)| each.letter.at_us) {
+                letters.push(DecodedLetter::listed(list, newest, &admin.actor_types().await.unwrap_or_default()).json);
+            }
+            let matching: u64 = lists.iter().map(|list| list.matching).sum();
+            let silent: Vec<_> = lists.iter().flat_map(|list| &list.silent).collect();
+            Ok(json!({"matching": matching, "letters": letters, "silent": silent}))
         })
     }
 

@@ -183,10 +183,11 @@ impl Connection {
         }))
     }
 
-    /// Returns `None` in a forked child, which has nothing to close.
-    fn close(&self) -> Option<Call> {
+    /// Returns `None` in a forked child, which has nothing to close. With `is_impatient`, it waits only for the timeout of an ask.
+    #[pyo3(signature = (is_impatient = false))]
+    fn close(&self, is_impatient: bool) -> Option<Call> {
         let session = self.session.get().ok()?.clone();
-        Some(Call::new(async move { session.close().await }, none).brief())
+        Some(Call::new(async move { session.close(is_impatient).await }, none).brief())
     }
 }
 

@@ -21,6 +21,7 @@ use pyo3::prelude::*;
 #[pymodule]
 fn _native(module: &Bound<'_, PyModule>) -> PyResult<()> {
     module.add("__version__", env!("CARGO_PKG_VERSION"))?;
+    module.add("FAILED_AT_EXIT", session::FAILED_AT_EXIT)?;
     batch::register(module)?;
     module.add_class::<admin::Admin>()?;
     module.add_class::<call::Call>()?;
@@ -32,6 +33,7 @@ fn _native(module: &Bound<'_, PyModule>) -> PyResult<()> {
     module.add_class::<producer::Producer>()?;
     module.add_class::<values::keys::Key>()?;
     module.add_function(wrap_pyfunction!(client::connect, module)?)?;
+    module.add_function(wrap_pyfunction!(session::fail_at_exit, module)?)?;
     module.add_function(wrap_pyfunction!(session::flush_all, module)?)?;
     module.add_function(wrap_pyfunction!(values::hashed, module)?)?;
     module.add_function(wrap_pyfunction!(values::key_name, module)?)?;

@@ -1,6 +1,7 @@
 //! The clients behind one `Cluster`, from connecting until they are closed: by hand, when dropped, or when the interpreter exits.
 
 use std::future::poll_fn;
+use std::io::Write;
 use std::pin::pin;
 use std::sync::{Arc, Weak};
 use std::task::Poll;
@@ -21,7 +22,11 @@ use crate::call::Call;
 use crate::process::Process;
 use crate::{errors, producer};
 
-/// How long closing waits for the nodes to take note, once they have all tells.
+/// How long a process that is ending waits before it prints why.
+const SILENT_WAIT: Duration = Duration::from_secs(10);
+/// Python's own exit code for a failure during its cleanup.
+pub const FAILED_AT_EXIT: i32 = 120;
+/// How long closing waits for the nodes to take note, once all messages are durable.
 const CLOSE_TIMEOUT: Duration = Duration::from_millis(500);
 
 pub struct Session {
@@ -143,7 +148,7 @@ impl Session {
         producers.push(Arc::downgrade(open));
     }
 
-    /// Runs work that sends messages, and returns `None` once closing begins. The flush of that covers all that it has sent.
+    /// Runs work that sends messages, and returns `None` once closing begins. Closing covers all that it has sent.
     pub async fn while_open<T>(&self, work: impl Future<Output = T>) -> Option<T> {
         let mut watched = self.is_closed.subscribe();
         let (mut work, mut closing) = (pin!(work), pin!(watched.changed()));
@@ -156,17 +161,18 @@ impl Session {
         .await
     }
 
-    /// Flushes all tells, and closes. If this is interrupted, the drop or the exit continues the flush.
-    pub async fn close(&self) -> Result<(), Error> {
+    /// Makes all messages durable, and closes. If this is interrupted, the drop or the exit continues to wait.
+    pub async fn close(&self, is_impatient: bool) -> Result<(), Error> {
         self.is_closed.send_replace(true);
         let clients = self.clients.lock().clone();
-        // A closing client does not wait for a node that restarts, so flush first.
         let waited = self.options.ask_deadline;
-        let mut flushed = flush(&clients, waited).await;
+        let late = Error::Timeout { doing: "confirmation of the last messages, which may be lost", waited };
+        let limit = if is_impatient { waited } else { Duration::MAX };
+        let mut flushed = timeout(limit, make_durable(&clients)).await.unwrap_or(Err(late));
         let producers = std::mem::take(&mut *self.producers.lock());
         for open in producers.iter().filter_map(Weak::upgrade) {
             let late = Error::Timeout { doing: "a producer's last messages to become durable", waited };
-            flushed = flushed.and(timeout(waited, producer::close(&open, true)).await.unwrap_or(Err(late)));
+            flushed = flushed.and(timeout(limit, producer::close(&open, true)).await.unwrap_or(Err(late)));
         }
         let snapshots = std::mem::take(&mut *self.snapshots.lock());
         let releases = snapshots.iter().filter_map(Weak::upgrade).map(|snapshot| Snapshot::clone(&snapshot).close());
@@ -178,20 +184,19 @@ impl Session {
         let mut closed = Ok(());
         for client in clients {
             // Only asks can still be in flight, and their callers have abandoned them or are about to lose them.
-            closed = closed.and(timeout(CLOSE_TIMEOUT, client.close()).await.unwrap_or(Ok(())));
+            closed = closed.and(timeout(CLOSE_TIMEOUT, client.disconnect()).await.unwrap_or(Ok(())));
         }
         self.clients.lock().clear();
         closed.and(flushed)
     }
 }
 
-/// Flushes all tells. The clients close when their last clones are dropped, which a table may still hold.
+/// Makes all messages durable. The clients close when their last clones are dropped, which a table may still hold.
 impl Drop for Session {
     fn drop(&mut self) {
-        let (clients, process, limit) =
-            (std::mem::take(self.clients.get_mut()), self.process, self.options.ask_deadline);
+        let (clients, process) = (std::mem::take(self.clients.get_mut()), self.process);
         let flushing = process.runtime.spawn(async move {
-            if let Err(error) = flush(&clients, limit).await {
+            if let Err(error) = make_durable(&clients).await {
                 process.sessions.lock().failures.push(error.to_string());
             }
         });
@@ -201,21 +206,27 @@ impl Drop for Session {
     }
 }
 
-async fn flush(clients: &[Client], limit: Duration) -> Result<(), Error> {
+async fn make_durable(clients: &[Client]) -> Result<(), Error> {
     let mut result = Ok(());
     for client in clients {
-        let late = |waited| client.timeout_of_messages("confirmation of the last messages, which may be lost", waited);
-        result = result.and(match timeout(limit, client.flush()).await {
-            // The message of `Stuck` would wrongly promise that the tells are still sent.
-            Ok(Err(Error::Stuck { waited, .. })) => Err(late(waited)),
-            Ok(flushed) => flushed,
-            Err(_) => Err(late(limit)),
-        });
+        result = result.and(client.prepare_close().await);
     }
     result
 }
 
-/// Flushes every connection of this process, and closes it if `close`. The call returns a list of error messages.
+/// Makes the process exit with an error, after the interpreter has finished its cleanup.
+#[pyfunction]
+pub fn fail_at_exit() {
+    extern "C" fn exit() {
+        std::process::exit(FAILED_AT_EXIT);
+    }
+    // SAFETY: the caller is attached to the interpreter, and the function uses no part of Python.
+    if unsafe { pyo3::ffi::Py_AtExit(Some(exit)) } != 0 {
+        exit();
+    }
+}
+
+/// Makes the messages of every connection of this process durable, and closes it if `close`. The call returns a list of error messages.
 #[pyfunction]
 pub fn flush_all(close: bool) -> Option<Call> {
     let process = Process::current().ok()?;
@@ -224,10 +235,10 @@ pub fn flush_all(close: bool) -> Option<Call> {
         let mut failures = Vec::new();
         for session in open.iter().filter_map(Weak::upgrade) {
             let result = if close {
-                session.close().await
+                session.close(false).await
             } else {
                 let clients = session.clients.lock().clone();
-                flush(&clients, session.options.ask_deadline).await
+                make_durable(&clients).await
             };
             failures.extend(result.err().map(|error| error.to_string()));
         }
@@ -237,6 +248,15 @@ pub fn flush_all(close: bool) -> Option<Call> {
         }
         failures.append(&mut process.sessions.lock().failures);
         failures
+    };
+    let work = async move {
+        let mut work = pin!(work);
+        if let Ok(failures) = timeout(SILENT_WAIT, &mut work).await {
+            return failures;
+        }
+        // A closed stderr must not end the wait.
+        let _ = writeln!(std::io::stderr(), "ringhold: waiting until the last messages are durable");
+        work.await
     };
     Some(Call::new(work, |py, failures| Ok(failures.into_pyobject(py)?.unbind())))
 }

@@ -265,7 +265,8 @@ def test_ctrl_c_ends_every_wait(orphans):
 
 def test_tells_that_cannot_be_delivered_are_reported(orphans):
     orphans.plain.actors("account")[1].tell("Deposit", cents=1)
-    with pytest.raises(ringhold.Unreachable, match="has accepted nothing"):
+    with pytest.raises(ringhold.Unreachable, match="has accepted or committed nothing"):
         orphans.plain.flush()
     said = output(orphans.program)[1]
     assert "a cluster was left open, and closing it failed" in said and "may be lost" in said
+    assert orphans.program.returncode == 120

@@ -22,7 +22,7 @@ use crate::client::dynamic::{
     self, check_target, encode, examples, find_type, look_up_key, parse_key, parse_message, state_json, type_json,
     type_names, with_name,
 };
-use crate::client::{AskError, Code, Error, Idempotent};
+use crate::client::{AskError, Code, Idempotent};
 use crate::exit::{self, Failure};
 
 pub fn types(globals: &Globals, name: Option<&str>, registry: &Registry, output: Output) -> Result<u8, Failure> {
@@ -46,31 +46,15 @@ pub fn types(globals: &Globals, name: Option<&str>, registry: &Registry, output:
 
 pub fn tell(globals: &Globals, args: &MessageArgs, tenant: Option<&str>, output: Output) -> Result<u8, Failure> {
     send(globals, args, tenant, output, async |admin, types, (to, key), payload| {
-        let is_committed = admin.is_committed(to.type_id).await?;
         match idempotent(admin, args) {
             Some(sender) => sender.tell_raw(to, payload).await.map_err(|error| as_reported(error, admin, args))?,
-            None => admitted(admin, admin.client().tell_raw(to, payload)).await?,
+            None => admin.client().tell_raw(to, payload).await?,
         }
-        if is_committed {
-            durable(admin).await?;
-        }
+        durable(admin).await?;
         let sent = json!({"sent": {"type": args.actor.type_name, "key": key.to_json(&type_names(types))}});
         output.result(sent, || format!("sent to {}\n", args.actor));
         Ok(exit::OK)
     })
-}
-
-/// Sends a tell, and waits until it is admitted.
-pub(super) async fn admitted(admin: &Admin, tell: impl Future<Output = Result<(), Error>>) -> Result<(), Failure> {
-    let told = async {
-        tell.await?;
-        admin.client().flush().await
-    };
-    Ok(timeout(admin.time_left(), told).await.map_err(|_| {
-        let waited = admin.timeout().as_millis();
-        let message = format!("the node did not accept the message within {waited} ms; it may still do so");
-        Failure::coded(Code::DeadlineExceeded, admin.client().explain_delay(message))
-    })??)
 }
 
 /// Waits until the sent messages are durable. The client is about to exit, and cannot resend them after a node's failure.
@@ -78,10 +62,9 @@ pub(super) async fn durable(admin: &Admin) -> Result<(), Failure> {
     Ok(timeout(admin.timeout(), admin.client().make_durable()).await.map_err(|_| {
         let waited = admin.timeout().as_millis();
         let message = format!(
-            "the message was accepted, but was not durable within {waited} ms. It is lost if its node fails before the next \
-             commit: see `ringhold health`"
+            "the message was not durable within {waited} ms. It may still be handled, or be lost: see `ringhold health`"
         );
-        Failure::coded(Code::DeadlineExceeded, message)
+        Failure::coded(Code::DeadlineExceeded, admin.client().explain_delay(message))
     })??)
 }
 

@@ -6,7 +6,7 @@ use std::time::Duration;
 use ringhold_actor::schema::Schema;
 use serde_json::json;
 
-use super::actor::{admitted, durable, message};
+use super::actor::{durable, message};
 use super::args::EveryArgs;
 use super::output::{Output, counted};
 use super::stop::Stop;
@@ -21,21 +21,14 @@ struct Broadcast<'a> {
     admin: &'a Admin,
     of: &'a Schema,
     payload: &'a [u8],
-    is_committed: bool,
-}
-
-impl Broadcast<'_> {
-    async fn commit(&self) -> Result<(), Failure> {
-        if self.is_committed { durable(self.admin).await } else { Ok(()) }
-    }
 }
 
 pub(super) fn tell(globals: &Globals, args: &EveryArgs, output: Output) -> Result<u8, Failure> {
     send(globals, args, output, async |broadcast, stop| {
-        let Broadcast { admin, of, payload, .. } = broadcast;
+        let Broadcast { admin, of, payload } = broadcast;
         let told = async {
-            admitted(admin, admin.client().tell_every_raw(of.type_id(), payload)).await?;
-            broadcast.commit().await
+            admin.client().tell_every_raw(of.type_id(), payload).await?;
+            durable(admin).await
         };
         stop.finishing(told).await.map_err(with_warning)?;
         output.result(json!({"sent": {"type": args.type_name}}), || format!("sent to every {}\n", args.type_name));
@@ -65,7 +58,7 @@ pub(super) fn step(globals: &Globals, args: &EveryArgs, ticks: u64, output: Outp
 
 /// Runs ticks until all are `done` or a stop is requested, and commits them.
 async fn run_ticks(broadcast: &Broadcast<'_>, ticks: u64, stop: &Stop, done: &AtomicU64) -> Result<(), Failure> {
-    let Broadcast { admin, of, payload, .. } = broadcast;
+    let Broadcast { admin, of, payload } = broadcast;
     let begun = AtomicU64::new(0);
     let next_limit = || {
         done.store(begun.load(SeqCst), SeqCst);
@@ -78,14 +71,15 @@ async fn run_ticks(broadcast: &Broadcast<'_>, ticks: u64, stop: &Stop, done: &At
     };
     match admin.client().step_every_raw(of, payload, ticks, &next_limit).await {
         Ok(()) => done.store(ticks, SeqCst),
-        Err(error) if error.ticks_done() == begun.load(SeqCst) => {}
+        // A stop was requested, or only the commit is missing.
+        Err(error) if error.ticks_done() == begun.load(SeqCst).min(ticks) => {}
         Err(error) => {
             let failure = Failure::coded(error.code(), error.to_string());
-            let is_durable = broadcast.commit().await.is_ok();
+            let is_durable = durable(admin).await.is_ok();
             return Err(failure.and(if is_durable { "" } else { "The last ticks may not be durable" }));
         }
     }
-    broadcast.commit().await
+    durable(admin).await
 }
 
 /// Only the client resends a message, and it is about to exit.
@@ -112,8 +106,7 @@ fn send(
     let work = async |admin: &Admin, types: &[ActorType], stop: &mut Stop| {
         let (found, bytes_max) = (find_type(types, &args.type_name)?, admin.client().welcome().payload_bytes_max);
         let payload = encode(found, &no_key(found), &message, &type_names(types), bytes_max)?;
-        let is_committed = admin.is_committed(found.type_id).await?;
-        deliver(&Broadcast { admin, of: &found.schema, payload: &payload, is_committed }, stop).await
+        deliver(&Broadcast { admin, of: &found.schema, payload: &payload }, stop).await
     };
     let tenant = args.of.tenant.as_deref();
     Stop::around(output, |stop| {

@@ -85,7 +85,7 @@ fn examples_of_one_cluster_agree_on_what_its_nodes_must() {
     let load = |file: &str| Config::load(Some(&folder().join(file)), &Overrides::default()).unwrap();
     let (gpu, mixed) = (load("gpu.toml"), load("mixed.toml"));
     assert!(mixed.node.join.contains(gpu.node.advertise.as_ref().unwrap()), "they are of one");
-    assert_eq!(gpu.actors.committed, mixed.actors.committed);
+    assert_eq!(gpu.actors.fast, mixed.actors.fast);
     assert_eq!((gpu.node.lease, gpu.node.cluster), (mixed.node.lease, mixed.node.cluster));
 }
 

@@ -6,7 +6,7 @@ use ringhold_actor::former::advice;
 use ringhold_actor::registry::Registry;
 use ringhold_cluster::state::{Member, VERSION, VERSION_MIN};
 use ringhold_wire::wire::admin::{LEASE, STATE_VERSION, Status};
-use ringhold_wire::wire::{ActorType, Protocol, Refused};
+use ringhold_wire::wire::{ActorType, Protocol, Refused, Welcome};
 use serde_json::{Value, json};
 
 use super::connect;
@@ -31,11 +31,7 @@ pub fn check(globals: &Globals, registry: &Registry, output: Output) -> Result<u
     let other_protocol = |error| match error {
         client::Error::Refused { refused: Refused::Version { node, .. }, .. } => {
             let view = LastView::at(&config::values(globals)?.node.data_dir);
-            Ok(Findings {
-                other_protocol: Some(node),
-                problems: recorded_problems(view, config.as_ref(), registry),
-                ..Findings::default()
-            })
+            Ok(Findings { other_protocol: Some(node), ..compare_recorded(view, config.as_ref(), registry) })
         }
         error => Err(error.into()),
     };
@@ -54,21 +50,44 @@ struct Findings {
     /// The types that the node converts, each with its old and its new version.
     converted: Vec<(String, u32, u32)>,
     replaced: Vec<String>,
+    /// The types whose grade changes, each with its new grade.
+    regraded: Vec<(String, &'static str)>,
+    warnings: Vec<&'static str>,
 }
 
+const TWO_NODES: &str = "the cluster has two nodes, and this one gets its first `committed` types. Its commits will wait while the \
+                         other node is down: add a third node, or set `min_copies=1` with `ringhold cluster settings`";
+
 impl Findings {
+    /// Compares the grades of this binary with the node's types, each with whether it is `committed` there.
+    fn compare_grades(&mut self, before: &[(&str, bool)], nodes: usize, config: Option<&Config>, registry: &Registry) {
+        let Some(config) = config else { return };
+        for (name, was_committed) in before {
+            if registry.by_name(name).is_some_and(|of| config.commits(of, registry) != *was_committed) {
+                self.regraded.push((name.to_string(), if *was_committed { "fast" } else { "committed" }));
+            }
+        }
+        let had_committed = before.iter().any(|(_, was_committed)| *was_committed);
+        if nodes == 2 && !had_committed && registry.types().iter().any(|of| config.commits(of, registry)) {
+            self.warnings.push(TWO_NODES);
+        }
+    }
+
     fn can_roll(&self) -> bool {
         self.problems.is_empty() && self.other_protocol.is_none()
     }
 
     fn json(&self) -> Value {
         let changes = self.converted.iter().map(|(name, from, to)| json!({"type": name, "from": from, "to": to}));
+        let grades = self.regraded.iter().map(|(name, grade)| json!({"type": name, "to": grade}));
         json!({
             "ok": self.can_roll(),
             "restart": if self.other_protocol.is_some() { "joint" } else { "rolling" },
             "problems": self.problems,
             "types_that_change": changes.collect::<Vec<_>>(),
             "types_that_are_replaced": self.replaced,
+            "grades_that_change": grades.collect::<Vec<_>>(),
+            "warnings": self.warnings,
         })
     }
 
@@ -81,6 +100,12 @@ impl Findings {
             text += &format!(
                 "`{name}` has no actors, and gets an unrelated layout: the node will refuse its present clients\n"
             );
+        }
+        for (name, grade) in &self.regraded {
+            text += &format!("`{name}` becomes `{grade}`\n");
+        }
+        for warning in &self.warnings {
+            text += &format!("warning: {warning}\n");
         }
         if !self.problems.is_empty() {
             text += &format!("this binary is not compatible with the node:\n\n{}\n\n", self.problems.join("\n\n"));
@@ -120,19 +145,25 @@ async fn compare(admin: &Admin, config: Option<&Config>, registry: &Registry) ->
     }
     findings.problems.extend(unknown_layouts(&status, &types, registry));
     findings.problems.extend(config.iter().flat_map(|config| not_admitted(config, &status)));
+    let Welcome { types: names, fast_types, .. } = admin.client().welcome();
+    let grades: Vec<_> = names.iter().map(|name| (name.as_str(), !fast_types.contains(name))).collect();
+    findings.compare_grades(&grades, status.nodes.len(), config, registry);
     Ok(findings)
 }
 
 /// Compares this binary and its configuration with the cluster that a node has recorded in its data directory. The node cannot be
 /// asked whether a type has actors, so every unknown layout is a problem.
-fn recorded_problems(view: Option<LastView>, config: Option<&Config>, registry: &Registry) -> Vec<String> {
+fn compare_recorded(view: Option<LastView>, config: Option<&Config>, registry: &Registry) -> Findings {
     let Some(StoppedMember { number, known, .. }) = view.map(LastView::into_member) else {
         let why = "cannot compare the actor types and devices: the data directory has no file `MEMBER`. Run this on the node's machine, \
                    with its configuration. Release 0.2.0 and earlier ones do not write that file";
-        return vec![why.into()];
+        return Findings { problems: vec![why.into()], ..Findings::default() };
     };
+    let member = known.state.nodes.get(&number);
     let mut problems = Vec::new();
-    for (name, layout_hash) in known.state.nodes.get(&number).into_iter().flat_map(Member::types) {
+    let mut grades = Vec::new();
+    for (name, layout_hash) in member.into_iter().flat_map(Member::types) {
+        grades.push((name.as_str(), member.is_some_and(|member| member.committed.contains(name))));
         if registry.by_name(name).is_none_or(|now| now.version_of(*layout_hash).is_none()) {
             problems.push(format!(
                 "this binary does not know the node's layout of `{name}`. The node will not start if that type has actors or pending \
@@ -141,7 +172,9 @@ fn recorded_problems(view: Option<LastView>, config: Option<&Config>, registry: 
         }
     }
     problems.extend(config.iter().flat_map(|config| not_admitted(config, &recorded_status(&known.state, number))));
-    problems
+    let mut findings = Findings { problems, ..Findings::default() };
+    findings.compare_grades(&grades, known.state.nodes.len(), config, registry);
+    findings
 }
 
 /// The effect of starting this binary on one of the node's actor types.
@@ -273,6 +306,25 @@ mod tests {
         assert!(alone(&other, 2, 0).unwrap_err().contains("`gone` has 2 actors"));
         assert!(alone(&other, 0, 3).unwrap_err().contains("`gone` has 3 pending messages"));
         assert_eq!(alone(&other, 0, 0), Ok(Path::Removed));
+    }
+
+    #[test]
+    fn a_change_of_grade_is_listed_and_two_nodes_are_warned_of_their_first_committed_type() {
+        let mut registry = Registry::new();
+        registry.register::<counter::Actor>().unwrap();
+        let compare = |was_committed, nodes, fast: &[&str]| {
+            let mut config = Config::default();
+            config.actors.fast = fast.iter().map(|name| name.to_string()).collect();
+            let mut findings = Findings::default();
+            findings.compare_grades(&[("counter", was_committed), ("gone", false)], nodes, Some(&config), &registry);
+            assert!(findings.can_roll());
+            (findings.json()["grades_that_change"].clone(), findings.text().contains("min_copies"))
+        };
+        assert_eq!(compare(false, 2, &[]), (json!([{"type": "counter", "to": "committed"}]), true));
+        assert_eq!(compare(false, 3, &[]), (json!([{"type": "counter", "to": "committed"}]), false));
+        assert_eq!(compare(true, 2, &["counter"]), (json!([{"type": "counter", "to": "fast"}]), false));
+        assert_eq!(compare(false, 2, &["counter"]), (json!([]), false));
+        assert_eq!(compare(true, 2, &[]), (json!([]), false));
     }
 
     #[test]

@@ -13,7 +13,6 @@ use std::process::{ExitStatus, Stdio};
 use std::sync::Arc;
 use std::time::Duration;
 
-use ringhold_actor::actor::Actor;
 use ringhold_cluster::state::NodeNumber;
 use ringhold_wire::network::RealNetwork;
 use ringhold_wire::tls::{self, Files, Identity, Role};
@@ -28,8 +27,6 @@ use tokio::time::{Instant, sleep, timeout, timeout_at};
 use super::drive::Watched;
 use crate::client;
 use crate::config::{self, Config, DeviceKind};
-use crate::shipped::counter;
-use crate::shipped::flights::{aircraft, airport, carrier};
 
 /// The names of the nodes. The length of this array determines how many there are.
 pub const NAMES: [&str; 3] = ["a", "b", "c"];
@@ -315,10 +312,6 @@ fn config(name: &str, data_dir: PathBuf, device: DeviceKind) -> Config {
     config.node.drain_timeout = DRAIN_TIMEOUT;
     let workers = matches!(device, DeviceKind::Cpu | DeviceKind::Emulated).then_some(1);
     config.devices.0[0] = config::Device { kind: device, workers, ..Default::default() };
-    // With these types committed, losing a node neither loses nor repeats a message, and each reply confirms
-    // durability.
-    let committed = [aircraft::Actor::NAME, airport::Actor::NAME, carrier::Actor::NAME, counter::Actor::NAME];
-    config.actors.committed = committed.map(Into::into).to_vec();
     config
 }
 

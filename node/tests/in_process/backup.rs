@@ -80,25 +80,25 @@ fn shipped() -> Registry {
 }
 
 /// Configures a node with one in-process device.
-pub(crate) fn config(committed: &[&str]) -> Config {
+pub(crate) fn config() -> Config {
     let mut config = setup::config(&[DeviceKind::Cpu], 1);
     // A long lease prevents a failover when the machine is busy.
     config.node.lease = Duration::from_secs(60);
-    config.actors.committed = committed.iter().map(|name| (*name).into()).collect();
-    config.checkpoints.committed_interval = Duration::from_millis(10);
     config
 }
 
 fn member(id: u8, authority: &Authority) -> Setup {
     let mut setup = Setup::new(id, authority, registry);
-    setup.config = config(&["purse"]);
+    setup.config = config();
     setup.config.node.name = Some(format!("n{id}"));
     setup
 }
 
-/// Starts a node on a data directory. Also returns client options that use the certificates in that directory.
+/// Starts a node on a data directory, with only these types `committed`. Also returns client options that use the certificates in that directory.
 pub(crate) async fn start_on(data_dir: &Path, registry: Registry, committed: &[&str]) -> (Node, Options) {
-    let mut config = config(committed);
+    let mut config = config();
+    let names = registry.types().iter().map(|of| of.schema.name.clone());
+    config.actors.fast = names.filter(|name| !committed.contains(&name.as_str())).collect();
     config.node.data_dir = data_dir.into();
     let node = Node::start(&config, registry, Environment::real(&config).unwrap()).await.unwrap();
     let files = Files::operator(&data_dir.join("tls"));
@@ -173,7 +173,7 @@ async fn a_backup_is_of_one_moment_of_all_nodes_and_a_new_cluster_goes_on_from_i
 
     let verified = verify(&at, &registry(), &mut |_, _| ()).unwrap();
     assert_eq!(verified.contents, contents);
-    let mut config = config(&["purse"]);
+    let mut config = config();
     config.node.data_dir = folder.path().join("restored");
     config.node.cluster = "again".into();
     let restored = verified.restore(&config, &RealNetwork, &mut |_, _| ()).unwrap();
@@ -217,7 +217,8 @@ async fn a_backup_is_of_one_moment_of_all_nodes_and_a_new_cluster_goes_on_from_i
 async fn start_idle(disk: Arc<dyn Blocks>, committed: &[&str]) -> (Node, Client) {
     let authority = authority();
     let mut setup = member(1, &authority);
-    setup.config = config(committed);
+    setup.config = config();
+    setup.config.actors.fast.extend((!committed.contains(&"purse")).then(|| "purse".into()));
     setup.config.checkpoints.interval = Duration::from_secs(3_600);
     setup.checkpoints = Some(disk);
     let node = setup.start().await;
@@ -234,7 +235,7 @@ async fn deposit(client: &Client, times: u32) {
 /// Makes a backup, restores it, and returns the cents of the first purse there.
 async fn backed_up_cents(client: &Client) -> i64 {
     let folder = tempfile::tempdir().unwrap();
-    let (at, mut config) = (folder.path().join("backup"), config(&[]));
+    let (at, mut config) = (folder.path().join("backup"), config());
     fetch(client, PATIENCE, &at, &mut |_, _| ()).await.unwrap();
     config.node.data_dir = folder.path().join("restored");
     verify(&at, &registry(), &mut |_, _| ()).unwrap().restore(&config, &RealNetwork, &mut |_, _| ()).unwrap();

@@ -154,10 +154,10 @@ fn code<T>(result: Result<T, Error>) -> Option<Code> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn after_a_crash_a_consumer_gets_only_its_unacknowledged_events_with_the_same_ids() {
-    for committed in [vec![], vec!["plane".to_owned()]] {
+    for fast in [vec![], vec!["plane".to_owned()]] {
         let authority = setup::authority();
         let mut setup = Setup::new(1, &authority, registry);
-        setup.config.actors.committed = committed;
+        setup.config.actors.fast = fast;
         // Neither events nor acknowledgements may wait for a periodic checkpoint.
         setup.config.checkpoints.interval = Duration::from_secs(600);
         let node = setup.start().await;
@@ -414,7 +414,7 @@ async fn a_restored_cluster_has_the_events_of_its_backup_and_reuses_no_id() {
     batch.ack().await.unwrap();
     drop((pager, batch, client, node));
 
-    let mut config = config(&[]);
+    let mut config = config();
     config.node.data_dir = folder.path().join("restored");
     let verified = backup::verify(&folder.path().join("backup"), &registry(), &mut |_, _| ()).unwrap();
     verified.restore(&config, &RealNetwork, &mut |_, _| ()).unwrap();

@@ -23,10 +23,10 @@ async fn faults_are_reported_in_both_grades_although_the_cluster_is_never_idle()
     // The first faults. The second would never answer an ask.
     let payloads =
         ["Divide", "Keep"].map(|name| json::to_bytes(&schema.message, &json!(name), &TypeNames::default()).unwrap());
-    for committed in [Vec::new(), vec![schema.name.clone()]] {
+    for fast in [Vec::new(), vec![schema.name.clone()]] {
         let mut setup = Setup::new(1, &authority, types!(worker::Actor));
         setup.config.devices = setup::in_process(&[DeviceKind::Cpu; 2], 1);
-        setup.config.actors.committed = committed;
+        setup.config.actors.fast = fast;
         let node = setup.start().await;
         let client =
             Client::connect(setup::options(&node, &authority, Role::Client).with::<worker::Actor>()).await.unwrap();

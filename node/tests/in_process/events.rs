@@ -53,11 +53,11 @@ pub mod beacon {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn events_without_a_consumer_are_counted_and_answer_no_ask() {
-    for committed in [vec![], vec!["plane".to_owned()]] {
+    for fast in [vec![], vec!["plane".to_owned()]] {
         let authority = authority();
         let mut setup = Setup::new(1, &authority, types![plane::Actor]);
         setup.config.devices = in_process(&[DeviceKind::Cpu], 2);
-        setup.config.actors.committed = committed;
+        setup.config.actors.fast = fast;
         setup.config.health.listen = Some("127.0.0.1:0".parse().unwrap());
         let node = setup.start().await;
         let client = Client::connect(options(&node, &authority, Role::Client).with::<plane::Actor>()).await.unwrap();

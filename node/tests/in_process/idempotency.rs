@@ -211,7 +211,7 @@ async fn a_restored_cluster_knows_the_keys_of_the_messages_in_its_backup() {
     assert_eq!(add(&client, "after").await, Ok(10));
     drop((client, node));
 
-    let mut config = config(&[]);
+    let mut config = config();
     config.node.data_dir = folder.path().join("restored");
     let verified = backup::verify(&folder.path().join("backup"), &registry(), &mut |_, _| ()).unwrap();
     verified.restore(&config, &RealNetwork, &mut |_, _| ()).unwrap();

@@ -28,7 +28,6 @@ fn registry() -> Registry {
 /// Describes a node whose tills are committed, and whose store keeps only three letters.
 fn committed(authority: &Authority) -> Setup {
     let mut setup = Setup::new(1, authority, registry);
-    setup.config.actors.committed.push("till".into());
     setup.letters = Arc::new(InMemory::new(3));
     setup
 }
@@ -113,7 +112,7 @@ async fn letters_survive_a_crash_once_and_a_retry_or_a_drop_is_durable_when_it_r
 async fn the_letters_of_a_fast_type_are_durable_only_in_a_tenant_with_producers() {
     let authority = setup::authority();
     let mut setup = committed(&authority);
-    setup.config.actors.committed.clear();
+    setup.config.actors.fast.push("till".into());
     let node = setup.start().await;
     let client = operator(&node, &authority).await;
     freeze(&client, true).await;
@@ -229,7 +228,7 @@ async fn a_backup_contains_the_letters() {
     backup::fetch(&client, PATIENCE, &folder.path().join("backup"), &mut |_, _| ()).await.unwrap();
     drop((client, node));
 
-    let mut config = config(&["till"]);
+    let mut config = config();
     config.node.data_dir = folder.path().join("restored");
     let verified = backup::verify(&folder.path().join("backup"), &registry(), &mut |_, _| ()).unwrap();
     verified.restore(&config, &RealNetwork, &mut |_, _| ()).unwrap();

@@ -4,6 +4,7 @@ mod backup;
 mod busy;
 mod consumers;
 mod delivery;
+mod durability;
 mod edits;
 mod embedded;
 mod events;
@@ -23,6 +24,7 @@ mod scrub;
 mod setup;
 mod several_nodes;
 mod shedding;
+mod states;
 mod tables;
 #[path = "../testkit/mod.rs"]
 mod testkit;

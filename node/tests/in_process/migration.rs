@@ -101,7 +101,7 @@ const CLIENTS: u32 = 3;
 fn setup(authority: &Authority, devices: &[DeviceKind]) -> Setup {
     let mut setup = Setup::new(1, authority, types![ledger::Actor, jotter::Actor]);
     setup.config.devices = in_process(devices, 2);
-    setup.config.actors.committed = vec!["ledger".into()];
+    setup.config.actors.fast = vec!["jotter".into()];
     setup.devices = Arc::new(RingDevices::default());
     setup
 }

@@ -146,7 +146,7 @@ impl Cluster {
             config.node.drain_timeout = Duration::from_secs(1);
             // A long lease, so that a stopped node is not declared dead.
             config.node.lease = Duration::from_secs(60);
-            config.actors.committed = vec!["sure".into()];
+            config.actors.fast = vec!["quick".into(), "clock".into()];
             config.checkpoints.committed_interval = Duration::from_millis(20);
             setup
         });

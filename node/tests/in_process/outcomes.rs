@@ -104,7 +104,7 @@ impl Bank {
         let disk = Disk::new();
         let mut setup = Setup::new(1, &authority, types![till::Actor]);
         setup.config.devices = setup::in_process(&[kind], 1);
-        setup.config.actors.committed.extend(is_committed.then(|| "till".into()));
+        setup.config.actors.fast.extend((!is_committed).then(|| "till".into()));
         setup.devices = Arc::new(RingDevices::default());
         setup.checkpoints = Some(disk.clone());
         let node = setup.start().await;
@@ -250,7 +250,8 @@ async fn check_quota(bank: &Bank) {
         check(error);
     }
     assert_eq!((cents(&shop, 0).await, bank.letters().await), (1_000 - 303, vec![(Code::OverQuota, None); 6]));
-    assert_eq!(bank.operator.settle_checked(PATIENCE).await.unwrap_err().code(), Code::OutcomeUnknown);
+    assert_eq!(shop.settle_checked(PATIENCE).await.unwrap_err().code(), Code::OutcomeUnknown);
+    bank.operator.settle_checked(PATIENCE).await.expect("the failures are another tenant's");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -276,7 +277,8 @@ async fn messages_are_not_called_durable_if_their_device_fails_before_a_commit()
     client.make_durable().await.unwrap();
     bank.disk.fill_after(0);
     client.tell(1u64, Message::Deposit { cents: 1 }).await.unwrap();
-    client.flush().await.unwrap();
+    eventually("commits fail", async || bank.disk.refused(), |refused| *refused >= 1).await;
     bank.node.router().devices()[0].dispatcher.lock().give_up(Reason::NoDevice, &mut Default::default());
+    assert_eq!(client.flush().await.unwrap_err().code(), Code::Interrupted);
     assert_eq!(client.make_durable().await.unwrap_err().code(), Code::ConnectionLost);
 }

@@ -171,7 +171,7 @@ async fn a_restored_cluster_continues_where_its_backup_ends() {
     producer.close().await.unwrap();
     drop((client, node));
 
-    let mut config = config(&[]);
+    let mut config = config();
     config.node.data_dir = folder.path().join("restored");
     let verified = backup::verify(&folder.path().join("backup"), &registry(), &mut |_, _| ()).unwrap();
     verified.restore(&config, &RealNetwork, &mut |_, _| ()).unwrap();

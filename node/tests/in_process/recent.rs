@@ -126,7 +126,7 @@ async fn any_node_tells_what_all_remember_and_each_tenant_learns_only_of_its_own
     let mut nodes = Vec::<Node>::new();
     for index in 0..3 {
         let mut setup = Setup::new(index + 1, &authority, types![tally::Actor, account::Actor, bell::Actor]);
-        (setup.network, setup.config.actors.committed) = (machine.clone(), vec!["tally".into()]);
+        (setup.network, setup.config.actors.fast) = (machine.clone(), vec!["account".into(), "bell".into()]);
         if index == 2 {
             setup.jobs = disk.clone();
         }

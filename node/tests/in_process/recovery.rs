@@ -71,6 +71,7 @@ pub mod busy {
 /// Describes a node with this many CPU devices.
 fn setup(authority: &Authority, devices: usize) -> Setup {
     let mut setup = Setup::new(1, authority, types![counter::Actor, busy::Actor]);
+    setup.config.actors.fast = vec!["counter".into(), "busy".into()];
     setup.config.devices = in_process(&vec![DeviceKind::Cpu; devices], 1);
     // A long interval, so that many actors change and a cut does not reach the node in a single piece.
     setup.config.checkpoints.interval = Duration::from_millis(400);
@@ -102,7 +103,7 @@ async fn the_replies_of_an_idle_client_are_not_in_the_checkpoints_of_others() {
     const ASKS: u64 = 2_000;
     let authority = authority();
     let mut setup = setup(&authority, 1);
-    setup.config.actors.committed = vec!["counter".into()];
+    setup.config.actors.fast.clear();
     let node = setup.start().await;
     let (idle, other) = (client(&node, &authority).await, client(&node, &authority).await);
     idle.ask_all(0..ASKS, counter::Message::Add { amount: 1 }, PATIENCE, |_, _| ()).await.unwrap();

@@ -59,7 +59,6 @@ async fn lost_chunks_of_an_idle_device_and_of_its_replica_are_restored() {
     let authority = authority();
     let setups = [1, 2].map(|id| {
         let mut setup = Setup::new(id, &authority, types!(counter::Actor));
-        setup.config.actors.committed = vec!["counter".into()];
         setup.config.checkpoints.scrub_interval = Duration::from_millis(100);
         setup
     });
@@ -93,7 +92,6 @@ async fn lost_chunks_of_an_idle_device_and_of_its_replica_are_restored() {
 async fn damage_that_a_reader_meets_is_repaired_in_the_middle_of_a_scrub() {
     let authority = authority();
     let mut setup = Setup::new(1, &authority, types!(counter::Actor));
-    setup.config.actors.committed = vec!["counter".into()];
     // A scrub that has read anything pauses for more than an hour.
     (setup.config.checkpoints.scrub_interval, setup.config.checkpoints.scrub_bytes_per_second) =
         (Duration::from_millis(100), 1);
@@ -114,6 +112,8 @@ async fn damage_that_a_reader_meets_is_repaired_in_the_middle_of_a_scrub() {
 async fn the_damaged_remains_of_a_completed_move_are_removed() {
     let authority = authority();
     let mut setups = [1, 2].map(|id| Setup::new(id, &authority, types!(counter::Actor)));
+    // The next checkpoint would remove the remains before a scrub finds them.
+    setups[1].config.checkpoints.committed_interval = Duration::from_secs(600);
     setups[1].config.checkpoints.scrub_interval = Duration::from_millis(100);
     let disk = setups[1].checkpoints.clone().unwrap();
     let source = setups[0].start_member(None).await;

@@ -148,6 +148,8 @@ impl Bench {
 async fn load_is_shed_in_the_stated_order_and_taken_again() {
     let authority = authority();
     let (disk, mut setup) = (Disk::new(), Setup::new(1, &authority, types![relay::Actor, sink::Actor]));
+    // They answer without the disk.
+    setup.config.actors.fast = vec!["relay".into(), "sink".into()];
     setup.checkpoints = Some(disk.clone());
     setup.config.checkpoints.interval = Duration::from_millis(50);
     setup.config.checkpoints.retained_bytes = RETAINED_BYTES;

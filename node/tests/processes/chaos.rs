@@ -26,9 +26,6 @@ use tokio::sync::watch;
 use crate::testkit::{self, Node, PATIENCE, SmallDisk, StoreFile, device, ringhold, run};
 
 const CONFIG: &str = r#"
-[actors]
-committed = ["account"]
-
 [[devices]]
 kind = "cpu"
 workers = 2

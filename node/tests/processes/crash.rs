@@ -22,13 +22,13 @@ fn signal(pid: u32, signal: rustix::process::Signal) {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow"]
 async fn a_killed_device_host_is_replaced_and_nothing_is_lost() {
-    askers_under_kills("").await;
+    askers_under_kills(FAST).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow"]
 async fn a_killed_device_host_is_replaced_and_nothing_is_lost_where_answers_wait_for_the_disk() {
-    askers_under_kills("[actors]\ncommitted = [\"counter\"]\n").await;
+    askers_under_kills("").await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -37,18 +37,19 @@ async fn without_checkpoints_state_is_lost_and_every_ask_is_answered() {
     askers_under_kills("[checkpoints]\nenabled = \"off\"\n").await;
 }
 
+const FAST: &str = "[actors]\nfast = [\"counter\"]\n";
 const EMULATED: &str = "[[devices]]\nname = \"one\"\nkind = \"emulated\"\nworkers = 2\n";
 
 // Not marked as slow, so that `cargo test` includes a real ring kernel.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_killed_host_of_a_ring_kernel_is_replaced_and_nothing_is_lost() {
-    askers_under_kills(EMULATED).await;
+    askers_under_kills(&format!("{FAST}{EMULATED}")).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow"]
 async fn a_killed_host_of_a_ring_kernel_is_replaced_and_nothing_is_lost_where_answers_wait_for_the_disk() {
-    askers_under_kills(&format!("[actors]\ncommitted = [\"counter\"]\n{EMULATED}")).await;
+    askers_under_kills(EMULATED).await;
 }
 
 async fn askers_under_kills(toml: &str) {
@@ -219,7 +220,7 @@ async fn runs_on(client: &Client, backend: &str) -> DeviceStatus {
 #[ignore = "slow"]
 async fn a_device_whose_gpu_fails_goes_on_with_the_cpu_and_moves_back_while_asks_go_on() {
     let folder = tempfile::tempdir().unwrap();
-    let toml = "[actors]\ncommitted = [\"counter\"]\n[[devices]]\nkind = \"emulated\"\nworkers = 2\n\
+    let toml = "[[devices]]\nkind = \"emulated\"\nworkers = 2\n\
                 [supervision]\nbreaker_failures = 1\nbreaker_retry_min = \"8s\"\n";
     let node = Node::start_with(folder.path(), toml);
     let client = node.client().await;

@@ -19,7 +19,7 @@ use crate::testkit::{Node, PATIENCE};
 /// Accounts are `committed`, and counters are not. Actors of both types are spread over two devices.
 const CONFIG: &str = r#"
 [actors]
-committed = ["account"]
+fast = ["counter"]
 
 [checkpoints]
 committed_interval = "50ms"

@@ -178,6 +178,9 @@ async fn while_shards_move_nothing_is_lost_doubled_or_out_of_order() {
         }
         sleep(Duration::from_millis(30)).await;
     }
+    for node in &cluster.nodes {
+        node.ingress.durable.store(u64::MAX, SeqCst);
+    }
     teller.await.unwrap();
     for (key, numbers) in cluster.by_key() {
         assert!(numbers.iter().copied().eq((0..MESSAGES / KEYS).map(|i| i * KEYS + key)), "{key}: {numbers:?}");

@@ -73,7 +73,7 @@ pub mod tile {
 }
 
 pub fn register(registry: &mut Registry) {
-    registry.register::<tile::Actor>().expect("it has a name of its own");
+    registry.register_fast::<tile::Actor>().expect("it has a name of its own");
 }
 
 /// Creates the tiles. The returned task sends broadcasts until the faults have stopped, and then checks the tiles.

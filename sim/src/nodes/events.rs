@@ -74,8 +74,8 @@ pub mod keeper {
 }
 
 pub fn register(registry: &mut Registry) {
-    registry.register::<beacon::Actor>().expect("the type name is unique");
-    registry.register::<keeper::Actor>().expect("the type name is unique");
+    registry.register_fast::<beacon::Actor>().expect("the type name is unique");
+    registry.register_fast::<keeper::Actor>().expect("the type name is unique");
 }
 
 /// An event's beacon and number.

@@ -85,8 +85,8 @@ pub mod courier {
 }
 
 pub fn register(registry: &mut Registry) {
-    registry.register::<locker::Actor>().expect("the type name is unique");
-    registry.register::<courier::Actor>().expect("the type name is unique");
+    registry.register_fast::<locker::Actor>().expect("the type name is unique");
+    registry.register_fast::<courier::Actor>().expect("the type name is unique");
 }
 
 /// The running workload.

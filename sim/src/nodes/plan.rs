@@ -440,7 +440,8 @@ impl Plan {
         self.events = seed % 4 >= 2;
         self.config.node.lease = ms(1_000);
         self.config.checkpoints.committed_interval = ms(r.pick(&[10, 30]));
-        self.config.actors.committed.extend(is_disturbed.then(|| "player".to_owned()));
+        let config::Actors { committed, fast, .. } = &mut self.config.actors;
+        if is_disturbed { committed } else { fast }.push("player".to_owned());
         self.moves = r.per_mille(500).then_some(Moves { pause_max: ms(1_000), shards_per_mille: 300 });
         self.clients.truncate(1);
         self.newcomer = Client { operations: 20, ..self.clients[0].clone() };

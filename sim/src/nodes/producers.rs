@@ -50,7 +50,7 @@ pub mod reel {
 }
 
 pub fn register(registry: &mut Registry) {
-    registry.register::<reel::Actor>().expect("it has a name of its own");
+    registry.register_fast::<reel::Actor>().expect("it has a name of its own");
 }
 
 struct Feeder {

@@ -47,7 +47,7 @@ pub mod player {
 }
 
 pub fn register(registry: &mut Registry) {
-    registry.register::<Observed<player::Actor>>().expect("it has a name of its own");
+    registry.register_fast::<Observed<player::Actor>>().expect("it has a name of its own");
 }
 
 /// Returns whether this is a run of a player's handler.

@@ -76,7 +76,7 @@ pub mod till {
 }
 
 pub fn register(registry: &mut Registry) {
-    registry.register::<till::Actor>().expect("it has a name of its own");
+    registry.register_fast::<till::Actor>().expect("it has a name of its own");
 }
 
 /// Reads these tills.

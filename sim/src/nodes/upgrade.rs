@@ -101,7 +101,7 @@ impl<A: Actor> Actor for Next<A> {
 /// The actor types of a node of the next release.
 pub fn registry() -> Registry {
     let mut registry = Registry::new();
-    registry.register::<Next<journal::Actor>>().expect("it is the first");
-    registry.register::<Next<sketch::Actor>>().expect("it has a name of its own");
+    registry.register_fast::<Next<journal::Actor>>().expect("it is the first");
+    registry.register_fast::<Next<sketch::Actor>>().expect("it has a name of its own");
     registry
 }

@@ -99,8 +99,8 @@ pub async fn look(client: &Client, clients: u64) -> Vec<Result<(ActorId, Option<
 
 pub fn registry() -> Registry {
     let mut registry = Registry::new();
-    registry.register::<Observed<journal::Actor>>().expect("it is the first");
-    registry.register::<Observed<sketch::Actor>>().expect("it has a name of its own");
+    registry.register_fast::<Observed<journal::Actor>>().expect("it is the first");
+    registry.register_fast::<Observed<sketch::Actor>>().expect("it has a name of its own");
     registry
 }
 

@@ -319,8 +319,8 @@ impl World {
 
 fn registry() -> Registry {
     let mut registry = Registry::new();
-    registry.register::<Observed<ledger::Actor>>().expect("it is the first");
-    registry.register::<Observed<sequencer::Actor>>().expect("it has a name of its own");
+    registry.register_fast::<Observed<ledger::Actor>>().expect("it is the first");
+    registry.register_fast::<Observed<sequencer::Actor>>().expect("it has a name of its own");
     registry
 }
 

@@ -76,8 +76,6 @@ pub enum Request {
     AccessTokens,
     /// The version numbers of the node's actor types.
     TypeVersions,
-    /// Whether an actor type has the grade `committed`.
-    IsCommitted(TypeId),
     /// The [details](super::Detail) of a node's dead letters.
     LetterDetails { node: NodeNumber, numbers: Vec<u64> },
     /// The schema with this hash. If the connected node lacks it and `node` is set, it asks a node that runs this layout. If none
@@ -141,7 +139,6 @@ pub enum Response {
     Scrub(Option<Scrub>),
     AccessTokens(Vec<TokenRecord>),
     TypeVersions(TypeVersions),
-    IsCommitted(bool),
     /// The encoded details, by the numbers of their letters.
     LetterDetails(BTreeMap<u64, String>),
     Schema(Option<Box<Schema>>),

@@ -89,6 +89,7 @@ impl Request {
                 events::Action::Open { type_id, .. } => (Some(type_id), Some(tenant)),
                 _ => (None, Some(tenant)),
             },
+            Request::Failures(query) => (None, Some(&mut query.tenant)),
             Request::Recent(request) => (None, Some(&mut request.tenant)),
             _ => (None, None),
         }
@@ -190,8 +191,8 @@ mod tests {
             assert!(request.rule().needs == Permission::Observe || is_confined, "it may change anything: {text}");
             assert!(!text.contains("DeadLetters") && !text.starts_with("Busy"), "{text}");
             if let Request::Cluster(request) = request {
-                use admin::Request::{FormerMessages, IsCommitted, Schema, TypeVersions};
-                assert!(matches!(request, TypeVersions | IsCommitted(_) | Schema { .. } | FormerMessages), "{text}");
+                use admin::Request::{FormerMessages, Schema, TypeVersions};
+                assert!(matches!(request, TypeVersions | Schema { .. } | FormerMessages), "{text}");
             }
         }
     }

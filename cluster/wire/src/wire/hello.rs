@@ -149,6 +149,8 @@ pub struct Welcome {
     pub unknown_types: Vec<String>,
     /// The types that the node has.
     pub types: Vec<String>,
+    /// Those of them that have the grade `fast`.
+    pub fast_types: Vec<String>,
 }
 
 /// Which node owns which shard, as far as the answering node knows.

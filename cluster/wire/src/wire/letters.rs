@@ -1,5 +1,7 @@
 //! Dead letters: messages that were not handled.
 
+use std::collections::BTreeMap;
+
 use ringhold_actor::hlc::Hlc;
 use ringhold_actor::id::{ActorId, TypeId};
 #[cfg(doc)]
@@ -49,6 +51,47 @@ pub struct BroadcastFailures {
     pub reason: u8,
     /// How many actors the node remembers. There may be more.
     pub count: u64,
+}
+
+/// Whose failed messages a client asks about.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub enum Senders {
+    /// The client itself.
+    Client,
+    /// The actors of its tenant.
+    Actors,
+}
+
+/// Asks for the messages that have become dead letters since a client connected.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct FailureQuery {
+    pub senders: Senders,
+    /// The marks from earlier answers, by node. The failures before them are left out.
+    pub marks: BTreeMap<u32, FailureMark>,
+    /// The client's node sets the other fields.
+    pub client: u32,
+    pub born_us: u64,
+    pub tenant: u8,
+    pub all_nodes: bool,
+}
+
+/// A moment in the failures of one node. Only that node interprets it.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct FailureMark {
+    pub at_us: u64,
+    /// The number of the node's next letter.
+    pub number: u64,
+    /// How many letters of the senders had entered the node's queue, which evicts the oldest.
+    pub queued: u64,
+}
+
+/// One node's answer to a [`FailureQuery`].
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Failures {
+    pub count: u64,
+    /// The newest letter, and its encoded [`Detail`](super::Detail). Its number is 0 if it was evicted.
+    pub newest: Option<(DeadLetter, String)>,
+    pub mark: FailureMark,
 }
 
 /// The most dead letters in one answer.

@@ -2,14 +2,16 @@
 
 use std::time::Duration;
 
+use ringhold_actor::registry::STATE_BYTES_MAX;
+
 /// The largest request from a client, in bytes.
 pub const REQUEST_BYTES_MAX: usize = 64 << 10;
 /// The largest request from a client with the role `operate`, in bytes. A deploy contains a source file of up to 256 KiB.
 pub const OPERATOR_REQUEST_BYTES_MAX: usize = REQUEST_BYTES_MAX + (256 << 10);
 /// The largest hello, in bytes: it lists actor types and unanswered asks.
 pub const HELLO_BYTES_MAX: usize = 256 << 10;
-/// The largest control value that a client reads, in bytes: schemas and states of actors.
-pub const RESPONSE_BYTES_MAX: usize = 16 << 20;
+/// The largest control value that a client reads, in bytes: the largest state of an actor, with its description.
+pub const RESPONSE_BYTES_MAX: usize = STATE_BYTES_MAX + (64 << 10);
 /// The most streams that a client may have open, besides its lane and its control stream.
 pub const REQUESTS_MAX: u32 = 16;
 /// The most actor types in a client's hello.

@@ -6,7 +6,9 @@ use serde::{Deserialize, Serialize};
 
 #[cfg(doc)]
 use super::Close;
-use super::{DeadLetters, DeviceStatus, Failed, Health, LetterFilter, LettersDone, Owners, Status, admin};
+use super::{
+    DeadLetters, DeviceStatus, Failed, FailureQuery, Failures, Health, LetterFilter, LettersDone, Owners, Status, admin,
+};
 
 /// A request from a client to a node, one per stream.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -97,6 +99,15 @@ pub enum Request {
         /// Whether to read the separate log of issued certificates, which other changes never displace.
         issued_only: bool,
         limit: u32,
+    },
+    /// The failed messages of a client, or of its tenant's actors.
+    Failures(FailureQuery),
+    /// Sends the messages of another node's dead letters to actors of this node, and waits until they are durable.
+    Resend {
+        /// The letters as they are stored.
+        letters: Vec<Vec<u8>>,
+        /// How long to wait for space in the device's queues.
+        timeout_ms: u64,
     },
 }
 
@@ -209,6 +220,10 @@ pub enum Response {
     Recent(super::recent::Response),
     /// Each line is a JSON object.
     Audit(Vec<String>),
+    /// The answer of each node, by its number.
+    Failures(Vec<(u32, Result<Failures, Failed>)>),
+    /// For each letter, `None` if its message is durable, or else the number of the reason why it was not sent.
+    Resent(Vec<Option<u8>>),
 }
 
 /// Whose actors a client reaches.

@@ -176,6 +176,8 @@ rules! {
             => Rule::observe("read slow asks and recent traces").reaching(Reach::Own),
         Request::Settle { .. } => Rule::observe("wait until no actor has anything left to do").reaching(Reach::NoActors),
         Request::DeadLetters { .. } => Rule::observe("read dead letters"),
+        Request::Failures(_) => Rule::observe("check for failed messages of the client and of its tenant's actors").reaching(Reach::Own),
+        Request::Resend { .. } => Rule::part_of("send another node's dead letters again").reaching(Reach::Nodes),
         Request::RetryDeadLetters { .. } => Rule::operate("send dead letters again"),
         Request::DropDeadLetters { .. } => Rule::operate("drop dead letters"),
         Request::StopActor { frees: true, .. } => Rule::edit("delete an actor", true),
@@ -234,7 +236,6 @@ rules! {
     through {
         admin::Request::DeployProgress => admin::Request::Program.rule(),
         admin::Request::TypeVersions => Request::ActorTypes.rule(),
-        admin::Request::IsCommitted(_) => Request::ActorTypes.rule(),
         admin::Request::Schema { .. } => Request::ActorTypes.rule(),
         admin::Request::FormerMessages => Request::ActorTypes.rule(),
         admin::Request::StoredMessages(_) => Request::Cluster(admin::Request::Disks).rule(),

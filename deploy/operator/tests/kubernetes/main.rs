@@ -144,7 +144,6 @@ impl World {
         let config = json!({
             "node": {"lease": "3s"},
             "devices": [{"kind": "cpu", "workers": 1}],
-            "actors": {"committed": ["account"]},
             "queues": {"slot_bytes": 100},
         });
         let spec =

@@ -65,7 +65,8 @@ pub enum Kind {
     Error = 4,
     /// A message that was not handled, on its way to the dead-letter queue; `reason` says why.
     DeadLetter = 5,
-    /// Asks for an actor's state; the payload is the u32 offset of the first byte wanted. With [`Reason::Stopped`], which no client can
+    /// Asks for an actor's state; the payload is the u32 offset of the first byte wanted. If the state does not fit one answer, the
+    /// offset 0 makes the worker copy it, and later offsets read that copy until another such state is inspected. With [`Reason::Stopped`], which no client can
     /// send, it [stops the actor](Header::stops) instead.
     Inspect = 6,
     /// The answer to an inspect: [`Inspected`], then as many state bytes from the offset on as fit. The answer to a stop is a u64
@@ -129,7 +130,7 @@ pub enum Reason {
     #[error("the payload is not a valid message of the actor's type")]
     Malformed = 2,
     /// The message or its reply does not fit a slot.
-    #[error("the message is larger than the slots of the device allow")]
+    #[error("the message or its reply is larger than the slots of the device allow")]
     TooLarge = 3,
     /// The handler divided by zero.
     #[error("the handler divided by zero")]
@@ -314,6 +315,9 @@ pub struct Inspected {
 const _: () = assert!(size_of::<Inspected>() == 24);
 
 impl Inspected {
+    /// The offset that asks for no part of the state, and leaves the worker's copy alone.
+    pub const NO_BYTES: u32 = u32::MAX;
+
     /// Splits an `Inspected` payload into its description of the actor and the state bytes that follow.
     pub fn split(payload: &[u8]) -> Option<(Inspected, &[u8])> {
         let (about, bytes) = payload.split_first_chunk::<{ size_of::<Inspected>() }>()?;

@@ -7,7 +7,7 @@ use std::sync::atomic::Ordering::{Relaxed, SeqCst};
 use std::time::Duration;
 
 use ringhold_actor::id::{ActorId, SHARDS, shard_of};
-use ringhold_actor::message::{Kind, Reason};
+use ringhold_actor::message::{Inspected, Kind, Reason};
 use tokio::time::{Instant, timeout};
 
 use super::asked::Asked;
@@ -183,10 +183,8 @@ impl Delivery {
     async fn probe(&self, actors: &[ActorId], limit: Duration) -> Result<bool, Error> {
         let (shared, mut probes, mut reached) = (self.client.shared(), Vec::new(), true);
         for to in actors {
-            // The payload is the offset in the state, which is zero.
-            let ticket = shared
-                .when_room(|| shared.try_ask_as(Kind::Inspect, *to, 4, Extra::default(), |offset| offset.fill(0)))
-                .await?;
+            let write = |offset: &mut [u8]| offset.copy_from_slice(&Inspected::NO_BYTES.to_le_bytes());
+            let ticket = shared.when_room(|| shared.try_ask_as(Kind::Inspect, *to, 4, Extra::default(), write)).await?;
             let (client, deadline) = (self.client.clone(), Instant::now() + limit);
             probes.push(Asked { client, ticket: Some(ticket), deadline, limit });
         }

@@ -107,7 +107,7 @@ pub enum Error {
     },
     /// A node accepts no messages: see [`Options::stuck_after`](super::Options::stuck_after).
     #[error(
-        "the node at {address} has accepted nothing for {} s. Earlier messages are kept, and are sent as soon as possible. {why}",
+        "the node at {address} has accepted or committed nothing for {} s. Earlier messages are kept, and are sent as soon as possible. {why}",
         waited.as_secs()
     )]
     Stuck {

@@ -29,7 +29,7 @@ const REPORT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Why [`Client::step_every`] stopped.
 #[derive(Clone, Debug, thiserror::Error)]
-#[error("{}{error}", if *ticks > 1 { format!("tick {} of {ticks} failed: ", done + 1) } else { String::new() })]
+#[error("{}{error}", if *ticks > 1 && done < ticks { format!("tick {} of {ticks} failed: ", done + 1) } else { String::new() })]
 pub struct StepError {
     ticks: u64,
     done: u64,
@@ -87,7 +87,7 @@ impl Client {
     /// Tells every existing actor of the message's type, exactly once, and in order with this client's other messages.
     ///
     /// It creates no actor. An actor that other actors or clients create meanwhile may or may not receive the message. The message
-    /// is sent to all actors or to none, even if the future is dropped. [`Client::flush`] waits until the nodes have it.
+    /// is sent to all actors or to none, even if the future is dropped. [`Client::flush`] waits until it is safe.
     ///
     /// # Errors
     /// The same as for [`Client::tell`].
@@ -96,8 +96,8 @@ impl Client {
     }
 
     /// Runs `ticks` steps of a simulation. Each [tells every actor](Client::tell_every) the message and then
-    /// [settles](Client::settle), so no message of one tick arrives in the next. `limit` applies to each tick. It does not
-    /// [wait for durability](Client::make_durable).
+    /// [settles](Client::settle), so no message of one tick arrives in the next. After the last tick it
+    /// [flushes](Client::flush). `limit` applies to each tick, and to that flush.
     ///
     /// # Errors
     /// If an actor faults, the others still handle the message, but no further tick begins. A fault in a message between actors
@@ -112,7 +112,8 @@ impl Client {
         Box::pin(async move { self.broadcast(of, payload).await.map(|_| ()) })
     }
 
-    /// Like [`Client::step_every`], for an actor type known only by its schema. `limit` returns the time for the next tick.
+    /// Like [`Client::step_every`], for an actor type known only by its schema. `limit` returns the time for the next tick, and
+    /// finally for the flush.
     pub fn step_every_raw<'a>(
         &'a self,
         of: &'a Schema,
@@ -134,7 +135,9 @@ impl Client {
                 }
                 return Err(StepError { ticks, done, key, error });
             }
-            Ok(())
+            let limit = limit().min(LIMIT_MAX);
+            let flushed = self.flush_within(limit, limit).await;
+            flushed.map_err(|error| StepError { ticks, done: ticks, key: None, error: error.after_sending() })
         })
     }
 
@@ -173,7 +176,7 @@ impl Client {
             return Err(not_sent());
         }
         let sent = timeout_at(deadline, self.broadcast(of, payload)).await.map_err(|_| not_sent())??;
-        match timeout_at(deadline, self.settle(deadline.saturating_duration_since(Instant::now()))).await {
+        match timeout_at(deadline, self.until_idle(deadline.saturating_duration_since(Instant::now()))).await {
             Ok(Ok(waited)) if waited.settled => Ok(self.failures(sent).await),
             Ok(Err(error)) => Err(error.after_sending()),
             Ok(Ok(_)) | Err(_) => Err(late(

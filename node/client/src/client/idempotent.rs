@@ -1,10 +1,10 @@
 //! Asks and tells with an idempotency key.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 use std::time::Duration;
 
 use ringhold_actor::actor::MessageOf;
-use ringhold_actor::id::{ActorId, AsKey, FullKey, Key};
+use ringhold_actor::id::{ActorId, AsKey, FullKey, Key, TypeId};
 use ringhold_actor::message::Kind;
 use ringhold_actor::schema::Schema;
 use ringhold_actor::tenant::Tenant;
@@ -13,6 +13,7 @@ use ringhold_wire::network::BoxFuture;
 use tokio::time::{Instant, timeout_at};
 
 use super::asked::Asked;
+use super::durable::shards_of;
 use super::many::LIMIT_MAX;
 use super::shared::Extra;
 use super::{AskError, Client, Code, Error, Messages, Reply, full_key, invalid, refusal, typed_name, write_message};
@@ -62,24 +63,26 @@ impl Idempotent {
         asked.typed_reply::<M>(&key).await
     }
 
-    /// Like [`Client::tell`], but waits until the actor's node has admitted the message, or has recognised it as a repeat.
+    /// Like [`Client::tell`], but waits as [`Client::flush`] does: for a `committed` type, success means that the message is durable.
     ///
     /// # Errors
     /// The same as for [`Idempotent::ask`], except for the handler's: a fault becomes a dead letter.
     pub async fn tell<M: MessageOf>(&self, key: impl AsKey, message: M) -> Result<(), AskError> {
         let (key, to, payload) = self.encode(key, message)?;
-        let name = typed_name::<M>(&key);
-        self.send(Kind::Tell, to, payload, &name).await?.reply(&name, |_| Ok(())).await
+        self.send_tell(to, payload, &typed_name::<M>(&key)).await
     }
 
     /// Like [`Idempotent::ask`], with the arguments of [`Client::ask_raw`].
     pub fn ask_raw<'a>(&'a self, to: ActorId, payload: &'a [u8]) -> BoxFuture<'a, Result<Vec<u8>, AskError>> {
-        Box::pin(self.exchange(Kind::Ask, to, payload))
+        Box::pin(async move {
+            let name = raw_name(to);
+            self.send(Kind::Ask, to, payload.to_vec(), &name).await?.reply(&name, |reply| Ok(reply.to_vec())).await
+        })
     }
 
     /// Like [`Idempotent::tell`], with the arguments of [`Client::tell_raw`].
     pub fn tell_raw<'a>(&'a self, to: ActorId, payload: &'a [u8]) -> BoxFuture<'a, Result<(), AskError>> {
-        Box::pin(async move { self.exchange(Kind::Tell, to, payload).await.map(|_| ()) })
+        Box::pin(async move { self.send_tell(to, payload.to_vec(), &raw_name(to)).await })
     }
 
     fn encode<M: MessageOf>(&self, key: impl AsKey, message: M) -> Result<(FullKey, ActorId, Vec<u8>), Error> {
@@ -109,9 +112,16 @@ impl Idempotent {
         let holder = ActorId::new(schema.type_id(), holder);
         self.claim(holder, &prefix, hash, began).await?;
         // The rows are on other devices, so a crash could otherwise keep them and lose the claim.
-        let durable = timeout_at(began + self.deadline, self.client.shared().until_shard_durable(holder.key)).await;
+        let of_holder = shards_of([holder.key].into_iter());
+        let durable = timeout_at(began + self.deadline, self.client.shared().until_shards_durable(&of_holder)).await;
         durable.map_err(|_| AskError::Deadline { actor: batch_name(), waited: self.deadline })?;
-        let outcome = self.send_rows(kind, &prefix, messages, began, each).await;
+        let lost_before = self.client.stats().unconfirmed;
+        let mut outcome = self.send_rows(kind, &prefix, messages, began, each).await;
+        if outcome.is_ok() && kind == Kind::Tell {
+            let shards = shards_of((0..messages.rows()).map(|row| messages.to(row).0.key));
+            let name = || "the devices that commit the batch".into();
+            outcome = self.commit(schema.type_id(), &shards, (Instant::now(), lost_before), &name).await;
+        }
         if began.elapsed() > CLAIM_RENEWAL_AFTER {
             // The client resends the claim if necessary, and its answer changes nothing.
             let _ = self.push(Trailer { key: &prefix, kind: CLAIM }, holder, hash.into(), began, &batch_name).await;
@@ -156,9 +166,32 @@ impl Idempotent {
         }
     }
 
-    async fn exchange(&self, kind: Kind, to: ActorId, payload: &[u8]) -> Result<Vec<u8>, AskError> {
-        let name = raw_name(to);
-        self.send(kind, to, payload.to_vec(), &name).await?.reply(&name, |reply| Ok(reply.to_vec())).await
+    async fn send_tell(&self, to: ActorId, payload: Vec<u8>, name: &impl Fn() -> String) -> Result<(), AskError> {
+        let (began, lost_before) = (Instant::now(), self.client.stats().unconfirmed);
+        self.send(Kind::Tell, to, payload, name).await?.reply(name, |_| Ok(())).await?;
+        self.commit(to.type_id, &shards_of([to.key].into_iter()), (began, lost_before), name).await
+    }
+
+    /// Waits until the admitted tells to these shards are durable, unless their type is `fast`. The deadline counts from `began`.
+    /// `lost_before` is the client's count of lost tells before these were sent.
+    async fn commit(
+        &self,
+        of: TypeId,
+        shards: &BTreeSet<u16>,
+        (began, lost_before): (Instant, u64),
+        name: &impl Fn() -> String,
+    ) -> Result<(), AskError> {
+        let shared = self.client.shared();
+        if !shared.outbox.lock().is_committed(of) {
+            return Ok(());
+        }
+        let durable = timeout_at(began + self.deadline, shared.until_shards_durable(shards)).await;
+        durable.map_err(|_| AskError::Deadline { actor: name(), waited: self.deadline })?;
+        if self.client.stats().unconfirmed == lost_before {
+            Ok(())
+        } else {
+            Err(AskError::ConnectionLost { actor: name() })
+        }
     }
 
     async fn send(

@@ -101,7 +101,7 @@ impl Deadline {
 }
 
 impl Client {
-    /// Tells each of these actors the message that `message` makes of its key, and waits until the nodes have admitted all.
+    /// Tells each of these actors the message that `message` makes of its key, and then [flushes](Client::flush).
     ///
     /// An actor exists from its first message on, so this also starts them. It does not wait for the handlers: [`Client::settle`] does.
     ///

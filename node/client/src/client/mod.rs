@@ -71,7 +71,7 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use ringhold_actor::actor::{Actor, MessageOf};
-use ringhold_actor::id::{ActorId, AsKey, FullKey, Key, shard_of};
+use ringhold_actor::id::{ActorId, AsKey, FullKey};
 use ringhold_wire::backoff::Backoff;
 use ringhold_wire::network::{BoxFuture, Network, RealNetwork, joined};
 use ringhold_wire::tls::{self, Files, Identity, Role};
@@ -88,7 +88,6 @@ pub use error::{AskError, Error};
 pub use every::StepError;
 pub use idempotent::Idempotent;
 pub use many::{ManyError, WINDOW};
-use outbox::Outbox;
 pub use producer::{Producer, ProducerProgress};
 use retry::retry;
 pub use ringhold_actor::message::Reason;
@@ -123,7 +122,7 @@ pub const BACKOFF_MIN: Duration = Duration::from_millis(50);
 /// The longest pause between attempts to reconnect.
 pub const BACKOFF_MAX: Duration = Duration::from_secs(5);
 const BACKOFF: Backoff = Backoff { first: BACKOFF_MIN, longest: BACKOFF_MAX };
-/// How long closing waits for messages in flight.
+/// How long closing waits for answers, and for the tells of a client that was dropped.
 pub const CLOSE_DEADLINE: Duration = Duration::from_secs(10);
 
 /// How to connect.
@@ -149,9 +148,9 @@ pub struct Options {
     pub ask_deadline: Duration,
     /// How long one attempt to connect may take over all addresses.
     pub connect_deadline: Duration,
-    /// How long [`Client::flush`], or a tell without room, waits while the node accepts nothing, for example because it
-    /// is unreachable. The call then fails with [`Error::Stuck`], but the client keeps its messages and continues
-    /// trying.
+    /// How long [`Client::flush`], [`Client::close`] or a tell without room waits while the node accepts or commits nothing, for
+    /// example because it is unreachable. A flush or a tell then fails with [`Error::Stuck`], but the client keeps its messages and
+    /// continues trying.
     pub stuck_after: Duration,
     /// How long to try to reconnect to a node whose actors this client has sent to; `None` for ever. After that,
     /// everything fails.
@@ -212,7 +211,7 @@ impl Options {
 }
 
 /// Connections to the nodes of a cluster. Clones share them. When the last clone is dropped, the connections close in
-/// the background after all tells are written; [`Client::close`] waits for that.
+/// the background after all tells are written. Call [`Client::close`] instead to know that they are durable.
 #[derive(Clone)]
 pub struct Client(Arc<Handle>);
 
@@ -255,7 +254,7 @@ pub struct Stats {
     pub late_answers: u64,
     /// Connections that were restored after a loss.
     pub reconnects: u64,
-    /// Tells whose delivery can no longer be determined.
+    /// Tells that may have been lost.
     pub unconfirmed: u64,
 }
 
@@ -341,7 +340,7 @@ impl Client {
     /// and awaiting the future waits for room. Dropping the future before that sends nothing; nor is anything sent if
     /// it fails, as it does when the node accepts nothing for [`Options::stuck_after`].
     ///
-    /// `Ok` means that the message will be written as soon as possible; [`Client::flush`] waits until the node has it.
+    /// `Ok` means that the message will be written as soon as possible; [`Client::flush`] waits until it is safe.
     #[inline]
     pub fn tell<M: MessageOf, K: AsKey>(&self, key: K, message: M) -> Tell<'_, M> {
         let key = match full_key::<M, K>(key) {
@@ -463,61 +462,6 @@ impl Client {
         Asks::new(self.clone(), messages.into_iter(), window)
     }
 
-    /// Waits until the nodes have admitted all earlier tells. If a node dies, this waits until its shards are available
-    /// again. Retained messages survive the failure of a node for as long as this client lives. Before it exits, call
-    /// [`Client::make_durable`].
-    ///
-    /// # Errors
-    /// [`Error::ConnectionLost`] if the delivery of some tells since the last flush can no longer be determined.
-    /// [`Error::Stuck`] if a node accepts nothing for [`Options::stuck_after`]; another flush continues waiting.
-    pub fn flush(&self) -> BoxFuture<'_, Result<(), Error>> {
-        Box::pin(self.flush_shards(None))
-    }
-
-    /// Like [`Client::flush`], but waits only for the nodes that own these keys. Another node that is down does not delay it.
-    pub fn flush_to(&self, keys: &[Key]) -> BoxFuture<'_, Result<(), Error>> {
-        let mut shards: Vec<u16> = keys.iter().map(|key| shard_of(*key) as u16).collect();
-        shards.sort_unstable();
-        shards.dedup();
-        Box::pin(async move { self.flush_shards(Some(&shards)).await })
-    }
-
-    /// Waits for the links that carry these shards, or for all. Messages change their link together with their shard.
-    async fn flush_shards(&self, shards: Option<&[u16]>) -> Result<(), Error> {
-        let shared = self.shared();
-        let target = shared.outbox.lock().pushed;
-        let waited_for = |outbox: &Outbox| -> Vec<usize> {
-            let carries = |link: &usize| {
-                shards.is_none_or(|shards| shards.iter().any(|shard| outbox.routes.of_shard(*shard) == *link))
-            };
-            outbox.unconfirmed(target).filter(carries).collect()
-        };
-        shared.unless_stuck(waited_for, self.confirmed(&waited_for)).await
-    }
-
-    /// Waits until no link is left to wait for.
-    async fn confirmed(&self, waited_for: &(dyn Fn(&Outbox) -> Vec<usize> + Sync)) -> Result<(), Error> {
-        let shared = self.shared();
-        loop {
-            let changed = shared.changed.notified();
-            tokio::pin!(changed);
-            changed.as_mut().enable();
-            // Check this first: a loss is recorded before it counts as confirmed.
-            let (confirmed, failed) = {
-                let outbox = shared.outbox.lock();
-                (waited_for(&outbox).is_empty(), outbox.failed.clone())
-            };
-            shared.report_loss("a flush")?;
-            if confirmed {
-                return Ok(());
-            }
-            if let Some(error) = failed {
-                return Err(error);
-            }
-            changed.await;
-        }
-    }
-
     /// Sends a request to the first connected node itself. A [`Response::Failed`] is returned as [`Error::Failed`].
     /// With a `limit` of [`Duration::MAX`] it waits for as long as the connection lasts.
     pub fn request(&self, request: Request, limit: Duration) -> BoxFuture<'_, Result<Response, Error>> {
@@ -543,27 +487,26 @@ impl Client {
         Error::Protocol { address: self.address(), detail: format!("unexpected response `{kind}`") }
     }
 
-    /// Writes all tells, waits until the node has them and every ask is answered, and closes. It does not
-    /// [wait for durability](Client::make_durable).
+    /// Waits until all tells and all answered asks are durable, in both grades. Then waits up to 10 s for the remaining answers, and
+    /// closes. Dropping the future closes without that certainty.
     ///
     /// # Errors
-    /// The same as for [`Client::flush`]. It also fails if tells still wait after 10 s, or when their node stops: call `flush` first to
-    /// wait for longer.
+    /// If some messages may be lost: see [`Client::make_durable`].
     pub fn close(self) -> BoxFuture<'static, Result<(), Error>> {
         Box::pin(async move {
-            let shared = self.shared();
-            shared.begin_close();
-            loop {
-                let changed = shared.changed.notified();
-                tokio::pin!(changed);
-                changed.as_mut().enable();
-                if shared.known.lock().ended {
-                    break;
-                }
-                changed.await;
-            }
-            shared.report_loss("the close")
+            let _closes_when_dropped = Handle(self.shared().clone());
+            let durable = self.prepare_close().await;
+            durable.and(self.disconnect().await)
         })
+    }
+
+    /// Like [`Client::close`], but does not wait for durability.
+    #[doc(hidden)]
+    pub async fn disconnect(self) -> Result<(), Error> {
+        let shared = self.shared();
+        shared.begin_close();
+        link::when(shared, || shared.known.lock().ended).await;
+        shared.report_loss("the close")
     }
 
     fn shared(&self) -> &Arc<Shared> {

@@ -25,6 +25,10 @@ pub(super) struct Outbox {
     pub pushed: u64,
     /// How many of them are trace markers for the following message.
     pub traces: u64,
+    /// The types of the grade `fast`, according to the latest welcome.
+    fast_types: Vec<TypeId>,
+    /// The number of the last tell to any other type. A flush waits until it is durable.
+    pub last_committed_tell: u64,
     pub routes: Routes,
     /// Indexed by the routes' link numbers.
     pub links: Vec<Out>,
@@ -126,8 +130,26 @@ impl Outbox {
         } else {
             unsent.tells += 1;
             unsent.last_tell = number;
+            self.note_tell(to.type_id);
         }
         first || self.has_gathered(index, number)
+    }
+
+    /// Records that the last pushed message is a tell to this type.
+    #[inline(always)]
+    pub fn note_tell(&mut self, to: TypeId) {
+        if self.is_committed(to) {
+            self.last_committed_tell = self.pushed;
+        }
+    }
+
+    #[inline(always)]
+    pub fn is_committed(&self, of: TypeId) -> bool {
+        self.fast_types.iter().all(|fast| *fast != of)
+    }
+
+    pub fn has_fast_types(&self) -> bool {
+        !self.fast_types.is_empty()
     }
 
     /// Like [`Outbox::push`], for a producer's tell.
@@ -175,6 +197,8 @@ impl Outbox {
         Outbox {
             pushed: 0,
             traces: 0,
+            fast_types: fast_types(welcome),
+            last_committed_tell: 0,
             routes: Routes::new(welcome.number),
             links: vec![first],
             live: 1,
@@ -197,6 +221,11 @@ impl Outbox {
             }
         }
         self.links[index].learn(welcome);
+        let before = std::mem::replace(&mut self.fast_types, fast_types(welcome));
+        // The retained tells may be for a type that has become `committed`.
+        if before.iter().any(|of| self.is_committed(*of)) {
+            self.last_committed_tell = self.pushed;
+        }
         self.replaced = None;
     }
 
@@ -296,6 +325,11 @@ impl Outbox {
         })
     }
 
+    /// Returns the links with messages up to this one that may not be durable.
+    pub fn uncovered_up_to(&self, number: u64) -> impl Iterator<Item = usize> {
+        self.uncovered().filter(move |(_, first)| *first <= number).map(|(link, _)| link)
+    }
+
     /// Returns the error for a link that has made no progress for this long.
     pub fn stuck(&self, index: usize, waited: Duration) -> Error {
         let link = &self.links[index].link;
@@ -308,4 +342,8 @@ impl Outbox {
     pub fn connected(&self) -> impl Iterator<Item = &Arc<Link>> {
         self.links.iter().map(|out| &out.link).filter(|link| link.connection().is_some())
     }
+}
+
+fn fast_types(welcome: &Welcome) -> Vec<TypeId> {
+    welcome.fast_types.iter().map(|name| TypeId::of(name)).collect()
 }

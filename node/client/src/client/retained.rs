@@ -4,7 +4,7 @@
 use std::collections::{BTreeSet, VecDeque};
 
 use bytes::Bytes;
-use ringhold_actor::message::Kind;
+use ringhold_actor::message::{Inspected, Kind};
 use ringhold_wire::frame::{ClientMessage, FrameBuffer, Spare, client_messages};
 
 /// See the module's documentation.
@@ -113,7 +113,7 @@ impl Retained {
             for (message, payload) in client_messages(&written.frames) {
                 if refused.contains(&message.number) && matches!(message.kind, Kind::Ask | Kind::Keyed) {
                     frames.push_packed(&ClientMessage { kind: Kind::Inspect, len: 4, ..message }, |offset| {
-                        offset.fill(0)
+                        offset.copy_from_slice(&Inspected::NO_BYTES.to_le_bytes())
                     });
                 } else {
                     frames.push_packed(&message, |to| to.copy_from_slice(payload));
@@ -143,9 +143,11 @@ impl Retained {
         self.buffers.iter().map(|written| written.tells).sum()
     }
 
-    /// Counts the tells that the node is not known to have taken. A buffer counts as a whole.
-    pub fn unconfirmed_tells(&self) -> u64 {
-        self.buffers.iter().filter(|written| written.end > self.confirmed).map(|written| written.tells).sum()
+    /// Counts the tells in these buffers that a flush still waits for: those that the node is not known to have taken, and those
+    /// up to `last_committed_tell`. A buffer counts as a whole.
+    pub fn unflushed_tells<'a>(&self, buffers: impl Iterator<Item = &'a Written>, last_committed_tell: u64) -> u64 {
+        let is_unflushed = |written: &&Written| written.end > self.confirmed || written.before < last_committed_tell;
+        buffers.filter(is_unflushed).map(|written| written.tells).sum()
     }
 
     /// Drops everything: it will not be written again, and its outcome is settled.
@@ -198,9 +200,10 @@ mod tests {
         assert_eq!((retained.first(), retained.bytes()), (4, 5));
         assert_eq!(retained.again(), ["d", "efgh"]);
         assert!(retained.confirm(3) && !retained.confirm(2));
-        assert_eq!(retained.unconfirmed_tells(), 1);
+        assert_eq!(retained.unflushed_tells(retained.buffers(), 0), 1);
         retained.confirm(4);
-        assert_eq!(retained.unconfirmed_tells(), 0);
+        assert_eq!(retained.unflushed_tells(retained.buffers(), 3), 0);
+        assert_eq!(retained.unflushed_tells(retained.buffers(), 4), 1, "it is admitted, but not durable");
         assert!(retained.cover(4));
         assert_eq!(retained.first(), 8, "those between are another lane's");
         assert!(retained.cover(100));

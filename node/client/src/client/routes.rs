@@ -412,7 +412,7 @@ mod tests {
         assert_eq!(links.numbers(2), (vec![5], vec![]));
         let (retained, unsent) = &links.0[1];
         assert_eq!((retained.first(), retained.written(), retained.confirmed(), retained.generation()), (1, 10, 0, 1));
-        assert_eq!((unsent.last_tell, unsent.last_ask, retained.unconfirmed_tells()), (10, 7, 6));
+        assert_eq!((unsent.last_tell, unsent.last_ask, retained.unflushed_tells(retained.buffers(), 0)), (10, 7, 6));
         let (retained, unsent) = &links.0[0];
         assert_eq!((retained.generation(), retained.confirmed()), (0, 6));
         assert_eq!((unsent.first, unsent.tells, unsent.last_tell, unsent.last_ask), (8, 0, 3, 8));

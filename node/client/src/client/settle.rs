@@ -8,9 +8,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ringhold_wire::network::BoxFuture;
-use ringhold_wire::wire::{Request, Response, Settled};
+use ringhold_wire::wire::{Request, Response, Senders, Settled};
 use tokio::time::{Instant, sleep, timeout};
 
+use super::durable::Until;
 use super::dynamic::DecodedLetter;
 use super::link::{self, Link};
 use super::text::counted;
@@ -32,8 +33,8 @@ impl Client {
     /// Waits until no actor of the cluster has anything left to do, for at most `limit`.
     ///
     /// If [`Settled::settled`] is true, there was a moment during the call at which everything that this client had sent before was
-    /// handled, with all that follows from it, on every node. It is false if the actors were still busy at the limit, or if that
-    /// cannot be known, because a node or a device with shards is down.
+    /// handled, with all that follows from it, on every node. The tells to `committed` types are then durable too. It is false if the
+    /// actors were still busy at the limit, or if that cannot be known, because a node or a device with shards is down.
     ///
     /// Pending timers do not count, nor do asks that actors keep.
     ///
@@ -42,47 +43,56 @@ impl Client {
     pub fn settle(&self, limit: Duration) -> BoxFuture<'_, Result<Settled, Error>> {
         Box::pin(async move {
             let started = Instant::now();
-            let left = || limit.saturating_sub(started.elapsed());
-            let sent = self.shared().outbox.lock().pushed;
-            loop {
-                let late = |_| self.timeout_of_messages("its queues to empty", limit);
-                timeout(left().saturating_add(GRACE), self.flush()).await.map_err(late)??;
-                let waited = |settled| Settled { waited_ms: started.elapsed().as_millis() as u64, ..settled };
-                match self.try_settle(sent, &left).await {
-                    Ok(settled) if settled.settled || left().is_zero() => return Ok(waited(settled)),
-                    Err(error) if error.is_final() || left().is_zero() => return Err(error),
-                    _ => sleep(PAUSE).await,
-                }
+            let settled = self.until_idle(limit).await?;
+            // In this order, one commit covers the tells and their effects.
+            if settled.settled {
+                self.flush_within(limit.saturating_sub(started.elapsed()).saturating_add(GRACE), limit).await?;
             }
+            Ok(Settled { waited_ms: started.elapsed().as_millis() as u64, ..settled })
         })
     }
 
-    /// Like [`Client::settle`], but fails if a tell of this client, or any message between actors, has become a dead letter.
-    ///
-    /// It searches the newest 1,000 letters for those since this client connected, and reports each only once. The certificate must
-    /// be allowed to read dead letters.
+    /// Flushes for at most `left`. A timeout names `limit`, the time of the whole call.
+    pub(super) async fn flush_within(&self, left: Duration, limit: Duration) -> Result<(), Error> {
+        let late = |_| self.timeout_of_messages("a commit of the messages", limit);
+        timeout(left, self.flush()).await.map_err(late)?
+    }
+
+    /// Like [`Client::settle`], but does not wait for durability.
+    pub(super) async fn until_idle(&self, limit: Duration) -> Result<Settled, Error> {
+        let started = Instant::now();
+        let left = || limit.saturating_sub(started.elapsed());
+        let sent = self.shared().outbox.lock().pushed;
+        loop {
+            let late = |_| self.timeout_of_messages("its queues to empty", limit);
+            timeout(left().saturating_add(GRACE), self.shared().flush(None, Until::Admitted)).await.map_err(late)??;
+            match self.try_settle(sent, &left).await {
+                Ok(settled) if settled.settled || left().is_zero() => return Ok(settled),
+                Err(error) if error.is_final() || left().is_zero() => return Err(error),
+                _ => sleep(PAUSE).await,
+            }
+        }
+    }
+
+    /// Like [`Client::settle`], but fails if a tell of this client, or a message between its tenant's actors, has become a dead
+    /// letter since this client connected. It reports each failure only once.
     ///
     /// # Errors
     /// The error describes the newest letter and has its code, or [`Code::OutcomeUnknown`] if that code would invite a retry.
-    /// [`Code::Unavailable`] if a node's letters cannot be read.
+    /// [`Code::Unavailable`] if a node cannot be asked.
     pub fn settle_checked(&self, limit: Duration) -> BoxFuture<'_, Result<Settled, Error>> {
         Box::pin(async move {
             let settled = self.settle(limit).await?;
             let admin = self.admin();
-            let mut list = admin.failed_messages(&[self.welcome()], true).await?;
-            let reported = self.shared().known.lock().reported_letters.clone();
-            list.letters.retain(|each| Some(&each.letter.number) > reported.get(&each.node));
+            let list = admin.new_failures(&[Senders::Client, Senders::Actors], true).await?;
             let Some(newest) = list.letters.first() else {
                 return list.silent.first().map_or(Ok(settled), |silent| Err(refusal(Code::Unavailable, silent)));
             };
-            let DecodedLetter { from, to, why, .. } = DecodedLetter::listed(&list, newest, &admin.actor_types().await?);
-            let mut known = self.shared().known.lock();
-            for each in &list.letters {
-                let reported = known.reported_letters.entry(each.node).or_default();
-                *reported = each.letter.number.max(*reported);
-            }
+            // The failures count as reported, so no other error may hide them.
+            let types = admin.actor_types().await.unwrap_or_default();
+            let DecodedLetter { from, to, why, .. } = DecodedLetter::listed(&list, newest, &types);
             let code = Code::from_number(newest.letter.reason).filter(|code| !code.is_retry_safe());
-            let failed = counted(list.letters.len() as u64, "message");
+            let failed = counted(list.matching, "message");
             let text = format!(
                 "{failed} failed, most recently from {from} to {to}: {why}. `ringhold deadletter list` shows them"
             );

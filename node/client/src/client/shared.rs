@@ -9,7 +9,7 @@ use ringhold_actor::id::shard_of;
 use ringhold_actor::id::{ActorId, TypeId};
 use ringhold_actor::message::Kind;
 use ringhold_wire::transport::Lost;
-use ringhold_wire::wire::Before;
+use ringhold_wire::wire::{Before, FailureMark, Senders};
 use tokio::sync::Notify;
 
 use super::Options;
@@ -65,8 +65,8 @@ pub(super) struct ClientState {
     /// A loss that no flush has reported yet, with the node's address, and the number of tells that were in flight.
     pub unreported: Option<(Lost, String)>,
     pub unreported_tells: u64,
-    /// For each node, the newest dead letter that [`Client::settle_checked`](super::Client::settle_checked) has reported.
-    pub reported_letters: BTreeMap<u32, u64>,
+    /// The failures that have been reported: by their senders, by whether the report was an error, and by node.
+    pub reported_failures: BTreeMap<(Senders, bool), BTreeMap<u32, FailureMark>>,
     /// No link is driven any more.
     pub ended: bool,
 }
@@ -145,6 +145,9 @@ impl Shared {
             }
             outbox.links[index].unsent.tells += u64::from(extra.is_tell);
             let wakes = outbox.push(index, (to, size + extra.bytes), kind, Hlc(self.heard.load(Relaxed)), said, write);
+            if extra.is_tell {
+                outbox.note_tell(to.type_id);
+            }
             let ticket = asks.begin(asks_max, outbox.pushed, shard).expect("there was room just now");
             (ticket, wakes.then(|| outbox.links[index].link.clone()))
         };

@@ -32,7 +32,7 @@ impl<M: MessageOf> Tells<M> {
         self.client.try_tell(key, message)
     }
 
-    /// Waits until the node has admitted everything; see [`Client::flush`].
+    /// Waits as [`Client::flush`] does.
     pub async fn flush(&mut self) -> Result<(), Error> {
         self.client.flush().await
     }

@@ -92,7 +92,7 @@ impl Admin {
         jobs: Arc<dyn Jobs>,
     ) -> Admin {
         Admin {
-            actors: Actors { router: router.clone() },
+            actors: Actors::new(router.clone()),
             edits: Edits::new(router.clone(), migrator.clone(), jobs.clone()),
             tables: Tables::new(router.clone(), migrator.clone(), jobs.clone(), snapshots.clone()),
             letters: Letters::new(router.clone(), jobs),
@@ -188,6 +188,11 @@ impl Requests for Admin {
                     self.letters.remove(filter).await.map_or_else(Response::Failed, Response::DeadLettersDone)
                 }
                 Request::DeadLettersOf { node, request } => self.letters_of(node, request).await,
+                Request::Failures(query) => Response::Failures(self.letters.failures(query).await),
+                Request::Resend { letters, timeout_ms } => {
+                    let resent = self.letters.resend(&letters, Duration::from_millis(timeout_ms)).await;
+                    resent.map_or_else(Response::Failed, Response::Resent)
+                }
                 Request::Drain { .. } => {
                     self.drain_asked.notify_one();
                     Response::Draining

@@ -55,10 +55,6 @@ impl Admin {
                 Ok(admin::Response::Done)
             }
             admin::Request::TypeVersions => Ok(admin::Response::TypeVersions(layouts::versions(&self.router.registry))),
-            admin::Request::IsCommitted(of) => {
-                let mut devices = self.router.devices().iter();
-                Ok(admin::Response::IsCommitted(devices.all(|device| device.dispatcher.lock().journal.commits(of))))
-            }
             admin::Request::LetterDetails { node, .. } if node != cluster.number() => {
                 peers::ask_about_cluster(cluster, node, request).await
             }

@@ -262,7 +262,7 @@ impl Config {
             &mut self.actors.source,
             Optional(PathTo, "/etc/ringhold/actors.rs"),
             "A Rust file with actor types, which the node compiles when it starts: see docs/source-files.md. They replace \
-             the sample types, and are `committed`. `--actors` overrides it.",
+             the sample types. `--actors` overrides it.",
         );
         v.field(
             "program",
@@ -275,7 +275,15 @@ impl Config {
             "fast",
             &mut self.actors.fast,
             Names,
-            "The actor types of the source file that have the grade `fast` instead. The same on all nodes of a cluster.",
+            "The actor types of grade `fast`, whose replies do not wait for a disk and can be undone by a crash. All other \
+             types are `committed`: see docs/guarantees.md. The same on all nodes of a cluster.",
+        );
+        v.field(
+            "committed",
+            &mut self.actors.committed,
+            Names,
+            "The actor types that are `committed` even if their program registers them as `fast`. The same on all nodes \
+             of a cluster.",
         );
         v.field(
             "threads_per_actor",
@@ -284,16 +292,6 @@ impl Config {
             "The most GPU threads that the registered actor types may use for one actor: a node whose types ask for \
              more does not start. A CPU device runs each handler on one thread.",
         );
-
-        v.field(
-            "committed",
-            &mut self.actors.committed,
-            Names,
-            "The actor types of grade `committed`: their replies, and their messages to other devices, are sent only \
-             once a checkpoint with everything that led to them is on disk. Other compiled-in types are `fast`. The \
-             same on all nodes of a cluster.",
-        );
-
         v.field(
             "shared",
             &mut self.actors.shared,
@@ -333,7 +331,7 @@ impl Config {
             "committed_interval",
             &mut checkpoints.committed_interval,
             Span::new(1, 3_600_000),
-            "The same on a node with a `committed` actor type. A checkpoint that an answer waits for is made at once.",
+            "The same while `committed` actors are active. A checkpoint that an answer waits for is made at once.",
         );
         v.field(
             "retained_bytes",

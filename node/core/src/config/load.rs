@@ -2,7 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
-use ringhold_actor::registry::Registry;
+use ringhold_actor::registry::{ActorType, Registry};
 
 use super::{Config, Error, Invalid, Overrides, Problem, Source, check, read, rule};
 
@@ -60,14 +60,11 @@ impl Config {
         })
     }
 
-    /// Adds the types of the source file to `actors.committed`, unless `actors.fast` names them.
-    pub(crate) fn commit_source_types(&mut self, registry: &Registry) {
-        let committed = &mut self.actors.committed;
-        for name in registry.source_types().iter().map(|actor| &actor.schema.name) {
-            if !self.actors.fast.contains(name) && !committed.contains(name) {
-                committed.push(name.clone());
-            }
-        }
+    /// Returns whether a registered type has the grade `committed`.
+    #[doc(hidden)]
+    pub fn commits(&self, of: &ActorType, registry: &Registry) -> bool {
+        let name = &of.schema.name;
+        self.actors.committed.contains(name) || !self.actors.fast.contains(name) && !registry.is_fast(of.type_id)
     }
 
     #[doc(hidden)]

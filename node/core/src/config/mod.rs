@@ -178,10 +178,11 @@ pub struct Actors {
     pub source: Option<PathBuf>,
     /// Whether a node without a source file runs the one that its cluster keeps.
     pub program: bool,
-    /// The names of the source file's types that are not `committed`.
+    /// The names of the actor types whose replies do not wait for a disk. All others are `committed`, unless they were
+    /// registered with `Registry::register_fast`.
     pub fast: Vec<String>,
     pub threads_per_actor: u32,
-    /// The names of the actor types whose output is sent only once it is durable. All other types are `fast`.
+    /// The names of the actor types that are `committed` even if they were registered with `Registry::register_fast`.
     pub committed: Vec<String>,
     /// The names of the actor types whose actors are shared by all tenants.
     pub shared: Vec<String>,
@@ -193,7 +194,7 @@ pub struct Actors {
 pub struct Checkpoints {
     pub enabled: bool,
     pub interval: Duration,
-    /// The interval if a committed actor type is registered.
+    /// The interval while `committed` actors are active.
     pub committed_interval: Duration,
     pub retained_bytes: u64,
     pub kept: u32,

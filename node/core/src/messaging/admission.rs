@@ -5,7 +5,7 @@ use std::sync::atomic::Ordering::SeqCst;
 
 use ringhold_actor::clock::{MonotonicClock, SteadyClock};
 use ringhold_actor::id::ActorId;
-use ringhold_actor::message::{Header, Kind, Reason, payload_bytes_max, split_first};
+use ringhold_actor::message::{Header, Kind, Reason, payload_bytes_max, slot_bytes_for, split_first};
 use ringhold_cluster::failpoint;
 use ringhold_wire::frame::{DELAYED, FULL_LETTERS, session_and_number};
 use ringhold_wire::idempotency::without_key;
@@ -217,8 +217,12 @@ impl Ingress for Router {
                         self.shedder.count(reason);
                         let again_in =
                             dispatcher.again_in().map(|again_in| format!("again in {} s", again_in.as_secs()));
+                        let slots = dispatcher.oversized_reply_bytes(&header).and_then(slot_bytes_for);
+                        let slots = slots.filter(|_| reason == Reason::TooLarge);
+                        let text =
+                            again_in.or(slots.map(|bytes| format!("its reply needs queues.slot_bytes = {bytes}")));
                         let header = if keyed.is_some() { as_refused(sent) } else { header };
-                        self.turn_away(&header, payload, reason, again_in.as_deref(), &mut letters);
+                        self.turn_away(&header, payload, reason, text.as_deref(), &mut letters);
                     }
                     Admitted::Full => {
                         failpoint!(Failpoint::RefusesTellsWhenStopping => if self.draining.load(SeqCst) && header.is(Kind::Tell) {

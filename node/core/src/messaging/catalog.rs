@@ -37,6 +37,12 @@ impl Catalog {
         self.cluster.as_ref().map_or(Ok(Tenant::DEFAULT), |cluster| cluster.state().tenant_number(name).map(Tenant))
     }
 
+    /// Returns the names of the types that have the grade `fast`.
+    pub fn fast_types(&self) -> Vec<String> {
+        let is_fast = |name: &&String| self.cluster.as_ref().is_some_and(|of| !of.options.committed.contains(*name));
+        self.registry.types().iter().map(|of| &of.schema.name).filter(is_fast).cloned().collect()
+    }
+
     /// Describes which actors a client of this tenant can reach.
     pub fn tenancy(&self, of: Tenant) -> Tenancy {
         let all = self.cluster.as_ref().map(|cluster| cluster.state().tenants()).unwrap_or_default();

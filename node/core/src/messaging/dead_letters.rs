@@ -1,19 +1,23 @@
 //! Stores the messages that could not be delivered, and numbers the durable dead letters that the devices store.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::SeqCst};
 
 use parking_lot::Mutex;
 use ringhold_actor::id::TypeId;
 use ringhold_actor::registry::Registry;
+use ringhold_actor::tenant::Tenant;
 use ringhold_cluster::state::State;
-use ringhold_storage::dead_letters::{self, DeadLetters};
+use ringhold_storage::dead_letters::{self, DeadLetter, DeadLetters, Removal};
 use ringhold_wire::network::Network;
 use ringhold_wire::tls::DEFAULT_TENANT;
 
 use super::Router;
+use super::clients::CLIENT_KEPT;
 use crate::device::Device;
-use crate::device::dispatcher::{OVERFLOW_QUOTAS, Undelivered};
+use crate::device::dispatcher::{Dispatcher, OVERFLOW_QUOTAS, Undelivered};
+use crate::device::letters::Origin;
 
 /// Turns undelivered tells into dead letters. Each is either stored or counted as lost.
 pub(crate) struct DeadLetterSink {
@@ -21,12 +25,35 @@ pub(crate) struct DeadLetterSink {
     /// Identifies the store in the records of the durable letters that it has numbered.
     id: u64,
     lost: AtomicU64,
+    /// The letters that have entered the store since the node started, which it may have evicted.
+    tallies: Mutex<BTreeMap<Source, Tally>>,
+    /// The letters of the store whose messages a device has admitted again, by the device's index and then by number. Each stays
+    /// until its barrier is durable.
+    resent: Mutex<BTreeMap<u16, BTreeMap<u64, u64>>>,
     /// The current warnings about quotas, which have been logged.
     warnings: Mutex<Vec<String>>,
     registry: Arc<Registry>,
     /// The types whose actors are shared by all tenants.
     shared_types: Arc<[TypeId]>,
     network: Arc<dyn Network>,
+}
+
+/// The senders that share a [`Tally`].
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Source {
+    Client(u32),
+    Actors(Tenant),
+}
+
+/// The letters of one [`Source`] that have entered the store.
+#[derive(Clone)]
+pub(crate) struct Tally {
+    /// The time of the first letter.
+    pub began_us: u64,
+    pub count: u64,
+    pub newest: DeadLetter,
+    /// How many letters the store had evicted or lost before the newest.
+    pub displaced_before: u64,
 }
 
 impl DeadLetterSink {
@@ -38,7 +65,8 @@ impl DeadLetterSink {
         network: Arc<dyn Network>,
     ) -> DeadLetterSink {
         let lost = AtomicU64::new(0);
-        DeadLetterSink { store, id, lost, warnings: Mutex::default(), registry, shared_types, network }
+        let (tallies, resent, warnings) = Default::default();
+        DeadLetterSink { store, id, lost, tallies, resent, warnings, registry, shared_types, network }
     }
 
     /// Takes over the durable letters that the devices have restored. Call it before any other letter takes a number.
@@ -57,9 +85,59 @@ impl DeadLetterSink {
         self.publish(device);
     }
 
-    /// Numbers the device's new durable letters, so that they can be listed.
+    /// Numbers the device's new durable letters, so that they can be listed. Removes the retried letters whose messages it has
+    /// committed.
     pub fn publish(&self, device: &Device) {
-        device.dispatcher.lock().letters().publish(self.id, &*self.store);
+        let mut dispatcher = device.dispatcher.lock();
+        dispatcher.letters().publish(self.id, &*self.store);
+        if let Some(resent) = self.resent.lock().get_mut(&device.index).filter(|resent| !resent.is_empty()) {
+            let durable = resent.extract_if(.., |_, barrier| dispatcher.letters().is_durable(*barrier));
+            self.store.remove(&durable.map(|(number, _)| number).collect(), Removal::Retried);
+        }
+    }
+
+    /// Removes a letter from the store once its message, which this device has just admitted, is durable.
+    pub fn remove_when_durable(&self, number: u64, device: &Device, dispatcher: &mut Dispatcher) {
+        if device.checkpointing.is_on() {
+            self.resent.lock().entry(device.index).or_default().insert(number, dispatcher.letters().barrier());
+        } else {
+            self.store.remove(&[number].into(), Removal::Retried);
+        }
+    }
+
+    /// Returns the index of the device that has admitted the message of this letter, but not committed it yet.
+    pub fn resent_to(&self, number: u64) -> Option<u16> {
+        self.resent.lock().iter().find(|(_, resent)| resent.contains_key(&number)).map(|(device, _)| *device)
+    }
+
+    pub fn tally(&self, source: Source) -> Option<Tally> {
+        self.tallies.lock().get(&source).cloned()
+    }
+
+    /// Returns how many letters the store has evicted or lost.
+    pub fn displaced(&self) -> u64 {
+        self.store.totals().evicted + self.lost()
+    }
+
+    /// Returns whether all tenants share the actors of a type.
+    pub fn is_shared(&self, of: TypeId) -> bool {
+        self.shared_types.contains(&of)
+    }
+
+    fn count(&self, letters: &[DeadLetter]) {
+        let source = |letter: &DeadLetter| {
+            let Origin { client, tenant, .. } = Origin::of(letter, &self.registry);
+            client.map_or(Source::Actors(tenant), Source::Client)
+        };
+        let displaced_before = self.displaced();
+        let mut tallies = self.tallies.lock();
+        for run in letters.chunk_by(|one, next| source(one) == source(next)) {
+            let newest = run.last().expect("a run is not empty").clone();
+            let before = tallies.get(&source(&newest));
+            let began_us = before.map_or(newest.at_us, |before| before.began_us);
+            let count = before.map_or(0, |before| before.count) + run.len() as u64;
+            tallies.insert(source(&newest), Tally { began_us, count, newest, displaced_before });
+        }
     }
 
     /// Returns the store, to read or remove dead letters.
@@ -80,6 +158,7 @@ impl DeadLetterSink {
         }
         let at_us = self.network.wall_us();
         let letters: Vec<_> = letters.into_iter().map(|letter| letter.dated(device, at_us, &self.registry)).collect();
+        self.count(&letters);
         if let Err(e) = self.store.append(&letters) {
             let lost = match &e {
                 dead_letters::Error::NoRoom { lost, .. } => *lost,
@@ -100,6 +179,11 @@ impl Router {
         for device in self.routes.present() {
             self.letters.maintain(device, state);
         }
+        let forgotten_us = self.network.wall_us().saturating_sub(CLIENT_KEPT.as_micros() as u64);
+        self.letters.tallies.lock().retain(|source, tally| match source {
+            Source::Client(client) => tally.newest.at_us > forgotten_us || self.sessions.get(*client).is_some(),
+            Source::Actors(_) => true,
+        });
         let warnings = self.letter_quota_warnings();
         let logged = std::mem::replace(&mut *self.letters.warnings.lock(), warnings.clone());
         for warning in warnings.iter().filter(|warning| !logged.contains(warning)) {

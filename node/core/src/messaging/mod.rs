@@ -5,7 +5,7 @@ mod admission;
 pub(crate) mod arrivals;
 pub(crate) mod catalog;
 pub mod clients;
-mod dead_letters;
+pub(crate) mod dead_letters;
 pub mod former;
 pub(crate) mod held;
 pub mod ingress;
@@ -39,7 +39,7 @@ use ringhold_wire::wire::{NodeName, Settled};
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
-use crate::device::dispatcher::{Outcome, Undelivered};
+use crate::device::dispatcher::{OWN_SESSION, Outcome, Undelivered};
 use crate::device::faults::FaultReport;
 use crate::device::idempotency::{Clocks, Limits};
 use crate::device::scrub::ScrubReport;
@@ -103,8 +103,6 @@ pub(crate) struct BackupCounters {
     pub last_failure: parking_lot::Mutex<Option<(u64, String)>>,
 }
 
-/// The session number of the node's own asks. It is never assigned to a client.
-pub(crate) const OWN_SESSION: u32 = 0;
 /// The polling interval while the node waits for messages to settle.
 pub(crate) const SETTLE_INTERVAL: Duration = Duration::from_millis(1);
 

@@ -96,6 +96,8 @@ pub struct Session {
     pub(crate) taken: AtomicU64,
     /// The last message up to which all effects are durable.
     covered: AtomicU64,
+    /// The client waits to hear that the messages up to this one are durable.
+    pub(crate) awaited: AtomicU64,
     /// The reason why the connection must be closed.
     dismissal: Mutex<Option<Fault>>,
     /// Signals `dismissal`.
@@ -162,6 +164,7 @@ impl Session {
             observed: sessions.observed().clone(),
             taken: AtomicU64::new(before),
             covered: AtomicU64::new(0),
+            awaited: AtomicU64::new(0),
             dismissal: Mutex::default(),
             dismissed: Notify::new(),
             over: Signal::default(),

@@ -1,17 +1,18 @@
 //! Creates a node's devices and the tasks that run them, at startup and on failover.
 
-use std::collections::{BTreeMap, HashSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use ringhold_actor::id::TypeId;
-use ringhold_actor::registry::Registry;
+use ringhold_actor::registry::{ActorType, Registry};
 use ringhold_cluster::jobs::Jobs;
 use ringhold_kernels::gpu::budget;
 use ringhold_kernels::ring_kernel::{Plan, THREADS_MIN};
 use ringhold_kernels::segment::{Framing, Shape};
 use ringhold_storage::checkpoints::Checkpoints;
 use ringhold_wire::network::{BoxFuture, Network};
+use rustc_hash::FxHashSet;
 use tokio::task::AbortHandle;
 
 use crate::config::{Config, Device as DeviceConfig, DeviceKind};
@@ -49,7 +50,7 @@ pub struct DeviceFactory {
 /// The configuration of individual actor types.
 pub struct ByType {
     /// The types whose output is held back until a checkpoint covers it.
-    pub committed: HashSet<TypeId>,
+    pub committed: FxHashSet<TypeId>,
     /// How long a handler may take for one message.
     pub deadlines: BTreeMap<TypeId, Duration>,
     /// The types whose actors are shared by all tenants.
@@ -151,12 +152,13 @@ impl DeviceFactory {
             return Err(Error::Checkpoints(damage.clone().into()));
         }
         let checkpoints = &self.config.checkpoints;
-        let interval =
-            if self.by_type.committed.is_empty() { checkpoints.interval } else { checkpoints.committed_interval };
+        let is_committed = |of: &ActorType| self.by_type.committed.contains(&of.type_id);
+        let (committed, fast) = (checkpoints.committed_interval, checkpoints.interval);
         let options = checkpointer::Options {
             store: store.clone(),
             jobs: self.jobs.clone(),
-            interval,
+            interval: if self.registry.types().iter().any(is_committed) { committed } else { fast },
+            fast_interval: (!self.registry.types().iter().all(is_committed)).then_some(fast),
             newest: found.newest.unwrap_or(0),
             copies: Some(Replicator::new(self.cluster.clone(), number, device, store.clone(), self.jobs.clone())),
         };

@@ -51,9 +51,10 @@ fn layouts(of: &ActorType) -> impl Iterator<Item = (String, u64)> {
 pub(super) fn node_types(config: &Config, registry: &Registry) -> NodeTypes {
     let of_source = registry.source_types().iter().map(|of| from_source(&of.schema.name));
     let text = registry.source_text().map(|source| source_text(&id_of(source)));
+    let committed = registry.types().iter().filter(|of| config.commits(of, registry));
     NodeTypes {
         types: registry.types().iter().flat_map(layouts).chain(of_source).chain(text).collect(),
-        committed: config.actors.committed.iter().cloned().collect(),
+        committed: committed.map(|of| of.schema.name.clone()).collect(),
     }
 }
 

@@ -30,8 +30,7 @@ pub fn load_without_types(file: Option<&Path>, overrides: &Overrides) -> Result<
     Config::check_all(file.map(Source::open).transpose()?, overrides, Checks::Also(&check))
 }
 
-/// Loads a configuration that `check` finds no problem in. The types of a source file are added to `actors.committed`, unless
-/// `actors.fast` names them.
+/// Loads a configuration that `check` finds no problem in.
 #[doc(hidden)]
 pub fn load_checked(
     source: Option<Source>,
@@ -40,9 +39,7 @@ pub fn load_checked(
     check: fn(&Config, &Registry) -> Vec<Problem>,
 ) -> Result<Config, Error> {
     let all = |config: &Config| [check(config, registry), source_types(config, registry)].concat();
-    let mut config = Config::check_all(source, overrides, Checks::Also(&all))?;
-    config.commit_source_types(registry);
-    Ok(config)
+    Config::check_all(source, overrides, Checks::Also(&all))
 }
 
 /// Checks whether the configured GPUs can run their devices. `file` is the configuration file, for error messages.
@@ -93,8 +90,7 @@ fn problem(field: &str, value: impl ToString, rule: impl Into<String>, fix: impl
     Problem { field: field.into(), line: None, value: value.to_string(), rule: rule.into(), fix: fix.into() }
 }
 
-/// Finds names of unknown actor types. A misspelt name would otherwise be silently ignored, and its type would stay
-/// `fast`.
+/// Finds names of unknown actor types. A misspelt name would otherwise be silently ignored.
 fn unknown_types(config: &Config, registry: &Registry) -> Vec<Problem> {
     let actors = &config.actors;
     let deadlines: Vec<String> = actors.deadlines.keys().cloned().collect();

@@ -78,7 +78,7 @@ impl Node {
             let decided = config::Devices(planned.iter().map(|planned| planned.device.clone()).collect());
             let config = &Config { devices: decided, ..config.clone() };
             let by_type = by_type(config, &registry)?;
-            if storage.checkpoints.is_none() && !by_type.committed.is_empty() {
+            if !config.checkpoints.enabled && !by_type.committed.is_empty() {
                 tracing::warn!(
                     "the grade `committed` has no effect while checkpoints are off (checkpoints.enabled): an answer does not mean that \
                      anything is on the disk"

@@ -26,13 +26,12 @@ pub(super) fn check_actor_types(config: &Config, registry: &Registry) -> Result<
     Ok(())
 }
 
-/// Warns about types whose replies do not fit in a slot. Such actors accept tells, but every ask that they answer
-/// fails.
+/// Warns about types whose replies do not fit in a slot. Such actors accept tells, but every ask to them is refused.
 fn warn_of_large_replies(registry: &Registry, slot_bytes: u32) {
     let room = payload_bytes_max(slot_bytes as usize);
     for actor in registry.types().iter().filter(|actor| actor.reply_bytes > room) {
         tracing::warn!(
-            "the replies of actor type `{}` take {} bytes, and a slot of {slot_bytes} bytes holds {room}: every ask fails \
+            "the replies of actor type `{}` take {} bytes, and a slot of {slot_bytes} bytes holds {room}: every ask is refused \
              until queues.slot_bytes is raised",
             actor.schema.name,
             actor.reply_bytes,
@@ -56,7 +55,13 @@ pub(super) fn by_type(config: &Config, registry: &Registry) -> Result<ByType, Er
         found
     };
     let actors = &config.actors;
-    let committed = actors.committed.iter().filter_map(|name| id("committed", name)).flat_map(ids_of).collect();
+    for (field, names) in [("fast", &actors.fast), ("committed", &actors.committed)] {
+        for name in names {
+            id(field, name);
+        }
+    }
+    let committed = registry.types().iter().filter(|of| config.commits(of, registry));
+    let committed = committed.flat_map(|of| ids_of(of.type_id)).collect();
     let deadlines = actors.deadlines.iter().filter_map(|(name, span)| Some((id("deadlines", name)?, *span)));
     let deadlines = deadlines.flat_map(|(id, span)| ids_of(id).map(move |id| (id, span))).collect();
     let shared = actors.shared.iter().filter_map(|name| id("shared", name)).collect();

@@ -119,6 +119,7 @@ pub(super) fn admit_client(
         payload_bytes_max: about.payload_bytes_max,
         asks_max: wire::ASKS_MAX,
         unknown_types,
+        fast_types: shared.services().catalog.fast_types(),
         types: about.types.into_iter().map(|t| t.name).collect(),
     };
     Ok((welcome, arrival, tenant.unwrap_or_default()))

@@ -137,6 +137,8 @@ async fn read(
             return Ok(());
         }
         if header.flags & FLAG_HURRY != 0 {
+            session.awaited.store(received, SeqCst);
+            session.writer.notify_one();
             shared.services().ledger.hurry();
         }
         // The answers to asks carry the mark; nothing else acknowledges tells.
@@ -248,7 +250,9 @@ async fn write(
             let trails_answers = last_frame_had_answers && now.0 == sent.0 && !last;
             // An imminent answer will carry the same acknowledgement.
             let answers_by = *answers_by.get_or_insert_with(|| Instant::now() + ANSWER_SOON);
+            let is_awaited = sent.1 < now.1.min(session.awaited.load(SeqCst));
             if now.2 == sent.2
+                && !is_awaited
                 && (trails_answers || !session.no_ask_waits())
                 && timeout_at(answers_by, session.writer.notified()).await.is_ok()
             {

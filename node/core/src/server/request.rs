@@ -65,6 +65,9 @@ pub(super) async fn request(
     if let Request::Cluster(admin::Request::Deploy(deploy)) = &mut request {
         deploy.author.clone_from(&session.principal().subject);
     }
+    if let Request::Failures(query) = &mut request {
+        (query.client, query.born_us, query.all_nodes) = (session.number(), session.client().born, true);
+    }
     let actor = names(&request, typed, catalog);
     let by = By::Client { principal: session.principal(), name: session.client_name(), from: session.address() };
     let change = rule.is_audited.then(|| {
@@ -83,9 +86,9 @@ pub(super) async fn request(
         | Request::Devices
         | Request::Health
         | Request::ActorTypes
-        | Request::Cluster(
-            admin::Request::TypeVersions | admin::Request::IsCommitted(_) | admin::Request::FormerMessages,
-        ) => shared.services().requests.request(request).await,
+        | Request::Cluster(admin::Request::TypeVersions | admin::Request::FormerMessages) => {
+            shared.services().requests.request(request).await
+        }
         Request::Tenancy => Response::Tenancy(shared.services().catalog.tenancy(session.tenant())),
         Request::Audit { issued_only, limit } => audit_lines(shared, issued_only, limit).await,
         Request::Owners => Response::Owners(shared.services().ingress.owners()),
@@ -169,7 +172,9 @@ async fn audit_lines(shared: &Shared, issued_only: bool, limit: u32) -> Response
 /// has a separate semaphore for them.
 fn turns<'a>(request: &Request, session: &Session, shared: &'a Shared) -> &'a Semaphore {
     match request {
-        Request::Table(_) | Request::Edit(_) => &shared.waiting_tables[usize::from(session.tenant().0)],
+        Request::Table(_) | Request::Edit(_) | Request::Failures(_) => {
+            &shared.waiting_tables[usize::from(session.tenant().0)]
+        }
         _ => &shared.waiting_requests,
     }
 }

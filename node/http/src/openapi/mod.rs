@@ -21,6 +21,8 @@ use super::sse::EVENT_STREAM;
 use schemas::{Schemas, array, essence, object, reference};
 use shared::{count, text};
 
+const ACCEPTED: &str = "It is durable, or only admitted if the type is `fast`. It is handled later.";
+
 const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'.').remove(b'_').remove(b'-');
 
 const ABOUT: &str = "The actors and tables of a Ringhold cluster, as `ringhold http` serves them. Integers have up to 64 bits: use a \
@@ -131,7 +133,7 @@ impl Document {
         let one = json!({JSON: {"schema": message}});
         // The server takes any content type, and recognizes an array by its bracket.
         let many = json!({JSON: {"schema": array(line.clone())}, JSON_LINES: {"schema": line}, "application/octet-stream": {"schema": {"type": "string", "format": "binary"}}});
-        let admitted = |schema| answer("The nodes have admitted it. It is handled later.", JSON, reference(schema));
+        let admitted = |schema| answer(ACCEPTED, JSON, reference(schema));
         let outcome = json!({"oneOf": [replied, failed]});
         let about = "An answer for each message, in their order: an array for an array, and otherwise lines.";
         let mut answers = answer(about, JSON, array(outcome.clone()));
@@ -175,7 +177,7 @@ impl Document {
 
     fn add_broadcasts(&mut self, of: &Schema, id: &str, segment: &str) {
         let request = Some(json!({JSON: {"schema": self.schemas.of(&of.name, &of.message)}}));
-        let admitted = answer("The nodes have admitted it. It is handled later.", JSON, reference("SentEvery"));
+        let admitted = answer(ACCEPTED, JSON, reference("SentEvery"));
         // `tell_every_x` would be the id of a tell to the type `every_x`.
         let tell = Operation::get(format!("broadcast_{id}"), "Send a message to every actor", &["timeout"], admitted);
         let tell = Operation { method: "post", request: request.clone(), status: "202", ..tell };

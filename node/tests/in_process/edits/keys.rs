@@ -162,7 +162,7 @@ async fn text_keys_move_with_their_shards_and_are_restored_from_a_backup() {
     let registry: fn() -> Registry = types![customer::Actor];
     let member = |id: u8| {
         let mut setup = Setup::new(id, &authority, registry);
-        setup.config = config(&["customer"]);
+        setup.config = config();
         setup.config.node.name = Some(format!("n{id}"));
         setup
     };
@@ -184,7 +184,7 @@ async fn text_keys_move_with_their_shards_and_are_restored_from_a_backup() {
     fetch(&client, PATIENCE, &at, &mut |_, _| ()).await.unwrap();
     client.close().await.unwrap();
     drop((a, b));
-    let mut restored = config(&["customer"]);
+    let mut restored = config();
     restored.node.data_dir = folder.path().join("restored");
     verify(&at, &registry(), &mut |_, _| ()).unwrap().restore(&restored, &RealNetwork, &mut |_, _| ()).unwrap();
     let (node, options) = start_on(&restored.node.data_dir, registry(), &["customer"]).await;

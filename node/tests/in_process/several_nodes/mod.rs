@@ -46,7 +46,7 @@ fn place(authority: &Authority, name: &str, lease: Duration) -> Setup {
     setup.config.node.name = Some(name.into());
     setup.config.node.lease = lease;
     setup.config.checkpoints.committed_interval = Duration::from_secs(1);
-    setup.config.actors.committed = vec!["tally".into(), "account".into()];
+    setup.config.actors.fast = vec!["cell".into()];
     setup
 }
 

@@ -267,7 +267,9 @@ async fn nodes_of_two_releases_run_side_by_side_and_actors_move_to_the_newer_one
     let read = async || client.ask(Key(stays), first::Message::Read).await.unwrap();
     eventually("the payment", read, |reply| *reply == first::Reply::Is { balance: 13 }).await;
     // The payment in cents becomes one dead letter, which both nodes list as it was sent. The old node cannot retry it.
-    let letters = async || (new.letters.count(), old.letters.count());
+    let kept =
+        async |client: &Client| client.admin().node_dead_letters(LetterFilter::default(), 0).await.unwrap().matching;
+    let letters = async || (kept(&updated).await, kept(&client).await);
     assert_eq!(eventually("a dead letter", letters, |&(_, old)| old > 0).await, (0, 1));
     for admin in [client.admin(), updated.admin()] {
         let list = admin.dead_letters(&LetterFilter::default(), 9).await.unwrap();

@@ -128,7 +128,6 @@ impl scripted::Script for Script {
             Request::Cluster(admin::Request::TypeVersions) => {
                 Response::Cluster(admin::Response::TypeVersions(Default::default()))
             }
-            Request::Cluster(admin::Request::IsCommitted(_)) => Response::Cluster(admin::Response::IsCommitted(true)),
             Request::Cluster(_) | Request::Owners => {
                 Response::Failed(Failed::new(Code::Unavailable, "the node stands alone"))
             }
@@ -233,6 +232,8 @@ impl scripted::Script for Script {
             | Request::Retry { .. }
             | Request::Drain { .. }
             | Request::DeadLettersOf { .. }
+            | Request::Failures(_)
+            | Request::Resend { .. }
             | Request::OfActor { .. } => Response::Failed(Failed::new(Code::Unavailable, "not here")),
         };
         Some(response)

@@ -21,19 +21,21 @@ fn config(more: &str) -> String {
     format!("{ONE_WORKER}[checkpoints]\ninterval = \"10m\"\ncommitted_interval = \"10m\"\n{more}")
 }
 
-fn committed() -> String {
-    config("[actors]\ncommitted = [\"account\"]")
-}
-
 fn balance(node: &Node) -> u64 {
     ringhold(node, &["actor", "ask", "account", "1", r#""Read""#]).ends(0).json()["Balance"]["cents"].as_u64().unwrap()
 }
 
 #[test]
 #[ignore = "slow"]
-fn exit_code_0_means_that_messages_to_committed_actors_are_durable() {
+fn exit_code_0_means_that_messages_are_durable_in_both_grades() {
+    for config in [config(""), config("[actors]\nfast = [\"account\"]")] {
+        kill_after_each_command(&config);
+    }
+}
+
+fn kill_after_each_command(config: &str) {
     let folder = scratch();
-    let mut node = Node::start_with(folder.path(), &committed());
+    let mut node = Node::start_with(folder.path(), config);
     let commands: [&[&str]; 4] = [
         &["actor", "tell", "account", "1", DEPOSIT],
         &["actor", "tell", "account", "1", DEPOSIT, "--idempotency-key", "once"],
@@ -43,7 +45,7 @@ fn exit_code_0_means_that_messages_to_committed_actors_are_durable() {
     for (cents, args) in (1..).zip(commands) {
         ringhold(&node, args).ends(0);
         node.kill();
-        node = Node::start_with(folder.path(), &committed());
+        node = Node::start_with(folder.path(), config);
         assert_eq!(balance(&node), cents, "{args:?}");
     }
 }
@@ -52,7 +54,7 @@ fn exit_code_0_means_that_messages_to_committed_actors_are_durable() {
 #[ignore = "slow"]
 fn interrupted_ticks_are_counted_exactly_and_are_durable() {
     let folder = scratch();
-    let node = Node::start_with(folder.path(), &committed());
+    let node = Node::start_with(folder.path(), &config(""));
     assert_eq!(balance(&node), 0);
     let mut step = command(folder.path(), &["actor", "step-every", "account", DEPOSIT, "--ticks", "1000000", "--json"]);
     step.args(["--deadline", "120s", "--address", &node.address, "--data-dir"]).arg(&node.folder);
@@ -63,14 +65,14 @@ fn interrupted_ticks_are_counted_exactly_and_are_durable() {
     node.kill();
     assert_eq!(ended.status.signal(), Some(libc::SIGTERM));
     let report: Value = serde_json::from_slice(&ended.stdout).unwrap();
-    assert_eq!(report["error"]["ticks_done"], balance(&Node::start_with(folder.path(), &committed())));
+    assert_eq!(report["error"]["ticks_done"], balance(&Node::start_with(folder.path(), &config(""))));
 }
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "slow"]
 async fn an_ask_that_was_safe_to_retry_does_not_run_after_a_crash() {
     let folder = scratch();
-    let config = config("[queues]\noverflow = \"reject\"\ningress_slots = 64");
+    let config = config("[actors]\nfast = [\"account\"]\n[queues]\noverflow = \"reject\"\ningress_slots = 64");
     let node = Node::start_with(folder.path(), &config);
     let client = node.client().await;
     let mut paid = 0;
@@ -102,7 +104,7 @@ fn a_backup_saves_the_committed_data_of_a_full_disk() {
         Ok(disk) => disk,
         Err(why) => return skipped(format!("no tmpfs can be mounted here: {why}")),
     };
-    let node = Node::try_start(folder.path(), &disk.0.join("data"), &committed()).unwrap();
+    let node = Node::try_start(folder.path(), &disk.0.join("data"), &config("")).unwrap();
     let place = ["--address", &node.address, "--data-dir", "disk/data"];
     let tell = |of, message, deadline| {
         run(folder.path(), &[&["actor", "tell", of, "1", message, "--deadline", deadline], &place[..]].concat())
@@ -113,7 +115,9 @@ fn a_backup_saves_the_committed_data_of_a_full_disk() {
     let runtime = tokio::runtime::Runtime::new().unwrap();
     runtime.block_on(async {
         let client = node.client().await;
-        client.tell_all(2..300_000u64, |_| Message::Read).await.unwrap();
+        for key in 2..300_000u64 {
+            client.tell(key, Message::Read).await.unwrap();
+        }
         let failed = async || testkit::device(&client).await.checkpoints.unwrap().failed;
         tokio::select! {
             durable = client.make_durable() => panic!("the disk is full: {durable:?}"),
@@ -121,14 +125,13 @@ fn a_backup_saves_the_committed_data_of_a_full_disk() {
         }
     });
     assert_ne!(tell("account", DEPOSIT, "2s").code, 0);
-    tell("counter", r#""Read""#, "120s").ends(0);
 
     let backed_up = |name: &str| {
         let backup = folder.path().join(name);
         let restored = format!("{name}-restored");
         ringhold(&node, &["cluster", "backup", backup.to_str().unwrap()]).ends(0);
         run(folder.path(), &["cluster", "restore", name, "--data-dir", &restored]).ends(0);
-        balance(&Node::try_start(scratch().path(), &folder.path().join(restored), &committed()).unwrap())
+        balance(&Node::try_start(scratch().path(), &folder.path().join(restored), &config("")).unwrap())
     };
     assert_eq!(backed_up("full"), 1);
     std::fs::remove_file(filler).unwrap();

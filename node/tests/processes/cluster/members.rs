@@ -178,7 +178,8 @@ fn who_does_not_belong_is_refused_and_told_why() {
     let error = refused("x7", &place.token("x7", &a));
     assert!(error.contains("lease is 2000 ms") && error.contains("`node.lease`"), "{error}");
 
-    std::fs::write(place.folder("x8.toml"), of_b.replace("\"b\"", "\"x8\"")).unwrap();
+    std::fs::write(place.folder("x8.toml"), of_b.replace("\"b\"", "\"x8\"") + "\n[actors]\nfast = [\"counter\"]\n")
+        .unwrap();
     let error = refused("x8", &place.token("x8", &a));
     assert!(error.contains("`counter` is `fast` here and `committed` on node 1"), "{error}");
 

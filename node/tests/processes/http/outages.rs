@@ -179,3 +179,31 @@ fn types_that_change_or_appear_are_learnt() {
     http.until("/tables/account/count", 200);
     assert_eq!(level("Lower"), json!({"Level": {"level": 5}}));
 }
+
+#[test]
+#[ignore = "slow"]
+fn a_request_that_has_succeeded_survives_the_gateway_and_its_node() {
+    // No checkpoint is made unless something waits for it.
+    let config = CONFIG.replace("interval = \"100ms\"", "committed_interval = \"10m\"");
+    let folder = tempfile::tempdir().unwrap();
+    let deposit = json!({"Deposit": {"cents": 1}});
+    let batch = json!([{"key": "alice", "message": deposit}]);
+    let requests = [
+        ("alice/tell", "", &deposit, 202),
+        ("alice/tell", "Idempotency-Key: one\r\n", &deposit, 202),
+        ("tell", "", &batch, 202),
+        ("tell", "Idempotency-Key: many\r\n", &batch, 202),
+        ("tell-every", "", &deposit, 202),
+        ("step-every", "", &deposit, 200),
+    ];
+    let mut node = Node::start_with(folder.path(), &config);
+    for (cents, (path, headers, body, status)) in (1..).zip(requests) {
+        let http = Http::start(&node, &[]);
+        http.send("POST", &format!("/actors/account/{path}"), headers, &body.to_string()).json(status);
+        drop(http);
+        node.kill();
+        node = Node::start_with(folder.path(), &config);
+        let balance = cli(&node, &["actor", "ask", "account", "alice", "Read"]);
+        assert_eq!(balance["Balance"]["cents"], cents, "{path} {headers}");
+    }
+}

@@ -14,7 +14,8 @@ use crate::testkit::net::free_address;
 use crate::testkit::{self, Node};
 
 /// Messages become durable only on request.
-const RARE_CHECKPOINTS: &str = "[[devices]]\nkind = \"cpu\"\nworkers = 1\n[checkpoints]\ninterval = \"60m\"\n";
+const RARE_CHECKPOINTS: &str =
+    "[actors]\nfast = [\"account\"]\n[[devices]]\nkind = \"cpu\"\nworkers = 1\n[checkpoints]\ninterval = \"60m\"\n";
 const DEPOSIT: &str = r#"{"Deposit": {"cents": 5}}"#;
 
 /// Returns the header line for a token that the authority in this directory has signed.

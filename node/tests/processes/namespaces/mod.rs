@@ -24,9 +24,6 @@ const CONFIG: &str = r#"
 [node]
 lease = "1s"
 
-[actors]
-committed = ["account"]
-
 [[devices]]
 kind = "cpu"
 workers = 1

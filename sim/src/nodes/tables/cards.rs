@@ -49,7 +49,7 @@ pub mod card {
 }
 
 pub fn register(registry: &mut Registry) {
-    registry.register::<card::Actor>().expect("it has a name of its own");
+    registry.register_fast::<card::Actor>().expect("it has a name of its own");
 }
 
 /// The `count` field of a deck's cards after each of its edits: they are created, replaced, deleted and created again.

@@ -67,8 +67,8 @@ enum Section {
 }
 
 pub fn register(registry: &mut Registry) -> Result<(), registry::Error> {
-    registry.register::<pair::Actor>()?.register::<cell::Actor>()?;
-    registry.register::<account::Actor>()?.register::<wallet::Actor>()?;
+    registry.register_fast::<pair::Actor>()?.register_fast::<cell::Actor>()?;
+    registry.register_fast::<account::Actor>()?.register_fast::<wallet::Actor>()?;
     Ok(())
 }
 

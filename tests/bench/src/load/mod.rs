@@ -84,8 +84,8 @@ impl Arguments {
 }
 
 pub fn register(registry: &mut Registry) -> Result<(), registry::Error> {
-    registry.register::<cell::Actor>()?.register::<tally::Actor>()?;
-    registry.register::<guest::Actor>()?.register::<slow::Actor>()?;
+    registry.register_fast::<cell::Actor>()?.register_fast::<tally::Actor>()?;
+    registry.register_fast::<guest::Actor>()?.register_fast::<slow::Actor>()?;
     Ok(())
 }
 

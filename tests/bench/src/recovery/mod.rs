@@ -42,7 +42,7 @@ enum Section {
 }
 
 pub fn register(registry: &mut Registry) -> Result<(), registry::Error> {
-    registry.register::<cell::Actor>()?.register::<tally::Actor>()?;
+    registry.register_fast::<cell::Actor>()?.register_fast::<tally::Actor>()?;
     Ok(())
 }
 

@@ -11,7 +11,9 @@ use std::fmt;
 use ringhold_actor::schema::Schema;
 use ringhold_wire::frame::session_and_number;
 use ringhold_wire::labelled;
-use ringhold_wire::wire::{DeadLetters, LETTERS_MAX, LetterRequest, Request, Response, Welcome, admin};
+use ringhold_wire::wire::{
+    DeadLetters, FailureQuery, Failures, LetterRequest, Request, Response, Senders, Welcome, admin,
+};
 use serde::Serialize;
 use serde_json::{Value, json};
 use tokio::task::JoinSet;
@@ -179,15 +181,37 @@ impl Admin {
         }
     }
 
-    /// Lists those of the newest dead letters that these clients have sent. `with_actors` adds the letters from actors since the
-    /// first of the clients connected.
+    /// Counts the messages of these senders that have become dead letters since this client connected, and lists the newest of each
+    /// node. It leaves out those that an earlier call has found. `is_checked` ignores the earlier calls that did not set it.
     #[doc(hidden)]
-    pub async fn failed_messages(&self, clients: &[Welcome], with_actors: bool) -> Result<DeadLetterList, Error> {
-        let mut list = self.dead_letters(&LetterFilter::default(), LETTERS_MAX).await?;
-        list.letters.retain(|each| {
-            let is_of_actor = with_actors && !each.letter.from().is_client();
-            clients.iter().any(|client| each.is_from(client) || is_of_actor && client.born <= each.letter.at_us)
-        });
+    pub async fn new_failures(&self, senders: &[Senders], is_checked: bool) -> Result<DeadLetterList, Error> {
+        let known = &self.client.shared().known;
+        let mut list = DeadLetterList::default();
+        let mut new_marks = Vec::new();
+        for &senders in senders {
+            let mut marks = known.lock().reported_failures.get(&(senders, is_checked)).cloned().unwrap_or_default();
+            let query =
+                FailureQuery { senders, marks: marks.clone(), client: 0, born_us: 0, tenant: 0, all_nodes: true };
+            let answers = async { call!(self, Request::Failures(query), Response::Failures(all) => all) }.await?;
+            for (node, answer) in answers {
+                let Failures { count, newest, mark } = match answer {
+                    Ok(failures) => failures,
+                    Err(failed) => {
+                        list.silent.push(SilentNode { node, why: failed.text });
+                        continue;
+                    }
+                };
+                marks.insert(node, mark);
+                list.matching += count;
+                if let Some((letter, detail)) = newest {
+                    list.details.entry(node).or_default().insert(letter.number, Detail::parse(&detail));
+                    list.letters.push(ListedLetter { node, number: letter_number(node, letter.number), letter });
+                }
+            }
+            new_marks.extend([is_checked, false].map(|is_checked| ((senders, is_checked), marks.clone())));
+        }
+        list.letters.sort_by_key(|listed| Reverse((listed.letter.at_us, listed.node, listed.number)));
+        known.lock().reported_failures.extend(new_marks);
         Ok(list)
     }
 
@@ -295,7 +319,7 @@ impl fmt::Display for SilentNode {
     }
 }
 
-/// Addresses a request to a node. Nodes of every release understand the direct form.
+/// Addresses a request to a node.
 fn at_node(own: NodeNumber, node: NodeNumber, request: LetterRequest) -> Request {
     if node == own { request.into() } else { Request::DeadLettersOf { node, request } }
 }

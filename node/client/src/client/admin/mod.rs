@@ -183,12 +183,6 @@ impl Admin {
         call_cluster!(self, admin::Request::TypeVersions, admin::Response::TypeVersions(versions) => versions)
     }
 
-    /// Returns whether an actor type has the grade `committed`.
-    #[doc(hidden)]
-    pub async fn is_committed(&self, of: TypeId) -> Result<bool, Error> {
-        call_cluster!(self, admin::Request::IsCommitted(of), admin::Response::IsCommitted(is) => is)
-    }
-
     /// Lists the messages of former versions that have only gained fields since.
     #[doc(hidden)]
     pub async fn former_messages(&self) -> Result<Vec<FormerMessage>, Error> {

@@ -147,7 +147,7 @@ impl Supervisor {
         (state.is_aborted, state.outage) = (true, Some(error));
     }
 
-    /// Waits until the nodes have admitted all tells, and briefly until these are durable. Then closes the client.
+    /// Flushes all tells, and waits briefly until those to `fast` types are durable too. Then closes the client.
     pub async fn close(&self) -> Result<(), Error> {
         let Some(session) = self.current() else { return Ok(()) };
         let flushed = timeout(self.options.ask_deadline, session.client.flush()).await;
@@ -157,9 +157,7 @@ impl Supervisor {
             sleep(DURABLE_POLL_INTERVAL).await;
         }
         let _ = timeout(CLOSE_TIMEOUT, session.client.clone().close()).await;
-        flushed.map_err(|_| {
-            refusal(Code::Interrupted, "no node has admitted the last, unconfirmed tells: they may be lost")
-        })?
+        flushed.map_err(|_| refusal(Code::Interrupted, "no node has confirmed the last tells: they may be lost"))?
     }
 
     fn current(&self) -> Option<Arc<Session>> {

@@ -11,7 +11,7 @@ use ringhold_wire::transport::Lost;
 use super::Link;
 use crate::client::asks::Asks;
 use crate::client::outbox::Outbox;
-use crate::client::routes::{RouteChange, Routes, strays_of};
+use crate::client::routes::{RouteChange, strays_of};
 use crate::client::{Error, Shared};
 
 /// Abandons the messages written on a link, and the asks in `waiting`, because their outcome can no longer be known.
@@ -20,17 +20,18 @@ use crate::client::{Error, Shared};
 #[must_use]
 pub(super) fn give_up_written(
     shared: &Shared,
-    (routes, learnt): (&Routes, Option<&RouteChange>),
+    (outbox, learnt): (&Outbox, Option<&RouteChange>),
     asks: &mut Asks,
     link: &Link,
     waiting: &BTreeSet<u64>,
     lost: &Lost,
 ) -> Vec<Waker> {
+    let Outbox { routes, last_committed_tell, .. } = outbox;
     let (written, tells) = {
         let mut retained = link.retained.lock();
         let strays = strays_of(&retained, link.index, routes);
-        let stray_tells: u64 = strays.iter().filter(|s| s.end > retained.confirmed()).map(|s| s.tells).sum();
-        let tells = retained.unconfirmed_tells().saturating_sub(stray_tells);
+        let stray_tells = retained.unflushed_tells(strays.iter(), *last_committed_tell);
+        let tells = retained.unflushed_tells(retained.buffers(), *last_committed_tell).saturating_sub(stray_tells);
         // Report the loss before it counts as confirmed.
         report(shared, link, tells, lost);
         let mut messages = retained.buffers().flat_map(|written| client_messages(&written.frames));
@@ -62,6 +63,18 @@ pub(super) fn give_up_unsent(shared: &Shared, outbox: &mut Outbox, index: usize,
     report(shared, &out.link, tells, lost);
 }
 
+/// Abandons the messages up to `release`, which the node reports as finished although their device has not committed them.
+pub(super) fn give_up_stranded(shared: &Shared, link: &Link, generation: u64, release: u64) {
+    let outbox = shared.outbox.lock();
+    let retained = link.retained.lock();
+    if retained.generation() == generation && retained.first() <= release {
+        let last = release.min(outbox.last_committed_tell);
+        let tells = retained.buffers().filter(|written| written.before < last).map(|written| written.tells).sum();
+        report(shared, link, tells, &Lost::Other("a device has stopped before it committed the messages".into()));
+        shared.abandon_from(retained.first());
+    }
+}
+
 /// Counts tells whose delivery can no longer be determined.
 fn report(shared: &Shared, link: &Link, tells: u64, lost: &Lost) {
     if tells > 0 {
@@ -81,7 +94,7 @@ pub(in crate::client) fn end(shared: &Shared, failed: Error, lost: &Lost) {
         let links: Vec<_> = outbox.links.iter().map(|out| out.link.clone()).collect();
         let mut wakers = Vec::new();
         for link in &links {
-            wakers.extend(give_up_written(shared, (&outbox.routes, None), &mut asks, link, &BTreeSet::new(), lost));
+            wakers.extend(give_up_written(shared, (&outbox, None), &mut asks, link, &BTreeSet::new(), lost));
             give_up_unsent(shared, &mut outbox, link.index, lost);
         }
         wakers.extend(asks.lose(|_, _| true));

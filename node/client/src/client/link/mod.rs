@@ -161,8 +161,8 @@ impl Link {
             (None, Some(failed)) => format!("The node is not connected: {failed}"),
             (None, None) => "The node is not connected".into(),
             (Some(_), _) => {
-                "The node is connected, but is full or may not run its devices now: see `ringhold status` and the \
-                 node's log"
+                "The node is connected, but is full, cannot commit, or may not run its devices now: see `ringhold health` and \
+                 the node's log"
                     .into()
             }
         }
@@ -195,7 +195,7 @@ pub(super) async fn connect_first(options: Options) -> Result<(Arc<Shared>, Sess
         who: Some(who(welcome)),
         unreported: None,
         unreported_tells: 0,
-        reported_letters: Default::default(),
+        reported_failures: Default::default(),
         ended: false,
     };
     let shared = Arc::new(Shared {
@@ -346,7 +346,7 @@ fn close(shared: &Shared, link: &Link, lost: Option<&Lost>) -> bool {
         let Some(lost) = lost else { return false };
         outbox.links[link.index].end();
         let mut asks = shared.asks.lock();
-        let mut wakers = give_up_written(shared, (&outbox.routes, None), &mut asks, link, &BTreeSet::new(), lost);
+        let mut wakers = give_up_written(shared, (&outbox, None), &mut asks, link, &BTreeSet::new(), lost);
         give_up_unsent(shared, &mut outbox, link.index, lost);
         wakers.extend(asks.lose(|_, shard| outbox.routes.of_shard(shard) == link.index));
         wakers
@@ -575,8 +575,7 @@ fn join(
             // written to.
             let none = BTreeSet::new();
             for out in &outbox.links {
-                let (routes, written) = ((&outbox.routes, None), &out.link);
-                wakers.extend(give_up_written(shared, routes, &mut asks, written, &none, &lost_for_good));
+                wakers.extend(give_up_written(shared, (&outbox, None), &mut asks, &out.link, &none, &lost_for_good));
                 out.link.disconnect_unless_in(&welcome.home);
             }
             let learnt = outbox.routes.restart_link(link.index, welcome.number);
@@ -586,7 +585,7 @@ fn join(
         // with the session.
         let learnt = outbox.routes.learn(&welcome.owners);
         if at_home && is_forgotten {
-            let (waiting, routes) = (said.waiting().collect(), (&outbox.routes, learnt.as_ref()));
+            let (waiting, routes) = (said.waiting().collect(), (&*outbox, learnt.as_ref()));
             wakers.extend(give_up_written(shared, routes, &mut asks, link, &waiting, &lost_for_good));
         }
         if let Some(learnt) = learnt {

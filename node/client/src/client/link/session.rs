@@ -15,6 +15,7 @@ use ringhold_wire::transport::Lost;
 use ringhold_wire::wire::{Close, Code};
 use tokio::time::{Instant, MissedTickBehavior, interval_at, sleep, timeout, timeout_at};
 
+use super::give_up::give_up_stranded;
 use super::owners::{ask_owners, ask_while_silent, learn};
 use super::{Link, Session, closing, when};
 use crate::client::asked::invites_retry;
@@ -199,13 +200,16 @@ async fn write(
     while !stopping.load(SeqCst) {
         gather(shared, link).await;
         let calls = shared.durability.calls.load(SeqCst);
-        if std::mem::replace(&mut durability_calls, calls) != calls {
-            release_due.reset_immediately();
-        }
+        let is_urgent = std::mem::replace(&mut durability_calls, calls) != calls;
         match next(shared, link, generation, &mut buffer, &spare, &mut reached) {
             Next::Write(frames) => {
                 shared.wake_for_room();
                 send.write_chunk(frames).await?;
+            }
+            Next::Wait if is_urgent => {
+                if let Some(frame) = reached.release(shared, link) {
+                    send.write_all(&frame).await?;
+                }
             }
             Next::Wait => tokio::select! {
                 biased;
@@ -352,13 +356,13 @@ async fn read(
             return Err(FrameError::Count.into());
         }
         wakers.drain(..).for_each(|waker| waker.wake());
+        if header.flags & FLAG_NOT_DURABLE != 0 {
+            give_up_stranded(shared, link, generation, header.release);
+        }
         let (confirmed, covered) = {
             let mut retained = link.retained.lock();
             if retained.generation() != generation {
                 return Ok(Read::Restart);
-            }
-            if header.flags & FLAG_NOT_DURABLE != 0 && retained.first() <= header.release {
-                shared.abandon_from(retained.first());
             }
             (retained.confirm(header.mark), retained.cover(header.release))
         };

@@ -100,7 +100,7 @@ impl Client {
                 let is_last = page.len() < LISTED_MAX;
                 all.extend(page);
                 if is_last {
-                    return instance.client.close().await.map(|()| all);
+                    return instance.client.disconnect().await.map(|()| all);
                 }
             }
         })
@@ -124,7 +124,7 @@ impl Client {
                 }
             };
             let progress = read.await?;
-            instance.client.close().await.map(|()| progress)
+            instance.client.disconnect().await.map(|()| progress)
         })
     }
 
@@ -142,7 +142,7 @@ impl Client {
                 Err(error) if error.code() == Code::ProducerFenced => {}
                 Err(error) => return Err(error),
             }
-            instance.client.close().await
+            instance.client.disconnect().await
         })
     }
 }
@@ -228,7 +228,7 @@ impl Producer {
         Box::pin(async move {
             self.flush().await?;
             self.saver.abort();
-            self.client().clone().close().await
+            self.client().clone().disconnect().await
         })
     }
 

@@ -1,5 +1,6 @@
 //! Lists, resends and drops the dead letters of a node: the durable ones in its devices, and the others in its store.
 
+mod failures;
 mod layout;
 mod removal;
 
@@ -38,6 +39,7 @@ pub(super) struct Letters {
     /// Held while dead letters are sent again or dropped, so that none is sent twice.
     handling: tokio::sync::Mutex<()>,
     reading: Arc<Semaphore>,
+    started_us: u64,
 }
 
 /// Where a letter is kept.
@@ -55,7 +57,14 @@ struct Found {
 
 impl Letters {
     pub fn new(router: Arc<Router>, jobs: Arc<dyn Jobs>) -> Letters {
-        Letters { router, jobs, handling: Default::default(), reading: Arc::new(Semaphore::new(READERS_MAX)) }
+        let started_us = router.network.wall_us();
+        Letters {
+            router,
+            jobs,
+            handling: Default::default(),
+            reading: Arc::new(Semaphore::new(READERS_MAX)),
+            started_us,
+        }
     }
 
     pub(super) async fn list(&self, filter: LetterFilter, limit: u32) -> Result<DeadLetters, Failed> {
@@ -154,28 +163,32 @@ impl Letters {
 
     /// Searches the store.
     async fn read(&self, filter: Filter, limit: usize) -> Result<Listed, Failed> {
+        self.on_store(move |store| store.list(&filter, limit)).await
+    }
+
+    /// Runs a job on the store that may wait for the disk.
+    async fn on_store<T: Send + 'static>(
+        &self,
+        job: impl FnOnce(&dyn dead_letters::DeadLetters) -> Result<T, dead_letters::Error> + Send + 'static,
+    ) -> Result<T, Failed> {
         let late = || {
-            Failed::new(
-                Code::Storage,
-                format!(
-                    "the disk did not return the dead letters within {} s: see `ringhold health`",
-                    DISK_TIMEOUT.as_secs()
-                ),
-            )
+            let waited = DISK_TIMEOUT.as_secs();
+            let text = format!("the disk of the dead letters did not answer within {waited} s: see `ringhold health`");
+            Failed::new(Code::Storage, text)
         };
         // Held until the disk has answered, however long that takes: a disk that hangs must not tie up one thread per
         // request.
         let reading = timeout(DISK_TIMEOUT, self.reading.clone().acquire_owned()).await.map_err(|_| late())?;
-        let letters = self.router.letters.store().clone();
-        let listed = Arc::new(Mutex::new(None));
-        let to = listed.clone();
+        let store = self.router.letters.store().clone();
+        let result = Arc::new(Mutex::new(None));
+        let to = result.clone();
         let job = self.jobs.run(Box::new(move || {
-            *to.lock() = Some(letters.list(&filter, limit));
+            *to.lock() = Some(job(&*store));
             drop(reading);
         }));
         timeout(DISK_TIMEOUT, job).await.map_err(|_| late())?;
-        let listed = listed.lock().take().expect("the job was done");
-        listed.map_err(|e: dead_letters::Error| Failed::new(Code::Storage, e.to_string()))
+        let result = result.lock().take().expect("the job was done");
+        result.map_err(|e| Failed::new(Code::Storage, e.to_string()))
     }
 }
 

@@ -5,17 +5,20 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ringhold_actor::message::{Header, Kind, Reason};
-use ringhold_cluster::peers::lane::Envelope;
+use ringhold_actor::outbox::shard_of;
+use ringhold_cluster::state::NodeNumber;
 use ringhold_storage::dead_letters::{DeadLetter, Filter, Removal};
 use ringhold_wire::frame::client_id;
-use ringhold_wire::wire::{Code, Failed, LetterFilter, LettersDone};
+use ringhold_wire::network::joined;
+use ringhold_wire::wire::{Code, Failed, LetterFilter, LettersDone, Request, Response};
 use tokio::time::{Instant, sleep};
 
 use super::{DISK_TIMEOUT, Letters, Place, RETRIED_AT_ONCE, from_wire, layout};
+use crate::admin::peers::unexpected;
 use crate::device::Device;
-use crate::device::dispatcher::Admitted;
+use crate::device::dispatcher::{Admitted, OWN_SESSION};
+use crate::messaging::SETTLE_INTERVAL;
 use crate::messaging::shed_policy::Level;
-use crate::messaging::{OWN_SESSION, SETTLE_INTERVAL};
 
 /// The longest that sending letters again may take.
 const RETRY_LIMIT_MAX: Duration = Duration::from_secs(3_600);
@@ -28,6 +31,8 @@ struct Progress {
     left: BTreeMap<Reason, u64>,
     /// The devices that must commit before the request returns, by index.
     changed: BTreeMap<u16, Arc<Device>>,
+    /// Whether letters leave the store, which must then be flushed.
+    changes_store: bool,
 }
 
 impl Progress {
@@ -39,11 +44,13 @@ impl Progress {
     }
 
     fn wait_for(&mut self, device: &Arc<Device>) {
-        self.changed.entry(device.index).or_insert_with(|| device.clone());
+        if device.checkpointing.is_on() {
+            self.changed.entry(device.index).or_insert_with(|| device.clone());
+        }
     }
 
     /// Waits until the changed devices have committed. `verb` describes what was done to the letters.
-    async fn finish(self, matching: usize, verb: &str) -> Result<LettersDone, Failed> {
+    async fn until_committed(&self, verb: &str) -> Result<(), Failed> {
         let deadline = Instant::now() + DISK_TIMEOUT;
         let mut waiting: Vec<_> =
             self.changed.values().map(|device| (device, device.dispatcher.lock().letters().barrier())).collect();
@@ -52,7 +59,7 @@ impl Progress {
                 let why = device.commits_nothing().unwrap_or_else(|| "see `ringhold health`".into());
                 let text = format!(
                     "cannot confirm that the dead letters were {verb}: device `{}` has committed nothing for {} s: {why}. If it fails \
-                     now, its durable letters are kept, and can be {verb} again",
+                     now, the letters are kept, and can be {verb} again",
                     device.name,
                     DISK_TIMEOUT.as_secs()
                 );
@@ -64,12 +71,24 @@ impl Progress {
             sleep(SETTLE_INTERVAL).await;
             waiting.retain(|(device, barrier)| !device.dispatcher.lock().letters().is_durable(*barrier));
         }
-        let left = self.left.into_iter().map(|(reason, count)| (reason as u8, count)).collect();
-        Ok(LettersDone { matching: matching as u64, done: self.done, left })
+        Ok(())
     }
 }
 
 impl Letters {
+    /// Waits until the changes of a request are durable.
+    async fn finish(&self, progress: Progress, matching: usize, verb: &str) -> Result<LettersDone, Failed> {
+        progress.until_committed(verb).await?;
+        if progress.changes_store {
+            for device in progress.changed.values() {
+                self.router.letters.publish(device);
+            }
+            self.on_store(|store| store.flush()).await?;
+        }
+        let left = progress.left.into_iter().map(|(reason, count)| (reason as u8, count)).collect();
+        Ok(LettersDone { matching: matching as u64, done: progress.done, left })
+    }
+
     pub(in crate::admin) async fn remove(&self, filter: LetterFilter) -> Result<LettersDone, Failed> {
         let _one = self.handling.lock().await;
         let deadline = Instant::now() + DISK_TIMEOUT;
@@ -91,10 +110,11 @@ impl Letters {
             tokio::task::yield_now().await;
         }
         progress.done += self.router.letters.store().remove(&stored, Removal::Dropped);
-        progress.finish(places.len(), "dropped").await
+        progress.changes_store = !stored.is_empty();
+        self.finish(progress, places.len(), "dropped").await
     }
 
-    /// Sends letters again, the oldest first. A letter that its device does not accept stays where it is.
+    /// Sends letters again, the oldest first. A letter stays where it is until its message is durable.
     pub(in crate::admin) async fn retry(&self, filter: LetterFilter, limit: Duration) -> Result<LettersDone, Failed> {
         let _one = self.handling.lock().await;
         let limit = limit.min(RETRY_LIMIT_MAX);
@@ -114,18 +134,34 @@ impl Letters {
             if filter.numbers.as_ref().is_some_and(|numbers| !numbers.is_empty()) {
                 stored.extend(self.read(filter, RETRIED_AT_ONCE).await?.letters);
             }
+            progress.changes_store |= !stored.is_empty();
+            let mut away: BTreeMap<NodeNumber, Vec<(u64, Vec<u8>)>> = BTreeMap::new();
             for (number, place) in oldest.iter().rev() {
                 let retried = match (place, stored.get(number)) {
                     (Place::Device(device), _) => self.retry_durable(device, *number, deadline, &mut progress).await,
-                    (Place::Store, Some(letter)) => self.retry_stored(letter, *number, deadline, &mut progress).await,
+                    // An earlier request has sent it, and has not seen the commit.
+                    (Place::Store, Some(_)) if let Some(index) = self.router.letters.resent_to(*number) => {
+                        progress.wait_for(&self.router.devices()[usize::from(index)]);
+                        Ok(())
+                    }
+                    (Place::Store, Some(letter)) if let Some(node) = self.other_owner(letter) => {
+                        away.entry(node).or_default().push((*number, letter.to_bytes()));
+                        continue;
+                    }
+                    (Place::Store, Some(letter)) => self.admit(letter, Some(*number), deadline, &mut progress).await,
                     // Newer letters have evicted it.
                     (Place::Store, None) => continue,
                 };
                 progress.count(retried);
             }
+            for (node, letters) in away {
+                for retried in self.send_away(node, letters, deadline).await? {
+                    progress.count(retried);
+                }
+            }
             tokio::task::yield_now().await;
         }
-        progress.finish(places.len(), "retried").await
+        self.finish(progress, places.len(), "retried").await
     }
 
     async fn retry_durable(
@@ -149,33 +185,49 @@ impl Letters {
         Ok(())
     }
 
-    async fn retry_stored(
+    /// Admits the message of a letter that is not durable. `number` is given if the letter is in this node's store.
+    async fn admit(
         &self,
         letter: &DeadLetter,
-        number: u64,
+        number: Option<u64>,
         deadline: Instant,
         progress: &mut Progress,
     ) -> Result<(), Reason> {
         let payload = layout::message(letter, &self.router.registry)?;
         let header = self.header(letter, &payload)?;
         let offer = || {
-            let Some((device, mut dispatcher)) = self.router.routes.dispatcher_of(header.to()) else {
-                return Some(self.send_away(&header, &payload).map_or_else(Admitted::Refused, |()| Admitted::Taken));
-            };
-            let mut letters = Vec::new();
-            let admitted = dispatcher.admit(&header, &payload, None, self.router.now(), &mut letters);
+            let (device, mut dispatcher) = self.router.routes.dispatcher_of(header.to())?;
+            let admitted = dispatcher.admit_retried(&header, &payload, self.router.now());
             dispatcher.link().ring();
-            if admitted == Admitted::Taken && dispatcher.journal.commits(header.to().type_id) {
+            if admitted == Admitted::Taken {
                 progress.wait_for(&self.router.devices()[usize::from(device.index)]);
+                if let Some(number) = number {
+                    self.router.letters.remove_when_durable(number, device, &mut dispatcher);
+                }
             }
-            drop(dispatcher);
-            self.router.settle_undelivered(&device.name, letters);
             Some(admitted)
         };
-        until_taken(deadline, offer).await?;
-        // Remove it at once, so that only unsent letters are kept.
-        self.router.letters.store().remove(&[number].into(), Removal::Retried);
-        Ok(())
+        until_taken(deadline, offer).await
+    }
+
+    /// Admits the messages of another node's letters, and waits until they are durable.
+    pub(in crate::admin) async fn resend(
+        &self,
+        letters: &[Vec<u8>],
+        limit: Duration,
+    ) -> Result<Vec<Option<u8>>, Failed> {
+        let deadline = Instant::now() + limit.min(DISK_TIMEOUT);
+        let mut progress = Progress::default();
+        let mut refusals = Vec::new();
+        for bytes in letters {
+            let admitted = match DeadLetter::from_bytes(bytes) {
+                Some(letter) => self.admit(&letter, None, deadline, &mut progress).await,
+                None => Err(Reason::Malformed),
+            };
+            refusals.push(admitted.err().map(|reason| reason as u8));
+        }
+        progress.until_committed("retried").await?;
+        Ok(refusals)
     }
 
     /// Returns the header that sends a letter as a tell, from the actor that sent it, or from the node if a client did.
@@ -193,15 +245,43 @@ impl Letters {
         Ok(if letter.reason == Reason::Poison { header.sent_again() } else { header })
     }
 
-    /// Sends a letter to the node that owns its actor.
-    fn send_away(&self, header: &Header, payload: &[u8]) -> Result<(), Reason> {
-        // Lanes between nodes carry only tells.
-        if header.is(Kind::Every) {
-            return Err(Reason::NoDevice);
-        }
-        let mut letters = Vec::new();
-        self.router.send_elsewhere(Envelope::default(), header, payload, &mut letters);
-        letters.first().map_or(Ok(()), |letter| Err(letter.reason))
+    /// Returns the node that owns a letter's receiver, unless it is this one.
+    fn other_owner(&self, letter: &DeadLetter) -> Option<NodeNumber> {
+        let state = self.router.cluster.state();
+        let device = state.devices.get(&state.shards.get(shard_of(letter.header.to().key))?.owner?)?;
+        Some(device.node).filter(|node| *node != self.router.cluster.number())
+    }
+
+    /// Passes letters to the node that owns their receivers, and removes those whose messages it has committed.
+    async fn send_away(
+        &self,
+        node: NodeNumber,
+        letters: Vec<(u64, Vec<u8>)>,
+        deadline: Instant,
+    ) -> Result<Vec<Result<(), Reason>>, Failed> {
+        let router = self.router.clone();
+        let (numbers, letters): (Vec<u64>, Vec<_>) = letters.into_iter().unzip();
+        let timeout_ms = deadline.saturating_duration_since(Instant::now()).as_millis() as u64;
+        let exchange = async move {
+            let refusals = match router.cluster.ask_node(node, Request::Resend { letters, timeout_ms }).await {
+                Ok(Response::Resent(refusals)) => refusals,
+                Ok(Response::Failed(failed)) | Err(failed) => {
+                    let text = format!(
+                        "cannot confirm that node {node} has committed the messages of {} dead letters, which are kept. Check their \
+                         actors before you retry them: {failed}",
+                        numbers.len()
+                    );
+                    return Err(Failed::new(Code::OutcomeUnknown, text));
+                }
+                Ok(_) => return Err(unexpected()),
+            };
+            let sent = numbers.iter().zip(&refusals).filter(|(_, refusal)| refusal.is_none());
+            router.letters.store().remove(&sent.map(|(number, _)| *number).collect(), Removal::Retried);
+            let reason = |number| Reason::from_u8(number).unwrap_or(Reason::Malformed);
+            Ok(refusals.into_iter().map(|refusal| refusal.map(reason).map_or(Ok(()), Err)).collect())
+        };
+        // A separate task, because the letters must be removed even if this request is cancelled.
+        joined(tokio::spawn(exchange)).await
     }
 }
 

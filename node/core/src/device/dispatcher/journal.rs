@@ -5,15 +5,17 @@
 //! seen twice is *held* until then. The journal of a device without checkpoints has no logs: it retains and holds
 //! nothing, and always behaves as an empty journal.
 
-use std::collections::{HashSet, VecDeque};
+use std::collections::VecDeque;
 use std::time::Duration;
 
 use ringhold_actor::id::TypeId;
-use ringhold_actor::message::{Header, Kind};
+use ringhold_actor::message::{Header, Inspected, Kind};
 use ringhold_actor::outbox::{SHARDS, shard_of};
 use ringhold_cluster::failpoint;
 use ringhold_kernels::checkpoint::Cut;
 use ringhold_kernels::link::{Link, Refused};
+use ringhold_wire::frame::session_and_number;
+use rustc_hash::FxHashSet;
 use tokio::time::Instant;
 
 use super::held_events::HeldEvents;
@@ -21,7 +23,7 @@ use super::moves::ShardMove;
 use super::pace::Pace;
 use super::pending_asks::AskSet;
 use super::unnumbered::{Message, Unnumbered};
-use super::{KEPT_LETTER, Undelivered, is_answer, node_record};
+use super::{KEPT_LETTER, OWN_SESSION, Undelivered, is_answer, node_record};
 use crate::device::state::lanes::{Away, DeviceLanes, Payload};
 use crate::device::state::retained::Retained;
 use crate::membership::shards::Shards;
@@ -36,7 +38,7 @@ pub struct Retention {
     /// The limit on retained bytes. At the limit, the dispatcher admits no client messages until there is a checkpoint.
     pub retained_bytes_max: usize,
     /// The actor types whose output is released only once the checkpoint that covers it is durable.
-    pub committed: HashSet<TypeId>,
+    pub committed: FxHashSet<TypeId>,
     /// The epoch of the checkpoint that the first host starts from. A new device starts from the empty epoch 0.
     pub epoch: u64,
 }
@@ -290,6 +292,9 @@ impl Journal {
     /// whether the message is held.
     #[inline]
     pub(super) fn hold(&mut self, ring: usize, in_ring: u64, header: &Header, payload: &[u8], must_wait: bool) -> bool {
+        if header.is(Kind::Inspected) && self.hold == Hold::Committed && !must_wait && is_own_piece(header, payload) {
+            return false;
+        }
         let holds = self.is_on() && (self.hold != Hold::Committed || self.is_committed(header) || must_wait);
         if holds {
             self.logs[ring].held.push_back(Held { in_ring, header: *header, payload: Payload::from_slice(payload) });
@@ -334,14 +339,9 @@ impl Journal {
         holds
     }
 
-    pub(crate) fn has_committed_types(&self) -> bool {
-        !self.retention.committed.is_empty()
-    }
-
     /// Whether a type has the grade `committed`.
     pub(crate) fn commits(&self, type_id: TypeId) -> bool {
-        // Few types are committed, so this is faster than hashing.
-        self.retention.committed.iter().any(|committed| *committed == type_id)
+        self.retention.committed.contains(&type_id)
     }
 
     /// Holds all output from now on for the checkpoint from which the device will continue. Output after the cut is
@@ -600,6 +600,13 @@ impl RingLog {
 
 fn empty_logs(rings: usize) -> Vec<RingLog> {
     (0..rings).map(|_| RingLog::default()).collect()
+}
+
+/// Whether an answer is a piece of a state that the node itself reads. The node waits for one commit after the last piece.
+#[cold]
+fn is_own_piece(answer: &Header, payload: &[u8]) -> bool {
+    let is_piece = |(about, bytes): (Inspected, &[u8])| (1..about.state_bytes as usize).contains(&bytes.len());
+    session_and_number(answer.to()).0 == OWN_SESSION && Inspected::split(payload).is_some_and(is_piece)
 }
 
 /// Whether an output message moves with its sender.

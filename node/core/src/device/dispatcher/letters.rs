@@ -16,7 +16,7 @@ use super::journal::Journal;
 use super::pending_asks::PendingAsks;
 use super::{Admitted, Dispatcher, Outcome};
 use crate::config::Overflow;
-use crate::device::state::letters::Letters;
+use crate::device::state::letters::{Letters, tenant_of};
 use crate::device::state::poison::Poison;
 use crate::device::state::producers::Producers;
 use crate::runtime::failpoint::Failpoint;
@@ -108,10 +108,8 @@ impl LetterSorter {
         if self.shared.contains(&to) { !producers.is_empty() } else { producers.has_any(self.tenant_of(header)) }
     }
 
-    /// Returns the tenant of the receiver, or of the sender if the receiver is shared or unknown.
     fn tenant_of(&self, header: &Header) -> Tenant {
-        let mut tenants = [header.to(), header.from()].into_iter().filter_map(|id| self.registry.tenant_of(id.type_id));
-        tenants.find(|tenant| *tenant != Tenant::DEFAULT).unwrap_or(Tenant::DEFAULT)
+        tenant_of(header, &self.registry)
     }
 }
 
@@ -165,12 +163,16 @@ impl Dispatcher {
         });
     }
 
+    /// Admits the message of a letter. It waits for room under every policy, because another one could drop it later.
+    pub(crate) fn admit_retried(&mut self, header: &Header, payload: &[u8], now: Hlc) -> Admitted {
+        self.admit_new(header, payload, None, Overflow::Block, now, &mut Vec::new())
+    }
+
     /// Admits the message of a durable letter, and removes the letter if the message is taken. One checkpoint will contain both changes.
     /// Returns `None` if the letter is not here.
     pub(crate) fn retry_letter(&mut self, number: u64, header: &Header, payload: &[u8], now: Hlc) -> Option<Admitted> {
         self.letters().shard_of(number)?;
-        // Another policy could drop the message later.
-        let admitted = self.admit_new(header, payload, None, Overflow::Block, now, &mut Vec::new());
+        let admitted = self.admit_retried(header, payload, now);
         failpoint!(Failpoint::KeepsRetriedLetters => return Some(admitted));
         if admitted == Admitted::Taken {
             self.letters().remove(number);

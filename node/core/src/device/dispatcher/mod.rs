@@ -73,6 +73,8 @@ pub use queues::{AdmissionPoint, AdmissionQueues};
 pub use runs::NewMessages;
 pub use unnumbered::Unnumbered;
 
+/// The session number of the node's own messages. It is never assigned to a client.
+pub(crate) const OWN_SESSION: u32 = 0;
 /// The maximum number of messages collected from each worker at a time.
 const COLLECT_MAX: usize = 1024;
 /// The limit on uncounted held answers, as a multiple of the limit on asks in the device.
@@ -88,6 +90,8 @@ pub struct Dispatcher {
     pub memory: ActorMemory,
     link: Link,
     registry: Arc<Registry>,
+    /// Whether the replies of any type exceed a slot.
+    has_large_replies: bool,
     /// Which device owns each shard.
     shards: Arc<Shards>,
     /// When to retry, if the last ask was refused for lack of room.
@@ -144,6 +148,7 @@ impl Dispatcher {
             adoptions: Adoptions::default(),
             memory: ActorMemory::new(&link, registry.clone()),
             registry: registry.clone(),
+            has_large_replies: registry.types().iter().any(|of| of.reply_bytes > shape.payload_bytes_max()),
             shards,
             poison: Poison::default(),
             has_host: false,
@@ -282,6 +287,9 @@ impl Dispatcher {
         if header.is(Kind::Every) {
             return self.admit_broadcast(header, payload, sender, now);
         }
+        if self.has_large_replies && self.oversized_reply_bytes(header).is_some() {
+            return self.refuse(Reason::TooLarge);
+        }
         let asks = is_ask(header);
         // One wide batch can reach the limit, so clients with few asks have a reserve beyond it.
         let has_few = sender.is_some_and(|sender| sender.asks <= self.asks_max / 8);
@@ -328,6 +336,12 @@ impl Dispatcher {
         }
         self.memory.charge(header.to().type_id);
         Admitted::Taken
+    }
+
+    /// Returns the size of the reply to an ask, if it exceeds a slot. Such an ask is refused, because its handler could not answer.
+    pub(crate) fn oversized_reply_bytes(&self, ask: &Header) -> Option<usize> {
+        let bytes = self.registry.get(ask.to().type_id).filter(|_| ask.is(Kind::Ask))?.reply_bytes;
+        (bytes > self.link.segment().shape().payload_bytes_max()).then_some(bytes)
     }
 
     /// Returns how many asks may be pending. Answers that wait for a checkpoint have left the rings, so they do not count, up to a

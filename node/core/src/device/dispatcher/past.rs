@@ -55,6 +55,17 @@ impl Dispatcher {
         counts
     }
 
+    /// Returns the sum of [`Dispatcher::type_counts`] over the `committed` types.
+    pub fn committed_counts(&self) -> TypeFigures {
+        let mut sum = TypeFigures::default();
+        for (counts, of) in self.type_counts().iter().zip(self.registry.types()) {
+            if self.journal.commits(of.type_id) {
+                sum.add(counts);
+            }
+        }
+        sum
+    }
+
     /// Returns the part of [`Dispatcher::type_counts`] that belongs to a tenant other than the default one.
     pub fn tenant_counts(&self, tenant: Tenant) -> Vec<TypeFigures> {
         let mut counts = self.link.tenant_counts(tenant);

@@ -48,7 +48,8 @@ impl Dispatcher {
             return self.continue_slice(batch, new, now, is_plain);
         }
         self.queues.follow_throttle(&self.link);
-        let asks_max = self.pending_asks_max();
+        // The slow path refuses the asks that could not be answered.
+        let asks_max = if self.has_large_replies { 0 } else { self.pending_asks_max() };
         let Dispatcher { link, journal, pending, clock, queues, memory, .. } = self;
         let Some(mut lane) = pending.clients.in_order(new.client, new.connection) else { return batch };
         let mut marks = new.producer.and_then(|instance| pending.records.producers.of(instance));

@@ -1,4 +1,3 @@
-use std::collections::HashSet;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
@@ -185,7 +184,7 @@ fn what_no_slot_takes_is_a_dead_letter_and_holds_nothing_up() {
 #[test]
 fn a_start_gives_up_what_its_checkpoint_holds_that_no_slot_takes() {
     let shards = Arc::new(Shards::of_devices(1));
-    let retention = Retention { retained_bytes_max: 1 << 20, committed: HashSet::new(), epoch: 1 };
+    let retention = Retention { retained_bytes_max: 1 << 20, committed: Default::default(), epoch: 1 };
     let (_segment, mut dispatcher) = dispatcher_with(Overflow::Block, Some(retention), shards.clone());
     let mut out = Outcome::default();
     for (kind, len) in [(Kind::Tell, 61), (Kind::Ask, 61), (Kind::Tell, 60)] {
@@ -244,7 +243,7 @@ fn a_dispatcher_without_a_device_lets_nothing_in_and_gives_each_message_up_once(
 #[test]
 fn what_is_sent_to_shards_that_move_gets_its_number_once_their_owner_is_known() {
     let shards = Arc::new(Shards::of_devices(3));
-    let (retained_bytes_max, committed) = (1 << 20, HashSet::new());
+    let (retained_bytes_max, committed) = (1 << 20, Default::default());
     let retention = Retention { retained_bytes_max, committed, epoch: 0 };
     let (_segment, mut dispatcher) = dispatcher_with(Overflow::Block, Some(retention), shards.clone());
     let key = (0..).map(Key).find(|key| shards.of(*key) == 1).unwrap();
@@ -274,7 +273,7 @@ fn what_is_sent_to_shards_that_move_gets_its_number_once_their_owner_is_known() 
 
 #[test]
 fn a_backup_needs_a_checkpoint_after_a_deferred_reply_but_not_after_a_tell() {
-    let retention = Retention { retained_bytes_max: 1 << 20, committed: HashSet::new(), epoch: 7 };
+    let retention = Retention { retained_bytes_max: 1 << 20, committed: Default::default(), epoch: 7 };
     let (_, mut dispatcher) = dispatcher_with(Overflow::Block, Some(retention), Arc::new(Shards::of_devices(1)));
     let mut needed_after = |to: TypeId| {
         let header = Header::new(Kind::Tell, ActorId::new(to, Key(1)), ActorId::new(TypeId(1), Key(2)), 0, Hlc(0));
@@ -287,7 +286,7 @@ fn a_backup_needs_a_checkpoint_after_a_deferred_reply_but_not_after_a_tell() {
 
 #[test]
 fn held_answers_make_room_for_a_bounded_number_of_asks() {
-    let retention = Retention { retained_bytes_max: 1 << 20, committed: [TypeId(1)].into(), epoch: 0 };
+    let retention = Retention { retained_bytes_max: 1 << 20, committed: [TypeId(1)].into_iter().collect(), epoch: 0 };
     let (_segment, mut dispatcher) = dispatcher_with(Overflow::Block, Some(retention), Arc::new(Shards::of_devices(1)));
     let hold = |dispatcher: &mut Dispatcher, answers: u32| {
         for ticket in 0..answers {
@@ -370,7 +369,7 @@ fn a_full_device_refuses_a_keyed_message_and_does_not_use_up_its_key() {
 
 #[test]
 fn a_workers_refusal_frees_a_key_only_once_no_host_can_replay_its_ask() {
-    let retention = Retention { retained_bytes_max: 1 << 20, committed: HashSet::new(), epoch: 0 };
+    let retention = Retention { retained_bytes_max: 1 << 20, committed: Default::default(), epoch: 0 };
     let (_segment, mut dispatcher) = dispatcher_with(Overflow::Block, Some(retention), Arc::new(Shards::of_devices(1)));
     dispatcher.clients().detach(Client { number: 3, id: [3; 16], born: 1, seen_us: 0 }, 1);
     assert_eq!(
@@ -484,7 +483,7 @@ fn tells_wait_while_load_is_shed_or_the_device_stops() {
 
 /// Returns a dispatcher with checkpoints, to which client 3 has announced a producer.
 fn dispatcher_with_producer(overflow: Overflow) -> (Arc<Segment>, Dispatcher, Instance) {
-    let retention = Retention { retained_bytes_max: 1 << 20, committed: HashSet::new(), epoch: 0 };
+    let retention = Retention { retained_bytes_max: 1 << 20, committed: Default::default(), epoch: 0 };
     let (segment, mut dispatcher) = dispatcher_with(overflow, Some(retention), Arc::new(Shards::of_devices(1)));
     dispatcher.clients().detach(Client { number: 3, id: [3; 16], born: 1, seen_us: 0 }, 1);
     let by = Instance { tenant: Tenant::DEFAULT, client: 3 };
@@ -523,7 +522,7 @@ fn a_duplicate_waits_for_a_checkpoint_even_if_none_comes_and_a_fenced_tell_is_no
 }
 
 fn dispatcher_with_checkpoints(overflow: Overflow) -> Dispatcher {
-    let retention = Retention { retained_bytes_max: 1 << 20, committed: HashSet::new(), epoch: 0 };
+    let retention = Retention { retained_bytes_max: 1 << 20, committed: Default::default(), epoch: 0 };
     dispatcher_with(overflow, Some(retention), Arc::new(Shards::of_devices(1))).1
 }
 

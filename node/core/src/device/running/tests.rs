@@ -78,7 +78,7 @@ fn device() -> Arc<Device> {
     let shards = Arc::new(Shards::of_devices(1));
     let store = Checkpoints::open(Arc::new(InMemory::default()), Default::default()).unwrap();
     let (jobs, interval) = (Arc::new(ringhold_cluster::jobs::Blocking), Duration::from_secs(1));
-    let options = checkpointer::Options { store, jobs, interval, newest: 0, copies: None };
+    let options = checkpointer::Options { store, jobs, interval, fast_interval: None, newest: 0, copies: None };
     let retention = Retention { retained_bytes_max: 0, committed: Default::default(), epoch: 0 };
     let about = About {
         name: "x".into(),

@@ -78,7 +78,11 @@ pub mod by_uuid {
 }
 
 pub fn register(registry: &mut Registry) -> Result<(), Error> {
-    registry.register::<by_number::Actor>()?.register::<by_text::Actor>()?.register::<by_uuid::Actor>().map(drop)
+    registry
+        .register_fast::<by_number::Actor>()?
+        .register_fast::<by_text::Actor>()?
+        .register_fast::<by_uuid::Actor>()
+        .map(drop)
 }
 
 pub fn run(quick: bool, report: &mut Report) {

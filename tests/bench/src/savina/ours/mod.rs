@@ -51,21 +51,21 @@ pub struct Untimed(pub Ours);
 
 /// Registers the actor types of this program.
 pub fn register(registry: &mut Registry) -> Result<(), Error> {
-    registry.register::<ping::Actor>()?;
-    registry.register::<pong::Actor>()?;
-    registry.register::<producer::Actor>()?;
-    registry.register::<counter::Actor>()?;
-    registry.register::<node::Actor>()?;
-    registry.register::<source::Actor>()?;
-    registry.register::<worker::Actor>()?;
-    registry.register::<big::Actor>()?;
-    registry.register::<sink::Actor>()?;
-    registry.register::<driver::Actor>()?;
-    registry.register::<brief::Actor>()?;
-    registry.register::<echo::Actor>()?;
+    registry.register_fast::<ping::Actor>()?;
+    registry.register_fast::<pong::Actor>()?;
+    registry.register_fast::<producer::Actor>()?;
+    registry.register_fast::<counter::Actor>()?;
+    registry.register_fast::<node::Actor>()?;
+    registry.register_fast::<source::Actor>()?;
+    registry.register_fast::<worker::Actor>()?;
+    registry.register_fast::<big::Actor>()?;
+    registry.register_fast::<sink::Actor>()?;
+    registry.register_fast::<driver::Actor>()?;
+    registry.register_fast::<brief::Actor>()?;
+    registry.register_fast::<echo::Actor>()?;
     keys::register(registry)?;
-    registry.register::<creator::Actor>()?;
-    registry.register::<idle::Actor>()?;
+    registry.register_fast::<creator::Actor>()?;
+    registry.register_fast::<idle::Actor>()?;
     Ok(())
 }
 

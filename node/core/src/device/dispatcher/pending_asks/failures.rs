@@ -29,9 +29,14 @@ impl Failures {
         Failures { registry, reported: FxHashMap::default() }
     }
 
-    /// Adds the cause to the error of a client's ask that has faulted. Returns `None` for any other message.
+    /// Adds the cause to the error of a client's ask whose handler has faulted, or could not send its reply. Returns `None` for any
+    /// other message.
     #[cold]
     pub fn explain(&self, error: &Header, payload: &[u8]) -> Option<(Header, Vec<u8>)> {
+        // The ask was admitted when the reply still fitted. An error that names an actor shows that a handler has run.
+        if error.is(Kind::Error) && error.reason() == Some(Reason::TooLarge) {
+            return Some(self.explain_deferred(error, payload, error.from(), Reason::TooLarge));
+        }
         let site = Site::from_error(payload).filter(|_| error.is(Kind::Error))?;
         Some(with_detail(*error, &self.detail(error.from(), error.reason()?, Some(site))))
     }

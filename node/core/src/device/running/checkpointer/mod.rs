@@ -28,6 +28,8 @@ pub struct Options {
     /// The time between checkpoints while the device is active. A checkpoint starts immediately if output is held for
     /// it.
     pub interval: Duration,
+    /// The time between checkpoints while no `committed` actor is active. `None` if no type is `fast`.
+    pub fast_interval: Option<Duration>,
     /// The newest epoch that ever existed. The next epoch must be greater.
     pub newest: u64,
     /// Replicates checkpoints to other nodes, which every commit waits for. `None` in tests of a single device.
@@ -172,7 +174,7 @@ impl Checkpointer {
         // A ring kernel pauses to copy its actors, and `committed` replies wait for the next checkpoint.
         let delays_nothing = || {
             let is_on_cpu = device.serving.lock().switches;
-            is_on_cpu && !device.dispatcher.lock().journal.has_committed_types()
+            is_on_cpu && device.dispatcher.lock().committed_counts().actors == 0
         };
         if self.options.store.changes_most(&self.stored_as)
             || self.compactor.is_outrun()
@@ -225,10 +227,12 @@ impl Device {
     /// Takes checkpoints for as long as the node runs.
     pub async fn run_checkpoints(self: Arc<Device>, outlet: Arc<dyn Outlet>) {
         let Some(checkpointer) = self.checkpointing.get() else { return };
+        let Options { interval, fast_interval, .. } = checkpointer.options;
         let (mut last, mut took) = (None, Duration::ZERO);
+        // The end of the last checkpoint, and the messages that `committed` actors had handled at its start.
+        let (mut ended, mut handled_before) = (Instant::now(), 0);
         loop {
-            let _ =
-                timeout(rest(checkpointer.options.interval, took), self.until_checkpoint_is_needed(checkpointer)).await;
+            let is_urgent = timeout(rest(interval, took), self.until_checkpoint_is_needed(checkpointer)).await.is_ok();
             // The node is stopping, and the final checkpoint is taken elsewhere.
             if self.is_retired() || self.dispatcher.lock().journal.holds_to_end() {
                 return;
@@ -246,13 +250,18 @@ impl Device {
                 )
             };
             let is_refused = checkpointer.refused.lock().is_some();
-            let is_needed = last != Some(now) || is_awaited || is_refused || checkpointer.needs_full();
+            let handled = if fast_interval.is_some() { self.dispatcher.lock().committed_counts().handled } else { 0 };
+            let is_due = is_urgent
+                || handled != handled_before
+                || fast_interval.is_none_or(|interval| began - ended >= rest(interval, took));
+            let is_needed = is_due && last != Some(now) || is_awaited || is_refused || checkpointer.needs_full();
             if !self.is_running() || waits || !is_needed {
                 continue;
             }
             match self.checkpoint(&*outlet).await {
                 Ok(()) => {
                     (last, took) = (Some(now), began.elapsed());
+                    (ended, handled_before) = (Instant::now(), handled);
                     checkpointer.shorten_chain(&self);
                 }
                 Err(Error::HostEnded) => {}

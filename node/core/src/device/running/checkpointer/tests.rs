@@ -21,7 +21,14 @@ impl Jobs for Slow {
 /// Starts a job on a slow disk.
 fn slow_job() -> (Arc<Checkpointer>, JoinHandle<u32>) {
     let store = Checkpoints::open(Arc::new(InMemory::default()), Default::default()).unwrap();
-    let options = Options { store, jobs: Arc::new(Slow), interval: Duration::from_secs(1), newest: 0, copies: None };
+    let options = Options {
+        store,
+        jobs: Arc::new(Slow),
+        interval: Duration::from_secs(1),
+        fast_interval: None,
+        newest: 0,
+        copies: None,
+    };
     let checkpointer = Arc::new(Checkpointer::new(options, "x".into(), false));
     let running = tokio::spawn({
         let checkpointer = checkpointer.clone();

@@ -12,9 +12,11 @@ mod tests;
 use std::collections::{BTreeMap, BTreeSet};
 
 use ringhold_actor::id::{TypeId, shard_of};
-use ringhold_actor::message::Reason;
+use ringhold_actor::message::{Header, Reason};
+use ringhold_actor::registry::Registry;
 use ringhold_actor::tenant::Tenant;
 use ringhold_storage::dead_letters::{DeadLetter, DeadLetters, Filter};
+use ringhold_wire::frame::session_and_number;
 
 use super::shard_records::{Barriers, Queue, Serial, TenantBytes};
 
@@ -47,7 +49,35 @@ struct Letter {
     reason: Reason,
     /// The tenant whose quota the letter uses.
     tenant: Tenant,
+    client: Option<u32>,
     number: Option<Number>,
+}
+
+/// Who has sent the message of a letter, and when it failed.
+pub(crate) struct Origin {
+    pub at_us: u64,
+    pub to_type: TypeId,
+    pub tenant: Tenant,
+    /// The number of the sending client. `None` for an actor.
+    pub client: Option<u32>,
+}
+
+impl Origin {
+    pub fn of(letter: &DeadLetter, registry: &Registry) -> Origin {
+        let header = &letter.header;
+        let (tenant, client) = (tenant_of(header, registry), client_of(header));
+        Origin { at_us: letter.at_us, to_type: header.to().type_id, tenant, client }
+    }
+}
+
+/// Returns the tenant of a message's receiver, or of its sender if the receiver is shared or unknown.
+pub(in crate::device) fn tenant_of(header: &Header, registry: &Registry) -> Tenant {
+    let mut tenants = [header.to(), header.from()].into_iter().filter_map(|id| registry.tenant_of(id.type_id));
+    tenants.find(|tenant| *tenant != Tenant::DEFAULT).unwrap_or(Tenant::DEFAULT)
+}
+
+fn client_of(header: &Header) -> Option<u32> {
+    header.from().is_client().then(|| session_and_number(header.from()).0)
 }
 
 /// A letter's number, which is valid only on one node.
@@ -60,7 +90,8 @@ struct Number {
 impl Letter {
     fn new(letter: &DeadLetter, tenant: Tenant, number: Option<Number>) -> Letter {
         let to_type = letter.header.to().type_id;
-        Letter { bytes: letter.to_bytes().into(), to_type, reason: letter.reason, tenant, number }
+        let client = client_of(&letter.header);
+        Letter { bytes: letter.to_bytes().into(), to_type, reason: letter.reason, tenant, client, number }
     }
 
     fn memory_bytes(&self) -> u64 {
@@ -89,6 +120,15 @@ impl Letters {
             }
             None => self.published.iter().filter_map(matching).collect(),
         }
+    }
+
+    /// Returns the numbers of the published letters from `first` on that `matches` accepts.
+    pub(crate) fn numbers_from(&self, first: u64, matches: impl Fn(u64, &Origin) -> bool) -> Vec<u64> {
+        let matching = self.published.range(first..).filter(|(number, (serial, ..))| {
+            let Letter { to_type, tenant, client, .. } = *self.queue.get(*serial).expect("a published letter exists");
+            matches(**number, &Origin { at_us: serial.at_us(), to_type, tenant, client })
+        });
+        matching.map(|(number, _)| *number).collect()
     }
 
     /// Returns a published letter.

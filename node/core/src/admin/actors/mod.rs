@@ -1,4 +1,4 @@
-//! Inspects actors, finds the busiest ones, and stops them.
+//! Asks actors on behalf of operators, finds the busiest ones, and stops them.
 //!
 //! The node sends the actor an internal message, which takes the same path as every other message. The answer therefore
 //! reflects all earlier messages, and the message is resent after a recovery. Workers accept it even if their queues are
@@ -7,6 +7,8 @@
 //! **The busiest actors.** Nothing is counted until a request arrives. For half a second, the node then samples each
 //! worker's current actor about once a millisecond. It reads the message counters of the most frequently seen actors twice.
 //! The rates are therefore exact, and an actor is missed only if it uses hardly any of its worker's time.
+
+mod state;
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -19,25 +21,22 @@ use ringhold_actor::message::{Header, Inspected, Kind, Reason};
 use ringhold_actor::outbox::shard_of;
 use ringhold_kernels::segment::Segment;
 use ringhold_wire::frame::client_id;
-use ringhold_wire::wire::{
-    ActorState, Busy, BusyActor, BusyOfTenants, Code, Failed, Request, Response, SilentNode, StoppedActor,
-};
+use ringhold_wire::wire::{Busy, BusyActor, BusyOfTenants, Code, Failed, Request, Response, SilentNode, StoppedActor};
 use tokio::sync::oneshot;
 use tokio::task::JoinSet;
-use tokio::time::{Instant, sleep, timeout, timeout_at};
+use tokio::time::{Instant, sleep, timeout};
 
 use super::peers::{self, unexpected};
 use crate::device::Device;
 use crate::device::checkpointer;
-use crate::device::dispatcher::Admitted;
+use crate::device::dispatcher::{Admitted, OWN_SESSION};
 use crate::messaging::own_asks::{Answer, OwnAsks};
-use crate::messaging::{OWN_SESSION, Router, SETTLE_INTERVAL};
+use crate::messaging::{Router, SETTLE_INTERVAL};
 use crate::runtime::tracer::SpanKind;
+use state::Readers;
 
 /// How long the node waits for an actor's answer.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
-/// How many times an inspection starts over because the actor handled a message between two parts of its state.
-const INSPECT_TRIES: usize = 20;
 /// How long workers are sampled for the busiest actors, and at what interval.
 const WATCHED_FOR: Duration = Duration::from_millis(500);
 const WATCH_INTERVAL: Duration = Duration::from_millis(1);
@@ -54,22 +53,45 @@ const BUSY_TIMEOUT: Duration = Duration::from_secs(3);
 /// Asks the actors of a node. Clones share the router.
 #[derive(Clone)]
 pub(super) struct Actors {
-    pub router: Arc<Router>,
+    router: Arc<Router>,
+    readers: Arc<Readers>,
 }
 
 /// An internal ask, which stays open until this value is dropped.
 struct Awaited<'a> {
     asks: &'a OwnAsks,
     ticket: u32,
+    answer: oneshot::Receiver<Answer>,
+    /// The name of the asked device.
+    device: &'a str,
     /// The segment of the asked device, whose workers know that an ask is open.
     segment: Arc<Segment>,
 }
 
 impl<'a> Awaited<'a> {
-    fn new(asks: &'a OwnAsks, segment: Arc<Segment>) -> (Awaited<'a>, oneshot::Receiver<Answer>) {
-        let (ticket, receive) = asks.begin();
+    fn new(asks: &'a OwnAsks, device: &'a str, segment: Arc<Segment>) -> Awaited<'a> {
+        let (ticket, answer) = asks.begin();
         segment.node().asks.fetch_add(1, SeqCst);
-        (Awaited { asks, ticket, segment }, receive)
+        Awaited { asks, ticket, answer, device, segment }
+    }
+
+    async fn answer(mut self) -> Result<Answer, Failed> {
+        let Ok(Ok((header, payload))) = timeout(ANSWER_TIMEOUT, &mut self.answer).await else {
+            return Err(self.late());
+        };
+        match header.reason() {
+            // The device's previous host had received this before a checkpoint, from which the next host started.
+            Some(reason @ Reason::ConnectionLost) => {
+                Err(Failed::new(reason, "the actor's device restarted before it answered: try again"))
+            }
+            Some(reason) => Err(Failed::new(reason, reason.to_string())),
+            None => Ok((header, payload)),
+        }
+    }
+
+    fn late(&self) -> Failed {
+        let text = format!("device `{}` did not answer within {} s", self.device, ANSWER_TIMEOUT.as_secs());
+        Failed::new(Reason::DeadlineExceeded, text)
     }
 }
 
@@ -81,107 +103,63 @@ impl Drop for Awaited<'_> {
 }
 
 impl Actors {
-    /// Returns the complete state of an actor at one moment, from whichever node owns it.
-    pub(super) async fn inspect(&self, id: ActorId) -> Result<ActorState, Failed> {
-        let Some(actor) = self.router.registry.get(id.type_id) else { return Err(unknown_type(id)) };
-        let Some(device) = self.router.routes.device_of(id).map(|number| &self.router.devices()[number]) else {
-            let request = Request::Inspect { type_id: id.type_id, key: id.key.into() };
-            return match self.ask_elsewhere(id, request).await? {
-                Response::Inspected(state) => Ok(state),
-                _ => Err(unexpected()),
-            };
-        };
-        for _ in 0..INSPECT_TRIES {
-            let (mut state, mut first) = (Vec::new(), None);
-            while let Some((about, bytes)) = self.inspect_part(id, state.len() as u32).await.map(Some)? {
-                let first = *first.get_or_insert(about);
-                if about.handled != first.handled {
-                    break;
-                }
-                state.extend_from_slice(&bytes);
-                if state.len() as u32 >= about.state_bytes {
-                    return Ok(ActorState {
-                        type_id: actor.type_id,
-                        key: id.key.into(),
-                        device: device.name.clone(),
-                        worker: about.worker,
-                        handled: about.handled,
-                        faults: about.faults,
-                        layout_hash: actor.layout_hash,
-                        state,
-                    });
-                }
-            }
-        }
-        Err(Failed::new(
-            Code::Unavailable,
-            "cannot inspect the actor: it is too busy, and its state is larger than a slot and changes constantly",
-        ))
-    }
-
-    async fn inspect_part(&self, id: ActorId, offset: u32) -> Result<(Inspected, Vec<u8>), Failed> {
-        let (_, payload) = self.ask_actor(id, None, offset).await?;
-        let (about, bytes) = Inspected::split(&payload).ok_or_else(truncated_answer)?;
-        Ok((about, bytes.to_vec()))
+    pub(super) fn new(router: Arc<Router>) -> Actors {
+        Actors { router, readers: Arc::default() }
     }
 
     /// Asks an actor of this node for a part of its state or, if `order` is given, to act on it.
-    async fn ask_actor(&self, id: ActorId, order: Option<Reason>, word: u32) -> Result<(Header, Vec<u8>), Failed> {
-        let moved = || Failed::new(Reason::NoDevice, "the actor has just moved to another node: ask again");
-        let segment = self
-            .router
-            .routes
-            .dispatcher_of(id)
-            .map(|(_, mut dispatcher)| dispatcher.link().segment().clone())
-            .ok_or_else(moved)?;
-        let (awaited, receive) = Awaited::new(&self.router.own_asks, segment);
+    async fn ask_actor(&self, id: ActorId, order: Option<Reason>, word: u32) -> Result<Answer, Failed> {
+        let answer = self.send(id, order, word).await?.answer().await?;
+        self.check_lease(order.is_some()).await?;
+        Ok(answer)
+    }
+
+    /// Sends an inspect to an actor of this node. `word` is its payload.
+    async fn send(&self, id: ActorId, order: Option<Reason>, word: u32) -> Result<Awaited<'_>, Failed> {
+        let mut awaited = {
+            let (device, mut dispatcher) = self.router.routes.dispatcher_of(id).ok_or_else(moved)?;
+            Awaited::new(&self.router.own_asks, &device.name, dispatcher.link().segment().clone())
+        };
         let header = Header::new(Kind::Inspect, id, client_id(OWN_SESSION, awaited.ticket), 4, self.router.now());
         let header = order.map_or(header, |order| header.with_reason(order));
         let deadline = Instant::now() + ANSWER_TIMEOUT;
-        let mut letters = vec![];
-        let device = loop {
-            let (device, admitted) = {
+        loop {
+            let mut letters = vec![];
+            let admitted = {
                 let (device, mut dispatcher) = self.router.routes.dispatcher_of(id).ok_or_else(moved)?;
+                awaited.device = &device.name;
                 let admitted = dispatcher.admit(&header, &word.to_le_bytes(), None, self.router.now(), &mut letters);
                 dispatcher.link().ring();
-                (device, admitted)
+                admitted
             };
+            if !letters.is_empty() {
+                self.router.settle_undelivered(awaited.device, letters);
+            }
             match admitted {
-                Admitted::Taken | Admitted::Answered(..) | Admitted::Unknown => break device,
+                Admitted::Taken | Admitted::Answered(..) | Admitted::Unknown => return Ok(awaited),
                 Admitted::Refused(reason) => return Err(Failed::new(reason, reason.to_string())),
-                Admitted::Full if Instant::now() >= deadline => break device,
+                Admitted::Full if Instant::now() >= deadline => return Err(awaited.late()),
                 Admitted::Full => sleep(SETTLE_INTERVAL).await,
                 Admitted::Fenced => unreachable!("the node is no producer"),
             }
-        };
-        self.router.settle_undelivered(&device.name, letters);
-        let answer = timeout_at(deadline, receive).await;
-        drop(awaited);
-        let Ok(Ok((header, payload))) = answer else {
-            let text = format!("device `{}` did not answer within {} s", device.name, ANSWER_TIMEOUT.as_secs());
-            return Err(Failed::new(Reason::DeadlineExceeded, text));
-        };
-        match header.reason() {
-            // The device's previous host had received this before a checkpoint, from which the next host started.
-            Some(reason @ Reason::ConnectionLost) => {
-                return Err(Failed::new(reason, "the actor's device restarted before it answered: try again"));
-            }
-            Some(reason) => return Err(Failed::new(reason, reason.to_string())),
-            None => {}
         }
+    }
+
+    /// Waits until the node holds its lease, without which an answer does not count.
+    async fn check_lease(&self, is_order: bool) -> Result<(), Failed> {
         let held = async {
             if let Some(lease) = self.router.cluster.lease() {
                 lease.held().await;
             }
         };
-        if timeout_at(deadline, held).await.is_err() {
+        if timeout(ANSWER_TIMEOUT, held).await.is_err() {
             return Err(Failed::new(
                 // An order has been executed here, but may be lost with the lease.
-                if order.is_some() { Code::OutcomeUnknown } else { Code::Unavailable },
+                if is_order { Code::OutcomeUnknown } else { Code::Unavailable },
                 "the node does not hold its lease, and another node may own its actors by now: try again",
             ));
         }
-        Ok((header, payload))
+        Ok(())
     }
 
     /// Asks the node that owns an actor.
@@ -353,8 +331,7 @@ impl Actors {
         let asked = ids.iter().map(|id| {
             let (actors, id) = (self.clone(), *id);
             async move {
-                // Ask for no part of the state.
-                match actors.ask_actor(id, None, u32::MAX).await {
+                match actors.ask_actor(id, None, Inspected::NO_BYTES).await {
                     Ok((header, payload)) => Some(Ok((id, (Hlc(header.hlc), Inspected::split(&payload)?.0.handled)))),
                     Err(failed) if failed.reason() == Some(Reason::TooLarge) => Some(Err(failed)),
                     Err(_) => None,
@@ -368,6 +345,10 @@ impl Actors {
 
 fn unknown_type(id: ActorId) -> Failed {
     Failed::new(Reason::UnknownType, format!("no actor type {:?} is registered here", id.type_id))
+}
+
+fn moved() -> Failed {
+    Failed::new(Reason::NoDevice, "the actor has just moved to another node: ask again")
 }
 
 fn truncated_answer() -> Failed {
