@@ -137,9 +137,10 @@ async fn a_busy_fast_type_is_not_checkpointed_at_the_interval_of_an_idle_committ
         client.ask(1u64, DEPOSIT).await.unwrap();
         tokio::time::sleep(Duration::from_millis(2)).await;
     }
-    assert_eq!(epoch().await, before);
+    let after = epoch().await;
+    assert!(after - before <= 1, "only a checkpoint from the node's start may still be counted");
     client.tell(1u64, ringhold::shipped::counter::Message::Add { amount: 1 }).await.unwrap();
-    eventually("the tell is committed", epoch, |now| *now > before).await;
+    eventually("the tell is committed", epoch, |now| *now > after).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

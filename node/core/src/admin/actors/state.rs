@@ -17,8 +17,6 @@ use crate::admin::peers::unexpected;
 
 /// How many times a read starts, if the actor's device restarts or the actor moves meanwhile.
 const ATTEMPTS: usize = 5;
-/// Few enough to leave room for the asks of clients.
-const PIECES_IN_FLIGHT: usize = 512;
 
 /// A worker keeps only one copy, so its readers take turns. The key is a device's index and a ring pair.
 pub(super) type Readers = Mutex<BTreeMap<(u16, usize), Arc<tokio::sync::Mutex<()>>>>;
@@ -91,11 +89,16 @@ impl Actors {
         piece_bytes: usize,
     ) -> Result<Option<(Inspected, Vec<u8>)>, Failed> {
         let mut offsets = (0..state_bytes as u32).step_by(piece_bytes);
+        // Half of the asks that a device takes, which leaves the other half to clients.
+        let in_flight_max = {
+            let (_, dispatcher) = self.router.routes.dispatcher_of(id).ok_or_else(moved)?;
+            dispatcher.asks_max().div_ceil(2)
+        };
         let mut in_flight = VecDeque::new();
         let mut state = Vec::with_capacity(state_bytes);
         let mut first = None;
         loop {
-            while in_flight.len() < PIECES_IN_FLIGHT
+            while in_flight.len() < in_flight_max
                 && let Some(offset) = offsets.next()
             {
                 in_flight.push_back(self.send(id, None, offset).await?);

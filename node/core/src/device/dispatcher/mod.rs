@@ -34,6 +34,7 @@ mod unnumbered;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use ringhold_actor::event::Event;
@@ -342,6 +343,16 @@ impl Dispatcher {
     pub(crate) fn oversized_reply_bytes(&self, ask: &Header) -> Option<usize> {
         let bytes = self.registry.get(ask.to().type_id).filter(|_| ask.is(Kind::Ask))?.reply_bytes;
         (bytes > self.link.segment().shape().payload_bytes_max()).then_some(bytes)
+    }
+
+    /// Returns how many asks may be in the device.
+    pub(crate) fn asks_max(&self) -> usize {
+        self.asks_max
+    }
+
+    /// Whether the node itself waits for answers from the device, as it does while it reads a state.
+    pub(crate) fn has_own_asks(&self) -> bool {
+        self.link.segment().node().asks.load(Relaxed) > 0
     }
 
     /// Returns how many asks may be pending. Answers that wait for a checkpoint have left the rings, so they do not count, up to a

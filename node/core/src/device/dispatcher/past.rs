@@ -55,15 +55,13 @@ impl Dispatcher {
         counts
     }
 
-    /// Returns the sum of [`Dispatcher::type_counts`] over the `committed` types.
-    pub fn committed_counts(&self) -> TypeFigures {
-        let mut sum = TypeFigures::default();
+    /// Returns the sums of [`Dispatcher::type_counts`] over the `committed` types, and over the `fast` ones.
+    pub fn counts_by_grade(&self) -> (TypeFigures, TypeFigures) {
+        let (mut committed, mut fast) = <(TypeFigures, TypeFigures)>::default();
         for (counts, of) in self.type_counts().iter().zip(self.registry.types()) {
-            if self.journal.commits(of.type_id) {
-                sum.add(counts);
-            }
+            if self.journal.commits(of.type_id) { &mut committed } else { &mut fast }.add(counts);
         }
-        sum
+        (committed, fast)
     }
 
     /// Returns the part of [`Dispatcher::type_counts`] that belongs to a tenant other than the default one.

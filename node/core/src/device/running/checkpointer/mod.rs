@@ -174,7 +174,7 @@ impl Checkpointer {
         // A ring kernel pauses to copy its actors, and `committed` replies wait for the next checkpoint.
         let delays_nothing = || {
             let is_on_cpu = device.serving.lock().switches;
-            is_on_cpu && device.dispatcher.lock().committed_counts().actors == 0
+            is_on_cpu && device.dispatcher.lock().counts_by_grade().0.actors == 0
         };
         if self.options.store.changes_most(&self.stored_as)
             || self.compactor.is_outrun()
@@ -229,8 +229,8 @@ impl Device {
         let Some(checkpointer) = self.checkpointing.get() else { return };
         let Options { interval, fast_interval, .. } = checkpointer.options;
         let (mut last, mut took) = (None, Duration::ZERO);
-        // The end of the last checkpoint, and the messages that `committed` actors had handled at its start.
-        let (mut ended, mut handled_before) = (Instant::now(), 0);
+        // The end of the last checkpoint, and the messages that each grade had handled at its start.
+        let (mut ended, mut handled_before) = (Instant::now(), (0, 0));
         loop {
             let is_urgent = timeout(rest(interval, took), self.until_checkpoint_is_needed(checkpointer)).await.is_ok();
             // The node is stopping, and the final checkpoint is taken elsewhere.
@@ -250,10 +250,15 @@ impl Device {
                 )
             };
             let is_refused = checkpointer.refused.lock().is_some();
-            let handled = if fast_interval.is_some() { self.dispatcher.lock().committed_counts().handled } else { 0 };
-            let is_due = is_urgent
-                || handled != handled_before
-                || fast_interval.is_none_or(|interval| began - ended >= rest(interval, took));
+            let ((committed, fast), is_reading) = {
+                let dispatcher = self.dispatcher.lock();
+                (dispatcher.counts_by_grade(), dispatcher.has_own_asks())
+            };
+            let handled = (committed.handled, fast.handled);
+            // Reading a large state is much activity, but changes nothing.
+            let is_only_reading = is_reading && handled == handled_before;
+            let has_rested = fast_interval.is_none_or(|interval| began - ended >= rest(interval, took));
+            let is_due = is_urgent || handled.0 != handled_before.0 || has_rested && !is_only_reading;
             let is_needed = is_due && last != Some(now) || is_awaited || is_refused || checkpointer.needs_full();
             if !self.is_running() || waits || !is_needed {
                 continue;
