@@ -105,9 +105,10 @@ impl DeadLetterSink {
         }
     }
 
-    /// Returns the index of the device that has admitted the message of this letter, but not committed it yet.
-    pub fn resent_to(&self, number: u64) -> Option<u16> {
-        self.resent.lock().iter().find(|(_, resent)| resent.contains_key(&number)).map(|(device, _)| *device)
+    /// Returns the letters whose messages are admitted but not committed yet, each with the index of its device.
+    pub fn resent(&self) -> BTreeMap<u64, u16> {
+        let resent = self.resent.lock();
+        resent.iter().flat_map(|(device, numbers)| numbers.keys().map(|number| (*number, *device))).collect()
     }
 
     pub fn tally(&self, source: Source) -> Option<Tally> {

@@ -121,6 +121,8 @@ impl Letters {
         let deadline = Instant::now() + limit;
         // The rest of the time is for the commit. A limit of zero only forbids waiting for room.
         let is_late = || !limit.is_zero() && Instant::now() + limit / 5 >= deadline;
+        // Before the letters are read, because a commit removes them from both.
+        let resent = self.router.letters.resent();
         let places = self.find(from_wire(filter)?, 0).await?.places;
         let mut progress = Progress::default();
         for (index, oldest) in places.rchunks(RETRIED_AT_ONCE).enumerate() {
@@ -140,7 +142,7 @@ impl Letters {
                 let retried = match (place, stored.get(number)) {
                     (Place::Device(device), _) => self.retry_durable(device, *number, deadline, &mut progress).await,
                     // An earlier request has sent it, and has not seen the commit.
-                    (Place::Store, Some(_)) if let Some(index) = self.router.letters.resent_to(*number) => {
+                    (Place::Store, Some(_)) if let Some(&index) = resent.get(number) => {
                         progress.wait_for(&self.router.devices()[usize::from(index)]);
                         Ok(())
                     }
