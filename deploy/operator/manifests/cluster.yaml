@@ -11,7 +11,6 @@ spec:
   # program: {configMap: bank}
   # Sections of ringhold.toml.
   config:
-    actors: {committed: [account]}
     checkpoints: {interval: 500ms}
     supervision: {restart_backoff_max: 5s}
   # HTTP and the console, for an ingress that forwards to the service demo-http.

@@ -92,6 +92,8 @@ impl Bench {
         }
         let one: config::Device = config.devices.0[0].clone();
         config.devices.0.resize(devices, one);
+        // The times are those of the device, without a commit.
+        config.actors.fast = actors::for_nodes().types().iter().map(|of| of.schema.name.clone()).collect();
         change(&mut config);
         let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build().map_err(failed)?;
         let (node, client) = runtime.block_on(async {
