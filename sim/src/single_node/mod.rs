@@ -205,9 +205,11 @@ impl World {
         if let Some(after) = self.plan.drain_early {
             sleep(after).await;
             self.drain(node).await;
-            // The clients' remaining operations wait for a node that never comes back.
+            // The clients' remaining operations wait for a node that never comes back, and so would `close`.
             for client in &clients {
-                self.close(client).await;
+                if let Err(error) = client.clone().disconnect().await {
+                    self.trace.event(format_args!("disconnecting: {error}"));
+                }
             }
             while working.join_next().await.is_some() {}
         } else {
