@@ -149,7 +149,7 @@ pub struct Welcome {
     pub unknown_types: Vec<String>,
     /// The types that the node has.
     pub types: Vec<String>,
-    /// Those of them that have the grade `fast`.
+    /// The types that have the grade `fast` on the node.
     pub fast_types: Vec<String>,
 }
 
