@@ -13,7 +13,7 @@ use ringhold_actor::id::TypeId;
 use ringhold_actor::outbox::{AWAY, PARKED};
 use ringhold_actor::tenant::Tenant;
 use ringhold_cluster::peers::lane::Envelope;
-use ringhold_cluster::state::{DeviceNumber, NodeNumber, State};
+use ringhold_cluster::state::{DeviceNumber, NodeNumber, State, SwitchStep};
 use tokio::sync::{OwnedMutexGuard, OwnedRwLockReadGuard, oneshot};
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
@@ -54,7 +54,10 @@ struct Following {
 
 /// Returns whether this incarnation of a node runs the device `from`. Otherwise the cluster refuses its move.
 fn can_give(state: &State, (node, run): (NodeNumber, u64), from: DeviceNumber) -> bool {
-    incarnation(state, node) == Some(run) && state.devices.get(&from).is_some_and(|device| device.node == node)
+    // A node that restarts during a deploy keeps its agreed incarnation until all other nodes have stopped.
+    let has_stopped = state.switch_step(node) >= Some(SwitchStep::Stopped);
+    let owns_device = state.devices.get(&from).is_some_and(|device| device.node == node);
+    incarnation(state, node) == Some(run) && owns_device && !has_stopped
 }
 
 impl Migrator {
