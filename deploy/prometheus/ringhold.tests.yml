@@ -36,13 +36,11 @@ tests:
       - {series: 'ringhold_trace_spans_dropped_total{instance="b"}', values: "0+10x30"}
       - {series: 'ringhold_dead_letters_total{instance="b"}', values: "0 0 5x30"}
       - {series: 'ringhold_dead_letter_quota_ratio{instance="b", device="cpu0"}', values: "0 0 0 0.9x30"}
-      - {series: 'ringhold_dead_letters_overflowed_total{instance="b"}', values: "0 0 0 0 5x30"}
       - {series: 'ringhold_scrub_unrepaired{instance="b"}', values: "0 0 1x30"}
       - {series: 'ringhold_scrub_damage_total{instance="b"}', values: "0 0 1x30"}
       - {series: 'ringhold_scrub_age_seconds{instance="b"}', values: "172620+60x30"}
       - {series: 'ringhold_consumer_lag_seconds{instance="b", actor_type="plane", consumer="pager"}', values: "0+60x30"}
       - {series: 'ringhold_event_quota_ratio{instance="b"}', values: "0 0 0 0.81x30"}
-      - {series: 'ringhold_events_dropped_total{instance="b"}', values: "0 0 0 0 0 1x30"}
     promql_expr_test:
       # The minute in which each alert begins to fire.
       - expr: min by (alertname) (min_over_time(timestamp(ALERTS{alertstate="firing"})[30m:1m])) / 60
@@ -74,10 +72,8 @@ tests:
           - {labels: '{alertname="RingholdTracesDropped"}', value: 16}
           - {labels: '{alertname="RingholdDeadLetters"}', value: 2}
           - {labels: '{alertname="RingholdDeadLetterQuota"}', value: 3}
-          - {labels: '{alertname="RingholdDeadLettersOverflow"}', value: 4}
           - {labels: '{alertname="RingholdConsumerLags"}', value: 6}
           - {labels: '{alertname="RingholdEventQuota"}', value: 4}
-          - {labels: '{alertname="RingholdEventsDropped"}', value: 5}
 
   - name: everything is only just well
     interval: 1m
@@ -123,7 +119,6 @@ tests:
       - {series: 'ringhold_trace_spans_dropped_total{instance="b"}', values: "0+10x5 50x85"}
       - {series: 'ringhold_dead_letters_total{instance="b"}', values: "5x90"}
       - {series: 'ringhold_dead_letter_quota_ratio{instance="b", device="cpu0"}', values: "0.8x90"}
-      - {series: 'ringhold_dead_letters_overflowed_total{instance="b"}', values: "5x90"}
       # Damage that was found long ago is repaired within four minutes.
       - {series: 'ringhold_scrub_unrepaired{instance="b"}', values: "1x3 0x87"}
       - {series: 'ringhold_scrub_damage_total{instance="b"}', values: "1x90"}
@@ -131,7 +126,6 @@ tests:
       - {series: 'ringhold_consumer_lag_seconds{instance="b", actor_type="plane", consumer="pager"}', values: "300x90"}
       # One burst of events fills the quota.
       - {series: 'ringhold_event_quota_ratio{instance="b"}', values: "0.8x10 1.1 0.8x80"}
-      - {series: 'ringhold_events_dropped_total{instance="b"}', values: "5x90"}
       - {series: 'ringhold_events_discarded_total{instance="b"}', values: "0+10x90"}
     promql_expr_test:
       - expr: count by (alertname) (count_over_time(ALERTS{alertstate="firing"}[90m]))

@@ -41,13 +41,36 @@ RH_FN Class class_of(u32 from, u32 to) {
     return RH_RARELY(worker_shared.inspects != 0) && any_of_run(from, to, inspects) ? Class::serial : Class::narrow;
 }
 
+// Returns the version of the node's holds: `NodeLine::timer_holds` of `kernels/src/segment/words.rs`. Acquire, at sys scope: pairs
+// with the last release in `Segment::hold_timers`.
+RH_FN u32 timer_holds(const Memory& memory) { return load_acquire_sys(memory.host<u32>(shape::segment_node + segment::node::timer_holds)); }
+
+// Returns whether due timers for a type must wait. Acquire, at sys scope: after a newer word, `timer_holds` returns a newer version.
+RH_FN bool holds_timers(const Memory& memory, u32 type_id) {
+    const u32 bit = type_index_of(type_id);
+    if (bit == no_type) return false;
+    return (load_acquire_sys(memory.host<u32>(shape::segment_tenants + segment::tenants::held_timers) + bit / 32) >> bit % 32 & 1) != 0;
+}
+
 // Puts the timers that are due at the head of the first thread's output. `start_timers` puts those that handlers set into the heap.
 RH_OUTLINE void fire_timers(u64 now_us) {
     Worker worker;
     WorkerShared& shared = worker.shared;
-    for (u32 fired = 0; fired < shape::threads; fired++) {
-        const u32 entry = shared.timers.pop(now_us);
-        if (entry == 0) break;
+    Timers& timers = shared.timers;
+    const u32 holds = RH_RARELY((shared.wishes & wish::hold_timers) != 0) ? timer_holds(worker.memory) : 0;
+    if (RH_RARELY(holds != timers.holds) && timers.held != 0) timers.release();
+    timers.holds = holds;
+    for (u32 fired = 0; fired < shape::threads && timers.first_us() <= now_us; fired++) {
+        if (RH_RARELY(holds != 0)) {
+            const bool must_wait = holds_timers(worker.memory, worker.entries()[timers.heap[0].entry].message.header.to_type);
+            // During a change of the holds, the timer could overtake those that were set aside.
+            if (holds % 2 == 1 || timer_holds(worker.memory) != holds) break;
+            if (must_wait) {
+                timers.hold_first();
+                continue;
+            }
+        }
+        const u32 entry = timers.pop();
         Header& header = worker.entries()[entry].message.header;
         const u64 set = hops_after(header) != 0 ? span_of(header) : 0;
         header.hlc = worker.next_stamp();
@@ -138,7 +161,7 @@ RH_FN u32 begin_step(Worker& worker, u64 now_us) {
         worker.observe(now_us << 12);
         shared.watch.begin_step(now_us);
         shared.first_every = 0;
-        if (shared.timers.count != 0) fire_timers(now_us);
+        if (shared.timers.count != 0 && (shared.wishes & wish::pause) == 0) fire_timers(now_us);
     }
     Group::sync();
     make_room<Group>(worker.entries(), shared.pool, spilling);
@@ -155,8 +178,9 @@ RH_FN u32 begin_step(Worker& worker, u64 now_us) {
     Group::sync();
     u32 count = worker.intake().total();
     if (RH_RARELY(shared.restored != 0)) count = intake_shared.end[0] < shared.restored ? intake_shared.end[0] : shared.restored;
-    // No handler runs by a clock that is known to be wrong.
-    if (RH_RARELY((shared.wishes & wish::stand_still) != 0)) return 0;
+    // No handler runs by a clock that is known to be wrong, or while the node has no room for its output.
+    const bool is_ahead_of_node = shared.pool.away_waiting > shape::entries / 2;
+    if (RH_RARELY(((shared.wishes & (wish::stand_still | wish::pause)) != 0) | is_ahead_of_node)) return 0;
     const u32 most = shared.careful_until_ns != 0 ? 1 : Group::size < batch_max ? Group::size : batch_max;
     return count < most ? count : most;
 }

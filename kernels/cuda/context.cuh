@@ -14,6 +14,7 @@
 //     template <u32 N = 0> void emit(const R&, const u8* key = nullptr);
 //                                 emits an event; the stored text of the actor's key has N bytes
 //     u64 random();               draws a number: see `random.cuh`
+//     bool has_room() const;      whether the handler is within its limit of messages and events
 //
 // and, if the handler uses them, these calls, in which an `ActorId` stands for the right to answer an ask
 //

@@ -121,6 +121,11 @@ struct Controller {
         wishes = asks ? wishes | wish::ask : wishes & ~wish::ask;
         // Acquire, at sys scope: pairs with the release in `Link::stop`; everything pushed before it is visible.
         const u32 asked = load_acquire_sys(memory.host<u32>(shape::segment_node + segment::node::stop));
+        // Relaxed, at both scopes, all: the workers acquire the held types themselves, and a pause may begin a little late.
+        const bool holds = load_relaxed_sys(memory.host<u32>(shape::segment_node + segment::node::timer_holds)) != 0;
+        const bool pauses = load_relaxed_sys(memory.host<u32>(shape::segment_node + segment::node::pause)) != 0 && !asks &&
+                            asked == 0 && (u32)load_relaxed_gpu(&control.sweeps.word) == 0;
+        wishes = (wishes & ~(wish::hold_timers | wish::pause)) | (holds ? wish::hold_timers : 0) | (pauses ? wish::pause : 0);
         if (asked == shape::stop_at_once) wishes |= wish::leave;
         if (!stopping && asked != 0) {
             stopping = true;

@@ -300,7 +300,7 @@ RH_OUTLINE bool capture_timers() {
     Worker worker;
     const Timers& timers = worker.shared.timers;
     const u64 replaced_us = worker.memory.control().timers_replaced_us;
-    if (timers.count == 0 || (timers.has_new == 0 && timers.heap[0].due_us > replaced_us)) return true;
+    if (timers.count == 0 || (timers.has_new == 0 && timers.held == 0 && timers.heap[0].due_us > replaced_us)) return true;
     // Each thread has its own position.
     u32& position = worker.shared.meta[thread_index()];
     for (u32 at = resumed_position() != 0 ? position : thread_index();; at += shape::threads) {

@@ -51,7 +51,10 @@ struct RunContext {
     u32 timers;
     u32 lines;
     Dice dice;
+    // Its messages, events and answers.
+    u32 outputs;
 
+    RH_MEMBER bool has_room() const { return outputs <= shape::outputs_max; }
     RH_MEMBER u64 random() { return dice.draw(self(), A::Message::size); }
     RH_MEMBER ActorId timer() { return make_timer(stamp, timers++); }
     RH_MEMBER void log(u32 which, u64 a, u64 b, u64 c) {
@@ -139,6 +142,7 @@ struct RunContext {
             return;
         }
         serve(to);
+        outputs++;
         if constexpr (R::size + behind_bytes <= payload_bytes_max) {
             constexpr u32 other = R::actor_type == A::type ? 0 : R::actor_type;
             Message* message = worker.answer_asker(to, self(), rh::answer, (Reason)0, R::size, other);
@@ -153,6 +157,7 @@ struct RunContext {
     RH_MEMBER void emit(const R& value, const u8* key = nullptr) {
         constexpr u32 len = R::size + N + behind_bytes;
         static_assert(len <= payload_bytes_max, "an event is larger than the slots of the device allow");
+        outputs++;
         const ActorId to = make_id(answers_type, key_with_type(Memory::shard_of(header.to_key), 0));
         Message* message = worker.send(to_away, tell, (Reason)0, to, self(), len, 0);
         if (message == nullptr) return;
@@ -197,6 +202,7 @@ struct RunContext {
     RH_MEMBER void send(u64 delay_us, ActorId to, const M& value) {
         static_assert(M::size <= payload_bytes_max, "a message is larger than the slots of the device allow");
         pass_on_askers(value);
+        outputs++;
         const bool fits = to.type == M::actor_type;
         const ActorId target = receiver<M>(to.key);
         if (delay_us == 0) {

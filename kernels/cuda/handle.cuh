@@ -173,7 +173,7 @@ RH_OUTLINE Turned handle(Turn turn) {
     const bool handed_on = A::uses_askers && unusual.handed_on;
     const ActorId waiting = A::uses_askers && asked ? make_id(Memory::shard_of(header.to_key) + 1u, header.from_key) : forwarded;
     RunContext<A> context{worker, header, turn.places, 0, turn.stamp, false, false, unusual.span, 0, waiting, {},
-                          handed_on, 0, {}, 0, 0, Dice{handled, message.payload(), 0, false}};
+                          handed_on, 0, {}, 0, 0, Dice{handled, message.payload(), 0, false}, 0};
     const Fault fault = run_handler<A>(slot, value, context);
     slot.handled = handled;
     const bool unanswered = (asked | handed_on) & !context.replied;

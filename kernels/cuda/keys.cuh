@@ -86,6 +86,7 @@ struct KeyedContext {
     RH_MEMBER ActorId id() const { return inner.id(); }
     RH_MEMBER ActorId sender() const { return inner.sender(); }
     RH_MEMBER u64 now() const { return inner.now(); }
+    RH_MEMBER bool has_room() const { return inner.has_room(); }
     RH_MEMBER u64 random() { return inner.random(); }
     RH_MEMBER ActorId timer() { return inner.timer(); }
     RH_MEMBER ActorId asker() { return inner.asker(); }

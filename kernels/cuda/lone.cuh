@@ -8,7 +8,7 @@ namespace rh {
 // Returns whether a worker may go on without steps.
 RH_FN bool may_poll(const WorkerShared& shared) {
     return (shared.wishes & ~wish::ask) == 0 && shared.restored == 0 && shared.suspects == 0 && shared.careful_until_ns == 0 &&
-           !holds_messages(shared);
+           shared.timers.held == 0 && !holds_messages(shared);
 }
 
 // Advances the worker's clock, and returns whether a timer is due. The offset has just been asked for. Runs on the first thread.

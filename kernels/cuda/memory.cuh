@@ -155,6 +155,10 @@ static constexpr u32 cut = 16;
 static constexpr u32 ask = 32;
 // Every block returns as soon as it can, and resumes in the next launch: see `bookmark.cuh`.
 static constexpr u32 suspend = shape::returns ? 64 : 0;
+// Workers run no handler, but take part in cuts: `NodeLine::pause` of `kernels/src/segment/words.rs`.
+static constexpr u32 pause = 128;
+// Due timers for some types must wait: `Segment::hold_timers`.
+static constexpr u32 hold_timers = 256;
 // Either of these ends all waits.
 static constexpr u32 interrupt = leave | suspend;
 }  // namespace wish
@@ -270,7 +274,9 @@ struct Timer {
     u64 stamp;
     u32 entry;
     // It was set since the last cut.
-    u32 is_new;
+    u16 is_new;
+    // It is due, but must wait. Such timers come after all others.
+    u16 is_held;
 };
 
 // The first and the last entry of a list, each plus one.

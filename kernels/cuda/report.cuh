@@ -12,6 +12,9 @@ RH_FN void publish_levels(const WorkerShared& shared, Counters& to) {
     store_relaxed_gpu(&to.level, level);
 }
 
+// How often a kernel that returns is launched to check whether held timers may fire.
+static constexpr u64 hold_poll_us = 100000;
+
 // Publishes the worker's counters.
 RH_OUTLINE void publish(bool idle) {
     Worker worker;
@@ -46,7 +49,10 @@ RH_OUTLINE void publish(bool idle) {
     // Relaxed, at gpu scope, all: while a worker is busy, its counts are for monitoring and for approximate levels.
 #pragma unroll
     for (u32 i = 0; i < sizeof(counts) / sizeof(counts[0]); i++) store_relaxed_gpu(counts[i].at, counts[i].value);
-    if constexpr (shape::returns) store_relaxed_gpu(&to.due_us, shared.timers.count != 0 ? shared.timers.heap[0].due_us : ~0ull);
+    if constexpr (shape::returns) {
+        const u64 first_us = shared.timers.first_us(), poll_us = shared.timers.held != 0 ? worker.now_us() + hold_poll_us : ~0ull;
+        store_relaxed_gpu(&to.due_us, first_us < poll_us ? first_us : poll_us);
+    }
     publish_levels(shared, to);
     shared.published_ns = nanoseconds();
     // Release, at gpu scope: pairs with the acquire in `carry` and the fence in `is_at_rest`. A reader that sees an idle worker
@@ -100,7 +106,7 @@ RH_OUTLINE void give_up_timers() {
     WorkerShared& shared = worker.shared;
     // A few at a time, so that the worker can be interrupted.
     for (u32 count = 0; count < shape::threads && shared.keeps == 0 && shared.timers.count != 0; count++) {
-        const u32 at = shared.timers.pop(~0ull);
+        const u32 at = shared.timers.pop();
         Header& header = worker.entries()[at].message.header;
         worker.entries()[at].destination = to_away;
         header.kind = dead_letter;
@@ -120,7 +126,10 @@ static constexpr u32 steps_per_round = 8;
 RH_OUTLINE Next look_around(u32 count, u32& rounds) {
     Worker worker;
     WorkerShared& shared = worker.shared;
-    const bool at_rest = count == 0 && shared.stirred == 0 && shared.restored == 0 && !holds_messages(shared);
+    // A paused worker may have messages, so it must keep publishing its heartbeat.
+    const bool is_paused = (shared.wishes & wish::pause) != 0;
+    if (is_paused) rest_between_passes();
+    const bool at_rest = count == 0 && shared.stirred == 0 && shared.restored == 0 && !holds_messages(shared) && !is_paused;
     shared.stirred = 0;
     if (at_rest && (shared.wishes & wish::give_up) != 0) give_up_timers();
     const bool idle = at_rest && !holds_messages(shared);

@@ -48,7 +48,7 @@ RH_OUTLINE u64 mark_all_own(const Header& order, u32 from, u32 to) {
     // Its timers become due at once. All timers are pushed again in place: the new heap never outgrows the part already read.
     Timers& timers = shared.timers;
     const u32 waiting = timers.count;
-    timers.count = 0;
+    timers.count = timers.held = 0;
     for (u32 i = 0; i < waiting; i++) {
         const Timer timer = timers.heap[i];
         const u32 own = mark_own(entries[timer.entry].message.header, order);

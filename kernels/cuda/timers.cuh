@@ -11,19 +11,23 @@ struct Timers {
     // Whether a timer was set since the last cut, and the latest due time among that cut's timers that are gone.
     u32 has_new;
     u64 removed_us;
+    // How many timers are held, and the version of the node's holds.
+    u32 held;
+    u32 holds;
 
     RH_MEMBER void note_removal(const Timer& timer) {
         if (timer.is_new == 0 && timer.due_us > removed_us) removed_us = timer.due_us;
     }
 
     RH_FN_MEMBER bool before(const Timer& a, const Timer& b) {
+        if (a.is_held != b.is_held) return b.is_held != 0;
         return a.due_us != b.due_us ? a.due_us < b.due_us : a.stamp < b.stamp;
     }
 
     // Adds a timer. Returns false if there is no room.
     RH_MEMBER bool push(u64 due_us, u64 stamp, u32 entry, u32 is_new = 1) {
         if (count == shape::timers) return false;
-        const Timer added{due_us, stamp, entry, is_new};
+        const Timer added{due_us, stamp, entry, (u16)is_new, 0};
         has_new |= is_new;
         u32 at = count++;
         while (at > 0 && before(added, heap[(at - 1) / 2])) {
@@ -34,12 +38,36 @@ struct Timers {
         return true;
     }
 
-    // Removes the earliest timer and returns its entry, or returns 0 if none is due.
-    RH_MEMBER u32 pop(u64 now_us) {
-        if (count == 0 || heap[0].due_us > now_us) return 0;
+    // Returns when the earliest timer that is not held is due.
+    RH_MEMBER u64 first_us() const { return count != held ? heap[0].due_us : ~0ull; }
+
+    // Removes the earliest timer and returns its entry. There is one that is not held.
+    RH_MEMBER u32 pop() {
         const u32 entry = heap[0].entry;
         note_removal(heap[0]);
-        const Timer last = heap[--count];
+        replace_first(heap[--count]);
+        return entry;
+    }
+
+    // Sets the earliest timer aside until `release`.
+    RH_MEMBER void hold_first() {
+        Timer first = heap[0];
+        first.is_held = 1;
+        held++;
+        replace_first(first);
+    }
+
+    // Lets the held timers fire again. All are pushed again in place: the new heap never outgrows the part already read.
+    RH_MEMBER void release() {
+        const u32 waiting = count;
+        count = held = 0;
+        for (u32 i = 0; i < waiting; i++) {
+            const Timer timer = heap[i];
+            push(timer.due_us, timer.stamp, timer.entry, timer.is_new);
+        }
+    }
+
+    RH_MEMBER void replace_first(const Timer last) {
         u32 at = 0;
         for (;;) {
             u32 child = 2 * at + 1;
@@ -50,7 +78,6 @@ struct Timers {
             at = child;
         }
         if (count > 0) heap[at] = last;
-        return entry;
     }
 };
 

@@ -230,7 +230,7 @@ struct Worker {
         if (me < batch_max) shared.sent[me] = Sent{};
         if (me == 0) {
             // A restore may have altered or dropped timers, so the first cut replaces all of them.
-            shared.timers = Timers{memory.at<Timer>(arena::timers, (u64)number * shape::timers), 0, 0, ~0ull};
+            shared.timers = Timers{memory.at<Timer>(arena::timers, (u64)number * shape::timers), 0, 0, ~0ull, 0, 0};
             shared.hlc = shared.latest = shared.steps = shared.finished = shared.faults = shared.dead = 0;
             shared.replies_unasked = shared.actors = shared.created = shared.stopped_count = 0;
             shared.replies = Count{};

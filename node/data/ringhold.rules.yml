@@ -288,15 +288,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "Dead letters nearly fill their quota on {{ $labels.instance }}"
-          description: "Once it is full, clients' tells wait. Retry or drop the letters, or raise `dead_letter_bytes`."
-          runbook: docs/dead-letters.md
-
-      - alert: RingholdDeadLettersOverflow
-        expr: increase(ringhold_dead_letters_overflowed_total[10m]) > 0
-        labels: {severity: critical}
-        annotations:
-          summary: "Dead letters of committed actors are no longer durable on {{ $labels.instance }}"
-          description: "They take twice their quota, and newer ones may be evicted. Retry or drop them, or raise `dead_letter_bytes`."
+          description: "Once it is full, tells and timers wait. Retry or drop the letters, or raise `dead_letter_bytes`."
           runbook: docs/dead-letters.md
 
       # Raise the limit if a consumer runs on a schedule.
@@ -314,13 +306,5 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "Events use {{ $value | humanizePercentage }} of their quota on {{ $labels.instance }}"
-          description: "Once it is full, clients' messages wait. Run or delete the consumer that lags, or raise `event_bytes`."
+          description: "Once it is full, messages and timers wait. Run or delete the consumer that lags, or raise `event_bytes`."
           runbook: docs/runbooks/consumer-lags.md
-
-      - alert: RingholdEventsDropped
-        expr: increase(ringhold_events_dropped_total[10m]) > 0
-        labels: {severity: critical}
-        annotations:
-          summary: "{{ $labels.instance }} has dropped unacknowledged events"
-          description: "They exceeded twice `event_bytes`. Consumers receive a gap instead."
-          runbook: docs/runbooks/consumer-lags.md#after-events-were-dropped

@@ -47,6 +47,8 @@ pub struct ActorType {
     pub reply_bytes: usize,
     /// The size of every [event], if the type emits any.
     pub event_bytes: Option<usize>,
+    /// See [`Actor::RECEIVERS`].
+    pub receivers: &'static [TypeId],
     /// See [`Actor::CAN_FAULT`].
     pub can_fault: bool,
     /// See [`Actor::STACK_BYTES`].
@@ -173,6 +175,7 @@ impl ActorType {
             message_bytes: A::Message::PAYLOAD_BYTES,
             reply_bytes: A::Reply::SIZE,
             event_bytes: A::EMITS.then_some(event::payload_bytes(A::Reply::SIZE, A::KEY.bytes())),
+            receivers: A::RECEIVERS,
             can_fault: A::CAN_FAULT,
             stack_bytes: A::STACK_BYTES,
             cuda_spare_bytes: A::CUDA_SPARE_BYTES,

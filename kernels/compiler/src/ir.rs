@@ -287,6 +287,8 @@ pub struct Function {
     pub locals: Vec<LocalInfo>,
     /// Whether running it can end in a fault (division, index, clamp, or a call of such a function).
     pub can_fault: bool,
+    /// An upper bound of the messages and events that one call produces.
+    pub outputs_max: u64,
     /// The reference parameters that a data-parallel loop accesses. Callers must pass parts of the actor's state.
     pub in_state: Vec<Local>,
 }
@@ -465,6 +467,8 @@ pub enum ExprKind {
     CtxNow,
     /// `ctx.random()`: the next u64 of this run of the handler.
     CtxRandom,
+    /// Whether this run of the handler is within its limit of messages and events. The front end inserts it into loops.
+    CtxHasRoom,
     /// The argument has the type of this module's `Reply`.
     CtxReply(Box<Expr>),
     /// `ctx.emit(event)`: the event is this module's `Reply` too.

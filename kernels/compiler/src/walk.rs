@@ -1,6 +1,6 @@
 //! The direct parts of an expression, for analyses that treat most kinds of expression alike.
 
-use crate::ir::{Argument, Block, Expr, ExprKind, Local, Module, Pattern, Place, Projection, Statement};
+use crate::ir::{Argument, Block, Expr, ExprKind, Local, Module, Pattern, Place, Projection, Statement, Ty};
 
 /// A direct part of an expression.
 #[derive(Clone, Copy)]
@@ -19,7 +19,7 @@ pub fn parts(expr: &Expr) -> Vec<Part<'_>> {
     }
     match &expr.kind {
         Bool(_) | Int(_) | Float(_) | Zero | Continue { .. } => Vec::new(),
-        CtxId | CtxSender | CtxKey | CtxNow | CtxRandom | CtxAsker | CtxTimer | CtxStop => Vec::new(),
+        CtxId | CtxSender | CtxKey | CtxNow | CtxRandom | CtxHasRoom | CtxAsker | CtxTimer | CtxStop => Vec::new(),
         Place(place) => vec![Part::Place(place, false)],
         Borrow(place, mutable) => vec![Part::Place(place, *mutable)],
         TakeAsker(place) => vec![Part::Place(place, true)],
@@ -119,6 +119,22 @@ impl Module {
 
     pub fn emits(&self) -> bool {
         self.has(|kind| matches!(kind, ExprKind::CtxEmit(_)))
+    }
+
+    /// Returns the modules whose messages it sends: indices into [`Module::foreign`], and `None` for itself.
+    pub fn receivers(&self) -> Vec<Option<usize>> {
+        let sends_to = |module: &Option<usize>| {
+            self.has(|kind| match kind {
+                ExprKind::CtxSend { message, .. }
+                | ExprKind::CtxSendAfter { message, .. }
+                | ExprKind::CtxForward { message, .. } => match message.ty {
+                    Ty::ForeignMessage(foreign) => *module == Some(foreign),
+                    _ => module.is_none(),
+                },
+                _ => false,
+            })
+        };
+        (0..self.foreign.len()).map(Some).chain([None]).filter(sends_to).collect()
     }
 }
 

@@ -10,6 +10,7 @@ use std::os::unix::fs::FileExt;
 use std::sync::Arc;
 
 use ringhold_actor::cause::Causes;
+use ringhold_actor::id::TypeId;
 use ringhold_actor::registry::{self, ActorType, HasTimer, Load, Registry, Run, Store};
 use ringhold_actor::schema::Schema;
 use ringhold_actor::untyped::Layout;
@@ -35,6 +36,7 @@ pub(crate) struct CompiledType {
     pub formers: Vec<Described>,
     pub module: String,
     pub event_bytes: Option<usize>,
+    pub receivers: Vec<TypeId>,
     pub can_fault: bool,
     pub stack_bytes: usize,
     pub cuda_spare_bytes: usize,
@@ -110,6 +112,7 @@ impl CompiledType {
             message_bytes: schema.message.size(),
             reply_bytes: schema.reply.size(),
             event_bytes: self.event_bytes,
+            receivers: self.receivers.leak(),
             can_fault: self.can_fault,
             stack_bytes: self.stack_bytes,
             cuda_spare_bytes: self.cuda_spare_bytes,

@@ -188,6 +188,7 @@ impl Typing<'_> {
             | Kind::CtxKey
             | Kind::CtxNow
             | Kind::CtxRandom
+            | Kind::CtxHasRoom
             | Kind::CtxAsker
             | Kind::CtxAnswer { .. }
             | Kind::CtxLog { .. }

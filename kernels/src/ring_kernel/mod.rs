@@ -14,6 +14,7 @@ pub mod relaunch;
 use std::fmt::Write;
 
 use ringhold_actor::message::payload_bytes_max;
+use ringhold_actor::outbox::outputs_max;
 use ringhold_actor::registry::{self, Registry};
 use ringhold_actor::tenant::{MARK, TENANTS_MAX};
 use ringhold_actor::{histogram, log_line};
@@ -235,6 +236,8 @@ fn sizes(text: &mut String, registry: &Registry, shape: &Shape, plan: &Plan) {
         ("index_slots", plan.index_slots as u64),
         ("pages", plan.pages as u64),
         ("state_bytes_max", state_bytes as u64),
+        // A handler should fault before it has used up its worker's entries.
+        ("outputs_max", outputs_max(shape.slot_bytes as usize).min(u64::from(plan.entries - plan.entries / 8))),
         ("stop_at_once", u64::from(STOP_AT_ONCE)),
     ];
     let large = [
@@ -284,9 +287,9 @@ macro_rules! offsets {
 
 fn segment_words(text: &mut String) {
     text.push_str("namespace rh {\n// Offsets in the segment's blocks, in bytes.\nnamespace segment {\n");
-    offsets!(text, "node", NodeLine: stop, epoch, restores, whole, asks, timers_replaced_us);
+    offsets!(text, "node", NodeLine: stop, epoch, restores, whole, asks, timers_replaced_us, pause, timer_holds);
     offsets!(text, "device", DeviceLine: throttled);
-    offsets!(text, "tenants", Tenants: any, shared_types, of);
+    offsets!(text, "tenants", Tenants: any, shared_types, of, held_timers);
     offsets!(text, "clock", ClockLine: request, paused, reply, device_ns, version, reference_ns, offset_ns, rate_ppb, floor_ns, samples);
     offsets!(text, "kernel", KernelLine: up, failed, passes, leaving, launch_ns, suspended, due_us, epoch);
     offsets!(text, "worker", WorkerBlock: ingress, egress_consumed, telemetry, timings);

@@ -12,9 +12,9 @@
 //! | 640 | [`KernelLine`]: a ring kernel's words |
 //! | 768 | [`GpuLine`]: the GPU's usage |
 //! | 1024 | [`Suspects`]: messages that ended a host, written by the node before the next one starts |
-//! | 2048 | [`Tenants`]: their limits and their usage |
-//! | 12288 | the shard table: 4096 × u16, each the owning worker, or [`AWAY`](ringhold_actor::outbox::AWAY), or [`PARKED`](ringhold_actor::outbox::PARKED); the node rewrites it for a cut that is a switch |
-//! | 20480 | a [`WorkerBlock`] for each worker |
+//! | 2048 | [`Tenants`]: their limits, their usage, and the types whose timers wait |
+//! | 20480 | the shard table: 4096 × u16, each the owning worker, or [`AWAY`](ringhold_actor::outbox::AWAY), or [`PARKED`](ringhold_actor::outbox::PARKED); the node rewrites it for a cut that is a switch |
+//! | 28672 | a [`WorkerBlock`] for each worker |
 //! | then | for each worker, a [`TypeCounts`] for each actor type |
 //! | then | the same for each tenant, summed over the workers |
 //! | then, 4096-aligned | [`Traces`]: the events of traced messages |
@@ -63,7 +63,7 @@ pub use words::{
 
 const MAGIC: u64 = u64::from_le_bytes(*b"ringhold");
 /// Incremented with every change of the layout. Both ends must come from the same build.
-const VERSION: u32 = 11;
+const VERSION: u32 = 12;
 
 const NODE_LINE: usize = 256;
 const DEVICE_LINE: usize = 384;
@@ -72,7 +72,7 @@ const KERNEL_LINE: usize = 640;
 const GPU_LINE: usize = 768;
 const SUSPECTS: usize = 1024;
 const TENANTS: usize = 2048;
-const SHARD_TABLE: usize = 12288;
+const SHARD_TABLE: usize = 20480;
 const WORKER_BLOCKS: usize = SHARD_TABLE + SHARDS * size_of::<Owner>();
 const PAGE: usize = 4096;
 
@@ -488,6 +488,35 @@ impl Segment {
     pub fn tenants(&self) -> &Tenants {
         // SAFETY: as for `node`.
         unsafe { self.base.add(TENANTS).cast().as_ref() }
+    }
+
+    /// Makes due timers wait if they are for these types, each given by its tenant and its index in the registry.
+    pub fn hold_timers(&self, types: &[(Tenant, usize)]) {
+        let mut words = vec![0; self.tenants().held_timers.len()];
+        for bit in types.iter().map(|(tenant, index)| self.timer_bit(*tenant, *index)) {
+            words[bit / 32] |= 1 << (bit % 32);
+        }
+        let (node, shared) = (self.node(), &self.tenants().held_timers);
+        if shared.iter().zip(&words).all(|(shared, word)| shared.load(Ordering::Relaxed) == *word) {
+            return;
+        }
+        let odd = node.timer_holds_made.fetch_add(2, Ordering::Relaxed) | 1;
+        node.timer_holds.store(odd, Ordering::Relaxed);
+        // Release, all: a worker that sees a new word also sees that its version is outdated.
+        for (shared, word) in shared.iter().zip(words) {
+            shared.store(word, Ordering::Release);
+        }
+        node.timer_holds.store(if types.is_empty() { 0 } else { odd.wrapping_add(1).max(2) }, Ordering::Release);
+    }
+
+    /// Returns whether due timers for a type [must wait](Segment::hold_timers). Check [`NodeLine::timer_holds`] afterwards.
+    pub fn holds_timers(&self, tenant: Tenant, type_index: usize) -> bool {
+        let bit = self.timer_bit(tenant, type_index);
+        self.tenants().held_timers[bit / 32].load(Ordering::Acquire) >> (bit % 32) & 1 != 0
+    }
+
+    fn timer_bit(&self, Tenant(number): Tenant, type_index: usize) -> usize {
+        usize::from(number) * self.shape.types as usize + type_index
     }
 
     /// Sets how many actors a tenant may have from now on, and how much memory they may use.

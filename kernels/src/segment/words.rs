@@ -22,7 +22,9 @@ pub struct NodeLine {
     /// Non-zero while the node waits for room in an ingress ring: roughly how much room justifies ringing the bell. A CPU
     /// worker also rings when it parks, so the node can wait for an idle device. The worker that rings clears the word.
     pub wants_room: AtomicU32,
-    _zero: AtomicU32,
+    /// Non-zero while workers must run no handler, because the node has no room for more events or dead letters. They still take part
+    /// in cuts. They continue while a broadcast runs, while the node itself `asks`, and once they are told to `stop`.
+    pub pause: AtomicU32,
     /// How many hosts have served this segment, including the current one.
     pub term: AtomicU64,
     /// The epoch of the newest cut that the node has asked for. At the start of a term, it is the epoch of the checkpoint to
@@ -42,6 +44,10 @@ pub struct NodeLine {
     pub asks: AtomicU32,
     /// The cut that `epoch` asks for must contain all timers that are due by this time. Written before `epoch`.
     pub timers_replaced_us: AtomicU64,
+    /// The version of [`Tenants::held_timers`], or zero if that is empty. It is odd during a change.
+    pub timer_holds: AtomicU32,
+    /// Twice the number of such versions so far.
+    pub(super) timer_holds_made: AtomicU32,
 }
 
 /// The words the device host writes.
@@ -166,6 +172,8 @@ pub struct Tenants {
     pub shared_types: [AtomicU32; TYPES_MAX],
     /// Indexed by tenant. Nothing is counted for the default one.
     pub of: [OfTenant; TENANTS_MAX],
+    /// A bit for each type whose due timers wait, numbered by tenant and then by the type's index. Written by the node.
+    pub held_timers: [AtomicU32; TENANTS_MAX * TYPES_MAX / 32],
 }
 const _: () = assert!(SUSPECTS + size_of::<Suspects>() <= TENANTS && TENANTS + size_of::<Tenants>() <= SHARD_TABLE);
 

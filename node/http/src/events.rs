@@ -10,7 +10,9 @@ use hyper::Method;
 use ringhold_actor::json::TypeNames;
 use ringhold_client::client::dynamic::{consumer_json, event_json, gap_json};
 use ringhold_client::client::{self, Code, Consumer, EventBatch, Untyped};
+use serde::Serializer;
 use serde_json::{Value, json};
+use tokio::sync::Semaphore;
 use tokio::time::timeout;
 
 use super::body::{self, Request, Response};
@@ -23,6 +25,10 @@ use super::tables;
 /// The id of a permanent failure. An `EventSource` reconnects with it, and is refused. Otherwise two readers of one consumer would
 /// fence each other forever.
 const FAILED: &str = "failed";
+/// These two bound the memory of all consumers in the process.
+const PAGE_BYTES: u32 = 64 << 10;
+const STREAMS_MAX: usize = 256;
+static STREAMS: Semaphore = Semaphore::const_new(STREAMS_MAX);
 
 pub async fn list(caller: &Caller, request: Request) -> Result<Response, Error> {
     let limit = Query::parse(request.uri(), &["timeout"])?.timeout(caller.deadline)?;
@@ -52,18 +58,25 @@ pub async fn follow(caller: &Caller, request: Request, type_name: &str, name: &s
     if request.method() == Method::HEAD {
         return Err(Error::method(request.method(), "GET, DELETE"));
     }
-    let query = Query::parse(request.uri(), &["integers", "timeout", "access_token"])?;
+    let query = Query::parse(request.uri(), &["accept_gaps", "integers", "timeout", "access_token"])?;
     if request.headers().get("last-event-id").is_some_and(|id| id == FAILED) {
         let why = "the stream has failed permanently. Fix the cause in its event `failed`, and open a new stream";
         return Err(Error::new(Kind::Conflict, why));
     }
     let session = caller.cluster.session()?;
     let names = Arc::new(query.names(&session.names)?);
-    let opening = session.client.consumer_of(&session.find(type_name)?.schema, name);
+    let accepts_gaps = query.flag("accept_gaps")?;
+    let too_many = format!("the gateway already serves {STREAMS_MAX} consumers: try again, or run more gateways");
+    let permit = STREAMS.try_acquire().map_err(|_| Error::coded(Code::Overloaded, too_many))?;
+    let opening = session.client.consumer_with_pages(&session.find(type_name)?.schema, name, PAGE_BYTES);
     let mut consumer = within(query.timeout(caller.deadline)?, opening).await?;
+    if accepts_gaps {
+        consumer.accept_gaps();
+    }
     let has_token = caller.has_token();
     Ok(sse::stream(caller, |events| async move {
         let Err(error) = forward(&mut consumer, &names, &events).await;
+        drop((consumer, permit));
         events.fail(error, has_token, FAILED).await;
     }))
 }
@@ -75,14 +88,18 @@ async fn forward(
 ) -> Result<Infallible, Error> {
     loop {
         let (batch, names) = (consumer.next().await?, names.clone());
-        events.send("batch", None, tables::aside(move || batch_json(&batch, &names).to_string()).await?).await;
+        events.send("batch", None, tables::aside(move || batch_json(&batch, &names)).await?).await;
     }
 }
 
-fn batch_json(batch: &EventBatch<Untyped>, names: &TypeNames) -> Value {
-    let mut described = json!({"gap": gap_json(batch.gap()), "receipt": batch.receipt()});
-    described["events"] = batch.events().map(|event| event_json(&event, names)).collect();
-    described
+/// Writes one event at a time, because a tree of values takes many times the memory of its text.
+fn batch_json(batch: &EventBatch<Untyped>, names: &TypeNames) -> Vec<u8> {
+    let head = format!(r#"{{"gap":{},"receipt":{},"events":"#, gap_json(batch.gap()), json!(batch.receipt()));
+    let mut text = head.into_bytes();
+    let events = batch.events().map(|event| event_json(&event, names));
+    serde_json::Serializer::new(&mut text).collect_seq(events).expect("writing to memory cannot fail");
+    text.push(b'}');
+    text
 }
 
 async fn within<T>(limit: Duration, work: impl Future<Output = Result<T, client::Error>>) -> Result<T, Error> {

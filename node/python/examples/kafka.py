@@ -129,7 +129,7 @@ def publish(cluster: ringhold.Cluster, servers: str, topic: str, actor_type: str
         if error:
             errors.append(error)
 
-    with cluster.events(actor_type, consumer=f"kafka-{topic}") as consumer:
+    with cluster.events(actor_type, consumer=f"kafka-{topic}", accept_gaps=True) as consumer:
         for batch in consumer:
             if batch.gap:
                 logging.error("the topic %s will lack events of %s: %s", topic, actor_type, batch.gap)

@@ -131,16 +131,20 @@ class Cluster(BaseCluster):
         call = _changes.follow(actor_type, where, columns, tenant, start, unmatched, timeout)
         return Changes(call.wait(), timeout)
 
-    def events(self, name: str | type[Actor], /, *, consumer: str, timeout: float | None = None) -> Consumer:
+    def events(
+        self, name: str | type[Actor], /, *, consumer: str, timeout: float | None = None, accept_gaps: bool = False
+    ) -> Consumer:
         """Opens a named consumer of a type's events, which receives those that it has not acknowledged.
 
-        A new consumer receives the events that are emitted after this call. The consumer's previous instance is fenced,
+        A new consumer starts at the oldest event that is still stored. The consumer's previous instance is fenced,
         and gets errors with the code `consumer_fenced`.
 
         Args:
             timeout: Seconds without a batch after which a loop over the consumer ends.
+            accept_gaps: Continue if events were dropped, and report that in `batch.gap`. Otherwise the loop raises an
+                error with the code `event_gap`.
         """
-        call, codec = _events.begin(self._connection, name, consumer, timeout)
+        call, codec = _events.begin(self._connection, name, consumer, timeout, accept_gaps)
         opened = Consumer(call.wait(), codec, consumer, timeout)
         self._consumers.add(opened)
         return opened

@@ -38,7 +38,7 @@ class _EventBatch:
 
     @property
     def gap(self) -> Gap | None:
-        """The gap, if events are missing since the previous batch."""
+        """The gap, if events are missing since the previous batch and the consumer has `accept_gaps`."""
         gap = self._native.gap
         return None if gap is None else Gap(*gap)
 
@@ -94,12 +94,12 @@ _Batch = TypeVar("_Batch", bound=_EventBatch)
 
 
 def begin(
-    connection: _native.Connection, of: str | type, name: str, timeout: float | None
+    connection: _native.Connection, of: str | type, name: str, timeout: float | None, accept_gaps: bool
 ) -> tuple[_native.Call[_native.Consumer], EventCodec]:
     """Returns the call that opens a consumer, and the codec of its events."""
     if timeout is not None and not timeout > 0:
         raise ValueError(f"`timeout` is {timeout}: give a number of seconds above zero, or None to wait for ever")
-    call = _native.Consumer.open(connection, type_name(of), name)
+    call = _native.Consumer.open(connection, type_name(of), name, accept_gaps)
     return call, EventCodec(of if isinstance(of, type) else None)
 
 

@@ -276,9 +276,11 @@ class Cluster(BaseCluster):
         call = _changes.follow(actor_type, where, columns, tenant, start, unmatched, timeout)
         return Changes(await _run(call), timeout)
 
-    async def events(self, name: str | type, /, *, consumer: str, timeout: float | None = None) -> Consumer:
+    async def events(
+        self, name: str | type, /, *, consumer: str, timeout: float | None = None, accept_gaps: bool = False
+    ) -> Consumer:
         """Opens a consumer as `ringhold.Cluster.events` does, for `async for`."""
-        call, codec = _events.begin(self._connection, name, consumer, timeout)
+        call, codec = _events.begin(self._connection, name, consumer, timeout, accept_gaps)
         opened = Consumer(await _run(call), codec, consumer, timeout)
         self._consumers.add(opened)
         return opened

@@ -51,13 +51,17 @@ struct Described {
 impl Consumer {
     /// Returns a call that returns the consumer.
     #[staticmethod]
-    fn open(connection: &Connection, type_name: String, name: String) -> PyResult<Call> {
+    fn open(connection: &Connection, type_name: String, name: String, accept_gaps: bool) -> PyResult<Call> {
         let client = connection.client()?;
         let process = connection.session()?.process;
         let opening = async move {
             let types = client.admin().actor_types().await?;
             let schema = find_type(&types, &type_name)?.schema.clone();
-            let consumer = Some(client.consumer_of(&schema, &name).await?).into();
+            let mut consumer = client.consumer_of(&schema, &name).await?;
+            if accept_gaps {
+                consumer.accept_gaps();
+            }
+            let consumer = Some(consumer).into();
             let of = Arc::new(Described { schema, names: type_names(&types) });
             Ok(State { consumer, ready: None.into(), is_closed: watch::Sender::new(false), of })
         };

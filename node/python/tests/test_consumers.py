@@ -166,7 +166,10 @@ def test_events_beyond_the_retention_are_a_gap(flying, caplog):
     cluster.admin.set_settings(event_retention="1s")
     cluster.actors(module.Plane)["N1"].departed(5)
     until(lambda: [(each["unacknowledged"], each["partial"]) for each in cluster.admin.consumers()] == [(0, False)])
-    batch = next(cluster.events(module.Plane, consumer="pager", timeout=120))
+    with pytest.raises(ringhold.Error, match="accept_gaps") as raised:
+        next(cluster.events(module.Plane, consumer="pager", timeout=120))
+    assert raised.value.code == "event_gap"
+    batch = next(cluster.events(module.Plane, consumer="pager", timeout=120, accept_gaps=True))
     assert (batch.gap, list(batch), pa.table(batch).num_rows, bool(batch)) == (ringhold.Gap(1), [], 0, True)
     assert "`pager` has missed events: at most 1" in caplog.text
 

@@ -1,8 +1,6 @@
 """Handlers that emit events, in `ringhold.testing` and on a node."""
 
-import http.client
 import re
-import socket
 from datetime import timedelta
 
 import pytest
@@ -74,30 +72,13 @@ def test_a_test_cluster_faults_on_an_event_that_a_node_could_not_store(load):
     assert not planes.emitted
 
 
-@pytest.fixture
-def port():
-    """A port that a node can listen on, and that no other process gets meanwhile."""
-    with socket.socket() as reservation:
-        reservation.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
-        reservation.bind(("127.0.0.1", 0))
-        yield reservation.getsockname()[1]
-
-
-def emitted_on(port):
-    connection = http.client.HTTPConnection("127.0.0.1", port, timeout=60)
-    connection.request("GET", "/metrics")
-    text = connection.getresponse().read().decode()
-    connection.close()
-    return int(re.search(r"^ringhold_events_discarded_total (\d+)$", text, re.MULTILINE)[1])
-
-
-def test_a_node_emits_as_many_events_and_gets_slots_for_their_keys(load, port):
+def test_a_node_emits_as_many_events_and_gets_slots_for_their_keys(load):
     module = load(PLANE)
-    config = {"health": {"listen": f"127.0.0.1:{port}"}}
-    with ringhold.start(actors=module.Plane, config=config, timeout=120) as cluster:
+    with ringhold.start(actors=module.Plane, timeout=120) as cluster:
         planes = cluster.actors(module.Plane)
         fly(planes)
-        assert until(lambda: (count := emitted_on(port)) >= 5 and count) == 5
+        cluster.events(module.Plane, consumer="pager").close()
+        assert until(lambda: (count := cluster.admin.consumers()[0]["unacknowledged"]) >= 5 and count) == 5
         assert list(planes.ask_many(["N1", "N3"], "departed", delay=0, seats=1)) == [3, 1]
     # The messages and replies alone would fit.
     with pytest.raises(ringhold.Error, match=r"the events of actor type `plane` take \d+ bytes.*slot_bytes to 256"):

@@ -64,6 +64,9 @@ fn status_text(status: &Status) -> String {
     if shedding.level != ShedLevel::Nothing {
         fact("overloaded", format!("{}: {}", shed_text(shedding.level), shedding.why));
     }
+    for quota in &status.full_quotas {
+        fact("quota", quota.clone());
+    }
     let refused = [shedding.sessions, shedding.creations, shedding.asks];
     if refused.iter().any(|count| *count > 0) {
         let [sessions, creations, asks] = refused;

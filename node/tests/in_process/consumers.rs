@@ -32,8 +32,6 @@ pub mod plane {
     pub enum Message {
         /// Faults without seats.
         Departed { delay: u32, seats: u32 },
-        /// Departs this many times, without a client.
-        Shuttle { flights: u32 },
     }
 
     pub enum Reply {
@@ -42,19 +40,10 @@ pub mod plane {
     }
 
     pub fn handle(state: &mut State, message: Message, ctx: &mut Context) {
-        match message {
-            Message::Departed { delay, seats } => {
-                ctx.emit(Reply::Late { minutes: delay });
-                state.flights += seats / seats;
-                ctx.reply(Reply::Flights { count: state.flights });
-            }
-            Message::Shuttle { flights } => {
-                if flights > 0 {
-                    ctx.emit(Reply::Late { minutes: flights });
-                    ctx.send_after(1_000, ctx.id(), Message::Shuttle { flights: flights - 1 });
-                }
-            }
-        }
+        let Message::Departed { delay, seats } = message;
+        ctx.emit(Reply::Late { minutes: delay });
+        state.flights += seats / seats;
+        ctx.reply(Reply::Flights { count: state.flights });
     }
 }
 
@@ -67,7 +56,6 @@ pub mod newer {
 
     pub enum Message {
         Departed { delay: u32, seats: u32 },
-        Shuttle { flights: u32 },
     }
 
     pub enum Reply {
@@ -78,8 +66,8 @@ pub mod newer {
 
     pub fn handle(_state: &mut State, message: Message, ctx: &mut Context) {
         match message {
+            Message::Departed { seats: 0, .. } => ctx.emit(Reply::Grounded),
             Message::Departed { delay, seats } => ctx.emit(Reply::Late { seats, minutes: delay }),
-            Message::Shuttle { .. } => ctx.emit(Reply::Grounded),
         }
     }
 
@@ -162,8 +150,6 @@ async fn after_a_crash_a_consumer_gets_only_its_unacknowledged_events_with_the_s
         setup.config.checkpoints.interval = Duration::from_secs(600);
         let node = setup.start().await;
         let client = connect(&node, &authority).await;
-        client.ask("N1", plane::Message::Departed { delay: 1, seats: 1 }).await.unwrap();
-        client.make_durable().await.unwrap();
         let mut pager = open(&client, "pager").await;
         drop(open(&client, "archive").await);
         let before = Timestamp::now();
@@ -253,25 +239,6 @@ async fn at_the_quota_senders_wait_and_are_told_which_consumer_lags() {
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "slow"]
-async fn timers_displace_the_oldest_events_and_the_consumer_is_told_how_many() {
-    let authority = setup::authority();
-    let node = Setup::new(1, &authority, registry).start().await;
-    let client = connect(&node, &authority).await;
-    client.admin().set_settings(&[("event_bytes", "500")]).await.unwrap();
-    drop(open(&client, "archive").await);
-    client.tell("N1", plane::Message::Shuttle { flights: 100 }).await.unwrap();
-    let handled = async || client.admin().actor_types().await.unwrap()[0].handled;
-    eventually("the last timer", handled, |handled| *handled == 101).await;
-    assert!(client.settle(PATIENCE).await.unwrap().settled);
-    let batch = next(&mut open(&client, "archive").await).await;
-    let minutes = batch.events().map(|event| event.value().unwrap());
-    let kept = batch.events().len() as u32;
-    assert!(minutes.eq((1..=kept).rev().map(|minutes| plane::Reply::Late { minutes })));
-    assert_eq!(batch.gap().unwrap().events_max, Some(100 - u64::from(kept)));
-}
-
-#[tokio::test(flavor = "multi_thread")]
-#[ignore = "slow"]
 async fn events_follow_their_shards_from_inside_the_workers() {
     for kind in [DeviceKind::Cpu, DeviceKind::Emulated] {
         let authority = setup::authority();
@@ -324,7 +291,7 @@ async fn consumers_of_either_version_read_the_events_of_the_other() {
     assert_eq!(values, [newer::Reply::Late { seats: 0, minutes: 7 }]);
     client.tell("N8", newer::Message::Departed { delay: 8, seats: 180 }).await.unwrap();
     receive(&mut old, 8..9).await;
-    client.tell("N8", newer::Message::Shuttle { flights: 0 }).await.unwrap();
+    client.tell("N8", newer::Message::Departed { delay: 0, seats: 0 }).await.unwrap();
     let batch = next(&mut old).await;
     assert_eq!(batch.events().map(|event| code(event.value())).collect::<Vec<_>>(), [Some(Code::ClientLayout)]);
 }
@@ -359,6 +326,7 @@ async fn a_running_consumer_acknowledges_again_what_an_older_checkpoint_has_brou
     let client = connect(&node, &authority).await;
     // Opening a consumer applies the quota. The message then waits while the old events fill it.
     drop(open(&client, "archive").await);
+    client.delete_consumer("plane", "archive").await.unwrap();
     depart(&client, 100..101).await;
     receive(&mut pager, 100..101).await;
 }

@@ -91,8 +91,8 @@ impl DeadLetters for Buggy {
         self.0.take_numbers(count, lowest)
     }
 
-    fn count_durable(&self, reasons: &[ringhold::client::Reason], overflowed: u64) {
-        self.0.count_durable(reasons, overflowed);
+    fn count_durable(&self, reasons: &[ringhold::client::Reason]) {
+        self.0.count_durable(reasons);
     }
 
     fn flush(&self) -> Result<(), Error> {

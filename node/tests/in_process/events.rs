@@ -4,8 +4,10 @@ use ringhold::Key;
 use ringhold::client::{Client, Code};
 use ringhold::config::DeviceKind;
 use ringhold_wire::tls::Role;
+use tokio::time::timeout;
 
-use crate::setup::{Setup, authority, in_process, metrics, options, types};
+use crate::setup::{Setup, authority, in_process, options, types};
+use crate::testkit::PATIENCE;
 
 #[ringhold::actor]
 pub mod plane {
@@ -52,13 +54,12 @@ pub mod beacon {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn events_without_a_consumer_are_counted_and_answer_no_ask() {
+async fn events_without_a_consumer_are_kept_and_answer_no_ask() {
     for fast in [vec![], vec!["plane".to_owned()]] {
         let authority = authority();
         let mut setup = Setup::new(1, &authority, types![plane::Actor]);
         setup.config.devices = in_process(&[DeviceKind::Cpu], 2);
         setup.config.actors.fast = fast;
-        setup.config.health.listen = Some("127.0.0.1:0".parse().unwrap());
         let node = setup.start().await;
         let client = Client::connect(options(&node, &authority, Role::Client).with::<plane::Actor>()).await.unwrap();
         for key in 0..10 {
@@ -67,9 +68,12 @@ async fn events_without_a_consumer_are_counted_and_answer_no_ask() {
             let reply = client.ask(Key(key), plane::Message::Departed { delay: 7, seats: 1 }).await;
             assert_eq!(reply.unwrap(), plane::Reply::Flights { count: 1 });
         }
-        // Each answer has left the device after its handler's events.
-        let text = metrics(&node).await;
-        assert!(text.contains("ringhold_events_discarded_total 20\n"), "{text}");
+        let mut consumer = client.consumer::<plane::Actor>("pager").await.unwrap();
+        let mut received = 0;
+        while received < 20 {
+            received += timeout(PATIENCE, consumer.next()).await.expect("an event arrives").unwrap().events().len();
+        }
+        assert_eq!(received, 20);
     }
 }
 

@@ -180,12 +180,15 @@ async fn at_the_quota_tells_wait_and_are_told_why_and_asks_pass() {
     let error = eventually("the sender knows why", stuck, |error| error.to_string().contains("dead letters")).await;
     assert_eq!(error.code(), Code::Interrupted);
 
-    // Actors cannot wait, and the letters take more than twice their quota.
-    client.ask(100u64, Message::Transfer { to: 0, cents: 5 }).await.unwrap_err();
-    assert_eq!(totals(&client).await, (0, 11));
+    // A retry does not wait, and its letters stay durable although they take several quotas.
+    assert_eq!(retry_all(&client).await.done, 10);
+    assert_eq!(letters(&client).await.matching, 10);
     assert_eq!(node.router().devices()[0].figures().durable_letters.0, 10);
-    assert_eq!(setup.letters.totals().overflowed, 1);
 
+    // Below twice the quota, asks to a type that sends messages pass.
+    set_quota(&client, "3000").await;
+    client.ask_with(100u64, Message::Transfer { to: 0, cents: 5 }, PATIENCE).await.unwrap_err();
+    assert_eq!(totals(&client).await, (0, 11));
     freeze(&client, false).await;
     assert_eq!(retry_all(&client).await.done, 11);
     eventually("the tell is admitted", async || sender.flush().await, Result::is_ok).await.unwrap();

@@ -17,6 +17,7 @@ mod migration;
 mod node_lanes;
 mod outcomes;
 mod producers;
+mod quotas;
 mod recent;
 mod recovery;
 mod ring;

@@ -1,7 +1,7 @@
 //! Beacons that number their events, and consumers that are replaced again and again.
 //!
 //! An event must have the same id and time wherever it is seen, which fails if it was seen before its commit. An instance must get each
-//! beacon's events in order, and none that was acknowledged. In the end, a consumer may lack only as many as its gaps have reported.
+//! beacon's events in order, and none that was acknowledged. In the end, each consumer has all of them, however small the quota is.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -52,24 +52,39 @@ pub mod beacon {
     }
 }
 
-/// A sender that does not wait at the quota.
+/// Reaches the beacons without a client, at once or by a timer.
 #[ringhold::actor]
 pub mod keeper {
     use super::beacon;
 
-    pub struct State {}
+    pub struct State {
+        pub timers: u64,
+    }
 
     pub enum Message {
         Light { key: u64 },
+        LightLater { key: u64, delay_us: u64 },
+        Due { key: u64 },
+        Read,
     }
 
     pub enum Reply {
-        Nothing,
+        Has { timers: u64 },
     }
 
-    pub fn handle(_state: &mut State, message: Message, ctx: &mut Context) {
-        let Message::Light { key } = message;
-        ctx.send(beacon::id(key), beacon::Message::Flash);
+    pub fn handle(state: &mut State, message: Message, ctx: &mut Context) {
+        match message {
+            Message::Light { key } => ctx.send(beacon::id(key), beacon::Message::Flash),
+            Message::LightLater { key, delay_us } => {
+                state.timers += 1;
+                ctx.send_after(delay_us, ctx.id(), Message::Due { key });
+            }
+            Message::Due { key } => {
+                state.timers -= 1;
+                ctx.send(beacon::id(key), beacon::Message::Flash);
+            }
+            Message::Read => ctx.reply(Reply::Has { timers: state.timers }),
+        }
     }
 }
 
@@ -92,7 +107,6 @@ struct Seen {
 pub struct Beacons {
     world: Arc<World>,
     client: Client,
-    has_small_quota: bool,
     sender: JoinHandle<Result<(), Error>>,
     readers: Vec<JoinHandle<Result<Reader, Error>>>,
     has_ended: Arc<AtomicBool>,
@@ -103,8 +117,7 @@ impl Beacons {
     pub async fn start(world: Arc<World>) -> Result<Beacons, Error> {
         let client = connect(world.client_options(true).with::<beacon::Actor>().with::<keeper::Actor>()).await;
         let mut random = Random::new(world.seed, Stream::Plan, 33);
-        let has_small_quota = world.seed % 3 == 2;
-        if has_small_quota {
+        if world.seed % 3 == 2 {
             client.admin().set_settings(&[("event_bytes", SMALL_QUOTA)]).await?;
         }
         let seen = Arc::new(Mutex::default());
@@ -119,19 +132,30 @@ impl Beacons {
                 seen: seen.clone(),
                 received: BTreeSet::new(),
                 acked: BTreeMap::new(),
-                lost_max: 0,
             };
             let consumer = reader.open().await?;
             readers.push(tokio::spawn(reader.run(consumer, has_ended.clone())));
         }
         let sender = tokio::spawn(send(world.clone(), client.producer("flashes").await?, random));
-        Ok(Beacons { world, client, has_small_quota, sender, readers, has_ended })
+        Ok(Beacons { world, client, sender, readers, has_ended })
     }
 
     /// Checks the consumers against the beacons. The faults and the moves must have ended.
     pub async fn finish(self) -> Result<(), Error> {
-        let Beacons { world, client, has_small_quota, sender, readers, has_ended } = self;
+        let Beacons { world, client, sender, readers, has_ended } = self;
         sender.await.expect("a panic is noted where it happens")?;
+        let until = Instant::now() + SETTLE_BUDGET;
+        for key in 0..BEACONS {
+            while client.ask_with(key, keeper::Message::Read, SETTLE_BUDGET).await.ok()
+                != Some(keeper::Reply::Has { timers: 0 })
+            {
+                if Instant::now() >= until {
+                    world.violation(format!("the timers of keeper {key} do not fire"));
+                    break;
+                }
+                sleep(Duration::from_millis(100)).await;
+            }
+        }
         client.settle(SETTLE_BUDGET).await?;
         let mut emitted = BTreeSet::new();
         for key in 0..BEACONS {
@@ -142,14 +166,14 @@ impl Beacons {
         }
         has_ended.store(true, Relaxed);
         for reader in readers {
-            let Reader { name, received, lost_max, .. } = reader.await.expect("a panic is noted where it happens")?;
+            let Reader { name, received, .. } = reader.await.expect("a panic is noted where it happens")?;
             let missing = emitted.difference(&received).count() as u64;
             world.trace.event(format_args!("`{name}` lacks {missing} of {} events", emitted.len()));
             if let Some(flash) = received.difference(&emitted).next() {
                 world.violation(format!("`{name}` has received the event {flash:?}, whose change was not committed"));
             }
-            if missing > lost_max || lost_max > 0 && !has_small_quota || received.is_empty() {
-                world.violation(format!("`{name}` lacks {missing} events, and was told of {lost_max}"));
+            if missing > 0 || received.is_empty() {
+                world.violation(format!("`{name}` lacks {missing} events"));
             }
         }
         client.close().await
@@ -163,6 +187,9 @@ async fn send(world: Arc<World>, mut producer: Producer, mut random: Random) -> 
             let key = random.below(BEACONS);
             if is_direct {
                 producer.tell(key, beacon::Message::Flash).await?;
+            } else if random.per_mille(300) {
+                let later = keeper::Message::LightLater { key, delay_us: random.below(500_000) };
+                producer.tell(random.below(BEACONS), later).await?;
             } else {
                 producer.tell(random.below(BEACONS), keeper::Message::Light { key }).await?;
             }
@@ -182,8 +209,6 @@ struct Reader {
     received: BTreeSet<Flash>,
     /// The number of each beacon's last acknowledged event.
     acked: BTreeMap<u64, u64>,
-    /// The sum of all gaps.
-    lost_max: u64,
 }
 
 impl Reader {
@@ -235,12 +260,6 @@ impl Reader {
     /// `last` has the number of each beacon's last event that was acknowledged, or that this instance has received.
     fn check(&mut self, batch: &EventBatch<beacon::Actor>, last: &mut BTreeMap<u64, u64>) -> Result<(), Error> {
         let name = self.name;
-        if let Some(gap) = batch.gap() {
-            match gap.events_max {
-                Some(count) => self.lost_max += count,
-                None => self.world.violation(format!("`{name}` was told that a device has lost its data")),
-            }
-        }
         let mut seen = self.seen.lock();
         for event in batch.events() {
             let key = event.key().key.0;
@@ -254,7 +273,7 @@ impl Reader {
                 _ => {}
             }
             let next = last.insert(key, number).map_or(0, |before| before + 1);
-            if number < next || number > next && self.lost_max == 0 {
+            if number != next {
                 self.world.violation(format!("`{name}` has received event {number} of beacon {key} instead of {next}"));
             }
             self.received.insert((key, number));

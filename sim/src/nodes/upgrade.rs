@@ -78,6 +78,7 @@ impl<A: Actor> Actor for Next<A> {
     const NAME: &'static str = A::NAME;
     const MODULE: &'static str = A::MODULE;
     const CAN_FAULT: bool = A::CAN_FAULT;
+    const RECEIVERS: &'static [ringhold::rt::TypeId] = A::RECEIVERS;
     const THREADS_PER_ACTOR: u32 = A::THREADS_PER_ACTOR;
     const VERSION: u32 = 2;
     const CUDA_TYPES: &'static str = A::CUDA_TYPES;

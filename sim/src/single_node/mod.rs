@@ -508,8 +508,8 @@ impl DeadLetters for Letters {
         self.kept.take_numbers(count, lowest)
     }
 
-    fn count_durable(&self, reasons: &[ringhold::client::Reason], overflowed: u64) {
-        self.kept.count_durable(reasons, overflowed);
+    fn count_durable(&self, reasons: &[ringhold::client::Reason]) {
+        self.kept.count_durable(reasons);
     }
 
     fn flush(&self) -> Result<(), ringhold_storage::dead_letters::Error> {

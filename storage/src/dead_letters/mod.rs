@@ -116,8 +116,6 @@ pub struct Totals {
     pub dropped: u64,
     /// Letters that could not be stored. They appear in none of the other counts.
     pub lost: u64,
-    /// Letters that are in this queue only because the quota of durable letters was exceeded.
-    pub overflowed: u64,
 }
 
 impl Totals {
@@ -145,8 +143,8 @@ pub trait DeadLetters: Send + Sync {
     /// Takes `count` numbers for durable letters, and returns the first. From now on no number is below `lowest`.
     fn take_numbers(&self, count: u64, lowest: u64) -> u64;
 
-    /// Counts new durable letters by their reasons, and letters that have [overflowed](Totals::overflowed).
-    fn count_durable(&self, reasons: &[Reason], overflowed: u64);
+    /// Counts new durable letters by their reasons.
+    fn count_durable(&self, reasons: &[Reason]);
 
     /// Returns why the disk currently rejects writes, if it does. Letters are buffered in memory meanwhile.
     fn failed(&self) -> Option<String> {
@@ -204,11 +202,10 @@ impl Position {
         first
     }
 
-    fn count_durable(&mut self, reasons: &[Reason], overflowed: u64) {
+    fn count_durable(&mut self, reasons: &[Reason]) {
         for reason in reasons {
             *self.totals.by_reason.entry(*reason).or_default() += 1;
         }
-        self.totals.overflowed += overflowed;
     }
 
     /// Evicts the oldest letters that exceed the bound. Returns their numbers.
@@ -294,8 +291,8 @@ impl DeadLetters for InMemory {
         hold(&self.inner).0.take_numbers(count, lowest)
     }
 
-    fn count_durable(&self, reasons: &[Reason], overflowed: u64) {
-        hold(&self.inner).0.count_durable(reasons, overflowed);
+    fn count_durable(&self, reasons: &[Reason]) {
+        hold(&self.inner).0.count_durable(reasons);
     }
 
     fn flush(&self) -> Result<(), Error> {

@@ -60,7 +60,6 @@ struct State {
 /// A letter's key is its number, big-endian. Everything else is under these keys, which are longer.
 const POSITION_KEY: &[u8] = b"queue position";
 const TOTALS_KEY: &[u8] = b"queue totals";
-const OVERFLOWED_KEY: &[u8] = b"queue overflowed";
 /// sled's default, which existing queues have.
 const SEGMENT_BYTES: usize = 512 << 10;
 const CACHE_BYTES: u64 = 16 << 20;
@@ -183,9 +182,6 @@ impl Shared {
         }
         batch.insert(POSITION_KEY, position.to_bytes());
         batch.insert(TOTALS_KEY, position.more_to_bytes());
-        if position.totals.overflowed > 0 {
-            batch.insert(OVERFLOWED_KEY, &position.totals.overflowed.to_le_bytes());
-        }
         let done = self.with_db(|db| db.apply_batch(batch).and_then(|()| db.flush()).map(drop), "written");
         let mut state = hold(&self.state);
         let more = match done {
@@ -328,9 +324,9 @@ impl DeadLetters for Store {
         first
     }
 
-    fn count_durable(&self, reasons: &[Reason], overflowed: u64) {
+    fn count_durable(&self, reasons: &[Reason]) {
         let mut state = hold(&self.shared.state);
-        state.position.count_durable(reasons, overflowed);
+        state.position.count_durable(reasons);
         state.moved = true;
         self.shared.wake.notify_one();
     }
@@ -378,10 +374,6 @@ fn read_position(db: &sled::Db, path: &Path) -> Result<Position, Error> {
     };
     if let Some(bytes) = get(TOTALS_KEY)? {
         position.more_from_bytes(&bytes).ok_or_else(|| damaged(path, "its totals".into()))?;
-    }
-    if let Some(bytes) = get(OVERFLOWED_KEY)? {
-        let count = bytes.as_ref().try_into().map_err(|_| damaged(path, "its count of overflows".into()))?;
-        position.totals.overflowed = u64::from_le_bytes(count);
     }
     for key in db.iter().keys() {
         let key = key.map_err(store("read", path))?;

@@ -63,10 +63,10 @@ fn the_numbers_and_counts_of_durable_letters_survive_a_reopening() {
     let path = scratch.path().join("dead-letters");
     let queue = Store::open(&path, 10).unwrap();
     assert_eq!([queue.take_numbers(3, 0), queue.take_numbers(2, 7), queue.take_numbers(0, 1)], [0, 7, 9]);
-    queue.count_durable(&[Reason::OverQuota; 2], 4);
+    queue.count_durable(&[Reason::OverQuota; 2]);
     drop(queue);
     let queue = Store::open(&path, 10).unwrap();
-    assert_eq!((queue.count(), queue.totals().appended(), queue.totals().overflowed), (0, 2, 4));
+    assert_eq!((queue.count(), queue.totals().appended()), (0, 2));
     queue.append(&letters(0..1)).unwrap();
     assert_eq!(queue.list(&Filter::default(), 0).unwrap().numbers, [9]);
 }

@@ -63,6 +63,7 @@ struct Recorder {
     }
 
     RECORDER_FN rh::u64 random() { return dice.draw(self, message_bytes); }
+    RECORDER_FN bool has_room() const { return length <= capacity; }
     RECORDER_FN void stop() { stopped = 1; }
     RECORDER_FN rh::ActorId timer() { return rh::make_timer(stamp, timers++); }
 

@@ -165,6 +165,8 @@ codes! {
     84 ConsumerFenced "consumer_fenced" => Error, 409 conflict, 1, Useless;
     /// The tenant has the maximum number of consumers.
     85 TooManyConsumers "too_many_consumers" => Error, 409 conflict, 1, Useless;
+    /// Events were dropped before the consumer received them, and it does not accept gaps.
+    86 EventGap "event_gap" => Error, 409 conflict, 1, Useless;
 
     /// The client rejected a key, message, filter, cursor or other argument.
     128 InvalidArgument "invalid_argument" => MessageError, 400 invalid, 2, Useless;

@@ -15,6 +15,9 @@ use serde::{Deserialize, Serialize};
 use super::{Code, Failed, table};
 use crate::name::problem_with_name;
 
+/// The usual limit for the events of a page.
+pub const PAGE_BYTES: u32 = 1 << 20;
+
 /// The maximum number of one tenant's consumers.
 pub const CONSUMERS_MAX: usize = 64;
 pub const NAME_BYTES_MAX: usize = 64;
@@ -43,6 +46,8 @@ pub enum Action {
     Read {
         claim: Claim,
         after: Vec<Position>,
+        /// Roughly how many bytes of events to return, up to [`PAGE_BYTES`].
+        bytes_max: u32,
     },
     /// Raises positions, and waits until that is durable.
     Ack {

@@ -31,6 +31,8 @@ pub struct Status {
     /// The transport's counters, by name.
     pub transport: Vec<Counter>,
     pub shedding: Shedding,
+    /// Describes the quotas of events and dead letters that make messages wait.
+    pub full_quotas: Vec<String>,
     /// Other nodes to which this one has sent requests.
     pub peers: Vec<PeerStatus>,
 }

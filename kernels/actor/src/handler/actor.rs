@@ -41,6 +41,8 @@ pub trait Actor: Send + Sync + 'static {
     const VERSION: u32 = 1;
     /// Whether its code emits events. A slot must then hold its replies as events.
     const EMITS: bool = false;
+    /// The types whose messages its code sends. A full quota of theirs makes this type's senders wait too.
+    const RECEIVERS: &'static [TypeId] = &[];
     /// The texts of the lines that its handler logs.
     const LOG_LINES: &'static [&'static str] = &[];
     /// Its handler's explicit checks.
@@ -144,6 +146,13 @@ impl<'a> Context<'a> {
             self.failed_check = abort.check_among(checks);
         }
         abort.fault()
+    }
+
+    /// See [`Outbox::has_room`].
+    #[doc(hidden)]
+    #[inline(always)]
+    pub fn has_room(&self) -> bool {
+        self.outbox.has_room()
     }
 
     /// Returns this actor's id.

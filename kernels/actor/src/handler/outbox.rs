@@ -26,6 +26,14 @@ pub const TRACED_PER_MS: u32 = 64;
 /// Only one in this many of the delayed messages that traced handlers send is traced, because such chains often never end.
 pub const LATER_ONE_IN: u64 = 128;
 
+/// The slots that the messages and events of one run of a handler may fill.
+const OUTPUT_BYTES_MAX: usize = 256 << 20;
+
+/// Returns how many messages and events one run of a handler may produce on a device with such slots.
+pub const fn outputs_max(slot_bytes: usize) -> u64 {
+    (OUTPUT_BYTES_MAX / slot_bytes) as u64
+}
+
 /// A worker of this device by its number, or [`AWAY`].
 pub type Owner = u16;
 
@@ -127,6 +135,8 @@ pub struct Outbox {
     near: Owner,
     /// The largest payload that fits into a slot, in bytes.
     payload_bytes_max: usize,
+    /// See [`outputs_max`].
+    pub outputs_max: u64,
     owners: Owners,
     /// Whether this worker owns every shard.
     owns_all: bool,
@@ -186,6 +196,7 @@ impl Outbox {
             worker,
             near: worker,
             payload_bytes_max,
+            outputs_max: outputs_max(128),
             owns_all: is_alone(worker, &owners),
             alone: is_alone(worker, &owners),
             owners,
@@ -218,6 +229,17 @@ impl Outbox {
 
     pub fn with_shared_types(self, shared_types: Arc<[TypeId]>) -> Outbox {
         Outbox { shared_types, ..self }
+    }
+
+    /// Limits the output of a handler for other slots than the default ones.
+    pub fn with_slots(self, slot_bytes: usize) -> Outbox {
+        Outbox { outputs_max: outputs_max(slot_bytes), ..self }
+    }
+
+    /// Returns whether the running handler is within its limit of messages and events. Each of them has taken a stamp.
+    #[inline(always)]
+    pub fn has_room(&self) -> bool {
+        self.hlc.0.wrapping_sub(self.now.0) <= self.outputs_max
     }
 
     /// Prepares for a handler's run. With [`RunFlags::UNDOABLE`], it marks the ends of the queues.

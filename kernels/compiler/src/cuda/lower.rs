@@ -422,6 +422,11 @@ impl<'a> Lower<'a> {
                 self.put(format!("{}->answer({}, {});", self.the_context(), values[0].text, values[1].text));
                 Value::unit()
             }
+            ExprKind::CtxHasRoom => {
+                let name = format!("t{}", self.number());
+                self.put(format!("const bool {name} = {}->has_room();", self.the_context()));
+                Value::stable(name)
+            }
             ExprKind::CtxRandom => {
                 let name = format!("t{}", self.number());
                 self.put(format!("const rh::u64 {name} = {}->random();", self.the_context()));

@@ -179,6 +179,7 @@ pub fn outline(world: &World, index: usize) -> Function {
         body: ir::Block { statements: vec![ir::Statement::Expr(endless)], value: None, ty: ir::Ty::Never },
         locals: locals.collect(),
         can_fault: false,
+        outputs_max: 0,
         in_state: Vec::new(),
     }
 }
@@ -214,6 +215,7 @@ impl Checked {
             owner: signature.owner.map(ir::Ty::from),
             params: self.params,
             result: world.settle(vars, &signature.result).unwrap_or(ir::Ty::Unit),
+            outputs_max: super::output::outputs_max(crate::walk::Part::Block(&body), functions),
             body,
             locals,
             can_fault,

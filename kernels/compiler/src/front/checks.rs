@@ -9,9 +9,9 @@ use super::body::{Checker, Hint};
 use super::errors::At;
 use super::infer::Type;
 use super::inline::Expansion;
-use super::tree::Node;
+use super::tree::{Finish, Node};
 use crate::faults::{Check, CheckKind, as_cause};
-use crate::ir::{Builtin, ExprKind};
+use crate::ir::{self, Builtin, ExprKind};
 
 pub fn is_check(call: &Macro) -> bool {
     ["assert", "panic", "unreachable"].iter().any(|name| call.path.is_ident(name))
@@ -62,10 +62,17 @@ impl Checker<'_, '_> {
         let cause = as_cause(cause);
         Node::new(Type::Unit, At::from(span), move |f| {
             let condition = condition.finish(f);
-            f.can_fault = true;
-            let mut checks = f.world.checks.borrow_mut();
-            checks.push(Check { line: span.start().line as u32, number: 0, cause, kind });
-            ExprKind::Builtin(Builtin::Check(checks.len() - 1), vec![condition])
+            f.check(condition, kind, cause, span)
         })
+    }
+}
+
+impl Finish<'_, '_> {
+    /// Returns a statement that faults unless its condition is true.
+    pub(super) fn check(&mut self, condition: ir::Expr, kind: CheckKind, cause: String, span: Span) -> ExprKind {
+        self.can_fault = true;
+        let mut checks = self.world.checks.borrow_mut();
+        checks.push(Check { line: span.start().line as u32, number: 0, cause, kind });
+        ExprKind::Builtin(Builtin::Check(checks.len() - 1), vec![condition])
     }
 }

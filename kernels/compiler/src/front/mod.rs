@@ -39,6 +39,7 @@ mod methods;
 mod operators;
 mod options;
 mod order;
+mod output;
 mod patterns;
 mod places;
 mod refuse;

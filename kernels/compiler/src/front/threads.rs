@@ -293,6 +293,8 @@ impl<'b, 'f, 'w, 'a> Rules<'b, 'f, 'w, 'a> {
             ExprKind::CtxId => self.found.reads_id = true,
             ExprKind::CtxSender => self.found.reads_sender = true,
             ExprKind::CtxNow => self.found.reads_now = true,
+            // The send that it limits is refused.
+            ExprKind::CtxHasRoom => {}
             ExprKind::CtxKey => {
                 self.error(
                     at,

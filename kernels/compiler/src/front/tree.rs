@@ -180,7 +180,9 @@ impl Node {
     pub fn finish(self, f: &mut Finish) -> Expr {
         let ty = f.ty(&self.ty, self.at);
         let kind = (self.build)(f);
-        Expr { ty, span: self.span, kind }
+        let mut expr = Expr { ty, span: self.span, kind };
+        f.limit_output(&mut expr);
+        expr
     }
 
     pub fn boxed(self, f: &mut Finish) -> Box<Expr> {

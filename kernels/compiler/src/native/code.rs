@@ -362,6 +362,7 @@ impl Emitter<'_> {
                 let (context, of) = (self.context(), ty(self.module, &expr.ty));
                 quote_spanned!(span=> #context.key::<#of>())
             }
+            ExprKind::CtxHasRoom => self.context_method("has_room", [], span),
             ExprKind::CtxNow => self.context_method("now", [], span),
             ExprKind::CtxReply(reply) => self.context_method("reply", [&**reply], span),
             ExprKind::CtxEmit(event) => self.context_method("emit", [&**event], span),

@@ -180,6 +180,17 @@ fn actor(module: &Module, plan: &Plan) -> TokenStream {
             const EMITS: bool = true;
         )
     });
+    let receivers = module.receivers();
+    let receivers = (!receivers.is_empty()).then(|| {
+        let actors = receivers.iter().map(|receiver| match receiver {
+            Some(foreign) => {
+                let path = &module.foreign[*foreign].path;
+                quote!(#path::Actor)
+            }
+            None => quote!(Self),
+        });
+        quote!(const RECEIVERS: &'static [::ringhold::rt::TypeId] = &[#(<#actors as ::ringhold::rt::Actor>::TYPE),*];)
+    });
     let log_lines = (!module.log_lines.is_empty()).then(|| {
         let lines = &module.log_lines;
         quote!(const LOG_LINES: &'static [&'static str] = &[#(#lines),*];)
@@ -219,6 +230,7 @@ fn actor(module: &Module, plan: &Plan) -> TokenStream {
             const STACK_BYTES: usize = #stack_bytes;
             const CUDA_SPARE_BYTES: usize = #slot_spare_bytes;
             #emits
+            #receivers
             #log_lines
             const CHECKS: &'static [::ringhold::rt::Check] = &[#(#checks),*];
             #version

@@ -315,7 +315,7 @@ impl Lowering<'_> {
                 self.borrow(&self.context(span), true, Cause::Context);
                 None
             }
-            Kind::CtxId | Kind::CtxSender | Kind::CtxKey | Kind::CtxNow => {
+            Kind::CtxId | Kind::CtxSender | Kind::CtxKey | Kind::CtxNow | Kind::CtxHasRoom => {
                 self.use_context(span);
                 None
             }

@@ -117,6 +117,15 @@ impl<'m> Builder<'_, 'm> {
         self.load(I64, outbox.plus(offset_of!(Outbox, now) as u32))
     }
 
+    /// As [`Outbox::has_room`].
+    pub fn has_room(&mut self) -> Value {
+        let outbox = Address::of(self.argument(Argument::Outbox));
+        let [clock, limit] =
+            [offset_of!(Outbox, hlc), offset_of!(Outbox, outputs_max)].map(|at| self.load(I64, outbox.plus(at as u32)));
+        let outputs = ins!(self.isub(clock, self.now()));
+        self.b.ins().icmp(IntCC::UnsignedLessThanOrEqual, outputs, limit)
+    }
+
     pub fn random(&mut self) -> Value {
         let arguments = [self.frame_pointer(), self.word(self.actor.layout.payload_bytes)];
         self.call_for(I64, Service::Random, &arguments)

@@ -121,6 +121,7 @@ impl<'m> Builder<'_, 'm> {
             K::CtxId | K::CtxSender => return Some(self.id_in_header(matches!(expr.kind, K::CtxId))),
             K::CtxKey => return Some(self.own_key()),
             K::CtxNow => self.now(),
+            K::CtxHasRoom => self.has_room(),
             K::CtxRandom => self.random(),
             K::CtxReply(reply) => return self.reply(reply),
             K::CtxEmit(event) => return self.emit_event(event),

@@ -79,6 +79,11 @@ pub fn compile(
     };
     let actors: Vec<Actor> = modules.iter().zip(declared).enumerate().map(actor).collect();
     let mut unit = Unit::new(&actors, processor).map_err(|why| problems.at(modules[0].ident.span(), why)).ok()?;
+    let receiver = |sender: usize, foreign: Option<usize>| {
+        let is_imported =
+            |other: &&Actor| foreign.is_some_and(|at| other.module.ident == modules[sender].foreign[at].ident);
+        actors.iter().find(is_imported).unwrap_or(&actors[sender]).layout.type_id
+    };
     let mut types = Vec::new();
     for (Actor { index, module, .. }, declared) in actors.iter().zip(declared) {
         let routines = [Routine::Run(*index), Routine::Store(*index), Routine::Load(*index)];
@@ -95,6 +100,7 @@ pub fn compile(
             formers: formers::describe_all(module, problems),
             module: plain_name(&module.ident),
             event_bytes: declared.event_bytes,
+            receivers: module.receivers().into_iter().map(|foreign| receiver(*index, foreign)).collect(),
             can_fault: module.functions[module.handle].can_fault,
             stack_bytes: stack_bytes as usize,
             cuda_spare_bytes: source.slot_spare_bytes as usize,

@@ -52,6 +52,9 @@ const FETCHED_AHEAD: u64 = 4;
 /// How many actors are prefetched together. A prefetch may wait for the page table, and such waits overlap only if they are adjacent.
 const FETCHED_TOGETHER: u64 = 8;
 
+/// How often a worker checks whether a pause or the wait of its timers has ended. This is also its heartbeat.
+const HOLD_POLL_US: u64 = 10_000;
+
 /// One of a device's workers.
 pub struct Worker {
     index: usize,
@@ -69,6 +72,8 @@ pub struct Worker {
     bells: Bells,
     timers: Timers,
     throttled: bool,
+    /// Whether the node has paused the handlers in the last step.
+    is_paused: bool,
     /// Messages taken from the ingress ring since the node was last told of room.
     room_made: u64,
     changes: Changes,
@@ -124,7 +129,7 @@ impl std::ops::Deref for OwnInbox {
 pub struct Step {
     /// Messages run.
     pub ran: usize,
-    /// Nothing is queued and nothing waits to leave: the caller may park until the bell or the next timer.
+    /// Nothing can run and nothing waits to leave: the caller may park until the bell or the next timer.
     pub idle: bool,
     /// When the next timer is due, in microseconds since the Unix epoch.
     pub next_timer_us: Option<u64>,
@@ -157,7 +162,8 @@ pub fn workers(segment: &Arc<Segment>, registry: &Arc<Registry>, bells: &Bells) 
         hot: registry.types().iter().map(hot).collect(),
         table: Table::new(registry),
         outbox: Outbox::new(index as Owner, count, owners.clone(), shape.payload_bytes_max())
-            .with_shared_types(shared_types.clone()),
+            .with_shared_types(shared_types.clone())
+            .with_slots(shape.slot_bytes as usize),
         ingress: resume(segment, index),
         egress: Producer::attach(segment.egress(index)),
         inbox: InboxEnd::new(OwnInbox(siblings.clone(), index)),
@@ -165,6 +171,7 @@ pub fn workers(segment: &Arc<Segment>, registry: &Arc<Registry>, bells: &Bells) 
         bells: bells.clone(),
         timers: Timers::new(),
         throttled: false,
+        is_paused: false,
         room_made: 0,
         suspects: suspects::read(segment),
         changes: Changes::new(registry, segment.node().restores.load(Acquire) != 0),
@@ -201,16 +208,8 @@ impl Worker {
         {
             return still;
         }
-        self.fire_timers(now_us);
-        let ran = if self.sweep.is_some() {
-            self.step_sweep(now_us)
-        } else if self.cuts.is_deferred {
-            self.run_between_batches(0) + self.pass_other_sweeps()
-        } else if self.is_backlog_full() {
-            self.shed_queued()
-        } else {
-            self.run_batches()
-        };
+        self.is_paused = self.must_pause();
+        let ran = if self.is_paused { 0 } else { self.run_due(now_us) };
         self.start_timers(now_us);
         self.flush();
         if self.throttled {
@@ -229,8 +228,39 @@ impl Worker {
 
         let idle = self.nothing_queued() && self.inbox.is_empty() && self.ingress.is_empty() && self.sweep.is_none();
         self.report(idle);
-        let idle = idle && !self.cuts.are_due(&self.segment) && !self.table.is_growing();
-        Step { ran, idle, next_timer_us: self.timers.peek().map(|due| due.at_us) }
+        let waits = idle || self.is_paused && self.waiting() == 0;
+        let idle = waits && !self.cuts.are_due(&self.segment) && !self.table.is_growing();
+        let due_us = self.timers.peek().map(|due| due.at_us).filter(|_| !self.is_paused);
+        let poll_us = (self.is_paused || self.timers.holds_any()).then_some(now_us + HOLD_POLL_US);
+        Step { ran, idle, next_timer_us: due_us.into_iter().chain(poll_us).min() }
+    }
+
+    /// See [`NodeLine::pause`](crate::segment::NodeLine::pause).
+    #[inline(always)]
+    fn must_pause(&self) -> bool {
+        let node = self.segment.node();
+        node.pause.load(Relaxed) != 0
+            && node.asks.load(Relaxed) == 0
+            && node.stop.load(Relaxed) == 0
+            && self.cuts.meeting.sweeping.load(Relaxed) == 0
+    }
+
+    /// Fires due timers, and runs messages. Returns how many ran.
+    #[inline(always)]
+    fn run_due(&mut self, now_us: u64) -> usize {
+        self.fire_timers(now_us);
+        if self.sweep.is_some() {
+            self.step_sweep(now_us)
+        } else if self.cuts.is_deferred {
+            self.run_between_batches(0) + self.pass_other_sweeps()
+        } else if self.is_backlog_full() {
+            self.shed_queued()
+        } else if self.outbox.away.len() as u64 > self.outbox.outputs_max {
+            // The node can enforce its quotas only on the output that it has taken.
+            0
+        } else {
+            self.run_batches()
+        }
     }
 
     /// Marks the worker as about to wait for its bell. Returns false if something has just arrived; the caller must then step
@@ -238,7 +268,8 @@ impl Worker {
     pub fn park(&mut self) -> bool {
         let parked = &self.segment.worker(self.index).parked.0;
         park(parked, 1);
-        if self.inbox.is_empty() && self.ingress.is_empty() && !self.cuts.are_due(&self.segment) {
+        let has_no_work = self.inbox.is_empty() && self.ingress.is_empty() || self.must_pause();
+        if has_no_work && !self.cuts.are_due(&self.segment) {
             // The node may be waiting for the device to become idle.
             wake(&self.segment.node().wants_room, &*self.bells.node);
             return true;
@@ -259,13 +290,14 @@ impl Worker {
         match self.segment.node().stop.load(Relaxed) {
             STOP_AT_ONCE => return true,
             0 => return false,
-            _ if !idle => return false,
+            _ if !idle || self.is_paused => return false,
             _ => {}
         }
         if self.changes.makes_checkpoints() {
             return true;
         }
         let waited = !self.timers.is_empty();
+        self.timers.release(|_| true);
         while let Some(due) = self.timers.pop() {
             self.dead_letter(&due.header, &due.payload, Reason::Stopping);
         }

@@ -1,11 +1,14 @@
 //! The timers that a worker's actors have set.
 
 use std::collections::BinaryHeap;
+use std::sync::atomic::Ordering::Acquire;
 
 use ringhold_actor::message::Header;
 use ringhold_actor::outbox::Timer;
+use ringhold_actor::registry::Registry;
 
 use super::Worker;
+use crate::segment::Segment;
 
 /// A timer in the heap. The earliest comes first. On a tie the smaller stamp comes first, which is the older timer if both have
 /// the same sender.
@@ -34,23 +37,28 @@ impl Ord for Due {
 
 /// A worker's timers, and how they have changed since the last cut.
 ///
-/// Timers fire in order, so a single time describes all that are gone: see
+/// Timers fire in order, unless they are held, so a cut replaces only those up to a single time: see
 /// [`Link::timers_replaced_us`](crate::link::Link::timers_replaced_us).
+#[derive(Default)]
 pub(super) struct Timers {
     /// The timers that existed at the last cut, and those that were set since.
     old: BinaryHeap<Due>,
     new: BinaryHeap<Due>,
+    /// The due timers of each heap that [must wait](Segment::hold_timers), and the version of the holds.
+    held_old: Vec<Due>,
+    held_new: Vec<Due>,
+    holds: u32,
     removed_us: u64,
 }
 
 impl Timers {
     pub(super) fn new() -> Timers {
         // A restore may have altered or dropped timers, so the first cut replaces all of them.
-        Timers { old: BinaryHeap::new(), new: BinaryHeap::new(), removed_us: u64::MAX }
+        Timers { removed_us: u64::MAX, ..Timers::default() }
     }
 
     pub(super) fn len(&self) -> usize {
-        self.old.len() + self.new.len()
+        self.old.len() + self.new.len() + self.held_old.len() + self.held_new.len()
     }
 
     pub(super) fn is_empty(&self) -> bool {
@@ -61,7 +69,7 @@ impl Timers {
         self.new.push(due);
     }
 
-    /// Returns the earliest timer.
+    /// Returns the earliest timer that is not held.
     pub(super) fn peek(&self) -> Option<&Due> {
         self.old.peek().max(self.new.peek())
     }
@@ -73,15 +81,37 @@ impl Timers {
         self.old.pop().inspect(|due| self.removed_us = self.removed_us.max(due.at_us))
     }
 
+    /// Sets the earliest timer aside until it is released.
+    fn hold_first(&mut self) {
+        if self.new.peek() > self.old.peek() {
+            self.held_new.extend(self.new.pop());
+        } else {
+            self.held_old.extend(self.old.pop());
+        }
+    }
+
+    pub(super) fn holds_any(&self) -> bool {
+        !self.held_old.is_empty() || !self.held_new.is_empty()
+    }
+
+    /// Lets held timers fire again.
+    pub(super) fn release(&mut self, is_free: impl Fn(&Due) -> bool) {
+        self.old.extend(self.held_old.extract_if(.., |due| is_free(due)));
+        self.new.extend(self.held_new.extract_if(.., |due| is_free(due)));
+    }
+
     pub(super) fn retain(&mut self, mut stays: impl FnMut(&Due) -> bool) {
-        self.old.retain(|due| {
+        let mut old_stays = |due: &Due| {
             let stays = stays(due);
             if !stays {
                 self.removed_us = self.removed_us.max(due.at_us);
             }
             stays
-        });
-        self.new.retain(stays);
+        };
+        self.old.retain(&mut old_stays);
+        self.held_old.retain(old_stays);
+        self.new.retain(&mut stays);
+        self.held_new.retain(stays);
     }
 
     /// Returns the latest due time among the last cut's timers that are gone.
@@ -102,8 +132,10 @@ impl Timers {
             self.new.extend(self.old.pop());
             pops -= 1;
         }
-        self.new.iter().for_each(each);
+        let replaced = self.held_old.iter().filter(|due| due.at_us <= replaced_us);
+        replaced.chain(&self.held_new).chain(&self.new).for_each(each);
         self.old.append(&mut self.new);
+        self.held_old.append(&mut self.held_new);
         self.removed_us = 0;
     }
 }
@@ -118,7 +150,23 @@ impl Worker {
     }
 
     pub(super) fn fire_timers(&mut self, now_us: u64) {
-        while self.timers.peek().is_some_and(|due| due.at_us <= now_us) {
+        let Worker { segment, registry, timers, .. } = self;
+        let holds = segment.node().timer_holds.load(Acquire);
+        if std::mem::replace(&mut timers.holds, holds) != holds {
+            timers.release(|due| holds == 0 || !is_held(segment, registry, due));
+        }
+        while let Some(due) = self.timers.peek().filter(|due| due.at_us <= now_us) {
+            if holds != 0 {
+                let must_wait = is_held(&self.segment, &self.registry, due);
+                // During a change of the holds, the timer could overtake those that were set aside.
+                if holds % 2 == 1 || self.segment.node().timer_holds.load(Acquire) != holds {
+                    return;
+                }
+                if must_wait {
+                    self.timers.hold_first();
+                    continue;
+                }
+            }
             let due = self.timers.pop().expect("one was just seen");
             let sent = self.outbox.forward(&due.header, &due.payload);
             if sent.hops().is_some() {
@@ -126,6 +174,11 @@ impl Worker {
             }
         }
     }
+}
+
+fn is_held(segment: &Segment, registry: &Registry, due: &Due) -> bool {
+    let to = due.header.to().type_id;
+    registry.tenant_of(to).zip(registry.index_of(to)).is_some_and(|(tenant, index)| segment.holds_timers(tenant, index))
 }
 
 #[cfg(test)]
@@ -144,6 +197,7 @@ mod tests {
             let mut random = ChaCha8Rng::seed_from_u64(seed);
             let mut below = |bound: u64| random.next_u64() % bound;
             let (mut timers, mut pending, mut stored) = (Timers::new(), Vec::new(), vec![(7, u64::MAX)]);
+            let mut held = Vec::new();
             for step in 0..3_000 {
                 match below(100) {
                     0..70 => {
@@ -152,8 +206,17 @@ mod tests {
                         pending.insert(pending.partition_point(|other| *other < name(&due)), name(&due));
                         timers.push(due);
                     }
-                    70..90 => {
-                        let first = (!pending.is_empty()).then(|| pending.remove(0));
+                    70..74 => {
+                        held.extend(timers.peek().map(name));
+                        timers.hold_first();
+                    }
+                    74 => {
+                        let from_us = below(500);
+                        timers.release(|due| due.at_us >= from_us);
+                        held.retain(|(at_us, _)| *at_us < from_us);
+                    }
+                    75..90 => {
+                        let first = pending.iter().position(|due| !held.contains(due)).map(|at| pending.remove(at));
                         assert_eq!((timers.peek().map(name), timers.pop().as_ref().map(name)), (first, first));
                     }
                     90 => {

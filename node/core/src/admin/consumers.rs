@@ -10,7 +10,8 @@ use ringhold_actor::id::{SHARDS, TypeId};
 use ringhold_actor::tenant::Tenant;
 use ringhold_cluster::state::{Command, Consumer, ConsumerChange, Opening, Refused};
 use ringhold_wire::wire::events::{
-    Action, Backlog, CONSUMERS_MAX, Claim, ConsumerInfo, Page, Position, Request, Response, check_name, fenced,
+    Action, Backlog, CONSUMERS_MAX, Claim, ConsumerInfo, PAGE_BYTES, Page, Position, Request, Response, check_name,
+    fenced,
 };
 use ringhold_wire::wire::{self, Code, Failed, table};
 use tokio::task::JoinSet;
@@ -20,8 +21,6 @@ use super::cluster::CHANGE_TIMEOUT;
 use super::{Admin, control_failure, peers, refusal};
 use crate::device::Device;
 
-/// The usual limit for the events of a page.
-const PAGE_BYTES: usize = 1 << 20;
 /// How long a read waits for events.
 const READ_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long an acknowledgement waits for its checkpoint. The client then repeats it.
@@ -44,7 +43,9 @@ impl Admin {
                 }
                 self.change_consumer(ConsumerChange::Ready(claim.consumer)).await.map(|()| Response::Done)
             }
-            Action::Read { claim, after } => self.read_events((claim, tenant), &after).await.map(Response::Page),
+            Action::Read { claim, after, bytes_max } => {
+                self.read_events((claim, tenant), &after, bytes_max.min(PAGE_BYTES) as usize).await.map(Response::Page)
+            }
             Action::Ack { claim, positions } => self.ack_events((claim, tenant), &positions).await.map(Response::Acked),
             Action::List => self.list_consumers(tenant).await.map(Response::Listed),
             Action::Backlogs => Ok(Response::Backlogs(self.backlogs(tenant))),
@@ -136,7 +137,12 @@ impl Admin {
     }
 
     /// Returns the next events of all devices, as soon as there are any.
-    async fn read_events(&self, instance: (Claim, Tenant), after: &[Position]) -> Result<Page, Failed> {
+    async fn read_events(
+        &self,
+        instance: (Claim, Tenant),
+        after: &[Position],
+        bytes_max: usize,
+    ) -> Result<Page, Failed> {
         check_shards(after)?;
         let mut cursor: Box<[u64; SHARDS]> = vec![0; SHARDS].try_into().expect("one for each shard");
         for position in after {
@@ -148,7 +154,12 @@ impl Admin {
             let devices = self.devices_for_consumers()?;
             let mut page = Page::default();
             for device in &devices {
-                device.dispatcher.lock().read_events(instance, &cursor, PAGE_BYTES / devices.len(), &mut page)?;
+                device.dispatcher.lock().read_events(
+                    instance,
+                    &cursor,
+                    bytes_max.div_ceil(devices.len()),
+                    &mut page,
+                )?;
             }
             // Without its lease, the node may not know the last acknowledgements.
             self.require_service()?;

@@ -161,7 +161,14 @@ impl Requests for Admin {
                     Response::Failed(Failed::new(Code::InvalidRequest, "only clients may send this request"))
                 }
                 Request::Settle { timeout_ms } => {
-                    Response::Settled(self.settle(Duration::from_millis(timeout_ms)).await)
+                    let settled = self.settle(Duration::from_millis(timeout_ms)).await;
+                    let is_late = !settled.settled && timeout_ms > 0;
+                    match is_late.then(|| self.router.explain_pause()).flatten() {
+                        Some(why) => {
+                            Response::Failed(Failed::new(Code::DeadlineExceeded, format!("cannot settle: {why}")))
+                        }
+                        None => Response::Settled(settled),
+                    }
                 }
                 Request::Table(table::Request::Events(request)) => match self.about_events(request).await {
                     Ok(response) => Response::Table(table::Response::Events(response)),

@@ -167,6 +167,12 @@ impl Cluster {
             },
             Message::Deploy(request) => Ok(Reply::Deploy(self.answer_deploy(request).await)),
             Message::Present => Ok(Reply::Present),
+            Message::FullQuotas(quotas) => {
+                if let Some(node) = self.control.get().and_then(|control| Some(control.state().by_id(&from.id)?.0)) {
+                    self.announcements.record(node, quotas);
+                }
+                Ok(Reply::Present)
+            }
             Message::Serves => {
                 let inlet = self.inlet.get().and_then(Weak::upgrade).filter(|_| !self.is_closed());
                 let serves = inlet.is_some_and(|inlet| inlet.serves());

@@ -17,6 +17,7 @@ mod last_view;
 mod program;
 #[doc(hidden)]
 pub mod protocol;
+pub mod quotas;
 mod renewal;
 mod replicas;
 mod running;
@@ -125,6 +126,7 @@ pub struct Cluster {
     /// The reason why the node must stop, once there is one.
     dismissed: (OnceLock<Dismissed>, Notify),
     fence: fence::Fence,
+    announcements: quotas::Announcements,
     /// The clock skew between this machine and the other nodes, if it exceeds the limit.
     clock: Mutex<Option<ClockDiffers>>,
     /// Set when the node stops accepting requests and messages for its actors.
@@ -231,6 +233,7 @@ impl Cluster {
             record: OnceLock::new(),
             dismissed: Default::default(),
             fence: Default::default(),
+            announcements: Default::default(),
             clock: Mutex::default(),
             closed: Default::default(),
             over: AtomicBool::new(false),

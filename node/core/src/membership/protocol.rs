@@ -9,6 +9,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use super::deploy::{DeployRequest, DeployResponse};
+use super::quotas::FullQuota;
 use super::replicas::{ReplicaRequest, ReplicaResponse};
 use crate::membership::issue::{Issue, Issued};
 
@@ -44,6 +45,8 @@ pub enum Message {
     Program { cluster_name: String },
     /// Sent by the coordinator of a deploy.
     Deploy(DeployRequest),
+    /// Lists the sender's full quotas. The reply is [`Reply::Present`].
+    FullQuotas(Vec<FullQuota>),
 }
 
 /// A coordinator's request to a node that takes part in a snapshot: see `snapshot/`. `id` identifies the attempt.

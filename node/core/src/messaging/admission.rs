@@ -7,7 +7,7 @@ use ringhold_actor::clock::{MonotonicClock, SteadyClock};
 use ringhold_actor::id::ActorId;
 use ringhold_actor::message::{Header, Kind, Reason, payload_bytes_max, slot_bytes_for, split_first};
 use ringhold_cluster::failpoint;
-use ringhold_wire::frame::{DELAYED, FULL_LETTERS, session_and_number};
+use ringhold_wire::frame::{DELAYED, session_and_number};
 use ringhold_wire::idempotency::without_key;
 use ringhold_wire::network::BoxFuture;
 use ringhold_wire::producer::offset_of;
@@ -47,20 +47,6 @@ fn as_refused(header: Header) -> Header {
     if header.is(Kind::Keyed) { header.with_kind(Kind::Ask) } else { header }
 }
 
-/// Explains that a message waits for the slowest consumer. Returns `None` if the events only wait for their checkpoint.
-fn full_events(dispatcher: &Dispatcher, header: &Header, session: &Session) -> Option<String> {
-    let consumer = dispatcher.events().slowest_consumer(header.to().type_id)?;
-    let consumer = if consumer.tenant == session.tenant().0 {
-        format!("the consumer `{}` of `{}`", consumer.name, consumer.type_name)
-    } else {
-        "a consumer of the tenant that owns the shared actors".into()
-    };
-    Some(format!(
-        "Messages wait because events exceed their quota: {consumer} lags. Run or delete that consumer, or raise `event_bytes` with \
-         `ringhold cluster settings`"
-    ))
-}
-
 impl Router {
     /// Tells a client why its message waits, unless the cause is ordinary back-pressure.
     fn report_delay(
@@ -71,11 +57,7 @@ impl Router {
         header: &Header,
         sender: &Sender,
     ) {
-        if dispatcher.waits_for_letters(header) {
-            session.report_delay(header, FULL_LETTERS, || Some(String::new()));
-        } else if dispatcher.waits_for_events(header) {
-            session.report_delay(header, DELAYED, || full_events(dispatcher, header, session));
-        } else if header.is(Kind::Tell) {
+        if !self.report_quota(session, device, dispatcher, header) && header.is(Kind::Tell) {
             session.report_delay(header, DELAYED, || {
                 let shortage = self.shortage(device, dispatcher, header, sender)?;
                 self.shedder.count_waiting_tell();

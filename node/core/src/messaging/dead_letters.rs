@@ -11,12 +11,11 @@ use ringhold_actor::tenant::Tenant;
 use ringhold_cluster::state::State;
 use ringhold_storage::dead_letters::{self, DeadLetter, DeadLetters, Removal};
 use ringhold_wire::network::Network;
-use ringhold_wire::tls::DEFAULT_TENANT;
 
 use super::Router;
 use super::clients::CLIENT_KEPT;
 use crate::device::Device;
-use crate::device::dispatcher::{Dispatcher, OVERFLOW_QUOTAS, Undelivered};
+use crate::device::dispatcher::{Dispatcher, Undelivered};
 use crate::device::letters::Origin;
 
 /// Turns undelivered tells into dead letters. Each is either stored or counted as lost.
@@ -30,8 +29,6 @@ pub(crate) struct DeadLetterSink {
     /// The letters of the store whose messages a device has admitted again, by the device's index and then by number. Each stays
     /// until its barrier is durable.
     resent: Mutex<BTreeMap<u16, BTreeMap<u64, u64>>>,
-    /// The current warnings about quotas, which have been logged.
-    warnings: Mutex<Vec<String>>,
     registry: Arc<Registry>,
     /// The types whose actors are shared by all tenants.
     shared_types: Arc<[TypeId]>,
@@ -65,8 +62,8 @@ impl DeadLetterSink {
         network: Arc<dyn Network>,
     ) -> DeadLetterSink {
         let lost = AtomicU64::new(0);
-        let (tallies, resent, warnings) = Default::default();
-        DeadLetterSink { store, id, lost, tallies, resent, warnings, registry, shared_types, network }
+        let (tallies, resent) = Default::default();
+        DeadLetterSink { store, id, lost, tallies, resent, registry, shared_types, network }
     }
 
     /// Takes over the durable letters that the devices have restored. Call it before any other letter takes a number.
@@ -125,6 +122,10 @@ impl DeadLetterSink {
         self.shared_types.contains(&of)
     }
 
+    pub fn shared_types(&self) -> &[TypeId] {
+        &self.shared_types
+    }
+
     fn count(&self, letters: &[DeadLetter]) {
         let source = |letter: &DeadLetter| {
             let Origin { client, tenant, .. } = Origin::of(letter, &self.registry);
@@ -175,7 +176,7 @@ impl DeadLetterSink {
 }
 
 impl Router {
-    /// Maintains the durable letters of all devices, and logs when their quota makes clients wait.
+    /// Maintains the durable letters of all devices.
     pub(crate) fn maintain_letters(&self, state: &State) {
         for device in self.routes.present() {
             self.letters.maintain(device, state);
@@ -185,33 +186,6 @@ impl Router {
             Source::Client(client) => tally.newest.at_us > forgotten_us || self.sessions.get(*client).is_some(),
             Source::Actors(_) => true,
         });
-        let warnings = self.letter_quota_warnings();
-        let logged = std::mem::replace(&mut *self.letters.warnings.lock(), warnings.clone());
-        for warning in warnings.iter().filter(|warning| !logged.contains(warning)) {
-            tracing::warn!("{warning}");
-        }
-    }
-
-    /// Returns a warning for each device on which a tenant's durable letters exceed their quota.
-    pub(crate) fn letter_quota_warnings(&self) -> Vec<String> {
-        let mut warnings = Vec::new();
-        for device in self.routes.present() {
-            let mut dispatcher = device.dispatcher.lock();
-            let ratio = dispatcher.letters().quota_ratio();
-            let Some(tenant) = dispatcher.letters().largest_tenant().filter(|_| ratio > 1.0) else { continue };
-            drop(dispatcher);
-            let named = self.cluster.state().tenants().into_iter().find(|named| named.number == tenant.0);
-            let tenant = named.map_or(DEFAULT_TENANT.into(), |named| named.name);
-            let overflows =
-                if ratio > OVERFLOW_QUOTAS as f64 { ", and new letters from actors may be evicted" } else { "" };
-            warnings.push(format!(
-                "the dead letters of tenant `{tenant}` exceed their quota on device `{}` of node `{}`, so clients' tells wait\
-                 {overflows}: retry or drop them with `ringhold deadletter`, or raise `dead_letter_bytes` with `ringhold cluster \
-                 settings`",
-                device.name, self.name.name
-            ));
-        }
-        warnings
     }
 
     /// Returns the number of dead letters that the node keeps now.

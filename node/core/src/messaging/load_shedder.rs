@@ -1,7 +1,7 @@
 //! Sheds load while the node is short of memory or capacity, and counts the refusals.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU8, AtomicU64, Ordering::Relaxed};
+use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -25,6 +25,8 @@ pub struct LoadShedder {
     level: AtomicU8,
     now: Mutex<Pressure>,
     memory_left: Mutex<Option<u64>>,
+    /// Whether events use memory that only their consumers can free, which must therefore be able to connect.
+    awaits_consumers: AtomicBool,
     sessions: AtomicU64,
     tells: AtomicU64,
     asks: AtomicU64,
@@ -53,6 +55,10 @@ impl LoadShedder {
         Ok(if header.is(Kind::Ask) { header.creating_nothing() } else { *header })
     }
 
+    pub(super) fn await_consumers(&self, awaits: bool) {
+        self.awaits_consumers.store(awaits, Relaxed);
+    }
+
     /// Counts a refused client message.
     pub fn count(&self, reason: Reason) {
         if reason == Reason::Overloaded {
@@ -72,7 +78,7 @@ impl LoadShedder {
 
     /// If new sessions are being refused, counts the refusal and returns the reason.
     pub fn refuses_session(&self) -> Option<String> {
-        (self.level() >= Level::Sessions).then(|| {
+        (self.level() >= Level::Sessions && !self.awaits_consumers.load(Relaxed)).then(|| {
             self.sessions.fetch_add(1, Relaxed);
             self.why()
         })
@@ -118,6 +124,7 @@ impl LoadShedder {
 /// Updates the shedding level for as long as the node runs. Calls `looked` once in each interval.
 pub(crate) async fn run(router: Arc<Router>, memory_max: Option<Limit>, looked: impl Fn()) {
     let (origin, mut policy) = (Instant::now(), ShedPolicy::default());
+    let mut quotas = super::quotas::QuotaWatch::default();
     loop {
         for device in router.routes.present() {
             device.dispatcher.lock().poll_memory();
@@ -129,6 +136,7 @@ pub(crate) async fn run(router: Arc<Router>, memory_max: Option<Limit>, looked: 
         router.forget_removed_tenants(&state);
         router.maintain_letters(&state);
         router.follow_consumers(&state);
+        quotas.poll(&router, &state);
         let level = update(&router, memory_max, &mut policy, origin.elapsed());
         looked();
         let polls = if level == Level::Nothing { 1 } else { POLLS_UNDER_PRESSURE };

@@ -14,6 +14,7 @@ mod ledger;
 pub mod load_shedder;
 pub mod observed;
 pub(crate) mod own_asks;
+mod quotas;
 mod routes;
 pub mod session;
 pub mod shed_policy;
@@ -353,9 +354,6 @@ impl Outlet for Router {
         self.settle_undelivered(&from.name, std::mem::take(&mut out.letters));
         for (header, reason) in out.kept.drain(..).filter(|(header, _)| header.from().is_client()) {
             self.sessions.report_refusal(&header, reason);
-        }
-        if out.overflowed > 0 {
-            self.letters.store().count_durable(&[], std::mem::take(&mut out.overflowed));
         }
         out.faults.clear();
         self.sessions.observed().dequeue.record(began.elapsed());

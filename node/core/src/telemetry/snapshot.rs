@@ -35,6 +35,7 @@ pub fn status(router: &Router, uptime: Duration) -> Status {
         dead_letters_lost: lost,
         dead_letters_failed: router.letters.store().failed(),
         shedding: router.shedder.status(router.devices()),
+        full_quotas: router.quota_warnings(),
         sessions: router.sessions.status(),
         transport: router.sessions.counters().snapshot(),
         peers: router.cluster.peer_status(),

@@ -46,7 +46,12 @@ impl Document {
         let mut batches = answer(BATCHES, EVENT_STREAM, text());
         batches["x-events"] = json!({"batch": batch, "failed": reference("Problem")});
         let summary = "Open a consumer, which fences its previous instance, and follow its events";
-        let follow = Operation::get(format!("events_{id}"), summary, &["consumer", "integers", "timeout"], batches);
+        let follow = Operation::get(
+            format!("events_{id}"),
+            summary,
+            &["consumer", "accept_gaps", "integers", "timeout"],
+            batches,
+        );
         self.path(&of.name, path.clone(), follow);
 
         let deleted = answer("The consumer no longer exists.", JSON, reference("DeletedConsumer"));

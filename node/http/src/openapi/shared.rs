@@ -117,6 +117,12 @@ pub fn parameters() -> Map<String, Value> {
     let (switch, timeout) = (json!({"type": "boolean"}), json!({"type": "string", "pattern": TIMEOUT}));
     let all = [
         (
+            "accept_gaps",
+            "query",
+            switch.clone(),
+            "Continue after events that were dropped, instead of failing with `event_gap`.",
+        ),
+        (
             "integers",
             "query",
             json!({"type": "string", "enum": ["number", "string"]}),

@@ -25,7 +25,7 @@ pub(super) enum Command {
         tenant: Option<String>,
     },
 
-    /// Create a consumer unless it exists, so that events are stored for it from now on
+    /// Create a consumer unless it exists, so that no event is dropped before it has acknowledged it
     Create(Named),
 
     /// Print a consumer's events as JSON lines and acknowledge them, until SIGTERM or SIGINT
@@ -78,6 +78,10 @@ pub(super) struct Running {
     /// Exit once the consumer has acknowledged all stored events
     #[arg(long)]
     until_empty: bool,
+
+    /// Report events that were dropped as a gap and continue, instead of exiting with 1
+    #[arg(long)]
+    accept_gaps: bool,
 }
 
 impl Named {

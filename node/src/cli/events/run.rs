@@ -54,6 +54,9 @@ pub fn run(globals: &Globals, running: &Running, sink: &Sink, output: Output) ->
         let mut runner = Runner { named, names: type_names(&types), delivered: 0 };
         let consuming = async {
             let mut consumer = admin.client().consumer_of(schema, &named.consumer).await?;
+            if running.accept_gaps {
+                consumer.accept_gaps();
+            }
             note(&match sink {
                 Sink::Stdout => format!("running {}; Ctrl-C stops it", named.describe()),
                 Sink::Webhook(to) => format!("running {}, which posts to {to}; Ctrl-C stops it", named.describe()),

@@ -96,7 +96,7 @@ impl<A> EventBatch<A> {
         Event { id: entry.id, packed, reply: entry.reply.as_deref(), batch: &self.received, actor: PhantomData }
     }
 
-    /// Returns the gap, if events are missing since the previous batch.
+    /// Returns the gap, if events are missing since the previous batch and [gaps are accepted](super::Consumer::accept_gaps).
     pub fn gap(&self) -> Option<Gap> {
         self.received.gap
     }

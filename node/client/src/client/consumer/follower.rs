@@ -25,6 +25,7 @@ const OWNERS_INTERVAL: Duration = Duration::from_millis(100);
 pub(super) struct Follower {
     instance: Arc<Instance>,
     name: String,
+    page_bytes: u32,
     /// For each shard, the position after the last received event. Two nodes may send the same events of a shard that has moved.
     cursor: Vec<u64>,
     /// This program's version of the type.
@@ -35,10 +36,10 @@ pub(super) struct Follower {
 }
 
 impl Follower {
-    pub fn new(instance: Arc<Instance>, schema: Schema, name: String) -> Follower {
+    pub fn new(instance: Arc<Instance>, schema: Schema, name: String, page_bytes: u32) -> Follower {
         let layout_hash = schema.layout_hash();
         let others = [(LOST_LAYOUT, None)].into();
-        Follower { instance, name, cursor: vec![0; SHARDS], schema: Arc::new(schema), layout_hash, others }
+        Follower { instance, name, page_bytes, cursor: vec![0; SHARDS], schema: Arc::new(schema), layout_hash, others }
     }
 
     pub async fn run(mut self, to: mpsc::Sender<Result<Received, Error>>) {
@@ -55,12 +56,13 @@ impl Follower {
             for link in self.instance.owners().into_iter().filter(|link| reading.insert(link.index)) {
                 let instance = self.instance.clone();
                 let after = instance.unacknowledged(&self.cursor);
+                let page_bytes = self.page_bytes;
                 let has_failed = failing.remove(&link.index);
                 reads.spawn(async move {
                     if has_failed {
                         sleep(BACKOFF_MIN).await;
                     }
-                    let page = instance.read(&link, after).await;
+                    let page = instance.read(&link, after, page_bytes).await;
                     (link, page)
                 });
             }

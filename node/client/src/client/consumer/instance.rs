@@ -83,8 +83,8 @@ impl Instance {
     }
 
     /// Reads a page from the node of this link.
-    pub async fn read(&self, link: &Link, after: Vec<Position>) -> Result<Page, Error> {
-        let read = Action::Read { claim: self.claim, after };
+    pub async fn read(&self, link: &Link, after: Vec<Position>, bytes_max: u32) -> Result<Page, Error> {
+        let read = Action::Read { claim: self.claim, after, bytes_max };
         match events_response(&self.client, self.ask(link, read.into(), PAGE_TIMEOUT).await?)? {
             Response::Page(page) => Ok(page),
             _ => Err(unexpected(&self.client)),

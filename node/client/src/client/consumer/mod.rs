@@ -12,17 +12,19 @@ use std::marker::PhantomData;
 use ringhold_actor::actor::Actor;
 use ringhold_actor::schema::Schema;
 use ringhold_wire::network::BoxFuture;
-use ringhold_wire::wire::events::{Action, ConsumerInfo, Response, check_name};
+use ringhold_wire::wire::events::{Action, ConsumerInfo, PAGE_BYTES, Response, check_name};
 use ringhold_wire::wire::receipt::Receipt;
 use ringhold_wire::wire::{self, table};
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 
-use super::{Client, Error, Untyped, invalid, retry};
+use super::{Client, Error, Untyped, invalid, refusal, retry};
 use batch::Received;
 pub use batch::{Event, EventBatch, Gap};
 use follower::Follower;
 use instance::Instance;
+
+type Queue = mpsc::Receiver<Result<Received, Error>>;
 
 /// Receives the committed events of the actors of the type `A`. From [`Client::consumer`].
 ///
@@ -30,15 +32,18 @@ use instance::Instance;
 /// [acknowledged](EventBatch::ack) again, with the same ids. Dropping the consumer ends only this instance: the cluster keeps storing
 /// events for it until it is [deleted](Client::delete_consumer).
 pub struct Consumer<A> {
-    queue: mpsc::Receiver<Result<Received, Error>>,
+    queue: Queue,
     failed: Option<Error>,
+    accepts_gaps: bool,
+    /// A batch with a gap that was not accepted.
+    withheld: Option<Received>,
     actor: PhantomData<fn() -> A>,
     _tasks: JoinSet<()>,
 }
 
 impl Client {
     /// Opens the consumer of this name for an actor type of this client's tenant, and creates it if necessary. A name is 1 to 64
-    /// bytes of text. A new consumer receives every event that is emitted after this call has returned.
+    /// bytes of text. A new consumer starts at the oldest event that is still stored.
     ///
     /// This fences the consumer's previous instance, whose calls then fail with [`Code::ConsumerFenced`]. The consumer has dedicated
     /// connections, and stays usable if this client is closed.
@@ -51,31 +56,39 @@ impl Client {
     /// [`Code::TooManyConsumers`]: super::Code::TooManyConsumers
     /// [`Code::NoCheckpoints`]: super::Code::NoCheckpoints
     pub async fn consumer<A: Actor>(&self, name: &str) -> Result<Consumer<A>, Error> {
-        let (to, queue) = mpsc::channel(1);
-        let tasks = self.start_consumer(A::schema(), name, to).await?;
-        Ok(Consumer { queue, failed: None, actor: PhantomData, _tasks: tasks })
+        Ok(Consumer::new(self.start_consumer(A::schema(), name, PAGE_BYTES).await?))
     }
 
     /// Like [`Client::consumer`], for a type that is known only by its schema.
     pub async fn consumer_of(&self, schema: &Schema, name: &str) -> Result<Consumer<Untyped>, Error> {
-        let (to, queue) = mpsc::channel(1);
-        let tasks = self.start_consumer(schema.clone(), name, to).await?;
-        Ok(Consumer { queue, failed: None, actor: PhantomData, _tasks: tasks })
+        self.consumer_with_pages(schema, name, PAGE_BYTES).await
+    }
+
+    /// Like [`Client::consumer_of`], with smaller batches. The consumer's memory is a few of them, and one for each node.
+    #[doc(hidden)]
+    pub async fn consumer_with_pages(
+        &self,
+        schema: &Schema,
+        name: &str,
+        bytes: u32,
+    ) -> Result<Consumer<Untyped>, Error> {
+        Ok(Consumer::new(self.start_consumer(schema.clone(), name, bytes).await?))
     }
 
     fn start_consumer<'a>(
         &'a self,
         schema: Schema,
         name: &'a str,
-        to: mpsc::Sender<Result<Received, Error>>,
-    ) -> BoxFuture<'a, Result<JoinSet<()>, Error>> {
+        page_bytes: u32,
+    ) -> BoxFuture<'a, Result<(Queue, JoinSet<()>), Error>> {
         Box::pin(async move {
             check_name(name).map_err(invalid)?;
             let instance = Instance::open(self, schema.type_id(), name).await?;
             let mut tasks = JoinSet::new();
             tasks.spawn(instance.clone().watch_owners());
-            tasks.spawn(Follower::new(instance, schema, name.into()).run(to));
-            Ok(tasks)
+            let (to, queue) = mpsc::channel(1);
+            tasks.spawn(Follower::new(instance, schema, name.into(), page_bytes).run(to));
+            Ok((queue, tasks))
         })
     }
 
@@ -120,18 +133,36 @@ impl Client {
 }
 
 impl<A> Consumer<A> {
-    /// Waits for the next events, or for a gap. The consumer continues automatically after a node or a connection fails. Cancelling
+    fn new((queue, tasks): (Queue, JoinSet<()>)) -> Consumer<A> {
+        Consumer { queue, failed: None, accepts_gaps: false, withheld: None, actor: PhantomData, _tasks: tasks }
+    }
+
+    /// Makes [`Consumer::next`] return batches that have a [gap](EventBatch::gap), instead of failing.
+    pub fn accept_gaps(&mut self) {
+        self.accepts_gaps = true;
+    }
+
+    /// Waits for the next events. The consumer continues automatically after a node or a connection fails. Cancelling
     /// the call loses nothing.
     ///
     /// # Errors
     /// [`Code::ConsumerFenced`](super::Code::ConsumerFenced), or the reason why the client cannot reconnect. Every later call fails
-    /// too.
+    /// too. If events are missing, it fails with [`Code::EventGap`](super::Code::EventGap) until [gaps are accepted](Self::accept_gaps).
     pub async fn next(&mut self) -> Result<EventBatch<A>, Error> {
         if let Some(error) = &self.failed {
             return Err(error.clone());
         }
-        let received = self.queue.recv().await.unwrap_or(Err(Error::Closed));
-        received.map(EventBatch::new).inspect_err(|error| self.failed = Some(error.clone()))
+        let received = match self.withheld.take() {
+            Some(received) => Ok(received),
+            None => self.queue.recv().await.unwrap_or(Err(Error::Closed)),
+        };
+        let received = received.inspect_err(|error| self.failed = Some(error.clone()))?;
+        if let Some(gap) = received.gap.filter(|_| !self.accepts_gaps) {
+            self.withheld = Some(received);
+            let remedy = "To continue without them, use `accept_gaps`, or `--accept-gaps` on the command line";
+            return Err(refusal(wire::Code::EventGap, format!("cannot continue the consumer: {gap}. {remedy}")));
+        }
+        Ok(EventBatch::new(received))
     }
 }
 

@@ -163,7 +163,17 @@ impl Letters {
             }
             tokio::task::yield_now().await;
         }
-        self.finish(progress, places.len(), "retried").await
+        let late = progress.left.get(&Reason::DeadlineExceeded).copied();
+        let retried = progress.done;
+        let done = self.finish(progress, places.len(), "retried").await?;
+        match late.and_then(|late| Some((late, self.router.explain_full_events()?))) {
+            Some((late, why)) => {
+                let text =
+                    format!("cannot retry {late} of the dead letters in time, after {retried} were retried: {why}");
+                Err(Failed::new(Code::DeadlineExceeded, text))
+            }
+            None => Ok(done),
+        }
     }
 
     async fn retry_durable(

@@ -3,7 +3,7 @@
 //! They wait for room under every overflow policy, and bypass the windows of flow control. A worker passes over all actors of the
 //! type for each group of shards that it receives, so the groups must be large. But cuts wait for such a sweep, as do other
 //! messages on a GPU, so it must be short. The dispatcher therefore admits one *slice* of a broadcast at a time, and sizes it by the
-//! time that the same kind of message took before.
+//! time that the same kind of message took before. A sweep cannot wait for a quota, so its events and dead letters limit it too.
 
 use std::collections::BTreeMap;
 
@@ -25,15 +25,21 @@ const SLICE_NS: u64 = 20_000_000;
 const PASS_BUDGET_NS: u64 = 100;
 /// The assumed time of a handler that has not been timed yet.
 const UNKNOWN_NS: u64 = 100_000;
+/// How many bytes of events and dead letters a slice should produce at most.
+const SLICE_OUTPUT_BYTES: u64 = 16 << 20;
 
 /// A type's index, its id for a tenant, and the first byte of a payload, which tells its variants apart.
 type Variant = (usize, TypeId, u8);
 
 /// Divides broadcasts into slices.
+#[derive(Default)]
 pub(super) struct Pacer {
     /// For each type, how many actors a ring kernel's worker runs at once.
     at_once: Vec<u64>,
     handler_ns: BTreeMap<Variant, u64>,
+    /// The estimated bytes of events and dead letters for each actor, and all such bytes since the last slice began.
+    actor_output_bytes: BTreeMap<Variant, u64>,
+    output_bytes: u64,
     slice: Option<Slice>,
 }
 
@@ -57,7 +63,13 @@ impl Pacer {
     pub fn new(registry: &Registry) -> Pacer {
         let at_once =
             registry.types().iter().map(|of| if of.schema.threads_per_actor > 1 { 1 } else { THREADS_MIN.into() });
-        Pacer { at_once: at_once.collect(), handler_ns: BTreeMap::new(), slice: None }
+        Pacer { at_once: at_once.collect(), ..Pacer::default() }
+    }
+
+    /// Counts an event or a dead letter in the device's output.
+    #[inline]
+    pub fn count_output(&mut self, bytes: usize) {
+        self.output_bytes += bytes as u64;
     }
 
     /// Stops waiting for the current slice, because the rings or the counters start again.
@@ -94,6 +106,9 @@ impl Pacer {
             let at_once = self.at_once[variant.0];
             slices(actors, handler_ns / at_once).min(actors / at_once).min(owned / workers).max(1)
         });
+        let output_bytes = before.and_then(|(variant, of)| Some(of.actors * self.actor_output_bytes.get(&variant)?));
+        let slices = slices.max(output_bytes.unwrap_or(0).div_ceil(SLICE_OUTPUT_BYTES));
+        self.output_bytes = 0;
         let ends = vec![0; link.ring_pairs()];
         Some(self.slice.insert(Slice {
             broadcast,
@@ -117,6 +132,9 @@ impl Pacer {
         // Later counters may mostly describe other messages.
         if actors > 0 && (is_recent || handled <= 2 * actors) {
             self.handler_ns.insert(variant, busy_ns / actors);
+            // Some of the output may not have been collected yet, so the estimate falls slowly.
+            let bytes = self.actor_output_bytes.entry(variant).or_default();
+            *bytes = (self.output_bytes / actors).max(*bytes / 2);
         }
     }
 }
@@ -229,6 +247,20 @@ mod tests {
                 assert_eq!(pacer.slice(&link, 1, variant).is_some(), swept == shards);
             }
         }
+    }
+
+    #[test]
+    fn a_fast_broadcast_with_many_events_has_slices() {
+        let segment = Segment::create(Shape::default(), 0, &Owners::all_here(1)).unwrap();
+        let link = Link::new(segment.clone(), Arc::new(vec![Arc::new(NotifyBell::default())]));
+        segment.type_counts(0)[0].actors.store(1 << 20, Relaxed);
+        let mut pacer = Pacer::default();
+        let variant = || Some((0, TypeId(1), 0));
+        let first = pacer.slice(&link, 1, variant).unwrap();
+        assert_eq!(first.shards_max, 1);
+        first.shards = 1;
+        pacer.count_output(256 * 512);
+        assert_eq!(pacer.slice(&link, 1, variant).unwrap().shards_max * 256 * 512, SLICE_OUTPUT_BYTES);
     }
 
     #[test]

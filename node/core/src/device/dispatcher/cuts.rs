@@ -209,6 +209,7 @@ impl Dispatcher {
         self.pending.records.commit();
         self.recount_held_letters();
         self.recount_held_events();
+        self.follow_reserve();
         out.letters.extend(self.dropped.commit());
         out.letters.extend(self.oversized.commit());
         self.lanes.commit(numbered.iter());

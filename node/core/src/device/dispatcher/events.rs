@@ -32,7 +32,6 @@ impl Dispatcher {
         if let Some(retention_ms) = state.settings.event_retention_ms {
             events.expire(retention_ms, now_us);
         }
-        events.warn_if_full(now_us);
     }
 
     /// Adds about `bytes_max` of an instance's next events to a page. `after` has the instance's position in every shard.
@@ -78,7 +77,7 @@ impl Dispatcher {
             let Event { value, key } = Event::read(&header, payload).expect("only events are held as such");
             let layout_hash = layout_of(payload).unwrap_or(known.1);
             let event = Packed { key: emitter.key, at_us: Hlc(header.hlc).us(), value, key_text: unpadded(key) };
-            events.stage(emitter, layout_hash, &event);
+            events.stage(emitter, || self.registry.tenant_of(emitter.type_id), layout_hash, &event);
         }
         events.number_staged(now_us);
     }
@@ -88,7 +87,8 @@ impl Dispatcher {
         let events = &mut self.pending.records.events;
         events.forget_held();
         for (header, payload) in self.journal.held_events() {
-            events.count_held(header.from(), payload.len());
+            let emitter = header.from().type_id;
+            events.count_held(emitter, || self.registry.tenant_of(emitter), payload.len());
         }
         events.check_quota();
     }

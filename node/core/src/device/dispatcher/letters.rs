@@ -1,4 +1,4 @@
-//! Decides which dead letters are [durable](crate::device::letters), enforces their quota, and retries and drops them.
+//! Decides which dead letters are [durable](crate::device::letters), and retries and drops them.
 
 use std::sync::Arc;
 
@@ -14,7 +14,7 @@ use rustc_hash::FxHashMap;
 
 use super::journal::Journal;
 use super::pending_asks::PendingAsks;
-use super::{Admitted, Dispatcher, Outcome};
+use super::{Admitted, Dispatcher};
 use crate::config::Overflow;
 use crate::device::state::letters::{Letters, tenant_of};
 use crate::device::state::poison::Poison;
@@ -24,10 +24,6 @@ use crate::runtime::failpoint::Failpoint;
 /// The kind of the notice that takes a durable letter's place in the output. It has the letter's header and no payload. It is held and
 /// released like any other letter, and the failure is then counted, logged and reported to the client.
 pub(super) const KEPT_LETTER: Kind = Kind::Trace;
-/// Actors cannot be made to wait. Beyond this many quotas, their letters are no longer durable.
-pub(crate) const OVERFLOW_QUOTAS: u64 = 2;
-/// The letters of clients may take this much more. That covers the tells that were already admitted, but not every broadcast.
-const CLIENT_RESERVE_BYTES: u64 = 64 << 20;
 
 /// Sorts the dead letters of one device.
 pub(super) struct LetterSorter {
@@ -59,7 +55,6 @@ impl LetterSorter {
         header: &Header,
         payload: &[u8],
         Sorting { journal, pending, poison, ring, in_ring }: Sorting<'_>,
-        out: &mut Outcome,
     ) -> Option<Vec<(Header, Vec<u8>)>> {
         if header.is_fault_report() && payload.len() == REPORT_BYTES {
             self.sites.extend(Site::from_report(payload).map(|site| (header.from(), site)));
@@ -74,11 +69,6 @@ impl LetterSorter {
             return None;
         }
         let tenant = self.tenant_of(header);
-        let reserve_bytes = if header.from().is_client() { CLIENT_RESERVE_BYTES } else { 0 };
-        if records.letters.exceed(tenant, OVERFLOW_QUOTAS, reserve_bytes) {
-            out.overflowed += 1;
-            return None;
-        }
         let (mut letter, mut output) = pending.failures.letter(header, payload, reason, site);
         if reason == Reason::Poison {
             letter.history = poison.history(header, payload);
@@ -129,7 +119,7 @@ impl Dispatcher {
         let records = &self.pending.records;
         records.letters.is_any_full()
             && header.kind().is_some_and(Kind::is_one_way)
-            && records.letters.exceed(self.sorter.tenant_of(header), 1, 0)
+            && records.letters.is_full(self.sorter.tenant_of(header))
             && self.sorter.is_durable(header, &self.journal, &records.producers)
     }
 
@@ -165,6 +155,9 @@ impl Dispatcher {
 
     /// Admits the message of a letter. It waits for room under every policy, because another one could drop it later.
     pub(crate) fn admit_retried(&mut self, header: &Header, payload: &[u8], now: Hlc) -> Admitted {
+        if self.retry_waits_for_quota(header) {
+            return Admitted::Full;
+        }
         self.admit_new(header, payload, None, Overflow::Block, now, &mut Vec::new())
     }
 

@@ -27,6 +27,7 @@ mod past;
 mod pending_asks;
 mod produced;
 mod queues;
+mod quotas;
 mod runs;
 #[cfg(test)]
 mod tests;
@@ -39,7 +40,7 @@ use std::time::Duration;
 
 use ringhold_actor::event::Event;
 use ringhold_actor::hlc::Hlc;
-use ringhold_actor::message::{Header, Kind, Reason, split_first};
+use ringhold_actor::message::{HEADER_BYTES, Header, Kind, Reason, split_first};
 use ringhold_actor::registry::Registry;
 use ringhold_actor::tenant::Tenant;
 use ringhold_cluster::failpoint;
@@ -47,9 +48,9 @@ use ringhold_kernels::link::{Link, Reading, Refused};
 use tokio::time::Instant;
 
 use crate::config::Overflow;
-use crate::device::state::events::Fate;
 use crate::device::state::idempotency::is_refusal;
 use crate::device::state::lanes::{ClientLanes, DeviceLanes, Seen};
+use crate::device::state::letters::LETTER_BYTES;
 use crate::device::state::poison::Poison;
 use crate::device::state::shard_records::ShardRecords;
 use crate::membership::shards::Shards;
@@ -61,7 +62,6 @@ pub use cuts::Noted;
 use dropped::DroppedAsks;
 use flow_control::{Entry, Policy};
 pub use journal::{Journal, Retention};
-pub(crate) use letters::OVERFLOW_QUOTAS;
 use letters::{KEPT_LETTER, LetterSorter, Sorting};
 pub use moves::Left;
 use moves::ShardMove;
@@ -71,6 +71,8 @@ pub use pending_asks::AskState;
 use pending_asks::{Failures, PendingAsks, is_ask};
 pub use produced::Produced;
 pub use queues::{AdmissionPoint, AdmissionQueues};
+use quotas::Reserve;
+pub(crate) use quotas::{Holds, RESERVE_BYTES};
 pub use runs::NewMessages;
 pub use unnumbered::Unnumbered;
 
@@ -103,7 +105,9 @@ pub struct Dispatcher {
     pending: PendingAsks,
     dropped: DroppedAsks,
     sorter: LetterSorter,
-    /// The number of events that had no consumer. It includes events that a new host has emitted again.
+    holds: Arc<Holds>,
+    reserve: Reserve,
+    /// The number of events that could not be stored, because the device makes no checkpoints or does not know their type.
     events_discarded: u64,
     oversized: oversized::Oversized,
     /// The limit on asks in the device: as many as the part of an egress ring that is reserved for answers.
@@ -159,6 +163,8 @@ impl Dispatcher {
             pending: PendingAsks { records, failures: Failures::new(registry.clone()), ..PendingAsks::default() },
             dropped: DroppedAsks::default(),
             sorter: LetterSorter::new(registry.clone()),
+            holds: Arc::default(),
+            reserve: Reserve::default(),
             events_discarded: 0,
             oversized: Default::default(),
             lanes: DeviceLanes::default(),
@@ -280,9 +286,7 @@ impl Dispatcher {
         {
             return Admitted::Full;
         }
-        if self.is_shard_closed(header)
-            || sender.is_some() && (self.waits_for_letters(header) || self.waits_for_events(header))
-        {
+        if self.is_shard_closed(header) || sender.is_some() && self.waits_for_quota(header) {
             return Admitted::Full;
         }
         if header.is(Kind::Every) {
@@ -481,23 +485,32 @@ impl Dispatcher {
     /// Collects the device's output. Returns how many messages there were.
     pub fn collect(&mut self, out: &mut Outcome) -> usize {
         let first = out.letters.len();
-        let Dispatcher { link, journal, pending, moving, sorter, poison, events_discarded, .. } = self;
+        let Dispatcher {
+            link, journal, pending, moving, sorter, poison, events_discarded, registry, broadcasts, ..
+        } = self;
         let moving = moving.as_ref();
         let mut has_events = false;
         let collected = link.drain_ring_pairs(COLLECT_MAX, |ring, in_ring, header, payload| {
             if Event::read(header, payload).is_some() {
                 has_events = true;
-                match pending.records.events.sort(header.from(), payload.len()) {
-                    Fate::Held => journal.hold_event(ring, in_ring, header, payload),
-                    Fate::Discarded => *events_discarded += 1,
-                    Fate::Lost => {}
+                let emitter = header.from().type_id;
+                if journal.is_on()
+                    && pending.records.events.count_held(emitter, || registry.tenant_of(emitter), payload.len())
+                {
+                    journal.hold_event(ring, in_ring, header, payload);
+                    broadcasts.count_output(HEADER_BYTES + payload.len());
+                } else {
+                    *events_discarded += 1;
                 }
                 return;
             }
             if header.is(Kind::Error) || header.is(Kind::DeadLetter) {
+                if header.is(Kind::DeadLetter) {
+                    broadcasts.count_output(LETTER_BYTES as usize + payload.len());
+                }
                 let explained = pending.failures.explain(header, payload).map(|error| vec![error]);
                 let sorting = Sorting { journal, pending, poison, ring, in_ring };
-                if let Some(instead) = explained.or_else(|| sorter.sort(header, payload, sorting, out)) {
+                if let Some(instead) = explained.or_else(|| sorter.sort(header, payload, sorting)) {
                     for (header, payload) in &instead {
                         hold_or_release(journal, pending, moving, (ring, in_ring), header, payload, out);
                     }
@@ -508,6 +521,9 @@ impl Dispatcher {
         });
         if has_events {
             self.pending.records.events.check_quota();
+        }
+        if collected > 0 && self.is_any_quota_full() {
+            self.follow_reserve();
         }
         self.annotate_poison(out, first);
         collected
@@ -641,8 +657,9 @@ impl Dispatcher {
         self.link.read()
     }
 
+    /// Returns how many events were dropped while their type had no consumer.
     pub fn events_discarded(&self) -> u64 {
-        self.events_discarded
+        self.events_discarded + self.events().discarded()
     }
 
     pub fn unhandled(&self) -> &BTreeMap<Reason, u64> {

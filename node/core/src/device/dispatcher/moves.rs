@@ -91,9 +91,13 @@ impl Dispatcher {
         self.queues.block_shards(&moving.shards, !node);
     }
 
-    /// Whether the device has consumed all messages admitted before this point.
-    pub fn has_taken(&self, point: &mut AdmissionPoint) -> bool {
-        self.journal.unsent() == 0 && self.queues.has_reached(&self.link, point)
+    /// Whether the device has consumed all messages admitted before this point. A paused device continues until it has.
+    pub fn has_taken(&mut self, point: &mut AdmissionPoint) -> bool {
+        let has_taken = self.journal.unsent() == 0 && self.queues.has_reached(&self.link, point);
+        if !has_taken {
+            self.renew_reserve();
+        }
+        has_taken
     }
 
     /// Returns the asks that must be handled before shards leave, by the keys of their askers: all of them if the shards

@@ -92,8 +92,6 @@ pub struct Outcome {
     pub letters: Vec<Undelivered>,
     /// The headers and reasons of messages whose dead letters are durable, or will be.
     pub kept: Vec<(Header, Reason)>,
-    /// How many of the letters would be durable if their quota were not exceeded.
-    pub overflowed: u64,
     /// Tells that ended in a fault, for the log. Each is in `letters` or in `kept` too.
     pub faults: Vec<FaultReport>,
 }

@@ -35,8 +35,7 @@ impl Dispatcher {
         now: Hlc,
         is_plain: impl Fn(&Header) -> bool,
     ) -> &'a [u8] {
-        let is_over_quota = self.pending.records.letters.is_any_full() || self.pending.records.events.is_any_full();
-        let waits = !self.queues.is_clear() || self.moving.is_some() || is_over_quota;
+        let waits = !self.queues.is_clear() || self.moving.is_some() || self.is_any_quota_full();
         if waits
             || self.closed.is_some()
             || self.memory.is_short()

@@ -17,7 +17,7 @@ pub fn report(router: &Router, pulse: &Pulse) -> Report {
     let mut copies_missing: Vec<String> =
         cluster.waiting_devices.lock().values().map(|why| format!("it waits for {why}")).collect();
     let mut warnings = handlers::warnings(&state);
-    warnings.extend(router.letter_quota_warnings());
+    warnings.extend(router.quota_warnings());
     warnings.extend(backups::warning(
         &router.name.name,
         &router.backups,

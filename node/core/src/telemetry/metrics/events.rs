@@ -14,7 +14,6 @@ const LABELS: [&str; 3] = ["tenant", "actor_type", "consumer"];
 #[derive(Clone, Debug, Default)]
 pub struct EventMetrics {
     pub(super) discarded: u64,
-    pub(super) dropped: u64,
     pub(super) expired: u64,
     pub(super) quota_ratio: f64,
     /// In the order in which the consumers were created.
@@ -33,7 +32,6 @@ pub(super) fn read(router: &Router, state: &State) -> EventMetrics {
     for device in router.devices() {
         let dispatcher = device.dispatcher.lock();
         metrics.discarded += dispatcher.events_discarded();
-        metrics.dropped += dispatcher.events().dropped();
         metrics.expired += dispatcher.events().expired();
         metrics.quota_ratio = dispatcher.events().quota_ratio().max(metrics.quota_ratio);
     }
@@ -49,10 +47,7 @@ pub(super) fn read(router: &Router, state: &State) -> EventMetrics {
 }
 
 const METRICS: &[Metric<EventMetrics>] = &[
-    counter("events_discarded", "Events that handlers emitted while their type had no consumer", |e| {
-        count(e.discarded)
-    }),
-    counter("events_dropped", "Unacknowledged events that were dropped beyond their quota", |e| count(e.dropped)),
+    counter("events_discarded", "Events that were dropped while their type had no consumer", |e| count(e.discarded)),
     counter("events_expired", "Unacknowledged events that were dropped after `event_retention`", |e| count(e.expired)),
     gauge("event_quota_ratio", None, "The largest share of `event_bytes` that a tenant uses on a device", |e| {
         Some(e.quota_ratio)

@@ -42,7 +42,6 @@ pub struct Snapshot {
     /// The counts of unhandled messages and of device host starts, by reason. They include retired devices.
     pub unhandled: BTreeMap<Reason, u64>,
     pub starts: BTreeMap<&'static str, u64>,
-    pub letters_overflowed: u64,
     pub events: events::EventMetrics,
     pub types: Vec<TypeSnapshot>,
     pub health: Report,
@@ -157,7 +156,6 @@ pub fn read(router: &Router, status: Status, health: Report) -> Snapshot {
         devices,
         unhandled,
         starts,
-        letters_overflowed: router.letters.store().totals().overflowed,
         events: events::read(router, &state),
         types: types.collect(),
         times: router.sessions.observed().read(),
@@ -267,9 +265,6 @@ const NODE: &[Metric<Snapshot>] = &[
     counter("dead_letters", "Dead letters since the node started", |s| count(s.status.dead_letters)),
     counter("dead_letters_lost", "Dead letters since the node started that could not be stored", |s| {
         count(s.status.dead_letters_lost)
-    }),
-    counter("dead_letters_overflowed", "Dead letters that were not made durable because their quota was full", |s| {
-        count(s.letters_overflowed)
     }),
     gauge(
         "load_shedding_level",

@@ -49,7 +49,6 @@ pub fn full(devices: usize, types: usize) -> Snapshot {
         status: Status { devices: (0..devices).map(device).collect(), transport, ..Status::default() },
         devices: (0..devices).map(figures).collect(),
         unhandled: Reason::ALL.iter().map(|reason| (*reason, 256)).collect(),
-        letters_overflowed: 0,
         events: events::EventMetrics { lags: (0..types).map(lag).collect(), ..Default::default() },
         starts: START_REASONS.iter().map(|reason| (*reason, 512)).collect(),
         types: (0..types).map(actor).collect(),

@@ -15,7 +15,9 @@ pub(super) const BATCH_BYTES: u64 = 96;
 
 pub(super) struct Log {
     pub tenant: Tenant,
-    /// By shard. A shard has a queue while the type has consumers.
+    /// Whether the cluster lists a consumer of the type.
+    pub has_consumers: bool,
+    /// By shard. A shard has a queue while the type has consumers, and once it has emitted an event.
     queues: Vec<Option<Box<Queue>>>,
     /// The shards that have events or gaps.
     occupied: ShardSet,
@@ -29,6 +31,9 @@ pub(super) struct Log {
 
 /// The number in the [`Serial`] that stands for a shard's positions. No event has it.
 pub(super) const POSITIONS: u64 = 0;
+
+/// The id under which a shard keeps events, and counts those that it has dropped, for the type's first consumers.
+pub(super) const UNCLAIMED: u64 = 0;
 
 #[derive(Default)]
 pub(super) struct Queue {
@@ -78,9 +83,17 @@ impl Queue {
 }
 
 impl Log {
-    pub fn new(tenant: Tenant) -> Log {
+    pub fn new(tenant: Tenant, has_consumers: bool) -> Log {
         let queues = (0..SHARDS).map(|_| None).collect();
-        Log { tenant, queues, occupied: ShardSet::default(), bytes: 0, held_bytes: 0, changes: Changes::default() }
+        Log {
+            tenant,
+            has_consumers,
+            queues,
+            occupied: ShardSet::default(),
+            bytes: 0,
+            held_bytes: 0,
+            changes: Changes::default(),
+        }
     }
 
     #[inline]
@@ -90,6 +103,17 @@ impl Log {
 
     pub fn queues(&self) -> impl Iterator<Item = (usize, &Queue)> {
         self.queues.iter().enumerate().filter_map(|(shard, queue)| Some((shard, queue.as_deref()?)))
+    }
+
+    /// Returns the memory of the events that consumers need.
+    pub fn needed_bytes(&self) -> u64 {
+        if self.has_consumers { self.bytes } else { 0 }
+    }
+
+    /// Whether no shard has a consumer's position, not even of one that this node has not heard of yet.
+    pub fn is_unclaimed(&self) -> bool {
+        let is_unclaimed = |(_, queue): (usize, &Queue)| queue.readers.iter().all(|of| of.consumer == UNCLAIMED);
+        !self.has_consumers && self.occupied_queues().all(is_unclaimed)
     }
 
     /// Counts an event that waits for its checkpoint, as if it needed its own batch.

@@ -3,8 +3,8 @@
 //! An event is *staged* in the checkpoint that first covers the change which caused it, and gets its number there. Consumers see it
 //! only once that checkpoint is durable. A new host may emit an event again only if no consumer can have seen it.
 //!
-//! A shard stores a type's events while it has a position for any of the type's consumers. The positions follow the cluster's list of
-//! consumers, and move with the shard.
+//! A shard has a position for each of the type's consumers. The positions follow the cluster's list of consumers, and move with the
+//! shard. Until there is a consumer, the position of [`UNCLAIMED`] stands in for it.
 
 mod log;
 mod quota;
@@ -23,8 +23,7 @@ use ringhold_wire::wire::{Code, Failed};
 use rustc_hash::FxHashMap;
 
 use super::shard_records::{Barriers, Serial};
-use log::{Batch, Log, Reader};
-pub(in crate::device) use quota::Fate;
+use log::{Batch, Log, Reader, UNCLAIMED};
 use quota::Quota;
 
 /// A batch takes no more events once it has this size, so that pages stay small.
@@ -48,9 +47,6 @@ pub struct Events {
     last_staged: FxHashMap<(TypeId, usize), usize>,
     /// Empty buffers in which batches have grown. Growing a new one for each batch would cost more than copying the result.
     spare: Vec<Vec<u8>>,
-    /// How many events of each queue were too many to hold, and have no committed gap yet. Then the part of them that is staged.
-    unheld: BTreeMap<(TypeId, usize), u64>,
-    staged_unheld: Vec<((TypeId, usize), u32)>,
     /// The cluster's list of consumers by id, and its version.
     consumers: Vec<Consumer>,
     version: u64,
@@ -67,6 +63,9 @@ impl Events {
             self.consumers = consumers();
             self.version = version;
             self.is_outdated = true;
+            for (type_id, log) in &mut self.logs {
+                log.has_consumers = has_consumers(&self.consumers, *type_id);
+            }
         }
     }
 
@@ -83,14 +82,19 @@ impl Events {
         }
         self.is_outdated = !is_all;
         let open: Vec<usize> = (0..SHARDS).filter(|shard| is_open(*shard)).collect();
+        let Events { logs, consumers, version, .. } = self;
+        let is_listed = |id: u64| consumers.binary_search_by_key(&id, |of| of.claim.consumer).is_ok();
+        for log in logs.values_mut() {
+            for shard in &open {
+                log.retain_readers(*shard, |id| id == UNCLAIMED || id > *version || is_listed(id));
+            }
+        }
         for index in 0..self.consumers.len() {
             self.add_consumer(index, &open, now_us);
         }
-        let Events { logs, consumers, version, .. } = self;
-        let stays = |id: u64| id > *version || consumers.binary_search_by_key(&id, |of| of.claim.consumer).is_ok();
-        for log in logs.values_mut() {
+        for log in self.logs.values_mut().filter(|log| log.has_consumers) {
             for shard in &open {
-                log.retain_readers(*shard, stays);
+                log.retain_readers(*shard, |id| id != UNCLAIMED);
             }
         }
         self.changed();
@@ -101,33 +105,54 @@ impl Events {
         let type_id = opening.type_id;
         self.add_log(type_id, Tenant(opening.tenant));
         let log = self.logs.get_mut(&type_id).expect("it was just added");
-        // Every shard once had a position for a consumer that is ready, so this one has lost its data.
-        let lost = if is_ready { UNKNOWN } else { 0 };
         for &shard in shards {
-            if log.queue(shard).is_none_or(|queue| queue.reader(consumer).is_none()) {
-                let position = take_numbers(&mut self.next[shard], 0, now_us);
-                log.insert_reader(shard, Reader { consumer, position, lost });
-                log.change_positions(shard);
+            let queue = log.queue(shard);
+            if queue.is_some_and(|queue| queue.reader(consumer).is_some()) {
+                continue;
             }
+            let oldest = queue.and_then(|queue| queue.readers.iter().map(|reader| reader.position).min());
+            let position = oldest.unwrap_or_else(|| take_numbers(&mut self.next[shard], 0, now_us));
+            let dropped = queue.and_then(|queue| queue.reader(UNCLAIMED)).map_or(0, |unclaimed| unclaimed.lost);
+            // Every shard once had a position for a consumer that is ready, so this one has lost its data.
+            log.insert_reader(shard, Reader { consumer, position, lost: if is_ready { UNKNOWN } else { dropped } });
+            log.change_positions(shard);
         }
     }
 
     fn add_log(&mut self, type_id: TypeId, tenant: Tenant) -> &mut Log {
         self.next.resize(SHARDS, NUMBER_MIN);
-        self.logs.entry(type_id).or_insert_with(|| Log::new(tenant))
+        self.logs.entry(type_id).or_insert_with(|| Log::new(tenant, has_consumers(&self.consumers, type_id)))
+    }
+
+    /// Returns a type's log, and adds it if necessary. `tenant` returns `None` for an unknown type.
+    #[inline]
+    fn log_of(&mut self, type_id: TypeId, tenant: impl FnOnce() -> Option<Tenant>) -> Option<&mut Log> {
+        if !self.logs.contains_key(&type_id) {
+            self.add_log(type_id, tenant()?);
+        }
+        self.logs.get_mut(&type_id)
     }
 
     /// Adds an event to the checkpoint that is about to be written.
-    pub(in crate::device) fn stage(&mut self, emitter: ActorId, layout_hash: u64, event: &Packed<'_>) {
+    pub(in crate::device) fn stage(
+        &mut self,
+        emitter: ActorId,
+        tenant: impl FnOnce() -> Option<Tenant>,
+        layout_hash: u64,
+        event: &Packed<'_>,
+    ) {
         let shard = shard_of(emitter.key);
-        let index = self.last_staged.entry((emitter.type_id, shard)).or_insert(usize::MAX);
+        let last = self.last_staged.entry((emitter.type_id, shard)).or_insert(usize::MAX);
+        let mut index = *last;
         let has_room = |batch: &Batch| batch.layout_hash == layout_hash && batch.events.len() < BATCH_BYTES_MAX;
-        if self.staged.get(*index).is_none_or(|(.., batch)| !has_room(batch)) {
-            *index = self.staged.len();
+        if self.staged.get(index).is_none_or(|(.., batch)| !has_room(batch)) {
+            index = self.staged.len();
+            *last = index;
             let batch = Batch { layout_hash, count: 0, events: self.spare.pop().unwrap_or_default() };
             self.staged.push((emitter.type_id, Serial::new(0, shard), batch));
+            self.log_of(emitter.type_id, tenant);
         }
-        let (.., batch) = &mut self.staged[*index];
+        let (.., batch) = &mut self.staged[index];
         batch.count += 1;
         if layout_hash != LOST_LAYOUT {
             event.push(&mut batch.events);
@@ -137,18 +162,18 @@ impl Events {
     /// Numbers the staged events. Call it once, after the last of them.
     pub(in crate::device) fn number_staged(&mut self, now_us: u64) {
         self.last_staged.clear();
-        self.staged_unheld =
-            self.unheld.iter().map(|(queue, count)| (*queue, u32::try_from(*count).unwrap_or(u32::MAX))).collect();
-        for &((type_id, shard), count) in &self.staged_unheld {
-            let gap = Batch { layout_hash: LOST_LAYOUT, count, events: Vec::new() };
-            self.staged.push((type_id, Serial::new(0, shard), gap));
-        }
-        // Their consumers were deleted after the events had left the device.
-        self.staged
-            .retain(|(type_id, first, _)| self.logs.get(type_id).is_some_and(|log| log.queue(first.shard()).is_some()));
+        // Their type was removed, and has no consumers.
+        self.staged.retain(|(type_id, ..)| self.logs.contains_key(type_id));
         let mut spare_bytes: usize = self.spare.iter().map(Vec::capacity).sum();
-        for (_, first, batch) in &mut self.staged {
+        for (type_id, first, batch) in &mut self.staged {
             let shard = first.shard();
+            let log = self.logs.get_mut(type_id).expect("the others were just removed");
+            if log.queue(shard).is_none() {
+                let position = take_numbers(&mut self.next[shard], 0, now_us);
+                log.insert_reader(shard, Reader { consumer: UNCLAIMED, position, lost: 0 });
+                log.change_positions(shard);
+                self.is_outdated |= log.has_consumers;
+            }
             let next_before = self.next[shard];
             *first = Serial::new(take_numbers(&mut self.next[shard], batch.count, now_us), shard);
             debug_assert!(batch.count > 0, "a batch contains events");
@@ -248,6 +273,10 @@ impl Events {
         }
         self.check_quota();
     }
+}
+
+fn has_consumers(consumers: &[Consumer], type_id: TypeId) -> bool {
+    consumers.iter().any(|consumer| consumer.opening.type_id == type_id)
 }
 
 /// Returns the first of `count` unused numbers of a shard.

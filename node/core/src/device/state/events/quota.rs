@@ -1,50 +1,35 @@
 //! Limits the memory of each tenant's events, and their age.
 //!
-//! Beyond the quota, clients' messages to the emitting types wait. Timers and other actors cannot be made to wait, so beyond twice the
-//! quota, new events displace the oldest.
+//! Events that a consumer needs are never dropped for lack of room: beyond the quota, their causes wait instead. The events of a type
+//! without consumers use the rest of the quota, and the oldest of them make room for all others.
 
 use std::collections::BTreeMap;
 
-use ringhold_actor::id::{ActorId, TypeId, shard_of};
+use ringhold_actor::id::TypeId;
 use ringhold_actor::tenant::Tenant;
 use ringhold_cluster::state::Opening;
-use ringhold_wire::settings::EVENT_BYTES;
 
 use super::log::Log;
 use super::{Events, FIRST_US};
+use crate::membership::quotas::Backlog;
 
-/// Beyond this many quotas, events are dropped.
-const OVERFLOW_QUOTAS: u64 = 2;
-/// While no checkpoint commits, a type's new events are dropped beyond this many quotas, or default quotas if those are larger. Their
-/// estimate is several times what a commit would leave of them.
-const HELD_QUOTAS: u64 = 8;
+/// Events without consumers are dropped in portions of this part of the quota, because that visits every shard.
+const DROPPED_PARTS: u64 = 32;
 /// How often the shards are searched for events that are too old.
 const EXPIRY_INTERVAL_US: u64 = 500_000;
-const WARNING_INTERVAL_US: u64 = 60_000_000;
-
-/// How the dispatcher handles an event in a device's output.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(in crate::device) enum Fate {
-    /// It must be held for its checkpoint.
-    Held,
-    /// It has no consumer.
-    Discarded,
-    /// The next checkpoint stores a gap for it.
-    Lost,
-}
 
 pub(super) struct Quota {
     bytes_max: u64,
     /// The tenants that exceed it.
     full: Vec<Tenant>,
-    /// The largest memory of one tenant's events.
+    /// The largest memory of one tenant's events, and the memory of all tenants beyond the quota.
     largest_bytes: u64,
-    /// How many events became gaps for lack of room, and because of their age.
-    dropped: u64,
+    excess_bytes: u64,
+    /// How many events became gaps for lack of a consumer, and because of their age.
+    discarded: u64,
     expired: u64,
-    /// When old events were last searched for, and when a full quota was last logged.
+    /// When old events were last searched for.
     expired_us: u64,
-    warned_us: u64,
 }
 
 impl Default for Quota {
@@ -53,10 +38,10 @@ impl Default for Quota {
             bytes_max: u64::MAX,
             full: Vec::new(),
             largest_bytes: 0,
-            dropped: 0,
+            excess_bytes: 0,
+            discarded: 0,
             expired: 0,
             expired_us: 0,
-            warned_us: 0,
         }
     }
 }
@@ -64,31 +49,29 @@ impl Default for Quota {
 impl Events {
     pub(in crate::device) fn set_quota(&mut self, bytes_max: u64) {
         if std::mem::replace(&mut self.quota.bytes_max, bytes_max) != bytes_max {
-            self.check_quota();
+            self.drop_unclaimed();
+            self.changed();
         }
     }
 
-    /// Decides whether to hold or drop an event in the device's output. Call [`Events::check_quota`] after the last event.
+    pub(in crate::device) fn quota_bytes(&self) -> u64 {
+        self.quota.bytes_max
+    }
+
+    pub(in crate::device) fn excess_bytes(&self) -> u64 {
+        self.quota.excess_bytes
+    }
+
+    /// Counts an event that waits for its checkpoint. Returns false if its type is unknown and has no consumers. Call
+    /// [`Events::check_quota`] after the last event.
     #[inline]
-    pub(in crate::device) fn sort(&mut self, emitter: ActorId, payload_bytes: usize) -> Fate {
-        let shard = shard_of(emitter.key);
-        let Some(log) = self.logs.get_mut(&emitter.type_id).filter(|log| log.queue(shard).is_some()) else {
-            return Fate::Discarded;
-        };
-        if log.held_bytes > self.quota.bytes_max.max(EVENT_BYTES).saturating_mul(HELD_QUOTAS) {
-            *self.unheld.entry((emitter.type_id, shard)).or_default() += 1;
-            self.quota.dropped += 1;
-            return Fate::Lost;
-        }
-        log.count_held(payload_bytes);
-        Fate::Held
-    }
-
-    /// Counts an event that still waits for its checkpoint.
-    pub(in crate::device) fn count_held(&mut self, emitter: ActorId, payload_bytes: usize) {
-        if let Some(log) = self.logs.get_mut(&emitter.type_id) {
-            log.count_held(payload_bytes);
-        }
+    pub(in crate::device) fn count_held(
+        &mut self,
+        emitter: TypeId,
+        tenant: impl FnOnce() -> Option<Tenant>,
+        payload_bytes: usize,
+    ) -> bool {
+        self.log_of(emitter, tenant).map(|log| log.count_held(payload_bytes)).is_some()
     }
 
     /// Stops counting the events that wait for their checkpoint.
@@ -100,13 +83,30 @@ impl Events {
 
     /// Finds the tenants that exceed the quota.
     pub(in crate::device) fn check_quota(&mut self) {
-        let mut bytes = BTreeMap::<Tenant, u64>::new();
-        for log in self.logs.values() {
-            *bytes.entry(log.tenant).or_default() += log.bytes + log.held_bytes;
-        }
+        let mut bytes = self.by_tenant(|log| log.needed_bytes() + log.held_bytes);
         self.quota.largest_bytes = bytes.values().copied().max().unwrap_or(0);
         bytes.retain(|_, bytes| *bytes > self.quota.bytes_max);
+        self.quota.excess_bytes = bytes.values().map(|bytes| bytes - self.quota.bytes_max).sum();
         self.quota.full = bytes.into_keys().collect();
+    }
+
+    fn by_tenant(&self, bytes_of: impl Fn(&Log) -> u64) -> BTreeMap<Tenant, u64> {
+        let mut bytes = BTreeMap::new();
+        for log in self.logs.values() {
+            *bytes.entry(log.tenant).or_default() += bytes_of(log);
+        }
+        bytes
+    }
+
+    /// Returns the tenants whose committed events exceed the quota, each with the types that have unacknowledged events.
+    pub(in crate::device) fn full_quotas(&self) -> impl Iterator<Item = (Tenant, Vec<TypeId>, Backlog)> {
+        let full = self.by_tenant(Log::needed_bytes).into_iter().filter(|(_, bytes)| *bytes > self.quota.bytes_max);
+        full.filter_map(|(tenant, _)| {
+            let logs = self.logs.iter().filter(|(_, log)| log.tenant == tenant && log.needed_bytes() > 0);
+            let types: Vec<TypeId> = logs.map(|(type_id, _)| *type_id).collect();
+            let Opening { type_name, name, .. } = self.slowest_consumer(types[0])?;
+            Some((tenant, types, Backlog::Events { type_name: type_name.clone(), consumer: name.clone() }))
+        })
     }
 
     #[inline]
@@ -114,16 +114,21 @@ impl Events {
         !self.quota.full.is_empty()
     }
 
+    /// Whether consumers could free a significant amount of memory.
+    pub(crate) fn awaits_consumers(&self) -> bool {
+        self.is_any_full() || self.quota.largest_bytes > 1 << 20
+    }
+
     /// Whether clients' messages to a type must wait. A type whose consumers have acknowledged everything does not wait for others.
     pub(in crate::device) fn blocks(&self, type_id: TypeId) -> bool {
-        let is_blocked = |log: &Log| self.quota.full.contains(&log.tenant) && log.bytes + log.held_bytes > 0;
+        let is_blocked = |log: &Log| self.quota.full.contains(&log.tenant) && log.needed_bytes() + log.held_bytes > 0;
         self.is_any_full() && self.logs.get(&type_id).is_some_and(is_blocked)
     }
 
     /// Returns the consumer that is most to blame if a type is blocked. `None` if the events only wait for their checkpoint.
     pub(crate) fn slowest_consumer(&self, blocked: TypeId) -> Option<&Opening> {
         let tenant = self.logs.get(&blocked)?.tenant;
-        let largest = self.logs.values().filter(|log| log.tenant == tenant).max_by_key(|log| log.bytes)?;
+        let largest = self.logs.values().filter(|log| log.tenant == tenant).max_by_key(|log| log.needed_bytes())?;
         let id = largest.slowest_consumer()?;
         self.consumers.iter().find(|consumer| consumer.claim.consumer == id).map(|consumer| &consumer.opening)
     }
@@ -133,30 +138,12 @@ impl Events {
         self.quota.largest_bytes as f64 / self.quota.bytes_max.max(1) as f64
     }
 
-    pub(crate) fn dropped(&self) -> u64 {
-        self.quota.dropped
+    pub(crate) fn discarded(&self) -> u64 {
+        self.quota.discarded
     }
 
     pub(crate) fn expired(&self) -> u64 {
         self.quota.expired
-    }
-
-    /// Logs which consumers make messages wait, at most once a minute.
-    pub(in crate::device) fn warn_if_full(&mut self, now_us: u64) {
-        if !self.is_any_full() || now_us.abs_diff(self.quota.warned_us) < WARNING_INTERVAL_US {
-            return;
-        }
-        self.quota.warned_us = now_us;
-        for tenant in &self.quota.full {
-            let any_type = self.logs.iter().find(|(_, log)| log.tenant == *tenant).map(|(type_id, _)| *type_id);
-            if let Some(Opening { type_name, name, .. }) = any_type.and_then(|type_id| self.slowest_consumer(type_id)) {
-                tracing::warn!(
-                    actor_type = type_name,
-                    consumer = name,
-                    "messages wait because events exceed their quota: run or delete the consumer, or raise `event_bytes`"
-                );
-            }
-        }
     }
 
     /// Drops the events that were committed more than `retention_ms` ago.
@@ -174,19 +161,21 @@ impl Events {
         }
     }
 
-    /// Makes room for the bytes that a checkpoint has added to a tenant's events. It drops no more than that, so that neither a lower
-    /// quota nor arriving shards destroy a backlog.
-    pub(super) fn displace(&mut self, tenant: Tenant, added_bytes: u64) {
-        let mut logs: Vec<&mut Log> = self.logs.values_mut().filter(|log| log.tenant == tenant).collect();
-        let bytes: u64 = logs.iter().map(|log| log.bytes).sum();
-        let mut excess = bytes.saturating_sub(self.quota.bytes_max.saturating_mul(OVERFLOW_QUOTAS)).min(added_bytes);
-        logs.sort_by_key(|log| log.bytes);
-        while excess > 0
-            && let Some(largest) = logs.pop()
-        {
-            let before = largest.bytes;
-            self.quota.dropped += largest.drop_oldest(excess, u64::MAX);
-            excess = excess.saturating_sub(before - largest.bytes);
+    /// Drops the oldest events of types without consumers, while their tenant exceeds the quota.
+    pub(super) fn drop_unclaimed(&mut self) {
+        let bytes_max = self.quota.bytes_max;
+        for (tenant, bytes) in self.by_tenant(|log| log.bytes).into_iter().filter(|(_, bytes)| *bytes > bytes_max) {
+            let mut logs: Vec<_> =
+                self.logs.values_mut().filter(|log| log.tenant == tenant && log.is_unclaimed()).collect();
+            logs.sort_by_key(|log| log.bytes);
+            let mut excess = bytes - bytes_max + bytes_max / DROPPED_PARTS;
+            while excess > 0
+                && let Some(largest) = logs.pop()
+            {
+                let before = largest.bytes;
+                self.quota.discarded += largest.drop_oldest(excess, u64::MAX);
+                excess = excess.saturating_sub(before - largest.bytes);
+            }
         }
     }
 }

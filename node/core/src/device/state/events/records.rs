@@ -6,16 +6,14 @@
 //! | record | number in its [`Serial`] | `handled` | rest of the state |
 //! |---|---|---|---|
 //! | a batch | that of its first event | the layout hash | the count (`u32`), and the [packed](ringhold_wire::wire::events::Packed) events |
-//! | a shard's positions | the actor type's id | the shard's next number | for each consumer: its id, position and lost events (`u64`) |
+//! | a shard's positions | the actor type's id | the shard's next number | for each consumer: its id (0 if there is none yet), position and lost events (`u64`) |
 
-use std::collections::BTreeMap;
-
-use ringhold_actor::id::{ActorId, TypeId};
+use ringhold_actor::id::{ActorId, SHARDS, TypeId};
 use ringhold_actor::tenant::Tenant;
 use ringhold_cluster::failpoint;
 use ringhold_kernels::checkpoint::{self, EVENTS, Record};
 
-use super::log::{Batch, Log, POSITIONS, Queue, Reader};
+use super::log::{Batch, Log, POSITIONS, Queue, Reader, UNCLAIMED};
 use super::{Events, NUMBER_MIN};
 use crate::device::state::shard_records::{HeldAnswers, Origin, Records, Serial};
 use crate::membership::shards::ShardSet;
@@ -53,10 +51,6 @@ impl Records for Events {
             log.changes.commit();
         }
         self.add_staged();
-        for (queue, count) in std::mem::take(&mut self.staged_unheld) {
-            self.unheld.entry(queue).and_modify(|left| *left -= u64::from(count));
-        }
-        self.unheld.retain(|_, left| *left > 0);
         self.logs.retain(|_, log| !log.changes.is_empty() || log.queues().next().is_some());
         self.changed();
     }
@@ -82,8 +76,14 @@ impl Records for Events {
         self.changed();
     }
 
-    /// Removing a tenant deletes its consumers, and with them its events.
-    fn remove_tenants(&mut self, _: &[Tenant]) {}
+    fn remove_tenants(&mut self, removed: &[Tenant]) {
+        for log in self.logs.values_mut().filter(|log| removed.contains(&log.tenant)) {
+            for shard in 0..SHARDS {
+                log.retain_readers(shard, |id| id != UNCLAIMED);
+            }
+        }
+        self.changed();
+    }
 }
 
 impl Events {
@@ -95,17 +95,13 @@ impl Events {
 
     /// Makes the staged events visible.
     fn add_staged(&mut self) {
-        let mut added = BTreeMap::<Tenant, u64>::new();
         for (type_id, first, batch) in std::mem::take(&mut self.staged) {
             let log = self.logs.get_mut(&type_id).expect("only a commit removes a log");
-            *added.entry(log.tenant).or_default() += batch.memory_bytes();
             log.insert(first, batch);
             // Its consumers may have been deleted meanwhile.
             log.trim(first.shard());
         }
-        for (tenant, bytes) in added {
-            self.displace(tenant, bytes);
-        }
+        self.drop_unclaimed();
     }
 
     fn try_restore(&mut self, record: &Record<'_>, origin: Origin) -> Option<()> {

@@ -57,7 +57,12 @@ impl Device {
     fn write(&mut self, is_full: bool, shard: usize, marks: &[u8]) -> Vec<u8> {
         self.events.note(is_full);
         for mark in marks {
-            self.events.stage(plane(shard), LAYOUT, &Packed { key: Key(1), at_us: 2, value: &[*mark], key_text: &[] });
+            self.events.stage(
+                plane(shard),
+                || Some(TENANT),
+                LAYOUT,
+                &Packed { key: Key(1), at_us: 2, value: &[*mark], key_text: &[] },
+            );
         }
         self.events.number_staged(NOW_US);
         let mut out = Vec::new();
@@ -147,7 +152,7 @@ fn events_stay_until_all_consumers_have_acknowledged_them() {
     device.commit(&[1]);
     device.follow(11, &[1, 2, 3], false);
     device.commit(&[2]);
-    assert_eq!(device.marks(3), [2], "a new consumer begins at the end");
+    assert_eq!(device.marks(3), [1, 2], "a new consumer begins at the oldest stored event");
     device.ack(1);
     device.ack(3);
     device.commit(&[]);
@@ -213,9 +218,8 @@ fn a_deleted_consumer_leaves_no_records_but_one_that_the_node_has_not_heard_of_s
 
     let written = device.write(false, SHARD, &[2]);
     device.follow(11, &[], true);
-    assert_eq!(device.events.sort(plane(SHARD), 1), Fate::Discarded);
     device.store(&written);
-    device.commit(&[3]);
+    device.commit(&[]);
     assert!(device.disk.is_empty() && device.events.logs.is_empty());
 }
 
@@ -249,7 +253,7 @@ fn events_and_positions_move_with_their_shard() {
 }
 
 #[test]
-fn beyond_the_quota_clients_wait_and_beyond_twice_that_the_slow_consumer_gets_a_gap() {
+fn beyond_the_quota_clients_wait_and_the_slow_consumer_keeps_every_event() {
     let mut device = Device::with(&[1, 2]);
     device.events.set_quota(2 * ONE_BYTES);
     for mark in 1..=7 {
@@ -260,52 +264,75 @@ fn beyond_the_quota_clients_wait_and_beyond_twice_that_the_slow_consumer_gets_a_
     }
     assert!(!device.events.blocks(TypeId(8)));
     assert_eq!(device.events.slowest_consumer(PLANE).unwrap().name, "c2");
-    device.commit(&[]);
-    let mut device = device.restarted(&[1, 2]);
-    assert_eq!(device.marks(2), [4, 5, 6, 7]);
-    let [Gap { end, events: 3 }] = device.page(2, 0).gaps[..] else { panic!("{:?}", device.page(2, 0)) };
-    assert_eq!(device.page(2, end.number).gaps, [], "the instance had received these events");
-    device.events.ack(claim(2), [Position { number: 0, ..end }].into_iter()).unwrap();
-    assert_eq!(device.page(2, 0).gaps.len(), 1, "opening the consumer does not acknowledge the gap");
-    device.events.ack(claim(2), [end].into_iter()).unwrap();
-    assert_eq!((device.marks(2), device.page(2, 0).gaps), (vec![4, 5, 6, 7], Vec::new()));
-}
-
-#[test]
-fn events_that_wait_for_their_checkpoint_count_and_a_lower_quota_keeps_the_backlog() {
-    let mut device = Device::with(&[1]);
-    device.events.set_quota(ONE_BYTES);
-    assert_eq!([SHARD, SHARD + 2].map(|shard| device.events.sort(plane(shard), 100)), [Fate::Held, Fate::Discarded]);
-    device.events.check_quota();
-    assert!(device.events.blocks(PLANE) && device.events.slowest_consumer(PLANE).is_none());
-    device.events.forget_held();
-    device.events.set_quota(u64::MAX);
-    for mark in 1..=5 {
-        device.commit(&[mark]);
-    }
+    assert_eq!(device.events.excess_bytes(), 5 * ONE_BYTES);
     device.events.set_quota(0);
     device.commit(&[]);
-    device.commit(&[6]);
-    assert_eq!(device.marks(1), [2, 3, 4, 5, 6]);
+    let device = device.restarted(&[1, 2]);
+    assert_eq!((device.marks(2), device.page(2, 0).gaps), (vec![1, 2, 3, 4, 5, 6, 7], Vec::new()));
 }
 
 #[test]
-fn events_that_are_too_many_to_hold_become_one_gap_in_the_first_checkpoint_that_commits() {
+fn events_before_the_first_consumer_are_kept_up_to_the_quota_and_then_become_its_gap() {
+    let mut device = Device::with(&[]);
+    device.events.set_quota(4 * ONE_BYTES + 20);
+    for mark in 1..=7 {
+        device.commit(&[mark]);
+        assert!(!device.events.blocks(PLANE) && device.events.full_quotas().next().is_none());
+    }
+    assert_eq!(device.events.discarded(), 3);
+    device.commit(&[]);
+    let mut device = device.restarted(&[]);
+    device.follow(11, &[11], false);
+    device.follow(12, &[11, 12], false);
+    assert_eq!((device.marks(12), device.page(12, 0).gaps), (vec![4, 5, 6, 7], Vec::new()));
+    let [Gap { end, events: 3 }] = device.page(11, 0).gaps[..] else { panic!("{:?}", device.page(11, 0)) };
+    device.events.ack(claim(11), [Position { number: 0, ..end }].into_iter()).unwrap();
+    assert_eq!(device.page(11, 0).gaps.len(), 1, "opening the consumer does not acknowledge the gap");
+    device.events.ack(claim(11), [end].into_iter()).unwrap();
+    assert_eq!((device.marks(11), device.page(11, 0).gaps), (vec![4, 5, 6, 7], Vec::new()));
+    device.ack(11);
+    device.ack(12);
+    assert_eq!(device.bytes(), 0);
+}
+
+#[test]
+fn a_consumer_that_the_node_has_not_heard_of_keeps_its_events_beyond_the_quota() {
+    let mut device = Device::with(&[8]);
+    device.commit(&[1]);
+    let mut behind = Device::default();
+    behind.restore(&device.write(true, SHARD, &[]), Origin::Checkpoint);
+    behind.events.set_quota(0);
+    behind.commit(&[2]);
+    behind.follow(8, &[8], true);
+    assert_eq!((behind.marks(8), behind.page(8, 0).gaps), (vec![1, 2], Vec::new()));
+}
+
+#[test]
+fn a_consumer_that_replaces_a_deleted_one_does_not_get_its_backlog() {
     let mut device = Device::with(&[1]);
+    device.commit(&[1]);
+    device.follow(12, &[12], false);
+    device.commit(&[2]);
+    assert_eq!(device.marks(12), [2]);
+}
+
+#[test]
+fn a_removed_tenant_leaves_no_events_without_consumers() {
+    let mut device = Device::with(&[]);
+    device.commit(&[1]);
+    device.events.remove_tenants(&[TENANT]);
+    device.commit(&[]);
+    assert!(device.disk.is_empty() && device.events.logs.is_empty());
+}
+
+#[test]
+fn events_that_wait_for_their_checkpoint_count_towards_the_quota() {
+    let mut device = Device::with(&[]);
     device.events.set_quota(ONE_BYTES);
-    let fates = [1 << 30, 1, 1].map(|bytes| device.events.sort(plane(SHARD), bytes));
-    assert_eq!(fates, [Fate::Held, Fate::Lost, Fate::Lost]);
-    device.events.set_quota(1 << 20);
-    device.write(false, SHARD, &[]);
-    // That checkpoint has failed.
-    let written = device.write(true, SHARD, &[]);
-    assert_eq!(device.events.sort(plane(SHARD), 1), Fate::Lost);
-    device.store(&written);
-    device.commit(&[]);
-    device.commit(&[]);
-    let page = device.restarted(&[1]).page(1, 0);
-    let runs: Vec<_> = page.runs.iter().map(|run| (run.layout_hash, run.count)).collect();
-    assert_eq!((runs, page.events.len()), (vec![(LOST_LAYOUT, 2), (LOST_LAYOUT, 1)], 0));
+    assert!(device.events.count_held(PLANE, || Some(TENANT), 100));
+    assert!(!device.events.count_held(TypeId(8), || None, 100));
+    device.events.check_quota();
+    assert!(device.events.blocks(PLANE) && device.events.slowest_consumer(PLANE).is_none());
 }
 
 #[test]
@@ -371,7 +398,7 @@ fn events_beyond_the_retention_become_a_durable_gap() {
     let changes = device.events.changes();
     device.events.expire(1_000, NOW_US + 1_000_001);
     assert!(device.events.changes() > changes);
-    assert_eq!((device.events.expired(), device.events.dropped()), (2, 0));
+    assert_eq!((device.events.expired(), device.events.discarded()), (2, 0));
     device.commit(&[]);
     let restarted = device.restarted(&[1]);
     assert_eq!(restarted.marks(1), [3]);

@@ -19,9 +19,10 @@ use ringhold_storage::dead_letters::{DeadLetter, DeadLetters, Filter};
 use ringhold_wire::frame::session_and_number;
 
 use super::shard_records::{Barriers, Queue, Serial, TenantBytes};
+use crate::membership::quotas::Backlog;
 
 /// The memory of a letter beside its encoding: two entries in B-trees at their usual fill, and an allocation.
-const LETTER_BYTES: u64 = 240;
+pub(in crate::device) const LETTER_BYTES: u64 = 240;
 /// The usual size of an encoding, without the message and the detail.
 const ENCODING_BYTES: u64 = 66;
 
@@ -37,6 +38,8 @@ pub struct Letters {
     /// The memory of all letters, and the part of it for those that wait for their checkpoint.
     bytes: TenantBytes,
     held_bytes: BTreeMap<Tenant, u64>,
+    /// How many letters each type has.
+    receivers: BTreeMap<(Tenant, TypeId), u64>,
     /// The quota of each tenant. `None` until the node has applied the cluster's settings.
     bytes_max: Option<u64>,
     barriers: Barriers,
@@ -146,9 +149,21 @@ impl Letters {
         self.bytes_max.is_some()
     }
 
-    /// Returns the tenant whose letters take the most memory.
-    pub(crate) fn largest_tenant(&self) -> Option<Tenant> {
-        self.bytes.largest_tenant()
+    pub(in crate::device) fn quota_bytes(&self) -> u64 {
+        self.bytes_max.unwrap_or(u64::MAX)
+    }
+
+    /// Returns the memory beyond the quota, of all tenants.
+    pub(in crate::device) fn excess_bytes(&self) -> u64 {
+        self.bytes.above(self.quota_bytes()).map(|(_, bytes)| bytes - self.quota_bytes()).sum()
+    }
+
+    /// Returns the tenants that exceed the quota, each with the receivers of its letters.
+    pub(in crate::device) fn full_quotas(&self) -> impl Iterator<Item = (Tenant, Vec<TypeId>, Backlog)> {
+        self.bytes.above(self.quota_bytes()).map(|(tenant, bytes)| {
+            let types = self.receivers.keys().filter(|(of, _)| *of == tenant).map(|(_, to_type)| *to_type);
+            (tenant, types.collect(), Backlog::Letters { is_doubled: bytes / 2 > self.quota_bytes() })
+        })
     }
 
     /// Whether any tenant has exceeded its quota.
@@ -157,10 +172,8 @@ impl Letters {
         self.bytes_max.is_some_and(|max| self.bytes.largest() > max)
     }
 
-    /// Whether a tenant's letters take more than `quotas` times its quota, plus a reserve.
-    pub(in crate::device) fn exceed(&self, tenant: Tenant, quotas: u64, reserve_bytes: u64) -> bool {
-        let bytes = self.bytes.of(tenant).saturating_sub(reserve_bytes);
-        self.bytes_max.is_some_and(|max| bytes > max.saturating_mul(quotas))
+    pub(in crate::device) fn is_full(&self, tenant: Tenant) -> bool {
+        self.bytes.of(tenant) > self.quota_bytes()
     }
 
     /// Counts a letter that waits for its checkpoint towards the quota. `bytes` is the size of its message and its detail.
@@ -216,7 +229,7 @@ impl Letters {
             self.barrier();
         }
         if !self.new_reasons.is_empty() {
-            store.count_durable(&std::mem::take(&mut self.new_reasons), 0);
+            store.count_durable(&std::mem::take(&mut self.new_reasons));
         }
     }
 
@@ -248,12 +261,17 @@ impl Letters {
     fn add(&mut self, serial: Serial) {
         let letter = self.queue.get(serial).expect("the letter was just added");
         self.bytes.add(letter.tenant, letter.memory_bytes());
+        *self.receivers.entry((letter.tenant, letter.to_type)).or_default() += 1;
         self.unpublished.insert(serial);
     }
 
     fn remove_record(&mut self, serial: Serial) {
         let letter = self.queue.remove(serial);
         self.bytes.remove(letter.tenant, letter.memory_bytes());
+        let receiver = (letter.tenant, letter.to_type);
+        if *self.receivers.entry(receiver).and_modify(|count| *count -= 1).or_default() == 0 {
+            self.receivers.remove(&receiver);
+        }
         if !self.unpublished.remove(&serial) {
             let number = letter.number.expect("a published letter has a number");
             self.published.remove(&number.value);

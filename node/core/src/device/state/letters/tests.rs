@@ -147,10 +147,12 @@ fn each_tenant_has_its_own_quota_and_takes_its_letters_along_when_it_is_removed(
     device.checkpoint(&[1]);
     assert!(!device.letters.is_any_full());
     device.checkpoint(&[2]);
-    let exceeded = [(2, 1), (2, 2), (3, 1)].map(|(tenant, quotas)| device.letters.exceed(Tenant(tenant), quotas, 0));
-    assert_eq!(exceeded, [true, false, false]);
+    assert_eq!([2, 3].map(|tenant| device.letters.is_full(Tenant(tenant))), [true, false]);
+    let full: Vec<_> =
+        device.letters.full_quotas().map(|(tenant, types, backlog)| (tenant, types.len(), backlog)).collect();
+    assert_eq!(full, [(Tenant(2), 1, Backlog::Letters { is_doubled: false })]);
     device.letters.count_held(Tenant(3), 100);
-    assert!(device.letters.exceed(Tenant(3), 1, 0) && !device.letters.exceed(Tenant(3), 1, 100));
+    assert!(device.letters.is_full(Tenant(3)));
     device.letters.forget_held();
     device.letters.remove_tenants(&[Tenant(3)]);
     assert_eq!(device.letters.count(), 2);

@@ -19,8 +19,9 @@ impl TenantBytes {
         self.0.values().max().copied().unwrap_or(0)
     }
 
-    pub fn largest_tenant(&self) -> Option<Tenant> {
-        self.0.iter().max_by_key(|(_, bytes)| **bytes).map(|(tenant, _)| *tenant)
+    /// Returns the tenants that have more than `bytes_max`, with their bytes.
+    pub fn above(&self, bytes_max: u64) -> impl Iterator<Item = (Tenant, u64)> {
+        self.0.iter().filter(move |(_, bytes)| **bytes > bytes_max).map(|(tenant, bytes)| (*tenant, *bytes))
     }
 
     pub fn has_any(&self, tenants: &[Tenant]) -> bool {
