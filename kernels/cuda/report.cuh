@@ -148,6 +148,9 @@ RH_OUTLINE Next look_around(u32 count, u32& rounds) {
     // The request was seen before the step that found nothing, so nothing arrived after it.
     if (idle && (shared.wishes & wish::end) != 0) return Next::end;
     shared.cut = cut_due(worker.memory, shared.wishes, shared.cuts);
+    // A worker that has failed has dropped a message, so its state must not reach a checkpoint. Relaxed, at gpu scope: a barrier has
+    // followed its own block's store.
+    if (shared.cut != 0 && load_relaxed_gpu(&worker.memory.control().failed.word) != 0) shared.cut = 0;
     const bool sweeps = shared.sweep.phase != Phase::none && (shared.backlog == 0 || shared.steps % steps_per_round == 0);
     return shared.cut != 0 ? Next::cut : sweeps ? Next::sweep : count > warp_threads ? Next::batch : Next::warp;
 }

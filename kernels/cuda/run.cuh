@@ -52,14 +52,20 @@ RH_OUTLINE bool has_timer(u32 place, u32 type_index) {
     return found;
 }
 
-// Drops such a message. The asks that it carries fail, as they do when an existing actor has cancelled the timer.
-RH_OUTLINE void drop_cancelled(const Message& message, u32 place, u32 type_index) {
+// Fails the asks that the message at a place carries.
+RH_OUTLINE void fail_askers_at(const Header& header, u32 place, u32 type_index) {
     Worker worker;
-    const Header& header = message.header;
     const ActorId self = make_id(header.to_type, header.to_key);
     each_asker_at(place, type_index, [&](const ActorId& asker) {
         if (header.from_type != 0 && is_waiting(asker)) worker.answer_asker(asker, self, error, no_reply, 0);
     });
+}
+
+// Drops a message for which `has_timer` holds. Its asks fail, as they do when an existing actor has cancelled the timer.
+RH_OUTLINE void drop_cancelled(const Message& message, u32 place, u32 type_index) {
+    Worker worker;
+    const Header& header = message.header;
+    fail_askers_at(header, place, type_index);
     const ActorId forwarded = Worker::forwarded_asker(message);
     if (header.kind == ask || is_waiting(forwarded)) worker.answer_error(header, no_reply, 0, forwarded);
 }
@@ -80,7 +86,7 @@ RH_OUTLINE bool admit(Running& running, u32 type_index, u32 at, u32 to) {
     };
     hold(hand, header);
     if (header.kind == inspect && header.reason == actor_stopped) {
-        if (stop_actor(running.actor(), message, at + 1, to)) running.stop();
+        if (stop_actor(running.actor(), type_index, message, at + 1, to)) running.stop();
         return false;
     }
     if (header.kind == inspect) {
@@ -89,7 +95,10 @@ RH_OUTLINE bool admit(Running& running, u32 type_index, u32 at, u32 to) {
     }
     if (header.kind != tell && header.kind != ask) return refuse(malformed);
     if (shared.suspects != 0 && is_condemned(worker.memory, shared.suspects, message, hand)) return refuse(poison);
-    if (header.reason == actor_stopped) return refuse(actor_stopped);
+    if (header.reason == actor_stopped) {
+        fail_askers_at(header, place, type_index);
+        return refuse(actor_stopped);
+    }
     if (running.actor() == nullptr && has_timer(place, type_index)) {
         drop_cancelled(message, place, type_index);
         return false;

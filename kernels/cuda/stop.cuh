@@ -59,8 +59,9 @@ RH_OUTLINE u64 mark_all_own(const Header& order, u32 from, u32 to) {
     return count;
 }
 
-// Obeys an order to stop an actor. `slot` is null if there is none. Returns whether the actor is to be freed.
-RH_OUTLINE bool stop_actor(Slot* slot, const Message& order, u32 from, u32 to) {
+// Obeys an order to stop an actor. `slot` is null if there is none. Returns whether the actor is to be freed. The asks in
+// its state then fail.
+RH_OUTLINE bool stop_actor(Slot* slot, u32 type_index, const Message& order, u32 from, u32 to) {
     Worker worker;
     const Header& header = order.header;
     if (header.len < 4) {
@@ -74,6 +75,15 @@ RH_OUTLINE bool stop_actor(Slot* slot, const Message& order, u32 from, u32 to) {
     }
     const bool frees = slot != nullptr && get<u32>(order.payload()) != 0;
     if (frees && (slot->marks & marked::changed) < worker.shared.keeps) worker.change(*slot);
+    with_type(type_index, [&](auto tag) {
+        typedef typename decltype(tag)::Actor A;
+        if constexpr (A::state_has_askers) {
+            if (!frees) return;
+            each_asker(*reinterpret_cast<const typename A::State*>(slot->state()), [&](const ActorId& asker) {
+                if (is_waiting(asker)) worker.answer_asker(asker, make_id(header.to_type, header.to_key), error, no_reply, 0);
+            });
+        }
+    });
     worker.shared.replies.add(1);
     Message* reply = worker.send(to_replies, inspected, (Reason)0, make_id(header.from_type, header.from_key),
                                  make_id(header.to_type, header.to_key), 8, 0);

@@ -16,7 +16,7 @@ use super::failpoint::Failpoint;
 use super::leading::Leading;
 use super::lease::{Event, Grantor, Holder, Verdict, Voter};
 use super::network::{Answer, Links, Renewal, Request, Start};
-use super::own_lease::{Dismissed, Lease};
+use super::own_lease::{Dismissed, Lease, Suspensions};
 use super::running::Consensus;
 use super::types::{LogId, Types};
 use super::{Role, Timing, failover};
@@ -46,6 +46,7 @@ struct Halves {
     holder: Holder,
     grantor: Grantor,
     voter: Voter,
+    suspensions: Suspensions,
     /// The term in which this node is the leader and has applied all entries from earlier leaders.
     serving: Option<u64>,
     /// A membership change that adds other voters is in progress.
@@ -67,6 +68,7 @@ impl LeaseManager {
             holder: Holder::default(),
             grantor,
             voter,
+            suspensions: Suspensions::default(),
             serving: None,
             joining: false,
             joined: None,
@@ -197,6 +199,9 @@ impl LeaseManager {
             halves.grantor.ends(node.into(), run);
         }
         let age_us = age.as_micros() as u64;
+        if halves.suspensions.may_span(self.lease.suspended_us(), now_us, age_us) {
+            return Renewal::NotNow;
+        }
         match halves.grantor.asked(now_us, (node.into(), run), age_us) {
             Verdict::Granted { span_us } => {
                 halves.voter.led(now_us.saturating_sub(age_us));

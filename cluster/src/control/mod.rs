@@ -274,7 +274,7 @@ impl Control {
             let dialect = Dialect::new(versions);
             let leading = Arc::new(Leading::new(timing));
             let links = Links::new(calls, dialect.clone(), timing, leading.clone(), number, identity);
-            let (lease, started_us) = (Lease::new(network.clone()), network.steady_us());
+            let (lease, started_us) = (Lease::new(network.clone()), network.lease_us());
             let maker = Maker {
                 number,
                 config,

@@ -1,12 +1,13 @@
 //! The consumers of events. The shards store the consumers' positions.
 //!
 //! Every change increases the list's version. A consumer's id is the version that created it, so a device can tell a deleted consumer
-//! from one that its node has not heard of yet.
+//! from one that its node has not heard of yet. Versions follow the clock, so that checkpoints from another cluster have other ids.
 
 use ringhold_actor::id::TypeId;
 use ringhold_wire::wire::events::{CONSUMERS_MAX, Claim};
 use serde::{Deserialize, Serialize};
 
+use super::replay::DATED_CONSUMERS;
 use super::{Outcome, Refused, State};
 
 /// How many versions a restored or recovered cluster skips. Its checkpoints may be newer than its state.
@@ -81,7 +82,8 @@ impl State {
     }
 
     fn open_consumer(&mut self, opening: Opening) -> Result<(), Refused> {
-        let epoch = self.consumers_version() + 1;
+        let dated = if self.has_reached(DATED_CONSUMERS) { opening.at_us } else { 0 };
+        let epoch = dated.max(self.consumers_version() + 1);
         let consumer = match self.consumer(opening.tenant, &opening.type_name, &opening.name) {
             Some(known) if known.opening.instance == opening.instance => return Ok(()),
             Some(known) => Consumer { claim: Claim { epoch, ..known.claim }, opening, ..known },
@@ -91,7 +93,7 @@ impl State {
             }
         };
         self.consumers.insert(consumer.claim.consumer, consumer);
-        self.raise_consumers_version(1);
+        self.consumers_version = epoch;
         Ok(())
     }
 

@@ -22,6 +22,8 @@ pub(super) const COPIES: u16 = 4;
 const IDEMPOTENCY: u16 = 5;
 /// The settings for dead letters, events and deploys exist, and a new cluster allows deploys.
 pub(super) const DEPLOYS: u16 = 6;
+/// The list of consumers takes its version from the clock.
+pub(super) const DATED_CONSUMERS: u16 = 7;
 
 impl State {
     /// Returns whether the rules of this version apply.

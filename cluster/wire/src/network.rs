@@ -69,6 +69,12 @@ pub trait Network: fmt::Debug + Send + Sync + 'static {
         MonotonicClock::of_this_process().now_us()
     }
 
+    /// Returns the time by which leases expire, in microseconds. Unlike [`Network::steady_us`], it continues while the machine is
+    /// suspended.
+    fn lease_us(&self) -> u64 {
+        self.steady_us()
+    }
+
     /// Returns the id of this process.
     fn process_id(&self) -> u32 {
         std::process::id()
@@ -113,6 +119,12 @@ pub struct RealNetwork;
 const SOCKET_BUFFER_BYTES: usize = 4 << 20;
 
 impl Network for RealNetwork {
+    fn lease_us(&self) -> u64 {
+        let now = rustix::time::clock_gettime(rustix::time::ClockId::Boottime);
+        let since_boot_ns = now.tv_sec as u64 * 1_000_000_000 + now.tv_nsec as u64;
+        since_boot_ns.wrapping_add(MonotonicClock::of_this_process().offset_ns) / 1_000
+    }
+
     fn control_runtime(&self) -> Option<Handle> {
         static RUNTIME: OnceLock<Option<Handle>> = OnceLock::new();
         let start = || {

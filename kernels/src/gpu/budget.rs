@@ -52,6 +52,11 @@ fn coarse(bytes: u64) -> u64 {
     bytes / step * step
 }
 
+/// Returns the slots of a worker's rings. Larger slots are fewer, so that the rings take as much memory as with slots of 128 bytes.
+pub fn inbox_slots(configured: u32, slot_bytes: u32, batch: u32) -> u32 {
+    (configured / (slot_bytes / 128).max(1)).max(batch.next_power_of_two().max(16)).min(configured)
+}
+
 /// Returns the number of ring pairs for a GPU device with this many workers. Each pair occupies two multiprocessors.
 pub fn ring_pairs(workers: u32) -> u32 {
     match workers {
@@ -99,6 +104,14 @@ mod tests {
     fn an_integrated_gpu_leaves_most_memory_to_the_machine() {
         let of = |free| Capacity { integrated: true, ..card(free) }.share_bytes(1);
         assert_eq!([of(15 * GIB), of(9 * GIB)], [4 * GIB, 2 * GIB]);
+    }
+
+    #[test]
+    fn the_rings_take_the_budgeted_memory_with_any_slots() {
+        for slot_bytes in [128, 256, 512, 4_096] {
+            // A worker has that many slots for the node, and as many for the other workers.
+            assert_eq!(2 * u64::from(inbox_slots(16_384, slot_bytes, 256) * slot_bytes), RING_BYTES);
+        }
     }
 
     #[test]

@@ -242,6 +242,31 @@ def test_dead_letters_and_old_classes_are_converted_or_refused(load):
             client.actors(old)
 
 
+class Auction(ringhold.Actor):
+    closing: ringhold.Timer
+
+    def open(self, price: int) -> None:
+        self.after(timedelta(days=1), self.closing).close(price)
+
+    def close(self, price: int) -> None:
+        self.log(f"sold for {price}")
+
+
+@pytest.mark.parametrize("device", ["cpu", "emulated"])
+def test_a_restore_of_one_type_replaces_its_timers_with_those_of_the_backup(device, tmp_path):
+    with ringhold.start(actors=Auction, config={"devices": [{"kind": device, "workers": 1}]}, timeout=120) as cluster:
+        auctions = cluster.actors(Auction)
+        auctions.ask_many([1, 2], Auction.open, price=5)
+        cluster.admin.backup(tmp_path / "backup")
+        for key, options in [(1, []), (2, ["--drop-timers"])]:
+            auctions[key].open(6)
+            command(cluster, "cluster", "restore", tmp_path / "backup", "--type", "auction", "--yes", *options)
+            # This turns its timers into dead letters.
+            command(cluster, "actor", "stop", "auction", str(key))
+        letters = cluster.admin.dead_letters()["letters"]
+        assert [letter["message"]["close"]["price"] for letter in letters] == [5]
+
+
 def test_a_restored_backup_starts_with_a_later_class(load, tmp_path):
     old, new = (load(COUNTER.format(1) + more).Counter for more in ("", "    more: int"))
     with ringhold.start(actors=old, timeout=120) as cluster:

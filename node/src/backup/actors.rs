@@ -5,6 +5,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use ringhold_actor::id::TypeId;
+use ringhold_actor::message::{Header, Kind};
 use ringhold_actor::schema::Schema;
 use ringhold_actor::tenant::Tenant;
 use ringhold_kernels::checkpoint::{self, Record};
@@ -21,12 +22,22 @@ use ringhold_node::device::switch::Carried;
 use ringhold_node::membership::chain::adopted;
 use ringhold_node::membership::shards::ShardSet;
 
-/// An actor in a backup.
+/// An actor in a backup, or one of its messages to itself.
 pub(crate) struct BackedUp<'a> {
     pub tenant: &'a str,
-    /// The layout of its type in which its state is.
+    /// The layout of its type in which its state or its message is.
     pub layout_hash: u64,
-    pub row: Row<'a>,
+    pub item: Item<'a>,
+}
+
+pub(crate) enum Item<'a> {
+    Actor(Row<'a>),
+    /// A message that was already queued is due at time zero.
+    Timer {
+        due_us: u64,
+        header: Header,
+        payload: &'a [u8],
+    },
 }
 
 /// Why a visit ended early.
@@ -66,7 +77,7 @@ impl Verified {
         self.layouts(name).into_iter().filter_map(|layout_hash| self.state.schema(layout_hash)).collect()
     }
 
-    /// Visits every actor of a type once, of all tenants. One device at a time is unpacked below `scratch`. Calls `progress` with
+    /// Visits every actor of a type and its timers once, of all tenants. One device at a time is unpacked below `scratch`. Calls `progress` with
     /// the total number of bytes and how many of them are done. Returns the backup's producers.
     pub(crate) fn visit<E: From<Error>>(
         &self,
@@ -117,7 +128,19 @@ impl Verified {
 
         let (tenants, type_id) = (self.tenants(), TypeId::of(name));
         let mut take = |record: &Record<'_>, shards: &ShardSet, layout_hash: Option<u64>| {
-            let Record::Actor { id, handled, faults, state } = *record else { return Ok(()) };
+            let own = |due_us, header: Header, payload| {
+                let is_own = header.is(Kind::Tell) && header.from() == header.to() && !header.is_stopped();
+                is_own.then_some((header.to(), Item::Timer { due_us, header, payload }))
+            };
+            let found = match *record {
+                Record::Actor { id, handled, faults, state } => {
+                    Some((id, Item::Actor(Row { key: id.key, handled, faults, state })))
+                }
+                Record::Timer { due_us, header, payload } => own(due_us, header, payload),
+                Record::Queued { header, payload, .. } | Record::Out { header, payload } => own(0, header, payload),
+                Record::Removed { .. } | Record::Cut(_) | Record::Node { .. } => None,
+            };
+            let Some((id, item)) = found else { return Ok(()) };
             if record.is_of_producer() && shards.has(id.key) {
                 return producers.restore(record).map_err(|why| Stop::Damaged(why.into()));
             }
@@ -130,8 +153,7 @@ impl Verified {
             };
             let layout_hash =
                 layout_hash.ok_or_else(|| Stop::Damaged(format!("the layout of `{name}` is not recorded")))?;
-            each(BackedUp { tenant, layout_hash, row: Row { key: id.key, handled, faults, state } })
-                .map_err(Stop::Visitor)
+            each(BackedUp { tenant, layout_hash, item }).map_err(Stop::Visitor)
         };
 
         // A checkpoint may still contain actors of shards that have left the device. For a shard that has returned, the

@@ -21,7 +21,7 @@ use ringhold_cluster::state::{DeviceNumber, Unreadable};
 use ringhold_storage::backup;
 use ringhold_storage::checkpoints::Mismatch;
 
-pub(crate) use actors::BackedUp;
+pub(crate) use actors::{BackedUp, Item};
 #[doc(hidden)]
 pub use recover::Recovered;
 pub(crate) use remains::Survivors;

@@ -46,6 +46,6 @@ impl Export {
             Err(error) => return Err(io_at("read", &path)(error)),
         }
         let file = File::open(&path).map_err(io_at("read", &path))?;
-        Ok(RowFile { schema: of.schema.clone(), actors: of.actors, file, path })
+        Ok(RowFile { schema: of.schema.clone(), actors: of.actors, timers: None, file, path })
     }
 }

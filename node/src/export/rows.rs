@@ -7,6 +7,7 @@
 //! | 16 | 4 | faults |
 //! | 20 | | the state, in the layout of the type's schema |
 
+use std::collections::HashMap;
 use std::fs::File;
 use std::io::{BufReader, BufWriter, Read, Seek, Write};
 use std::path::PathBuf;
@@ -54,7 +55,30 @@ impl RowWriter {
     pub fn end(self) -> Result<(RowFile, u32), Error> {
         let RowWriter { out, path, schema, actors, hasher } = self;
         let file = out.into_inner().map_err(|error| io_at("write", &path)(error.into_error()))?;
-        Ok((RowFile { schema, actors, file, path }, hasher.finalize()))
+        Ok((RowFile { schema, actors, timers: None, file, path }, hasher.finalize()))
+    }
+}
+
+/// The messages of actors to themselves, encoded as an import takes them.
+#[derive(Default)]
+pub struct Timers(HashMap<Key, Vec<u8>>);
+
+impl Timers {
+    const NONE: [u8; 4] = [0; 4];
+
+    pub fn push(&mut self, key: Key, due_us: u64, stamp: u64, message: &[u8]) {
+        let encoded = self.0.entry(key).or_insert_with(|| Timers::NONE.into());
+        let count = encoded.first_chunk_mut().expect("the count comes first");
+        *count = (u32::from_le_bytes(*count) + 1).to_le_bytes();
+        encoded.extend([&due_us.to_le_bytes()[..], &stamp.to_le_bytes(), message].concat());
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    fn of(&self, key: Key) -> &[u8] {
+        self.0.get(&key).map_or(&Timers::NONE, Vec::as_slice)
     }
 }
 
@@ -62,6 +86,8 @@ impl RowWriter {
 pub struct RowFile {
     pub schema: Schema,
     pub actors: u64,
+    /// The timers that are imported with the rows.
+    pub timers: Option<Timers>,
     pub(super) file: File,
     pub(super) path: PathBuf,
 }
@@ -101,7 +127,9 @@ impl RowFile {
         let (mut reader, mut import) = (self.reader()?, client.import(&self.schema, options));
         let mut bytes = Vec::new();
         for done in 0..self.actors {
-            import.push(self.next(&mut reader, &mut bytes)?).await?;
+            let row = self.next(&mut reader, &mut bytes)?;
+            let timers = self.timers.as_ref().map(|timers| timers.of(row.key));
+            import.push_with_timers(row, timers).await?;
             progress(done);
         }
         Ok(import.finish().await?)

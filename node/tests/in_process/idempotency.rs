@@ -14,6 +14,7 @@ use ringhold_cluster::state::{Command, Quota};
 use ringhold_table::Row;
 use ringhold_wire::network::RealNetwork;
 use ringhold_wire::tls::{Authority, Permission, Role};
+use ringhold_wire::wire::NamedActor;
 
 use crate::backup::{config, start_on};
 use crate::node_lanes::Machine;
@@ -348,8 +349,8 @@ async fn edit_while_deferred(kind: DeviceKind) {
     let schema = purse::Actor::schema();
     let later = Message::AddLater { cents: 10 };
     // A client's first key needs a request to the node, which could use up a short deadline.
-    assert_eq!(add(&client, "a", 4, 1).await, Ok(1));
-    for key in 1..=3u64 {
+    assert_eq!(add(&client, "a", 5, 1).await, Ok(1));
+    for key in 1..=4u64 {
         let impatient = client.idempotent("a").within(Duration::from_millis(1));
         assert_eq!(cents(impatient.ask(key, later).await), Err(Code::DeadlineExceeded));
         assert_eq!(balance(&client, key).await, 10);
@@ -361,7 +362,9 @@ async fn edit_while_deferred(kind: DeviceKind) {
         import.push(Row { key: Key(key), handled: 0, faults: 0, state: &vec![0; schema.state.size()] }).await.unwrap();
         import.finish().await.unwrap();
     }
-    for (key, expected) in [(1u64, Err(Code::NoReply)), (2, Err(Code::NoReply)), (3, Ok(11))] {
+    let actor = NamedActor { type_id: purse::Actor::TYPE, key: Key(4).into(), typed: "4".into(), tenant: None };
+    client.admin().stop_actor(actor, true).await.unwrap();
+    for (key, expected) in [(1u64, Err(Code::NoReply)), (2, Err(Code::NoReply)), (3, Ok(11)), (4, Err(Code::NoReply))] {
         client.ask(key, Message::Add { cents: 1 }).await.unwrap();
         assert_eq!(cents(client.idempotent("a").within(PATIENCE).ask(key, later).await), expected, "{key}");
     }

@@ -1,4 +1,5 @@
-//! Parcels for lockers that fault while they are locked, and an operator who keeps retrying the dead letters.
+//! Parcels for lockers that fault while they are locked, and an operator who keeps retrying the dead letters. They
+//! come from a producer, through couriers, and by broadcasts.
 //!
 //! In the end, each parcel must be either in its locker once, or one dead letter. After a last retry, all must be in their lockers.
 
@@ -9,7 +10,7 @@ use std::time::Duration;
 
 use ringhold::Registry;
 use ringhold::client::admin::{LetterFilter, LetterOutcome};
-use ringhold::client::{Client, Error, Producer};
+use ringhold::client::{Client, Code, Error, Producer};
 use ringhold_actor::actor::Actor;
 use ringhold_actor::plain::Plain;
 use ringhold_storage::dead_letters::Filter;
@@ -38,8 +39,16 @@ pub mod locker {
     }
 
     pub enum Message {
-        Put { parcel: u64 },
-        Set { is_open: bool },
+        Put {
+            parcel: u64,
+        },
+        /// A broadcast of the parcels from `first` on, one for each locker.
+        PutEach {
+            first: u64,
+        },
+        Set {
+            is_open: bool,
+        },
         Read,
     }
 
@@ -47,16 +56,19 @@ pub mod locker {
         Has { parcels: u64, twice: u64 },
     }
 
+    fn put(state: &mut State, parcel: u64) {
+        assert!(state.is_open, "the locker is locked");
+        let bit = 1u64 << (parcel / 128);
+        if state.parcels & bit != 0 {
+            state.twice += 1;
+        }
+        state.parcels |= bit;
+    }
+
     pub fn handle(state: &mut State, message: Message, ctx: &mut Context) {
         match message {
-            Message::Put { parcel } => {
-                assert!(state.is_open, "the locker is locked");
-                let bit = 1u64 << (parcel / 128);
-                if state.parcels & bit != 0 {
-                    state.twice += 1;
-                }
-                state.parcels |= bit;
-            }
+            Message::Put { parcel } => put(state, parcel),
+            Message::PutEach { first } => put(state, first),
             Message::Set { is_open } => state.is_open = is_open,
             Message::Read => ctx.reply(Reply::Has { parcels: state.parcels, twice: state.twice }),
         }
@@ -104,19 +116,22 @@ impl Parcels {
     pub async fn start(world: Arc<World>) -> Result<Parcels, Error> {
         let client = connect(world.client_options(true).with::<locker::Actor>().with::<courier::Actor>()).await;
         let mut random = Random::new(world.seed, Stream::Plan, 31);
-        // The letters of couriers could overflow such a quota, and those are not durable.
         let has_small_quota = random.per_mille(250);
         if has_small_quota {
             client.admin().set_settings(&[("dead_letter_bytes", SMALL_QUOTA)]).await?;
         }
         let mut producer = client.producer("parcels").await?;
         for parcel in 0..LOCKERS {
+            // A broadcast reaches only the lockers that exist.
+            producer.tell(parcel, locker::Message::Set { is_open: false }).await?;
+        }
+        for parcel in 0..LOCKERS {
             producer.tell(parcel, locker::Message::Put { parcel }).await?;
         }
         let has_sent = Arc::new(AtomicBool::new(false));
         let operator = tokio::spawn(operate(world.clone(), client.clone(), has_small_quota, has_sent.clone()));
         producer.flush().await?;
-        let sender = tokio::spawn(send(world.clone(), producer, random, !has_small_quota));
+        let sender = tokio::spawn(send(world.clone(), producer, random));
         Ok(Parcels { world, client, sender, operator, has_sent })
     }
 
@@ -141,10 +156,17 @@ impl Parcels {
     }
 }
 
-async fn send(world: Arc<World>, mut producer: Producer, mut random: Random, has_couriers: bool) -> Result<u64, Error> {
+async fn send(world: Arc<World>, mut producer: Producer, mut random: Random) -> Result<u64, Error> {
+    // Its messages may wait at the quota, and must not hold up the operator's.
+    let broadcaster = connect(world.client_options(true).with::<locker::Actor>()).await;
     let mut parcel = LOCKERS;
     while !world.is_calm() && parcel < PARCELS_MAX {
-        if has_couriers && random.per_mille(400) {
+        if parcel.is_multiple_of(LOCKERS) && random.per_mille(300) {
+            broadcaster.tell_every(locker::Message::PutEach { first: parcel }).await?;
+            parcel += LOCKERS;
+            continue;
+        }
+        if random.per_mille(400) {
             producer.tell(random.below(LOCKERS), courier::Message::Carry { parcel }).await?;
         } else {
             producer.tell(parcel % LOCKERS, locker::Message::Put { parcel }).await?;
@@ -155,6 +177,12 @@ async fn send(world: Arc<World>, mut producer: Producer, mut random: Random, has
         }
     }
     producer.close().await?;
+    while let Err(error) = broadcaster.flush().await {
+        if error.code() != Code::Interrupted {
+            return Err(error);
+        }
+    }
+    broadcaster.close().await?;
     Ok(parcel)
 }
 
@@ -189,9 +217,12 @@ async fn check(world: &World, client: &Client, sent: u64) -> Result<u64, Error> 
     // Publishes the letters that have just moved.
     client.admin().dead_letters(&LetterFilter::default(), 0).await?;
     for letter in world.running().iter().flat_map(|(_, node)| durable_letters(&node.router, &filter)) {
-        if let Some(locker::Message::Put { parcel }) = locker::Message::from_bytes(&letter.payload) {
-            *letters.entry(parcel).or_default() += 1;
-        }
+        let parcel = match locker::Message::from_bytes(&letter.payload) {
+            Some(locker::Message::Put { parcel }) => parcel,
+            Some(locker::Message::PutEach { first }) => first + letter.header.to().key.0,
+            _ => continue,
+        };
+        *letters.entry(parcel).or_default() += 1;
     }
     for key in 0..LOCKERS {
         let found = client.ask_with(key, locker::Message::Read, SETTLE_BUDGET).await;

@@ -122,13 +122,13 @@ pub const SETTINGS: &[Setting] = &[
     },
     Setting {
         name: "dead_letter_bytes",
-        about: "How much memory the durable dead letters of one tenant may take for one device. Beyond that, clients' tells wait.",
+        about: "How much memory the durable dead letters of one tenant may take for one device. Beyond that, whatever causes more letters waits.",
         rule: "a number of bytes",
     },
     Setting {
         name: "event_bytes",
-        about: "How much memory the unacknowledged events of one tenant may take for one device. Beyond that, clients' messages to the \
-                emitting types wait. Beyond twice that, the oldest events are dropped.",
+        about: "How much memory the unacknowledged events of one tenant may take for one device. Beyond that, whatever causes more \
+                events waits.",
         rule: "a number of bytes",
     },
     Setting {

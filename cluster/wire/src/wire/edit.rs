@@ -14,6 +14,8 @@ use super::{Code, Failed, Key64, REQUEST_BYTES_MAX};
 
 /// Bytes of a row to import before its state: key u64, handled u64, faults u32, all little-endian.
 pub const IMPORT_HEAD_BYTES: usize = 20;
+/// Bytes of an imported timer before its payload: see [`EditStep::Import`].
+pub const IMPORT_TIMER_BYTES: usize = 16;
 /// The most bytes of rows that are imported at a time.
 pub const IMPORT_BATCH_BYTES_MAX: usize = 128 << 20;
 /// The size of each piece of a client's batch but the last.
@@ -55,6 +57,9 @@ pub enum EditStep {
     Import {
         batch: u64,
         existing: Existing,
+        /// Whether each row is followed by its actor's messages to itself: their number as a `u32`, and for each its due time
+        /// (`u64`, µs), its stamp (`u64`) and its payload.
+        has_timers: bool,
         /// Where the rows are from, for the audit log.
         source: String,
     },

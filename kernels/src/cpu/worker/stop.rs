@@ -5,13 +5,16 @@
 //! whatever arrives later is run, and a later checkpoint contains none of the removed messages. A host that starts from an
 //! earlier checkpoint is sent the order again.
 
+use ringhold_actor::asker::decode_trailer;
 use ringhold_actor::message::{Header, Kind, Reason};
 use ringhold_actor::queue::Queue;
 
 use super::Worker;
+use crate::cpu::table::state_of;
 
 impl Worker {
-    /// Stops the actor that `order` is for, and replies with the number of its messages to itself that will not run.
+    /// Stops the actor that `order` is for, and replies with the number of its messages to itself that will not run. The asks
+    /// that those messages carry fail, and so do those in a state that is freed.
     pub(super) fn stop_actor(&mut self, order: &Header, frees: bool) {
         let id = order.to();
         let is_own = |header: &Header| header.to() == id && header.from() == id;
@@ -38,16 +41,29 @@ impl Worker {
         // These timers were set by messages of this step.
         self.outbox.timers.retain(|timer| stays(&timer.header, &timer.payload));
         let count = own.len() as u64;
+        let registry = self.registry.clone();
+        let of = registry.index_of(id.type_id).map(|index| &registry.types()[index]);
+        let mut askers = Vec::new();
         own.drain(|header, payload| {
             self.dead_letter(header, payload, Reason::Stopped);
+            if let Some((of, behind)) = of.and_then(|of| Some((of, payload.get(of.message_bytes..)?))) {
+                askers.extend((of.askers_in)(payload).into_iter().chain(behind.try_into().ok().map(decode_trailer)));
+            }
             true
         });
         let slot = self.table.find(id);
         if slot.is_none() && count == 0 {
             return self.send_error(order, Reason::NoActor, &[]);
         }
-        if let Some(slot) = slot.filter(|_| frees) {
+        if let Some((slot, of)) = slot.zip(of).filter(|_| frees) {
+            let mut state = vec![0; of.state_bytes];
+            // SAFETY: the state is this slot's, of this type, and the vector has room for its bytes.
+            unsafe { (of.store)(state_of(slot), state.as_mut_ptr()) };
+            askers.extend((of.askers_in_state)(&state));
             self.free(slot);
+        }
+        for asker in askers {
+            self.outbox.answer(id, asker, (Kind::Error, Some(Reason::NoReply)), &[]);
         }
         let header = self.answer(order, Kind::Inspected, size_of::<u64>());
         self.outbox.replies.push(&header, &count.to_le_bytes());

@@ -10,8 +10,8 @@ use ringhold_actor::carry::differences;
 use ringhold_actor::schema::Schema;
 use ringhold_table::{Filter, Row, state_hash};
 use ringhold_wire::wire::{
-    Code, EDIT_WORK_LIMIT, EditOutcome, EditRequest, EditResponse, EditScope, EditStep, IMPORT_PIECE_BYTES, Request,
-    Response,
+    Code, EDIT_WORK_LIMIT, EditOutcome, EditRequest, EditResponse, EditScope, EditStep, IMPORT_HEAD_BYTES,
+    IMPORT_PIECE_BYTES, Request, Response,
 };
 pub use ringhold_wire::wire::{Edited, Existing};
 use tokio::task::JoinSet;
@@ -119,6 +119,7 @@ impl Client {
             state_bytes: schema.state.size(),
             rows_max: None,
             rows: 0,
+            has_timers: false,
             bytes: Pieces::default(),
             failed: None,
         }
@@ -138,6 +139,7 @@ pub struct Import {
     /// How many rows the node takes in this batch, once it has been asked.
     rows_max: Option<u64>,
     rows: u64,
+    has_timers: bool,
     bytes: Pieces,
     /// Why a row or a batch was not imported. All later calls fail too, so that the import cannot appear complete.
     failed: Option<Error>,
@@ -150,8 +152,14 @@ impl Import {
     /// If the node has no such layout, a row is invalid, a quota or a device's memory would be exceeded, the client may not do
     /// this, or a shard is unavailable. All later calls fail too.
     pub async fn push(&mut self, row: Row<'_>) -> Result<(), EditError> {
+        self.push_with_timers(row, None).await
+    }
+
+    /// Adds a row with its actor's encoded timers: see [`EditStep::Import`]. Either all rows of an import have `timers`, or none.
+    #[doc(hidden)]
+    pub async fn push_with_timers(&mut self, row: Row<'_>, timers: Option<&[u8]>) -> Result<(), EditError> {
         if self.failed.is_none() {
-            self.failed = self.try_push(row).await.err();
+            self.failed = self.try_push(row, timers).await.err();
         }
         self.failed.clone().map_or(Ok(()), |cause| Err(self.editor.error(cause)))
     }
@@ -177,7 +185,11 @@ impl Import {
         finished.map(|()| self.editor.done).map_err(|cause| self.editor.error(cause))
     }
 
-    async fn try_push(&mut self, Row { key, handled, faults, state }: Row<'_>) -> Result<(), Error> {
+    async fn try_push(
+        &mut self,
+        Row { key, handled, faults, state }: Row<'_>,
+        timers: Option<&[u8]>,
+    ) -> Result<(), Error> {
         if state.len() != self.state_bytes {
             let (name, has, wanted) = (&self.editor.schema.name, state.len(), self.state_bytes);
             return Err(refusal(
@@ -185,22 +197,33 @@ impl Import {
                 format!("the row of {name} {key} has a state of {has} bytes, and its schema has {wanted}"),
             ));
         }
-        let rows_max = match self.rows_max {
-            Some(rows_max) => rows_max,
-            None => *self.rows_max.insert(self.editor.rows_max().await?),
+        let row_bytes = IMPORT_HEAD_BYTES + state.len();
+        let is_full = |import: &Import, more_bytes: usize| {
+            import.rows_max.is_some_and(|rows_max| import.bytes.len() + more_bytes > rows_max as usize * row_bytes)
         };
+        // Timers take the room of rows.
+        if self.rows > 0 && is_full(self, row_bytes + timers.map_or(0, <[u8]>::len)) {
+            self.import_batch().await?;
+        }
+        if self.rows_max.is_none() {
+            self.rows_max = Some(self.editor.rows_max().await?);
+        }
         for part in [&key.0.to_le_bytes()[..], &handled.to_le_bytes(), &faults.to_le_bytes(), state] {
             self.bytes.extend(part);
         }
+        self.bytes.extend(timers.unwrap_or_default());
+        self.has_timers = timers.is_some();
         self.rows += 1;
-        if self.rows >= rows_max { self.import_batch().await } else { Ok(()) }
+        if is_full(self, row_bytes) { self.import_batch().await } else { Ok(()) }
     }
 
     async fn import_batch(&mut self) -> Result<(), Error> {
         let mut batch = [0; 8];
         self.editor.client.shared().options.network.random(&mut batch);
         let (batch, existing, source) = (u64::from_le_bytes(batch), self.existing, self.source.clone());
-        self.editor.carry_out(EditStep::Import { batch, existing, source }, &self.bytes).await?;
+        self.editor
+            .carry_out(EditStep::Import { batch, existing, has_timers: self.has_timers, source }, &self.bytes)
+            .await?;
         self.bytes = Pieces::default();
         (self.rows, self.rows_max) = (0, None);
         Ok(())

@@ -27,6 +27,9 @@ use super::{Client, Code, Detail, Error, OUTBOX_BYTES_MAX, Shared, link, refusal
 /// How long a node may take to report a tick's failures.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(5);
 
+/// How long after a tick's limit a node may still say why the cluster has not settled.
+const ANSWER_GRACE: Duration = Duration::from_millis(250);
+
 /// Why [`Client::step_every`] stopped.
 #[derive(Clone, Debug, thiserror::Error)]
 #[error("{}{error}", if *ticks > 1 && done < ticks { format!("tick {} of {ticks} failed: ", done + 1) } else { String::new() })]
@@ -176,7 +179,9 @@ impl Client {
             return Err(not_sent());
         }
         let sent = timeout_at(deadline, self.broadcast(of, payload)).await.map_err(|_| not_sent())??;
-        match timeout_at(deadline, self.until_idle(deadline.saturating_duration_since(Instant::now()))).await {
+        match timeout_at(deadline + ANSWER_GRACE, self.until_idle(deadline.saturating_duration_since(Instant::now())))
+            .await
+        {
             Ok(Ok(waited)) if waited.settled => Ok(self.failures(sent).await),
             Ok(Err(error)) => Err(error.after_sending()),
             Ok(Ok(_)) | Err(_) => Err(late(

@@ -192,7 +192,7 @@ impl Config {
             "inbox_slots",
             &mut queues.inbox_slots,
             slots,
-            "Messages that wait at each worker. On a GPU, up to about as many again from other workers.",
+            "Messages that wait at each worker. On a GPU, up to about as many again from other workers, and fewer in proportion if slot_bytes exceeds 128.",
         );
         v.field(
             "slot_bytes",

@@ -104,11 +104,13 @@ impl Edits {
                 // Half of the room, so that the batch still fits when it comes.
                 return Ok(EditResponse::Checked { rows_max: layout.rows_in(self.batch_bytes_max(2)) as u64 });
             }
-            EditStep::Import { batch, existing, .. } => {
+            EditStep::Import { batch, existing, has_timers, .. } => {
                 let rows = self.staging.take(id(*batch))?;
                 let Some(layout) = RowLayout::of(registry, &request) else { return Ok(other_layout(actor)) };
                 let rows_max = layout.rows_in(IMPORT_BATCH_BYTES_MAX);
-                Work::Import(Arc::new(RowBatch::new(layout, rows, *existing, rows_max).map_err(NotStaged::invalid)?))
+                Work::Import(Arc::new(
+                    RowBatch::new(layout, rows, *existing, *has_timers, rows_max).map_err(NotStaged::invalid)?,
+                ))
             }
             EditStep::Delete { .. } if request.state_hash != state_hash(&actor.schema.state) => {
                 return Ok(other_layout(actor));

@@ -1,8 +1,8 @@
 //! Rows to import: which layout they have, and how each becomes the state of an actor.
 //!
 //! A state may contain any value that a client's message could produce. A host trusts only its bools and tags: lengths of `Ring` and `Map`,
-//! and the bytes of `Text`, are bounded where they are used. Askers and timers are the exception. They stand for asks and delayed
-//! messages that are not imported, and a forged asker could answer another client's ask, so both are cleared.
+//! and the bytes of `Text`, are bounded where they are used. Askers and timers are the exception. A forged asker could answer
+//! another client's ask, so askers are cleared. A timer stays set only if its message is imported too.
 
 use std::borrow::Cow;
 use std::sync::Arc;
@@ -13,17 +13,18 @@ use ringhold_actor::outbox::{SHARDS, shard_of};
 use ringhold_actor::plain::Plain;
 use ringhold_actor::registry::{ActorType, Registry};
 use ringhold_actor::schema::{Field, Type};
-use ringhold_actor::timer::Timer;
+use ringhold_actor::timer::TIMERS;
 use ringhold_table::{Row, state_hash};
-use ringhold_wire::wire::{EditRequest, Existing, IMPORT_HEAD_BYTES};
+use ringhold_wire::wire::{EditRequest, Existing, IMPORT_HEAD_BYTES, IMPORT_TIMER_BYTES};
 
 use super::staging::StagedRows;
-use crate::device::edit::ImportedActors;
+use crate::device::edit::{ImportedActors, ImportedTimer};
 use crate::membership::shards::ShardSet;
 
 /// The largest counts of a row. Workers add to them without a check.
 const HANDLED_MAX: u64 = u64::MAX / 2;
 const FAULTS_MAX: u32 = u32::MAX / 2;
+const DROP_TIMERS: &str = "To restore the actors without their timers, add `--drop-timers`";
 
 /// A version of an actor type, in which rows come.
 #[derive(Clone)]
@@ -32,6 +33,8 @@ pub(super) struct RowLayout {
     type_id: TypeId,
     /// The index among the type's former versions; `None` for the present one.
     former: Option<usize>,
+    /// Whether the sender has this very version, and not just its state.
+    is_exact: bool,
 }
 
 impl RowLayout {
@@ -41,8 +44,13 @@ impl RowLayout {
         let formers = now.formers.iter().enumerate().map(|(index, of)| (Some(index), of.layout_hash, &of.schema.state));
         let versions = std::iter::once((None, now.layout_hash, &now.schema.state)).chain(formers);
         let fitting = versions.filter(|(.., state)| state_hash(state) == request.state_hash);
-        let (former, ..) = fitting.min_by_key(|(_, layout_hash, _)| *layout_hash != request.layout_hash)?;
-        Some(RowLayout { registry: registry.clone(), type_id: request.type_id, former })
+        let (former, layout_hash, _) = fitting.min_by_key(|(_, layout_hash, _)| *layout_hash != request.layout_hash)?;
+        Some(RowLayout {
+            registry: registry.clone(),
+            type_id: request.type_id,
+            former,
+            is_exact: layout_hash == request.layout_hash,
+        })
     }
 
     fn actor(&self) -> &ActorType {
@@ -58,6 +66,11 @@ impl RowLayout {
         IMPORT_HEAD_BYTES + self.version().map_or(self.actor().state_bytes, |version| version.schema.state.size())
     }
 
+    /// Returns the size of a timer as it comes.
+    fn timer_bytes(&self) -> usize {
+        IMPORT_TIMER_BYTES + self.version().map_or(self.actor().message_bytes, |version| version.schema.message.size())
+    }
+
     /// Returns how many rows fit into so many bytes, both before and after their conversion; at least one.
     pub fn rows_in(&self, bytes: usize) -> usize {
         (bytes / self.row_bytes().max(IMPORT_HEAD_BYTES + self.actor().state_bytes)).max(1)
@@ -69,26 +82,53 @@ pub(super) struct RowBatch {
     layout: RowLayout,
     rows: StagedRows,
     pub existing: Existing,
+    has_timers: bool,
 }
+
+/// A row with its encoded timers, and all bytes of both.
+type Entry<'a> = (Row<'a>, &'a [u8], &'a [u8]);
 
 impl RowBatch {
     /// # Errors
     /// If the bytes are not whole rows, or more than `rows_max`.
-    pub fn new(layout: RowLayout, rows: StagedRows, existing: Existing, rows_max: usize) -> Result<RowBatch, String> {
-        let (bytes, row_bytes) = (rows.bytes.len(), layout.row_bytes());
-        match bytes.is_multiple_of(row_bytes) && bytes / row_bytes <= rows_max {
-            true => Ok(RowBatch { layout, rows, existing }),
-            false => {
-                Err(format!("a batch has up to {rows_max} rows of {row_bytes} bytes, and this one has {bytes} bytes"))
-            }
+    pub fn new(
+        layout: RowLayout,
+        rows: StagedRows,
+        existing: Existing,
+        has_timers: bool,
+        rows_max: usize,
+    ) -> Result<RowBatch, String> {
+        if has_timers && !layout.is_exact {
+            return Err(format!("cannot restore timers in a layout that the node does not know. {DROP_TIMERS}"));
         }
+        let batch = RowBatch { layout, rows, existing, has_timers };
+        let (bytes, row_bytes) = (batch.rows.bytes.len(), batch.layout.row_bytes());
+        let (count, whole_bytes) = batch.rows().fold((0, 0), |(count, sum), (.., all)| (count + 1, sum + all.len()));
+        if whole_bytes != bytes || count > rows_max {
+            return Err(format!(
+                "a batch has up to {rows_max} rows of {row_bytes} bytes, and this one has {bytes} bytes"
+            ));
+        }
+        Ok(batch)
     }
 
-    fn rows(&self) -> impl Iterator<Item = (Row<'_>, &[u8])> {
-        self.rows.bytes.chunks_exact(self.layout.row_bytes()).map(|bytes| {
-            let word = |at: usize| u64::from_le_bytes(*bytes[at..].first_chunk().expect("a row has a head"));
+    /// Ends before a row that is incomplete.
+    fn rows(&self) -> impl Iterator<Item = Entry<'_>> {
+        let (row_bytes, timer_bytes) = (self.layout.row_bytes(), self.layout.timer_bytes());
+        let mut rest = &self.rows.bytes[..];
+        std::iter::from_fn(move || {
+            let (bytes, mut after) = rest.split_at_checked(row_bytes)?;
+            let mut timers: &[u8] = &[];
+            if self.has_timers {
+                let (count, behind) = after.split_first_chunk()?;
+                (timers, after) = behind.split_at_checked(u32::from_le_bytes(*count) as usize * timer_bytes)?;
+            }
+            let all = &rest[..rest.len() - after.len()];
+            rest = after;
             let faults = u32::from_le_bytes(*bytes[16..].first_chunk().expect("a row has a head"));
-            (Row { key: Key(word(0)), handled: word(8), faults, state: &bytes[IMPORT_HEAD_BYTES..] }, bytes)
+            let row =
+                Row { key: Key(word(bytes, 0)), handled: word(bytes, 8), faults, state: &bytes[IMPORT_HEAD_BYTES..] };
+            Some((row, timers, all))
         })
     }
 
@@ -98,14 +138,17 @@ impl RowBatch {
     /// The first row that cannot be imported, and why.
     pub fn check(&self) -> Result<ShardSet, String> {
         let actor = self.layout.actor();
-        let shard = |(row, _): (Row<'_>, _)| self.state_of(actor, &row).map(|_| shard_of(row.key));
+        let shard = |(row, timers, _): Entry<'_>| {
+            self.timers_of(actor, row.key, timers)?;
+            self.state_of(actor, &row).map(|_| shard_of(row.key))
+        };
         self.rows().map(shard).collect()
     }
 
     /// Returns the rows of these shards, as they came.
     pub fn bytes_of(&self, shards: &ShardSet) -> Vec<u8> {
         let mut of_shards = Vec::new();
-        self.rows().filter(|(row, _)| shards.has(row.key)).for_each(|(_, bytes)| of_shards.extend_from_slice(bytes));
+        self.rows().filter(|(row, ..)| shards.has(row.key)).for_each(|(.., bytes)| of_shards.extend_from_slice(bytes));
         of_shards
     }
 
@@ -116,14 +159,49 @@ impl RowBatch {
     pub fn actors_of(&self, shards: &ShardSet) -> Result<ImportedActors, String> {
         let actor = self.layout.actor();
         let (mut actors, has_ids) = (ImportedActors::new(self.existing, &actor.schema), has_ids(&actor.schema.state));
-        for (row, _) in self.rows().filter(|(row, _)| shards.has(row.key)) {
+        actors.timers = self.has_timers.then(Vec::new);
+        let registry = &self.layout.registry;
+        for (row, timers, _) in self.rows().filter(|(row, ..)| shards.has(row.key)) {
             let mut state = self.state_of(actor, &row)?;
+            let mut timers = self.timers_of(actor, row.key, timers)?;
+            let mut set = Vec::new();
+            for timer in &mut timers {
+                retain_ids(&actor.schema.message, &mut timer.payload, &mut |id| {
+                    set.extend(Some(id).filter(|id| id.type_id == TIMERS));
+                    !is_asker(id, registry)
+                });
+            }
             if has_ids {
-                clear_askers_and_timers(&actor.schema.state, state.to_mut(), &self.layout.registry);
+                let stays = &mut |id: ActorId| !is_asker(id, registry) && (id.type_id != TIMERS || set.contains(&id));
+                retain_ids(&actor.schema.state, state.to_mut(), stays);
             }
             actors.push(Row { state: &state, ..row })?;
+            if let Some(all) = &mut actors.timers {
+                all.append(&mut timers);
+            }
         }
         Ok(actors)
+    }
+
+    /// Decodes the timers of a row, with their messages in the present layout.
+    fn timers_of(&self, actor: &ActorType, key: Key, encoded: &[u8]) -> Result<Vec<ImportedTimer>, String> {
+        let invalid =
+            |why: String| format!("cannot restore a timer of {} {key}: {why}. {DROP_TIMERS}", actor.schema.name);
+        let decode = |bytes: &[u8]| {
+            let message = &bytes[IMPORT_TIMER_BYTES..];
+            let payload = match self.layout.version() {
+                None => message.to_vec(),
+                Some(former) => former.message(message).map_err(|why| invalid(why.to_string()))?,
+            };
+            if !actor.schema.message.accepts(&payload) {
+                return Err(invalid("its message is invalid".into()));
+            }
+            Ok(ImportedTimer { key, due_us: word(bytes, 0), stamp: word(bytes, 8), payload })
+        };
+        if encoded.is_empty() {
+            return Ok(Vec::new());
+        }
+        encoded.chunks_exact(self.layout.timer_bytes()).map(decode).collect()
     }
 
     /// Returns the state of a row in the present layout.
@@ -169,21 +247,28 @@ fn has_ids(of: &Type) -> bool {
     }
 }
 
-/// Sets the askers and timers in a valid value to zero. Their type ids tell them from ids of actors.
-fn clear_askers_and_timers(of: &Type, bytes: &mut [u8], registry: &Registry) {
+fn word(bytes: &[u8], at: usize) -> u64 {
+    u64::from_le_bytes(*bytes[at..].first_chunk().expect("the head is complete"))
+}
+
+/// The type id of an asker tells it from the id of an actor.
+fn is_asker(id: ActorId, registry: &Registry) -> bool {
+    (1..=SHARDS as u32).contains(&id.type_id.0) && registry.get(id.type_id).is_none()
+}
+
+/// Sets those ids, askers and timers in a valid value to zero that do not stay.
+fn retain_ids(of: &Type, bytes: &mut [u8], stays: &mut dyn FnMut(ActorId) -> bool) {
     let fields = match of {
         Type::ActorId => {
             let bytes = &mut bytes[..ActorId::SIZE];
-            let is_asker = ActorId::from_bytes(bytes)
-                .is_some_and(|id| (1..=SHARDS as u32).contains(&id.type_id.0) && registry.get(id.type_id).is_none());
-            if is_asker || Timer::from_bytes(bytes).is_some_and(Timer::is_set) {
+            if ActorId::from_bytes(bytes).is_some_and(|id| !stays(id)) {
                 bytes.fill(0);
             }
             return;
         }
         Type::Array(item, length) if has_ids(item) => {
             let items = (0..*length as usize).map(|index| index * item.size());
-            return items.for_each(|at| clear_askers_and_timers(item, &mut bytes[at..], registry));
+            return items.for_each(|at| retain_ids(item, &mut bytes[at..], stays));
         }
         Type::Struct(of) => &of.fields,
         Type::Enum(of) => {
@@ -193,6 +278,6 @@ fn clear_askers_and_timers(of: &Type, bytes: &mut [u8], registry: &Registry) {
         _ => return,
     };
     for field in fields {
-        clear_askers_and_timers(&field.ty, &mut bytes[field.offset as usize..], registry);
+        retain_ids(&field.ty, &mut bytes[field.offset as usize..], stays);
     }
 }

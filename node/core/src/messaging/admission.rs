@@ -93,7 +93,7 @@ impl Ingress for Router {
         let mut letters = Vec::new();
         let mut rest = batch;
         // Admit nothing while a lane is full, because the messages that actors send in response could not leave.
-        let mut full = self.lanes.are_crowded();
+        let mut full = self.lanes.are_crowded() || self.moving.is_crowded();
         let now = session.time(self.now());
         let shed = self.shedder.level();
         let tracer = Some(self.tracer()).filter(|tracer| session.traces.may_have_any(tracer));

@@ -98,7 +98,7 @@ impl Catalog {
 
     /// Returns the actor types for which a client with these layouts uses a former version that is still supported.
     pub fn former_types(&self, client: &[TypeLayout]) -> FormerTypes {
-        FormerTypes::of(client.iter().map(|t| (t.name.as_str(), t.layout_hash)), &self.registry)
+        FormerTypes::of_client(client, &self.registry)
     }
 }
 

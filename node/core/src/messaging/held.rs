@@ -11,6 +11,8 @@ use ringhold_cluster::state::DeviceNumber;
 use super::arrivals::Arrivals;
 use crate::membership::shards::ShardSet;
 
+const HELD_BYTES_MAX: usize = 64 << 20;
+
 /// A node's state for the moves that another node leads.
 #[derive(Default)]
 pub(crate) struct MovingShards {
@@ -34,6 +36,11 @@ impl MovingShards {
         is_alone
     }
 
+    /// Returns whether so many messages are held that clients must wait, as they do for a crowded lane.
+    pub fn is_crowded(&self) -> bool {
+        self.held.lock().bytes > HELD_BYTES_MAX
+    }
+
     /// Returns whether shards are about to move between this node and others, or messages are held for such shards.
     pub fn is_under_way(&self) -> bool {
         !self.held.lock().is_empty() || !self.arriving.is_empty()
@@ -50,6 +57,8 @@ pub(crate) struct HeldMessages {
     moves: Vec<(u64, ShardSet)>,
     /// The held messages, in order of arrival.
     messages: Vec<Held>,
+    /// Roughly their memory.
+    bytes: usize,
     /// The (sender, receiver) device pairs for which a numbered message is held.
     numbered: BTreeSet<(DeviceNumber, DeviceNumber)>,
 }
@@ -79,6 +88,7 @@ impl HeldMessages {
         let holds = self.waits(header.to().key) || pair.is_some_and(|pair| self.numbered.contains(&pair));
         if holds {
             self.numbered.extend(pair);
+            self.bytes += size_of::<Held>() + payload.len();
             self.messages.push((*envelope, *header, payload.to_vec()));
         }
         holds
@@ -95,6 +105,7 @@ impl HeldMessages {
     pub fn release(&mut self, id: u64) -> Vec<Held> {
         self.moves.retain(|(other, _)| *other != id);
         self.numbered.clear();
+        self.bytes = 0;
         let mut released = std::mem::take(&mut self.messages);
         released.retain(|(envelope, header, payload)| !self.takes(envelope, header, payload));
         released

@@ -133,6 +133,9 @@ impl Router {
         let id = fnv1a(name.id.as_bytes()) ^ u64::from(cluster.number());
         let letters = DeadLetterSink::new(letters, id, registry.clone(), shared_types.clone(), network.clone());
         letters.begin(&devices, &cluster.state());
+        for device in &devices {
+            device.dispatcher.lock().disown_foreign_consumers(&cluster.state());
+        }
         let routes = Arc::new(Routes::new(DeviceTable::new(devices), shards, cluster.clone()));
         Arc::new(Router {
             own_asks: OwnAsks::new(&*network),

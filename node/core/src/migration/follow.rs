@@ -1,9 +1,8 @@
 //! The follower's side of a move. While another node leads a move, this node holds back its messages for the shards,
 //! and receives the shards if the target is a local device. [`crate::migration`] describes the steps.
 //!
-//! A follower learns the outcome from the agreed state, or by polling the leading node. If that node is unreachable for
-//! [`LOST_TIMEOUT`], a follower other than the target node releases its messages. Only in this case can its messages to
-//! the shards arrive out of order.
+//! A follower learns the outcome from the agreed state, or by polling the leading node. It holds its messages until then,
+//! however long that takes: on the old route, they could be overtaken by later ones once the shards have moved.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering::SeqCst;
@@ -30,8 +29,8 @@ use crate::messaging::arrivals::Transfer;
 const LEADER_POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// How long the leading node may be unreachable before the target resumes its checkpoints.
 const SILENT_TIMEOUT: Duration = Duration::from_millis(500);
-/// How long the leading node may be unreachable before a follower releases the held messages.
-const LOST_TIMEOUT: Duration = Duration::from_secs(10);
+/// How long a follower waits for the agreed state to show a move that the leading node has already forgotten.
+const FORGOTTEN_TIMEOUT: Duration = Duration::from_secs(10);
 const BUSY: &str = "it is busy with another migration or a backup: try again";
 /// The error with which a stopping node refuses shards.
 const STOPS: &str = "it is stopping, and accepts no shards";
@@ -183,6 +182,7 @@ impl Migrator {
         let cluster = self.router.cluster.clone();
         let (leader, run) = following.leader;
         let mut reached = Instant::now();
+        let mut forgotten_at = None;
         let mut ask_at = Instant::now() + LEADER_POLL_INTERVAL;
         loop {
             let (seen, state) = (cluster.changes(), cluster.state());
@@ -204,13 +204,18 @@ impl Migrator {
                 Ok(MigrationResponse::Stage(Stage::CalledOff)) => return self.release_held(&following).await,
                 // This node is about to learn of the change.
                 Ok(MigrationResponse::Stage(Stage::UnderWay | Stage::Moved)) => reached = Instant::now(),
+                Ok(MigrationResponse::Stage(Stage::Unknown))
+                    if forgotten_at.get_or_insert_with(Instant::now).elapsed() >= FORGOTTEN_TIMEOUT
+                        && following.target.is_none()
+                        && cluster.can_move_shards().await.is_ok()
+                        && has(&cluster.state(), shards, *from) =>
+                {
+                    return self.release_held(&following).await;
+                }
                 Ok(_) | Err(_) => {}
             }
             if reached.elapsed() >= SILENT_TIMEOUT && following.still.take().is_some() {
                 tracing::warn!(node = leader, "the node that moves shards here cannot be reached");
-            }
-            if reached.elapsed() >= LOST_TIMEOUT && following.target.is_none() {
-                return self.release_held(&following).await;
             }
         }
     }

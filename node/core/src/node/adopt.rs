@@ -148,6 +148,7 @@ impl DeviceAdopter {
         })?;
         introduce(&router, &made.device);
         router.letters.maintain(&made.device, &state);
+        made.device.dispatcher.lock().disown_foreign_consumers(&self.cluster.state());
         let mut letters = Vec::new();
         router.add_device(&made.device, &mut letters)?;
         router.settle_undelivered(&made.device.name, letters);

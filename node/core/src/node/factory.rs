@@ -239,6 +239,10 @@ pub fn shape(config: &Config, registry: &Registry, kind: DeviceKind, workers: us
         DeviceKind::Cuda => (budget::ring_pairs(workers), Framing::Flits),
         DeviceKind::Emulated => (workers.min(EMULATED_RING_PAIRS_MAX), Framing::Flits),
     };
+    let inbox_slots = match framing {
+        Framing::Slots => queues.inbox_slots,
+        Framing::Flits => budget::inbox_slots(queues.inbox_slots, queues.slot_bytes, queues.batch_messages),
+    };
     Shape {
         workers,
         ring_pairs,
@@ -247,7 +251,7 @@ pub fn shape(config: &Config, registry: &Registry, kind: DeviceKind, workers: us
         slot_bytes: queues.slot_bytes,
         ingress_slots: queues.ingress_slots,
         egress_slots: queues.egress_slots,
-        inbox_slots: queues.inbox_slots,
+        inbox_slots,
         batch: queues.batch_messages,
         high_water_percent: queues.high_water_percent,
         low_water_percent: queues.low_water_percent,

@@ -234,6 +234,10 @@ pub struct RestoreArgs {
     #[arg(long, value_name = "NAME", requires = "type_name")]
     pub tenant: Option<String>,
 
+    /// With --type: restore the actors without their timers
+    #[arg(long, requires = "type_name")]
+    pub drop_timers: bool,
+
     /// With --type: do not ask for confirmation
     #[arg(long, requires = "type_name")]
     pub yes: bool,

@@ -9,6 +9,7 @@ use ringhold_actor::schema::{Schema, Type};
 use ringhold_actor::suggest;
 use ringhold_storage::scratch::Scratch;
 use ringhold_table::Filter;
+use ringhold_wire::labelled;
 use ringhold_wire::tls::DEFAULT_TENANT;
 use serde_json::{Value, json};
 use tokio::time::timeout;
@@ -19,7 +20,7 @@ use super::import::{check_rights, send, source, sum};
 use super::parse_filter;
 use super::scope::Scope;
 use super::waiting::{confirm, interruptible, on_thread};
-use crate::backup::{self, BackedUp, Verified};
+use crate::backup::{self, BackedUp, Item, Verified};
 use crate::cli::backup::{BACKUP, progress};
 use crate::cli::connect;
 use crate::cli::output::{Output, counted, number, printable};
@@ -27,7 +28,7 @@ use crate::cli::{Globals, location};
 use crate::client::{Client, Edited, Existing};
 use crate::config::Location;
 use crate::exit::{self, Failure};
-use crate::export::rows::{RowFile, RowWriter};
+use crate::export::rows::{RowFile, RowWriter, Timers};
 use ringhold_node::device::producers::Producers;
 use ringhold_node::runtime::time::utc;
 
@@ -73,7 +74,7 @@ fn restore_copy(
                 known.extend(admin.schema(None, layout_hash).await);
             }
         }
-        let (files, others, producers) = extract(verified, schema, tenant, args.filter.clone(), known).await?;
+        let (files, others, producers) = extract(verified, schema, tenant, args, known).await?;
         check_rights(&scope, files.iter().map(|file| &file.schema)).await?;
         // Producers belong to the tenant for which a client acts.
         let mut options = connect::options(globals)?;
@@ -162,7 +163,7 @@ async fn extract(
     backup: Verified,
     now: &Schema,
     tenant: &str,
-    filter: Option<String>,
+    args: &RestoreArgs,
     known: Vec<Schema>,
 ) -> Result<(Vec<RowFile>, OtherTenants, Producers), Failure> {
     let tenants = backup.tenants();
@@ -173,8 +174,14 @@ async fn extract(
     // The directory is deleted by this task, even if the thread is still running.
     let scratch = Scratch::new(0, None);
     let scratch = scratch.map_err(|why| Failure::new(exit::FAILED, format!("cannot unpack the backup: {why}")))?;
-    let mut spools =
-        Spools { name: now.name.clone(), known, filter, folder: scratch.path().into(), by_layout: BTreeMap::new() };
+    let mut spools = Spools {
+        name: now.name.clone(),
+        known,
+        filter: args.filter.clone(),
+        drops_timers: args.drop_timers,
+        folder: scratch.path().into(),
+        by_layout: BTreeMap::new(),
+    };
     // Before the long work, so that a wrong filter is refused at once.
     backup.layouts(&now.name).into_iter().try_for_each(|layout_hash| spools.of(layout_hash).map(drop))?;
     let tenant = tenant.to_owned();
@@ -184,7 +191,9 @@ async fn extract(
             backup.visit(&name, &folder, &mut progress("unpacked"), &mut |actor| match actor.tenant == tenant {
                 true => spools.push(&actor),
                 false => {
-                    *others.entry(actor.tenant.into()).or_default() += 1;
+                    if let Item::Actor(_) = actor.item {
+                        *others.entry(actor.tenant.into()).or_default() += 1;
+                    }
                     Ok(())
                 }
             })?;
@@ -204,6 +213,7 @@ struct Spools {
     /// The layouts of the type that the node, this binary or the backup describes.
     known: Vec<Schema>,
     filter: Option<String>,
+    drops_timers: bool,
     folder: PathBuf,
     by_layout: BTreeMap<u64, Spool>,
 }
@@ -212,6 +222,8 @@ struct Spool {
     state: Type,
     filter: Option<Filter>,
     writer: RowWriter,
+    message_bytes: usize,
+    timers: Timers,
 }
 
 impl Spools {
@@ -233,11 +245,36 @@ impl Spools {
         let filter = parse_filter(self.filter.as_deref(), schema)?;
         let file = tempfile::tempfile_in(&self.folder).map_err(|error| no_scratch(&error))?;
         let writer = RowWriter::new(file, self.folder.clone(), schema.clone());
-        Ok(vacant.insert(Spool { state: schema.state.clone(), filter, writer }))
+        Ok(vacant.insert(Spool {
+            state: schema.state.clone(),
+            filter,
+            writer,
+            message_bytes: schema.message.size(),
+            timers: Timers::default(),
+        }))
     }
 
-    fn push(&mut self, BackedUp { layout_hash, row, .. }: &BackedUp<'_>) -> Result<(), Failure> {
+    fn push(&mut self, BackedUp { layout_hash, item, .. }: &BackedUp<'_>) -> Result<(), Failure> {
+        let drops_timers = self.drops_timers;
         let spool = self.of(*layout_hash)?;
+        let row = match item {
+            Item::Actor(row) => row,
+            Item::Timer { .. } if drops_timers => return Ok(()),
+            Item::Timer { due_us, header, payload } => {
+                if labelled::split(payload).is_some() {
+                    let what = format!(
+                        "actor {} in the backup has a timer of another version of its type: add --drop-timers to restore no timers",
+                        header.to().key
+                    );
+                    return Err(Failure::new(exit::FAILED, what));
+                }
+                // A forwarded ask loses its asker.
+                if let Some(message) = payload.get(..spool.message_bytes) {
+                    spool.timers.push(header.to().key, *due_us, header.hlc, message);
+                }
+                return Ok(());
+            }
+        };
         if row.state.len() != spool.state.size() || !spool.state.accepts(row.state) {
             let what = format!("actor {} in the backup has no state of its type: take another backup", row.key);
             return Err(Failure::new(exit::FAILED, what));
@@ -249,7 +286,12 @@ impl Spools {
     }
 
     fn end(self) -> Result<Vec<RowFile>, Failure> {
-        let ended = self.by_layout.into_values().map(|spool| spool.writer.end().map(|(file, _)| file));
+        let ended = self.by_layout.into_values().map(|Spool { writer, timers, .. }| {
+            writer.end().map(|(mut file, _)| {
+                file.timers = Some(timers).filter(|timers| !timers.is_empty());
+                file
+            })
+        });
         Ok(ended.collect::<Result<Vec<_>, _>>()?.into_iter().filter(|file| file.actors > 0).collect())
     }
 }

@@ -22,7 +22,9 @@ pub(super) fn message(letter: &DeadLetter, registry: &Registry) -> Result<Vec<u8
     let read_as = |layout| convert(now, layout, &letter.payload, may_have_asker);
     let converted = match letter.layout {
         Some(layout) => read_as(layout),
-        // The node lacked the type. Any version may have written the message, so all that can read it must agree.
+        // The client did not name its layout, which may be one from before the type was removed.
+        None if letter.reason == Reason::UnknownType && !may_have_asker => None,
+        // An actor's binary had the type, but had not registered it. Any version may have written the message, so all that can read it must agree.
         None if letter.reason == Reason::UnknownType => {
             let formers = now.formers.iter().map(|former| (former.layout_hash, &former.schema.message));
             let writers = formers.chain([(now.layout_hash, &now.schema.message)]).filter(|(_, message)| {
@@ -139,7 +141,10 @@ mod tests {
         let (registry, ..) = versions();
         let retried = |payload: Vec<u8>| message(&letter(&payload, None, Reason::UnknownType), &registry);
         let deposit = wallet::Message::Deposit { cents: 5 }.to_bytes();
-        assert_eq!(retried(deposit.clone()), Ok(deposit));
+        assert_eq!(retried(deposit.clone()), Ok(deposit.clone()));
+        let mut of_client = letter(&deposit, None, Reason::UnknownType);
+        of_client.header = of_client.header.with_from(ringhold_wire::frame::client_id(1, 1));
+        assert_eq!(message(&of_client, &registry), Err(Reason::Malformed));
         assert_eq!(retried(wallet::v1::Message::Deposit { cents: 5 }.to_bytes()), Err(Reason::Malformed), "or `Read`");
         assert_eq!(
             retried(wallet::v1::Message::Withdraw { cents: 5 }.to_bytes()),

@@ -19,6 +19,12 @@ impl Dispatcher {
         &self.pending.records.events
     }
 
+    /// Removes the positions of consumers that this cluster has never had. Call it before the device's first host starts, with the
+    /// state that has given the device to this node.
+    pub(crate) fn disown_foreign_consumers(&mut self, state: &State) {
+        self.pending.records.events.disown_after(state.consumers_version());
+    }
+
     /// Applies the cluster's list of consumers, and its settings for events.
     pub(crate) fn follow_consumers(&mut self, state: &State, now_us: u64) {
         if !self.journal.is_on() {

@@ -20,6 +20,7 @@ use ringhold_cluster::state::Member;
 use ringhold_wire::frame::session_and_number;
 use ringhold_wire::idempotency::without_key;
 use ringhold_wire::labelled::{self, label};
+use ringhold_wire::wire::TypeLayout;
 
 /// The actor types for which a client or a node uses a former version.
 #[derive(Default)]
@@ -29,6 +30,8 @@ pub struct FormerTypes {
     had: HashMap<TypeId, u64>,
     /// The types that the peer lacks, if it is a node. Messages to them are labelled, because it could not record their layout.
     missing: HashSet<TypeId>,
+    /// The types of a client that this node lacks, with their layouts. Messages to them are labelled too.
+    unknown: Vec<(TypeId, u64)>,
     /// The actor type that each of the client's asks was sent to, by ask number. An actor of another type may send the
     /// answer, and a stored one does not always name the asked type.
     asked: Mutex<HashMap<u32, TypeId>>,
@@ -42,6 +45,13 @@ impl FormerTypes {
             now.former(layout_hash).map(|_| (now.type_id, layout_hash))
         });
         FormerTypes { had: former.collect(), registry: registry.clone(), ..FormerTypes::default() }
+    }
+
+    /// Returns the conversions for a client with these types.
+    pub fn of_client(theirs: &[TypeLayout], registry: &Arc<Registry>) -> FormerTypes {
+        let unknown = theirs.iter().filter(|of| registry.by_name(&of.name).is_none());
+        let unknown = unknown.map(|of| (TypeId::of(&of.name), of.layout_hash)).collect();
+        FormerTypes { unknown, ..FormerTypes::of(theirs.iter().map(|of| (of.name.as_str(), of.layout_hash)), registry) }
     }
 
     /// Returns the conversions for the messages that a node sends to this one.
@@ -62,7 +72,7 @@ impl FormerTypes {
     }
 
     pub fn is_empty(&self) -> bool {
-        self.had.is_empty() && self.missing.is_empty()
+        self.had.is_empty() && self.missing.is_empty() && self.unknown.is_empty()
     }
 
     fn version(&self, id: TypeId) -> Option<&Version> {
@@ -102,7 +112,12 @@ impl FormerTypes {
             return (is_plain && mark_answer(&mut payload, Some(version.version))).then_some(payload);
         }
         let is_plain = header.is_for_handlers() && labelled::split(payload).is_none();
-        let version = self.version(header.to().type_id).filter(|_| is_plain)?;
+        let to = header.to().type_id;
+        if is_plain && !header.is(Kind::Ask) && self.registry.get(to).is_none() {
+            let (_, layout_hash) = self.unknown.iter().find(|(of, _)| of.is_type_of(to))?;
+            return Some(label(*layout_hash, payload));
+        }
+        let version = self.version(to).filter(|_| is_plain)?;
         Some(version.message(payload).unwrap_or_else(|why| {
             tracing::warn!(actor = version.schema.name, version = version.version, "a message is refused: {why}");
             // An ask gets an error instead of a dead letter.

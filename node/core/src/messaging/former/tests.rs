@@ -310,3 +310,12 @@ fn a_reply_that_has_waited_through_a_deploy_and_its_rollback_reaches_its_client(
     assert_eq!(told(client(&second[0]), 2, &taxed), Some(taxed));
     assert_eq!(told(client(&second[0]), 1, &untaxed), None, "the reply lacks the tax");
 }
+
+#[test]
+fn a_tell_for_a_type_that_the_node_lacks_keeps_the_layout_of_its_client() {
+    let theirs = [TypeLayout { name: "clerk".into(), layout_hash: 7 }];
+    let client = FormerTypes::of_client(&theirs, &Arc::new(Registry::new()));
+    let sent = |kind| client.message(&Header::new(kind, clerk::id(1u64), client_id(7, 1), 1, Hlc(1)), &[3]);
+    assert_eq!(labelled::split(&sent(Kind::Tell).unwrap()), Some((7, &[3][..])));
+    assert_eq!(sent(Kind::Ask), None);
+}

@@ -24,7 +24,7 @@ use tokio::time::Instant;
 
 use crate::device::running::quiesce::{Holding, QuiesceCause};
 use crate::device::running::{Device, Outlet, checkpointer};
-pub(crate) use plan::{Edit, EditAction, EditPlan, ImportedActors};
+pub(crate) use plan::{Edit, EditAction, EditPlan, ImportedActors, ImportedTimer};
 pub(crate) use room::Allowance;
 use room::Room;
 

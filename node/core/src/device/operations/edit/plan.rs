@@ -45,6 +45,17 @@ pub(crate) struct ImportedActors {
     places: HashMap<Key, usize>,
     /// The number of rows whose key repeats an earlier row's key.
     repeated: u64,
+    /// If given, these replace the actors' messages to themselves.
+    pub timers: Option<Vec<ImportedTimer>>,
+}
+
+/// A message of an imported actor to itself, in the current layout.
+pub(crate) struct ImportedTimer {
+    pub key: Key,
+    pub due_us: u64,
+    /// Orders the timers that are due at the same time.
+    pub stamp: u64,
+    pub payload: Vec<u8>,
 }
 
 impl ImportedActors {
@@ -58,6 +69,7 @@ impl ImportedActors {
             states,
             places,
             repeated: 0,
+            timers: None,
         }
     }
 
@@ -125,9 +137,26 @@ impl EditPlan {
         self.changed.iter().copied().take(EDITED_KEYS_MAX)
     }
 
+    fn last_stamp(&self) -> Hlc {
+        Hlc(self.cuts.iter().map(|(_, cut)| cut.hlc).max().unwrap_or(0))
+    }
+
+    fn add_timers<'a>(&mut self, type_id: TypeId, timers: impl Iterator<Item = &'a ImportedTimer>) {
+        let latest = self.last_stamp();
+        let mut records = Vec::new();
+        for ImportedTimer { key, due_us, stamp, payload } in timers {
+            let actor = ActorId::new(type_id, *key);
+            let header = Header::new(Kind::Tell, actor, actor, payload.len(), Hlc(*stamp).min(latest));
+            checkpoint::push_timer(&mut records, *due_us, &header, payload);
+        }
+        if !records.is_empty() {
+            self.rest.push((Part::RingPair(0), records));
+        }
+    }
+
     /// Makes each actor send `no_reply` to an asker, as if it had stopped.
     fn fail_asks(&mut self, dropped: &[(ActorId, ActorId)]) {
-        let stamp = Hlc(self.cuts.iter().map(|(_, cut)| cut.hlc).max().unwrap_or(0));
+        let stamp = self.last_stamp();
         let mut records = Vec::new();
         for (actor, waiting) in dropped {
             let (header, payload) = asker::answer(*actor, *waiting, (Kind::Error, Some(Reason::NoReply)), &[], stamp);
@@ -170,12 +199,20 @@ impl Edit {
                 let to = header.to();
                 let is_found = || match &self.action {
                     EditAction::Delete(_) => deleted.contains(&to.key),
-                    EditAction::Import(actors) => actors.places.get(&to.key).is_some_and(|place| exists[*place]),
+                    // An actor that has stopped may have left the very timers that are restored.
+                    EditAction::Import(actors) => {
+                        actors.places.get(&to.key).is_some_and(|place| exists[*place] || actors.timers.is_some())
+                    }
                 };
                 ends_found && header.from() == to && to.type_id == self.type_id && is_found()
             };
             if matches!(record, Record::Queued { .. } | Record::Timer { .. } | Record::Out { .. }) {
                 messages += 1;
+            }
+            if let Record::Timer { header, .. } = &record
+                && !is_ended(header)
+            {
+                room.count_timer(header.from().key);
             }
             match record {
                 Record::Actor { id, handled, faults, state } => {
@@ -227,6 +264,13 @@ impl Edit {
                 plan.changed.sort_unstable_by_key(|key| key.0);
             }
             EditAction::Import(actors) => {
+                let is_changed = |timer: &&ImportedTimer| ends_found || !exists[actors.places[&timer.key]];
+                let timers = || actors.timers.iter().flatten().filter(is_changed);
+                if timers().next().is_some() {
+                    timers().for_each(|timer| room.count_timer(timer.key));
+                    room.check_timers().map_err(EditError::NoRoom)?;
+                    plan.add_timers(self.type_id, timers());
+                }
                 for (&(key, ..), exists) in actors.heads.iter().zip(exists) {
                     let is_new = !exists;
                     if is_new {

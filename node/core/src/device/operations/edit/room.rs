@@ -4,7 +4,7 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
-use ringhold_actor::id::{ActorId, TypeId};
+use ringhold_actor::id::{ActorId, Key, TypeId};
 use ringhold_actor::outbox::{Owners, shard_of};
 use ringhold_actor::registry::{ActorType, Registry};
 use ringhold_actor::tenant::Tenant;
@@ -39,6 +39,8 @@ pub(super) struct Room {
     kernel: Option<Plan>,
     /// Actors of all tenants, by worker and then by type.
     actors: Vec<Vec<u64>>,
+    /// Timers, by worker.
+    timers: Vec<u64>,
     /// The tenant's actors, by type.
     of_tenant: Vec<u64>,
     /// The last type id that was counted, its index, and whether it is the tenant's. Actors of one type come in long
@@ -57,6 +59,7 @@ impl Room {
             owners: segment.owners(),
             kernel: (table_bytes > 0).then(|| Plan::with_table_bytes(table_bytes, &registry, shape)),
             actors: vec![vec![0; types]; shape.workers as usize],
+            timers: vec![0; shape.workers as usize],
             of_tenant: vec![0; types],
             last: None,
             registry,
@@ -81,6 +84,25 @@ impl Room {
         if let (Some(worker), Some((_, index, is_tenants))) = (worker, self.last) {
             worker[index] += 1;
             self.of_tenant[index] += u64::from(is_tenants);
+        }
+    }
+
+    pub fn count_timer(&mut self, sender: Key) {
+        if let Some(timers) = self.timers.get_mut(usize::from(self.owners.of(sender))) {
+            *timers += 1;
+        }
+    }
+
+    /// Checks that all counted timers fit into a ring kernel.
+    pub fn check_timers(&self) -> Result<(), String> {
+        let fullest = self.timers.iter().copied().max().unwrap_or(0);
+        match &self.kernel {
+            Some(plan) if fullest * 100 > u64::from(plan.timers) * KERNEL_FILLED_PERCENT => Err(format!(
+                "a worker would have {fullest} timers, and an import fills at most {KERNEL_FILLED_PERCENT} % of its {}: give the \
+                 device more `memory_bytes`, add devices, or restore fewer actors",
+                plan.timers
+            )),
+            _ => Ok(()),
         }
     }
 

@@ -69,6 +69,22 @@ impl Events {
         }
     }
 
+    /// Keeps the events of consumers from another cluster for this cluster's first consumers. `version` must be that of a state which
+    /// is at least as new as the device's checkpoint.
+    pub(in crate::device) fn disown_after(&mut self, version: u64) {
+        for log in self.logs.values_mut() {
+            for shard in 0..SHARDS {
+                let foreign =
+                    log.queue(shard).into_iter().flat_map(|queue| &queue.readers).filter(|of| of.consumer > version);
+                if let Some(&slowest) = foreign.min_by_key(|reader| reader.position) {
+                    log.insert_reader(shard, Reader { consumer: UNCLAIMED, ..slowest });
+                    log.retain_readers(shard, |id| id <= version);
+                }
+            }
+        }
+        self.changed();
+    }
+
     /// Records that shards arrive, which may lack the positions of a new consumer.
     pub(in crate::device) fn expect_shards(&mut self) {
         self.is_outdated = true;

@@ -317,6 +317,20 @@ fn a_consumer_that_replaces_a_deleted_one_does_not_get_its_backlog() {
 }
 
 #[test]
+fn the_events_of_another_clusters_consumers_wait_for_a_new_consumer() {
+    let mut old = Device::with(&[1, 2]);
+    old.commit(&[1]);
+    old.ack(1);
+    let mut device = Device::default();
+    device.restore(&old.write(true, SHARD, &[]), Origin::Checkpoint);
+    device.events.disown_after(0);
+    device.follow(1, &[1], false);
+    assert_eq!(device.marks(1), [1]);
+    device.ack(1);
+    assert_eq!(device.bytes(), 0, "no hidden position keeps the event");
+}
+
+#[test]
 fn a_removed_tenant_leaves_no_events_without_consumers() {
     let mut device = Device::with(&[]);
     device.commit(&[1]);
