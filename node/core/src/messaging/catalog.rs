@@ -96,9 +96,10 @@ impl Catalog {
         Some((self.registry.get(type_id)?.schema.name.clone(), self.tenant_of(type_id)?))
     }
 
-    /// Returns the actor types for which a client with these layouts uses a former version that is still supported.
+    /// Returns the actor types for which a client with these layouts uses a former version that is still supported. The
+    /// default catalog changes no message.
     pub fn former_types(&self, client: &[TypeLayout]) -> FormerTypes {
-        FormerTypes::of_client(client, &self.registry)
+        FormerTypes::of_client(if self.cluster.is_some() { client } else { &[] }, &self.registry)
     }
 }
 

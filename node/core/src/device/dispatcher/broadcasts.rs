@@ -257,9 +257,9 @@ mod tests {
         let mut pacer = Pacer::default();
         let variant = || Some((0, TypeId(1), 0));
         let first = pacer.slice(&link, 1, variant).unwrap();
-        assert_eq!(first.shards_max, 1);
-        first.shards = 1;
-        pacer.count_output(256 * 512);
+        first.shards = first.shards_max;
+        let actors = 256 * first.shards as usize;
+        pacer.count_output(actors * 512);
         assert_eq!(pacer.slice(&link, 1, variant).unwrap().shards_max * 256 * 512, SLICE_OUTPUT_BYTES);
     }
 
