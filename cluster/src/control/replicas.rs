@@ -3,7 +3,8 @@
 //! If the cluster has enough nodes, each device is stored on `replication_factor` of them, including its own. A replica
 //! normally stays where it is, because a new one requires a full copy. A replica is replaced if its node is draining or
 //! silent, if another node is in a better zone, or if its node holds at least two replicas more than an equally
-//! suitable node. The old replica is kept until its replacement is in sync.
+//! suitable node. The old replica is kept until its replacement is in sync. A draining node is used only while commits
+//! would otherwise wait for lost nodes.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -117,7 +118,12 @@ impl<'a> Choice<'a> {
     /// Returns the chosen replicas, followed by the old in-sync replicas that are kept until the chosen ones have
     /// caught up.
     fn finish(self) -> Vec<NodeNumber> {
-        let Choice { state, device, mut chosen, .. } = self;
+        let Choice { state, device, lost, mut chosen, .. } = self;
+        let copies = 1 + chosen.iter().filter(|node| !lost.contains(node)).count();
+        let draining = state.nodes.iter().filter(|(node, member)| member.draining && !lost.contains(node));
+        let mut spare: Vec<NodeNumber> = draining.map(|(node, _)| *node).filter(|node| *node != device.node).collect();
+        spare.sort_by_key(|node| (!device.in_sync.contains(node), !device.replicas.contains(node)));
+        chosen.extend(spare.into_iter().take(state.min_copies().saturating_sub(copies)));
         chosen.sort_by_key(|node| device.replicas.iter().position(|replica| replica == node).unwrap_or(usize::MAX));
         let missing = chosen.iter().filter(|node| !device.in_sync.contains(node)).count();
         let is_outgoing = |node: &NodeNumber| {
@@ -298,6 +304,21 @@ mod tests {
         agree(&mut state);
         assert_eq!(state.devices[&0].replicas, [3]);
         assert!(state.devices[&0].in_sync.iter().eq(&[1, 3]));
+    }
+
+    #[test]
+    fn a_draining_node_stands_in_for_a_lost_one() {
+        let mut state = cluster(&["", "", ""]);
+        state.apply(Command::Set { name: "min_copies".into(), value: "2".into() }).unwrap();
+        state.apply(Command::Drain { node: 3, draining: true }).unwrap();
+        agree(&mut state);
+        assert_eq!(state.devices[&0].replicas, [2]);
+        agree_without(&mut state, &[2]);
+        assert_eq!(state.devices[&0].replicas, [2, 3]);
+        enter(&mut state, 3);
+        enter(&mut state, 2);
+        agree(&mut state);
+        assert_eq!(state.devices[&0].replicas, [2]);
     }
 
     #[test]

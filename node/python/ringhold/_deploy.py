@@ -61,7 +61,6 @@ class BaseCluster:
             if missing := sorted(set(running) - set(map(type_name, translation.sites))):
                 raise Error(f"cannot deploy: the cluster also runs the type `{missing[0]}`. Pass its class too")
             # The old classes handle the messages that were sent for them, unless they never come to rest.
-            self._connection.flush().wait()
             with contextlib.suppress(Deadline):
                 self._connection.settle(None).wait()
             self._apply(translation, sha256, edits)

@@ -142,7 +142,7 @@ pub enum Reason {
     #[error("a check in the handler failed")]
     FaultClampBounds = 6,
     /// The handler returned without answering the ask.
-    #[error("the handler returned without a reply")]
+    #[error("the handler returned without a reply, or the actor was deleted or replaced before it answered")]
     NoReply = 7,
     /// The device was full, and its overflow policy rejects new messages.
     #[error("the device is full and its overflow policy is to reject")]

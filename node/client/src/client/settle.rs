@@ -65,7 +65,13 @@ impl Client {
         let sent = self.shared().outbox.lock().pushed;
         loop {
             let late = |_| self.timeout_of_messages("its queues to empty", limit);
-            timeout(left().saturating_add(GRACE), self.shared().flush(None, Until::Admitted)).await.map_err(late)??;
+            let admitted = || self.shared().flush(None, Until::Admitted);
+            match timeout(left(), admitted()).await {
+                // A short limit still allows for a round trip, unless the node is known to hold the messages back.
+                Err(_) if self.cause_of_delay().is_none() => timeout(GRACE, admitted()).await,
+                result => result,
+            }
+            .map_err(late)??;
             match self.try_settle(sent, &left).await {
                 Ok(settled) if settled.settled || left().is_zero() => return Ok(settled),
                 Err(error) if error.is_final() || left().is_zero() => return Err(error),

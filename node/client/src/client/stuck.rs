@@ -65,11 +65,8 @@ impl Client {
     /// Returns the timeout of a wait for earlier messages. It names the cause instead of `doing`, if a node has reported one.
     #[doc(hidden)]
     pub fn timeout_of_messages(&self, doing: &'static str, waited: Duration) -> Error {
-        let room =
-            "room among the dead letters, which exceed their quota: retry or drop them with `ringhold deadletter`";
         match self.delay() {
             None => Error::Timeout { doing, waited },
-            Some(Delay::Letters) => Error::Timeout { doing: room, waited },
             Some(delay) => refusal(Code::DeadlineExceeded, format!("{}. {delay}", Error::Timeout { doing, waited })),
         }
     }

@@ -139,6 +139,10 @@ fn notes(name: &str, args: &RestoreArgs, others: &OtherTenants, ahead: &[Ahead])
             )
         }
     };
+    text.push_str(match args.drop_timers {
+        true => "the restored actors have no timers\n",
+        false => "the restored actors have the timers of the backup\n",
+    });
     for (tenant, actors) in others {
         text.push_str(&format!(
             "the backup also has {} of tenant `{tenant}`: --tenant restores them\n",
