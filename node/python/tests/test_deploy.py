@@ -264,7 +264,7 @@ def test_a_restore_of_one_type_replaces_its_timers_with_those_of_the_backup(devi
             # This turns its timers into dead letters.
             command(cluster, "actor", "stop", "auction", str(key), "--yes")
         letters = cluster.admin.dead_letters()["letters"]
-        assert [letter["message"]["Close"]["price"] for letter in letters] == [5]
+        assert [letter["message"]["CloseByClosing"]["price"] for letter in letters] == [5]
 
 
 def test_a_restored_backup_starts_with_a_later_class(load, tmp_path):

@@ -40,6 +40,8 @@ class Pager:
     def __init__(self, cluster, name, count):
         self.cluster, self.name = cluster, name
         assert json.loads(self.run("create", "--json").stdout)["created"]
+        # It starts at the oldest stored event, which may be from another test.
+        self.run("follow", "--until-empty")
         cluster.actors(Plane).ask_many(range(count), "departed", delay=list(range(count)))
 
     def command(self, action, *more):

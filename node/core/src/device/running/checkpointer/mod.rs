@@ -101,6 +101,9 @@ pub(crate) struct Checkpointer {
 
 /// The maximum pause after a slow checkpoint.
 const REST_MAX: Duration = Duration::from_secs(10);
+/// A device without activity for this long is polled less often, which spares the processor.
+const IDLE_AFTER: Duration = Duration::from_secs(1);
+const IDLE_POLL: Duration = Duration::from_millis(100);
 /// A disk job that takes longer than this is reported as unresponsive.
 const DISK_TIMEOUT: Duration = Duration::from_secs(30);
 /// The pause after a disk has failed.
@@ -231,8 +234,10 @@ impl Device {
         let (mut last, mut took) = (None, Duration::ZERO);
         // The end of the last checkpoint, and the messages that each grade had handled at its start.
         let (mut ended, mut handled_before) = (Instant::now(), (0, 0));
+        let mut pause_min = Duration::ZERO;
         loop {
-            let is_urgent = timeout(rest(interval, took), self.until_checkpoint_is_needed(checkpointer)).await.is_ok();
+            let pause = rest(interval, took).max(pause_min);
+            let is_urgent = timeout(pause, self.until_checkpoint_is_needed(checkpointer)).await.is_ok();
             // The node is stopping, and the final checkpoint is taken elsewhere.
             if self.is_retired() || self.dispatcher.lock().journal.holds_to_end() {
                 return;
@@ -241,6 +246,7 @@ impl Device {
             // Skip the checkpoint if nothing has happened since the last one, unless held output or a backup waits for
             // it, it replaces a damaged chain, or the disk must prove after a failure that it accepts checkpoints again.
             let now = self.activity();
+            pause_min = if last == Some(now) && began - ended >= IDLE_AFTER { IDLE_POLL } else { Duration::ZERO };
             let (is_awaited, waits) = {
                 let dispatcher = self.dispatcher.lock();
                 let is_wanted = dispatcher.journal.epoch() < checkpointer.wanted_epoch.load(SeqCst);
