@@ -309,6 +309,7 @@ mod tests {
     #[test]
     fn a_draining_node_stands_in_for_a_lost_one() {
         let mut state = cluster(&["", "", ""]);
+        state.nodes.values_mut().for_each(|member| member.versions = (1, 4));
         state.apply(Command::Set { name: "min_copies".into(), value: "2".into() }).unwrap();
         state.apply(Command::Drain { node: 3, draining: true }).unwrap();
         agree(&mut state);
