@@ -631,6 +631,16 @@ fn min_copies_is_limited_by_the_replication_factor() {
 }
 
 #[test]
+fn quotas_accept_units() {
+    let mut settings = Settings::default();
+    for name in ["event_bytes", "dead_letter_bytes", "idempotency_bytes"] {
+        settings.set(name, "64KiB").unwrap();
+        assert_eq!(settings.get(name).unwrap(), "65536");
+        assert!(settings.set(name, "64kB").is_err());
+    }
+}
+
+#[test]
 fn an_upgraded_cluster_keeps_its_replication_settings() {
     let set = || Command::Set { name: "min_copies".into(), value: "2".into() };
     let mut state = three();

@@ -15,6 +15,7 @@ pub const IDEMPOTENCY_BYTES: u64 = 256 << 20;
 /// The default of `event_bytes`.
 pub const EVENT_BYTES: u64 = 64 << 20;
 const UNLIMITED: &str = "unlimited";
+const SIZE_RULE: &str = "a number of bytes, or of KiB, MiB, GiB or TiB";
 
 /// Why a setting cannot be changed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -118,18 +119,18 @@ pub const SETTINGS: &[Setting] = &[
     Setting {
         name: "idempotency_bytes",
         about: "How much memory the idempotency keys of one tenant may take for one device. Beyond that, new keys are refused.",
-        rule: "a number of bytes",
+        rule: SIZE_RULE,
     },
     Setting {
         name: "dead_letter_bytes",
         about: "How much memory the durable dead letters of one tenant may take for one device. Beyond that, whatever causes more letters waits.",
-        rule: "a number of bytes",
+        rule: SIZE_RULE,
     },
     Setting {
         name: "event_bytes",
         about: "How much memory the unacknowledged events of one tenant may take for one device. Beyond that, whatever causes more \
                 events waits.",
-        rule: "a number of bytes",
+        rule: SIZE_RULE,
     },
     Setting {
         name: "event_retention",
@@ -195,9 +196,9 @@ impl Settings {
             ("idempotency_retention", _) => {
                 self.idempotency_retention_ms = span_ms(value).filter(|ms| (1_000..=365 * 86_400_000).contains(ms))?;
             }
-            ("idempotency_bytes", _) => self.idempotency_bytes = value.parse().ok()?,
-            ("dead_letter_bytes", _) => self.dead_letter_bytes = value.parse().ok()?,
-            ("event_bytes", _) => self.event_bytes = value.parse().ok()?,
+            ("idempotency_bytes", _) => self.idempotency_bytes = size_bytes(value)?,
+            ("dead_letter_bytes", _) => self.dead_letter_bytes = size_bytes(value)?,
+            ("event_bytes", _) => self.event_bytes = size_bytes(value)?,
             ("event_retention", UNLIMITED) => self.event_retention_ms = None,
             ("event_retention", _) => self.event_retention_ms = Some(span_ms(value).filter(|ms| *ms >= 1_000)?),
             ("deploy", "on" | "off") => self.deploy = value == "on",
@@ -207,6 +208,15 @@ impl Settings {
         }
         Some(())
     }
+}
+
+/// Parses a size, such as `7`, `500MiB` or `4 GiB`.
+pub fn size_bytes(text: &str) -> Option<u64> {
+    let units = [("KiB", 10), ("MiB", 20), ("GiB", 30), ("TiB", 40), ("", 0)];
+    units.iter().find_map(|(unit, bits)| {
+        let count: u64 = text.strip_suffix(unit)?.trim_end().parse().ok()?;
+        count.checked_mul(1 << bits)
+    })
 }
 
 /// Parses a number of replicas.

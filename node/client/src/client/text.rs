@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use ringhold_wire::settings::size_bytes;
 use ringhold_wire::time::span_ms;
 use ringhold_wire::wire::admin::{Migrated, Quota};
 use serde_json::{Map, Value};
@@ -168,12 +169,7 @@ pub fn count_limit(text: &str) -> Result<Limit, String> {
 
 /// Parses a size with its unit, or `none`.
 pub fn size_limit(text: &str) -> Result<Limit, String> {
-    let units = [("KiB", 10), ("MiB", 20), ("GiB", 30), ("TiB", 40), ("", 0)];
-    let size = units.iter().find_map(|(unit, bits)| {
-        let count: u64 = text.strip_suffix(unit)?.trim_end().parse().ok()?;
-        count.checked_mul(1 << bits)
-    });
-    match (text, size) {
+    match (text, size_bytes(text)) {
         ("none", _) => Ok(Limit(None)),
         (_, Some(bytes)) => Ok(Limit(Some(bytes))),
         _ => Err("write a whole number and a unit, or none: 500MiB, 4GiB".into()),
