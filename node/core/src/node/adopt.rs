@@ -131,8 +131,11 @@ impl DeviceAdopter {
             // abort none of them.
             copying = self.tasks.upgrade().and_then(|tasks| made.copy(&tasks));
             let (device, name) = (&made.device, &given.about.name);
-            let say =
-                |why| tracing::warn!(device = name, "the device waits for its initial state to be replicated: {why}");
+            let say = |why| {
+                let why = format!("the initial state of device `{name}` to be replicated: {why}");
+                tracing::warn!(device = name, "the node waits for {why}");
+                self.cluster.waiting_devices.lock().insert(number, why);
+            };
             let committed = device.checkpointing.wait_for_replicas(say).await;
             committed.map_err(|e| device::Error::Checkpoint(name.clone(), e))?;
             Ok::<_, node::Error>(made)
