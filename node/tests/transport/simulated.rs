@@ -366,6 +366,24 @@ async fn who_waits_for_a_node_that_takes_nothing_is_told_and_nothing_is_lost() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_flush_waits_for_a_node_that_takes_one_frame_slowly() {
+    let (_network, node) = node();
+    let client = Client::connect(Options { stuck_after: Duration::from_secs(5), ..node.options() }).await.unwrap();
+    node.ingress.slots.store(0, SeqCst);
+    for number in 0..30 {
+        assert!(client.try_tell(1, Number(number)).unwrap());
+    }
+    let one_each_second = async {
+        for _ in 0..30 {
+            sleep(Duration::from_secs(1)).await;
+            node.ingress.make_room(1);
+        }
+    };
+    tokio::join!(client.flush(), one_each_second).0.unwrap();
+    assert!(node.ingress.numbers().into_iter().eq(0..30));
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_full_outbox_waits_for_the_connection_and_goes_on() {
     let (network, node) = node();
     let client = node.client().await;

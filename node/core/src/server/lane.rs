@@ -18,6 +18,9 @@ use tokio::time::{Instant, timeout, timeout_at};
 use super::{ROOM_RETRY, Shared};
 use crate::messaging::session::Session;
 
+/// How often the admitted part of a waiting frame is acknowledged, so that its client can tell a slow node from a stuck one.
+const PROGRESS_INTERVAL: Duration = Duration::from_millis(100);
+
 /// Runs the lane until the client has finished its side and has every answer, until it sends a message for another node's actor,
 /// or until either side disconnects.
 pub(super) async fn run(
@@ -117,16 +120,14 @@ async fn read(
         if wait_for_lease(shared).await {
             session.was_held_back(header.mark + 1);
         }
-        let left = admit(&messages, session, shared).await.len();
+        let left = admit(&messages, header.mark, session, shared).await.len();
         session.wait_for_room(false);
         let left = (left > 0).then(|| split(&messages, messages.len() - left, header.mark));
         received = left.as_ref().map_or(checked.last, |left| left.last);
         let taken = header.count - left.as_ref().map_or(0, |left| left.messages);
         counters.messages_in.fetch_add(u64::from(taken), Relaxed);
         counters.asks_in.fetch_add(u64::from(checked.asks - left.as_ref().map_or(0, |left| left.asks)), Relaxed);
-        session.taken.store(received, Release);
-        shared.sessions.mark_uncovered(session.number());
-        session.cover(shared.services().ledger.covered(session.number(), received));
+        record_taken(session, shared, received);
         if let Some(left) = left {
             session.expect_fewer(left.asks);
             // A stopping node still answers the admitted asks before the lane ends.
@@ -152,6 +153,13 @@ async fn read(
             () = shared.admission_closed.wait() => {}
         }
     }
+}
+
+/// Records that all messages up to this one are admitted.
+fn record_taken(session: &Session, shared: &Shared, last: u64) {
+    session.taken.store(last, Release);
+    shared.sessions.mark_uncovered(session.number());
+    session.cover(shared.services().ledger.covered(session.number(), last));
 }
 
 /// Waits while the node does not hold its lease. Returns whether it had to.
@@ -183,10 +191,11 @@ fn split(body: &[u8], taken: usize, mark: u64) -> FrameRest {
 }
 
 /// Passes a frame's messages to the ingress, and retries until all are admitted, the next one is for another node, or the node stops
-/// admitting. Returns the remaining messages, which their client keeps and sends again.
-async fn admit<'a>(body: &'a [u8], session: &Arc<Session>, shared: &Shared) -> &'a [u8] {
+/// admitting. Returns the remaining messages, which their client keeps and sends again. `mark` is the number before the first.
+async fn admit<'a>(body: &'a [u8], mark: u64, session: &Arc<Session>, shared: &Shared) -> &'a [u8] {
     let ingress = &shared.services().ingress;
     let mut rest = body;
+    let mut reported_at = None;
     while !shared.admission_closed.is_set() {
         let taken = ingress.admit(session, rest);
         debug_assert!(taken <= rest.len() && taken.is_multiple_of(8));
@@ -195,6 +204,14 @@ async fn admit<'a>(body: &'a [u8], session: &Arc<Session>, shared: &Shared) -> &
         else {
             break;
         };
+        if reported_at.get_or_insert_with(Instant::now).elapsed() >= PROGRESS_INTERVAL
+            && let Some(last) = frame::numbers_of(&body[..body.len() - rest.len()], mark).last()
+            && last > session.taken()
+        {
+            reported_at = Some(Instant::now());
+            record_taken(session, shared, last);
+            session.writer.notify_one();
+        }
         bump(&shared.counters.held_back_room);
         session.held_back.store(true, SeqCst);
         session.wait_for_room(true);
@@ -203,6 +220,10 @@ async fn admit<'a>(body: &'a [u8], session: &Arc<Session>, shared: &Shared) -> &
             () = shared.admission_closed.wait() => {}
             () = ingress.room() => {}
             () = tokio::time::sleep(ROOM_RETRY) => {}
+        }
+        // Waiting sessions wake in a fixed order. Those that got no room last time must try first, or they could starve.
+        if taken > 0 {
+            tokio::task::yield_now().await;
         }
         session.held_back.store(false, SeqCst);
         session.was_held_back(session.whole_number(frame::session_and_number(next.from()).1));
