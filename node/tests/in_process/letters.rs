@@ -9,6 +9,7 @@ use ringhold::client::{Client, Code, Options};
 use ringhold::config::DeviceKind;
 use ringhold::node::Node;
 use ringhold::{Registry, backup};
+use ringhold_actor::id::{ActorId, Key, TypeId};
 use ringhold_storage::dead_letters::InMemory;
 use ringhold_wire::network::RealNetwork;
 use ringhold_wire::tls::{Authority, Role};
@@ -106,6 +107,22 @@ async fn letters_survive_a_crash_once_and_a_retry_or_a_drop_is_durable_when_it_r
 
     let node = setup.start().await;
     assert_eq!(totals(&operator(&node, &authority).await).await, (18, 0));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_letters_of_a_type_that_the_node_lacks_are_durable() {
+    let authority = setup::authority();
+    let setup = committed(&authority);
+    let node = setup.start().await;
+    let client = operator(&node, &authority).await;
+    for key in TILLS {
+        client.tell_raw(ActorId::new(TypeId(0x1234), Key(key)), &[1]).await.unwrap();
+    }
+    assert_eq!(letters(&client).await.matching, 16, "none is evicted");
+    drop((client, node));
+
+    let node = setup.start().await;
+    assert_eq!(letters(&operator(&node, &authority).await).await.matching, 16);
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -37,7 +37,8 @@ impl QuotaWatch {
         let own = router.own_full_quotas();
         self.announce(router, state, &own);
         let all = [own, router.cluster.full_quotas_elsewhere()].concat();
-        if !self.holds.quotas().eq(&all) {
+        let has_changed = !self.holds.quotas().eq(&all);
+        if has_changed {
             self.holds = Arc::new(Holds::new(all, &router.registry, router.letters.shared_types()));
         }
         let mut awaits_consumers = false;
@@ -45,6 +46,10 @@ impl QuotaWatch {
             let mut dispatcher = device.dispatcher.lock();
             dispatcher.follow_holds(&self.holds);
             awaits_consumers |= dispatcher.events().awaits_consumers();
+        }
+        if has_changed {
+            // If each waiting client noticed on its own, the same one could refill the quota first every time.
+            router.room.notify_waiters();
         }
         router.shedder.await_consumers(awaits_consumers);
         self.logged.retain(|(_, at)| at.elapsed() < LOG_INTERVAL);

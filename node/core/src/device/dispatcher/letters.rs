@@ -95,6 +95,10 @@ impl LetterSorter {
         if !header.from().is_client() {
             return journal.commits(header.from().type_id);
         }
+        // Nobody has named an unknown type as `fast`.
+        if self.registry.get(to).is_none() {
+            return true;
+        }
         if self.shared.contains(&to) { !producers.is_empty() } else { producers.has_any(self.tenant_of(header)) }
     }
 
@@ -117,9 +121,9 @@ impl Dispatcher {
     /// Whether a client's message must wait, because it could become a durable letter and those have exceeded their quota.
     pub(crate) fn waits_for_letters(&self, header: &Header) -> bool {
         let records = &self.pending.records;
-        records.letters.is_any_full()
+        let is_full_here = records.letters.is_any_full() && records.letters.is_full(self.sorter.tenant_of(header));
+        (is_full_here || self.holds().has_letters_of(header.to().type_id))
             && header.kind().is_some_and(Kind::is_one_way)
-            && records.letters.is_full(self.sorter.tenant_of(header))
             && self.sorter.is_durable(header, &self.journal, &records.producers)
     }
 

@@ -2,6 +2,7 @@
 //!
 //! 1. The device's own quota makes messages to the types that fill it wait at once: see `events.rs` and `letters.rs`.
 //! 2. [`Holds`] extend that to all devices, to the types that send to those types, and to timers. They follow within a poll.
+//!    They also end for all senders together. Otherwise, direct senders would refill one device after another, and starve the rest.
 //! 3. Actors that keep each other busy need no message from outside. Once they have used up a reserve, the device pauses.
 
 use std::collections::BTreeSet;
@@ -46,18 +47,23 @@ impl Holds {
         self.causes.iter().map(|(quota, _)| quota)
     }
 
-    /// Returns a quota that a new message from outside could add to through other actors.
+    /// Whether the letters of this type fill a quota on any device.
+    pub fn has_letters_of(&self, type_id: TypeId) -> bool {
+        self.quotas().any(|quota| matches!(quota.backlog, Backlog::Letters { .. }) && quota.types.contains(&type_id))
+    }
+
+    /// Returns a quota that a new message from outside could add to, except by becoming a letter itself.
     pub fn cause_for(&self, header: &Header, is_retry: bool) -> Option<&FullQuota> {
-        let applies = |quota: &FullQuota| match quota.backlog {
-            Backlog::Events { .. } => header.is_for_handlers(),
+        let to = header.to().type_id;
+        let applies = |quota: &FullQuota, is_sender: bool| match quota.backlog {
+            Backlog::Events { .. } => (is_sender || quota.types.contains(&to)) && header.is_for_handlers(),
             // A retry frees its own letter, and an ask may repair the actors whose messages fail.
-            Backlog::Letters { .. } if is_retry => false,
+            Backlog::Letters { .. } if is_retry || !is_sender => false,
             Backlog::Letters { is_doubled } => {
                 header.kind().is_some_and(Kind::is_one_way) || is_doubled && header.is_for_handlers()
             }
         };
-        let cause =
-            self.causes.iter().find(|(quota, senders)| senders.contains(&header.to().type_id) && applies(quota));
+        let cause = self.causes.iter().find(|(quota, senders)| applies(quota, senders.contains(&to)));
         cause.map(|(quota, _)| quota)
     }
 }
@@ -169,7 +175,30 @@ impl Dispatcher {
 
 #[cfg(test)]
 mod tests {
+    use ringhold_actor::hlc::Hlc;
+    use ringhold_actor::id::{ActorId, Key};
+
     use super::*;
+
+    #[test]
+    fn a_quota_of_another_device_holds_the_types_that_fill_it() {
+        let (full, other) = (TypeId(7), TypeId(8));
+        let holds = |backlog| {
+            let quota = FullQuota { device: 1, tenant: 0, types: vec![full], backlog };
+            Holds::new(vec![quota], &Registry::new(), &[])
+        };
+        let ask = |type_id| {
+            let actor = ActorId::new(type_id, Key(1));
+            Header::new(Kind::Ask, actor, actor, 0, Hlc(0))
+        };
+        let events = holds(Backlog::Events { type_name: "plane".into(), consumer: "archive".into() });
+        assert!(events.cause_for(&ask(full), false).is_some() && events.cause_for(&ask(other), false).is_none());
+        assert!(!events.has_letters_of(full));
+
+        let letters = holds(Backlog::Letters { is_doubled: true });
+        assert!(letters.has_letters_of(full) && !letters.has_letters_of(other));
+        assert!(letters.cause_for(&ask(full), false).is_none(), "an ask may repair the actor");
+    }
 
     #[test]
     fn a_device_pauses_only_while_its_own_output_has_used_up_the_reserve() {

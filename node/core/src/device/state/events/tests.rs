@@ -39,6 +39,8 @@ fn plane(shard: usize) -> ActorId {
 struct Device {
     events: Events,
     disk: BTreeMap<Key, Vec<u8>>,
+    /// The layout of new events, if it is not [`LAYOUT`].
+    layout: Option<u64>,
 }
 
 impl Device {
@@ -60,7 +62,7 @@ impl Device {
             self.events.stage(
                 plane(shard),
                 || Some(TENANT),
-                LAYOUT,
+                self.layout.unwrap_or(LAYOUT),
                 &Packed { key: Key(1), at_us: 2, value: &[*mark], key_text: &[] },
             );
         }
@@ -337,6 +339,16 @@ fn a_removed_tenant_leaves_no_events_without_consumers() {
     device.events.remove_tenants(&[TENANT]);
     device.commit(&[]);
     assert!(device.disk.is_empty() && device.events.logs.is_empty());
+}
+
+#[test]
+fn events_of_an_unknown_layout_are_counted_for_their_consumer() {
+    let mut device = Device::with(&[1]);
+    device.layout = Some(LOST_LAYOUT);
+    device.commit(&[1, 2]);
+    let page = device.restarted(&[1]).page(1, 0);
+    let runs: Vec<_> = page.runs.iter().map(|run| (run.layout_hash, run.count)).collect();
+    assert_eq!((runs, page.events.len()), (vec![(LOST_LAYOUT, 2)], 0));
 }
 
 #[test]
