@@ -499,8 +499,8 @@ struct Memory {
     // How many of those words a worker has consumed.
     RH_MEMBER u64& eaten(u32 worker) const { return at<Line<u64>>(arena::eaten, worker)->word; }
     RH_MEMBER Launches& launches() const { return *at<Launches>(arena::launches); }
-    // How far the run that begins at position `from` of a worker's batch has come.
-    RH_MEMBER u32& position(u32 worker, u32 from) const { return *at<u32>(arena::positions, worker * shape::threads + from); }
+    // How many messages are left of the run that begins at position `from` of a worker's batch. It is 0 unless that run was interrupted.
+    RH_MEMBER u32& left_of_run(u32 worker, u32 from) const { return *at<u32>(arena::positions, worker * shape::threads + from); }
     // A block's state between two launches.
     template <class T>
     RH_MEMBER T* saved(u32 block) const {

@@ -15,6 +15,14 @@ RH_FN void publish_levels(const WorkerShared& shared, Counters& to) {
 // How often a kernel that returns is launched to check whether held timers may fire.
 static constexpr u64 hold_poll_us = 100000;
 
+// Returns when a worker that has timers must run again.
+RH_OUTLINE u64 next_wake_us() {
+    Worker worker;
+    const Timers& timers = worker.shared.timers;
+    const u64 first_us = timers.first_us(), poll_us = timers.held != 0 ? worker.now_us() + hold_poll_us : ~0ull;
+    return first_us < poll_us ? first_us : poll_us;
+}
+
 // Publishes the worker's counters.
 RH_OUTLINE void publish(bool idle) {
     Worker worker;
@@ -50,8 +58,7 @@ RH_OUTLINE void publish(bool idle) {
 #pragma unroll
     for (u32 i = 0; i < sizeof(counts) / sizeof(counts[0]); i++) store_relaxed_gpu(counts[i].at, counts[i].value);
     if constexpr (shape::returns) {
-        const u64 first_us = shared.timers.first_us(), poll_us = shared.timers.held != 0 ? worker.now_us() + hold_poll_us : ~0ull;
-        store_relaxed_gpu(&to.due_us, first_us < poll_us ? first_us : poll_us);
+        store_relaxed_gpu(&to.due_us, shared.timers.count != 0 ? next_wake_us() : ~0ull);
     }
     publish_levels(shared, to);
     shared.published_ns = nanoseconds();

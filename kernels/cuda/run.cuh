@@ -161,10 +161,15 @@ RH_OUTLINE void run(u32 from, u32 to) {
     const bool wary = shared.suspects != 0 || shared.careful_until_ns != 0;
     // Some message of the batch is ahead of the clock, so the clock must observe each one before it runs.
     const bool ahead = shared.latest > shared.hlc;
-    const bool resumes = shape::returns && bookmark.resumes_batch != 0;
     Running running{shared.slot[from], shared.stopped[from]};
-    Progress progress{resumes ? worker.memory.position(worker.number, from) : from, 0, 0};
-    const u32 owed = resumes && progress.at < to && exchange_shared(&bookmark.owes_message, 0u) != 0 ? progress.at : to;
+    Progress progress{from, 0, 0};
+    u32 owed = to;
+    if (shape::returns && RH_RARELY(bookmark.resumes_batch != 0)) {
+        u32& left = worker.memory.left_of_run(worker.number, from);
+        progress.at = to - left;
+        if (left != 0 && exchange_shared(&bookmark.owes_message, 0u) != 0) owed = progress.at;
+        left = 0;
+    }
     for (Outcome outcome = Outcome::handled; progress.at < to && !(Deadline{}.has_passed() && progress.at != owed);) {
         const u32 at = progress.at;
         const bool admits = (outcome == Outcome::declined) | wary | (running.actor() == nullptr);
@@ -196,9 +201,9 @@ RH_OUTLINE void run(u32 from, u32 to) {
     shared.slot[from] = running.slot;
     shared.stopped[from] = running.gone;
     if (running.gone) exchange_shared(&shared.stops, 1u);
-    if constexpr (shape::returns) {
-        worker.memory.position(worker.number, from) = progress.at;
-        if (RH_RARELY(progress.at < to)) exchange_shared(&bookmark.is_interrupted, 1u);
+    if (shape::returns && RH_RARELY(progress.at < to)) {
+        worker.memory.left_of_run(worker.number, from) = to - progress.at;
+        exchange_shared(&bookmark.is_interrupted, 1u);
     }
 }
 

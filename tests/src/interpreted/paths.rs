@@ -133,6 +133,15 @@ struct Span {
 }
 
 impl Span {
+    fn add(&mut self, other: Span) {
+        self.counts += other.counts;
+        self.ns += other.ns;
+        for (line, (instructions, cycles)) in other.spent {
+            let spent = self.spent.entry(line).or_default();
+            *spent = (spent.0 + instructions, spent.1 + cycles);
+        }
+    }
+
     /// Returns the cost of each of the `count` units of work that this span has in addition to `other`.
     fn more_than(&self, other: &Span, count: u64) -> Cost {
         let more = |own: u64, others: u64| own as f64 - others as f64;
@@ -450,11 +459,12 @@ fn relaunch(kernel: &Kernel, one: u64, pass: impl Fn(u32) -> player::Message, ho
 }
 
 /// Measures all paths on a device with this many workers, which must be at least two, and whose kernel is endless or `returns`. A cost includes a block's work
-/// while it waits for the next message.
+/// while it waits for the next message. The two paths among many actors vary by several percent with the phases of the blocks, so they
+/// are averaged over `rounds`.
 ///
 /// # Errors
 /// If there is no NVRTC, or the kernel misbehaves.
-pub fn all(workers: u32, returns: bool) -> Result<Paths, String> {
+pub fn all(workers: u32, returns: bool, rounds: u64) -> Result<Paths, String> {
     let kernel = Kernel::new(workers, returns)?;
     let mut bench = Bench::new(&kernel, false, LAUNCH_TIME)?;
     let keys_of = |worker: u32| keys(workers, move |owner| owner == worker);
@@ -483,12 +493,22 @@ pub fn all(workers: u32, returns: bool) -> Result<Paths, String> {
         })
     };
     all(1_024)?;
-    let (few, many) = (all(1_024)?, all(13_312)?);
-    costs.push((IN_AND_OUT, many.more_than(&few, 12_288)));
+    let (mut few, mut many) = (Span::default(), Span::default());
+    for _ in 0..rounds {
+        few.add(all(1_024)?);
+        many.add(all(13_312)?);
+    }
+    costs.push((IN_AND_OUT, many.more_than(&few, rounds * 12_288)));
 
     bench.roam(20)?;
-    let ((few, less), (many, more)) = (bench.roam(10)?, bench.roam(30)?);
-    let mut busy = many.more_than(&few, more - less);
+    let (mut few, mut many, mut messages) = (Span::default(), Span::default(), 0);
+    for _ in 0..rounds {
+        let ((short, less), (long, more)) = (bench.roam(10)?, bench.roam(30)?);
+        few.add(short);
+        many.add(long);
+        messages += more - less;
+    }
+    let mut busy = many.more_than(&few, messages);
     // The messages are spread over all workers, so scale the time to one worker.
     busy.predicted_ns *= f64::from(workers);
     costs.push((AMONG_MANY, busy));

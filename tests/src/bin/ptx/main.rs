@@ -47,13 +47,16 @@ fn range(text: &str) -> Result<Range<u64>, String> {
 
 /// The share of its throughput that a device may lose by sharing its GPU.
 const LOSS_MAX: f64 = 0.05;
+/// With one round, a loss varies by as much as that limit.
+const COMPARED_ROUNDS: u64 = 8;
 
 /// The share of the throughput that is lost on each path.
 type Losses = Vec<(&'static str, f64)>;
 
 fn measure(workers: u32, shared: bool) -> Result<(paths::Paths, Losses), String> {
-    let paths = paths::all(workers, shared)?;
-    let losses = if shared { paths.losses(&paths::all(workers, false)?).into() } else { Vec::new() };
+    let rounds = if shared { COMPARED_ROUNDS } else { 1 };
+    let paths = paths::all(workers, shared, rounds)?;
+    let losses = if shared { paths.losses(&paths::all(workers, false, rounds)?).into() } else { Vec::new() };
     Ok((paths, losses))
 }
 
