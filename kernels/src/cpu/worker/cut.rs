@@ -145,6 +145,12 @@ impl Cuts {
         here.popped() < self.restored
     }
 
+    /// Returns whether the node waits for a cut.
+    #[inline(always)]
+    pub(super) fn is_requested(&self, segment: &Segment) -> bool {
+        segment.node().epoch.load(Relaxed) != self.epoch
+    }
+
     /// Returns whether a step has any checkpoint work to do.
     #[inline(always)]
     pub(super) fn are_due(&self, segment: &Segment) -> bool {

@@ -43,7 +43,7 @@ use inspect::Inspection;
 use report::Counts;
 use sweep::Sweep;
 use timers::Timers;
-use watch::{From, Watch};
+use watch::{CHECKED_MESSAGES, From, Watch};
 
 type Siblings = Arc<Vec<Inbox<LocalRing>>>;
 
@@ -342,6 +342,9 @@ impl Worker {
         let mut ran = 0;
         while ran < batch && !self.outbox.here.is_empty() && !self.begin_restored_sweep() {
             ran += self.run_queued(1);
+            if self.must_end_batch(ran) {
+                break;
+            }
         }
         ran
     }
@@ -388,7 +391,12 @@ impl Worker {
         while ran < batch {
             let Some(front) = self.outbox.here.front() else { break };
             if front.has_followers() {
-                (ran, ahead) = (self.run_burst(ran, batch), None);
+                // Slow handlers are all timed.
+                let end = if self.watch.is_due { batch.min(ran + CHECKED_MESSAGES) } else { batch };
+                (ran, ahead) = (self.run_burst(ran, end), None);
+                if self.is_step_long() {
+                    break;
+                }
                 continue;
             }
             // SAFETY: the queue returns a whole message, which stays where it is until it is popped.
@@ -404,6 +412,9 @@ impl Worker {
             ran += 1;
             self.telemetry().finished.store(self.counts.finished + ran as u64, Relaxed);
             self.outbox.here.pop(front);
+            if self.must_end_batch(ran) {
+                break;
+            }
         }
         self.counts.finished += ran as u64;
         self.watch.leave(ran);
@@ -419,6 +430,9 @@ impl Worker {
         {
             self.run(at);
             ran += 1;
+            if self.must_end_batch(ran) {
+                break;
+            }
         }
         self.inbox.give_credits();
         self.watch.leave(ran);
@@ -447,6 +461,9 @@ impl Worker {
             }
             self.run(at);
             ran += 1;
+            if self.must_end_batch(ran) {
+                break;
+            }
         }
         self.watch.leave(ran);
         if ran > 0 && self.sweep.is_none() {

@@ -1,6 +1,7 @@
 //! How a worker measures its own work: it times a sample of its messages, and traces those that are marked.
 
 use std::ptr::NonNull;
+use std::sync::atomic::Ordering::Relaxed;
 
 use ringhold_actor::clock::{MonotonicClock, SteadyClock};
 use ringhold_actor::log_line::LINES_PER_MS;
@@ -23,6 +24,10 @@ pub(super) enum From {
     Outside = 2,
 }
 const FROM: usize = 3;
+
+/// A batch ends early once its step has taken this long. That is checked after this many messages.
+const LONG_STEP_US: u64 = 5_000;
+pub(super) const CHECKED_MESSAGES: usize = 8;
 
 /// How many messages may be skipped before one is timed.
 const SKIPPED_MAX: u64 = 8;
@@ -120,6 +125,21 @@ impl Worker {
     /// Makes the worker time some of its messages with this clock.
     pub fn time_by(&mut self, clock: MonotonicClock) {
         self.watch.clock = Some(clock);
+    }
+
+    /// Whether a batch of which `ran` messages have run must end early. Otherwise slow handlers would delay the worker's output, and every
+    /// commit of its device, by a whole batch.
+    #[inline(always)]
+    pub(super) fn must_end_batch(&self, ran: usize) -> bool {
+        ran.is_multiple_of(CHECKED_MESSAGES) && self.is_step_long()
+    }
+
+    /// Reads the clock only while messages are timed or a cut waits. A sweep has its own pace.
+    #[inline(always)]
+    pub(super) fn is_step_long(&self) -> bool {
+        (self.watch.is_due || self.cuts.is_requested(&self.segment))
+            && self.cuts.meeting.sweeping.load(Relaxed) == 0
+            && (self.watch.now_ns() / 1_000).saturating_sub(self.watch.step_us) > LONG_STEP_US
     }
 
     /// Runs a message, and notes how long it has waited and how long it takes.

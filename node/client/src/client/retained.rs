@@ -16,6 +16,8 @@ pub(super) struct Retained {
     written: u64,
     /// The last message that the node is known to have taken, or whose outcome can no longer be known.
     confirmed: u64,
+    /// The last message that the node has reported as durable. It may lie within a buffer.
+    covered: u64,
     /// Incremented when messages are added that are not its last: a session of an earlier generation no longer counts.
     generation: u64,
     /// The retained asks whose callers were told that a retry is safe.
@@ -54,8 +56,8 @@ impl Retained {
     }
 
     /// Returns the link's progress: while this does not change, the node accepts nothing.
-    pub fn so_far(&self) -> (u64, u64, u64) {
-        (self.written, self.confirmed, self.first())
+    pub fn so_far(&self) -> [u64; 4] {
+        [self.written, self.confirmed, self.covered, self.first()]
     }
 
     /// Returns the first message that a new connection carries. A buffer that is only partly durable is sent again as a
@@ -87,6 +89,7 @@ impl Retained {
     /// Drops the durable messages. Returns whether there were any.
     pub fn cover(&mut self, number: u64) -> bool {
         let before = self.bytes;
+        self.covered = self.covered.max(number);
         while let Some(covered) = self.buffers.pop_front_if(|front| front.end <= number) {
             self.bytes -= covered.frames.len();
         }
@@ -195,7 +198,9 @@ mod tests {
             retained.push(Written { before, end, tells, frames: Bytes::from(frames) });
         }
         assert_eq!((retained.written(), retained.bytes(), retained.first()), (11, 8, 1));
+        let before = retained.so_far();
         assert!(!retained.cover(2), "a buffer goes whole");
+        assert_ne!(retained.so_far(), before, "but a part of it is progress");
         assert!(retained.cover(3));
         assert_eq!((retained.first(), retained.bytes()), (4, 5));
         assert_eq!(retained.again(), ["d", "efgh"]);
