@@ -76,13 +76,7 @@ pub async fn ask(caller: &Caller, mut request: Request, type_name: &str, typed: 
         Some(sender) => sender.ask_raw(to, &payload).await,
         None => session.client.ask_raw(to, &payload, limit).await,
     };
-    let reply = reply(&names, found, &key, answer.as_deref()).map_err(|mut error| {
-        if error.code == Some(Code::DeadlineExceeded) {
-            error.message = session.client.explain_delay(error.message);
-        }
-        error
-    });
-    Ok(body::json(&reply?))
+    Ok(body::json(&reply(&names, found, &key, answer.as_deref())?))
 }
 
 pub async fn tell(caller: &Caller, mut request: Request, type_name: &str, typed: &str) -> Result<Response, Error> {
@@ -158,13 +152,15 @@ pub async fn flushed(
         }
         match flushed {
             Ok(()) if client.stats().unconfirmed == lost_before => Ok(()),
-            Ok(()) => Err(Error::new(Kind::Lost, format!("the connection to a node was lost. {UNCERTAIN}"))),
-            Err(error) => Err(Error::new(Kind::Lost, format!("{error}. {UNCERTAIN}"))),
+            Ok(()) => {
+                Err(Error::coded(Code::ConnectionLost, format!("the connection to a node was lost. {UNCERTAIN}")))
+            }
+            Err(error) => Err(Error::coded(Code::ConnectionLost, format!("{error}. {UNCERTAIN}"))),
         }
     };
     timeout(limit, flushed).await.unwrap_or_else(|_| {
-        Err(Error::new(
-            Kind::Deadline,
+        Err(Error::coded(
+            Code::DeadlineExceeded,
             client.explain_delay(format!(
                 "no node has confirmed the request within {} ms. {UNCERTAIN}",
                 limit.as_millis()

@@ -4,14 +4,14 @@ use ringhold_actor::id::{ActorId, FullKey, Key, TypeId};
 use ringhold_actor::json::parse;
 use ringhold_actor::message::Kind as MessageKind;
 use ringhold_client::client::dynamic::{Session, key_from_json};
-use ringhold_client::client::{BatchError, Messages};
+use ringhold_client::client::{BatchError, Code, Messages};
 use ringhold_wire::wire::ActorType;
 use serde::de::IgnoredAny;
 use serde_json::{Deserializer, Value, json};
 
 use super::body::{self, JSON, JSON_LINES, Request, Response};
 use super::caller::Caller;
-use super::error::{Error, Kind};
+use super::error::Error;
 use super::{actors, idempotency};
 
 /// How many lines are converted before other requests get their turn.
@@ -46,7 +46,7 @@ pub async fn tell(caller: &Caller, mut request: Request, type_name: &str) -> Res
     let told = async {
         session.client.tell_many(&batch).await.map_err(|ended| match ended.sent {
             0 => ended.error.into(),
-            _ => Error::new(Kind::Lost, ended.to_string()),
+            _ => Error::coded(Code::ConnectionLost, ended.to_string()),
         })
     };
     let keys: Vec<Key> = batch.keys.iter().map(|(key, _)| key.key).collect();

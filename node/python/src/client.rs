@@ -294,20 +294,14 @@ impl ActorType {
         let (client, key, limit, learned) = (self.client()?, key.0.clone(), self.ask_deadline, self.learned.clone());
         let (asker, idempotent) = (client.clone(), self.idempotent_sender(&client));
         let work = async move {
-            let reply = match idempotent {
+            match idempotent {
                 Some(sender) => sender.ask_raw(to, &payload).await,
                 None => client.ask_raw(to, &payload, limit).await,
-            };
-            (reply, client)
+            }
         };
-        let finish = move |py: Python<'_>, (reply, client): (Result<Vec<u8>, AskError>, Client)| {
+        let finish = move |py: Python<'_>, reply: Result<Vec<u8>, AskError>| {
             let name = || format!("`{}` {key}", learned.schema.name);
-            let reply = reply.map_err(|error| match with_name(error, name()) {
-                late @ AskError::Deadline { .. } => {
-                    errors::coded(py, late.code(), client.explain_delay(late.to_string()))
-                }
-                error => errors::of_ask(py, &error),
-            })?;
+            let reply = reply.map_err(|error| errors::of_ask(py, &with_name(error, name())))?;
             values::read(py, &learned.schema.reply, &reply, &learned.names)
         };
         Ok(Call::new(work, finish).brief().asked_by(asker))

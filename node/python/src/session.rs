@@ -187,7 +187,7 @@ impl Session {
             closed = closed.and(timeout(CLOSE_TIMEOUT, client.disconnect()).await.unwrap_or(Ok(())));
         }
         self.clients.lock().clear();
-        closed.and(flushed)
+        flushed.and(closed)
     }
 }
 

@@ -74,13 +74,7 @@ pub fn ask(globals: &Globals, args: &MessageArgs, output: Output) -> Result<u8, 
             Some(sender) => sender.ask_raw(to, payload).await,
             None => admin.client().ask_raw(to, payload, admin.time_left()).await,
         };
-        let reply = reply.map_err(|error| match as_reported(error, admin, args) {
-            late @ AskError::Deadline { .. } => {
-                let failure = Failure::from(late);
-                Failure { message: admin.client().explain_delay(failure.message.clone()), ..failure }
-            }
-            error => error.into(),
-        })?;
+        let reply = reply.map_err(|error| as_reported(error, admin, args))?;
         let schema = &find_type(types, &args.actor.type_name)?.schema;
         let reply = json::from_bytes(&schema.reply, &reply, &type_names(types))
             .ok_or_else(|| AskError::Reply { actor: args.actor.to_string(), bytes: reply.len() })?;
@@ -96,7 +90,9 @@ fn idempotent(admin: &Admin, args: &MessageArgs) -> Option<Idempotent> {
 /// Gives an error the actor's name and the deadline as the command line states them.
 fn as_reported(error: AskError, admin: &Admin, args: &MessageArgs) -> AskError {
     match error {
-        AskError::Deadline { .. } => AskError::Deadline { actor: args.actor.to_string(), waited: admin.timeout() },
+        AskError::Deadline { cause, .. } => {
+            AskError::Deadline { actor: args.actor.to_string(), waited: admin.timeout(), cause }
+        }
         error => with_name(error, args.actor.to_string()),
     }
 }

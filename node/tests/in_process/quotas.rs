@@ -1,8 +1,9 @@
 //! A full quota of events stops their causes, and discards nothing.
 
 use std::sync::Arc;
+use std::time::Duration;
 
-use ringhold::client::{Client, Code, Consumer};
+use ringhold::client::{AskError, Client, Code, Consumer};
 use ringhold::config::DeviceKind;
 use ringhold::node::Node;
 use ringhold::{Key, Registry};
@@ -20,6 +21,7 @@ use crate::testkit::{PATIENCE, eventually};
 pub mod meter {
     pub struct State {
         pub count: u64,
+        pub thought: u64,
     }
 
     pub enum Message {
@@ -33,6 +35,10 @@ pub mod meter {
             until: u64,
         },
         Flood,
+        /// Computes for a while, and then counts.
+        Ponder {
+            rounds: u64,
+        },
         Read,
     }
 
@@ -67,6 +73,12 @@ pub mod meter {
                 while state.count < u64::MAX {
                     count(state, ctx);
                 }
+            }
+            Message::Ponder { rounds } => {
+                for round in 0..rounds {
+                    state.thought = (state.thought * 31 + round) % 1_000_003;
+                }
+                count(state, ctx);
             }
             Message::Read => ctx.reply(Reply::Has { count: state.count }),
         }
@@ -195,7 +207,27 @@ async fn a_message_that_would_reach_a_full_quota_through_another_node_waits() {
     };
     let cause = eventually("the sender waits", send, Option::is_some).await.unwrap();
     assert!(cause.contains("the consumer `archive` of `meter` lags"), "{cause}");
+    let asker = connect(&first, &authority).await;
+    let ask = async || asker.ask_with(2u64, relay::Message::Pass { to: 1 }, Duration::from_millis(100)).await;
+    let is_explained = |answer: &Result<_, AskError>| answer.as_ref().is_err_and(|e| e.to_string().contains(&cause));
+    eventually("an ask's timeout names the consumer", ask, is_explained).await.unwrap_err();
     consume(&client, sent).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
+async fn slow_handlers_are_committed_before_their_batch_ends() {
+    const MESSAGES: usize = 100;
+    let authority = setup::authority();
+    let node = setup_with(&[DeviceKind::Cpu], &authority).start().await;
+    let client = connect(&node, &authority).await;
+    let mut consumer = open(&client).await;
+    for _ in 0..MESSAGES {
+        assert!(client.try_tell(1u64, meter::Message::Ponder { rounds: 5_000_000 }).unwrap());
+    }
+    let first_commit = consumer.next().await.unwrap().events().count();
+    assert!(first_commit < MESSAGES, "the whole batch has run");
+    client.flush().await.unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -51,7 +51,7 @@ impl Asked {
         });
         let Ok(answer) = timeout_at(self.deadline, answer).await else {
             self.give_up();
-            return Err(AskError::Deadline { actor: name(), waited: self.limit });
+            return Err(client.late(name(), self.limit));
         };
         self.ticket = None;
         shared.wake_for_room();

@@ -139,7 +139,7 @@ impl Client {
             let before = window.answered;
             if timeout_at(deadline, poll_fn(|cx| window.pass_on(cx, messages, &mut each))).await.is_err() {
                 let row = window.give_up_first();
-                each(row, Err(AskError::Deadline { actor: messages.name(row), waited: limit }));
+                each(row, Err(self.late(messages.name(row), limit)));
             }
             let is_quick = Instant::now() + limit < deadline + QUICK_ANSWER.min(limit / 16);
             window.extra = if is_quick { window.extra + window.answered - before } else { 0 };

@@ -307,12 +307,18 @@ pub enum AskError {
         text: String,
     },
     /// No reply arrived in time.
-    #[error("{actor} did not reply within {} ms. The message may still be handled", waited.as_millis())]
+    #[error(
+        "{actor} did not reply within {} ms. The message may still be handled{}",
+        waited.as_millis(),
+        cause.as_ref().map(|cause| format!(". {cause}")).unwrap_or_default()
+    )]
     Deadline {
         /// The actor's name.
         actor: String,
         /// How long the client has waited.
         waited: Duration,
+        /// See [`Client::cause_of_delay`](super::Client::cause_of_delay).
+        cause: Option<String>,
     },
     /// The connection was lost, and the node no longer knows the outcome.
     #[error(

@@ -114,7 +114,7 @@ impl Idempotent {
         // The rows are on other devices, so a crash could otherwise keep them and lose the claim.
         let of_holder = shards_of([holder.key].into_iter());
         let durable = timeout_at(began + self.deadline, self.client.shared().until_shards_durable(&of_holder)).await;
-        durable.map_err(|_| AskError::Deadline { actor: batch_name(), waited: self.deadline })?;
+        durable.map_err(|_| self.client.late(batch_name(), self.deadline))?;
         let lost_before = self.client.stats().unconfirmed;
         let mut outcome = self.send_rows(kind, &prefix, messages, began, each).await;
         if outcome.is_ok() && kind == Kind::Tell {
@@ -186,7 +186,7 @@ impl Idempotent {
             return Ok(());
         }
         let durable = timeout_at(began + self.deadline, shared.until_shards_durable(shards)).await;
-        durable.map_err(|_| AskError::Deadline { actor: name(), waited: self.deadline })?;
+        durable.map_err(|_| self.client.late(name(), self.deadline))?;
         if self.client.stats().unconfirmed == lost_before {
             Ok(())
         } else {
@@ -219,7 +219,7 @@ impl Idempotent {
         trailer.append(&mut payload);
         let extra = Extra { bytes: trailer.bytes(), is_tell: trailer.kind == Kind::Tell };
         let push = || shared.try_ask_as(Kind::Keyed, to, size, extra, |room| room.copy_from_slice(&payload));
-        let late = |_| AskError::Deadline { actor: name(), waited: limit };
+        let late = |_| self.client.late(name(), limit);
         let ticket = timeout_at(began + limit, shared.when_room(push)).await.map_err(late)??;
         Ok(Asked { client: self.client.clone(), ticket: Some(ticket), deadline: began + limit, limit })
     }

@@ -540,7 +540,7 @@ impl Client {
             Some(ticket) => ticket,
             None => timeout_at(deadline, shared.when_room(|| shared.try_ask(to, size, &write)))
                 .await
-                .map_err(|_| AskError::Deadline { actor: name(), waited: limit })??,
+                .map_err(|_| self.late(name(), limit))??,
         };
         Ok(Asked { client: self.clone(), ticket: Some(ticket), deadline, limit })
     }

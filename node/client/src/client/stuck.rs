@@ -9,7 +9,7 @@ use ringhold_wire::frame::{DELAYED, FULL_LETTERS};
 use tokio::time::{Instant, timeout};
 
 use super::outbox::Outbox;
-use super::{Client, Code, Error, Shared, refusal};
+use super::{AskError, Client, Code, Error, Shared, refusal};
 
 /// How many times the progress of a node is checked within the limit.
 const CHECKS: u32 = 8;
@@ -47,13 +47,18 @@ impl fmt::Display for Delay {
 
 impl Client {
     /// Returns the reason why a node holds back this client's messages, if it has reported one: dead letters or events exceed their
-    /// quota, or the node is overloaded. The text is for people. It explains an ask that has reached its deadline.
+    /// quota, or the node is overloaded. The text is for people.
     pub fn cause_of_delay(&self) -> Option<String> {
         self.delay().map(|delay| delay.to_string())
     }
 
     fn delay(&self) -> Option<Delay> {
         self.shared().outbox.lock().links.iter().find_map(|out| out.link.delay())
+    }
+
+    /// Returns the error of an ask that has reached its deadline.
+    pub(super) fn late(&self, actor: String, waited: Duration) -> AskError {
+        AskError::Deadline { actor, waited, cause: self.cause_of_delay() }
     }
 
     /// Adds the cause to the description of a timeout, if a node has reported one.

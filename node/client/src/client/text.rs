@@ -140,7 +140,7 @@ pub fn explain_ask(error: &AskError) -> String {
     match error {
         AskError::NotSent(error) => explain(error),
         // The actor's device may be unable to run anywhere at the moment.
-        AskError::Deadline { .. } => {
+        AskError::Deadline { cause: None, .. } => {
             format!("{error}. `ringhold health` and `ringhold cluster status` show whether something is wrong")
         }
         error => error.to_string(),

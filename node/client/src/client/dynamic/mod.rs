@@ -189,7 +189,7 @@ pub fn type_json(found: &ActorType, version: Option<u32>) -> Value {
 pub fn with_name(error: AskError, actor: String) -> AskError {
     match error {
         AskError::NotHandled { reason, text, .. } => AskError::NotHandled { actor, reason, text },
-        AskError::Deadline { waited, .. } => AskError::Deadline { actor, waited },
+        AskError::Deadline { waited, cause, .. } => AskError::Deadline { actor, waited, cause },
         AskError::ConnectionLost { .. } => AskError::ConnectionLost { actor },
         AskError::Reply { bytes, .. } => AskError::Reply { actor, bytes },
         AskError::NotSent(error) => AskError::NotSent(error),
