@@ -221,7 +221,7 @@ async fn admit<'a>(body: &'a [u8], mark: u64, session: &Arc<Session>, shared: &S
             () = ingress.room() => {}
             () = tokio::time::sleep(ROOM_RETRY) => {}
         }
-        // Waiting sessions wake in a fixed order. Those that got no room last time must try first, or they could starve.
+        // Waiting sessions wake in a fixed order, so a session that has just made progress yields to the others.
         if taken > 0 {
             tokio::task::yield_now().await;
         }

@@ -95,7 +95,7 @@ impl LetterSorter {
         if !header.from().is_client() {
             return journal.commits(header.from().type_id);
         }
-        // Nobody has named an unknown type as `fast`.
+        // An unknown type has the default grade, which is `committed`.
         if self.registry.get(to).is_none() {
             return true;
         }
