@@ -8,7 +8,6 @@
 #![deny(missing_docs)]
 
 // The code that `#[actor]` generates refers to this crate as `ringhold`.
-#[cfg(test)]
 extern crate self as ringhold;
 
 mod handler;
@@ -25,7 +24,7 @@ pub use message::hlc;
 pub use ringhold_macros::{actor, shared};
 pub use schema::{carry, former, json};
 pub use util::{clock, histogram, suggest};
-pub use value::{collections, plain, text, time, uuid};
+pub use value::{collections, decimal, plain, text, time, uuid};
 
 // For device runtimes and generated code.
 #[doc(hidden)]
@@ -41,14 +40,15 @@ pub mod rt {
     pub use crate::actor::{Actor, Context, Fault, FaultKind, Handled, MessageOf};
     pub use crate::asker::Asker;
     pub use crate::cause::{Abort, Check, Site};
-    pub use crate::collections::{Map, Ring};
+    pub use crate::collections::{Map, Ring, Set};
+    pub use crate::decimal::Decimal;
     pub use crate::former::Former;
     pub use crate::handler::journal::Journal;
     pub use crate::id::{ActorId, Address, AsKey, FullKey, Key, KeyType, TypeId};
     pub use crate::log_line::LogLine;
     pub use crate::plain::{Plain, write_zeros};
     pub use crate::text::Text;
-    pub use crate::time::{Duration, Timestamp};
+    pub use crate::time::{Date, Duration, Timestamp};
     pub use crate::timer::{Timer, is_cancelled};
     pub use crate::uuid::Uuid;
     pub use crate::{arith, schema};

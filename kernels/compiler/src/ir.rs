@@ -184,6 +184,12 @@ pub enum BuiltinType {
     Timestamp,
     /// A length of time, with the same field.
     Duration,
+    /// A set of up to this many items: the fields `len` and `keys`.
+    Set(u32),
+    /// A day. Its only field is `days`, an `i64`.
+    Date,
+    /// A decimal number: the fields `low` and `high`, each a `u64`.
+    Decimal,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]

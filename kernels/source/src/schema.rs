@@ -1,9 +1,10 @@
 //! Derives schemas from the IR. They equal those of the macro, which `Plain::describe` builds from Rust types.
 
+use ringhold_actor::decimal::Decimal;
 use ringhold_actor::id::KeyType;
 use ringhold_actor::plain::Plain;
 use ringhold_actor::schema::{Enum, Field, HELD, Schema, Struct, Type, Variant};
-use ringhold_actor::time::{Duration, Timestamp};
+use ringhold_actor::time::{Date, Duration, Timestamp};
 use ringhold_actor::uuid::Uuid;
 use ringhold_compiler::ir::{self, BuiltinType, Float, Int, Module, Ty};
 use ringhold_compiler::layout;
@@ -61,6 +62,8 @@ fn structure(module: &Module, id: usize) -> Type {
         Some(BuiltinType::Uuid) => return Uuid::describe(),
         Some(BuiltinType::Timestamp) => return Timestamp::describe(),
         Some(BuiltinType::Duration) => return Duration::describe(),
+        Some(BuiltinType::Date) => return Date::describe(),
+        Some(BuiltinType::Decimal) => return Decimal::describe(),
         Some(BuiltinType::Text(_) | BuiltinType::Tuple) => {
             fields.iter_mut().enumerate().for_each(|(index, field)| field.name = index.to_string());
         }
@@ -113,6 +116,9 @@ pub fn name(module: &Module, ty: &Ty, rename: &dyn Fn(&Ty) -> Option<String>) ->
             }
             ir::Struct { made: Some(BuiltinType::Map(capacity)), fields, .. } => {
                 format!("Map<{}, {}, {capacity}>", item(&fields[1]), item(&fields[2]))
+            }
+            ir::Struct { made: Some(BuiltinType::Set(capacity)), fields, .. } => {
+                format!("Set<{}, {capacity}>", item(&fields[1]))
             }
             ir::Struct { made: Some(BuiltinType::Tuple), fields, .. } => {
                 format!("({})", fields.iter().map(|field| of(&field.ty)).collect::<Vec<_>>().join(", "))

@@ -13,12 +13,13 @@
 
 pub mod client;
 
-pub use ringhold_actor::collections::{Map, Ring};
+pub use ringhold_actor::collections::{Map, Ring, Set};
+pub use ringhold_actor::decimal::Decimal;
 pub use ringhold_actor::id::{ActorId, AsKey, FullKey, Key, KeyType};
 pub use ringhold_actor::registry::Registry;
 #[doc(hidden)]
 pub use ringhold_actor::rt;
 pub use ringhold_actor::text::Text;
-pub use ringhold_actor::time::{Duration, Timestamp};
+pub use ringhold_actor::time::{Date, Duration, Timestamp};
 pub use ringhold_actor::uuid::Uuid;
 pub use ringhold_macros::{actor, shared};

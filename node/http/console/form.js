@@ -158,13 +158,26 @@ function editor(type, path) {
   if (hint === "Uuid<36>") return typed(label, "Uuid", "");
   if (shape === "Text") return typed(label, hint, "");
   // No user-defined struct has a field with this name.
-  const isTime = fields[0]?.name === "0";
-  if (isTime && hint === "Timestamp") return typed(label, "Timestamp, with its zone", new Date().toISOString());
-  if (isTime && hint === "Duration") return typed(label, "Duration, such as 1.5s or 2h", "0s");
-  if (shape === "Ring") return asJson(label, hint, []);
-  if (shape === "Map") return asJson(label, hint, typeName(fields[1].ty).startsWith("[ActorId;") ? [] : {});
+  const isBuiltIn = fields[0]?.name === "0";
+  if (isBuiltIn && hint === "Timestamp") return typed(label, "Timestamp, with its zone", new Date().toISOString());
+  if (isBuiltIn && hint === "Duration") return typed(label, "Duration, such as 1.5s or 2h", "0s");
+  if (isBuiltIn && hint === "Date") return typed(label, "Date", new Date().toISOString().slice(0, 10));
+  if (isBuiltIn && hint === "Decimal") return typed(label, "Decimal, such as 12.50", "0");
+  if (shape === "Ring" || shape === "Set") return asJson(label, hint, []);
+  if (shape === "Map") return asJson(label, hint, hasNamedKeys(fields[1].ty) ? {} : []);
   if (shape === "Tuple") return group(fields.map(({ ty }, i) => editor(ty, `${label}[${i}]`)));
   return record(fields, path);
+}
+
+/**
+ * Returns whether a map with this array of keys is an object in JSON. Otherwise it is an array of pairs.
+ * @param {Type} keys
+ */
+function hasNamedKeys(keys) {
+  const key = typeof keys !== "string" && "Array" in keys ? keys.Array[0] : keys;
+  if (typeof key === "string") return key !== "ActorId";
+  const shape = shapeOf(typeName(key));
+  return "Struct" in key ? shape !== "Tuple" && key.Struct.fields[0]?.name === "0" : shape !== "Option";
 }
 
 /** @param {number} bytes */

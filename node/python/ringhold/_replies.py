@@ -93,13 +93,16 @@ class Replies:
     def array(self, kind: str | type, /) -> NDArray[Any]:
         """Returns the fields of one kind of reply as a read-only structured NumPy array, without a copy.
 
-        It has a row for each key. Rows of another kind are zeros, and so are the rows in `errors`.
+        It has a row for each key. Rows of another kind are zeros, and so are the rows in `errors`. If the reply has
+        decimals, the array is a copy, with a `Decimal` object for each.
         """
         numpy = import_numpy()
         if not isinstance(kind, str):
             kind = self._codec.reply_name(kind) if self._codec else kind.__name__
         memory, dtype = self._answers.variant(kind)
         fields: NDArray[Any] = numpy.frombuffer(memory, dtype) if len(memory) else numpy.zeros(len(self), dtype)
+        if (shown := _with_objects(fields.dtype)) != fields.dtype:
+            fields = _converted(fields, numpy.zeros(len(self), shown))
         fields.flags.writeable = False
         return fields
 
@@ -116,6 +119,29 @@ class Replies:
             # Many rows can share one exception, whose traceback would otherwise keep growing.
             raise self.errors[row].with_traceback(None)
         return self._codec.reply(reply) if self._codec else reply
+
+
+def _with_objects(dtype: Any) -> Any:
+    """Replaces the raw bytes of each decimal in a dtype by an object."""
+    numpy = import_numpy()
+    if dtype.subdtype:
+        return numpy.dtype((_with_objects(dtype.base), dtype.shape))
+    if dtype.names is None:
+        return numpy.dtype(object) if dtype.kind == "V" else dtype
+    parts = [(name, _with_objects(dtype[name])) for name in dtype.names]
+    return dtype if all(part == dtype[name] for name, part in parts) else numpy.dtype(parts)
+
+
+def _converted(raw: Any, out: Any) -> Any:
+    """Fills an array whose dtype is from `_with_objects`."""
+    if raw.dtype == out.dtype:
+        out[...] = raw
+    elif raw.dtype.names is None:
+        out.flat = _native.decimals(raw.tobytes())
+    else:
+        for name in raw.dtype.names:
+            _converted(raw[name], out[name])
+    return out
 
 
 def _unpickle(

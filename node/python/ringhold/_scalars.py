@@ -6,6 +6,7 @@ import sys
 from typing import Any
 
 _EPOCH = dt.datetime(1970, 1, 1, tzinfo=dt.UTC)
+_DAYS = range(1 - _EPOCH.toordinal(), dt.date.max.toordinal() + 1 - _EPOCH.toordinal())
 _I64 = range(-(2**63), 2**63)
 _MISSING = "only an `Option` can be missing"
 
@@ -46,6 +47,11 @@ def timestamp(micros: int) -> dt.datetime | None:
         return None
 
 
+def date(days: int) -> dt.date | None:
+    """Returns `None` outside the years 1 to 9999."""
+    return dt.date.fromordinal(_EPOCH.toordinal() + days) if days in _DAYS else None
+
+
 def duration(micros: int) -> dt.timedelta:
     return dt.timedelta(microseconds=micros)
 
@@ -64,6 +70,18 @@ def timestamp_micros(value: Any) -> int | str:
         # A year or a month stands for its first day.
         return _numpy_micros(value.astype("M8[D]") if value.dtype.str.endswith(("Y]", "M]")) else value)
     return "use a datetime with a time zone"
+
+
+def date_days(value: Any) -> int | str:
+    """Returns the days since 1970, or a suggestion if the value is no date."""
+    if isinstance(value, dt.datetime) and not is_missing(value):
+        return "pass its `.date()`"
+    if not (is_missing(value) or isinstance(value, dt.date) or _numpy_kind(value) == "M"):
+        return "use a date"
+    if isinstance(micros := timestamp_micros(value), str):
+        return micros
+    days, rest = divmod(micros, _UNIT_NS["D"] // 1000)
+    return "a date has no time of day" if rest else days if days in _DAYS else "a date is in the years 1 to 9999"
 
 
 def duration_micros(value: Any) -> int | str:

@@ -2,6 +2,7 @@
 
 import argparse
 import json
+import re
 import sys
 from collections.abc import Sequence
 from typing import Any
@@ -17,6 +18,7 @@ ROWS_SHOWN_MAX = 1000
 _PIPE_WIDTH = 1_000_000
 # DuckDB before 1.5 opens a registered table only once, and has no error code for a second attempt.
 _READ_TWICE = "ArrowArrayStream was already released"
+_TOKEN = re.compile(r'("(?:[^"\\]|\\.)*")|NaN|-?Infinity')
 _UNIT_SECONDS = {"ms": 0.001, "s": 1, "m": 60, "h": 3600}
 
 
@@ -111,8 +113,8 @@ def _register(database: Any, name: str, table: Table, copies: bool) -> None:
 def _print_json(result: Any) -> None:
     """DuckDB does the conversion, because it knows all of its types."""
     rows = [] if result is None else result.query("_result", "SELECT to_json(_result) FROM _result").fetchall()
-    # JSON has no literals for NaN and the infinities.
-    print(json.dumps([json.loads(row, parse_constant=str) for (row,) in rows], ensure_ascii=False))
+    # JSON has no literals for NaN and the infinities. The rows are not parsed, because that would round their decimals.
+    print(_TOKEN.sub(lambda token: token[1] or f'"{token[0]}"', f"[{', '.join(row for (row,) in rows)}]"))
 
 
 def _fail(message: str, as_json: bool) -> int:

@@ -99,10 +99,10 @@ class _Table:
         return self._native.header().names()
 
     def __arrow_c_schema__(self) -> object:
-        return self._native.header().array()[0]
+        return self._measured(self._native).schema()
 
     def __arrow_c_stream__(self, requested_schema: object = None) -> object:
-        return self._open().stream()
+        return self._measured(self._open()).stream()
 
     def __repr__(self) -> str:
         return f"<Table {self._about} {self._snapshot._moment()}: {', '.join(self.columns)}>"
@@ -122,6 +122,13 @@ class _Table:
     def _open(self) -> _native.Table:
         self._snapshot._check_open()
         return self._native
+
+    def _measured(self, native: _native.Table) -> _native.Table:
+        """Arrow gives all decimals of a column the same places, so they are read once beforehand."""
+        if call := native.measure():
+            self._snapshot._check_open()
+            call.wait()
+        return native
 
     def _limited(self, matched: int) -> int:
         return matched if self._limit is None else min(matched, self._limit)

@@ -38,6 +38,7 @@ fn _native(module: &Bound<'_, PyModule>) -> PyResult<()> {
     module.add_function(wrap_pyfunction!(values::hashed, module)?)?;
     module.add_function(wrap_pyfunction!(values::key_name, module)?)?;
     module.add_function(wrap_pyfunction!(values::key_number, module)?)?;
+    module.add_function(wrap_pyfunction!(values::scalars::decimals, module)?)?;
     table::register(module)?;
     Ok(())
 }

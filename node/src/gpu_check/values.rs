@@ -1,7 +1,10 @@
 //! Random values of any type, as bytes. Most are edge cases, where bugs are likely.
 
+use ringhold_actor::decimal::Decimal;
 use ringhold_actor::id::TypeId;
-use ringhold_actor::schema::{Enum, Field, Schema, Type};
+use ringhold_actor::plain::Plain;
+use ringhold_actor::schema::{Enum, Field, Schema, Shape, Type};
+use ringhold_actor::time::{Date, Kind};
 
 use super::random::Random;
 
@@ -50,7 +53,19 @@ fn fill(ty: &Type, types: &[TypeId], random: &mut Random, to: &mut [u8]) {
                 fill(item, types, random, &mut to[i * item.size()..][..item.size()]);
             }
         }
-        Type::Struct(of) => fill_fields(&of.fields, types, random, to),
+        // A handler refuses most bytes as a decimal, a date or a set.
+        Type::Struct(of) => match ty.shape() {
+            Shape::Decimal if random.chance(99) => to[..Decimal::SIZE].copy_from_slice(&decimal(random).to_bytes()),
+            Shape::Time(Kind::Date) if random.chance(50) => {
+                let (first, last) = Date::DAYS.into_inner();
+                put(to, (first + random.below((last - first + 1) as usize) as i64) as u64, 8);
+            }
+            Shape::Set(layout) => {
+                fill_fields(&of.fields, types, random, to);
+                layout.set_len(to, random.below(layout.capacity + 2));
+            }
+            _ => fill_fields(&of.fields, types, random, to),
+        },
         Type::Enum(of) => {
             let tag = random.below(of.variants.len());
             put(to, tag as u64, 4);
@@ -81,6 +96,15 @@ fn integer(bits: u32, random: &mut Random) -> u64 {
         5 => random.bits(),
         _ => random.below(20) as u64,
     }
+}
+
+/// Returns a decimal of any length, often with runs of zeros or nines.
+fn decimal(random: &mut Random) -> Decimal {
+    let alphabet = *random.pick(&[&[0u8, 1, 2, 3, 4, 5, 6, 7, 8, 9][..], &[0, 9], &[0, 0, 0, 5]]);
+    let digits = (0..=random.below(28)).fold(0u128, |digits, _| digits * 10 + u128::from(*random.pick(alphabet)));
+    let places_max = *random.pick(&[2, 2, 10, 40, 350, 99_999]);
+    let places = random.below(2 * places_max + 1) as i64 - places_max as i64;
+    Decimal::from_digits(random.chance(40), digits, places).expect("it is within the limits")
 }
 
 /// Returns the bits of an f32. A NaN has the canonical pattern, because any other NaN in a message is normalized before

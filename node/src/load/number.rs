@@ -1,6 +1,7 @@
 //! Parses numbers as people and spreadsheets write them. A number with two possible values is refused.
 
 use clap::ValueEnum;
+use ringhold_actor::decimal::{self, Decimal};
 
 /// Besides the point and the comma, these may separate thousands.
 const GROUPING: [char; 7] = [' ', '\u{a0}', '\u{202f}', '\u{2009}', '\'', '’', '_'];
@@ -104,10 +105,22 @@ impl<'a> Number<'a> {
         let shift = i64::from(self.exponent) - self.fraction.len() as i64;
         let zeros = u32::try_from((digits.len() - significant.len()) as i64 + shift).map_err(|_| Error::Fraction)?;
         let value = significant.parse().unwrap_or(i128::MAX).saturating_mul(10i128.saturating_pow(zeros));
-        if shift > 0 && !self.fraction.is_empty() && value >= ROUNDED_FROM {
+        if self.is_rounded() {
             return Err(Error::Rounded);
         }
         Ok(if self.is_negative { -value } else { value })
+    }
+
+    /// Returns whether a spreadsheet has dropped digits of the number.
+    pub fn is_rounded(&self) -> bool {
+        let has_zeros_appended = i64::from(self.exponent) > self.fraction.len() as i64 && !self.fraction.is_empty();
+        has_zeros_appended && self.truncated(0).is_none_or(|value| value.abs() >= ROUNDED_FROM)
+    }
+
+    /// Returns the exact value, with the places as they are written.
+    pub fn decimal(&self) -> Result<Decimal, decimal::Error> {
+        let sign = if self.is_negative { "-" } else { "" };
+        format!("{sign}0{}.{}e{}", self.whole, self.fraction, self.exponent).parse()
     }
 
     /// Returns the value times ten to the power of `decimals`, without its fraction. Returns `None` if that is too large.

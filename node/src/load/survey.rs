@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use ringhold_actor::id::KeyType;
 use ringhold_actor::schema::Shape;
 use ringhold_actor::suggest::excerpt;
+use ringhold_actor::time::Kind;
 
 use super::columns::Binding;
 use super::decimal::Decimals;
@@ -113,7 +114,7 @@ impl<'a> Survey<'a> {
             }
             match ty.map(|ty| ty.shape()) {
                 Some(Shape::Scalar(scalar)) => column.is_float = scalar.is_float(),
-                Some(Shape::Time(_)) => column.is_float = true,
+                Some(Shape::Time(Kind::Timestamp | Kind::Duration) | Shape::Decimal) => column.is_float = true,
                 Some(_) => continue,
                 None => {}
             }

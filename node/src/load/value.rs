@@ -36,6 +36,8 @@ pub struct Style {
     /// The file is quoted as R does that.
     pub is_from_r: bool,
     pub may_be_postgres: bool,
+    /// A spreadsheet may have written the file.
+    may_be_rounded: bool,
     pub keys: Option<KeyFormat>,
     zone: Option<TimeZone>,
     unit: Option<String>,
@@ -60,6 +62,7 @@ impl Style {
             guesses_nulls: args.null.is_none() && !is_postgres && !is_listed,
             is_from_r: table.is_some_and(|table| table.is_quoted),
             may_be_postgres: table.is_some_and(|table| table.dialect.may_be_postgres),
+            may_be_rounded: table.is_some() && !is_postgres && !is_listed,
             keys: args.key_format,
             zone: args.time_zone.clone(),
             unit: args.time_unit.clone(),
@@ -97,7 +100,7 @@ impl Style {
         }
         let mut value = match (cell, inner.shape()) {
             (Cell::Csv { text, .. }, _) => self.of_text(self.escapes.read(text), ty)?,
-            (Cell::String(_) | Cell::NotFinite(_), Shape::Scalar(_) | Shape::Time(_)) => {
+            (Cell::String(_) | Cell::NotFinite(_), Shape::Scalar(_) | Shape::Time(_) | Shape::Decimal) => {
                 self.of_text(cell.as_str(), ty)?
             }
             (Cell::String(text), _) => text.as_ref().into(),
@@ -105,6 +108,7 @@ impl Style {
             (Cell::Json(raw), Shape::Time(kind)) if raw.ends_with(|c: char| c.is_ascii_digit()) => {
                 self.time(raw, kind, Some(Mark::Point))?
             }
+            (Cell::Json(raw), Shape::Decimal) if raw.ends_with(|c: char| c.is_ascii_digit()) => (*raw).into(),
             (Cell::Json(raw) | Cell::NotFinite(raw), _) => parse_json(raw)?,
         };
         if mentions_timer(&value) {
@@ -136,8 +140,9 @@ impl Style {
             Shape::Scalar(scalar) if scalar.is_float() => self.float(word, scalar)?,
             Shape::Scalar(scalar) => self.integer(word, scalar)?,
             Shape::Time(kind) => self.time(word, kind, self.mark)?,
+            Shape::Decimal => self.decimal(word)?,
             // PostgreSQL writes an array of numbers in braces.
-            Shape::Array(..) | Shape::Ring(_) if word.starts_with('{') && !word.contains('"') => {
+            Shape::Array(..) | Shape::Ring(_) | Shape::Set(_) if word.starts_with('{') && !word.contains('"') => {
                 parse_json(&word.replace('{', "[").replace('}', "]").replace("NULL", "null"))?
             }
             _ if word.starts_with(['{', '[']) => parse_json(word)?,
@@ -154,6 +159,7 @@ impl Style {
 
     fn time(&self, word: &str, kind: Kind, mark: Option<Mark>) -> Result<Value, String> {
         let micros = match (Number::parse(word, mark), kind) {
+            (_, Kind::Date) => kind.parse(word),
             (Ok(number), _) => time::in_units(&number, self.unit.as_deref()),
             (Err(_), Kind::Timestamp) => time::timestamp(word, self.zone.as_ref()),
             (Err(_), Kind::Duration) => time::duration(word),
@@ -196,6 +202,15 @@ impl Style {
         let float = if scalar == Scalar::F32 { plain.parse::<f32>().map(f64::from) } else { plain.parse::<f64>() };
         let finite = float.ok().and_then(serde_json::Number::from_f64).map(Value::Number);
         finite.ok_or_else(|| format!("`{}` is too large for {}", excerpt(word), scalar.name()))
+    }
+
+    fn decimal(&self, word: &str) -> Result<Value, String> {
+        let number = Number::parse(word, self.mark).map_err(|error| self.not_a_number(word, error))?;
+        if self.may_be_rounded && number.is_rounded() {
+            return Err(self.not_a_number(word, number::Error::Rounded));
+        }
+        let decimal = number.decimal().map_err(|why| format!("`{}` is not a Decimal: {why}", excerpt(word)))?;
+        Ok(decimal.to_string().into())
     }
 
     pub fn not_a_number(&self, word: &str, error: number::Error) -> String {

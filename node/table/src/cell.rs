@@ -2,6 +2,7 @@
 
 use std::borrow::Cow;
 
+use ringhold_actor::decimal::Decimal;
 use ringhold_actor::id::{NameBuffer, shard_of};
 use ringhold_actor::json::{self, TypeNames};
 use ringhold_actor::schema::{Scalar, ScalarValue, Shape, Type};
@@ -9,13 +10,14 @@ use serde_json::Value;
 
 use crate::path::Kind;
 use crate::selection::PackedColumn;
-use crate::{csv, key_at, name_at, text_at, u32_at};
+use crate::{csv, decimal_at, key_at, name_at, text_at, u32_at};
 
 const IN_MEMORY: &str = "writing JSON to memory cannot fail";
 
 pub(crate) enum Cell<'a> {
     Scalar(ScalarValue),
     Text(Cow<'a, str>),
+    Decimal(Decimal),
     Json(Value),
 }
 
@@ -50,6 +52,7 @@ impl<'a> Cell<'a> {
         match ty.shape() {
             Shape::Scalar(scalar) if !names.is_string(scalar) => scalar.read(bytes).map_or(NULL, Cell::Scalar),
             Shape::Text(capacity) => Cell::Text(String::from_utf8_lossy(text_at(bytes, 0, capacity))),
+            Shape::Decimal => Cell::Decimal(decimal_at(bytes, 0)),
             Shape::Option(some) if u32_at(bytes, 0) == 1 && !json::may_be_null(&some.ty) => {
                 Cell::of_value(&some.ty, &bytes[some.offset as usize..], names)
             }
@@ -65,6 +68,7 @@ impl<'a> Cell<'a> {
         match self {
             Cell::Scalar(value) => json::scalar_to_json(value),
             Cell::Text(text) => text.into(),
+            Cell::Decimal(decimal) => decimal.to_string().into(),
             Cell::Json(value) => value,
         }
     }
@@ -90,6 +94,7 @@ impl<'a> Cell<'a> {
                 csv::write_text(&nested.to_string(), style, out)
             }
             // These are numbers, which JSON has to write as text.
+            Cell::Decimal(number) => out.extend_from_slice(number.to_string().as_bytes()),
             Cell::Scalar(ScalarValue::F32(number)) if !number.is_finite() => {
                 out.extend_from_slice(number.to_string().as_bytes())
             }

@@ -27,10 +27,12 @@ mod selection;
 mod tests;
 mod tokens;
 
+use ringhold_actor::decimal::Decimal;
 use ringhold_actor::id::{Key, KeyType};
+use ringhold_actor::plain::Plain;
 use ringhold_actor::schema::Type;
 
-pub use columns::{ArrowArray, ArrowSchema, Column, Columns, DataType, Primitive};
+pub use columns::{ArrowArray, ArrowSchema, Column, Columns, DataType, Primitive, Scales, TooManyDigits};
 pub use csv::{CSV_BOM, CsvText};
 pub use error::Error;
 pub use filter::Filter;
@@ -70,6 +72,10 @@ fn u32_at(bytes: &[u8], at: usize) -> u32 {
 }
 
 #[inline]
+fn decimal_at(bytes: &[u8], at: usize) -> Decimal {
+    Decimal::from_bytes(&bytes[at..]).expect("a row has the size of its type")
+}
+
 fn key_at(bytes: &[u8], at: usize) -> Key {
     Key(u64::from_le_bytes(bytes_at(bytes, at)))
 }

@@ -1,4 +1,6 @@
-//! Numeric constants, read without rounding for integers and with one rounding for floats.
+//! Numeric constants, read without rounding for integers and decimals, and with one rounding for floats.
+
+use ringhold_actor::decimal::{DIGITS_MAX, Decimal};
 
 use crate::error::excerpt;
 
@@ -40,6 +42,16 @@ impl Number {
             .fold(0i128, |sum, digit| sum.saturating_mul(10).saturating_add((digit - b'0').into()))
             .saturating_mul(10i128.saturating_pow(self.exponent.max(0).unsigned_abs()));
         (if self.is_negative { -magnitude - i128::from(has_fraction) } else { magnitude }, has_fraction)
+    }
+
+    /// Like [`Number::floor`], in the ranks of decimals. Returns `None` beyond their exponents.
+    pub fn decimal_floor(&self) -> Option<(i128, bool)> {
+        let digits = self.digits.trim_start_matches('0');
+        let (kept, rest) = digits.split_at(digits.len().min(DIGITS_MAX as usize));
+        let places = -(i64::from(self.exponent) + rest.len() as i64);
+        let rank = Decimal::from_digits(self.is_negative, kept.parse().unwrap_or(0), places).ok()?.rank();
+        let has_more = rest.bytes().any(|digit| digit != b'0');
+        Some((rank - i128::from(has_more && self.is_negative), has_more))
     }
 
     /// Returns the number as an integer, if it has no fraction.

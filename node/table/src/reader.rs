@@ -4,9 +4,9 @@ use ringhold_actor::id::{ActorId, KeyType, NameBuffer, SHOWN_NAME_BYTES_MAX, sha
 use ringhold_actor::schema::{Field, Scalar, ScalarValue, Shape, Type};
 
 use crate::path::{Kind, Path, Place, Source};
-use crate::{Row, name_at, text_at, u32_at};
+use crate::{Row, decimal_at, name_at, text_at, u32_at};
 
-/// A value that can be compared. Bools, variants, times, keys and actor types are integers.
+/// A value that can be compared. Bools, variants, times, keys and actor types are integers, and a decimal is its rank.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Comparable<'a> {
     Integer(i128),
@@ -30,6 +30,7 @@ enum Format {
     Faults,
     Shard,
     Scalar(Scalar),
+    Decimal,
     Text { capacity: usize },
     Tag { variants: usize },
     Length { capacity: u32 },
@@ -77,6 +78,7 @@ impl Reader {
                 ScalarValue::Unsigned(integer) => integer.into(),
                 ScalarValue::Signed(integer) => integer.into(),
             },
+            Format::Decimal => decimal_at(state, at).rank(),
             Format::Key => row.key.0.into(),
             Format::Handled => row.handled.into(),
             Format::Faults => row.faults.into(),
@@ -93,6 +95,7 @@ impl Reader {
             Format::Key | Format::Handled | Format::Scalar(Scalar::F32) => 8,
             Format::Scalar(scalar) => scalar.size(),
             Format::Faults | Format::Shard | Format::Tag { .. } | Format::Length { .. } | Format::ActorType => 4,
+            Format::Decimal => size_of::<i128>(),
             Format::Name => SHOWN_NAME_BYTES_MAX,
             Format::StoredName(key) => key.bytes(),
             Format::Text { capacity } => capacity,
@@ -100,7 +103,7 @@ impl Reader {
     }
 
     pub fn is_signed(&self) -> bool {
-        matches!(self.format, Format::Scalar(scalar) if scalar.is_signed())
+        matches!(self.format, Format::Scalar(scalar) if scalar.is_signed()) || matches!(self.format, Format::Decimal)
     }
 }
 
@@ -109,12 +112,17 @@ impl Format {
         match ty.shape() {
             Shape::Scalar(scalar) => Some(Format::Scalar(scalar)),
             Shape::Time(_) => Some(Format::Scalar(Scalar::I64)),
+            Shape::Decimal => Some(Format::Decimal),
             Shape::Text(capacity) => Some(Format::Text { capacity }),
             Shape::Enum(of) => Some(Format::Tag { variants: of.variants.len() }),
             Shape::Option(_) => unreachable!("the path has entered every `Option`"),
-            Shape::ActorId | Shape::Array(..) | Shape::Ring(_) | Shape::Map(_) | Shape::Tuple(_) | Shape::Struct(_) => {
-                None
-            }
+            Shape::ActorId
+            | Shape::Array(..)
+            | Shape::Ring(_)
+            | Shape::Map(_)
+            | Shape::Set(_)
+            | Shape::Tuple(_)
+            | Shape::Struct(_) => None,
         }
     }
 }
@@ -128,9 +136,11 @@ fn parts(name: &str, ty: &Type) -> String {
         Shape::ActorId => format!(": use `{name}.key` or `{name}.type`, or filter by `{name} is null`"),
         Shape::Array(..) => format!(": use an item, such as `{name}[0]`"),
         Shape::Ring(_) => format!(": use `{name}.len` or `{name}[0]`"),
-        Shape::Map(_) => format!(": use `{name}.len` or `{name}[KEY]`"),
+        Shape::Map(_) | Shape::Set(_) => format!(": use `{name}.len` or `{name}[KEY]`"),
         Shape::Tuple(items) => use_field(items.first()),
         Shape::Struct(of) => use_field(of.fields.first()),
-        Shape::Scalar(_) | Shape::Text(_) | Shape::Time(_) | Shape::Option(_) | Shape::Enum(_) => String::new(),
+        Shape::Scalar(_) | Shape::Text(_) | Shape::Time(_) | Shape::Decimal | Shape::Option(_) | Shape::Enum(_) => {
+            String::new()
+        }
     }
 }

@@ -2,7 +2,7 @@
 
 use ringhold_tests::differential::{Plan, Subject, Tally, machine, programs as generator};
 
-use super::{checks, corners, effects, formulas, items, keyed, programs, report, shipped, times, wide};
+use super::{checks, corners, effects, exact, formulas, items, keyed, programs, report, shipped, times, wide};
 
 fn load(source: &str) -> ringhold::Registry {
     machine::load(&(source.replace("super::super::programs::sink", "super::sink") + generator::SINK))
@@ -43,6 +43,12 @@ fn events_are_the_same() {
 fn mathematical_functions_are_the_same() {
     let tally = compare(include_str!("formulas.rs"), &[Subject::of::<formulas::formulas::Actor>()], 4_000);
     assert!(tally.faults == 0 && tally.replies > 5_000, "{tally:?}");
+}
+
+#[test]
+fn decimals_dates_and_sets_are_the_same() {
+    let tally = compare(include_str!("exact.rs"), &[Subject::of::<exact::exact::Actor>()], 4_000);
+    assert!(tally.faults > 1_000 && tally.replies > 5_000, "{tally:?}");
 }
 
 #[test]

@@ -16,6 +16,8 @@ mod effects;
 #[allow(clippy::all, unused)]
 mod events;
 #[allow(clippy::all, unused)]
+mod exact;
+#[allow(clippy::all, unused)]
 mod formulas;
 mod from_source;
 #[allow(clippy::all, unused)]
@@ -131,6 +133,12 @@ fn timestamps_and_durations_are_the_same_in_cpp() {
 }
 
 #[test]
+fn decimals_dates_and_sets_are_the_same_in_cpp() {
+    let tally = in_cpp(&[Subject::of::<exact::exact::Actor>()], &[], "-O2", 4_000, 8)[0];
+    assert!(tally.faults > 1_000 && tally.replies > 5_000, "{tally:?}");
+}
+
+#[test]
 fn assertions_and_overflows_are_the_same_in_cpp() {
     let tally = in_cpp(&[Subject::of::<checks::checks::Actor>()], &[], "-O2", 1_000, 8)[0];
     assert!(tally.faults > 300 && tally.replies > 300, "{tally:?}");
@@ -229,10 +237,12 @@ fn the_code_for_a_gpu_does_the_same() {
         .collect();
     let (shipped, random) = (shipped(), programs::subjects());
     let formulas = Subject::of::<formulas::formulas::Actor>();
-    let units: [(Vec<&Subject>, &[&Subject], u32); 4] = [
+    let exact = Subject::of::<exact::exact::Actor>();
+    let units: [(Vec<&Subject>, &[&Subject], u32); 5] = [
         (shipped.iter().collect(), &[], 20),
         (own.iter().collect(), &[&sink], 20),
         (vec![&formulas], &[], 400),
+        (vec![&exact], &[], 200),
         (random.iter().take(PTX_PROGRAMS).collect(), &[&sink], 20),
     ];
     for (subjects, foreign, sequences) in units {

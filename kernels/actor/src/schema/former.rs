@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use crate::carry::{Direction, GONE, lost};
+use crate::carry::{Direction, GONE, Misfit, depends_on_values, lost};
 use crate::id::{KeyType, unpadded};
 use crate::plain::Plain;
 use crate::registry::ActorType;
@@ -189,10 +189,13 @@ impl Step {
                     text: panic_text(&*panic),
                 }),
             },
-            None => self.direction.convert(&self.from, &self.to, bytes).ok_or_else(|| match self.function.clone() {
-                Some(function) => NotConverted::NeedsFunction { of: self.to.name(), function },
-                None => NotConverted::NoCounterpart(self.to.name()),
-            }),
+            None => {
+                self.direction.convert(&self.from, &self.to, bytes).map_err(|why| match (why, self.function.clone()) {
+                    (Misfit::Value { path, why }, _) => NotConverted::Value { path, why },
+                    (Misfit::Layout, Some(function)) => NotConverted::NeedsFunction { of: self.to.name(), function },
+                    (Misfit::Layout, None) => NotConverted::NoCounterpart(self.to.name()),
+                })
+            }
         }
     }
 }
@@ -215,6 +218,9 @@ pub enum NotConverted {
     /// The target type lacks the value's variant or one of its fields, and a conversion function is needed.
     #[error("`{of}` lacks this variant or some of its fields: write {function}")]
     NeedsFunction { of: String, function: String },
+    /// The field's new type has no such value.
+    #[error("`{path}` {why}")]
+    Value { path: String, why: String },
     /// The key does not fit the other version's type of keys.
     #[error("the key does not fit `{0}`")]
     LongKey(KeyType),
@@ -351,6 +357,12 @@ impl Version {
     #[doc(hidden)]
     pub fn converts_states(&self) -> bool {
         !self.is_direct() || self.state.iter().all(|step| Part::State.lost(&step.from, &step.to).is_none())
+    }
+
+    /// Returns whether the conversion of a state can fail because of its values.
+    #[doc(hidden)]
+    pub fn may_refuse_states(&self) -> bool {
+        self.state.iter().any(|step| depends_on_values(&step.from, &step.to))
     }
 
     /// Returns this version's fields, under their present names if those are known.

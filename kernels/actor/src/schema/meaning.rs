@@ -1,11 +1,14 @@
 //! Encodes the meaning of a message, so that equal messages can be recognised by a hash, even under different layouts.
 //!
 //! The encoding omits padding, capacities, the widths of numbers, the order of fields, of variants and of a map's entries, and fields
-//! that are `None`. Idempotency keys and producers store its hashes, so **it must never change**.
+//! that are `None`. Idempotency keys and producers store its hashes, so **it must never change**. Types that [convert](super::carry)
+//! into each other share an encoding: a decimal means its text, a date its midnight, and a set a map to `true`.
 
 use super::{Collection, Field, Scalar, ScalarValue, Schema, Shape, Type};
+use crate::decimal::Decimal;
 use crate::id::{ActorId, unpadded};
 use crate::plain::Plain;
+use crate::time::{Date, Kind};
 
 impl Schema {
     /// Appends the meaning of a message. An invalid message means its bytes.
@@ -31,9 +34,16 @@ impl Schema {
 }
 
 /// Appends a valid value of the type `ty`, which was `then` before.
-fn write(ty: &Type, then: &Type, bytes: &[u8], out: &mut Vec<u8>) {
+pub(super) fn write(ty: &Type, then: &Type, bytes: &[u8], out: &mut Vec<u8>) {
     match ty.shape() {
         Shape::Scalar(scalar) => write_scalar(scalar, then, bytes, out),
+        Shape::Time(Kind::Date) => {
+            let date = Date::from_bytes(bytes).expect("any bytes are a date");
+            out.extend(i128::from(date.midnight().as_micros()).to_le_bytes());
+        }
+        Shape::Decimal => {
+            write_bytes(Decimal::from_bytes(bytes).expect("any bytes decode").to_string().as_bytes(), out)
+        }
         Shape::Time(_) => write_scalar(Scalar::I64, then, bytes, out),
         Shape::Text(capacity) => write_bytes(unpadded(&bytes[..capacity]), out),
         Shape::ActorId => {
@@ -53,7 +63,9 @@ fn write(ty: &Type, then: &Type, bytes: &[u8], out: &mut Vec<u8>) {
                 write(item, former_item, &bytes[index * item.size()..], out);
             }
         }
-        Shape::Ring(collection) | Shape::Map(collection) => write_collection(&collection, then, bytes, out),
+        Shape::Ring(collection) | Shape::Map(collection) | Shape::Set(collection) => {
+            write_collection(&collection, then, bytes, out)
+        }
         Shape::Tuple(_) | Shape::Struct(_) => write_fields(ty.fields(), then.fields(), bytes, out),
         Shape::Option(_) | Shape::Enum(_) => {
             let Type::Enum(of) = ty else { unreachable!("these shapes are enums") };
@@ -86,20 +98,32 @@ fn write_fields(fields: &[Field], then: &[Field], bytes: &[u8], out: &mut Vec<u8
 }
 
 fn write_collection(collection: &Collection, then: &Type, bytes: &[u8], out: &mut Vec<u8>) {
-    let former = match then.shape() {
-        Shape::Ring(former) | Shape::Map(former) => former.columns,
-        _ => Vec::new(),
+    let (former, was_ring) = match then.shape() {
+        Shape::Ring(former) if collection.is_map() => (former.unzipped().unwrap_or(former).columns, true),
+        Shape::Ring(former) => (former.columns, true),
+        Shape::Map(former) | Shape::Set(former) => (former.columns, false),
+        _ => (Vec::new(), false),
     };
+    let is_ordered = was_ring || collection.head_at.is_some();
+    let was_pairs = was_ring && collection.is_map();
     let mut entries = Vec::new();
     for slot in collection.slots(bytes) {
         let mut entry = Vec::new();
         for (column, (_, ty)) in collection.columns.iter().enumerate() {
             let then = former.get(column).map_or(ty, |(_, then)| then);
+            if was_pairs {
+                write_bytes(column.to_string().as_bytes(), &mut entry);
+            }
             write(ty, then, &bytes[collection.offset(column, slot)..], &mut entry);
+        }
+        if was_pairs {
+            write_bytes(&[], &mut entry);
+        } else if !is_ordered && collection.is_set() {
+            entry.push(true.into());
         }
         entries.push(entry);
     }
-    if collection.is_map() {
+    if !is_ordered {
         entries.sort_unstable();
     }
     write_count(entries.len(), out);
@@ -181,6 +205,33 @@ mod tests {
         pub enum Message {
             Order { speed: Speed, items: Map<Text<8>, u64, 4>, recent: Ring<i16, 5>, sizes: [u16; 3] },
             Pay { note: Text<9>, tip: Option<u8>, rate: f64, cents: i64 },
+        }
+
+        pub fn handle(_state: &mut State, _message: Message, _ctx: &mut Context) {}
+    }
+
+    #[crate::actor]
+    pub mod general {
+        pub struct State {}
+
+        pub enum Message {
+            Book {
+                price: Text<40>,
+                tags: Map<Text<4>, bool, 2>,
+                days: Ring<Timestamp, 2>,
+                seats: Ring<(Timestamp, u8), 2>,
+            },
+        }
+
+        pub fn handle(_state: &mut State, _message: Message, _ctx: &mut Context) {}
+    }
+
+    #[crate::actor]
+    pub mod specific {
+        pub struct State {}
+
+        pub enum Message {
+            Book { price: Decimal, tags: Set<Text<4>, 2>, days: Set<Date, 2>, seats: Map<Date, u8, 2> },
         }
 
         pub fn handle(_state: &mut State, _message: Message, _ctx: &mut Context) {}
@@ -276,6 +327,22 @@ mod tests {
             let found = meaning_of(&now, &then, &encode(&now, &message));
             assert_eq!(found == meaning::<narrow::Actor>(original.clone()), is_same, "{message}");
         }
+    }
+
+    #[test]
+    fn a_message_keeps_its_meaning_when_its_values_get_specific_types() {
+        let then = general::Actor::schema();
+        let now = specific::Actor::schema();
+        let days = ["2026-02-01", "2026-01-31"];
+        let message =
+            json!({"Book": {"price": "12.50", "tags": {"b": true, "a": true}, "days": days, "seats": [[days[0], 2]]}});
+        let carried = carry(&then.message, &now.message, &encode(&then, &message)).unwrap();
+        assert_eq!(meaning_of(&now, &then, &carried), meaning::<general::Actor>(message));
+        let with_tags = |tags| json!({"Book": {"price": 1, "tags": tags, "days": [], "seats": {}}});
+        assert_eq!(
+            meaning::<specific::Actor>(with_tags(["a", "b"])),
+            meaning::<specific::Actor>(with_tags(["b", "a"]))
+        );
     }
 
     #[test]

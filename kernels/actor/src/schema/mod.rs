@@ -10,6 +10,7 @@ pub mod lineage;
 mod meaning;
 mod scalar;
 mod shape;
+mod validity;
 
 use std::cell::Cell;
 
@@ -40,7 +41,7 @@ pub struct Schema {
 
 /// A type as it is stored and sent. Offsets and sizes are in bytes.
 ///
-/// To read or write values, match on [`Type::shape`], which also recognises `Text`, `Ring`, `Map`, times, tuples and `Option`.
+/// To read or write values, match on [`Type::shape`], which also recognises `Text`, collections, decimals, times, tuples and `Option`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Type {
     /// `bool`
@@ -69,7 +70,7 @@ pub enum Type {
     ActorId,
     /// An array: the type of its items, and its length.
     Array(#[serde(deserialize_with = "nested")] Box<Type>, u32),
-    /// A struct, a tuple, a `Text`, a `Ring`, a `Map`, a `Timestamp` or a `Duration`.
+    /// A struct, a tuple, a `Text`, a collection, a `Decimal` or a time.
     Struct(Struct),
     /// An enum, an `Option` or a `Result`.
     Enum(Enum),
@@ -150,7 +151,7 @@ impl Schema {
 #[doc(hidden)]
 pub type FieldOf = (&'static str, u32, fn() -> Type);
 
-/// The name of the only field of `Some`, `Ok` and `Err`, of a text's bytes, and of a time's microseconds. No user-defined field has this name.
+/// The name of the only field of `Some`, `Ok` and `Err`, of a text's bytes, and of a time or a decimal. No user-defined field has this name.
 pub const HELD: &str = "0";
 
 /// A variant in the macro's output.
@@ -203,7 +204,7 @@ impl Type {
         if let Type::Struct(s) = self { &s.fields } else { &[] }
     }
 
-    /// Returns whether these bytes are a valid value: every bool is 0 or 1, and every tag names a variant.
+    /// Returns whether these bytes can be decoded: every bool is 0 or 1, and every tag names a variant.
     pub fn accepts(&self, bytes: &[u8]) -> bool {
         if bytes.len() < self.size() {
             return false;

@@ -1,8 +1,7 @@
 //! Classifies types for the code that reads and writes their values.
 //!
-//! A stored [`Type`] describes `Text`, `Ring`, `Map`, tuples and `Option` as structs and enums with reserved names, which no
-//! user-defined type can have. `Timestamp` and `Duration` have a reserved field name. Only this module interprets
-//! those names.
+//! A stored [`Type`] describes `Text`, `Ring`, `Map`, `Set`, tuples and `Option` as structs and enums with reserved names, which no
+//! user-defined type can have. `Decimal` and the time types have a reserved field name. Only this module interprets those names.
 
 use super::{Enum, Field, HELD, Scalar, Struct, Type};
 use crate::time;
@@ -18,12 +17,16 @@ pub enum Shape<'a> {
     Array(&'a Type, usize),
     /// A `Text` or a [`Uuid`](Type::is_uuid), with its capacity in bytes. Unused bytes are zero.
     Text(usize),
-    /// A `Timestamp` or a `Duration`: an `i64` of microseconds.
+    /// A `Timestamp` or a `Duration`: an `i64` of microseconds. Or a `Date`: an `i64` of days.
     Time(time::Kind),
+    /// A `Decimal`.
+    Decimal,
     /// A `Ring`.
     Ring(Collection<'a>),
     /// A `Map`.
     Map(Collection<'a>),
+    /// A `Set`.
+    Set(Collection<'a>),
     /// A tuple, with its items.
     Tuple(&'a [Field]),
     /// A user-defined struct.
@@ -34,17 +37,19 @@ pub enum Shape<'a> {
     Enum(&'a Enum),
 }
 
-/// The layout of a `Ring` or a `Map`.
+/// The layout of a `Ring`, a `Map` or a `Set`.
 #[derive(Clone, Debug)]
 pub struct Collection<'a> {
-    /// The offset of a ring's head, the `u32` slot number of its oldest item. `None` for a map.
+    /// The offset of a ring's head, the `u32` slot number of its oldest item. `None` for a map or a set.
     pub head_at: Option<usize>,
     /// The offset of the `u32` number of items.
     pub len_at: usize,
     /// The number of slots, which is at least 1.
     pub capacity: usize,
-    /// The offset and item type of each array: a ring's items, or a map's keys and then its values.
+    /// The offset and item type of each array: the items of a ring or a set, or a map's keys and then its values.
     pub columns: Vec<(usize, &'a Type)>,
+    /// The distance between two slots, if the columns are [interleaved](Collection::unzipped).
+    stride: Option<usize>,
 }
 
 impl Type {
@@ -88,9 +93,11 @@ impl Struct {
     fn shape(&self) -> Shape<'_> {
         let built_in = match &self.fields[..] {
             [Field { name, ty: Type::I64, offset: 0 }] if name == HELD => {
-                let kinds = [time::Kind::Timestamp, time::Kind::Duration];
+                let kinds = [time::Kind::Timestamp, time::Kind::Duration, time::Kind::Date];
                 kinds.into_iter().find(|kind| kind.name() == self.name).map(Shape::Time)
             }
+            [Field { name, .. }] if name == HELD && self.name == "Decimal" && self.size == 16 => Some(Shape::Decimal),
+            [len, keys] if self.name.starts_with("Set<") => Collection::new(None, len, &[keys]).map(Shape::Set),
             [head, len, items] if self.name.starts_with("Ring<") => {
                 Collection::new(Some(head), len, &[items]).map(Shape::Ring)
             }
@@ -131,12 +138,31 @@ impl<'a> Collection<'a> {
             columns.push((array.offset as usize, &**item));
         }
         let head_at = head.map(|head| head.offset as usize);
-        Some(Collection { head_at, len_at: len.offset as usize, capacity, columns })
+        Some(Collection { head_at, len_at: len.offset as usize, capacity, columns, stride: None })
     }
 
     /// Returns whether this is a `Map`.
     pub fn is_map(&self) -> bool {
-        self.head_at.is_none()
+        self.head_at.is_none() && self.columns.len() == 2
+    }
+
+    /// Returns whether this is a `Set`.
+    pub fn is_set(&self) -> bool {
+        self.head_at.is_none() && self.columns.len() == 1
+    }
+
+    /// Returns whether this is a `Map` whose keys are single values that JSON can write as the names of an object.
+    pub fn has_named_keys(&self) -> bool {
+        let key = self.columns[0].1.shape();
+        self.is_map() && matches!(key, Shape::Scalar(_) | Shape::Text(_) | Shape::Time(_) | Shape::Enum(_))
+    }
+
+    /// Returns a ring of pairs with one column for each half of a pair, or `None` if the items are not pairs.
+    pub(super) fn unzipped(&self) -> Option<Collection<'a>> {
+        let (start, pair) = self.columns[0];
+        let Shape::Tuple(halves @ [_, _]) = pair.shape() else { return None };
+        let columns = halves.iter().map(|half| (start + half.offset as usize, &half.ty)).collect();
+        Some(Collection { columns, stride: Some(pair.size()), ..*self })
     }
 
     /// Returns the occupied slots of the collection that starts at `bytes`, the oldest first.
@@ -150,7 +176,7 @@ impl<'a> Collection<'a> {
     /// Returns the offset of a slot in one of the [columns](Collection::columns).
     pub fn offset(&self, column: usize, slot: usize) -> usize {
         let (start, item) = self.columns[column];
-        start + slot * item.size()
+        start + slot * self.stride.unwrap_or_else(|| item.size())
     }
 
     /// Marks the first `len` slots as occupied. The head in `bytes` must be zero.
@@ -188,7 +214,7 @@ mod tests {
 
     #[test]
     fn a_user_type_with_a_similar_name_is_an_ordinary_struct_or_enum() {
-        for name in ["Text", "Ring", "Map", "Texture"] {
+        for name in ["Text", "Ring", "Map", "Set", "Decimal", "Date", "Texture"] {
             assert!(matches!(Type::structure(name, 1, 1, &[("0", 0, u8::describe)]).shape(), Shape::Struct(_)));
         }
         let own = Type::structure("Duration", 8, 8, &[("micros", 0, i64::describe)]);

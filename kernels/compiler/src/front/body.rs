@@ -134,7 +134,12 @@ pub fn check(world: &World, index: usize) -> Checked {
     }
     let result = signature.result.clone();
     let block = signature.item.block;
-    let body = checker.block(block, Hint::Is(&result));
+    let name = &signature.item.sig.ident;
+    let is_handle = name == "handle" && signature.owner.is_none() && !signature.item.shared && !world.is_shared;
+    let message = params.get(1).filter(|message| is_handle && message.pass == Pass::Value);
+    let check = message.and_then(|message| checker.message_check(message.local, name));
+    let mut body = checker.block(block, Hint::Is(&result));
+    body.statements.splice(..0, check.map(StatementNode::Expr));
     checker.coerce_block(&body, block, &result, &signature.item.sig.output);
     checker.settle_open_numbers();
     for (first, ty, at) in std::mem::take(&mut checker.generic_calls) {

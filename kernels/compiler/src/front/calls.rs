@@ -28,7 +28,7 @@ impl Checker<'_, '_> {
             return node;
         }
         if let [ty, name] = segments[..]
-            && (ty == "Ring" || ty == "Map")
+            && (ty == "Ring" || ty == "Map" || ty == "Set")
             && self.owner_named(ty).is_none()
         {
             return self.empty(&path.segments[0], name, call, hint);
@@ -51,6 +51,7 @@ impl Checker<'_, '_> {
                 self.make_id(foreign, &call.args, at, false)
             }
             [ty, name] if ty == "Key" => self.key_function(name, call, at),
+            [ty, name] if self.names_decimal(ty) => self.decimal_function(name, call, at),
             [ty, name] if let Some(time) = self.time_named(ty) => self.time_function(time, name, call, at),
             [ty, name] => match self.owner_named(ty) {
                 Some(owner) => self.associated_call(owner, name, call, at),

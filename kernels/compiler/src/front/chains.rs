@@ -280,6 +280,13 @@ impl Checker<'_, '_> {
             ty => (ty, quote!(), quote!()),
         };
         let sequence = self.sequence_for(&ty, &source, chain)?;
+        if matches!(sequence, Sequence::Set(_)) && matches!(self.vars.shallow(&value.ty), Type::Ref(_, true)) {
+            self.error(
+                chain.base,
+                "cannot change the items of a `Set`: write `iter()`, and then `remove` and `insert`",
+            );
+            return None;
+        }
         let name = looping.fresh("items").to_string();
         let it = self.name(&mut looping.expansion, &name, value);
         looping.most = Some(sequence.capacity());
@@ -311,7 +318,9 @@ impl Checker<'_, '_> {
             None if matches!(ty, Type::Builtin(crate::ir::BuiltinType::Option, _)) => {
                 "cannot iterate over an `Option`: write `if let Some(value) = ..`".to_owned()
             }
-            None => format!("cannot iterate over {found}: use a range such as `0..10`, an array, a `Ring` or a `Map`"),
+            None => format!(
+                "cannot iterate over {found}: use a range such as `0..10`, an array, a `Ring`, a `Map` or a `Set`"
+            ),
         };
         self.error(chain.base, message);
         None

@@ -350,7 +350,7 @@ impl Checker<'_, '_> {
         if let Some(ident) = path.get_ident() {
             return self.global(ident, at, hint);
         }
-        if let Some(node) = self.time_constant(path, at) {
+        if let Some(node) = self.time_constant(path, at).or_else(|| self.decimal_constant(path, at)) {
             return node;
         }
         if let Some((ty, value)) = self.constant_path(path) {

@@ -10,7 +10,8 @@ use super::shared::{code_of, is_library, is_path_start};
 use super::world::{Named, World};
 
 /// Names that programs import from `ringhold`, and that actors can use without an import.
-const KNOWN: [&str; 8] = ["ActorId", "Duration", "Key", "Map", "Ring", "Text", "Timestamp", "Uuid"];
+const KNOWN: [&str; 11] =
+    ["ActorId", "Date", "Decimal", "Duration", "Key", "Map", "Ring", "Set", "Text", "Timestamp", "Uuid"];
 
 /// Stands for all names, among those that a refused `use` would have brought in.
 pub const ALL: &str = "*";

@@ -9,17 +9,18 @@
 //! | `__body(item)` | the body of the user's `for` loop |
 //! | `__read(x)` | `x`, dereferenced if it is a reference |
 //! | `__number(x)` | the same, which has to be a number |
-//! | `__order(x)` | an integer that is ordered as `x` is |
+//! | `__order(x)` | an integer or a decimal that is ordered as `x` is |
 //! | `__like(x, y)` | `x`, cast to the type of `y` |
 //! | `__index(x, most)` | `x`, cast to the integer that its use asks for, which has to hold `most` |
 //! | `__zero()` | the value that zero bytes encode |
 //! | `__neutral(0)`, `__neutral(1)` | the initial value of a sum or a product |
 //! | `__checked(x)` | `x`, with its indexes checked |
 //! | `__require(x, "cause")` | a fault with this cause, unless `x` is true |
-//! | `__fits(x)` | an overflow, unless `x` is true |
+//! | `__fits(x)`, `__fits(x, "cause")` | an overflow, unless `x` is true |
+//! | `__struct(Date, a, ..)` | a `Decimal` or a time with these fields |
 //!
-//! Every other index in generated code is in bounds, and is not checked. Generated code can also access the fields of `Ring`, `Map`
-//! and `Text`.
+//! Every other index in generated code is in bounds, and is not checked. Generated code can also access the fields of
+//! built-in types.
 
 use std::rc::Rc;
 
@@ -35,9 +36,10 @@ use super::errors::{At, sketch};
 use super::expr::{integer_literal, is_unit_only};
 use super::infer::{Kind, Type};
 use super::sugar::written;
+use super::times;
 use super::tree::{BlockNode, Node, PlaceNode, ProjectionNode, StatementNode};
 use crate::faults::CheckKind;
-use crate::ir::{ExprKind, Int, Local, Ty};
+use crate::ir::{self, BuiltinType, ExprKind, Int, Local, Ty};
 use crate::layout;
 
 /// The user's values and closures in the call of a built-in method.
@@ -162,14 +164,23 @@ impl Checker<'_, '_> {
         if self.vars.kind(&node.ty) != Kind::Integer {
             node.ty = Type::Error;
         }
-        let known = match under_parentheses(e) {
-            Expr::Path(path) => match path.path.get_ident().filter(|name| self.find(name).is_none()) {
-                Some(name) if let Some((_, Value::Int(value))) = self.world.constant(name) => Some(value),
-                _ => None,
-            },
-            e => number(e).map(|value| value as i128),
-        };
-        (node, known)
+        (node, self.known_integer(e))
+    }
+
+    /// Returns the value of a literal, or of a constant that is an integer.
+    pub fn known_integer(&self, e: &Expr) -> Option<i128> {
+        match under_parentheses(e) {
+            Expr::Path(path) => {
+                match self.world.constant(path.path.get_ident().filter(|name| self.find(name).is_none())?) {
+                    Some((_, Value::Int(value))) => Some(value),
+                    _ => None,
+                }
+            }
+            Expr::Unary(syn::ExprUnary { op: syn::UnOp::Neg(_), expr, .. }) => {
+                number(expr).map(|value| -i128::from(value))
+            }
+            e => number(e).map(i128::from),
+        }
     }
 
     /// Checks an argument that Rust takes by reference, and gives its value: `&key`, or a reference to a key.
@@ -235,6 +246,14 @@ impl Checker<'_, '_> {
                 Node::new(ty.clone(), at, move |f| match f.ty(&ty, at) {
                     // As in Rust, a sum of negative zeros is negative zero.
                     Ty::Float(_) => ExprKind::Float(if value == 0 { -0.0 } else { 1.0 }),
+                    Ty::Struct(id) => {
+                        let word = |word: u64| ir::Expr {
+                            ty: Ty::Int(Int::U64),
+                            span: at.start,
+                            kind: ExprKind::Int(word.into()),
+                        };
+                        ExprKind::Struct { id, fields: vec![(0, word(value)), (1, word(0))] }
+                    }
                     _ => ExprKind::Int(value.into()),
                 })
             }
@@ -243,6 +262,13 @@ impl Checker<'_, '_> {
             }
             ("__fits", [condition]) => {
                 self.explicit_check(condition, CheckKind::Overflow, "overflow", inline.method.span())
+            }
+            ("__fits", [condition, Expr::Lit(syn::ExprLit { lit: Lit::Str(cause), .. })]) => {
+                self.explicit_check(condition, CheckKind::Overflow, &cause.value(), inline.method.span())
+            }
+            ("__struct", [Expr::Path(name), fields @ ..]) => {
+                let made = times::named(name.path.get_ident()?).unwrap_or(BuiltinType::Decimal);
+                built(made, fields.iter().map(|field| self.value(field)).collect(), at)
             }
             ("__checked", [value]) => {
                 let checking = Inline { checks_indexes: true, ..Inline::clone(&inline) };
@@ -259,7 +285,10 @@ impl Checker<'_, '_> {
 
     fn number_for(&mut self, method: &Ident, e: &Expr) -> Node {
         let value = self.value(e);
-        if matches!(self.vars.kind(&value.ty), Kind::Integer | Kind::Float) || value.ty == Type::Error {
+        if matches!(self.vars.kind(&value.ty), Kind::Integer | Kind::Float)
+            || self.is_decimal(&value.ty)
+            || value.ty == Type::Error
+        {
             return value;
         }
         let found = self.world.quoted(&self.vars, &value.ty);
@@ -275,6 +304,7 @@ impl Checker<'_, '_> {
         let (value, span) = (self.value(e), method.span());
         let code = match (self.vars.kind(&value.ty), self.vars.shallow(&value.ty)) {
             (Kind::Integer, _) | (_, Type::Error) => return value,
+            _ if self.is_decimal(&value.ty) => return value,
             _ if self.time_of(&value.ty).is_some() => return self.micros_of(value),
             // As `total_cmp`. Every NaN has one pattern, which is above all numbers.
             (Kind::Float, _) => quote_spanned! {span=> {
@@ -403,6 +433,18 @@ impl Checker<'_, '_> {
         let value = self.expect(e, &Type::Int(Int::U32));
         self.name(expansion, name, value);
     }
+}
+
+/// Builds a value of a built-in struct without type parameters from its fields.
+pub fn built(made: BuiltinType, fields: Vec<Node>, at: At) -> Node {
+    let ty = Type::Builtin(made, Vec::new());
+    Node::new(ty.clone(), at, move |f| {
+        let fields = fields.into_iter().map(|field| field.finish(f)).enumerate().collect();
+        match f.ty(&ty, at) {
+            Ty::Struct(id) => ExprKind::Struct { id, fields },
+            _ => unreachable!("this built-in type is a struct"),
+        }
+    })
 }
 
 /// Returns the value of this type that zero bytes encode.

@@ -45,7 +45,8 @@ impl Checker<'_, '_> {
             Type::ActorId => self.id_method(place, call, at),
             Type::Asker(_) => self.asker_method(place, call, at),
             Type::Timer => self.timer_method(place, call, at),
-            Type::Builtin(time @ (BuiltinType::Timestamp | BuiltinType::Duration), _) => {
+            Type::Builtin(BuiltinType::Decimal, _) => self.decimal_method(place, call, at),
+            Type::Builtin(time @ (BuiltinType::Timestamp | BuiltinType::Duration | BuiltinType::Date), _) => {
                 self.time_method(*time, place, call, at)
             }
             Type::Builtin(..) | Type::Array(..) | Type::Bool => {

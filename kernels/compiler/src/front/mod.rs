@@ -7,7 +7,7 @@
 //! | sort the attribute's options and the module's items | `attribute`, `items`, `imports` |
 //! | resolve types, constants and signatures | `world`, `layout`, `types`, `consts` |
 //! | check each function and infer its types | `body`, `expr`, `operators`, `places`, `calls`, `methods`, `context`, `control`, `patterns`, `infer` |
-//! | expand built-in methods while doing so | `inline`, `sequences`, `options`, `chains`, `times`, `math` |
+//! | expand built-in methods while doing so | `inline`, `sequences`, `options`, `chains`, `times`, `dates`, `decimals`, `math`, `library`, `validity` |
 //! | order the functions, finish the IR, and check data-parallel loops | `order`, `tree`, `threads` |
 //!
 //! `refuse` reports the constructs outside the subset, and `advice` builds the suggested code.
@@ -24,6 +24,8 @@ mod consts;
 mod consumers;
 mod context;
 mod control;
+mod dates;
+mod decimals;
 mod errors;
 mod exhaustive;
 mod expr;
@@ -34,6 +36,7 @@ mod inline;
 mod items;
 mod keys;
 mod layout;
+mod library;
 mod math;
 mod methods;
 mod operators;
@@ -51,6 +54,7 @@ mod threads;
 mod times;
 mod tree;
 mod types;
+mod validity;
 mod world;
 
 #[cfg(test)]
@@ -66,7 +70,7 @@ use self::body::Checked;
 use self::errors::Errors;
 use self::infer::Type;
 use self::items::kept;
-pub use self::math::is_outlined;
+pub use self::library::is_outlined;
 use self::shared::{Import, code_of, unqualified};
 pub use self::shared::{Used, wanted};
 use self::world::{INTS, Named, World};
@@ -159,7 +163,7 @@ fn compile_module(
     let items = checked_items(module, errors)?;
     let version = options.version.unwrap_or(1);
     let formers = former::compile(formers, version, items, (shared, uses), errors);
-    let items = math::with_library(items, shared, module.ident.span());
+    let items = library::with_libraries(items, shared, module.ident.span());
     let mut declared = items::collect(shared, &items, uses, errors);
     let consts = declared.consts[declared.shared.0..].to_vec();
     let threads_per_actor = options.threads_per_actor.unwrap_or(1);
@@ -189,7 +193,7 @@ fn compile_module(
 }
 
 fn shared_module(module: &ItemMod, errors: &Errors) -> Option<Module> {
-    let items = math::with_library(checked_items(module, errors)?, &[], module.ident.span());
+    let items = library::with_libraries(checked_items(module, errors)?, &[], module.ident.span());
     let mut declared = items::collect(&[], &items, &[], errors);
     for name in declared.structs.iter().map(|item| &item.ident).chain(declared.enums.iter().map(|item| &item.ident)) {
         if ["State", "Message", "Reply"].iter().any(|role| name == role) {
@@ -344,13 +348,13 @@ fn functions(world: &World) -> (Vec<Function>, Vec<usize>) {
     (functions, order)
 }
 
-/// Selects the functions to emit: all ordinary ones, the called ones of the mathematical library, and the called copies of a generic
+/// Selects the functions to emit: all ordinary ones, the called ones of the libraries, and the called copies of a generic
 /// one, or one copy if none is called.
 fn called(world: &World, checked: &[Checked]) -> Vec<bool> {
     let number = |function: usize| world.functions[function].number.as_ref().map(|(_, int)| *int);
     let mut called = vec![false; checked.len()];
     let is_ordinary =
-        |function: usize| number(function).is_none() && !math::is_added(&world.functions[function].item.sig.ident);
+        |function: usize| number(function).is_none() && !library::is_added(&world.functions[function].item.sig.ident);
     let mut open: Vec<usize> = (0..checked.len()).filter(|function| is_ordinary(*function)).collect();
     loop {
         while let Some(function) = open.pop() {

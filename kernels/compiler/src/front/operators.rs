@@ -61,6 +61,9 @@ impl Checker<'_, '_> {
         if self.time_of(&operand.ty) == Some(BuiltinType::Duration) {
             return self.negated_duration(operand, at);
         }
+        if self.is_decimal(&operand.ty) {
+            return self.negated_decimal(operand, at);
+        }
         let ty = self.vars.shallow(&operand.ty);
         if !matches!(self.vars.kind(&ty), Kind::Integer | Kind::Float) && ty != Type::Error {
             let found = self.world.quoted(&self.vars, &ty);
@@ -143,6 +146,9 @@ impl Checker<'_, '_> {
         if let Some(time) = self.time_of(&left.ty) {
             return self.time_operator(time, op, left, binary, At::of(e));
         }
+        if self.is_decimal(&left.ty) {
+            return self.decimal_operator(op, left, binary, At::of(e));
+        }
         let is_text = matches!(self.vars.shallow(&left.ty), Type::Builtin(BuiltinType::Text(_), _));
         let right = self.operand_of_operator(&binary.right, if is_text { Hint::Is(&left.ty) } else { Hint::None });
         self.operator_fits(op, &left.ty, (&right, &binary.right), binary);
@@ -173,8 +179,8 @@ impl Checker<'_, '_> {
             BinOp::Add | BinOp::Sub | BinOp::Mul | BinOp::Div | BinOp::Rem => number,
             BinOp::BitAnd | BinOp::BitOr | BinOp::BitXor => kind == Kind::Integer || ty == Type::Bool,
             BinOp::Shl | BinOp::Shr => kind == Kind::Integer,
-            // A time gets here only if the left operand's type was still unknown.
-            BinOp::Eq | BinOp::Ne => self.is_equatable(&ty) && self.time_of(&ty).is_none(),
+            // A time or a decimal gets here only if the left operand's type was still unknown.
+            BinOp::Eq | BinOp::Ne => self.is_equatable(&ty) && self.time_of(&ty).is_none() && !self.is_decimal(&ty),
             BinOp::Lt | BinOp::Le | BinOp::Gt | BinOp::Ge => number,
         };
         if !fits && ty != Type::Error {
@@ -187,7 +193,12 @@ impl Checker<'_, '_> {
             Type::Bool | Type::ActorId | Type::Timer => true,
             Type::Enum(id) => is_unit_only(&self.world.enums[*id]),
             Type::Builtin(
-                BuiltinType::Text(_) | BuiltinType::Uuid | BuiltinType::Timestamp | BuiltinType::Duration,
+                BuiltinType::Text(_)
+                | BuiltinType::Uuid
+                | BuiltinType::Timestamp
+                | BuiltinType::Duration
+                | BuiltinType::Date
+                | BuiltinType::Decimal,
                 _,
             ) => true,
             _ => false,
@@ -197,7 +208,9 @@ impl Checker<'_, '_> {
     fn refuse_operator(&mut self, op: BinOp, ty: &Type, binary: &ExprBinary) {
         let found = self.world.quoted(&self.vars, ty);
         let way_out = match (op, ty) {
-            _ if self.time_of(ty).is_some() => "annotate the left operand's type where the value is created",
+            _ if self.time_of(ty).is_some() || self.is_decimal(ty) => {
+                "annotate the left operand's type where the value is created"
+            }
             (_, Type::Var(_)) if self.vars.kind(ty) == Kind::Unknown => {
                 "annotate the type where the value is created, as in `let x: u32 = ..`"
             }
@@ -275,6 +288,10 @@ fn check_cast(f: &mut Finish, from: &Ty, to: &Type, at: At) {
             if matches!(f.world.structure(*id).made, Some(BuiltinType::Timestamp | BuiltinType::Duration)) =>
         {
             "choose a unit with `as_micros()`, `as_millis()` or `as_secs()`"
+        }
+        (Ty::Struct(id), _) if f.world.structure(*id).made == Some(BuiltinType::Date) => "write `as_days()`",
+        (Ty::Struct(id), _) if f.world.structure(*id).made == Some(BuiltinType::Decimal) => {
+            "write `to_i64()` or `to_f64()`"
         }
         (Ty::Struct(_), _) => "cast one of its fields",
         (Ty::Array(..), _) => "cast its items one by one",

@@ -5,7 +5,7 @@ use syn::{Expr, ExprAssign, ExprBinary, Member, UnOp as Sign};
 
 use super::body::{Checker, Hint, Origin};
 use super::errors::{At, sketch};
-use super::infer::Type;
+use super::infer::{Kind, Type};
 use super::operators::{note_division, operator_span};
 use super::tree::{Node, PlaceNode, ProjectionNode, with_temporary};
 use super::world::parts_of;
@@ -200,9 +200,10 @@ impl Checker<'_, '_> {
             }
             Type::Var(_) => "annotate the type where the value is created, as in `let x: Point = ..`".to_owned(),
             Type::Array(..) => "write an index: `items[0]`".to_owned(),
-            Type::Builtin(BuiltinType::Ring(_) | BuiltinType::Map(_), _) => {
-                "write one of its methods, such as `len()`".to_owned()
-            }
+            Type::Builtin(
+                BuiltinType::Ring(_) | BuiltinType::Map(_) | BuiltinType::Set(_) | BuiltinType::Decimal,
+                _,
+            ) => "write one of its methods, such as `len()`".to_owned(),
             _ => "only structs have fields".to_owned(),
         };
         self.error(member, format!("{found} has no field `{name}`: {advice}"));
@@ -245,7 +246,9 @@ impl Checker<'_, '_> {
             ty => {
                 let found = self.world.quoted(&self.vars, &ty);
                 let advice = match ty {
-                    Type::Builtin(BuiltinType::Ring(_), _) => ": write `get(i)`, which counts from the oldest item",
+                    Type::Builtin(BuiltinType::Ring(_) | BuiltinType::Set(_), _) => {
+                        ": write `get(i)`, which counts from the oldest item"
+                    }
                     Type::Builtin(BuiltinType::Map(_), _) => ": write `get(&key)`",
                     _ => "",
                 };
@@ -403,6 +406,13 @@ impl Checker<'_, '_> {
             return Node::error(at);
         };
         let value = self.operand_of_operator(&binary.right, Hint::None);
+        // The total of `sum` has no type until its first term is added.
+        if self.is_decimal(&value.ty) && self.vars.kind(&place.ty) == Kind::Unknown {
+            self.vars.unify(&place.ty, &value.ty);
+        }
+        if self.is_decimal(&place.ty) {
+            return self.decimal_assignment(op, place, value, binary, at);
+        }
         let (place, value) = match self.time_of(&place.ty) {
             Some(time) => (times::micros_in(place, time), self.time_operand(time, op, value, binary)),
             None => {

@@ -103,7 +103,9 @@ pub fn type_name(name: &str) -> Option<&'static str> {
         "Vec" | "VecDeque" | "BinaryHeap" | "LinkedList" => {
             "heap allocation is not supported: write `Ring<u32, 16>`, a queue of up to 16 items, or an array such as `[u32; 16]`"
         }
-        "HashMap" | "BTreeMap" | "HashSet" | "BTreeSet" => {
+        "HashSet" | "BTreeSet" => "heap allocation is not supported: write `Set<u64, 16>`, for up to 16 items",
+        "NaiveDate" => "write the built-in `Date`, without a path or an import",
+        "HashMap" | "BTreeMap" => {
             "heap allocation is not supported: write `Map<u64, u32, 16>`, for up to 16 entries, or make each entry a separate actor"
         }
         "Box" | "Rc" | "Arc" | "Cow" | "Cell" | "RefCell" | "Mutex" | "RwLock" => {
@@ -244,7 +246,7 @@ pub fn names_in(pattern: &Pat) -> Vec<&Ident> {
     names.0
 }
 
-/// Suggests a replacement for an unsupported method of arrays, `Ring` or `Map`.
+/// Suggests a replacement for an unsupported method of arrays and collections.
 pub fn sequence_method(sequence: Sequence, name: &str) -> Option<&'static str> {
     use Sequence::{Array, Map, Ring};
     Some(match (sequence, name) {

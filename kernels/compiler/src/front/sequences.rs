@@ -1,6 +1,6 @@
-//! The methods of arrays, `Ring` and `Map`. Each expands to code: see [`super::inline`].
+//! The methods of arrays, `Ring`, `Map` and `Set`. Each expands to code: see [`super::inline`].
 //!
-//! `kernels/actor/src/value/collections/` defines the same `Ring` and `Map` for programs, and documents their fields. All counts
+//! `kernels/actor/src/value/collections/` defines the same collections for programs, and documents their fields. All counts
 //! are valid, so every length is clamped to the capacity and every slot is taken modulo it.
 
 use proc_macro2::{Ident, Span, TokenStream};
@@ -22,6 +22,7 @@ pub enum Sequence {
     Array(u32),
     Ring(u32),
     Map(u32),
+    Set(u32),
 }
 
 impl Sequence {
@@ -31,12 +32,14 @@ impl Sequence {
             Type::Array(item, length) => Some((Sequence::Array(*length), vec![(**item).clone()])),
             Type::Builtin(BuiltinType::Ring(capacity), of) => Some((Sequence::Ring(*capacity), of.clone())),
             Type::Builtin(BuiltinType::Map(capacity), of) => Some((Sequence::Map(*capacity), of.clone())),
+            Type::Builtin(BuiltinType::Set(capacity), of) => Some((Sequence::Set(*capacity), of.clone())),
             _ => None,
         }
     }
 
     pub fn capacity(self) -> u32 {
-        let (Sequence::Array(capacity) | Sequence::Ring(capacity) | Sequence::Map(capacity)) = self;
+        let (Sequence::Array(capacity) | Sequence::Ring(capacity) | Sequence::Map(capacity) | Sequence::Set(capacity)) =
+            self;
         capacity
     }
 
@@ -55,6 +58,10 @@ impl Sequence {
                 "`insert(key, value)`, `get(&key)`, `get_mut(&key)`, `remove(&key)`, `contains_key(&key)`, `retain(..)`, \
                  `key_at(i)`, `value_at(i)`, `len()`, `is_empty()`, `is_full()`, `clear()`, `iter()`, `keys()` and `values()`"
             }
+            Sequence::Set(_) => {
+                "`insert(item)`, `contains(&item)`, `remove(&item)`, `retain(..)`, `get(i)`, `len()`, `is_empty()`, `is_full()`, \
+                 `clear()` and `iter()`"
+            }
         }
     }
 
@@ -62,7 +69,9 @@ impl Sequence {
     pub fn count(self, it: &Ident) -> TokenStream {
         match self {
             Sequence::Array(length) => quote!(#length),
-            Sequence::Ring(capacity) | Sequence::Map(capacity) => quote_spanned!(it.span()=> #it.len.min(#capacity)),
+            Sequence::Ring(capacity) | Sequence::Map(capacity) | Sequence::Set(capacity) => {
+                quote_spanned!(it.span()=> #it.len.min(#capacity))
+            }
         }
     }
 
@@ -74,6 +83,7 @@ impl Sequence {
                 quote_spanned!(it.span()=> #it.items[(#it.head % #capacity + (#position) as u32) % #capacity])
             }
             Sequence::Map(_) => quote_spanned!(it.span()=> #it.values[#position]),
+            Sequence::Set(_) => quote_spanned!(it.span()=> #it.keys[#position]),
         }
     }
 }
@@ -94,8 +104,8 @@ enum ArgumentKind {
 fn signature(sequence: Sequence, name: &str) -> Option<(&'static [ArgumentKind], &'static str, bool)> {
     use {ArgumentKind::*, Sequence::*};
     Some(match (sequence, name) {
-        (_, "len" | "is_empty") | (Ring(_) | Map(_), "is_full") => (&[], "nothing", false),
-        (Ring(_) | Map(_), "clear") | (Ring(_), "pop" | "pop_last") => (&[], "nothing", true),
+        (_, "len" | "is_empty") | (Ring(_) | Map(_) | Set(_), "is_full") => (&[], "nothing", false),
+        (Ring(_) | Map(_) | Set(_), "clear") | (Ring(_), "pop" | "pop_last") => (&[], "nothing", true),
         (Array(_) | Ring(_), "first" | "last" | "first_mut" | "last_mut") => (&[], "nothing", name.ends_with("_mut")),
         (Array(_) | Ring(_), "get" | "get_mut") => (&[Position], "the index of an item", name == "get_mut"),
         (Array(_) | Ring(_), "contains") => (&[Borrowed(0)], "one value", false),
@@ -103,13 +113,18 @@ fn signature(sequence: Sequence, name: &str) -> Option<(&'static [ArgumentKind],
         (Array(_), "swap") => (&[Position, Position], "the indexes of two items", true),
         (Array(_), "reverse" | "sort" | "sort_unstable") => (&[], "nothing", true),
         (Array(_), "rotate_left" | "rotate_right") => (&[Position], "a number of positions", true),
-        (Array(_), "sort_by_key" | "sort_unstable_by_key") | (Map(_), "retain") => (&[Closure], "a closure", true),
+        (Array(_), "sort_by_key" | "sort_unstable_by_key") | (Map(_) | Set(_), "retain") => {
+            (&[Closure], "a closure", true)
+        }
         (Map(_), "key_at" | "value_at" | "value_at_mut") => {
             (&[Position], "the index of an entry", name.ends_with("_mut"))
         }
         (Map(_), "insert") => (&[Value(0), Value(1)], "a key and a value", true),
         (Map(_), "get" | "contains_key") => (&[Borrowed(0)], "a key", false),
         (Map(_), "get_mut" | "remove") => (&[Borrowed(0)], "a key", true),
+        (Set(_), "get") => (&[Position], "the index of an item", false),
+        (Set(_), "insert") => (&[Value(0)], "an item", true),
+        (Set(_), "contains" | "remove") => (&[Borrowed(0)], "an item", name == "remove"),
         _ => return None,
     })
 }
@@ -138,6 +153,8 @@ struct Code {
     span: Span,
     /// The prefix of a returned place: `&`, `&mut`, or nothing for a copy.
     sign: TokenStream,
+    /// For a map or a set, whether the key at `__at` differs from `__first`.
+    key_differs: TokenStream,
 }
 
 impl Code {
@@ -162,7 +179,7 @@ impl Code {
             (_, "get" | "get_mut") if !matches!(self.sequence, Sequence::Map(_)) => positioned(given),
             (_, "value_at" | "value_at_mut") => positioned(given),
             (_, "key_at") => positioned(quote_spanned!(span=> Some(#sign __it.keys[__at]))),
-            (Sequence::Map(_), _) => self.of_map(name),
+            (Sequence::Map(_) | Sequence::Set(_), _) => self.of_keyed(name),
             (_, "first" | "first_mut") => {
                 quote_spanned!(span=> if #count > 0 { let __at = 0u32; #given } else { None })
             }
@@ -290,39 +307,51 @@ impl Code {
         }
     }
 
-    fn of_map(&self, name: &str) -> TokenStream {
+    /// The methods of a map, and of a set, which is a map without values.
+    fn of_keyed(&self, name: &str) -> TokenStream {
         let (span, count, capacity, sign) = (self.span, self.count(), self.sequence.capacity(), &self.sign);
+        let is_map = matches!(self.sequence, Sequence::Map(_));
+        let of_values = |code: TokenStream| is_map.then_some(code);
+        let key_differs = &self.key_differs;
         let search = quote_spanned! {span=>
             let __count = #count;
             let mut __at = 0u32;
-            while __at < __count && __it.keys[__at] != __first { __at += 1; }
+            while __at < __count && #key_differs { __at += 1; }
         };
+        let clear_value = of_values(quote_spanned!(span=> __it.values[__free] = __zero();));
         let truncate = quote_spanned! {span=>
-            for __free in __kept..__count { __it.keys[__free] = __zero(); __it.values[__free] = __zero(); }
+            for __free in __kept..__count { __it.keys[__free] = __zero(); #clear_value }
             __it.len = __kept;
         };
-        let shift =
-            quote_spanned!(span=> __it.keys[__kept] = __it.keys[__from]; __it.values[__kept] = __it.values[__from];);
+        let shift_value = of_values(quote_spanned!(span=> __it.values[__kept] = __it.values[__from];));
+        let shift = quote_spanned!(span=> __it.keys[__kept] = __it.keys[__from]; #shift_value);
+        let remove = quote_spanned! {span=>
+            let mut __kept = __at;
+            for __from in __at + 1..__count { #shift __kept += 1; }
+            #truncate
+        };
+        let store_value = of_values(quote_spanned!(span=> __it.values[__at] = __second;));
+        let name_value = of_values(quote_spanned!(span=> let __value = &mut __it.values[__from];));
+        let pass_value = of_values(quote_spanned!(span=> __value));
         match name {
-            "contains_key" => quote_spanned!(span=> { #search __at < __count }),
+            "contains_key" | "contains" => quote_spanned!(span=> { #search __at < __count }),
             "get" | "get_mut" => {
                 quote_spanned!(span=> { #search if __at < __count { Some(#sign __it.values[__at]) } else { None } })
             }
             "insert" => quote_spanned! {span=> {
                 #search
                 if __at < #capacity {
-                    __it.values[__at] = __second;
+                    #store_value
                     if __at == __count { __it.keys[__at] = __first; __it.len = __count + 1; }
                 }
                 __at < #capacity
             }},
+            "remove" if !is_map => quote_spanned!(span=> { #search if __at < __count { #remove } __at < __count }),
             "remove" => quote_spanned! {span=> {
                 #search
                 if __at < __count {
                     let __had = __it.values[__at];
-                    let mut __kept = __at;
-                    for __from in __at + 1..__count { #shift __kept += 1; }
-                    #truncate
+                    #remove
                     Some(__had)
                 } else {
                     None
@@ -333,8 +362,8 @@ impl Code {
                 let mut __kept = 0u32;
                 for __from in 0..__count {
                     let __key = &__it.keys[__from];
-                    let __value = &mut __it.values[__from];
-                    if __call(0, __key, __value) {
+                    #name_value
+                    if __call(0, __key, #pass_value) {
                         if __kept != __from { #shift }
                         __kept += 1;
                     }
@@ -347,7 +376,7 @@ impl Code {
 }
 
 impl Checker<'_, '_> {
-    /// Checks a method of an array, a `Ring` or a `Map`. Returns `None` where there is none of this name.
+    /// Checks a method of an array or a collection. Returns `None` where there is none of this name.
     pub fn sequence_method(&mut self, place: PlaceNode, call: &ExprMethodCall, at: At) -> Option<Node> {
         let (span, name) = (call.method.span(), call.method.to_string());
         let (sequence, types) = Sequence::of(&self.vars.shallow(&place.ty))?;
@@ -365,7 +394,7 @@ impl Checker<'_, '_> {
             self.indexes.push(ty.clone());
             return Some(integer_literal(ty, at, Some(i128::from(length))));
         }
-        if name == "contains" && !self.is_equatable(&types[0]) {
+        if name == "contains" && !matches!(sequence, Sequence::Set(_)) && !self.is_equatable(&types[0]) {
             let found = self.world.quoted(&self.vars, &types[0]);
             self.error(&call.method, format!("{found} has no `==`: write `iter().any(|item| ..)`"));
             return Some(Node::error(at));
@@ -396,8 +425,22 @@ impl Checker<'_, '_> {
             (false, false) => quote_spanned!(span=> &),
             (false, true) => quote_spanned!(span=> &mut),
         };
-        let mut node = self.expand(expansion, Code { sequence, span, sign }.method(&name, known)).for_reference(copies);
-        if name == "insert" {
+        let key_differs = match sequence {
+            Sequence::Map(_) | Sequence::Set(_) => {
+                let (stored, wanted) = (quote_spanned!(span=> __it.keys[__at]), quote_spanned!(span=> __first));
+                self.world.keys_differ(&types[0], &stored, &wanted, span)
+            }
+            Sequence::Array(_) | Sequence::Ring(_) => TokenStream::new(),
+        };
+        let mut node = self
+            .expand(expansion, Code { sequence, span, sign, key_differs }.method(&name, known))
+            .for_reference(copies);
+        if name == "insert" && matches!(sequence, Sequence::Set(_)) {
+            node.must_use = Some(
+                "the result of `insert` must be used, because a full set stores nothing and returns `false`: write `if \
+                 !set.insert(..) { .. }`, or `let _ = ..` if it cannot be full",
+            );
+        } else if name == "insert" {
             node.must_use = Some(
                 "the result of `insert` must be used, because a full map stores nothing and returns `false`: write `if \
                  !map.insert(..) { .. }`, or `let _ = ..` if it cannot be full",
@@ -429,7 +472,7 @@ impl Checker<'_, '_> {
         Some(if self.vars.unify(&value.ty, ty) { value } else { value.retyped(Type::Error) })
     }
 
-    /// Checks `Ring::new()` or `Map::new()`.
+    /// Checks `Ring::new()`, `Map::new()` or `Set::new()`.
     pub fn empty(&mut self, ty: &syn::PathSegment, name: &Ident, call: &ExprCall, hint: Hint) -> Node {
         let (at, which) = (At::of(call), &ty.ident);
         if name != "new" && name != "default" || !call.args.is_empty() {
@@ -443,9 +486,10 @@ impl Checker<'_, '_> {
         match wanted {
             Some(ty @ Type::Builtin(BuiltinType::Ring(_), _)) if which == "Ring" => return zero(ty, at),
             Some(ty @ Type::Builtin(BuiltinType::Map(_), _)) if which == "Map" => return zero(ty, at),
+            Some(ty @ Type::Builtin(BuiltinType::Set(_), _)) if which == "Set" => return zero(ty, at),
             Some(Type::Error) => {}
             _ => {
-                let example = if which == "Ring" { "Ring<u32, 16>" } else { "Map<u64, u32, 16>" };
+                let example = if which == "Map" { "Map<u64, u32, 16>".into() } else { format!("{which}<u32, 16>") };
                 let advice = format!("use it where the type is known, as in `let name: {example} = {which}::new()`");
                 self.error(call, format!("cannot infer the type of this `{which}`: {advice}"));
             }

@@ -1,4 +1,5 @@
-//! `Timestamp` and `Duration`. Each is a struct with one `i64` of microseconds.
+//! `Timestamp` and `Duration`. Each is a struct with one `i64` of microseconds. A [`Date`](super::dates) counts days, and shares
+//! their comparisons.
 //!
 //! Their operations are lowered to integer arithmetic on that field, so the back ends see only a struct.
 //! `kernels/actor/src/value/time/mod.rs` defines the same operations for programs.
@@ -10,10 +11,11 @@ use super::body::{Checker, Hint};
 use super::calls::{finish_all, value_of};
 use super::errors::{At, sketch};
 use super::infer::{Kind, Type};
+use super::inline::built;
 use super::operators::{is_comparison, note_division, operator_span};
 use super::tree::{Node, PlaceNode, ProjectionNode};
-use crate::ir::BuiltinType::{self, Duration, Timestamp};
-use crate::ir::{BinOp, Builtin, ExprKind, Float, Int, Ty, UnOp};
+use crate::ir::BuiltinType::{self, Date, Duration, Timestamp};
+use crate::ir::{BinOp, Builtin, ExprKind, Float, Int, UnOp};
 
 const MICROS: Type = Type::Int(Int::I64);
 const MILLISECOND: i128 = 1_000;
@@ -24,6 +26,7 @@ pub fn named(name: &Ident) -> Option<BuiltinType> {
     match name.to_string().as_str() {
         "Timestamp" => Some(Timestamp),
         "Duration" => Some(Duration),
+        "Date" => Some(Date),
         _ => None,
     }
 }
@@ -34,13 +37,7 @@ pub fn type_of(time: BuiltinType) -> Type {
 
 /// Builds a value of a time type from its microseconds.
 pub fn from_micros(time: BuiltinType, micros: Node, at: At) -> Node {
-    Node::new(type_of(time), at, move |f| {
-        let fields = vec![(0, micros.finish(f))];
-        match f.ty(&type_of(time), at) {
-            Ty::Struct(id) => ExprKind::Struct { id, fields },
-            _ => unreachable!("a time type is a struct"),
-        }
-    })
+    built(time, vec![micros], at)
 }
 
 /// Extends the place of a time value to its microseconds.
@@ -74,6 +71,7 @@ fn cast(value: Node, to: Type, at: At) -> Node {
 fn operations(time: BuiltinType) -> &'static str {
     match time {
         Timestamp => "compare timestamps, subtract one from another, or add or subtract a `Duration`",
+        Date => "compare dates, write `date.add_days(n)`, or subtract their `as_days()`",
         _ => "compare, add or subtract durations, or multiply or divide one by an `i64`",
     }
 }
@@ -82,7 +80,7 @@ impl Checker<'_, '_> {
     /// Returns which time type this is, if any.
     pub fn time_of(&self, ty: &Type) -> Option<BuiltinType> {
         match self.vars.shallow(ty) {
-            Type::Builtin(time @ (Timestamp | Duration), _) => Some(time),
+            Type::Builtin(time @ (Timestamp | Duration | Date), _) => Some(time),
             _ => None,
         }
     }
@@ -103,7 +101,7 @@ impl Checker<'_, '_> {
     /// Checks `Timestamp::UNIX_EPOCH` and `Duration::ZERO`. Returns `None` unless the path starts with a time type.
     pub fn time_constant(&mut self, path: &Path, at: At) -> Option<Node> {
         let time = self.time_named(&path.segments.first()?.ident)?;
-        let (name, zero) = (&path.segments.get(1)?.ident, if time == Timestamp { "UNIX_EPOCH" } else { "ZERO" });
+        let (name, zero) = (&path.segments.get(1)?.ident, if time == Duration { "ZERO" } else { "UNIX_EPOCH" });
         if name != zero || path.segments.len() > 2 {
             self.error(path, format!("the only constant of `{time:?}` is `{time:?}::{zero}`"));
             return Some(Node::error(at));
@@ -114,6 +112,7 @@ impl Checker<'_, '_> {
     /// Checks a constructor, such as `Duration::from_secs(5)`.
     pub fn time_function(&mut self, time: BuiltinType, name: &Ident, call: &ExprCall, at: At) -> Node {
         let unit = match (name.to_string().as_str(), time) {
+            (_, Date) => return self.date_function(name, call, at),
             ("from_micros", _) => 1,
             ("from_millis", _) => MILLISECOND,
             ("from_secs", _) => SECOND,
@@ -149,6 +148,8 @@ impl Checker<'_, '_> {
             return from_micros(time, builtin(method, arguments, at), at);
         }
         let node = match (name.as_str(), time) {
+            (_, Date) => return self.date_method(arguments.remove(0), call, at),
+            ("date", Timestamp) => self.date_of_timestamp(arguments.remove(0), &call.method, at),
             ("as_micros", _) => arguments.remove(0),
             ("as_millis" | "as_secs", _) => {
                 let unit = literal(if name == "as_secs" { SECOND } else { MILLISECOND }, at);
@@ -164,7 +165,7 @@ impl Checker<'_, '_> {
             }
             ("abs", Duration) => from_micros(time, builtin(Builtin::Abs, arguments, at), at),
             _ => {
-                let more = if time == Duration { "`as_secs_f64`, `abs`, " } else { "" };
+                let more = if time == Duration { "`as_secs_f64`, `abs`, " } else { "`date`, " };
                 let known = format!("`as_micros`, `as_millis`, `as_secs`, {more}`min` and `max`");
                 self.error(&call.method, format!("`{time:?}` has no method `{name}`: its methods are {known}"));
                 self.check_anyway(&call.args);
@@ -189,7 +190,7 @@ impl Checker<'_, '_> {
     pub fn time_operand(&mut self, time: BuiltinType, op: BinOp, right: Node, e: &ExprBinary) -> Node {
         let wanted = match op {
             _ if is_comparison(op) => type_of(time),
-            BinOp::Add | BinOp::Sub => type_of(Duration),
+            BinOp::Add | BinOp::Sub if time != Date => type_of(Duration),
             BinOp::Mul | BinOp::Div if time == Duration => MICROS,
             _ => {
                 self.error(e, format!("cannot apply `{}` to `{time:?}`: {}", sketch(&e.op), operations(time)));
@@ -198,7 +199,8 @@ impl Checker<'_, '_> {
         };
         if wanted != MICROS && matches!(self.vars.kind(&right.ty), Kind::Integer | Kind::Float) {
             let name = self.world.describe(&self.vars, &wanted);
-            let advice = format!("give the number a unit, as in `{name}::from_secs(..)`");
+            let unit = if time == Date { "days" } else { "secs" };
+            let advice = format!("give the number a unit, as in `{name}::from_{unit}(..)`");
             self.error(&e.right, format!("expected `{name}`, found a number: {advice}"));
             return Node::error(right.at);
         }

@@ -4,10 +4,9 @@ use proc_macro2::{Ident, TokenStream, TokenTree};
 use quote::ToTokens;
 use syn::{GenericArgument, PathArguments, TypePath};
 
-use super::expr::is_unit_only;
 use super::infer::{Type, primitive_named};
 use super::world::{Named, World};
-use super::{refuse, times};
+use super::{decimals, refuse, times};
 use crate::ir::BuiltinType;
 
 /// The most items that an array may have, including those of nested arrays.
@@ -96,7 +95,7 @@ impl World<'_> {
         }
     }
 
-    /// `Option<T>`, `Result<T, E>`, `Text<N>`, `Ring<T, N>` and `Map<K, V, N>`.
+    /// `Option<T>`, `Result<T, E>`, `Text<N>`, `Ring<T, N>`, `Map<K, V, N>` and `Set<T, N>`.
     fn generic(&self, path: &TypePath, name: &str, owner: Option<Named>) -> Option<Type> {
         let (made, example) = match name {
             "Option" => (BuiltinType::Option, "`Option<u32>`"),
@@ -104,6 +103,7 @@ impl World<'_> {
             "Text" => (BuiltinType::Text(0), "`Text<32>`, for text of up to 32 bytes"),
             "Ring" => (BuiltinType::Ring(0), "`Ring<u32, 16>`, for a queue of up to 16 items"),
             "Map" => (BuiltinType::Map(0), "`Map<u64, u32, 16>`, for up to 16 keys and their values"),
+            "Set" => (BuiltinType::Set(0), "`Set<u64, 16>`, for up to 16 different items"),
             _ => return None,
         };
         let arguments = match &path.path.segments.last()?.arguments {
@@ -128,7 +128,7 @@ impl World<'_> {
         let held = &types[..types.len().min(arguments.len().saturating_sub(1))];
         let ty = match (made, &arguments[..]) {
             (BuiltinType::Text(_), [_]) if let Some(length) = &length => self.text(length),
-            (BuiltinType::Ring(_), [_, _]) | (BuiltinType::Map(_), [_, _, _])
+            (BuiltinType::Ring(_) | BuiltinType::Set(_), [_, _]) | (BuiltinType::Map(_), [_, _, _])
                 if let Some(length) = &length
                     && held.len() + 1 == arguments.len() =>
             {
@@ -145,30 +145,25 @@ impl World<'_> {
         Some(ty)
     }
 
-    /// A `Ring` or a `Map` of these types.
+    /// A `Ring`, a `Map` or a `Set` of these types.
     fn bounded(&self, made: BuiltinType, held: &[&syn::Type], capacity: &syn::Expr, owner: Option<Named>) -> Type {
         let of: Vec<Type> = held.iter().map(|ty| self.ty(ty, owner)).collect();
         let Some(length) = self.length(capacity).filter(|_| !of.contains(&Type::Error)) else { return Type::Error };
-        let ty = Type::Builtin(
-            if made == BuiltinType::Ring(0) { BuiltinType::Ring(length) } else { BuiltinType::Map(length) },
-            of.clone(),
-        );
+        let sized = match made {
+            BuiltinType::Ring(_) => BuiltinType::Ring(length),
+            BuiltinType::Map(_) => BuiltinType::Map(length),
+            _ => BuiltinType::Set(length),
+        };
+        let ty = Type::Builtin(sized, of.clone());
         if items(&ty) > ITEMS_MAX {
             self.errors
                 .at(capacity, format!("too many items, the limit is {ITEMS_MAX}: spread them over several actors"));
             return Type::Error;
         }
-        let is_key = match &of[0] {
-            Type::Int(_) | Type::Bool | Type::ActorId | Type::Builtin(BuiltinType::Text(_) | BuiltinType::Uuid, _) => {
-                true
-            }
-            // One that is not declared yet contains this map, which was reported.
-            Type::Enum(id) => self.enums.get(*id).is_none_or(is_unit_only),
-            _ => false,
-        };
-        if made == BuiltinType::Map(0) && !is_key {
-            let rule = "a map's key must be an integer, a `bool`, a `Text`, an `ActorId` or an enum without fields: encode it as one number";
-            self.errors.at(held[0], rule);
+        if made != BuiltinType::Ring(0) && !self.is_key(&of[0], false) {
+            let what = if made == BuiltinType::Map(0) { "a map's key" } else { "a set's item" };
+            let keys = "an integer, a `bool`, a `Text`, a time, an `ActorId`, an enum without fields, or a tuple or struct of such values";
+            self.errors.at(held[0], format!("{what} must be {keys}: encode it as one number"));
             return Type::Error;
         }
         ty
@@ -245,6 +240,7 @@ impl World<'_> {
                     "Asker" => Some(Type::Asker(None)),
                     "Timer" => Some(Type::Timer),
                     "Uuid" => Some(Type::Builtin(BuiltinType::Uuid, Vec::new())),
+                    "Decimal" => Some(decimals::DECIMAL),
                     _ => times::named(ident).map(times::type_of),
                 };
                 primitive_named(&name).or_else(|| self.named(ident).map(Type::from)).or_else(ours)
@@ -263,7 +259,7 @@ fn has_reference(ty: TokenStream) -> bool {
 fn items(ty: &Type) -> u64 {
     match ty {
         Type::Array(item, length) => items(item) * u64::from(*length),
-        Type::Builtin(BuiltinType::Ring(length) | BuiltinType::Map(length), of) => {
+        Type::Builtin(BuiltinType::Ring(length) | BuiltinType::Map(length) | BuiltinType::Set(length), of) => {
             of.iter().map(items).max().unwrap_or(1) * u64::from(*length)
         }
         _ => 1,

@@ -261,6 +261,9 @@ impl<'a> World<'a> {
         let (fields, variants, name) = match made {
             BuiltinType::Ring(_) => (parts(), None, "Ring"),
             BuiltinType::Map(_) => (parts(), None, "Map"),
+            BuiltinType::Set(_) => (parts(), None, "Set"),
+            BuiltinType::Date => (parts(), None, "Date"),
+            BuiltinType::Decimal => (parts(), None, "Decimal"),
             BuiltinType::Tuple => (of.iter().enumerate().map(field).collect(), None, "Tuple"),
             BuiltinType::Text(_) => (parts(), None, "Text"),
             BuiltinType::Uuid => (parts(), None, "Uuid"),
@@ -356,7 +359,10 @@ impl<'a> World<'a> {
             Type::Asker(Some(id)) => format!("{}::Asker", self.foreign[id].ident),
             Type::Builtin(BuiltinType::Text(length), _) => format!("Text<{length}>"),
             Type::Builtin(BuiltinType::Uuid, _) => "Uuid".to_owned(),
-            Type::Builtin(time @ (BuiltinType::Timestamp | BuiltinType::Duration), _) => format!("{time:?}"),
+            Type::Builtin(
+                made @ (BuiltinType::Timestamp | BuiltinType::Duration | BuiltinType::Date | BuiltinType::Decimal),
+                _,
+            ) => format!("{made:?}"),
             Type::Builtin(made, of) => {
                 let of = of.iter().map(|ty| self.describe(vars, ty)).collect::<Vec<_>>().join(", ");
                 match made {
@@ -364,6 +370,7 @@ impl<'a> World<'a> {
                     BuiltinType::Result => format!("Result<{of}>"),
                     BuiltinType::Ring(capacity) => format!("Ring<{of}, {capacity}>"),
                     BuiltinType::Map(capacity) => format!("Map<{of}, {capacity}>"),
+                    BuiltinType::Set(capacity) => format!("Set<{of}, {capacity}>"),
                     _ => format!("({of})"),
                 }
             }
@@ -540,7 +547,7 @@ impl<'a> World<'a> {
     }
 }
 
-/// The fields of a time, a `Text`, or a `Ring` or a `Map` of these types, as `kernels/actor/src/value/` defines them.
+/// The fields of a time, a `Decimal`, a `Text`, or a collection of these types, as `kernels/actor/src/value/` defines them.
 pub fn parts_of<T: Clone>(
     made: BuiltinType,
     of: &[T],
@@ -555,6 +562,9 @@ pub fn parts_of<T: Clone>(
         BuiltinType::Ring(capacity) => vec![count("head"), count("len"), items("items", 0, capacity)],
         BuiltinType::Map(capacity) => vec![count("len"), items("keys", 0, capacity), items("values", 1, capacity)],
         BuiltinType::Timestamp | BuiltinType::Duration => vec![("micros", int(Int::I64))],
+        BuiltinType::Set(capacity) => vec![count("len"), items("keys", 0, capacity)],
+        BuiltinType::Date => vec![("days", int(Int::I64))],
+        BuiltinType::Decimal => vec![("low", int(Int::U64)), ("high", int(Int::U64))],
         BuiltinType::Option | BuiltinType::Result | BuiltinType::Tuple => Vec::new(),
     }
 }

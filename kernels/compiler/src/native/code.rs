@@ -226,6 +226,8 @@ impl Emitter<'_> {
                         BuiltinType::Duration => {
                             quote_spanned!(span=> ::ringhold::rt::Duration::from_micros(#(#items)*))
                         }
+                        BuiltinType::Date => quote_spanned!(span=> (::ringhold::rt::Date { days: #(#items)* })),
+                        BuiltinType::Decimal => quote_spanned!(span=> ::ringhold::rt::Decimal::of_words(#(#items),*)),
                         _ => quote_spanned!(span=> (#(#items,)*)),
                     };
                 }

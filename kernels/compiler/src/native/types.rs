@@ -68,7 +68,10 @@ pub fn ty(module: &Module, of: &Ty) -> TokenStream {
                 quote!(::ringhold::rt::Text<#length>)
             }
             Struct {
-                made: Some(made @ (BuiltinType::Ring(capacity) | BuiltinType::Map(capacity))), fields, ..
+                made:
+                    Some(made @ (BuiltinType::Ring(capacity) | BuiltinType::Map(capacity) | BuiltinType::Set(capacity))),
+                fields,
+                ..
             } => {
                 let held = fields.iter().filter_map(|field| match &field.ty {
                     Ty::Array(item, _) => Some(ty(module, item)),
@@ -80,6 +83,8 @@ pub fn ty(module: &Module, of: &Ty) -> TokenStream {
             Struct { made: Some(BuiltinType::Uuid), .. } => quote!(::ringhold::rt::Uuid),
             Struct { made: Some(BuiltinType::Timestamp), .. } => quote!(::ringhold::rt::Timestamp),
             Struct { made: Some(BuiltinType::Duration), .. } => quote!(::ringhold::rt::Duration),
+            Struct { made: Some(BuiltinType::Date), .. } => quote!(::ringhold::rt::Date),
+            Struct { made: Some(BuiltinType::Decimal), .. } => quote!(::ringhold::rt::Decimal),
             Struct { made: Some(_), fields, .. } => {
                 let items = fields.iter().map(|field| ty(module, &field.ty));
                 quote!((#(#items,)*))
@@ -123,7 +128,11 @@ pub fn key_type(key: KeyType) -> TokenStream {
 }
 
 fn bounded(made: BuiltinType) -> TokenStream {
-    if matches!(made, BuiltinType::Ring(_)) { quote!(::ringhold::rt::Ring) } else { quote!(::ringhold::rt::Map) }
+    match made {
+        BuiltinType::Ring(_) => quote!(::ringhold::rt::Ring),
+        BuiltinType::Set(_) => quote!(::ringhold::rt::Set),
+        _ => quote!(::ringhold::rt::Map),
+    }
 }
 
 /// Returns code for the value that zero bytes encode, without a call that allocates.

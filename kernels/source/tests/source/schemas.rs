@@ -28,6 +28,7 @@ pub mod kinds {
         pub numbers: (u8, i64, bool, f32, [i8; 3], f64),
         pub ids: (ActorId, Asker, Timer, Uuid),
         pub times: [(Timestamp, Duration); 2],
+        pub exact: (Decimal, Date, Set<(u8, Date), 3>),
         pub ring: Ring<Option<Text<5>>, 3>,
         pub map: Map<u8, [Price; 2], 3>,
         pub results: (Result<(), u8>, Result<u64, ()>, Option<()>, Result<u16, Side>, (u8, ())),

@@ -91,7 +91,9 @@ pub use many::{ManyError, WINDOW};
 pub use producer::{Producer, ProducerProgress};
 use retry::retry;
 pub use ringhold_actor::message::Reason;
-pub use ringhold_table::{ArrowArray, ArrowSchema, Column, Columns, DataType, Primitive, Row, Rows, Selection};
+pub use ringhold_table::{
+    ArrowArray, ArrowSchema, Column, Columns, DataType, Primitive, Row, Rows, Scales, Selection, TooManyDigits,
+};
 pub use ringhold_wire::producer::ProducerInfo;
 pub use ringhold_wire::wire::events::ConsumerInfo;
 pub use ringhold_wire::wire::{Code, Detail, Failed, Retry, Settled};

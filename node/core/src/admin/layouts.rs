@@ -1,6 +1,6 @@
 //! Answers queries about the former layouts of actor types, and about the data that a change of layout would meet.
 
-use ringhold_actor::former::Version;
+use ringhold_actor::former::{NotConverted, Version};
 use ringhold_actor::id::TypeId;
 use ringhold_actor::registry::{ActorType, Registry};
 use ringhold_actor::schema::{Schema, Type, Variant};
@@ -101,7 +101,7 @@ fn has_grown(then: &Variant, now: &ActorType) -> bool {
 fn converts(former: &Version, tag: u32) -> bool {
     let mut message = vec![0; former.schema.message.size()];
     message[..4].copy_from_slice(&tag.to_le_bytes());
-    former.message(&message).is_ok()
+    matches!(former.message(&message), Ok(_) | Err(NotConverted::Value { .. }))
 }
 
 #[cfg(test)]

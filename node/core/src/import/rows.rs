@@ -193,7 +193,7 @@ impl RowBatch {
                 None => message.to_vec(),
                 Some(former) => former.message(message).map_err(|why| invalid(why.to_string()))?,
             };
-            if !actor.schema.message.accepts(&payload) {
+            if !actor.schema.message.is_valid(&payload) {
                 return Err(invalid("its message is invalid".into()));
             }
             Ok(ImportedTimer { key, due_us: word(bytes, 0), stamp: word(bytes, 8), payload })
@@ -226,11 +226,11 @@ impl RowBatch {
         if named.text().is_some_and(|text| actor.schema.key_type().parse(text).as_ref() != Ok(&named)) {
             return Err(invalid(format!("its key `{named}` is invalid, or has another hash")));
         }
-        match actor.schema.state.accepts(&state) {
+        match actor.schema.state.is_valid(&state) {
             true => Ok(state),
-            false => {
-                Err(invalid("its state has a bool that is neither 0 nor 1, or an enum without such a variant".into()))
-            }
+            false => Err(invalid(
+                "its state has an invalid bool, variant, decimal or date, or a set with an item twice".into(),
+            )),
         }
     }
 }

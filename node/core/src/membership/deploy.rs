@@ -58,6 +58,16 @@ pub struct Checked {
     pub actors: BTreeMap<String, u64>,
     /// The types that have actors which the revision cannot load.
     pub unloadable: BTreeSet<String>,
+    /// By type, the actors whose values do not fit the revision's types.
+    pub misfits: BTreeMap<String, Misfits>,
+}
+
+/// The actors of a type that a deploy cannot convert because of their values.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub struct Misfits {
+    pub count: u64,
+    /// Names one of them, and its value.
+    pub example: String,
 }
 
 /// Answers the coordinator of a deploy.

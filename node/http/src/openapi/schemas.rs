@@ -83,7 +83,14 @@ impl Schemas {
                 "pattern": r"^-?[0-9]{1,13}(\.[0-9]{1,6})?s$",
                 "description": "A duration in seconds, such as `1.5s`.",
             }),
-            Shape::Ring(layout) | Shape::Map(layout) => self.collection(actor, &layout),
+            Shape::Time(time::Kind::Date) => json!({"type": "string", "format": "date"}),
+            Shape::Decimal => json!({
+                "type": "string",
+                "format": "decimal",
+                "pattern": r"^-?[0-9]{1,28}(\.[0-9]{1,34})?(E[+-][0-9]{1,6})?$",
+                "description": "A decimal number of up to 28 digits, such as `12.50`.",
+            }),
+            Shape::Ring(layout) | Shape::Map(layout) | Shape::Set(layout) => self.collection(actor, &layout),
             Shape::Tuple(items) => tuple(items.iter().map(|item| self.of(actor, &item.ty)).collect()),
             Shape::Struct(named) => {
                 let fields = self.fields(actor, &named.fields);
@@ -133,10 +140,14 @@ impl Schemas {
 
     fn collection(&mut self, actor: &str, layout: &Collection) -> Value {
         match layout.columns[..] {
-            [(_, key), (_, value)] if *key != Type::ActorId => {
+            [(_, key), (_, value)] if layout.has_named_keys() => {
                 let about = format!("A map. Its keys are of the type `{}`, written as text.", key.name());
                 let values = self.of(actor, value);
                 json!({"type": "object", "description": about, "maxProperties": layout.capacity, "additionalProperties": values})
+            }
+            [(_, item)] if layout.is_set() => {
+                let items = self.of(actor, item);
+                json!({"type": "array", "description": "A set.", "maxItems": layout.capacity, "uniqueItems": true, "items": items})
             }
             _ => {
                 let mut cells: Vec<Value> = layout.columns.iter().map(|(_, ty)| self.of(actor, ty)).collect();

@@ -5,9 +5,8 @@
 
 use pyo3::prelude::*;
 use ringhold_actor::schema::Scalar;
-use ringhold_actor::time::Kind;
 
-use super::times::{self, TimeUnit};
+use super::times::{self, Meaning, TimeUnit};
 
 /// The values of one column, in one or more parts.
 pub struct Column {
@@ -104,7 +103,9 @@ pub enum Cell<'a> {
     Text(Text<'a>),
     List(List<'a>),
     /// In microseconds.
-    Time(Kind, i128),
+    Time(Meaning, i128),
+    /// The digits of a decimal, and its places.
+    Decimal(i128, u8),
     /// A value that no field takes: its description, and a suggestion.
     Refused(&'static str, &'static str),
     /// The value points outside its array.
@@ -258,21 +259,15 @@ impl Item {
                 Item::Scalar(Scalar::F64) => Cell::Float(at.read::<f64>(start), f64::MANTISSA_DIGITS),
                 Item::Bytes(len) => Cell::Text(Text { at, start, len, is_utf32: false }.unpadded()),
                 Item::Chars(len) => Cell::Text(Text { at, start, len, is_utf32: true }.unpadded()),
-                Item::Decimal { bytes: 4, scale } => decimal(at.read::<i32>(start).into(), scale),
-                Item::Decimal { bytes: 8, scale } => decimal(at.read::<i64>(start).into(), scale),
-                Item::Decimal { scale, .. } => decimal(at.read::<i128>(start), scale),
+                Item::Decimal { bytes: 4, scale } => Cell::Decimal(at.read::<i32>(start).into(), scale),
+                Item::Decimal { bytes: 8, scale } => Cell::Decimal(at.read::<i64>(start).into(), scale),
+                Item::Decimal { scale, .. } => Cell::Decimal(at.read::<i128>(start), scale),
                 Item::Time(unit) if unit.size() == 4 => unit.cell(at.read::<i32>(start).into()),
                 Item::Time(unit) => unit.cell(at.read::<i64>(start)),
                 Item::Interval => times::interval(at.read(start), at.read(start + 4), at.read(start + 8)),
             }
         }
     }
-}
-
-/// A decimal with a fraction becomes a float without exact bits, so that it never passes for an integer.
-fn decimal(digits: i128, scale: u8) -> Cell<'static> {
-    let divisor = 10i128.pow(scale.into());
-    if digits % divisor == 0 { Cell::Int(digits / divisor) } else { Cell::Float(digits as f64 / divisor as f64, 0) }
 }
 
 impl Offsets {

@@ -234,8 +234,13 @@ fn dtype<'py>(py: Python<'py>, ty: &Type) -> PyResult<Bound<'py, PyAny>> {
         Shape::Text(_) => code("S"),
         Shape::Time(time::Kind::Timestamp) => "<M8[us]".into_bound_py_any(py),
         Shape::Time(time::Kind::Duration) => "<m8[us]".into_bound_py_any(py),
+        Shape::Time(time::Kind::Date) => "<M8[D]".into_bound_py_any(py),
+        // `ringhold/_replies.py` converts these bytes.
+        Shape::Decimal => code("V"),
         // NumPy gets a collection's raw counts and arrays.
-        Shape::Ring(_) | Shape::Map(_) | Shape::Tuple(_) | Shape::Struct(_) => fields_dtype(py, ty.fields(), ty.size()),
+        Shape::Ring(_) | Shape::Map(_) | Shape::Set(_) | Shape::Tuple(_) | Shape::Struct(_) => {
+            fields_dtype(py, ty.fields(), ty.size())
+        }
         Shape::Option(some) => {
             record(py, [part("some", 0, &Type::Bool), part("value", some.offset, &some.ty)], ty.size())
         }

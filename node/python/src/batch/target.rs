@@ -1,11 +1,13 @@
 //! Checks the values of arrays, and writes them in the layout of a field or a key.
 
+use ringhold_actor::decimal::Decimal;
 use ringhold_actor::id::{KeyType, fnv1a};
 use ringhold_actor::plain::Plain;
 use ringhold_actor::schema::{Scalar, Shape, Type};
-use ringhold_actor::time::Kind;
+use ringhold_actor::time::{Date, Kind, Timestamp};
 
 use super::array::{Cell, Item, Text};
+use super::times::Meaning;
 use crate::values::PREFIX_HINT;
 use crate::values::keys::NAME_PREFIX;
 
@@ -21,6 +23,7 @@ pub enum Target {
     F64,
     Text,
     Time(Kind),
+    Decimal,
     Option {
         offset: usize,
         size: usize,
@@ -64,11 +67,18 @@ impl Target {
             Shape::Text(_) if ty.is_uuid() => Target::Typed(KeyType::Uuid),
             Shape::Text(_) => Target::Text,
             Shape::Time(kind) => Target::Time(kind),
+            Shape::Decimal => Target::Decimal,
             Shape::Option(some) => {
                 let (offset, size) = (some.offset as usize, some.ty.size());
                 Target::Option { offset, size, some: Box::new(Target::of(&some.ty)?) }
             }
-            Shape::ActorId | Shape::Ring(_) | Shape::Map(_) | Shape::Tuple(_) | Shape::Struct(_) | Shape::Enum(_) => {
+            Shape::ActorId
+            | Shape::Ring(_)
+            | Shape::Map(_)
+            | Shape::Set(_)
+            | Shape::Tuple(_)
+            | Shape::Struct(_)
+            | Shape::Enum(_) => {
                 return None;
             }
         })
@@ -86,6 +96,7 @@ impl Target {
             Target::Text
             | Target::Typed(_)
             | Target::Time(_)
+            | Target::Decimal
             | Target::Option { .. }
             | Target::Array { .. }
             | Target::Hash => false,
@@ -110,6 +121,22 @@ impl Target {
 
     fn write_other(&self, cell: Cell<'_>, out: &mut [u8]) -> Written {
         match (self, cell) {
+            (Target::Decimal, Cell::Int(_) | Cell::Decimal(..) | Cell::Text(_) | Cell::Float(..)) => {
+                return write_decimal(cell, out);
+            }
+            (
+                Target::Int { .. } | Target::Key | Target::Typed(_) | Target::F32 | Target::F64,
+                Cell::Decimal(digits, places),
+            ) => {
+                let unit = 10i128.pow(places.into());
+                // A float without exact bits never passes for an integer.
+                let number = if digits % unit == 0 {
+                    Cell::Int(digits / unit)
+                } else {
+                    Cell::Float(digits as f64 / unit as f64, 0)
+                };
+                return self.write(number, out);
+            }
             (Target::Int { min, max, .. }, Cell::Int(_)) => {
                 return flaw(cell, &format!("it must be from {min} to {max}"));
             }
@@ -156,15 +183,15 @@ impl Target {
                 bytes if str::from_utf8(&bytes).is_ok() => write_int(fnv1a(&bytes).into(), out),
                 _ => return flaw(cell, "it is not valid UTF-8"),
             },
-            (Target::Time(wanted), Cell::Time(kind, micros)) if *wanted == kind => match i64::try_from(micros) {
-                Ok(micros) => write_plain(micros, out),
-                Err(_) => return flaw(cell, "it is beyond 292,000 years"),
+            (Target::Time(kind), Cell::Time(meaning, micros)) => match time(*kind, meaning, micros) {
+                Ok(count) => write_plain(count, out),
+                Err(hint) => return flaw(cell, &hint),
             },
             (Target::Time(kind), Cell::Text(text)) => match kind.parse(&String::from_utf8_lossy(&text.to_vec())) {
                 Ok(micros) => write_plain(micros, out),
                 Err(hint) => return flaw(cell, &hint),
             },
-            (Target::Time(_), Cell::Int(_) | Cell::Float(..)) => {
+            (Target::Time(_), Cell::Int(_) | Cell::Float(..) | Cell::Decimal(..)) => {
                 return flaw(cell, "a number has no unit: convert the column to a time type");
             }
             (Target::Int { .. } | Target::F32 | Target::F64, Cell::Time(..)) => {
@@ -192,6 +219,32 @@ impl Target {
         }
         Ok(())
     }
+}
+
+/// Returns the microseconds of a time, or the days of a date. The error is a suggestion for the user.
+fn time(wanted: Kind, meaning: Meaning, micros: i128) -> Result<i64, String> {
+    let micros = i64::try_from(micros).map_err(|_| "it is beyond 292,000 years")?;
+    match (wanted, meaning) {
+        (Kind::Duration, Meaning::Duration) | (Kind::Timestamp, Meaning::Utc | Meaning::Zoned) => Ok(micros),
+        (Kind::Date, Meaning::Utc | Meaning::Local) => {
+            Date::of_midnight(Timestamp::from_micros(micros)).map(Date::as_days)
+        }
+        (Kind::Date, Meaning::Zoned) => Err("convert the column to dates, as with dt.date in pandas".into()),
+        (Kind::Timestamp, Meaning::Local) => Err("give the column a zone, as with dt.tz_localize(\"UTC\") in pandas, \
+            dt.replace_time_zone(\"UTC\") in Polars, or AT TIME ZONE 'UTC' in DuckDB"
+            .into()),
+        (Kind::Duration, _) | (_, Meaning::Duration) => Err(String::new()),
+    }
+}
+
+fn write_decimal(cell: Cell<'_>, out: &mut [u8]) -> Written {
+    let decimal = match cell {
+        Cell::Int(whole) => Decimal::from_digits(whole < 0, whole.unsigned_abs(), 0),
+        Cell::Decimal(digits, places) => Decimal::from_digits(digits < 0, digits.unsigned_abs(), places.into()),
+        Cell::Text(text) => String::from_utf8_lossy(&text.to_vec()).parse(),
+        _ => return flaw(cell, "a float is not exact: convert the column to decimals or to text"),
+    };
+    decimal.map(|decimal| write_plain(decimal, out)).or_else(|why| flaw(cell, &why.to_string()))
 }
 
 #[inline(always)]
@@ -234,8 +287,10 @@ fn flaw(cell: Cell<'_>, why: &str) -> Written {
             format!("{:?}", String::from_utf8_lossy(&text.to_vec()).chars().take(SHOWN_CHARS_MAX).collect::<String>())
         }
         Cell::List(list) => format!("a list of {}", list.len),
-        Cell::Time(Kind::Timestamp, _) => "a timestamp".into(),
-        Cell::Time(Kind::Duration, _) => "a duration".into(),
+        Cell::Decimal(digits, places) => format!("the decimal {digits}E-{places}"),
+        Cell::Time(Meaning::Utc | Meaning::Zoned, _) => "a timestamp".into(),
+        Cell::Time(Meaning::Local, _) => "a timestamp without a time zone".into(),
+        Cell::Time(Meaning::Duration, _) => "a duration".into(),
         Cell::Refused(description, _) => description.into(),
         Cell::Broken => "a value that points outside of its array".into(),
     };

@@ -1,16 +1,25 @@
 //! The time types of Arrow and NumPy, which store counts of various units.
 
-use ringhold_actor::time::Kind;
-
 use super::array::Cell;
 
 const DAY_NS: i64 = 86_400_000_000_000;
 
+/// What a column of times counts.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Meaning {
+    Duration,
+    /// Points in time whose zone is not UTC.
+    Zoned,
+    /// Points in time in UTC, or dates as their midnight there.
+    Utc,
+    /// Timestamps without a zone, which name no point in time.
+    Local,
+}
+
 /// The meaning and the unit of a column of times.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub struct TimeUnit {
-    /// `None` for a timestamp without a time zone, which names no point in time.
-    kind: Option<Kind>,
+    meaning: Meaning,
     nanoseconds: i64,
     /// Whether the lowest count means a missing value, as NumPy's `NaT` does.
     has_nat: bool,
@@ -21,10 +30,11 @@ impl TimeUnit {
     pub fn of_arrow(format: &str) -> Option<TimeUnit> {
         let (class, rest) = format.split_at_checked(2)?;
         let (unit, zone) = rest.split_at_checked(1)?;
-        let kind = match class {
-            "ts" if zone == ":" => None,
-            "ts" | "td" => Some(Kind::Timestamp),
-            "tD" => Some(Kind::Duration),
+        let meaning = match (class, zone) {
+            ("ts", ":") => Meaning::Local,
+            ("ts", ":UTC" | ":Etc/UTC" | ":+00:00") | ("td", _) => Meaning::Utc,
+            ("ts", _) => Meaning::Zoned,
+            ("tD", _) => Meaning::Duration,
             _ => return None,
         };
         let nanoseconds = match unit {
@@ -35,7 +45,7 @@ impl TimeUnit {
             "n" => 1,
             _ => return None,
         };
-        Some(TimeUnit { kind, nanoseconds, has_nat: false })
+        Some(TimeUnit { meaning, nanoseconds, has_nat: false })
     }
 
     /// Parses the Arrow format that `ringhold/_batch.py` gives to a NumPy array.
@@ -50,15 +60,10 @@ impl TimeUnit {
 
     /// Converts a count, rounding down to microseconds.
     pub fn cell(self, count: i64) -> Cell<'static> {
-        match self.kind {
-            _ if self.has_nat && count == i64::MIN => Cell::Null,
-            Some(kind) => Cell::Time(kind, (i128::from(count) * i128::from(self.nanoseconds)).div_euclid(1_000)),
-            None => Cell::Refused(
-                "a timestamp without a time zone",
-                "give the column a zone, as with dt.tz_localize(\"UTC\") in pandas, dt.replace_time_zone(\"UTC\") in \
-                 Polars, or AT TIME ZONE 'UTC' in DuckDB",
-            ),
+        if self.has_nat && count == i64::MIN {
+            return Cell::Null;
         }
+        Cell::Time(self.meaning, (i128::from(count) * i128::from(self.nanoseconds)).div_euclid(1_000))
     }
 }
 
@@ -67,5 +72,5 @@ pub fn interval(months: i32, days: i32, nanoseconds: i64) -> Cell<'static> {
     if months != 0 {
         return Cell::Refused("an interval of months", "months differ in length: use days");
     }
-    Cell::Time(Kind::Duration, (i128::from(days) * i128::from(DAY_NS) + i128::from(nanoseconds)).div_euclid(1_000))
+    Cell::Time(Meaning::Duration, (i128::from(days) * i128::from(DAY_NS) + i128::from(nanoseconds)).div_euclid(1_000))
 }

@@ -4,13 +4,13 @@ mod changes;
 mod rows;
 pub mod stream;
 
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use pyo3::IntoPyObjectExt;
 use pyo3::prelude::*;
 use pyo3::types::PyCapsule;
 use ringhold_actor::schema::Schema;
-use ringhold_client::client::{self, Batches, Query, Selection, TableError, Untyped};
+use ringhold_client::client::{self, Batches, Query, Scales, Selection, TableError, Untyped};
 use ringhold_table::{Filter, Order};
 
 pub use self::rows::Rows;
@@ -91,7 +91,7 @@ impl Snapshot {
         let selection = choice.check(schema).map_err(wrong)?;
         order.as_deref().map(|order| Order::parse(order, &schema.state)).transpose().map_err(wrong)?;
         let table = order.into_iter().fold(choice.apply(self.snapshot.get()?.table_of(schema)), Query::sort);
-        Ok(Table { table: Local::new(table.limit(limit.unwrap_or(u64::MAX))), selection })
+        Ok(Table { table: Local::new(table.limit(limit.unwrap_or(u64::MAX))), selection, scales: Arc::default() })
     }
 
     /// Returns `None` in a forked child: the snapshot is its parent's.
@@ -107,6 +107,14 @@ impl Snapshot {
 struct Table {
     table: Local<client::Table<Untyped>>,
     selection: Arc<Selection>,
+    /// The places that its decimals need in Arrow, once [`Table::measure`] has found them.
+    scales: Arc<OnceLock<Scales>>,
+}
+
+impl Table {
+    fn scales(&self) -> Scales {
+        self.scales.get().cloned().unwrap_or_default()
+    }
 }
 
 #[pymethods]
@@ -114,6 +122,30 @@ impl Table {
     /// Returns its columns without any row.
     fn header(&self) -> Rows {
         Rows::none(&self.selection)
+    }
+
+    /// Reads the table's decimals, which must precede `schema` and `stream`. Returns `None` if there is nothing to do.
+    fn measure(&self) -> PyResult<Option<Call>> {
+        let header = self.header().0.columns();
+        let names: Vec<&str> =
+            header.iter().filter(|column| column.has_decimals()).map(|column| column.name()).collect();
+        if names.is_empty() || self.scales.get().is_some() {
+            return Ok(None);
+        }
+        let table = self.table.get()?.clone().columns(names.join(", "));
+        let found = self.scales.clone();
+        Ok(Some(call(async move {
+            let (mut batches, mut scales) = (table.batches()?, Scales::default());
+            while let Some(rows) = batches.next().await? {
+                scales.include(&rows.columns());
+            }
+            found.get_or_init(|| scales);
+            Ok(())
+        })))
+    }
+
+    fn schema<'py>(&self, py: Python<'py>) -> PyResult<Bound<'py, PyCapsule>> {
+        Ok(self.header().capsules(py, &self.scales())?.0)
     }
 
     fn count(&self) -> PyResult<Call> {
@@ -128,7 +160,7 @@ impl Table {
 
     fn stream<'py>(&self, py: Python<'py>) -> PyResult<Bound<'py, PyCapsule>> {
         let reader = self.reader()?;
-        stream::export(py, self.header(), stream::Source::Table(reader))
+        stream::export(py, self.header(), self.scales(), stream::Source::Table(reader))
     }
 }
 

@@ -5,9 +5,12 @@ use std::sync::Arc;
 use pyo3::IntoPyObjectExt;
 use pyo3::prelude::*;
 use pyo3::types::{PyCapsule, PyDict, PyList, PyString};
-use ringhold_client::client::{self, Column, DataType, Primitive, Selection};
+use ringhold_client::client::{
+    self, ArrowArray, ArrowSchema, Column, DataType, Primitive, Scales, Selection, TooManyDigits,
+};
 
 use super::stream;
+use crate::errors;
 use crate::values::scalars;
 
 #[pyclass(frozen, module = "ringhold._native")]
@@ -17,6 +20,24 @@ pub struct Rows(pub client::Rows);
 impl Rows {
     pub fn none(selection: &Arc<Selection>) -> Rows {
         Rows(client::Rows::new(selection.clone(), Vec::new()).expect("no bytes are no rows"))
+    }
+
+    /// Exports the rows. Their decimals get the places of `scales`, or more if they need them.
+    pub fn to_arrow(&self, scales: &Scales) -> Result<(ArrowSchema, ArrowArray), TooManyDigits> {
+        let mut columns = self.0.columns();
+        columns.scale_decimals(scales)?;
+        Ok(columns.into_arrow())
+    }
+
+    /// Returns the capsules of a schema and of an array. A capsule releases its struct unless a reader has moved that out.
+    pub fn capsules<'py>(
+        &self,
+        py: Python<'py>,
+        scales: &Scales,
+    ) -> PyResult<(Bound<'py, PyCapsule>, Bound<'py, PyCapsule>)> {
+        let (schema, array) = self.to_arrow(scales).map_err(|why| errors::error(py, why.to_string()))?;
+        let schema = PyCapsule::new_with_value(py, schema, c"arrow_schema")?;
+        Ok((schema, PyCapsule::new_with_value(py, array, c"arrow_array")?))
     }
 }
 
@@ -41,15 +62,16 @@ impl Rows {
         (0..columns.len()).map(dict_at).collect()
     }
 
-    /// Returns the capsules of a schema and of an array. A capsule releases its struct unless a reader has moved that out.
     fn array<'py>(&self, py: Python<'py>) -> PyResult<(Bound<'py, PyCapsule>, Bound<'py, PyCapsule>)> {
-        let (schema, array) = self.0.columns().into_arrow();
-        let schema = PyCapsule::new_with_value(py, schema, c"arrow_schema")?;
-        Ok((schema, PyCapsule::new_with_value(py, array, c"arrow_array")?))
+        self.capsules(py, &Scales::default())
     }
 
     fn stream<'py>(&self, py: Python<'py>) -> PyResult<Bound<'py, PyCapsule>> {
-        stream::export(py, Rows::none(self.0.selection()), stream::Source::Batch(Some(self.clone())))
+        let (header, mut scales) = (Rows::none(self.0.selection()), Scales::default());
+        if header.0.columns().has_decimals() {
+            scales.include(&self.0.columns());
+        }
+        stream::export(py, header, scales, stream::Source::Batch(Some(self.clone())))
     }
 }
 
@@ -66,13 +88,17 @@ fn value<'py>(py: Python<'py>, column: &Column, at: usize) -> PyResult<Bound<'py
         DataType::U64 => number::<u64>(column, at).into_bound_py_any(py),
         DataType::I8 => number::<i8>(column, at).into_bound_py_any(py),
         DataType::I16 => number::<i16>(column, at).into_bound_py_any(py),
-        DataType::I32 => number::<i32>(column, at).into_bound_py_any(py),
-        DataType::I64 => match (column.time(), number::<i64>(column, at)) {
-            (Some(kind), Some(micros)) => scalars::time(py, kind, micros),
-            (_, plain) => plain.into_bound_py_any(py),
-        },
+        DataType::I32 | DataType::I64 => {
+            match (column.time(), number::<i64>(column, at).or_else(|| number::<i32>(column, at).map(i64::from))) {
+                (Some(kind), Some(count)) => scalars::time(py, kind, count),
+                (_, plain) => plain.into_bound_py_any(py),
+            }
+        }
         DataType::F32 => number::<f32>(column, at).into_bound_py_any(py),
         DataType::F64 => number::<f64>(column, at).into_bound_py_any(py),
+        DataType::Decimal | DataType::ScaledDecimal(_) => {
+            scalars::decimal(py, column.decimal(at).expect("only Arrow gets scaled decimals"))
+        }
         DataType::Text => column.text(at).into_bound_py_any(py),
         DataType::List | DataType::FixedSizeList(_) => {
             let (list, items) = (PyList::empty(py), &column.children()[0]);

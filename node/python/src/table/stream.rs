@@ -11,11 +11,12 @@ use std::thread::{self, ThreadId};
 use pyo3::ffi;
 use pyo3::prelude::*;
 use pyo3::types::PyCapsule;
-use ringhold_client::client::{ArrowArray, ArrowSchema};
+use ringhold_client::client::{ArrowArray, ArrowSchema, Scales};
 use tokio::time::timeout;
 
 use super::{Rows, TableReader};
 use crate::call::{SIGNAL_CHECK_INTERVAL, block_on};
+use crate::errors;
 
 const EIO: c_int = 5;
 
@@ -45,14 +46,16 @@ unsafe impl Send for ArrowArrayStream {}
 
 struct StreamState {
     header: Rows,
+    scales: Scales,
     source: Source,
     opener: ThreadId,
     error: Option<CString>,
 }
 
-/// Returns the capsule of a stream whose rows have the columns of `header`.
-pub fn export(py: Python<'_>, header: Rows, source: Source) -> PyResult<Bound<'_, PyCapsule>> {
-    let state = StreamState { header, source, opener: thread::current().id(), error: None };
+/// Returns the capsule of a stream whose rows have the columns of `header`. `scales` includes all of its decimals.
+pub fn export(py: Python<'_>, header: Rows, scales: Scales, source: Source) -> PyResult<Bound<'_, PyCapsule>> {
+    header.to_arrow(&scales).map_err(|why| errors::error(py, why.to_string()))?;
+    let state = StreamState { header, scales, source, opener: thread::current().id(), error: None };
     let stream = ArrowArrayStream {
         get_schema: Some(get_schema),
         get_next: Some(get_next),
@@ -112,7 +115,10 @@ extern "C" fn raise(exception: *mut c_void) -> c_int {
 /// `out` has room for its struct.
 unsafe extern "C" fn get_schema(stream: *mut ArrowArrayStream, out: *mut ArrowSchema) -> c_int {
     // SAFETY: see above.
-    unsafe { out.write((*(*stream).private_data.cast::<StreamState>()).header.0.columns().into_arrow().0) };
+    let state = unsafe { &*(*stream).private_data.cast::<StreamState>() };
+    let (schema, _) = state.header.to_arrow(&state.scales).expect("`export` has converted the header");
+    // SAFETY: see above.
+    unsafe { out.write(schema) };
     0
 }
 
@@ -121,9 +127,11 @@ unsafe extern "C" fn get_schema(stream: *mut ArrowArrayStream, out: *mut ArrowSc
 unsafe extern "C" fn get_next(stream: *mut ArrowArrayStream, out: *mut ArrowArray) -> c_int {
     // SAFETY: see above.
     let state = unsafe { &mut *(*stream).private_data.cast::<StreamState>() };
-    match state.next() {
+    let rows = state.next();
+    let convert = |rows: Rows| rows.to_arrow(&state.scales).map_err(|why| why.to_string());
+    match rows.and_then(|rows| rows.map(convert).transpose()) {
         // SAFETY: see above.
-        Ok(Some(rows)) => unsafe { out.write(rows.0.columns().into_arrow().1) },
+        Ok(Some((_, array))) => unsafe { out.write(array) },
         // SAFETY: see above. An array of zeros is a released one, which marks the end.
         Ok(None) => unsafe { out.write_bytes(0, 1) },
         Err(text) => {

@@ -2,7 +2,7 @@
 
 use pyo3::IntoPyObjectExt;
 use pyo3::prelude::*;
-use pyo3::types::{PyDict, PyList, PyTuple};
+use pyo3::types::{PyDict, PyList, PySet, PyTuple};
 use ringhold_actor::id::ActorId;
 use ringhold_actor::json::TypeNames;
 use ringhold_actor::plain::Plain;
@@ -36,6 +36,12 @@ pub fn value<'py>(py: Python<'py>, ty: &Type, bytes: &[u8], names: &TypeNames) -
             String::from_utf8_lossy(text).into_bound_py_any(py)
         }
         Shape::Time(kind) => scalars::time(py, kind, get(bytes)),
+        Shape::Decimal => scalars::decimal(py, get(bytes)),
+        Shape::Set(layout) => {
+            let set = PySet::empty(py)?;
+            layout.slots(bytes).try_for_each(|slot| set.add(at(layout.columns[0].1, layout.offset(0, slot))?))?;
+            Ok(set.into_any())
+        }
         Shape::Ring(layout) => {
             list(py, layout.slots(bytes).map(|slot| at(layout.columns[0].1, layout.offset(0, slot))))
         }

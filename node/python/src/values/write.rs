@@ -106,10 +106,13 @@ impl Writer<'_> {
             },
             Shape::Scalar(Scalar::F64) => put(float(ty, value)?, out),
             Shape::Scalar(scalar) => integer(scalar, value, out),
-            Shape::Time(kind) => match scalars::micros(kind, value)? {
-                Ok(micros) => put(micros, out),
+            Shape::Time(kind) => match scalars::count(kind, value)? {
+                Ok(count) => put(count, out),
                 Err(hint) => Err(Mismatch::of(format!("a {}", kind.name()), value).hint(hint)),
             },
+            Shape::Decimal => {
+                put(scalars::exact_decimal(value)?.map_err(|hint| Mismatch::of("a Decimal", value).hint(hint))?, out)
+            }
             Shape::ActorId => put(self.actor_id(value)?, out),
             Shape::Array(item, length) => {
                 let items = items(value, length, length)?;
@@ -123,6 +126,7 @@ impl Writer<'_> {
             Shape::Text(capacity) => text(capacity, value, out),
             Shape::Ring(layout) => self.ring(&layout, value, out),
             Shape::Map(layout) => self.map(&layout, value, out),
+            Shape::Set(layout) => self.set(&layout, value, out),
             Shape::Tuple(fields) => {
                 let items = items(value, fields.len(), fields.len())?;
                 fields.iter().enumerate().try_for_each(|(index, field)| {
@@ -173,9 +177,29 @@ impl Writer<'_> {
             .try_for_each(|slot| self.item(layout.columns[0].1, slot, &items, &mut out[layout.offset(0, slot)..]))
     }
 
+    fn set(&self, layout: &Collection<'_>, value: &Bound<'_, PyAny>, out: &mut [u8]) -> Written {
+        let is_unordered = value.is_instance_of::<PySet>() || value.is_instance_of::<PyFrozenSet>();
+        let listed = if is_unordered { &value.py().get_type::<PyList>().call1((value,))? } else { value };
+        self.ring(layout, listed, out)?;
+        let (size, len) = (layout.columns[0].1.size(), layout.slots(out).len());
+        let items = &mut out[layout.offset(0, 0)..][..len * size];
+        let mut sorted: Vec<&[u8]> = items.chunks_exact(size).collect();
+        sorted.sort_unstable();
+        if sorted.windows(2).any(|pair| pair[0] == pair[1]) {
+            return Err(Mismatch::of("each item of a set once", value));
+        }
+        if is_unordered {
+            // The order of Python's sets differs between processes.
+            let sorted = sorted.concat();
+            items.copy_from_slice(&sorted);
+        }
+        Ok(())
+    }
+
     fn map(&self, layout: &Collection<'_>, value: &Bound<'_, PyAny>, out: &mut [u8]) -> Written {
         let expected = || format!("a dict of up to {} entries", layout.capacity);
-        let entries: Vec<_> = value.cast::<PyDict>().map_err(|_| Mismatch::of(expected(), value))?.iter().collect();
+        let has_flags = *layout.columns[1].1 == Type::Bool;
+        let entries = entries(value, has_flags).ok_or_else(|| Mismatch::of(expected(), value))?;
         if entries.len() > layout.capacity {
             return Err(Mismatch::new(expected(), format!("one of {}", entries.len())));
         }
@@ -307,6 +331,16 @@ fn items<'py>(value: &Bound<'py, PyAny>, min: usize, max: usize) -> Result<Vec<B
     }
     let items = value.try_iter().and_then(|items| items.take(len).collect::<PyResult<Vec<_>>>());
     converted(value.py(), items)?.filter(|items| items.len() == len).ok_or_else(|| Mismatch::of(expected(), value))
+}
+
+/// Returns the entries of a dict, or of a list of pairs, whose keys need no hash. A map of bools also takes the list of its true keys,
+/// because the classes in programs that release 0.3.0 stored have such maps for their sets.
+fn entries<'py>(value: &Bound<'py, PyAny>, has_flags: bool) -> Option<Vec<(Bound<'py, PyAny>, Bound<'py, PyAny>)>> {
+    if let Ok(dict) = value.cast::<PyDict>() {
+        return Some(dict.iter().collect());
+    }
+    let flagged = |key| has_flags.then(|| (key, PyBool::new(value.py(), true).to_owned().into_any()));
+    value.cast::<PyList>().ok()?.iter().map(|item| item.extract().ok().or_else(|| flagged(item))).collect()
 }
 
 /// Returns whether it iterates over its values, in an order. Mappings and data frames iterate over their labels.

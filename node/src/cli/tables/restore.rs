@@ -279,7 +279,7 @@ impl Spools {
                 return Ok(());
             }
         };
-        if row.state.len() != spool.state.size() || !spool.state.accepts(row.state) {
+        if row.state.len() != spool.state.size() || !spool.state.is_valid(row.state) {
             let what = format!("actor {} in the backup has no state of its type: take another backup", row.key);
             return Err(Failure::new(exit::FAILED, what));
         }

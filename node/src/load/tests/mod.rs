@@ -1,5 +1,6 @@
 //! Files as people save them give the rows of a clean file, or an error that names the cause.
 
+mod exact;
 mod formats;
 
 use std::ops::ControlFlow;

@@ -6,6 +6,7 @@
 
 use ringhold_actor::id::{ActorId, NameBuffer, shard_of};
 use ringhold_actor::schema::{Collection, Enum, Field, Scalar, Shape, Type, Variant};
+use ringhold_actor::time;
 
 use super::buffer::Buffer;
 use super::{Column, Columns, DataType};
@@ -65,8 +66,12 @@ impl Column {
                 Column::nested(name, DataType::FixedSizeList(len as u32), [items])
             }
             Shape::Text(_) => Column::nested(name, DataType::Text, []),
-            Shape::Time(kind) => Column { time: Some(kind), ..Column::nested(name, DataType::I64, []) },
-            Shape::Ring(layout) | Shape::Map(layout) => {
+            Shape::Time(kind) => {
+                let count = if kind == time::Kind::Date { DataType::I32 } else { DataType::I64 };
+                Column { time: Some(kind), ..Column::nested(name, count, []) }
+            }
+            Shape::Decimal => Column::nested(name, DataType::Decimal, []),
+            Shape::Ring(layout) | Shape::Map(layout) | Shape::Set(layout) => {
                 let part = |name, part: usize| Column::of_type(name, layout.columns[part].1, 0);
                 let entry = || Column::nested("item", DataType::Struct, [part("key", 0), part("value", 1)]);
                 Column::nested(name, DataType::List, [if layout.is_map() { entry() } else { part("item", 0) }])
@@ -98,7 +103,7 @@ impl Column {
         Column::nested(name, DataType::Struct, fields)
     }
 
-    fn nested(name: &str, data_type: DataType, children: impl IntoIterator<Item = Column>) -> Column {
+    pub(super) fn nested(name: &str, data_type: DataType, children: impl IntoIterator<Item = Column>) -> Column {
         let mut column = Column {
             name: name.into(),
             data_type,
@@ -179,8 +184,12 @@ impl Column {
                 }
                 true
             }),
+            Shape::Time(time::Kind::Date) => self.append_numbers::<4>(places, |at| bytes_at(bytes, at)),
             Shape::Time(_) => self.append_numbers::<8>(places, |at| bytes_at(bytes, at)),
-            Shape::Ring(layout) | Shape::Map(layout) => self.append_collections(&layout, bytes, places),
+            Shape::Decimal => self.append_numbers::<16>(places, |at| bytes_at(bytes, at)),
+            Shape::Ring(layout) | Shape::Map(layout) | Shape::Set(layout) => {
+                self.append_collections(&layout, bytes, places)
+            }
             Shape::Tuple(items) => self.append_fields(items, bytes, places),
             Shape::Struct(of) => self.append_fields(&of.fields, bytes, places),
             Shape::Option(held) => {
@@ -226,7 +235,7 @@ impl Column {
     }
 
     /// `write` appends the UTF-8 of the value at an offset, or returns `false` if that is null.
-    fn append_texts(&mut self, places: &[usize], mut write: impl FnMut(usize, &mut Vec<u8>) -> bool) {
+    pub(super) fn append_texts(&mut self, places: &[usize], mut write: impl FnMut(usize, &mut Vec<u8>) -> bool) {
         let (start, mut texts, mut places) = (self.data.len(), Vec::new(), places.to_vec());
         self.push_offsets(places.iter_mut().map(|at| {
             if *at != NULL && !write(*at, &mut texts) {

@@ -3,13 +3,16 @@
 mod arrow;
 mod buffer;
 mod build;
+mod decimals;
 
 use std::ops::Range;
 
+use ringhold_actor::decimal::Decimal;
 use ringhold_actor::schema::Scalar;
 use ringhold_actor::time;
 
 pub use arrow::{ArrowArray, ArrowSchema};
+pub use decimals::{Scales, TooManyDigits};
 
 use self::buffer::Buffer;
 
@@ -56,7 +59,7 @@ pub enum DataType {
     I8,
     /// `i16`
     I16,
-    /// `i32`
+    /// `i32`, or the days of a date: see [`Column::time`].
     I32,
     /// `i64`, or the microseconds of a time: see [`Column::time`].
     I64,
@@ -64,6 +67,10 @@ pub enum DataType {
     F32,
     /// `f64`
     F64,
+    /// A `Decimal`, with its own places: see [`Column::decimal`].
+    Decimal,
+    /// Arrow's decimal of 128 bits and 38 digits, with this many places: see [`Columns::scale_decimals`].
+    ScaledDecimal(u8),
     /// UTF-8.
     Text,
     /// A list with this many items, which are in the only child.
@@ -133,8 +140,10 @@ impl Columns {
         self.batch.children.iter()
     }
 
-    /// Exports the columns as a record batch of Arrow's C data interface, without copying their values.
-    pub fn into_arrow(self) -> (ArrowSchema, ArrowArray) {
+    /// Exports the columns as a record batch of Arrow's C data interface, without copying their values. Decimals become text, unless
+    /// they were [scaled](Columns::scale_decimals).
+    pub fn into_arrow(mut self) -> (ArrowSchema, ArrowArray) {
+        self.batch.write_decimals_as_text();
         (ArrowSchema::new(&self.batch), ArrowArray::new(self.batch))
     }
 }
@@ -150,7 +159,7 @@ impl Column {
         self.data_type
     }
 
-    /// Returns the kind of time, if the column contains timestamps or durations. Its type is then [`DataType::I64`].
+    /// Returns the kind of time, if the column contains times. Its type is then [`DataType::I64`], or [`DataType::I32`] for dates.
     pub fn time(&self) -> Option<time::Kind> {
         self.time
     }
@@ -176,7 +185,7 @@ impl Column {
         self.null_count > 0 && !self.validity.bit(i)
     }
 
-    /// Returns all numbers, with zero for each null. Returns `None` unless the column's type is exactly `T`. Times are read as `i64`.
+    /// Returns all numbers, with zero for each null. Returns `None` unless the column's type is exactly `T`. Times are read as integers.
     pub fn values<T: Primitive>(&self) -> Option<&[T]> {
         (self.data_type == T::DATA_TYPE).then(|| self.data.as_slice())
     }
@@ -184,6 +193,12 @@ impl Column {
     /// Returns a bool, or `None` if it is null or the column has another type.
     pub fn bool(&self, i: usize) -> Option<bool> {
         (!self.is_null(i) && self.data_type == DataType::Bool).then(|| self.data.bit(i))
+    }
+
+    /// Returns a decimal, or `None` if it is null or the column's type is not [`DataType::Decimal`].
+    pub fn decimal(&self, i: usize) -> Option<Decimal> {
+        (!self.is_null(i) && self.data_type == DataType::Decimal)
+            .then(|| crate::decimal_at(self.data.as_slice(), i * size_of::<Decimal>()))
     }
 
     /// Returns a text, or `None` if it is null or the column has another type.

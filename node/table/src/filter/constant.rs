@@ -2,6 +2,7 @@
 
 use std::cmp::Ordering;
 
+use ringhold_actor::decimal::{self, Decimal};
 use ringhold_actor::id::{Key, KeyType};
 use ringhold_actor::json::TypeNames;
 use ringhold_actor::schema::{Enum, Shape, Type};
@@ -47,6 +48,15 @@ impl Constant {
                     _ => Err(format!("compare it with text in quotes, such as \"{}\"", time.example())),
                 };
                 micros.map(Constant::integer).map_err(|hint| format!("`{name}` is a {}: {hint}", time.name()))
+            }
+            (kind, _) if let Some(Shape::Decimal) = kind.shape() => {
+                let floor = match literal {
+                    Literal::Number(number) => number.decimal_floor().ok_or(decimal::Error::Exponent),
+                    Literal::Text(text) => text.parse::<Decimal>().map(|decimal| (decimal.rank(), false)),
+                    Literal::Word(_) => Err(decimal::Error::Syntax),
+                };
+                let (floor, has_fraction) = floor.map_err(|hint| format!("`{name}` is a Decimal: {hint}"))?;
+                Ok(Constant::Integer { floor, has_fraction })
             }
             (Kind::Value(Type::Enum(of)), Literal::Word(word)) => variant(name, of, word),
             (Kind::Value(Type::Enum(of)), Literal::Text(text)) => variant(name, of, text),

@@ -56,7 +56,7 @@ pub(crate) enum Kind {
     ActorKey,
     /// The type of an `ActorId`.
     ActorType,
-    /// The length of a `Ring` or a `Map`.
+    /// The length of a collection.
     Length {
         capacity: u32,
     },
@@ -80,11 +80,11 @@ enum Step {
     Actor,
     /// A ring has an item at this position, which counts from the newest if it is negative.
     Item { slots: Slots, head_at: usize, position: i64 },
-    /// A map has this key.
+    /// A map or a set has this key.
     Entry { slots: Slots, keys_at: usize, key: Vec<u8> },
 }
 
-/// The layout that rings and maps share.
+/// The layout that all collections share.
 #[derive(Clone, Copy, Debug)]
 struct Slots {
     len_at: usize,

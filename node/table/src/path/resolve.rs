@@ -82,9 +82,9 @@ impl Path {
             match kind.shape() {
                 Some(Shape::ActorId) => self.enter_actor_id(name)?,
                 Some(Shape::Enum(of)) => self.enter_variant(of, name)?,
-                Some(Shape::Ring(layout) | Shape::Map(layout)) => {
+                Some(Shape::Ring(layout) | Shape::Map(layout) | Shape::Set(layout)) => {
                     if name != "len" {
-                        let example = if layout.is_map() { "an entry, `[KEY]`" } else { "an item, `[0]`" };
+                        let example = if layout.head_at.is_none() { "an entry, `[KEY]`" } else { "an item, `[0]`" };
                         return Err(format!("`{}` is {}: write `.len`, or {example}", self.name, kind.describe()));
                     }
                     self.place.offset += layout.len_at;
@@ -95,7 +95,7 @@ impl Path {
                 Some(Shape::Array(..)) => {
                     return Err(format!("`{0}` is an array: name an item by its position, `{0}[0]`", self.name));
                 }
-                Some(Shape::Scalar(_) | Shape::Text(_) | Shape::Time(_) | Shape::Option(_)) | None => {
+                Some(Shape::Scalar(_) | Shape::Text(_) | Shape::Time(_) | Shape::Decimal | Shape::Option(_)) | None => {
                     return Err(format!("`{}` is {}, and has no fields", self.name, kind.describe()));
                 }
             }
@@ -156,14 +156,14 @@ impl Path {
                 let position = self.position(index, 0, items.len())?;
                 return self.enter_member(&position.to_string());
             }
-            Some(Shape::Ring(layout) | Shape::Map(layout)) => self.enter_slot(&layout, index)?,
+            Some(Shape::Ring(layout) | Shape::Map(layout) | Shape::Set(layout)) => self.enter_slot(&layout, index)?,
             _ => return Err(format!("`{}` is {}, and has no items", self.name, kind.describe())),
         };
         self.name.extend(["[", &written, "]"]);
         Ok(())
     }
 
-    /// Extends the path to an item of a ring or a value of a map. Returns the index in its standard spelling.
+    /// Extends the path to an item of a ring or a set, or a value of a map. Returns the index in its standard spelling.
     fn enter_slot(&mut self, layout: &Collection, index: &Literal) -> Result<String, String> {
         let (values_at, value) = layout.columns[layout.columns.len() - 1];
         let slots = Slots { len_at: layout.len_at, capacity: layout.capacity, value_bytes: value.size() };
@@ -190,9 +190,10 @@ impl Path {
 
     /// Returns the bytes of a map's key, and its standard spelling.
     fn map_key(&self, ty: &Type, index: &Literal) -> Result<(Vec<u8>, String), String> {
-        if *ty == Type::ActorId {
+        if matches!(ty.shape(), Shape::ActorId | Shape::Tuple(_) | Shape::Struct(_)) {
+            let keys = if *ty == Type::ActorId { "actor ids" } else { "compound values" };
             return Err(format!(
-                "the keys of `{0}` are actor ids, which a path cannot name: use `{0}` as a whole",
+                "the keys of `{0}` are {keys}, which a path cannot name: use `{0}` as a whole",
                 self.name
             ));
         }

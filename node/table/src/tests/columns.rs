@@ -18,6 +18,7 @@ pub fn value(column: &Column, i: usize) -> Value {
         DataType::I64 => json!(column.values::<i64>().unwrap()[i]),
         DataType::F32 => json!(column.values::<f32>().unwrap()[i]),
         DataType::F64 => json!(column.values::<f64>().unwrap()[i]),
+        DataType::Decimal | DataType::ScaledDecimal(_) => json!(column.decimal(i).unwrap().to_string()),
         DataType::Text => json!(column.text(i)),
         DataType::List | DataType::FixedSizeList(_) => {
             column.items(i).unwrap().map(|item| value(&column.children()[0], item)).collect()

@@ -3,6 +3,7 @@
 mod arrow;
 mod columns;
 mod errors;
+mod exact;
 mod filters;
 mod formats;
 mod keys;

@@ -230,7 +230,11 @@ async fn rows_are_converted_and_cleaned_or_refused_before_anything_changes() {
 
     let mut invalid = purse_of(1);
     invalid[8] = 2;
-    assert!(refusal(&schema, invalid).await.starts_with("the row of purse 2 cannot be imported: its state has a bool"));
+    assert!(
+        refusal(&schema, invalid)
+            .await
+            .starts_with("the row of purse 2 cannot be imported: its state has an invalid bool")
+    );
     assert!(refusal(&schema, vec![0; 3]).await.starts_with("the row of purse 2 has a state of 3 bytes"));
     let other = Schema { state: counter::State::describe(), ..schema.clone() };
     let why = refusal(&other, vec![0; 8]).await;

@@ -1,4 +1,4 @@
-//! A `Ring` and a `Map` as JSON.
+//! A `Ring`, a `Map` and a `Set` as JSON.
 
 use std::collections::HashSet;
 
@@ -7,17 +7,12 @@ use serde_json::Value;
 use super::{Encoder, Error, Step, TypeNames, decode, parse, to_bytes};
 use crate::schema::{Collection, Type};
 
-/// Returns whether this is a map whose keys can be the field names of a JSON object.
-pub fn is_object(layout: &Collection) -> bool {
-    layout.is_map() && *layout.columns[0].1 != Type::ActorId
-}
-
 pub fn decode_collection(layout: &Collection, bytes: &[u8], names: &TypeNames) -> Value {
     let cell =
         |column: usize, slot: usize| decode(layout.columns[column].1, &bytes[layout.offset(column, slot)..], names);
     let name = |key: Value| key.as_str().map_or_else(|| key.to_string(), str::to_owned);
     let slots = layout.slots(bytes);
-    if is_object(layout) {
+    if layout.has_named_keys() {
         slots.map(|slot| (name(cell(0, slot)), cell(1, slot))).collect()
     } else if layout.is_map() {
         slots.map(|slot| Value::Array(vec![cell(0, slot), cell(1, slot)])).collect()
@@ -28,13 +23,13 @@ pub fn decode_collection(layout: &Collection, bytes: &[u8], names: &TypeNames) -
 
 impl<'a> Encoder<'a> {
     pub(super) fn collection(&mut self, layout: &Collection<'a>, value: &'a Value, to: &mut [u8]) -> Result<(), Error> {
-        let (what, of) = if is_object(layout) { ("an object", "entries") } else { ("an array", "items") };
+        let (what, of) = if layout.has_named_keys() { ("an object", "entries") } else { ("an array", "items") };
         let expected = format!("{what} of up to {} {of}", layout.capacity);
         let entries: Vec<(Step, &Value)> = match value {
-            Value::Object(object) if is_object(layout) => {
+            Value::Object(object) if layout.has_named_keys() => {
                 object.iter().map(|(name, value)| (Step::Name(name), value)).collect()
             }
-            Value::Array(items) if !is_object(layout) => {
+            Value::Array(items) if !layout.has_named_keys() => {
                 items.iter().enumerate().map(|(at, item)| (Step::Index(at), item)).collect()
             }
             _ => return Err(self.mismatch(&expected, value)),
@@ -56,7 +51,12 @@ impl<'a> Encoder<'a> {
                         return Err(this.error("each key once", "this one again".into()));
                     }
                 }
-                this.value(layout.columns[last].1, value, &mut to[layout.offset(last, slot)..])
+                let (item, at) = (layout.columns[last].1, layout.offset(last, slot));
+                this.value(item, value, &mut to[at..])?;
+                if layout.is_set() && !keys.insert(to[at..][..item.size()].to_vec()) {
+                    return Err(this.error("each item of a set once", "this one again".into()));
+                }
+                Ok(())
             })?;
         }
         Ok(())

@@ -12,9 +12,11 @@
 //! | `Option` | the value, or `null`; `{"Some": value}` where the value itself may be `null` |
 //! | `Result` | `{"Ok": value}` or `{"Err": value}` |
 //! | `Text`, `Uuid` | text |
-//! | `Timestamp`, `Duration` | text: `"2026-01-31T09:30:00.000000Z"`, `"1.5s"` |
+//! | `Decimal` | text: `"12.50"`. A whole number is read too |
+//! | `Timestamp`, `Date`, `Duration` | text: `"2026-01-31T09:30:00.000000Z"`, `"2026-01-31"`, `"1.5s"` |
 //! | `Ring` | an array of up to its capacity, the oldest item first |
-//! | `Map` | an object; where its keys are actor ids, an array of `[key, value]` |
+//! | `Set` | an array without duplicates |
+//! | `Map` | an object; where its keys are actor ids or have parts, an array of `[key, value]` |
 //! | `Timer` | `null`; one that is set is shown as text, and cannot be written |
 //! | actor id | `{"type": "airport", "key": "JFK"}`; the type may be hex (`"0x1a2b3c4d"`), and `null` is no actor |
 
@@ -30,6 +32,7 @@ use serde::{Deserialize, Deserializer};
 use serde_json::{Map, Number, Value, json};
 
 use crate::asker::is_waiting;
+use crate::decimal::Decimal;
 use crate::id::{ActorId, Key, KeyType, NUMBER, NameBuffer, TypeId};
 use crate::plain::Plain;
 use crate::schema::{Enum, Field, Scalar, ScalarValue, Schema, Shape, Type, Variant};
@@ -263,7 +266,8 @@ impl<'a> Encoder<'a> {
             Shape::Text(_) if ty.is_uuid() => put(self.uuid(value)?, to),
             Shape::Text(capacity) => self.text(capacity, value, to)?,
             Shape::Time(kind) => put(self.time(kind, value)?, to),
-            Shape::Ring(layout) | Shape::Map(layout) => self.collection(&layout, value, to)?,
+            Shape::Decimal => put(self.decimal(value)?, to),
+            Shape::Ring(layout) | Shape::Map(layout) | Shape::Set(layout) => self.collection(&layout, value, to)?,
             Shape::Tuple(items) => self.tuple(items, value, to)?,
             Shape::Struct(s) => self.fields(&s.fields, &format!("an object, the struct {}", s.name), value, to)?,
             Shape::Option(some) => self.option(some, value, to)?,
@@ -301,6 +305,16 @@ impl<'a> Encoder<'a> {
             Value::String(text) => kind.parse(text).map_err(error),
             _ => Err(error(format!("write it as text, such as \"{}\"", kind.example()))),
         }
+    }
+
+    fn decimal(&self, value: &Value) -> Result<Decimal, Error> {
+        let parsed = match value {
+            Value::String(text) => text.parse::<Decimal>(),
+            Value::Number(number) if !number.is_f64() => number.to_string().parse(),
+            // JSON's parsers round a number with a fraction, and drop its final zeros.
+            _ => return Err(self.mismatch("a Decimal", value).hint("write it as text, such as \"12.50\"".into())),
+        };
+        parsed.map_err(|why| self.mismatch("a Decimal", value).hint(why.to_string()))
     }
 
     fn float(&self, name: &str, value: &Value) -> Result<f64, Error> {
@@ -578,8 +592,9 @@ fn placeholder(ty: &Type) -> String {
         Shape::Array(item, length) => format!("[{}]", vec![placeholder(item); length].join(", ")),
         Shape::Text(_) => "\"\"".into(),
         Shape::Time(kind) => format!("\"{}\"", kind.format(0)),
-        Shape::Map(layout) if collections::is_object(&layout) => "{}".into(),
-        Shape::Ring(_) | Shape::Map(_) => "[]".into(),
+        Shape::Decimal => "\"0\"".into(),
+        Shape::Map(layout) if layout.has_named_keys() => "{}".into(),
+        Shape::Ring(_) | Shape::Map(_) | Shape::Set(_) => "[]".into(),
         Shape::Tuple(items) => format!("[{}]", items.iter().map(|f| placeholder(&f.ty)).collect::<Vec<_>>().join(", ")),
         Shape::Struct(s) => {
             let fields: Vec<String> =
@@ -606,7 +621,10 @@ fn decode(ty: &Type, bytes: &[u8], names: &TypeNames) -> Value {
             Value::String(String::from_utf8_lossy(text).into())
         }
         Shape::Time(kind) => Value::String(kind.format(get(bytes))),
-        Shape::Ring(layout) | Shape::Map(layout) => collections::decode_collection(&layout, bytes, names),
+        Shape::Decimal => Value::String(get::<Decimal>(bytes).to_string()),
+        Shape::Ring(layout) | Shape::Map(layout) | Shape::Set(layout) => {
+            collections::decode_collection(&layout, bytes, names)
+        }
         Shape::Tuple(items) => items.iter().map(field).collect(),
         Shape::Struct(s) => decode_fields(&s.fields, bytes, names),
         Shape::Option(_) if get::<u32>(bytes) == 0 => Value::Null,

@@ -1,9 +1,10 @@
 //! Makes the view of a layout that a deploy replaces, and updates the views of earlier layouts. All schemas here lack their keys.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::mem::discriminant;
 
 use super::{Change, Edits, Effect, InvalidEdit, Part};
-use crate::carry::{DROPPED, GONE, lost};
+use crate::carry::{DROPPED, GONE, collections, lost};
 use crate::schema::{Field, Schema, Shape, Type, Variant};
 use crate::suggest;
 
@@ -144,8 +145,9 @@ impl<'a> Rules<'a> {
             (Shape::Array(_, was), Shape::Array(_, is)) => {
                 (was == is || place.part != Part::State && fits(was, is), was != is)
             }
-            (Shape::Ring(was), Shape::Ring(is)) | (Shape::Map(was), Shape::Map(is)) => {
-                (fits(was.capacity, is.capacity), was.capacity != is.capacity)
+            (kind, next_kind) if let Some((was, is)) = collections(view, to) => {
+                let is_same = was.capacity == is.capacity && discriminant(&kind) == discriminant(&next_kind);
+                (fits(was.capacity, is.capacity), !is_same)
             }
             (Shape::Option(_), Shape::Option(_))
             | (Shape::Enum(_), Shape::Enum(_))
@@ -171,9 +173,7 @@ impl<'a> Rules<'a> {
                 self.map_variants(&mut view.variants, &to.variants, &within, changes);
                 true
             }
-            (view, _) => {
-                items_mut(view).into_iter().zip(items(to)).all(|(view, to)| self.map_type(view, to, place, changes))
-            }
+            (view, _) => paired_items(view, to).into_iter().all(|(view, to)| self.map_type(view, to, place, changes)),
         }
     }
 
@@ -264,16 +264,31 @@ impl<'a> Rules<'a> {
 }
 
 fn is_leaf(ty: &Type) -> bool {
-    matches!(ty.shape(), Shape::Scalar(_) | Shape::ActorId | Shape::Text(_) | Shape::Time(_))
+    matches!(ty.shape(), Shape::Scalar(_) | Shape::ActorId | Shape::Text(_) | Shape::Time(_) | Shape::Decimal)
 }
 
 /// Returns the types that an array, a collection or an option contains.
 fn items(ty: &Type) -> Vec<&Type> {
     match ty.shape() {
         Shape::Array(item, _) => vec![item],
-        Shape::Ring(of) | Shape::Map(of) => of.columns.iter().map(|(_, item)| *item).collect(),
+        Shape::Ring(of) | Shape::Map(of) | Shape::Set(of) => of.columns.iter().map(|(_, item)| *item).collect(),
         Shape::Option(held) => vec![&held.ty],
         _ => Vec::new(),
+    }
+}
+
+/// Pairs the items of a view with their counterparts. A ring of pairs corresponds to a map's keys and values.
+fn paired_items<'v, 't>(view: &'v mut Type, to: &'t Type) -> Vec<(&'v mut Type, &'t Type)> {
+    let halves = |pair: &'t Type| pair.fields().iter().map(|half| &half.ty).collect();
+    match (view.shape(), to.shape()) {
+        (Shape::Ring(_), Shape::Map(_)) => match items_mut(view).pop() {
+            Some(Type::Struct(pair)) => pair.fields.iter_mut().map(|half| &mut half.ty).zip(items(to)).collect(),
+            _ => Vec::new(),
+        },
+        (Shape::Map(_), Shape::Ring(ring)) => {
+            items_mut(view).into_iter().zip::<Vec<_>>(halves(ring.columns[0].1)).collect()
+        }
+        _ => items_mut(view).into_iter().zip(items(to)).collect(),
     }
 }
 
@@ -332,6 +347,13 @@ pub(super) fn follow(view: &mut Schema, replaced: &Schema, its_view: &Schema) {
 }
 
 fn follow_type(view: &mut Type, replaced: &Type, its_view: &Type) {
+    if collections(view, replaced).is_some() {
+        let originals: Vec<&Type> = paired_items(view, replaced).into_iter().map(|(_, item)| item).collect();
+        for ((view, its_view), replaced) in paired_items(view, its_view).into_iter().zip(originals) {
+            follow_type(view, replaced, its_view);
+        }
+        return;
+    }
     match (view, replaced, its_view) {
         (Type::Array(view, _), Type::Array(replaced, _), Type::Array(its_view, _)) => {
             follow_type(view, replaced, its_view)

@@ -1,4 +1,4 @@
-//! A queue and a map with fixed capacities, for states, messages and replies.
+//! A queue, a map and a set with fixed capacities, for states, messages and replies.
 //!
 //! Handlers have the same methods on every device (`kernels/compiler/src/front/sequences.rs`). Both implementations follow two
 //! rules:
@@ -8,13 +8,15 @@
 
 mod map;
 mod ring;
+mod set;
 
 pub use map::Map;
 pub use ring::Ring;
+pub use set::Set;
 
 use crate::schema::{Field, Struct, Type};
 
-fn describe(name: String, size: usize, align: usize, fields: [(&str, usize, Type); 3]) -> Type {
+fn describe<const N: usize>(name: String, size: usize, align: usize, fields: [(&str, usize, Type); N]) -> Type {
     let fields = fields.map(|(name, offset, ty)| Field { name: name.into(), offset: offset as u32, ty });
     Type::Struct(Struct { name, size: size as u32, align: align as u32, fields: fields.into() })
 }
@@ -53,6 +55,17 @@ mod tests {
         ring.clear();
         (0..5).for_each(|key| _ = map.remove(&key));
         assert!([ring.to_bytes(), map.to_bytes()].concat().iter().all(|byte| *byte == 0), "free slots are zero");
+    }
+
+    #[test]
+    fn a_set_holds_each_item_once_in_the_order_of_insertion() {
+        let mut set = Set::<(u8, bool), 3>::new();
+        let inserted = [(2, true), (1, true), (2, true), (2, false), (3, true)].map(|item| set.insert(item));
+        assert_eq!(inserted, [true, true, true, true, false]);
+        assert!(set.remove(&(2, true)) && !set.remove(&(2, true)));
+        assert_eq!(format!("{set:?}"), "{(1, true), (2, false)}");
+        assert!(set.remove(&(1, true)) && set.remove(&(2, false)));
+        assert!(set.to_bytes().iter().all(|byte| *byte == 0), "free slots are zero");
     }
 
     #[test]

@@ -1,7 +1,8 @@
-//! Points in time and durations that actors can hold. Both are an `i64` of microseconds.
+//! Points in time and durations that actors can hold. Both are an `i64` of microseconds. A date is an `i64` of days.
 //!
 //! Arithmetic wraps, as it does in a handler. `kernels/compiler/src/front/times.rs` defines the same operations for handlers.
 
+mod date;
 mod text;
 
 use std::fmt;
@@ -10,6 +11,7 @@ use std::str::FromStr;
 
 use crate::plain::Plain;
 use crate::schema;
+pub use date::Date;
 
 const MILLISECOND: i64 = 1_000;
 const SECOND: i64 = 1_000 * MILLISECOND;
@@ -33,16 +35,18 @@ pub struct Duration {
     pub micros: i64,
 }
 
-/// One of the two time types, for code that works from a schema.
+/// One of the time types, for code that works from a schema.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
     /// A [`Timestamp`].
     Timestamp,
     /// A [`Duration`].
     Duration,
+    /// A [`Date`].
+    Date,
 }
 
-/// Why a text is not a [`Timestamp`] or a [`Duration`]. The message says how to correct it.
+/// Why a text is not a [`Timestamp`], a [`Duration`] or a [`Date`]. The message says how to correct it.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
 pub struct Error(String);
@@ -53,6 +57,7 @@ impl Kind {
         match self {
             Kind::Timestamp => "Timestamp",
             Kind::Duration => "Duration",
+            Kind::Date => "Date",
         }
     }
 
@@ -61,20 +66,23 @@ impl Kind {
         match self {
             Kind::Timestamp => "2026-01-31T09:30:00Z",
             Kind::Duration => "1.5s",
+            Kind::Date => "2026-01-31",
         }
     }
 
-    /// Formats microseconds as text that [`Kind::parse`] reads back exactly.
-    pub fn format(self, micros: i64) -> String {
+    /// Formats microseconds, or the days of a date, as text that [`Kind::parse`] reads back exactly.
+    pub fn format(self, count: i64) -> String {
         match self {
-            Kind::Timestamp => text::format_timestamp(micros),
-            Kind::Duration => text::format_duration(micros),
+            Kind::Timestamp => text::format_timestamp(count),
+            Kind::Duration => text::format_duration(count),
+            Kind::Date => text::format_date(count),
         }
     }
 
-    /// Parses text into microseconds, and drops finer digits. The error is a suggestion for the user.
+    /// Parses text into microseconds, and drops finer digits. A date is parsed into days. The error is a suggestion for the user.
     pub fn parse(self, text: &str) -> Result<i64, String> {
         let micros = match self {
+            Kind::Date => return text::parse_date(text.trim()).map(Date::as_days),
             Kind::Timestamp => text::parse_timestamp(text.trim()),
             Kind::Duration => text::parse_duration(text.trim()),
         }?;

@@ -1,10 +1,11 @@
-//! Timestamps and durations as text. Every `i64` has a text that parses back to it, so years can have a sign and six digits.
+//! Timestamps, dates and durations as text. Every timestamp has a text that parses back to it, so years can have a sign and six digits.
 //!
 //! The calendar arithmetic is Howard Hinnant's: <https://howardhinnant.github.io/date_algorithms.html>.
 
-use super::{DAY, HOUR, MILLISECOND, MINUTE, SECOND};
+use super::{DAY, Date, HOUR, MILLISECOND, MINUTE, SECOND, Timestamp};
 
 const TIMESTAMP_FORM: &str = "write a timestamp like 2026-01-31T09:30:00Z or 2026-01-31 10:30:00+01:00";
+const DATE_FORM: &str = "write a date like 2026-01-31";
 const DURATION_FORM: &str = "write a duration with a unit (us, ms, s, m, h or d), like 1.5s or 1h30m";
 
 /// A unit precedes the units that are its prefixes.
@@ -21,10 +22,16 @@ const ERA_DAYS: i64 = 146_097;
 
 /// Always writes six decimals, so that the texts sort correctly and a CSV reader finds one format in a column.
 pub fn format_timestamp(micros: i64) -> String {
-    let ((year, month, day), time) = (date_of(micros.div_euclid(DAY)), micros.rem_euclid(DAY));
-    let year = if (0..=9999).contains(&year) { format!("{year:04}") } else { format!("{year:+07}") };
+    let time = micros.rem_euclid(DAY);
     let (hour, minute, second, fraction) = (time / HOUR, time / MINUTE % 60, time / SECOND % 60, time % SECOND);
-    format!("{year}-{month:02}-{day:02}T{hour:02}:{minute:02}:{second:02}.{fraction:06}Z")
+    format!("{}T{hour:02}:{minute:02}:{second:02}.{fraction:06}Z", format_date(micros.div_euclid(DAY)))
+}
+
+pub fn format_date(days: i64) -> String {
+    // Invalid bytes must not overflow the calendar's arithmetic.
+    let (year, month, day) = date_of(days.clamp(i32::MIN.into(), i32::MAX.into()));
+    let year = if (0..=9999).contains(&year) { format!("{year:04}") } else { format!("{year:+07}") };
+    format!("{year}-{month:02}-{day:02}")
 }
 
 pub fn format_duration(micros: i64) -> String {
@@ -55,6 +62,22 @@ pub fn parse_timestamp(text: &str) -> Result<i128, String> {
         return Err("this time does not exist: only the last minute of a day in UTC can have a second 60".into());
     }
     Ok(micros)
+}
+
+/// Parses a date. It may be followed by midnight, without a zone or in UTC, as data frames write dates.
+pub fn parse_date(text: &str) -> Result<Date, String> {
+    let mut input = Input(text);
+    input.date().ok_or(DATE_FORM)?;
+    let midnight = parse_timestamp(&text[..text.len() - input.0.len()])?;
+    if !input.0.is_empty() {
+        let (time, _) = input.time_of_day().ok_or(DATE_FORM)?;
+        let offset =
+            if input.0.is_empty() { 0 } else { input.offset().filter(|_| input.0.is_empty()).ok_or(DATE_FORM)? };
+        if time != 0 || offset != 0 {
+            return Err("a date has no time of day and no time zone: remove them".into());
+        }
+    }
+    Date::of_midnight(Timestamp::from_micros(i64::try_from(midnight).unwrap_or(i64::MIN / DAY * DAY)))
 }
 
 /// Parses numbers with units, or a duration of ISO 8601.
@@ -173,7 +196,7 @@ impl<'a> Input<'a> {
 }
 
 /// Converts days since 1970 to the year, the month and the day.
-fn date_of(days: i64) -> (i64, i64, i64) {
+pub fn date_of(days: i64) -> (i64, i64, i64) {
     let (era, day) = ((days + EPOCH_DAYS).div_euclid(ERA_DAYS), (days + EPOCH_DAYS).rem_euclid(ERA_DAYS));
     let year = (day - day / 1_460 + day / 36_524 - day / 146_096) / 365;
     let day = day - (365 * year + year / 4 - year / 100);
@@ -183,7 +206,7 @@ fn date_of(days: i64) -> (i64, i64, i64) {
 }
 
 /// The inverse of [`date_of`], for a date that exists.
-fn days_of((year, month, day): (i64, i64, i64)) -> i64 {
+pub fn days_of((year, month, day): (i64, i64, i64)) -> i64 {
     let year = year - i64::from(month <= 2);
     let (era, year) = (year.div_euclid(400), year.rem_euclid(400));
     let day = (153 * ((month + 9) % 12) + 2) / 5 + day - 1;
@@ -238,6 +261,12 @@ mod tests {
             (Kind::Timestamp, "11/25/2026", "write a timestamp like"),
             (Kind::Timestamp, "2026-11-25T24:00Z", "write a timestamp like"),
             (Kind::Timestamp, "+999999-01-01", "at most"),
+            (Kind::Date, "2026-01-31 00:00:01", "no time of day"),
+            (Kind::Date, "2026-01-31T00:00:00+01:00", "no time of day"),
+            (Kind::Date, "2026-02-29", "does not exist"),
+            (Kind::Date, "31.01.2026", "write a date like"),
+            (Kind::Date, "0000-12-31", "years 1 to 9999"),
+            (Kind::Date, "+999999-01-01", "years 1 to 9999"),
             (Kind::Duration, "90", "with a unit"),
             (Kind::Duration, "", "with a unit"),
             (Kind::Duration, "P1M", "with a unit"),

@@ -7,11 +7,27 @@ use ringhold_actor::schema::lineage::{Change, Effect};
 use ringhold_wire::wire::program::TypePlan;
 use ringhold_wire::wire::{Code, Failed};
 
+use crate::membership::deploy::Misfits;
+
 /// Fails if there are `unloadable` types.
 pub(super) fn refuse(unloadable: &BTreeSet<String>, plan: &BTreeMap<String, TypePlan>) -> Result<(), Failed> {
     let changes = |name| plan.get(name).map_or(&[][..], |of| &of.changes);
     let reasons: Vec<String> = unloadable.iter().map(|name| explain(name, changes(name))).collect();
     if reasons.is_empty() { Ok(()) } else { Err(Failed::new(Code::DataLoss, reasons.join(". Also, "))) }
+}
+
+/// Fails if the values of some actors do not fit their new types.
+pub(super) fn refuse_misfits(misfits: &BTreeMap<String, Misfits>) -> Result<(), Failed> {
+    let explain = |(name, Misfits { count, example }): (&String, &Misfits)| match count {
+        1 => format!("cannot convert 1 actor of `{name}`: {example}"),
+        _ => format!("cannot convert {count} actors of `{name}`. For example, {example}"),
+    };
+    let reasons: Vec<String> = misfits.iter().map(explain).collect();
+    if reasons.is_empty() {
+        return Ok(());
+    }
+    let remedy = "Correct such values with a message or with `ringhold actor import --replace`, and deploy again";
+    Err(Failed::new(Code::DataLoss, format!("{}. {remedy}", reasons.join(". Also, "))))
 }
 
 fn explain(name: &str, changes: &[Change]) -> String {

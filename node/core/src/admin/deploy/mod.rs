@@ -21,7 +21,7 @@ use tokio::time::{Instant, sleep};
 
 use super::{control_failure, refusal};
 use crate::membership::Cluster;
-use crate::membership::deploy::{DeployRequest, DeployResponse};
+use crate::membership::deploy::{DeployRequest, DeployResponse, Misfits};
 
 /// The timeout for a quorum to answer.
 const QUORUM_TIMEOUT: Duration = Duration::from_secs(3);
@@ -150,6 +150,7 @@ async fn prepare(
         changes.into_iter().map(|(name, changes)| (name, TypePlan { changes, actors: 0 })).collect();
     let check = DeployRequest::Check { source, author: request.author.clone() };
     let mut unloadable = BTreeSet::new();
+    let mut misfits = BTreeMap::<String, Misfits>::new();
     let mut checks = BTreeMap::new();
     for (node, response) in ask_all(cluster, state, &check, skips_silent).await? {
         let DeployResponse::Checked(mut checked) = response else { return Err(super::peers::unexpected()) };
@@ -157,9 +158,13 @@ async fn prepare(
             of.actors += checked.actors.get(name).unwrap_or(&0);
         }
         unloadable.append(&mut checked.unloadable);
+        for (name, found) in std::mem::take(&mut checked.misfits) {
+            misfits.entry(name).and_modify(|known| known.count += found.count).or_insert(found);
+        }
         checks.insert(node, checked);
     }
     losses::refuse(&unloadable, &plan)?;
+    losses::refuse_misfits(&misfits)?;
     let (first, checked) =
         checks.pop_first().ok_or_else(|| Failed::new(Code::Unavailable, "no node has prepared the revision"))?;
     for (other, others) in &checks {

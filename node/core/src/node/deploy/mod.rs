@@ -5,9 +5,11 @@
 //! | the state that outlives a start, and the choice of the next start | `mod.rs` |
 //! | the phases of a node, and the events that change them | `phase.rs` |
 //! | compiling and checking a revision while the old one serves | `prepare.rs` |
+//! | finding the actors whose values a revision cannot convert | `misfits.rs` |
 //! | stopping together with the other nodes | `switch.rs` |
 //! | staying in the cluster without devices | `standby.rs` |
 
+mod misfits;
 mod phase;
 mod prepare;
 mod standby;

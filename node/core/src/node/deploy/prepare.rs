@@ -15,14 +15,14 @@ use ringhold_wire::wire::program::{NodeProgress, Unconverted};
 use ringhold_wire::wire::{ActorType, Code, Failed};
 use tokio::time::{Instant, sleep};
 
-use super::Deployer;
 use super::phase::Phase;
+use super::{Deployer, misfits};
 use crate::config::Config;
 use crate::device::cuda::sharers;
 use crate::device::host::{Devices, Kernel, Planned, workers};
 use crate::device::sharing::Sharing;
 use crate::membership::Cluster;
-use crate::membership::deploy::{Checked, DeployRequest, DeployResponse, Participant};
+use crate::membership::deploy::{Checked, DeployRequest, DeployResponse, Misfits, Participant};
 use crate::messaging::{Router, SETTLE_INTERVAL};
 use crate::node::join::node_types;
 use crate::node::types::{by_type, check_actor_types, check_device_types};
@@ -116,7 +116,7 @@ impl Preparer {
         let loaded = self.deployer.load(source, true).await?;
         let config = loaded.configure(&self.config);
         let registry = loaded.registry;
-        let mut unloadable = self.unloadable_types(self.store()?, &registry).await?;
+        let (mut unloadable, misfits) = self.check_checkpoints(self.store()?, &registry).await?;
         let mut actors = BTreeMap::new();
         let running = self.router().map(|router| actor_types(&router)).unwrap_or_default();
         check_memory(&running, &registry, config.limits.memory_bytes.unwrap_or_else(memory::total_bytes))?;
@@ -130,7 +130,7 @@ impl Preparer {
         let revision = NewRevision::of(&registry, author, self.cluster.options.network.wall_us());
         let revision = revision.expect("a loaded registry has its text");
         let types = node_types(&config, &registry);
-        Ok(DeployResponse::Checked(Box::new(Checked { revision, types, actors, unloadable })))
+        Ok(DeployResponse::Checked(Box::new(Checked { revision, types, actors, unloadable, misfits })))
     }
 
     /// Fills the kernel cache, so that the devices need not compile during the pause.
@@ -156,30 +156,41 @@ impl Preparer {
         Ok(())
     }
 
-    /// Returns the types whose actors in the checkpoints of the node's devices cannot be loaded.
-    async fn unloadable_types(
+    /// Returns the types whose actors in the checkpoints of the node's devices cannot be loaded because of their layouts, and the
+    /// actors that cannot because of their values.
+    async fn check_checkpoints(
         &self,
         store: &Checkpoints,
         registry: &Arc<Registry>,
-    ) -> Result<BTreeSet<String>, Failed> {
-        if let Some(router) = self.router().filter(|router| drops_a_layout(&router.registry, registry)) {
-            await_checkpoints(&router).await;
+    ) -> Result<(BTreeSet<String>, BTreeMap<String, Misfits>), Failed> {
+        let may_fail =
+            |running: &Registry| drops_a_layout(running, registry) || misfits::are_possible(running, registry);
+        if let Some(router) = &self.router()
+            && may_fail(&router.registry)
+        {
+            await_checkpoints(router).await;
         }
         let state = self.cluster.state();
-        let mut names = BTreeSet::new();
-        for (number, device) in state.devices_of(self.cluster.number()) {
-            let name = if device.adopted { replica_name(number) } else { device.about.name.clone() };
-            let (store, registry) = (store.clone(), registry.clone());
-            match on(&*self.jobs, move || check_device_types(&store, &name, &registry)).await {
-                Ok(()) => {}
-                Err(checkpoints::Error::Types { mismatches, .. }) => {
-                    names.extend(mismatches.into_iter().map(|of| of.name))
+        let devices = state.devices_of(self.cluster.number());
+        let devices: Vec<String> = devices
+            .map(|(number, device)| if device.adopted { replica_name(number) } else { device.about.name.clone() })
+            .collect();
+        let (store, registry) = (store.clone(), registry.clone());
+        let check = move || {
+            let (mut names, mut found) = (BTreeSet::new(), BTreeMap::new());
+            for device in &devices {
+                match check_device_types(&store, device, &registry) {
+                    Ok(()) => misfits::find(&store, device, &registry, &state, &mut found)?,
+                    Err(checkpoints::Error::Types { mismatches, .. }) => {
+                        names.extend(mismatches.into_iter().map(|of| of.name))
+                    }
+                    Err(why) => return Err(why),
                 }
-                // A newer checkpoint may have replaced it meanwhile.
-                Err(why) => return Err(Failed::new(Code::Unavailable, why.to_string())),
             }
-        }
-        Ok(names)
+            Ok((names, found))
+        };
+        // A newer checkpoint may have replaced one meanwhile.
+        on(&*self.jobs, check).await.map_err(|why| Failed::new(Code::Unavailable, why.to_string()))
     }
 
     /// Lists the pending messages that the node's devices could not convert.

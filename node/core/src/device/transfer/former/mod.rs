@@ -185,7 +185,7 @@ impl Conversion {
     }
 
     /// Returns the former version of this type that the checkpoint uses, if any.
-    fn version(&self, id: TypeId) -> Option<&Version> {
+    pub fn version(&self, id: TypeId) -> Option<&Version> {
         self.registry.get(id)?.former(self.layout(id)?)
     }
 
@@ -223,8 +223,8 @@ impl Conversion {
         let Some(layout) = self.layout(header.to().type_id) else { return Ok(None) };
         let converted = match self.version(header.to().type_id).map(|of| (of, of.message(payload))) {
             Some((_, Ok(converted))) => Some(converted),
-            // The payload was never a valid message, or its layout is unknown here.
-            None | Some((_, Err(NotConverted::NoValue(_)))) => None,
+            // The payload was never a valid message, a value does not fit its new type, or the layout is unknown here.
+            None | Some((_, Err(NotConverted::NoValue(_) | NotConverted::Value { .. }))) => None,
             Some((of, Err(NotConverted::NeedsFunction { .. } | NotConverted::NoCounterpart(_)))) if of.is_retired() => {
                 None
             }
