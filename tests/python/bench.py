@@ -5,6 +5,7 @@ It needs the package `ringhold` and NumPy. A peer that is missing is skipped. Se
 """
 
 import argparse
+import contextlib
 import importlib.util
 import json
 import math
@@ -15,6 +16,7 @@ import sys
 from pathlib import Path
 
 import class_sides
+import decimal_sides
 import event_sides
 import peers
 import sides
@@ -99,6 +101,16 @@ def classes(_, options):
         yield compare(name, round(1 / 1.2, 3), options, ours, work(peer, options.binary, rust, count))
 
 
+def decimals(_, options):
+    """A Python handler applies one operation 32,000 times to 32 random operands, and stores each result. CPython maps
+    its own function over the same operands. They have 8 digits with two places, or all 28 digits."""
+    with decimal_sides.calculator(options.binary) as actor:
+        for digits in 8, 28:
+            for operation in decimal_sides.OPERATIONS:
+                both = decimal_sides.sides(actor, operation, *decimal_sides.operands(digits))
+                yield compare(f"{operation[1]}, {digits} digits", 1, options, both, contextlib.nullcontext({}))
+
+
 def deploy(_, options):
     """From defining a class with one more attribute until its first reply, on a node with 10,000 `committed` actors."""
     ours = class_sides.deploys(options.binary, 10_000)
@@ -145,7 +157,7 @@ def events(_, options):
 
 SECTIONS = {
     section.__name__: section
-    for section in (tell, producer, every, ask_many, aio, ask, http, classes, deploy, agents, events)
+    for section in (tell, producer, every, ask_many, aio, ask, http, classes, decimals, deploy, agents, events)
 }
 
 

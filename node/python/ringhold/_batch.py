@@ -89,8 +89,7 @@ def _warn(text: str) -> None:
 def _resolved(value: Any, columns: dict[str, Any]) -> Any:
     if not isinstance(value, ColumnName):
         return value
-    found = hashed(columns[value.name]) if value.is_hashed else columns[value.name]
-    return value.convert(found) if value.convert else found
+    return hashed(columns[value.name]) if value.is_hashed else columns[value.name]
 
 
 @overload
@@ -150,7 +149,7 @@ def _is_frame(kind: type) -> bool:
 
 
 def _of_numpy(values: Any, zone: str = "UTC") -> Column:
-    """NumPy's times have no zone, and count as being in `zone`. An empty one is refused."""
+    """NumPy's times count from 1970 in UTC. `zone` is the zone that they were shown in, or empty for local times."""
     numpy = import_numpy()
     if not values.dtype.isnative:
         values = values.astype(values.dtype.newbyteorder("="))
@@ -182,7 +181,7 @@ def _to_list(values: Any) -> list[Any]:
 def _of_pandas(series: Any) -> Column:
     pandas = sys.modules["pandas"]
     if isinstance(series.dtype, pandas.DatetimeTZDtype):
-        return _of_numpy(series.to_numpy(f"M8[{series.dtype.unit}]"))
+        return _of_numpy(series.to_numpy(f"M8[{series.dtype.unit}]"), zone=str(series.dtype.tz))
     if isinstance(series.dtype, pandas.SparseDtype):
         return _of_pandas(series.sparse.to_dense())
     if isinstance(series.dtype, import_numpy().dtype) and series.dtype.kind != "O":

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import collections
 import contextlib
-import dataclasses
 import datetime as dt
 import decimal
 import enum
@@ -12,12 +11,11 @@ import json
 import operator
 import uuid
 from collections.abc import Callable, Collection, Iterator
-from functools import cached_property, partial
+from functools import cached_property
 from typing import Any
 
 from . import _batch, _native
 from ._declare import Asker, Timer
-from ._frames import ColumnName
 from ._schema import hints
 from ._schema import types as t
 from ._schema.classes import TEXT_KEYS, ActorClass, Message, describe, type_name
@@ -111,13 +109,7 @@ class Codec:
             parameter = found.signature.bindable.parameters[name]
             if parameter.default is not parameter.empty and not has_frame:
                 fields.setdefault(name, parameter.default)
-            if t.DECIMAL in of.members:
-                given = fields.get(name, ColumnName(name)) if has_frame else fields.get(name)
-                if isinstance(given, ColumnName):
-                    fields[name] = dataclasses.replace(given, convert=partial(_decimals, of))
-                elif name in fields:
-                    fields[name] = _decimals(of, given)
-            elif name in fields and any(map(_needs_writing, of.walk())):
+            if name in fields and any(map(_needs_writing, of.walk())):
                 fields[name] = _column(of, fields[name])
         return found.variant, self._added.get(found.variant, {}) | fields
 
@@ -224,11 +216,9 @@ class EventCodec:
 
 def _is_converted(of: t.Type) -> bool:
     """Returns whether `_read` changes values of this type."""
-    unchanged = (int, float, bool, str, list, dict, dt.datetime, dt.timedelta)
+    unchanged = (int, float, bool, str, list, dict, set, decimal.Decimal, dt.date, dt.datetime, dt.timedelta)
     return any(
-        isinstance(it, t.Entries)
-        or (isinstance(it, t.Dict) and t.is_listed(it))
-        or not (it.python in unchanged or isinstance(it, t.Option | t.Tuple))
+        isinstance(it, t.Entries) or not (it.python in unchanged or isinstance(it, t.Option | t.Tuple))
         for it in of.walk()
     )
 
@@ -237,12 +227,10 @@ def _needs_writing(of: t.Type) -> bool:
     return of == t.DECIMAL or isinstance(of, t.Named | t.Union | t.Set | t.Dict)
 
 
-def _decimals(of: t.Type, value: Any) -> Any:
-    """Converts a column of any library to text."""
-    return _column(of, column.to_list() if (column := _batch.column_of(value)) else value)
-
-
 def _column(of: t.Type, value: Any) -> Any:
+    if t.DECIMAL in of.members and not isinstance(value, list) and (column := _batch.column_of(value)):
+        # The native module reads a column of decimals in place.
+        return value if set(of.members) <= {t.DECIMAL, t.NONE} else _column(of, column.to_list())
     is_array = getattr(value, "ndim", 0) > 0 and any(isinstance(member, t.Union) for member in of.walk())
     is_tuple = isinstance(value, tuple) and not any(issubclass(member.python, tuple | list) for member in of.members)
     has_objects = getattr(getattr(value, "dtype", None), "kind", None) == "O"
@@ -287,15 +275,12 @@ def _written(of: t.Type, value: Any) -> Any:
                 raise MessageError(str(error), expected=str(of)) from None
         case t.DATE if isinstance(value, dt.datetime):
             raise MessageError(f"expected a `date`, found {value!r}: pass its `.date()`", expected=str(of))
-        case t.Dict(item, _, key) if isinstance(value, dict) and t.is_listed(of):
-            return [(_written(key, name), _written(item, each)) for name, each in value.items()]
         case t.Dict(item, _, key) if isinstance(value, dict):
-            return {_written(key, name): _written(item, each) for name, each in value.items()}
+            return [(_written(key, name), _written(item, each)) for name, each in value.items()]
         case t.Set(item) if isinstance(value, set | frozenset):
-            # The same set must give the same message, as a repeat with an idempotency key requires.
-            ordered = sorted((_written(item, each) for each in value), key=repr)
-            return ordered if t.is_listed(of) else dict.fromkeys(ordered, True)
-        case t.Dict() | t.Set() if t.is_listed(of):
+            # The same set must give the same message in every process.
+            return sorted((_written(item, each) for each in value), key=repr)
+        case t.Dict() | t.Set():
             raise MessageError(f"expected `{of}`, found {value!r}", expected=str(of))
         case t.Container(item) if isinstance(value, list | tuple | collections.deque):
             return [_written(item, each) for each in value]
@@ -361,12 +346,11 @@ def _read(of: t.Type, native: Any) -> Any:
         case t.Vector(item, _, cls) | t.Set(item, _, cls):
             return cls(_read(item, each) for each in native)
         case t.Dict(item, _, key):
-            entries = native if t.is_listed(of) else native.items()
-            return _filled(of, {_read(key, name): _read(item, each) for name, each in entries})
-        case t.DATE:
+            return _filled(of, {_read(key, name): _read(item, each) for name, each in dict(native).items()})
+        # Programs and events that release 0.3.0 stored have a timestamp for a date, and text for a decimal.
+        case t.DATE if isinstance(native, dt.datetime):
             return native.date()
-        case t.DECIMAL:
-            # A load can store any text. Without traps, other text is read as NaN.
+        case t.DECIMAL if isinstance(native, str):
             return decimal.Decimal(native or 0, decimal.Context(traps=[]))
         case t.Asker():
             return Asker()

@@ -5,7 +5,7 @@ from __future__ import annotations
 import dataclasses
 import importlib
 import os
-from collections.abc import Callable, Collection, Mapping
+from collections.abc import Collection, Mapping
 from typing import Any
 
 from .errors import MessageError
@@ -17,7 +17,6 @@ class ColumnName:
 
     name: str
     is_hashed: bool = False
-    convert: Callable[[Any], Any] | None = dataclasses.field(default=None, repr=False)
 
 
 def column(name: str, /) -> ColumnName:

@@ -52,7 +52,11 @@ def compare(load, parameters, forms, rows, agree=lambda got, expected: repr(got)
 
 
 def any_decimal(rng):
-    digits = "".join(rng.choices(rng.choice(["0123456789", "09", "05", "9"]), k=rng.choice([1, 1, 2, 3, 6, 17, 28])))
+    digits = "".join(
+        rng.choices(
+            rng.choice(["0123456789", "09", "05", "9"]), k=rng.choice([1, 1, 2, 3, 6, 18, 28, rng.randint(1, 28)])
+        )
+    )
     exponent = rng.choice([0, 0, -1, -2, -2, 1, rng.randint(-9, 3), rng.randint(-40, 35), -len(digits)])
     return Decimal(f"{rng.choice(['', '', '-'])}{digits}E{exponent}")
 
@@ -67,6 +71,7 @@ def test_decimals_agree(load):
     tally = compare(load, "a: Decimal, b: Decimal, n: int, text: str", forms, rows)
     assert all(tally[text, "result"] > 300 for _, text in forms), tally
     assert not any(tally[f"a {op} b", "limit"] for op in ["+", "-", "*", "/", "<", "=="]), tally
+    assert not tally["float(a)", "limit"] + tally["str(a)", "limit"], tally
 
 
 def any_pattern(rng, depth=2):
@@ -159,7 +164,7 @@ def test_only_decimals_reach_a_decimal(tmp_path):
         for frame, fields in [(rows, {}), (rows.to_pandas(), {}), (None, {"amount": rows["amount"]})]:
             assert list(map(str, cluster.actors(ledger).ask_many(1, "double", frame, **fields))) == ["3.00", "-4.50"]
         options = ["--address", cluster.address, "--data-dir", tmp_path, "--deadline", "60s", "--json"]
-        for text, shown in (("1e-1", '"0.1"'), ("ten", "no decimal")):
+        for text, shown in (("1e-1", '"0.1"'), ("ten", "expected a Decimal")):
             message = json.dumps({"Post": {"given": [{"amount": text, "memo": ""}]}})
             command = [cluster.binary, "actor", "ask", "ledger", "1", message, *options]
             assert shown in subprocess.run(command, capture_output=True, text=True).stdout

@@ -95,15 +95,13 @@ def layout(of: t.Type) -> tuple[int, int]:
         case t.Text(size):
             return size, 1
         case t.DECIMAL:
-            return t.DECIMAL_BYTES, 1
+            return 16, 8
         case t.List(item, size):
             return _array(item, size)
-        case t.Dict() | t.Set() if t.is_listed(of):
-            return layout(t.Vector(t.Tuple(of.parts), of.size))
         case t.Dict(item, size, key):
             return _struct([(4, 4), _array(key, size), _array(item, size)])
         case t.Set(item, size):
-            return _struct([(4, 4), _array(item, size), _array(t.BOOL, size)])
+            return _struct([(4, 4), _array(item, size)])
         case t.Container(item, size):
             return _struct([(8, 4), _array(item, size)])
         case t.Option() | t.Union():

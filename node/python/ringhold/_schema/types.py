@@ -18,7 +18,6 @@ from .source import Unsupported
 
 TUPLE_ITEMS_MAX = 8
 DECIMAL_DIGITS = 28
-DECIMAL_BYTES = 40
 _DECIMAL_EXPONENT_MAX = 99_999
 
 KEYWORDS = frozenset(
@@ -29,8 +28,8 @@ KEYWORDS = frozenset(
 # These cannot even be raw identifiers.
 UNUSABLE = frozenset(["_", "Self", "crate", "gen", "self", "super"])
 _TAKEN_TYPES = frozenset(
-    "Actor ActorId Asker Box Context Duration Err Fault Key Map Message None Ok Option Reply Result Ring Schema Self "
-    "Some State String Text Timer Timestamp TypeId Uuid Vec".split()
+    "Actor ActorId Asker Box Context Date Decimal Duration Err Fault Key Map Message None Ok Option Reply Result Ring "
+    "Schema Self Set Some State String Text Timer Timestamp TypeId Uuid Vec".split()
 )
 
 Fields = tuple[tuple[str, "Type"], ...]
@@ -153,11 +152,9 @@ FLOAT = Simple(float, "f64", "Float")
 BOOL = Simple(bool, "bool", "Bool")
 NONE = Simple(type(None), "()", "Nothing")
 TIME = Simple(dt.datetime, "Timestamp", "Timestamp")
-DATE = Simple(dt.date, "Timestamp", "Date")
-"""It is stored as its midnight in UTC."""
+DATE = Simple(dt.date, "Date", "Date")
 DELTA = Simple(dt.timedelta, "Duration", "Duration")
-DECIMAL = Simple(decimal.Decimal, f"Text<{DECIMAL_BYTES}>", "Decimal")
-"""It is stored as its `str()`, and empty text is zero."""
+DECIMAL = Simple(decimal.Decimal, "Decimal", "Decimal")
 DECIMAL_OR_ZERO = replace(DECIMAL, takes_integers=True)
 UUID = Simple(uuid.UUID, "Uuid", "Uuid")
 TIMER = Simple(_declare.Timer, "Timer", "Timer")
@@ -462,9 +459,7 @@ class Set(Container):
 
     @property
     def rust(self) -> str:
-        if is_listed(self):
-            return f"Ring<{self.item.rust}, {self.size}>"
-        return f"Map<{self.item.rust}, bool, {self.size}>"
+        return f"Set<{self.item.rust}, {self.size}>"
 
 
 @dataclass(frozen=True)
@@ -495,8 +490,6 @@ class Dict(Container):
 
     @property
     def rust(self) -> str:
-        if is_listed(self):
-            return f"Ring<({self.key.rust}, {self.item.rust}), {self.size}>"
         return f"Map<{self.key.rust}, {self.item.rust}, {self.size}>"
 
     @property
@@ -521,11 +514,6 @@ class Dict(Container):
         return self._sized(f"{self.cls.__name__}[{parts}]", self.size)
 
 
-def is_listed(of: Dict | Set) -> bool:
-    """Returns whether a dict or a set is stored as a `Ring` of its entries, because a `Map` cannot have its keys."""
-    return not (of.key in (BOOL, HOLE) or isinstance(of.key, Int | Text | Enum))
-
-
 def check_keys(of: Dict | Set) -> None:
     """Equal keys must be indistinguishable, and must stay as they are."""
     for part in of.key.walk():
@@ -536,7 +524,7 @@ def check_keys(of: Dict | Set) -> None:
 
 
 def decimal_text(value: decimal.Decimal) -> str:
-    """Returns the stored form. Raises `OverflowError` if there is none."""
+    """Returns the text of a decimal. Raises `OverflowError` if a handler cannot hold it."""
     _, digits, exponent = value.as_tuple()
     if isinstance(exponent, str) or len(digits) > DECIMAL_DIGITS or abs(exponent) > _DECIMAL_EXPONENT_MAX:
         raise OverflowError(f"{value!r} is no finite decimal of up to {DECIMAL_DIGITS} digits")

@@ -369,9 +369,6 @@ class Code:
     def take_parameter(self, parameter: Root, *, is_changed: bool) -> None:
         raise NotImplementedError
 
-    def position_of(self, container: Value, key: Value) -> str:
-        raise NotImplementedError
-
     def library(self, name: str, *arguments: Value) -> Value:
         """Calls a function of the module `library`."""
         raise NotImplementedError

@@ -1,4 +1,4 @@
-"""`Decimal`, which is text in Rust. `helpers.decimals` has the arithmetic."""
+"""`Decimal`, which the handler language has too. `helpers.decimals` parses and formats it."""
 
 from __future__ import annotations
 
@@ -11,14 +11,21 @@ from .._schema import types as t
 from .._schema.source import Unsupported
 from . import texts
 from .code import NOTHING, UNKNOWN, Code, Mismatch, Value
-from .values import OVERFLOW, by_case, constant, integer, items_of, present, truth
+from .values import OVERFLOW, by_case, constant, integer, truth
 
 BEYOND = "OverflowError: the decimal has too many digits, or is no finite number"
-# In the order of `py_decimal_rescale`.
-_MODES = [f"ROUND_{each}" for each in "HALF_EVEN HALF_UP HALF_DOWN UP DOWN CEILING FLOOR".split()]
-_CALLS = {"+": "add({}, false)", "-": "add({}, true)", "*": "multiply({})", "/": "divide({})"}
-_CALLS |= {"//": "split({}, false)", "%": "split({}, true)"}
-_SIGNS = {"-": -1, "abs": 0, "+": 1}
+_ROUNDINGS = {
+    decimal.ROUND_HALF_EVEN: "round",
+    decimal.ROUND_HALF_UP: "round_half_up",
+    decimal.ROUND_HALF_DOWN: "round_half_down",
+    decimal.ROUND_UP: "round_up",
+    decimal.ROUND_DOWN: "trunc",
+    decimal.ROUND_CEILING: "ceil",
+    decimal.ROUND_FLOOR: "floor",
+}
+_OPERATORS = {op: f"{{}} {op} {{}}" for op in "+-*/%"} | {"//": "{}.div_trunc({})"}
+# Like the unary plus, a negation removes the sign of zero.
+_SIGNS = {"-": "-{}", "abs": "{}.abs()", "+": "-(-{})"}
 _TRAPS = {decimal.DivisionByZero, decimal.InvalidOperation, decimal.Overflow}
 
 
@@ -26,12 +33,13 @@ def is_decimal(*values: Value) -> bool:
     return any(t.DECIMAL in value.type.members for value in values)
 
 
-def _call(c: Code, call: str, of: t.Type = t.DECIMAL, cause: str = BEYOND) -> Value:
+def _computed(c: Code, code: str) -> Value:
     context = decimal.getcontext()
     traps = {signal for signal, is_raised in context.traps.items() if is_raised} - {decimal.FloatOperation}
     if (context.prec, context.rounding, traps) != (t.DECIMAL_DIGITS, decimal.ROUND_HALF_EVEN, _TRAPS):
         raise Unsupported("a handler computes only in the default decimal context: leave it, and use `quantize`")
-    return c.unwrap(f"py_decimal_{call}", of, cause)
+    c.may_fault(BEYOND)
+    return c.let(code, t.DECIMAL)
 
 
 def operand(c: Code, value: Value) -> Value:
@@ -44,11 +52,7 @@ def operand(c: Code, value: Value) -> Value:
         raise Mismatch(f"cannot combine `Decimal` with `{value.type}`: use decimals or integers")
     if (value := integer(c, value)).constant is not UNKNOWN:
         return c.typed(constant(c, decimal.Decimal(value.constant)))
-    return _call(c, f"store(py_decimal_of_int({value.code}))")
-
-
-def _loaded(c: Code, value: Value) -> str:
-    return _call(c, f"load({operand(c, value).code})", t.Simple(object, "Py_Decimal", "")).code
+    return c.let(f"Decimal::from({value.code})", t.DECIMAL)
 
 
 def make(c: Code, value: Value) -> Value:
@@ -62,16 +66,18 @@ def make(c: Code, value: Value) -> Value:
         raise Unsupported('a float has too many digits for a `Decimal`: write `Decimal(f"{x:.2f}")`')
     if not isinstance(value.type, t.Text):
         return replace(operand(c, value), type=t.DECIMAL)
-    text = texts.variable(c, texts.method(c, value, "strip", []))
-    read = c.temporary()
-    c.emit(f"let {read} = py_decimal_read_{texts.capacity(text)}({text.code});")
-    c.check(f"{read}.count != -2", "OverflowError: the text has too many digits, is not finite, or is not ASCII")
-    c.require(f"{read}.count >= 0", "InvalidOperation: the text is no decimal", decimal.InvalidOperation)
-    return _call(c, f"store({read})")
+    text, read = texts.variable(c, value), c.temporary()
+    c.emit(f"let mut {read} = py_decimal_read_{texts.capacity(text)}({text.code});")
+    with c.block(f"if {read}.0 != 0"), c.maybe():
+        text = texts.variable(c, texts.method(c, text, "strip", []))
+        c.emit(f"{read} = py_decimal_read_{texts.capacity(text)}({text.code});")
+    c.check(f"{read}.0 != 2", "OverflowError: the text has too many digits, is not finite, or is not ASCII")
+    c.require(f"{read}.0 == 0", "InvalidOperation: the text is no decimal", decimal.InvalidOperation)
+    return c.let(f"{read}.1", t.DECIMAL)
 
 
 def binary(c: Code, op: str, left: Value, right: Value) -> Value:
-    if op not in _CALLS:
+    if op not in _OPERATORS:
         raise Unsupported(f"`{op}` is not supported for a `Decimal`: write a loop, or convert it with `float(…)`")
     for each in (left, right):
         if len(members := set(each.type.members) - {t.NONE}) > 1 and t.DECIMAL in members:
@@ -83,12 +89,14 @@ def binary(c: Code, op: str, left: Value, right: Value) -> Value:
     if op in ("/", "//", "%") and (right.constant is UNKNOWN or not right.constant):
         divides = c.let(truth(c, b).code, t.BOOL).code
         if may_be_integers:
-            zeros = [f'{it.code} == "0"' for it, given in ((a, left), (b, right)) if is_decimal(given)]
+            given = [it.atom for it, of in ((a, left), (b, right)) if is_decimal(of)]
+            zeros = [f"matches!({it}.to_parts(), (false, 0, 0, 0))" for it in given]
             c.require(f"!({' && '.join(zeros)}) || {divides}", "ZeroDivisionError: division by zero")
         is_defined = divides if op == "%" else f"{divides} || {truth(c, a).code}"
         c.require(is_defined, "InvalidOperation: division by zero", decimal.InvalidOperation)
         c.require(divides, "DivisionByZero: division by zero", decimal.DivisionByZero)
-    return _call(c, _CALLS[op].format(f"{a.code}, {b.code}"), t.DECIMAL_OR_ZERO if may_be_integers else t.DECIMAL)
+    result = _computed(c, _OPERATORS[op].format(a.atom, b.atom))
+    return replace(result, type=t.DECIMAL_OR_ZERO) if may_be_integers else result
 
 
 def _may_be_integer(value: Value) -> bool:
@@ -104,55 +112,57 @@ def check_divisions(c: Code) -> None:
 
 
 def signed(c: Code, how: str, value: Value) -> Value:
-    return _call(c, f"signed({operand(c, value).code}, {_SIGNS[how]})")
+    return _computed(c, _SIGNS[how].format(operand(c, value).atom))
 
 
 def order(c: Code, op: str, a: Value, b: Value) -> Value:
     if any(issubclass(each.type.python, float) for each in (a, b)):
         raise Unsupported("cannot compare a `Decimal` with a float: write that as a `Decimal` too")
-    sign = _call(c, f"compare({operand(c, a).code}, {operand(c, b).code})", t.INT)
-    return Value(f"{sign.code} {op} 0", t.BOOL)
+    return Value(f"{operand(c, a).atom} {op} {operand(c, b).atom}", t.BOOL)
 
 
 def whole(c: Code, value: Value, rounding: str) -> Value:
-    return _call(c, f"whole({_loaded(c, value)}, {_MODES.index(rounding)})", t.INT, OVERFLOW)
+    rounded = _computed(c, f"{operand(c, value).atom}.{_ROUNDINGS[rounding]}(0)")
+    return c.unwrap(f"{rounded.code}.to_i64()", t.INT, OVERFLOW)
 
 
 def real(c: Code, value: Value) -> Value:
-    return Value(_call(c, f"float({operand(c, value).code})", t.FLOAT).code, t.FLOAT, is_float=True)
+    return Value(c.let(f"{operand(c, value).atom}.to_f64()", t.FLOAT).code, t.FLOAT, is_float=True)
 
 
 def rounded(c: Code, value: Value, digits: Value) -> Value:
-    return _call(c, f"quantize({operand(c, value).code}, 0i64.saturating_sub({digits.code}), 0)")
+    return _computed(c, f"{operand(c, value).atom}.round({digits.code})")
 
 
 def text(c: Code, value: Value) -> Value:
-    return _call(c, f"store({_loaded(c, value)})", t.Text(t.DECIMAL_BYTES))
+    return c.let(f"{operand(c, value).atom}.to_text()", t.Text(40))
 
 
 def fixed(c: Code, value: Value, power: int, places: int, group: str) -> tuple[str, Value]:
     """Returns whether a decimal has a minus, and its digits without an exponent."""
-    value = operand(c, value)
-    digits = _call(c, f"fixed({value.code}, {power}, {places}, {ord(group or chr(0))})", t.Text(56))
-    return f"{_loaded(c, value)}.is_negative", digits
+    own = operand(c, value).atom
+    if places >= 0:
+        own = _computed(c, f"{own}.round({own}.places().min({places + power}))").code
+    digits = c.unwrap(f"py_decimal_digits_56({own}, {power}, {places}, {ord(group or chr(0))})", t.Text(56), BEYOND)
+    return f"{own}.is_sign_negative()", digits
 
 
 def method(c: Code, value: Value, name: str, given: dict[str, Value]) -> Value:
     mode = given.get("rounding", NOTHING).constant or decimal.ROUND_HALF_EVEN
-    if mode not in _MODES:
+    if mode not in _ROUNDINGS:
         raise Unsupported("`rounding` must be a constant other than `ROUND_05UP`: write one such as `ROUND_HALF_UP`")
-    own = operand(c, value).code
+    own = operand(c, value).atom
     if name == "is_zero":
-        return Value(f"!({truth(c, value).code})", t.BOOL)
+        return Value(f"{own}.is_zero()", t.BOOL)
     if name == "normalize":
-        return _call(c, f"normalize({own})")
+        return _computed(c, f"{own}.normalize()")
     if name == "to_integral_value":
-        exponent = f"{_loaded(c, value)}.exponent.max(0)"
-    elif isinstance(unit := given["exp"].constant, decimal.Decimal):
-        exponent = str(unit.as_tuple().exponent)
+        places = f"{own}.places().min(0)"
+    elif isinstance(unit := given["exp"].constant, decimal.Decimal) and unit.is_finite():
+        places = str(-int(unit.as_tuple().exponent))
     else:
-        exponent = f"{_loaded(c, given['exp'])}.exponent"
-    return _call(c, f"quantize({own}, {exponent}, {_MODES.index(mode)})")
+        places = f"{operand(c, given['exp']).atom}.places()"
+    return _computed(c, f"{own}.{_ROUNDINGS[mode]}({places})")
 
 
 METHODS: dict[str, Callable[..., None]] = {
@@ -162,22 +172,3 @@ METHODS: dict[str, Callable[..., None]] = {
     "to_integral_value": lambda rounding=None: None,
 }
 """The parameters of each method."""
-
-
-def check_argument(c: Code, value: Value) -> Value:
-    """Faults if a client has sent other text for a decimal, which must not reach the state."""
-    of = value.type
-    if t.DECIMAL not in of.walk():
-        return NOTHING
-    if len(of.members) > 1:
-        by_case(c, value, lambda member: check_argument(c, member), t.NONE)
-    elif of == t.DECIMAL:
-        c.check(f"py_decimal_load({value.code}).is_some()", "ValueError: an argument is no decimal of up to 28 digits")
-    elif isinstance(of, t.Container):
-        is_map = isinstance(of, t.Dict) and not t.is_listed(of)
-        with c.block(f"for {(item := c.temporary())} in {value.atom}.{'values' if is_map else 'iter'}()"):
-            check_argument(c, Value(f"{item}.1" if isinstance(of, t.Dict) and not is_map else f"(*{item})", of.item))
-    else:
-        for part in items_of(c, present(c, value)):
-            check_argument(c, part)
-    return NOTHING

@@ -1,4 +1,4 @@
-"""The entries and methods of dicts and sets. A constant one is made of tables, and any other is a `Map`."""
+"""The entries and methods of dicts and sets. A constant one is made of tables, and any other is a `Map` or `Set`."""
 
 from __future__ import annotations
 
@@ -53,9 +53,8 @@ def entry(c: Code, container: Value, view: str, at: str) -> Value:
     if view == "values":
         return sequences.load(c, container, at)
     of = _type(container)
-    method = "get" if t.is_listed(of) else "key_at"
-    key = "item.0" if t.is_listed(of) and isinstance(of, t.Dict) else "*item"
-    return c.let(f"match {container.atom}.{method}({at}) {{ Some(item) => {key}, None => unreachable!() }}", of.key)
+    method = "get" if isinstance(of, t.Set) else "key_at"
+    return c.let(f"match {container.atom}.{method}({at}) {{ Some(item) => *item, None => unreachable!() }}", of.key)
 
 
 def position(c: Code, container: Value, key: Value) -> str:
@@ -65,15 +64,13 @@ def position(c: Code, container: Value, key: Value) -> str:
         return c.let("-1", t.INT).code
     if any(member.python is float for member in key.type.members) and not is_constant:
         raise Mismatch("a key of a dict cannot be a float: write `int(…)`")
-    if (
-        not is_constant
-        and not t.is_listed(_type(container))
-        and (of == key.type or of.python is key.type.python is str)
-    ):
+    has_operator = of in (t.BOOL, t.TIME, t.DATE, t.DELTA) or isinstance(of, t.Int | t.Text | t.Enum)
+    if not is_constant and has_operator and (of == key.type or of.python is key.type.python is str):
         fits = constant(c, True)
         if isinstance(of, t.Text) and (key.type != of or key.constant is not UNKNOWN):
             key, fits = joined_text(c, [key], of)
-        found = f"{container.atom}.keys().position(|item| *item == {c.typed(key).code})"
+        keys = "iter" if isinstance(container.type, t.Set) else "keys"
+        found = f"{container.atom}.{keys}().position(|item| *item == {c.typed(key).code})"
         return c.let(f"match {found} {{ Some(item) if {fits.code} => item as i64, _ => -1 }}", t.INT).code
     key, found, at = c.hold(key), c.let("-1", t.INT, mutable=True).code, c.temporary()
     with c.block(f"for {at} in 0i64..{length(c, container).atom}"):
@@ -146,17 +143,7 @@ def _take(c: Code, container: Value, at: str, *, is_dropped: bool) -> Value:
     container, of = objects.named(c, container), _type(container)
     item = c.let(sequences.raw(container, at).code, of.item) if isinstance(of, t.Dict) else NOTHING
     key = entry(c, container, "keys", at).code
-
-    def remove(code: str) -> None:
-        if not t.is_listed(of):
-            c.emit(f"{code}.remove(&{key});")
-            return
-        # Turning the ring once keeps the order of the others.
-        turn, size = c.temporary(), c.let(length(c, container).code, t.INT).code
-        with c.block(f"for {turn} in 0..{size}"), c.block(f"if let Some(item) = {code}.pop()"):
-            c.emit(f"if {turn} != {at} {{ {code}.push(item); }}")
-
-    is_stored = objects.move(c, container, remove, at=at, is_dropped=is_dropped)
+    is_stored = objects.move(c, container, lambda code: c.emit(f"{code}.remove(&{key});"), at=at, is_dropped=is_dropped)
     return objects.removed(c, container, item, is_stored)
 
 

@@ -71,8 +71,6 @@ def _parameter(body: Body, name: str, of: t.Type) -> str:
     root = Root(f"`{name}`", code, of, Kind.VARIABLE, key)
     if of.is_container:
         root = Root(f"`{name}`", f"(*{code})", of, Kind.BORROWED)
-    if body.frame.self_name and not body.function.startswith("_"):
-        decimals.check_argument(body, Value(root.code, of))
     is_changed = (body.frame.key, "changes", code) in body.module.learned
     if is_changed or widened(of) != of or key in body.module.learned:
         body.is_self_contained &= not is_changed

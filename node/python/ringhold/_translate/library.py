@@ -39,8 +39,12 @@ def space_at(text, offset):
 def byte_at(text, offset): ...
 
 
-def from_days(days):
-    """Returns the date this many days after 1 January 1970."""
+def from_ymd(year, month, day):
+    """Returns the date, or `None` if there is no such date."""
+
+
+def present(value):
+    """Returns a value that is known not to be `None`."""
 
 
 def from_micros(micros):
@@ -631,18 +635,15 @@ def median(numbers):
     return ranked[middle] if len(ranked) % 2 else (ranked[middle - 1] + ranked[middle]) / 2
 
 
-# Dates. `make_date` counts years from March, so that a leap day is the last of its year.
+# Dates.
 
 
 def make_date(year, month, day):
     limit((abs(year) | abs(month) | abs(day)) < 2**31, "OverflowError: a field of the date is too large")
-    if not (1 <= year <= 9999 and 1 <= month <= 12 and 1 <= day <= 31):
-        raise ValueError("the date is out of range")
-    march = year - (month < 3)
-    days = march * 365 + march // 4 - march // 100 + march // 400 + (153 * ((month + 9) % 12) + 2) // 5 + day - 719_469
-    if from_days(days).day != day:
-        raise ValueError("day is out of range for month")
-    return from_days(days)
+    made = from_ymd(year, month, day)
+    if made is None:
+        raise ValueError("the date does not exist, or is out of range")
+    return present(made)
 
 
 def make_time(year, month, day, hour, minute, second, microsecond):

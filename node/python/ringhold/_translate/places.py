@@ -92,8 +92,6 @@ class Place:
                 code = f"{code}.{t.identifier(step.name)}"
             elif isinstance(of, t.List):
                 code = f"{code}[{step.at}]"
-            elif isinstance(of, t.Dict) and t.is_listed(of):
-                code = _found(f"{code}.get{suffix}({step.at})") + ".1"
             else:
                 code = _found(f"{code}.{'value_at' if isinstance(of, t.Dict) else 'get'}{suffix}({step.at})")
             of = part_type(of, step.name)

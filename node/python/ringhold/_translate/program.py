@@ -15,7 +15,7 @@ from .._schema import types as t
 from .._schema.classes import ActorClass, Message, describe, read_signature, type_name
 from .._schema.source import Location, Problems, Unsupported, blamed, blamed_on, location_of
 from ..errors import SourceError
-from . import declarations, effects, functions, helpers, layouts_file, numbers, required, sequences
+from . import decimals, declarations, effects, functions, helpers, layouts_file, numbers, required, sequences, times
 from .code import NOTHING, Code, Names, Site, Value, plain
 from .edits import Edits
 from .functions import Function
@@ -34,6 +34,8 @@ SOURCE_BYTES_MAX = 256 << 10
 # The exceptions for the faults that have no text in the source.
 _CAUSES = [
     f"//@ cause overflow = {OVERFLOW}",
+    f"//@ cause decimal overflow = {decimals.BEYOND}",
+    f"//@ cause date out of range = {times.OUT_OF_RANGE}",
     f"//@ cause division by zero = {numbers.BY_ZERO}",
     f"//@ cause index out of bounds = {sequences.OUTSIDE}",
 ]

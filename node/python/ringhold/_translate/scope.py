@@ -14,7 +14,7 @@ from .._schema import types as t
 from .._schema.classes import Signature, own_members, visible_names
 from .._schema.source import Consequence, Location, Unsupported, blamed, location_of
 from .._schema.trees import tree_of
-from . import dicts, objects, sequences
+from . import objects, sequences
 from .code import UNKNOWN, Code, Target, Value, at_place
 from .inference import grown
 from .places import Kind, Place, Root
@@ -116,9 +116,6 @@ class Scope(Code):
 
     def capture(self, variable: Root, value: Value) -> None:
         objects.assign(self, variable, value)
-
-    def position_of(self, container: Value, key: Value) -> str:
-        return dicts.position(self, container, key)
 
     def release(self, variables: list[Root]) -> None:
         objects.release(self, variables)

@@ -1,9 +1,8 @@
-"""`datetime`, `date` and `timedelta`, which are microseconds in Rust. Every `datetime` is in UTC."""
+"""`datetime`, `date` and `timedelta`. Every `datetime` is in UTC."""
 
 from __future__ import annotations
 
 import datetime as dt
-from dataclasses import replace
 
 from .._schema import types as t
 from .._schema.source import Unsupported
@@ -11,6 +10,7 @@ from . import numbers
 from .code import UNKNOWN, Code, Mismatch, Value
 from .values import MICROSECOND, constant, integer, items_of, number, present
 
+OUT_OF_RANGE = "OverflowError: date value out of range"
 _SECOND, _DAY = 10**6, 86_400 * 10**6
 UNITS = {
     "days": _DAY,
@@ -36,8 +36,6 @@ _OFFERED: dict[t.Type, str] = {
     t.TIME: "its fields from `year` to `microsecond`, `date()`, `weekday()`, `timestamp()` or `isoformat()`",
     t.DATE: "`year`, `month`, `day`, `weekday()`, `toordinal()` or `isoformat()`",
 }
-# 1970 began on a Thursday.
-_FIRST_WEEKDAY = 3
 
 
 def is_time(value: Value) -> bool:
@@ -55,7 +53,7 @@ def duration(length: Value) -> Value:
 
 def _timestamp(c: Code, since_1970: Value) -> Value:
     at = c.hold(since_1970).code
-    c.check(f"{at} >= {_FIRST} && {at} <= {_LAST}", "OverflowError: date value out of range")
+    c.check(f"{at} >= {_FIRST} && {at} <= {_LAST}", OUT_OF_RANGE)
     return Value(f"Timestamp::from_micros({at})", t.TIME)
 
 
@@ -64,7 +62,7 @@ def binary(c: Code, op: str, left: Value, right: Value) -> Value:
     if t.DATE in (left.type, right.type) and t.TIME not in (left.type, right.type):
         # A date ignores the part of a `timedelta` beyond its days.
         result = binary(c, op, *(_whole_days(each) for each in (left, right)))
-        return replace(result, type=t.DATE) if result.type == t.TIME else result
+        return _date(c, result) if result.type == t.TIME else result
     a, b = (each.type if is_time(each) else number(c, each).type for each in (left, right))
     if (a, op, b) == (t.DELTA, "/", t.INT):
         return duration(_divided(c, c.hold(micros(left)), c.hold(integer(c, right))))
@@ -81,7 +79,7 @@ def binary(c: Code, op: str, left: Value, right: Value) -> Value:
 def _whole_days(value: Value) -> Value:
     if value.type == t.DELTA:
         return duration(Value(f"{micros(value).atom}.div_euclid({_DAY}) * {_DAY}", t.INT))
-    return Value(value.code, t.TIME) if value.type == t.DATE else value
+    return Value(f"{value.atom}.midnight()", t.TIME) if value.type == t.DATE else value
 
 
 def _divided(c: Code, a: Value, b: Value) -> Value:
@@ -92,8 +90,15 @@ def _divided(c: Code, a: Value, b: Value) -> Value:
     return c.let(f"{low} + ({beyond} > {missing} || ({beyond} == {missing} && {low} & 1 == 1)) as i64", t.INT)
 
 
-def from_days(c: Code, days: Value) -> Value:
-    return Value(f"Timestamp::from_micros({days.atom} * {_DAY})", t.DATE)
+def from_ymd(c: Code, *fields: Value) -> Value:
+    return c.let(f"Date::from_ymd({', '.join(integer(c, each).code for each in fields)})", t.Option(t.DATE))
+
+
+def _date(c: Code, value: Value) -> Value:
+    if value.type == t.DATE:
+        return value
+    c.may_fault(OUT_OF_RANGE)
+    return c.let(f"{value.atom}.date()", t.DATE)
 
 
 def from_micros(c: Code, since_1970: Value) -> Value:
@@ -106,11 +111,11 @@ def fields(c: Code, value: Value) -> list[Value]:
 
 
 def _calendar(c: Code, value: Value) -> tuple[Value, ...]:
-    return items_of(c, c.let(f"py_civil({_days(c, value).code})", t.Tuple((t.INT,) * len(_CALENDAR))))
+    return items_of(c, c.let(f"{_date(c, value).atom}.ymd()", t.Tuple((t.INT,) * len(_CALENDAR))))
 
 
 def _days(c: Code, value: Value) -> Value:
-    return c.let(f"{micros(value).atom}.div_euclid({_DAY})", t.INT)
+    return c.let(f"{_date(c, value).atom}.as_days()", t.INT)
 
 
 def construct(c: Code, arguments: dict[str, Value]) -> Value:
@@ -150,12 +155,11 @@ def method(c: Code, value: Value, name: str) -> Value:
     if (value.type, name) in ((t.DELTA, "total_seconds"), (t.TIME, "timestamp")):
         return numbers.binary(c, "/", micros(value), constant(c, _SECOND))
     if value.type != t.DELTA and name in ("weekday", "isoweekday"):
-        first = int(name == "isoweekday")
-        return c.pure(f"({_days(c, value).code} + {_FIRST_WEEKDAY}).rem_euclid(7) + {first}", t.INT)
+        return c.pure(f"{_date(c, value).atom}.weekday() + {int(name == 'isoweekday')}", t.INT)
     if value.type != t.DELTA and name == "toordinal":
         return c.pure(f"{_days(c, value).code} + {t.EPOCH.toordinal()}", t.INT)
     if value.type != t.DELTA and name == "isoformat":
         return c.library("date_text" if value.type == t.DATE else "time_text", value)
     if (value.type, name) == (t.TIME, "date"):
-        return from_days(c, _days(c, value))
+        return _date(c, value)
     raise Mismatch(f"`{value.type}.{name}` is not supported: use {_OFFERED[value.type]}")

@@ -52,7 +52,7 @@ def _constant(c: Code, value: Any, name: str) -> Value:
         return _text(value)
     if cls is decimal.Decimal:
         try:
-            return Value(quoted(t.decimal_text(value)), t.DECIMAL)
+            return _decimal(value)
         except OverflowError as error:
             raise Unsupported(f"{error}: write such a decimal as text, or use `None` for no limit") from None
     if cls is dt.timedelta:
@@ -62,7 +62,7 @@ def _constant(c: Code, value: Any, name: str) -> Value:
             raise Unsupported(f"{name} is not in UTC: give it `tzinfo=UTC`, or use `astimezone(UTC)`")
         return Value(f"Timestamp::from_micros({(value - t.EPOCH) // MICROSECOND}i64)", t.TIME)
     if cls is dt.date:
-        return Value(f"Timestamp::from_micros({(value - t.EPOCH.date()) // MICROSECOND}i64)", t.DATE)
+        return Value(f"Date::from_days({(value - t.EPOCH.date()).days}i64)", t.DATE)
     if cls is tuple:
         return make_tuple([constant(c, item, name) for item in value])
     if cls is list:
@@ -113,6 +113,15 @@ def _integer(value: int, of: t.Int) -> Value:
     return Value(f"{of.name}::MIN" if value == of.range.start < 0 else f"{value}{of.name}", of, value)
 
 
+def _decimal(value: decimal.Decimal) -> Value:
+    sign, digits, exponent = decimal.Decimal(t.decimal_text(value)).as_tuple()
+    upper, lower = divmod(int("".join(map(str, digits))), 10**18)
+    if not upper and (lower or not sign):
+        return Value(f"Decimal::new({-lower if sign else lower}, {-int(exponent)})", t.DECIMAL)
+    parts = f"{str(bool(sign)).lower()}, {upper}, {lower}, {-int(exponent)}"
+    return Value(f"Decimal::from_parts({parts}).unwrap_or_default()", t.DECIMAL)
+
+
 def _text(value: str) -> Value:
     if "\0" in value or any(0xD800 <= ord(each) < 0xE000 for each in value):
         raise Unsupported("text cannot contain NUL or surrogates: remove them")
@@ -154,15 +163,8 @@ def empty(c: Code, of: t.Container) -> Value:
 
 def add(c: Code, code: str, of: t.Container, item: str, key: str = "") -> None:
     """Adds an item to the container that the code names. Only a deque with a `maxlen` drops another for it."""
-    if isinstance(of, t.Dict | t.Set) and t.is_listed(of):
-        c.module.declare(of)
-        at = c.position_of(Value(code, of), Value(key or item, of.key))
-        entry = f"({key}, {item})" if key else item
-        c.check(f"{at} >= 0 || !{code}.is_full()", of.overflow)
-        c.emit(f"match {code}.get_mut({at}) {{ Some(slot) => *slot = {entry}, None => {{ {code}.push({entry}); }} }}")
-        return
     if isinstance(of, t.Dict | t.Set):
-        entry = f"{key}, {item}" if isinstance(of, t.Dict) else f"{item}, true"
+        entry = f"{key}, {item}" if isinstance(of, t.Dict) else item
         c.check(c.let(f"{code}.insert({entry})", t.BOOL).code, of.overflow)
         return
     if not isinstance(of, t.Deque):
@@ -338,14 +340,12 @@ def _collection(c: Code, value: Value, want: t.Container) -> Value:
             c.check(f"{whole}.len() == {want.size}", f"ValueError: the list must have {want.size} items")
     else:
         made = empty(c, want)
-    turns = f"{whole}.keys()" if isinstance(of, t.Set) and not t.is_listed(of) else f"{whole}.iter()"
-    with c.block(f"for {at} in {turns}{'.enumerate()' * isinstance(want, t.List)}"):
+    with c.block(f"for {at} in {whole}.iter(){'.enumerate()' * isinstance(want, t.List)}"):
         if isinstance(want, t.List):
             c.emit(f"{made.code}[{at}.0] = {convert(c, Value(f'*{at}.1', of.item), want.item).code};")
         elif isinstance(of, t.Dict) and isinstance(want, t.Dict):
-            entry = f"(*{at})" if t.is_listed(of) else f"*{at}"
-            key = c.typed(convert(c, Value(f"{entry}.0", of.key), want.key)).code
-            add(c, made.code, want, c.typed(convert(c, Value(f"{entry}.1", of.item), want.item)).code, key)
+            key = c.typed(convert(c, Value(f"*{at}.0", of.key), want.key)).code
+            add(c, made.code, want, c.typed(convert(c, Value(f"*{at}.1", of.item), want.item)).code, key)
         else:
             add(c, made.code, want, c.typed(convert(c, Value(f"*{at}", of.item), want.item)).code)
     return made
@@ -480,7 +480,7 @@ def truth(c: Code, value: Value) -> Value:
     if of == t.TIMER:
         raise Unsupported("a timer is always true: write `.is_set()`")
     if of == t.DECIMAL:
-        return Value(f"py_decimal_load({c.typed(value).code}).is_some_and(|number| number.count != 0)", t.BOOL)
+        return Value(f"!{c.hold(value).atom}.is_zero()", t.BOOL)
     if value.items is not None:
         return constant(c, bool(value.items))
     if isinstance(of, t.Text | t.Container) and not isinstance(of, t.List):

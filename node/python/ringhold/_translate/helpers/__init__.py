@@ -1,4 +1,4 @@
-"""Rust functions and structs that a translation includes if it uses them.
+"""Rust functions that a translation includes if it uses them.
 
 None of them can fault, because a fault would have no line of Python. The subset has no generics over sizes, so a
 call of `py_strip_64` gets a copy of `py_strip` in which `N` is 64. A second number is `M`.
@@ -10,9 +10,9 @@ import re
 
 from . import decimals, digests, numbers, regexes, texts
 
-_USE = re.compile(r"\b(py_[a-z_]*[a-z](?=[_\d]*\()|Py_[A-Za-z]+)((?:_\d+)*)")
+_USE = re.compile(r"\b(py_[a-z_]*[a-z](?=[_\d]*\())((?:_\d+)*)")
 _TEMPLATES = {
-    re.findall(r"pub (?:fn|struct) ([Pp]y_[A-Za-z_]*[a-z])", each)[0]: each
+    re.findall(r"pub fn (py_[a-z_]*[a-z])", each)[0]: each
     for module in (decimals, digests, numbers, regexes, texts)
     for each in module.SOURCE.strip().split("\n\n")
 }

@@ -37,20 +37,6 @@ pub fn py_pow(base: i64, exponent: i64) -> Option<i64> {
     Some(power)
 }
 
-/// Returns the year, the month and the day of a number of days since 1970. It counts years from March.
-pub fn py_civil(days: i64) -> (i64, i64, i64) {
-    let cycles = (days + 719468).div_euclid(146097);
-    let mut day = (days + 719468).rem_euclid(146097);
-    let centuries = (day / 36524).min(3);
-    let leaps = (day - centuries * 36524) / 1461;
-    day = (day - centuries * 36524) % 1461;
-    let years = (day / 365).min(3);
-    day -= years * 365;
-    let month = (5 * day + 2) / 153;
-    let year = cycles * 400 + centuries * 100 + leaps * 4 + years + month / 10;
-    (year, (month + 2) % 12 + 1, day - (153 * month + 2) / 5 + 1)
-}
-
 /// Rounds the exact product of a positive number and a power of ten to a whole number, if floats can hold its halves.
 pub fn py_scaled(x: f64, scale: f64) -> Option<f64> {
     let product = x * scale;
