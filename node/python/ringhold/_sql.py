@@ -5,11 +5,11 @@ import json
 import re
 import sys
 from collections.abc import Sequence
-from typing import Any
+from typing import Any, NamedTuple
 
 from ._cluster import connect
 from ._connect import ADDRESS, TIMEOUT
-from ._tables import Table
+from ._tables import Snapshot, Table
 from .errors import Error
 
 ROWS_SHOWN_MAX = 1000
@@ -20,6 +20,13 @@ _PIPE_WIDTH = 1_000_000
 _READ_TWICE = "ArrowArrayStream was already released"
 _TOKEN = re.compile(r'("(?:[^"\\]|\\.)*")|NaN|-?Infinity')
 _UNIT_SECONDS = {"ms": 0.001, "s": 1, "m": 60, "h": 3600}
+
+
+class _Readable(NamedTuple):
+    """The columns of a table that Arrow can hold, and the error of each other column."""
+
+    table: Table
+    errors: dict[str, str]
 
 
 def main(argv: Sequence[str]) -> int:
@@ -36,7 +43,7 @@ def main(argv: Sequence[str]) -> int:
             ) as cluster,
             cluster.snapshot() as snapshot,
         ):
-            tables = {name: snapshot.table(name) for name in cluster.types}
+            tables = {name: _readable(snapshot, name) for name in cluster.types}
             try:
                 _run(tables, arguments, copies=False)
             except duckdb.Error as error:
@@ -78,16 +85,39 @@ def _seconds(text: str) -> float:
     return int(number) * _UNIT_SECONDS[text[len(number) :]]
 
 
-def _run(tables: dict[str, Table], arguments: argparse.Namespace, copies: bool) -> None:
+def _readable(snapshot: Snapshot, name: str) -> _Readable:
+    if _arrow_error(table := snapshot.table(name)) is None:
+        return _Readable(table, {})
+    errors = {
+        column: error for column in table.columns if (error := _arrow_error(snapshot.table(name, columns=column)))
+    }
+    return _Readable(snapshot.table(name, columns=[each for each in table.columns if each not in errors]), errors)
+
+
+def _arrow_error(table: Table) -> str | None:
+    try:
+        table.__arrow_c_schema__()
+    except Error as error:
+        if error.code != "invalid_argument":
+            raise
+        return str(error)
+    return None
+
+
+def _run(tables: dict[str, _Readable], arguments: argparse.Namespace, copies: bool) -> None:
     """Runs the query and prints its result. With `copies`, DuckDB first loads the tables that the query names."""
     import duckdb
 
     # Otherwise a variable of this function could pass for a table.
     with duckdb.connect(config={"python_enable_replacements": False}) as database:
-        for name, table in tables.items():
+        for name, (table, errors) in tables.items():
             is_named = name.casefold() in arguments.query.casefold()
             try:
-                _register(database, name, table, copies and is_named)
+                _register(database, f"_{name}" if errors else name, table, copies and is_named)
+                if errors:
+                    # A column with an error fails only the queries that read it.
+                    failing = (f"error('{text}')::DOUBLE AS \"{column}\"" for column, text in errors.items())
+                    database.execute(f'CREATE TEMP VIEW "{name}" AS SELECT *, {", ".join(failing)} FROM "_{name}"')
             except duckdb.Error as error:
                 # A type that DuckDB refuses fails only the queries that name it.
                 if is_named:

@@ -57,6 +57,13 @@ def command(cluster, *arguments, given=None):
     return subprocess.run([cluster.binary, *arguments, *options], input=given, capture_output=True, text=True)
 
 
+def sql(cluster, query):
+    options = ["--address", cluster.address, "--data-dir", cluster.data_dir, "--deadline", "60s", "--json"]
+    return subprocess.run(
+        [sys.executable, "-m", "ringhold", "sql", query, *options], capture_output=True, text=True
+    ).stdout
+
+
 def import_states(cluster, *states):
     lines = "".join(f"{json.dumps(state)}\n" for state in states)
     return command(cluster, "actor", "import", "-", "--type", "invoice", "--replace", "--yes", given=lines)
@@ -80,14 +87,19 @@ def test_tables_sort_filter_and_export_by_value(load):
             assert pl.DataFrame(table)["total"].to_list() == sorted(totals)
             assert duckdb.sql('SELECT sum(total), max(due) FROM "table"').fetchall() == [(sum(totals), DAY)]
         invoices["a"].pay(Decimal("12345678901234567890"), DAY)
-        query = ["sql", "SELECT max(total) AS most, 'NaN' AS word, 'nan'::DOUBLE AS other FROM invoice", "--json"]
-        options = ["--address", cluster.address, "--data-dir", cluster.data_dir]
-        printed = subprocess.check_output([sys.executable, "-m", "ringhold", *query, *options])
+        printed = sql(cluster, "SELECT max(total) AS most, 'NaN' AS word, 'nan'::DOUBLE AS other FROM invoice")
         most = Decimal("12345678901234568886.12")
         assert json.loads(printed, parse_float=Decimal) == [{"most": most, "word": "NaN", "other": "NaN"}]
         invoices["e"].pay(Decimal("1E+35"), DAY)
         with cluster.snapshot() as now, pytest.raises(ringhold.Error, match="cannot convert `total` for Arrow"):
             pa.table(now.table(module.Invoice))
+        assert json.loads(sql(cluster, "SELECT count(due) AS n FROM invoice")) == [{"n": 5}]
+        for query in (
+            "FROM invoice",
+            "SELECT count(*) FROM invoice WHERE total > 5",
+            "SELECT count(total) FROM invoice",
+        ):
+            assert "cannot convert `total` for Arrow" in sql(cluster, query)
 
 
 def test_a_column_arrives_exactly_or_is_refused(load):

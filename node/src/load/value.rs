@@ -4,7 +4,7 @@ use jiff::tz::TimeZone;
 use ringhold_actor::json;
 use ringhold_actor::schema::{Scalar, Shape, Type};
 use ringhold_actor::suggest::excerpt;
-use ringhold_actor::time::Kind;
+use ringhold_actor::time::{Date, Kind, Timestamp};
 use ringhold_table::CsvText;
 use serde_json::Value;
 
@@ -159,6 +159,11 @@ impl Style {
 
     fn time(&self, word: &str, kind: Kind, mark: Option<Mark>) -> Result<Value, String> {
         let micros = match (Number::parse(word, mark), kind) {
+            // pandas writes dates as milliseconds. A spreadsheet's days have another origin, and would pass for dates.
+            (Ok(number), Kind::Date) if self.unit.as_ref().is_some_and(|unit| unit != "d") => {
+                let midnight = time::in_units(&number, self.unit.as_deref()).map(Timestamp::from_micros);
+                midnight.and_then(Date::of_midnight).map(Date::as_days)
+            }
             (_, Kind::Date) => kind.parse(word),
             (Ok(number), _) => time::in_units(&number, self.unit.as_deref()),
             (Err(_), Kind::Timestamp) => time::timestamp(word, self.zone.as_ref()),

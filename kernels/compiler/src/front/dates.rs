@@ -52,8 +52,10 @@ impl Checker<'_, '_> {
         if self.world.errors.count() > errors {
             return Node::error(at);
         }
-        let known = self.known_integer(&call.args[0]);
-        if wanted.len() == 1 && known.is_some_and(|days| (FIRST.into()..=LAST.into()).contains(&days)) {
+        if let Some(days) = self.known_integer(&call.args[0]).filter(|_| wanted.len() == 1) {
+            if !(FIRST.into()..=LAST.into()).contains(&days) {
+                self.error(&call.args[0], "a `Date` is in the years 1 to 9999");
+            }
             return built(BuiltinType::Date, values, at);
         }
         let mut expansion = Expansion::new(name, at);

@@ -200,10 +200,9 @@ impl Checker<'_, '_> {
             }
             Type::Var(_) => "annotate the type where the value is created, as in `let x: Point = ..`".to_owned(),
             Type::Array(..) => "write an index: `items[0]`".to_owned(),
-            Type::Builtin(
-                BuiltinType::Ring(_) | BuiltinType::Map(_) | BuiltinType::Set(_) | BuiltinType::Decimal,
-                _,
-            ) => "write one of its methods, such as `len()`".to_owned(),
+            Type::Builtin(BuiltinType::Ring(_) | BuiltinType::Map(_) | BuiltinType::Set(_), _) => {
+                "write one of its methods, such as `len()`".to_owned()
+            }
             _ => "only structs have fields".to_owned(),
         };
         self.error(member, format!("{found} has no field `{name}`: {advice}"));

@@ -212,6 +212,25 @@ fn a_time_never_mixes_with_a_bare_number_or_the_other_time_type() {
 }
 
 #[test]
+fn decimals_dates_and_sets_refuse_code_that_could_change_a_value() {
+    for (body, expected) in [
+        (quote!(let d = Decimal::ZERO * 3;), "write `Decimal::from(..)`"),
+        (quote!(let d = Decimal::ZERO + 0.5;), "`Decimal::new(1250, 2)`"),
+        (quote!(let d = Decimal::from(1.5);), "a float is not exact"),
+        (quote!(let d = Decimal::from(u64::MAX);), "check that it fits"),
+        (quote!(let d = Decimal::new(1, 100_000);), "at most 99,999 places"),
+        (quote!(let d = Decimal::ZERO as f64;), "`to_f64()`"),
+        (quote!(let d = Date::from_days(99_999_999);), "years 1 to 9999"),
+        (quote!(let d = ctx.time().date() + Duration::ZERO;), "`date.add_days(n)`"),
+        (quote!(let s: Set<Decimal, 2> = Set::new();), "a set's item must be"),
+        (quote!(let mut s: Set<u8, 2> = Set::new(); for item in s.iter_mut() {}), "cannot change the items"),
+    ] {
+        let Err(errors) = module(quote!(), body) else { panic!("accepted, but expected: {expected}") };
+        assert!(messages(&errors)[0].contains(expected), "{:?}", messages(&errors));
+    }
+}
+
+#[test]
 fn a_type_of_the_module_shadows_a_time_type() {
     let own = quote! {
         pub struct Duration { pub days: u8 }

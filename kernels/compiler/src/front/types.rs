@@ -160,9 +160,9 @@ impl World<'_> {
                 .at(capacity, format!("too many items, the limit is {ITEMS_MAX}: spread them over several actors"));
             return Type::Error;
         }
-        if made != BuiltinType::Ring(0) && !self.is_key(&of[0], false) {
+        if made != BuiltinType::Ring(0) && !self.is_key(&of[0]) {
             let what = if made == BuiltinType::Map(0) { "a map's key" } else { "a set's item" };
-            let keys = "an integer, a `bool`, a `Text`, a time, an `ActorId`, an enum without fields, or a tuple or struct of such values";
+            let keys = "an integer, a `bool`, a `Text`, a time, an enum without fields, a tuple or struct of such values, or an `ActorId`";
             self.errors.at(held[0], format!("{what} must be {keys}: encode it as one number"));
             return Type::Error;
         }

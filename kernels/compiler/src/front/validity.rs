@@ -18,26 +18,59 @@ use super::world::World;
 use super::{dates, decimals};
 use crate::ir::{BuiltinType, Field, Local, Struct};
 
+/// The limits of a type that code is generated for. They are far above those of a source file, which are checked later.
+const PARTS_MAX: u32 = 1 << 17;
+const DEPTH_MAX: u32 = 256;
+
 /// Generated code is part of the actor, so it cannot read the private fields of a shared module's struct.
 fn is_visible(of: &Struct, field: &Field) -> bool {
     !of.shared || !matches!(field.vis, Visibility::Inherited)
 }
 
 impl World<'_> {
+    /// Returns whether a type is within the limits. A few lines can declare a type with billions of parts.
+    fn is_walkable(&self, ty: &Type) -> bool {
+        let (mut waiting, mut count) = (vec![(ty.clone(), 0)], 0);
+        while let Some((ty, depth)) = waiting.pop() {
+            count += 1;
+            if count > PARTS_MAX || depth > DEPTH_MAX {
+                return false;
+            }
+            let of_field = |field: &Field| self.type_of_field(&field.ty);
+            let parts = match ty {
+                Type::Array(item, _) => vec![*item],
+                Type::Builtin(_, of) => of,
+                Type::Struct(id) => self.structs.get(id).iter().flat_map(|of| &of.fields).map(of_field).collect(),
+                Type::Enum(id) => {
+                    let variants = self.enums.get(id).into_iter().flat_map(|of| &of.variants);
+                    variants.flat_map(|variant| &variant.fields).map(of_field).collect()
+                }
+                _ => Vec::new(),
+            };
+            waiting.extend(parts.into_iter().map(|part| (part, depth + 1)));
+        }
+        true
+    }
+
     /// Returns whether values of this type can be the keys of a map or the items of a set. Equal keys must be indistinguishable.
-    pub fn is_key(&self, ty: &Type, is_part: bool) -> bool {
+    pub fn is_key(&self, ty: &Type) -> bool {
+        *ty == Type::ActorId || self.is_walkable(ty) && self.is_part_of_key(ty)
+    }
+
+    fn is_part_of_key(&self, ty: &Type) -> bool {
         use BuiltinType::{Date, Duration, Option, Text, Timestamp, Tuple, Uuid};
         match ty {
             Type::Int(_)
             | Type::Bool
             | Type::Error
             | Type::Builtin(Text(_) | Uuid | Timestamp | Duration | Date, _) => true,
-            Type::ActorId => !is_part,
-            Type::Builtin(Tuple | Option, of) => of.iter().all(|part| self.is_key(part, true)),
+            Type::Builtin(Tuple | Option, of) => of.iter().all(|part| self.is_part_of_key(part)),
             // A type that is not declared yet contains this collection, which was reported.
             Type::Enum(id) => self.enums.get(*id).is_none_or(is_unit_only),
             Type::Struct(id) => self.structs.get(*id).is_none_or(|of| {
-                of.fields.iter().all(|field| is_visible(of, field) && self.is_key(&self.type_of_field(&field.ty), true))
+                of.fields
+                    .iter()
+                    .all(|field| is_visible(of, field) && self.is_part_of_key(&self.type_of_field(&field.ty)))
             }),
             _ => false,
         }
@@ -141,10 +174,18 @@ impl Checker<'_, '_> {
     /// Returns the check of the message in this parameter of `handle`, or `None` if every message is valid.
     pub fn message_check(&mut self, message: Local, handle: &Ident) -> Option<Node> {
         let (span, at, ty) = (handle.span(), At::of(handle), self.locals[message.0].ty.clone());
-        // A type that contains itself has been reported.
-        let is_sound = self.world.errors.count() == 0;
-        let checks = is_sound.then(|| self.world.validity(&ty, &quote_spanned!(span=> (*__message)), 0, span));
-        let checks = checks.filter(|checks| !checks.is_empty())?;
+        // The error may be a type that contains itself.
+        if self.world.errors.count() > 0 {
+            return None;
+        }
+        if !self.world.is_walkable(&ty) {
+            self.error(handle, "`Message` has too many fields, or is nested too deeply: use arrays for repeated parts");
+            return None;
+        }
+        let checks = self.world.validity(&ty, &quote_spanned!(span=> (*__message)), 0, span);
+        if checks.is_empty() {
+            return None;
+        }
         let mut expansion = Expansion::new(handle, at);
         let message = self.reference(PlaceNode::local(message, ty, at), false);
         self.name(&mut expansion, "__message", message);

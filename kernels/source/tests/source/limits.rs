@@ -52,6 +52,8 @@ fn types_have_a_greatest_size_and_depth() {
     };
     assert_refused(&chain(9, "a: [T; 1_000_000]"), false, "`S2` is larger than 16 MiB");
     assert_refused(&chain(200, "a: T, b: T"), false, "`S13` has more than 16384 fields");
+    let in_message = chain(200, "a: T, b: T").replace("{ Go }", "{ Go { all: S200 } }");
+    assert_refused(&in_message, false, "`Message` has too many fields");
     assert_refused(&chain(200, "a: T"), false, "`S64` is nested more than 64");
     assert_refused(
         &actor("", "let a = [1u8; 1_000_000]; let b = [a; 200];"),

@@ -96,7 +96,7 @@ def percent(c: Scope, text: str, given: Value) -> Value:
 def strftime(c: Scope, when: Value, text: str) -> Value:
     """Writes the names of days and months in English, as CPython does unless a program sets a locale."""
     when, parts = c.hold(when), []
-    moment = Value(when.code, t.TIME)
+    moment = times.midnight(when) if when.type == t.DATE else when
     for at, piece in enumerate(re.split(r"%(.)", text)):
         if at % 2 == 0 or piece == "%":
             parts.append(constant(c, piece))

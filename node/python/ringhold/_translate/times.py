@@ -79,7 +79,11 @@ def binary(c: Code, op: str, left: Value, right: Value) -> Value:
 def _whole_days(value: Value) -> Value:
     if value.type == t.DELTA:
         return duration(Value(f"{micros(value).atom}.div_euclid({_DAY}) * {_DAY}", t.INT))
-    return Value(f"{value.atom}.midnight()", t.TIME) if value.type == t.DATE else value
+    return midnight(value) if value.type == t.DATE else value
+
+
+def midnight(date: Value) -> Value:
+    return Value(f"{date.atom}.midnight()", t.TIME)
 
 
 def _divided(c: Code, a: Value, b: Value) -> Value:

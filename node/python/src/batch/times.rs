@@ -4,7 +4,7 @@ use super::array::Cell;
 
 const DAY_NS: i64 = 86_400_000_000_000;
 
-/// What a column of times counts.
+/// The kind of the times in a column.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Meaning {
     Duration,

@@ -6,7 +6,7 @@ use pyo3::IntoPyObjectExt;
 use pyo3::prelude::*;
 use pyo3::types::{PyCapsule, PyDict, PyList, PyString};
 use ringhold_client::client::{
-    self, ArrowArray, ArrowSchema, Column, DataType, Primitive, Scales, Selection, TooManyDigits,
+    self, ArrowArray, ArrowSchema, Code, Column, DataType, Primitive, Scales, Selection, TooManyDigits,
 };
 
 use super::stream;
@@ -35,7 +35,8 @@ impl Rows {
         py: Python<'py>,
         scales: &Scales,
     ) -> PyResult<(Bound<'py, PyCapsule>, Bound<'py, PyCapsule>)> {
-        let (schema, array) = self.to_arrow(scales).map_err(|why| errors::error(py, why.to_string()))?;
+        let (schema, array) =
+            self.to_arrow(scales).map_err(|why| errors::coded(py, Code::InvalidArgument, why.to_string()))?;
         let schema = PyCapsule::new_with_value(py, schema, c"arrow_schema")?;
         Ok((schema, PyCapsule::new_with_value(py, array, c"arrow_array")?))
     }

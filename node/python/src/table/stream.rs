@@ -11,7 +11,7 @@ use std::thread::{self, ThreadId};
 use pyo3::ffi;
 use pyo3::prelude::*;
 use pyo3::types::PyCapsule;
-use ringhold_client::client::{ArrowArray, ArrowSchema, Scales};
+use ringhold_client::client::{ArrowArray, ArrowSchema, Code, Scales};
 use tokio::time::timeout;
 
 use super::{Rows, TableReader};
@@ -54,7 +54,7 @@ struct StreamState {
 
 /// Returns the capsule of a stream whose rows have the columns of `header`. `scales` includes all of its decimals.
 pub fn export(py: Python<'_>, header: Rows, scales: Scales, source: Source) -> PyResult<Bound<'_, PyCapsule>> {
-    header.to_arrow(&scales).map_err(|why| errors::error(py, why.to_string()))?;
+    header.to_arrow(&scales).map_err(|why| errors::coded(py, Code::InvalidArgument, why.to_string()))?;
     let state = StreamState { header, scales, source, opener: thread::current().id(), error: None };
     let stream = ArrowArrayStream {
         get_schema: Some(get_schema),

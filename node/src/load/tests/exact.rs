@@ -47,6 +47,8 @@ fn a_date_is_the_day_in_the_file_in_every_zone() {
         assert_eq!(column("due", file, &format!("--time-zone={zone}")), Ok(json!(["2026-01-31", "2026-02-01"])));
     }
     refused(column("due", "id,due\n1,2026-01-31 09:30\n", "--time-zone UTC"), "no time of day");
+    assert_eq!(column("due", r#"{"id": 1, "due": 1769817600000}"#, "--time-unit ms"), Ok(json!(["2026-01-31"])));
+    refused(column("due", "id,due\n1,46053\n", "--time-unit s"), "no time of day");
     for ambiguous in ["01/02/2026", "46053"] {
         refused(column("due", &format!("id,due\n1,{ambiguous}\n"), "--time-unit d"), "write a date like");
     }

@@ -25,7 +25,7 @@ struct Digits {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
     "cannot convert `{column}` for Arrow: its decimals have up to {whole} digits before the point and {places} after it, and a column \
-     holds {DIGITS_MAX} in all. Round them in the handler, leave the column out, or read the rows one by one"
+     holds {DIGITS_MAX} in all. Round them in the handler, or read them as rows, JSON or CSV"
 )]
 pub struct TooManyDigits {
     column: String,

@@ -4,7 +4,7 @@
 
 use proc_macro2::{Ident, Span, TokenStream};
 use quote::{format_ident, quote_spanned};
-use syn::{ExprBinary, ExprCall, ExprMethodCall, Path};
+use syn::{Expr, ExprBinary, ExprCall, ExprMethodCall, Path};
 
 use super::body::{Checker, Hint};
 use super::calls::value_of;
@@ -30,6 +30,7 @@ const PLACES_MAX: i128 = 99_999;
 /// The methods that round, in the order of the library's modes.
 const ROUNDINGS: [&str; 7] = ["round", "round_half_up", "round_half_down", "round_up", "trunc", "ceil", "floor"];
 
+const FROM_DIGITS: &str = "write its digits and places, as in `Decimal::new(1250, 2)` for 12.50";
 const METHODS: &str = "`round`, `round_half_up`, `round_half_down`, `round_up`, `trunc`, `ceil` and `floor`, which take the \
     places; `abs`, `min`, `max`, `normalize`, `div_trunc`, `is_zero`, `is_sign_negative`, `places`, `to_i64`, `to_f64`, `to_text`, \
     `to_parts`, and `checked_add` to `checked_rem`";
@@ -157,18 +158,24 @@ impl Checker<'_, '_> {
         };
         let (span, errors) = (name.span(), self.world.errors.count());
         self.call_span = span;
-        let values = self.fixed_arguments(&call.args, wanted, name);
+        let values = match call.args.first() {
+            Some(digits) if wanted[0].0 == "digits" && call.args.len() == wanted.len() => {
+                let digits = self.digits_argument(digits);
+                [digits].into_iter().chain(call.args.get(1).map(|places| self.expect(places, &I64))).collect()
+            }
+            _ => self.fixed_arguments(&call.args, wanted, name),
+        };
+        let places =
+            if wanted.len() == 2 { call.args.get(1).and_then(|places| self.known_integer(places)) } else { Some(0) };
+        if places.is_some_and(|places| places.abs() > PLACES_MAX) {
+            self.error(&call.args[1], "a `Decimal` has at most 99,999 places");
+        }
         if self.world.errors.count() > errors {
             return Node::error(at);
         }
-        let known: Option<Vec<i128>> = call.args.iter().map(|argument| self.known_integer(argument)).collect();
-        let is_small = |digits: i128| i64::try_from(digits).is_ok();
-        match known.as_deref() {
-            Some(&[digits]) if is_small(digits) => return literal(digits, 0, at),
-            Some(&[digits, places]) if is_small(digits) && places.abs() <= PLACES_MAX => {
-                return literal(digits, places, at);
-            }
-            _ => {}
+        let digits = self.known_integer(&call.args[0]).filter(|digits| i64::try_from(*digits).is_ok());
+        if let Some((digits, places)) = digits.zip(places) {
+            return literal(digits, places, at);
         }
         let mut expansion = Expansion::new(name, at);
         for (value, (name, _)) in values.into_iter().zip(wanted) {
@@ -187,6 +194,22 @@ impl Checker<'_, '_> {
             _ => code.optional(quote_spanned!(span=> #function(__is_negative, __upper, __lower, #exponent))),
         };
         self.expand(expansion, made)
+    }
+
+    /// Checks the digits of a new decimal. A cast to `i64` would change the value of a float or a large `u64`.
+    fn digits_argument(&mut self, e: &Expr) -> Node {
+        let digits = self.operand(e, Hint::None);
+        if self.vars.kind(&digits.ty) == Kind::Float {
+            self.error(e, format!("a float is not exact: {FROM_DIGITS}"));
+        } else if self.vars.shallow(&digits.ty) == U64 {
+            self.error(
+                e,
+                "expected `i64`, found `u64`: check that it fits before casting it, or use `Decimal::from_parts`",
+            );
+        } else {
+            self.coerce(&digits.ty, e, &I64);
+        }
+        digits
     }
 
     pub fn decimal_method(&mut self, place: PlaceNode, call: &ExprMethodCall, at: At) -> Node {
@@ -274,7 +297,7 @@ impl Checker<'_, '_> {
         }
         let advice = match self.vars.kind(&right.ty) {
             Kind::Integer => "write `Decimal::from(..)`",
-            Kind::Float => "write its digits and places, as in `Decimal::new(1250, 2)` for 12.50",
+            Kind::Float => FROM_DIGITS,
             _ => {
                 self.coerce_beside(&right.ty, &e.right, &DECIMAL, true);
                 return self.is_decimal(&right.ty);
